@@ -1,5 +1,5 @@
 import { statSync } from "node:fs";
-import { appendFile, mkdir, rename, rm, writeFile } from "node:fs/promises";
+import { appendFile, mkdir, rename, rm, utimes, writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/node-file-system.ts";
@@ -107,8 +107,12 @@ test.each(changes)("one of the changing files shows %s", async (_, write) => {
 test("no changing files are named while an extra file may still be written", async () => {
   await idle();
   await writeFile(`${notes()}/a`, "b");
+  // With its real time it would be settled after 20 ms, and a busy machine may need longer.
+  const { mtime } = statSync(`${notes()}/a`);
+  await utimes(`${notes()}/a`, mtime, Math.ceil(mtime.getTime() / 1000) + 60);
   await bench.barrier();
   expect(bench.shipper.changingFiles()).toEqual([]);
+  await utimes(`${notes()}/a`, mtime, mtime);
   await sleep(SETTLED_MS);
   await bench.barrier();
   await bench.barrier();
