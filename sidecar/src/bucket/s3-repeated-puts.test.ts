@@ -11,6 +11,7 @@ interface Received {
   readonly path: string;
   readonly headers: IncomingHttpHeaders;
   readonly body: string;
+  readonly clientPort: number | undefined;
 }
 
 const never = new AbortController().signal;
@@ -18,24 +19,33 @@ let received: Received[];
 let accessKeyId: string;
 /** The next answers; 200 without one, and none at all for 0. */
 let statuses: number[];
+let responseBody: string;
+let storeAheadMs: number;
 let api: S3Api;
 
 const server = http.createServer((request, response) => {
   let body = "";
   request.on("data", (chunk: Buffer) => (body += chunk.toString()));
   request.on("end", () => {
-    received.push({ path: request.url ?? "", headers: request.headers, body });
+    received.push({
+      path: request.url ?? "",
+      headers: request.headers,
+      body,
+      clientPort: request.socket.remotePort,
+    });
     const status = statuses.shift() ?? 200;
-    if (status !== 0) response.writeHead(status).end();
+    const date = new Date(new SystemClock().wallMs() + storeAheadMs).toUTCString();
+    if (status !== 0)
+      response.writeHead(status, { date, "content-length": responseBody.length }).end(responseBody);
   });
 });
 
 beforeEach(async () => {
-  [received, statuses, accessKeyId] = [[], [], "first"];
+  [received, statuses, accessKeyId, responseBody, storeAheadMs] = [[], [], "first", "", 0];
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   api = await openS3Sdk({
     bucket: "bucket",
-    region: "us-east-1",
+    region: "eu-north-1",
     endpoint: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     forcePathStyle: true,
     ca: undefined,
@@ -73,7 +83,7 @@ test("a later put sends its own key, body, hash and credentials", async () => {
     "if-none-match": "*",
     "content-length": "5",
     "x-amz-content-sha256": createHash("sha256").update("three").digest("hex"),
-    authorization: expect.stringContaining("Credential=second/"),
+    authorization: expect.stringMatching(/Credential=second\/\d{8}\/eu-north-1\/s3\//),
   });
   // They show that the second request was not built from scratch.
   const { "amz-sdk-invocation-id": id, "amz-sdk-request": attempt, ...others } = first ?? {};
@@ -97,6 +107,36 @@ test("a repeated put reports the store's refusal", async () => {
     });
     await put("log/3", "three");
   }
+  expect(received).toHaveLength(7);
+});
+
+test("an error in a response with status 200 is an error", async () => {
+  await put("log/1", "one");
+  responseBody = "<Error><Code>InternalError</Code></Error>";
+  await expect(put("log/2", "two")).rejects.toMatchObject({ name: "InternalError" });
+  expect(received).toHaveLength(2);
+});
+
+test("puts in a row use one connection, until the store refuses one", async () => {
+  statuses = [200, 200, 200, 412];
+  for (const slot of [1, 2, 3]) await put(`log/${slot}`, "one");
+  await expect(put("log/3", "two")).rejects.toMatchObject({ $metadata: { httpStatusCode: 412 } });
+  await put("log/4", "two");
+  const ports = received.map(({ clientPort }) => clientPort);
+  expect(ports.map((port) => port === ports[0])).toEqual([true, true, true, true, false]);
+});
+
+test("after a refusal because of a wrong clock, puts are signed with the store's time", async () => {
+  await put("log/1", "one");
+  storeAheadMs = 3_600_000;
+  statuses = [403];
+  await expect(put("log/2", "two")).rejects.toMatchObject({ $metadata: { httpStatusCode: 403 } });
+  for (const slot of [2, 3]) await put(`log/${slot}`, "two");
+  const hoursAhead = received.map(({ headers }) => {
+    const time = String(headers["x-amz-date"]).replace(/(....)(..)(..T..)(..)/, "$1-$2-$3:$4:");
+    return Math.round(Math.abs(Date.parse(time) - new SystemClock().wallMs()) / storeAheadMs);
+  });
+  expect(hoursAhead).toEqual([0, 0, 1, 1]);
 });
 
 test("each of two puts of the same bytes ends with its own signal", async () => {

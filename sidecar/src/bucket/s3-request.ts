@@ -1,6 +1,8 @@
 /** A request of the AWS SDK. */
 export interface HttpRequest {
+  readonly method: string;
   readonly protocol: string;
+  readonly hostname: string;
   readonly path: string;
   readonly headers: Record<string, string>;
   readonly body?: unknown;

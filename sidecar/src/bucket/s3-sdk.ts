@@ -13,6 +13,7 @@ import { renewingCredentials } from "./renewing-credentials.ts";
 import type { S3Api, S3Upload } from "./s3-api.ts";
 import { RepeatedPuts } from "./s3-repeated-puts.ts";
 import { isHttpRequest, setPayloadHash } from "./s3-request.ts";
+import { S3Sha256 } from "./s3-sha256.ts";
 
 export interface S3SdkOptions {
   readonly bucket: string;
@@ -62,6 +63,7 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<S3Api> {
     maxAttempts: 1,
     // Waiting for "100 Continue" would cost a round trip and a new connection for every small body.
     expectContinueHeader: false,
+    sha256: S3Sha256,
     logger: noLog,
     requestHandler: {
       httpAgent: new http.Agent(agent),
