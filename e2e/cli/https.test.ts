@@ -9,6 +9,7 @@ import { connect as connectTls, type ConnectionOptions } from "node:tls";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/globals";
 import { StatusClient } from "../../operator/src/members/status-client.ts";
+import type { Timer } from "../../sidecar/src/base/clock.ts";
 import { SystemClock } from "../../sidecar/src/base/system-clock.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { CertificateFiles } from "../../sidecar/src/http/certificate-files.ts";
@@ -31,8 +32,8 @@ class FastClock extends SystemClock {
     return super.monotonicMs() * SPEED;
   }
 
-  override async sleep(ms: number, signal?: AbortSignal): Promise<void> {
-    await super.sleep(ms / SPEED, signal);
+  override after(ms: number, action: () => void): Timer {
+    return super.after(ms / SPEED, action);
   }
 }
 

@@ -1,5 +1,6 @@
 import { BootTimeClock } from "../../src/base/boot-time-clock.ts";
-import type { Clock } from "../../src/base/clock.ts";
+import type { Clock, Timer } from "../../src/base/clock.ts";
+import { TimerClock } from "../../src/base/timer-clock.ts";
 import { never, type SimulatedProcess } from "./sim-process.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 import type { Scheduler } from "./scheduler.ts";
@@ -67,11 +68,12 @@ export class MachineClock {
 }
 
 /** The clock as seen by one process. */
-export class SimulatedClock implements Clock {
+export class SimulatedClock extends TimerClock {
   readonly #machine: MachineClock;
   readonly #process: SimulatedProcess;
 
   constructor(machine: MachineClock, process: SimulatedProcess) {
+    super();
     this.#machine = machine;
     this.#process = process;
   }
@@ -84,24 +86,22 @@ export class SimulatedClock implements Clock {
     return this.#machine.wallMs();
   }
 
-  sleep(ms: number, signal?: AbortSignal): Promise<void> {
-    if (!this.#process.alive) return never();
-    return new Promise((resolve, reject) => {
-      if (signal?.aborted === true) {
-        reject(signal.reason);
-        return;
-      }
-      const onAbort = (): void => {
-        timer.cancel();
-        reject(signal?.reason);
-      };
-      const timer = this.#process.after(this.#machine.virtualMs(ms), () => {
-        signal?.removeEventListener("abort", onAbort);
-        // The signal may have aborted while the process was frozen. The promise is settled then.
-        resolve();
-      });
-      signal?.addEventListener("abort", onAbort, { once: true });
+  after(ms: number, action: () => void): Timer {
+    // A frozen process gets the call later, and may cancel the timer before.
+    let isCancelled = false;
+    const timer = this.#process.after(this.#machine.virtualMs(ms), () => {
+      if (!isCancelled) action();
     });
+    return {
+      cancel: () => {
+        isCancelled = true;
+        timer.cancel();
+      },
+    };
+  }
+
+  override sleep(ms: number, signal?: AbortSignal): Promise<void> {
+    return this.#process.alive ? super.sleep(ms, signal) : never();
   }
 }
 
@@ -124,13 +124,15 @@ class RunningClock extends SimulatedClock {
     return this.#startMs + this.#machine.runningMs();
   }
 
-  override async sleep(ms: number, signal?: AbortSignal): Promise<void> {
+  override after(ms: number, action: () => void): Timer {
     const untilMs = this.monotonicMs() + ms;
-    let leftMs = ms;
-    do {
-      await super.sleep(leftMs, signal);
-      leftMs = untilMs - this.monotonicMs();
-    } while (leftMs > roundingMs);
+    const check = (): void => {
+      const leftMs = untilMs - this.monotonicMs();
+      if (leftMs > roundingMs) timer = super.after(leftMs, check);
+      else action();
+    };
+    let timer = super.after(ms, check);
+    return { cancel: () => timer.cancel() };
   }
 }
 

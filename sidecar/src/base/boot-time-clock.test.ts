@@ -99,6 +99,16 @@ test("a sleep takes its time without a suspension", async () => {
   expect(endMs - sinceMs).toBeLessThan(1020);
 });
 
+test.each([0, 600])("a timer that is cancelled after %d ms leaves nothing behind", async (ms) => {
+  let calls = 0;
+  const timer = clock.after(1000, () => calls++);
+  await run(ms);
+  timer.cancel();
+  expect(machine.sleeping).toBe(0);
+  await run(1100);
+  expect(calls).toBe(0);
+});
+
 test("the uptime is read rarely", () => {
   machine.uptimeReads = 0;
   for (let call = 0; call < 10_000; call++) {

@@ -1,4 +1,7 @@
-import type { Clock } from "./clock.ts";
+import type { Clock, Timer } from "./clock.ts";
+import { TimerClock } from "./timer-clock.ts";
+
+export type RunningClock = Omit<Clock, "sleep">;
 
 /**
  * The longest wait for a timer, and so how soon after a suspension a sleep notices that its time is
@@ -19,8 +22,8 @@ const readingsMax = 10;
  * continues, and reading it takes a system call. So it is read when the time of day has moved
  * against the running time, as after every suspension, and otherwise once per `sliceMs`.
  */
-export class BootTimeClock implements Clock {
-  readonly #running: Clock;
+export class BootTimeClock extends TimerClock {
+  readonly #running: RunningClock;
   readonly #uptimeMs: () => number | undefined;
   /** The uptime when the running time was 0. */
   #bootMs: number | undefined;
@@ -29,7 +32,8 @@ export class BootTimeClock implements Clock {
   #suspendedMs = 0;
 
   /** `uptimeMs`: undefined if it can't be read. Until it can, suspensions don't count. */
-  constructor(running: Clock, uptimeMs: () => number | undefined) {
+  constructor(running: RunningClock, uptimeMs: () => number | undefined) {
+    super();
     this.#running = running;
     this.#uptimeMs = uptimeMs;
     this.#bootMs = this.#measureBootMs();
@@ -48,12 +52,17 @@ export class BootTimeClock implements Clock {
     return this.#running.wallMs();
   }
 
-  async sleep(ms: number, signal?: AbortSignal): Promise<void> {
-    if (ms <= sliceMs) return await this.#running.sleep(ms, signal);
+  after(ms: number, action: () => void): Timer {
+    if (ms <= sliceMs) return this.#running.after(ms, action);
     const untilMs = this.monotonicMs() + ms;
-    // Timers may fire up to a millisecond early.
-    for (let leftMs = ms; leftMs >= 1; leftMs = untilMs - this.monotonicMs())
-      await this.#running.sleep(Math.min(leftMs, sliceMs), signal);
+    const check = (): void => {
+      const leftMs = untilMs - this.monotonicMs();
+      // Timers may fire up to a millisecond early.
+      if (leftMs >= 1) slice = this.#running.after(Math.min(leftMs, sliceMs), check);
+      else action();
+    };
+    let slice = this.#running.after(sliceMs, check);
+    return { cancel: () => slice.cancel() };
   }
 
   /** `nowMs`, `dayMs`: from before the uptime is read, so that the next call notices a change. */

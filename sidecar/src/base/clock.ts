@@ -12,4 +12,14 @@ export interface Clock {
    * aborts. Leaves no timer behind.
    */
   sleep(ms: number, signal?: AbortSignal): Promise<void>;
+  /**
+   * Calls `action` after `ms` of the monotonic time, never before it returns. For deadlines, which
+   * are nearly always cancelled: that costs much less than aborting a sleep.
+   */
+  after(ms: number, action: () => void): Timer;
+}
+
+export interface Timer {
+  /** Afterwards the action is not called. */
+  cancel(): void;
 }

@@ -2,6 +2,7 @@ import { mkdir, mkdtemp, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
+import type { Timer } from "../base/clock.ts";
 import { SystemClock } from "../base/system-clock.ts";
 import { encodeEnd } from "../formats/end-entry.ts";
 import { encodeCluster } from "../log/cluster-identity.ts";
@@ -35,8 +36,8 @@ class FastClock extends SystemClock {
     return super.monotonicMs() * 10;
   }
 
-  override sleep(ms: number, signal?: AbortSignal): Promise<void> {
-    return super.sleep(ms / 10, signal);
+  override after(ms: number, action: () => void): Timer {
+    return super.after(ms / 10, action);
   }
 }
 

@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { chmod, rm } from "node:fs/promises";
 import { createServer, type Server, type Socket } from "node:net";
-import { Scope } from "../base/concurrency/scope.ts";
+import { CANCELLED, Scope } from "../base/concurrency/scope.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 
@@ -80,7 +80,7 @@ export class LibraryServer {
     let question = "";
     socket.setEncoding("utf8");
     socket.on("error", () => undefined);
-    socket.on("close", () => scope.abort(new Error("the master no longer waits")));
+    socket.on("close", () => scope.abort(CANCELLED));
     scope.signal.addEventListener("abort", () => socket.destroy(), { once: true });
     socket.on("data", (text: string) => {
       question += text;

@@ -46,6 +46,7 @@ function leaseElection(machine: Machine, server: LeaseServer): LeaseElection {
       clock: {
         monotonicMs: () => machine.clock.monotonicMs(),
         wallMs: () => machine.clock.wallMs(),
+        after: (ms, action) => machine.clock.after(ms, action),
         sleep: (ms, signal) => machine.clock.sleep(ms, signal),
       },
       random: new SeededRandom(1, "lease"),

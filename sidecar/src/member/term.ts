@@ -232,12 +232,9 @@ export class Term {
 
   /** Lets `settled` wait for this work, even if its caller no longer does. */
   track<T>(work: Promise<T>): Promise<T> {
-    const task = work.then(
-      () => undefined,
-      () => undefined,
-    );
+    const forget = (): void => void this.#tasks.delete(task);
+    const task = work.then(forget, forget);
     this.#tasks.add(task);
-    void task.then(() => this.#tasks.delete(task));
     return work;
   }
 

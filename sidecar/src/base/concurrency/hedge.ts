@@ -1,6 +1,6 @@
-import type { Clock } from "../clock.ts";
+import type { Clock, Timer } from "../clock.ts";
 import { isKind } from "../errors.ts";
-import { CANCELLED, Scope, pause } from "./scope.ts";
+import { CANCELLED, Scope } from "./scope.ts";
 
 export interface HedgeOptions {
   readonly clock: Clock;
@@ -31,26 +31,29 @@ export async function hedge<T>(
   const { promise, resolve, reject } = Promise.withResolvers<T>();
   let running = 0;
   let failure: unknown;
-  const start = (): void => {
+  let timer: Timer | undefined;
+  const start = async (attempt: number): Promise<void> => {
+    if (attempt > 1 && (scope.signal.aborted || !mayRepeat())) return;
+    const answer = work(scope.signal);
     running += 1;
-    work(scope.signal).then(resolve, (error: unknown) => {
-      running -= 1;
+    if (attempt < ATTEMPTS)
+      timer = clock.after(delayMs(attempt), () => void start(attempt + 1).catch(reject));
+    try {
+      resolve(await answer);
+    } catch (error) {
       if (!isKind(error, "transient")) reject(error);
       failure ??= error;
-      if (running === 0) reject(failure);
-    });
-  };
-  const repeat = async (): Promise<void> => {
-    for (let attempt = 1; attempt < ATTEMPTS; attempt++) {
-      if (!(await pause(clock, delayMs(attempt), scope.signal)) || !mayRepeat()) return;
-      start();
+      if (running === 1) reject(failure);
+    } finally {
+      running -= 1;
     }
   };
   try {
-    start();
-    repeat().catch(reject);
+    start(1).catch(reject);
     return await promise;
   } finally {
-    scope.abort(CANCELLED);
+    timer?.cancel();
+    if (running > 0) scope.abort(CANCELLED);
+    else scope.close();
   }
 }

@@ -1,5 +1,4 @@
 import type { Clock } from "../clock.ts";
-import { CANCELLED, pause, Scope } from "./scope.ts";
 
 /**
  * Wakes every waiter. To miss nothing, read `count` before you check a condition, and pass it as
@@ -19,6 +18,12 @@ export class Notify {
     const waiters = this.#waiters;
     this.#waiters = new Set();
     for (const wake of waiters) wake();
+  }
+
+  /** Calls `wake` at the next `notify`, unless the returned function is called before. */
+  once(wake: () => void): () => void {
+    this.#waiters.add(wake);
+    return () => void this.#waiters.delete(wake);
   }
 
   /**
@@ -62,15 +67,16 @@ export async function sleepOrNotified(
   { notify, since }: NotifiedSince,
   signal: AbortSignal,
 ): Promise<void> {
-  if (notify.count !== since) return;
-  const scope = new Scope(signal);
-  notify.wait(scope.signal, since).then(
-    () => scope.abort(CANCELLED),
-    () => undefined,
-  );
-  try {
-    await pause(clock, ms, scope.signal);
-  } finally {
-    scope.abort(CANCELLED);
-  }
+  if (notify.count !== since || signal.aborted) return;
+  await new Promise<void>((resolve) => {
+    const wake = (): void => {
+      timer.cancel();
+      stopWaiting();
+      signal.removeEventListener("abort", wake);
+      resolve();
+    };
+    const timer = clock.after(ms, wake);
+    const stopWaiting = notify.once(wake);
+    signal.addEventListener("abort", wake);
+  });
 }

@@ -1,4 +1,4 @@
-import type { Clock } from "../clock.ts";
+import type { Clock, Timer } from "../clock.ts";
 
 /** The reason for ending our own sleep. The default one is an exception with a stack trace. */
 export const CANCELLED = Symbol("cancelled");
@@ -11,7 +11,7 @@ export class Scope {
   readonly #controller = new AbortController();
   readonly #parents: readonly AbortSignal[];
   readonly #onAbort: () => void;
-  #timer: AbortController | undefined;
+  #timer: Timer | undefined;
 
   constructor(...parents: readonly AbortSignal[]) {
     this.#parents = parents;
@@ -33,20 +33,13 @@ export class Scope {
 
   /** Aborts in `ms` unless closed before. A second call replaces the timer of the first. */
   abortAfter(clock: Clock, ms: number, reason: () => unknown): void {
-    this.#timer?.abort(CANCELLED);
-    if (this.signal.aborted) return;
-    const timer = new AbortController();
-    this.#timer = timer;
-    clock.sleep(ms, timer.signal).then(
-      () => this.abort(reason()),
-      // Only `close` and a later call end the sleep early.
-      () => undefined,
-    );
+    this.#timer?.cancel();
+    if (!this.signal.aborted) this.#timer = clock.after(ms, () => this.abort(reason()));
   }
 
   close(): void {
     for (const parent of this.#parents) parent.removeEventListener("abort", this.#onAbort);
-    this.#timer?.abort(CANCELLED);
+    this.#timer?.cancel();
   }
 }
 

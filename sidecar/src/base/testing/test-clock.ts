@@ -1,7 +1,9 @@
-import type { Clock } from "../clock.ts";
+import type { Clock, Timer } from "../clock.ts";
+import { pause } from "../concurrency/scope.ts";
+import { TimerClock } from "../timer-clock.ts";
 
 /** A clock that only moves with `advance`. */
-export class ManualClock implements Clock {
+export class ManualClock extends TimerClock {
   #nowMs = 0;
   readonly #sleepers = new Set<{ untilMs: number; wake: () => void }>();
 
@@ -13,17 +15,10 @@ export class ManualClock implements Clock {
     return 1_800_000_000_000 + this.#nowMs;
   }
 
-  sleep(ms: number, signal?: AbortSignal): Promise<void> {
-    return new Promise((resolve, reject) => {
-      signal?.throwIfAborted();
-      const sleeper = { untilMs: this.#nowMs + ms, wake: resolve };
-      this.#sleepers.add(sleeper);
-      const onAbort = (): void => {
-        this.#sleepers.delete(sleeper);
-        reject(signal?.reason);
-      };
-      signal?.addEventListener("abort", onAbort, { once: true });
-    });
+  after(ms: number, action: () => void): Timer {
+    const sleeper = { untilMs: this.#nowMs + ms, wake: action };
+    this.#sleepers.add(sleeper);
+    return { cancel: () => void this.#sleepers.delete(sleeper) };
   }
 
   get sleeping(): number {
@@ -60,6 +55,10 @@ export class JumpingClock implements Clock {
     this.#nowMs += ms;
   }
 
+  after(ms: number, action: () => void): Timer {
+    return afterSleep(this, ms, action);
+  }
+
   /** Sets the time of day, like an administrator or a time service. */
   stepWall(byMs: number): void {
     this.#wallStepMs += byMs;
@@ -69,4 +68,11 @@ export class JumpingClock implements Clock {
   spend(ms: number): void {
     this.#nowMs += ms;
   }
+}
+
+/** `after` for a clock that changes how it sleeps. */
+export function afterSleep(clock: Clock, ms: number, action: () => void): Timer {
+  const cancelled = new AbortController();
+  void pause(clock, ms, cancelled.signal).then(() => cancelled.signal.aborted || action());
+  return { cancel: () => cancelled.abort() };
 }

@@ -1,4 +1,5 @@
-import type { Clock } from "../../base/clock.ts";
+import type { Clock, Timer } from "../../base/clock.ts";
+import { afterSleep } from "../../base/testing/test-clock.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import { SystemClock } from "../../base/system-clock.ts";
 import type { LeaseRecord, LeaseStore, StoredLease } from "../../kube/lease-store.ts";
@@ -42,6 +43,10 @@ class GatedClock implements Clock {
 
   wallMs(): number {
     return this.#clock.wallMs() + this.wallOffsetMs;
+  }
+
+  after(ms: number, action: () => void): Timer {
+    return afterSleep(this, ms, action);
   }
 
   async sleep(ms: number, signal?: AbortSignal): Promise<void> {
