@@ -21,6 +21,8 @@ let accessKeyId: string;
 let statuses: number[];
 let responseBody: string;
 let storeAheadMs: number;
+let onRequest: () => void;
+let hasCredentials: boolean;
 let api: S3Api;
 
 const server = http.createServer((request, response) => {
@@ -33,6 +35,7 @@ const server = http.createServer((request, response) => {
       body,
       clientPort: request.socket.remotePort,
     });
+    onRequest();
     const status = statuses.shift() ?? 200;
     const date = new Date(new SystemClock().wallMs() + storeAheadMs).toUTCString();
     if (status !== 0)
@@ -42,6 +45,8 @@ const server = http.createServer((request, response) => {
 
 beforeEach(async () => {
   [received, statuses, accessKeyId, responseBody, storeAheadMs] = [[], [], "first", "", 0];
+  onRequest = () => undefined;
+  hasCredentials = true;
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   api = await openS3Sdk({
     bucket: "bucket",
@@ -52,7 +57,10 @@ beforeEach(async () => {
     maxSockets: 4,
     connectMs: 5000,
     clock: new SystemClock(),
-    credentials: async () => ({ accessKeyId, secretAccessKey: "secret" }),
+    credentials: async () => {
+      if (!hasCredentials) throw new Error("no credentials");
+      return { accessKeyId, secretAccessKey: "secret" };
+    },
   });
 });
 
@@ -110,6 +118,13 @@ test("a repeated put reports the store's refusal", async () => {
   expect(received).toHaveLength(7);
 });
 
+test("reading a refusal needs no credentials", async () => {
+  await put("log/1", "one");
+  statuses = [412];
+  onRequest = () => void (hasCredentials = false);
+  await expect(put("log/1", "two")).rejects.toMatchObject({ $metadata: { httpStatusCode: 412 } });
+});
+
 test("an error in a response with status 200 is an error", async () => {
   await put("log/1", "one");
   responseBody = "<Error><Code>InternalError</Code></Error>";
@@ -126,7 +141,7 @@ test("puts in a row use one connection, until the store refuses one", async () =
   expect(ports.map((port) => port === ports[0])).toEqual([true, true, true, true, false]);
 });
 
-test("after a refusal because of a wrong clock, puts are signed with the store's time", async () => {
+test("a refusal corrects the time with which later puts are signed", async () => {
   await put("log/1", "one");
   storeAheadMs = 3_600_000;
   statuses = [403];

@@ -14,9 +14,6 @@ const PLAIN_KEY = /^[\w./-]+$/;
 /** The SDK identifies the attempts of one call with them. They are optional. */
 const ATTEMPT_HEADERS = ["amz-sdk-invocation-id", "amz-sdk-request"];
 
-/** The region and the service in the Authorization header of Signature Version 4. */
-const CREDENTIAL_SCOPE = /^AWS4-HMAC-SHA256 Credential=.*\/\d{8}\/([^/]+)\/([^/]+)\/aws4_request,/;
-
 interface Handled {
   readonly response: {
     readonly statusCode: number;
@@ -39,10 +36,8 @@ interface Prepared {
   readonly request: HttpRequest;
   /** The part of its path before the key. */
   readonly base: string;
-  /** Signs with the current credentials, and the store's time as far as the SDK knows it. */
-  readonly sign: (request: HttpRequest) => Promise<HttpRequest>;
-  /** The SDK's steps from the signature on. Throws the SDK's errors. */
-  readonly lastSteps: (request: HttpRequest) => Promise<unknown>;
+  /** Signs and sends a request, and throws the SDK's errors. */
+  readonly send: (request: HttpRequest) => Promise<unknown>;
 }
 
 export interface RepeatedPut {
@@ -56,38 +51,34 @@ export interface RepeatedPut {
 /**
  * Sends `PutObject` again with another key and body. The SDK builds every request from scratch,
  * which takes up to 1 ms; a fast store answers within 2 to 4 ms. So a log entry starts from a copy
- * of an earlier request, which the SDK only signs and sends. Its other steps see the response only
- * if that isn't a plain success. See docs/decisions/0024-repeated-puts.md.
+ * of an earlier request, and only the last steps of the SDK follow: it is signed with the current
+ * credentials and sent. The SDK parses the response only if that isn't a plain success.
  */
 export class RepeatedPuts {
-  readonly #config: S3Client["config"];
-  /** By the body of their request: responses that the SDK gets instead of sending it again. */
-  readonly #received = new WeakMap<Uint8Array, Handled>();
+  readonly #signals = new WeakMap<Uint8Array, AbortSignal>();
+  /** Maps the body of a request to its response, so that the SDK doesn't send it again. */
+  readonly #responses = new WeakMap<Uint8Array, Handled>();
+  readonly #handle: S3Client["config"]["requestHandler"]["handle"];
   #prepared: Prepared | undefined;
 
   constructor({ config }: S3Client) {
-    this.#config = config;
     const { requestHandler } = config;
-    const handle = requestHandler.handle.bind(requestHandler);
+    this.#handle = requestHandler.handle.bind(requestHandler);
     requestHandler.handle = (request, options) => {
       const body: unknown = request.body;
-      const received = body instanceof Uint8Array ? this.#received.get(body) : undefined;
-      return received === undefined ? handle(request, options) : Promise.resolve(received);
+      const handled = body instanceof Uint8Array ? this.#responses.get(body) : undefined;
+      return handled === undefined ? this.#handle(request, options) : Promise.resolve(handled);
     };
+    keepSigners(config);
   }
 
   /** Keeps the request of this command for later puts. */
   learn(command: PutObjectCommand, key: string): void {
     if (!PLAIN_KEY.test(key)) return;
-    let authorization = "";
-    command.middlewareStack.add(
-      (next) => (step) => {
-        if (isHttpRequest(step.request))
-          authorization = step.request.headers["authorization"] ?? "";
-        return next(step);
-      },
-      { step: "deserialize" },
-    );
+    command.middlewareStack.add((next) => (step) => this.#sendSigned(step, next), {
+      step: "deserialize",
+      priority: "high",
+    });
     command.middlewareStack.addRelativeTo(
       (next: NextStep) => async (step: Step) => {
         const { request } = step;
@@ -95,16 +86,13 @@ export class RepeatedPuts {
         const result = await next(step);
         // What is kept here refers to the command.
         delete command.input.Body;
-        const sign = await this.#signerLike(authorization);
-        if (sign !== undefined && isHttpRequest(request) && request.path.endsWith(`/${key}`)) {
+        if (isHttpRequest(request) && request.path.endsWith(`/${key}`)) {
+          const base = request.path.slice(0, -key.length);
           const headers = { ...request.headers };
           for (const name of ATTEMPT_HEADERS) delete headers[name];
-          this.#prepared = {
-            request: { ...request, headers, body: undefined },
-            base: request.path.slice(0, -key.length),
-            sign,
-            lastSteps: (later) => next({ input: { Bucket, Key }, request: later }),
-          };
+          const send = (later: HttpRequest): Promise<unknown> =>
+            next({ input: { Bucket, Key }, request: later });
+          this.#prepared = { request: { ...request, headers, body: undefined }, base, send };
         }
         return result;
       },
@@ -116,56 +104,61 @@ export class RepeatedPuts {
   async put({ key, body, sha256, signal }: RepeatedPut): Promise<boolean> {
     const prepared = this.#prepared;
     if (prepared === undefined || !PLAIN_KEY.test(key)) return false;
+    // The same bytes can be sent twice at the same time, each with its own signal.
+    const own = body.subarray();
+    this.#signals.set(own, signal);
     const request = {
       ...prepared.request,
       path: prepared.base + key,
       headers: { ...prepared.request.headers, "content-length": String(body.length) },
-      // The same bytes can be sent twice at the same time, each with its own response.
-      body: body.subarray(),
+      body: own,
     };
     setPayloadHash(request, sha256);
-    let handled: Handled | undefined;
     try {
-      const signed = await prepared.sign(request);
-      handled = await this.#config.requestHandler.handle(signed, { abortSignal: signal });
-      if (isPlainSuccess(handled)) {
-        // Only then is its connection free for the next put.
-        await once(handled.response.body.resume(), "end");
-      } else {
-        this.#received.set(request.body, handled);
-        await prepared.lastSteps(request);
-      }
+      await prepared.send(request);
       return true;
     } catch (error) {
       // The next put takes all steps, in case something has changed.
       this.#prepared = undefined;
-      // An unread response would keep its connection.
-      handled?.response.body.destroy();
       throw error;
     }
   }
 
-  /** Undefined if the SDK has signed in another way, as for a multi-region access point. */
-  async #signerLike(authorization: string): Promise<Prepared["sign"] | undefined> {
-    const [, signingRegion, signingName] = CREDENTIAL_SCOPE.exec(authorization) ?? [];
-    if (signingRegion === undefined || signingName === undefined) return undefined;
-    const config = this.#config;
-    const signer = await config.signer({
-      name: "sigv4",
-      signingRegion,
-      signingName,
-      properties: {},
-    });
-    return (request) =>
-      signer.sign(request, {
-        signingDate: new Date(new Date().getTime() + config.systemClockOffset),
-        signingRegion,
-        signingService: signingName,
-      });
+  /** Runs after the SDK has signed a request. `parse` is the rest of its steps. */
+  async #sendSigned<Result>(
+    step: Step,
+    parse: (step: Step) => Promise<Result>,
+  ): Promise<Result | Awaited<ReturnType<NextStep>>> {
+    const { request } = step;
+    const body = isHttpRequest(request) ? request.body : undefined;
+    if (!(body instanceof Uint8Array)) return await parse(step);
+    // The SDK's steps still have the signal of the first put.
+    const abortSignal = this.#signals.get(body);
+    if (abortSignal === undefined) return await parse(step);
+    const handled: Handled = await this.#handle(request, { abortSignal });
+    const { response } = handled;
+    // S3 can also report an error in the body of a response with status 200.
+    if (response.statusCode !== 200 || response.headers["content-length"] !== "0") {
+      this.#responses.set(body, handled);
+      return await parse(step);
+    }
+    // The connection is free for the next put only after the response has ended.
+    await once(response.body.resume(), "end");
+    return { response, output: { $metadata: {} } };
   }
 }
 
-/** S3 can also report an error in the body of a response with status 200. */
-function isPlainSuccess({ response }: Handled): boolean {
-  return response.statusCode === 200 && response.headers["content-length"] === "0";
+/**
+ * The SDK creates a signer for each request, and copies its whole configuration for that. A signer
+ * that is kept still asks for the current credentials each time.
+ */
+function keepSigners(config: S3Client["config"]): void {
+  const create = config.signer;
+  const signers = new WeakMap<object, Awaited<ReturnType<typeof create>>>();
+  config.signer = async (scheme) => {
+    if (scheme === undefined) return await create();
+    const signer = signers.get(scheme) ?? (await create(scheme));
+    signers.set(scheme, signer);
+    return signer;
+  };
 }
