@@ -80,8 +80,8 @@ describe("hedged", () => {
 
   test("three requests fit into a short deadline, and into the longest wait", async () => {
     for (const [repeatMsMax, deadlineMs, expectedMs] of [
-      [1000, 900, 550],
-      [300, 5000, 550],
+      [1000, 900, 500],
+      [300, 5000, 500],
     ] as const) {
       const store = new Hanging(repeatMsMax);
       store.hangs = (request) => request < 3;
@@ -129,7 +129,7 @@ describe("hedged", () => {
     }
     abort.abort(new Error("enough"));
     await expect(call).rejects.toThrow("enough");
-    expect(deadlines).toEqual([1500, 1200, 700]);
+    expect(deadlines).toEqual([1500, 1300, 800]);
   });
 
   test("a response that has begun with a large body is not fetched twice", async () => {

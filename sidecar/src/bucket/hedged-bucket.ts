@@ -24,7 +24,7 @@ const LATE_FACTOR = 3;
  * A small request is slow if it takes so many times longer than usual. Every request costs money,
  * so only this share of them is repeated before it is late, plus a few at once.
  */
-const SLOW_FACTOR = 2.5;
+const SLOW_FACTOR = 2;
 /** Shorter delays come from our own machine rather than from the store. */
 const SLOW_MS_MIN = 50;
 const EARLY_SHARE = 0.02;
