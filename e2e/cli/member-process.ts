@@ -119,7 +119,12 @@ export class MemberProcess {
 
   /** `metamaster run -- command` */
   start(...command: string[]): void {
-    this.#launch([], ["run", "--config", this.config, "--", ...command]);
+    this.startWith([], command);
+  }
+
+  /** `options`: for `metamaster run`. */
+  startWith(options: readonly string[], command: readonly string[]): void {
+    this.#launch([], ["run", "--config", this.config, ...options, "--", ...command]);
   }
 
   startKeyValueMaster(): void {

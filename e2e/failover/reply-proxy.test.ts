@@ -22,10 +22,19 @@ interface Served {
 async function start(name: string): Promise<Served> {
   const [listen, master] = [await freePort(), await freePort()];
   // With this delay, a second of acknowledged rows would be lost.
-  const more = `wal:\n  maxDelay: 1s\ndurability: OnReply\nproxy:\n  - listen: 127.0.0.1:${listen}\n    master: 127.0.0.1:${master}`;
-  const member = cluster.member(name, { more });
+  const member = cluster.member(name, { more: "wal:\n  maxDelay: 1s" });
   const run = [process.execPath, KV_MASTER, "--db", member.database, "--port", `${master}`];
-  member.start("env", "-u", "METAMASTER_URL", ...run);
+  member.startWith(
+    [
+      "--set",
+      "durability=OnReply",
+      "--listen",
+      `127.0.0.1:${listen}`,
+      "--master-port",
+      `${master}`,
+    ],
+    ["env", "-u", "METAMASTER_URL", ...run],
+  );
   return { member, url: `http://127.0.0.1:${listen}` };
 }
 

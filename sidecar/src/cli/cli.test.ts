@@ -72,6 +72,14 @@ describe("usage", () => {
     [["restore", "--to", "x", "--sequence", "5"], "It must be a database's name and a number"],
     [["switchover", "--max-lag", "5MB"], "It must be a size like 64KiB"],
     [["checkpoint", "--timeout", "0"], "It must be 1 to 600 seconds"],
+    [["run", "--listen", "8080", "true"], "give both --listen and --master-port"],
+    [["run", "--listen", "here"], "It must be a port, or an address"],
+    [["run", "--master-port", "70000"], "It must be a port, 1 to 65535."],
+    [["run", "--listen=80", "--master-port=81", "true"], "no effect without `durability: OnReply`"],
+    [
+      ["run", "--set=durability=OnReply", "--listen=80", "--master-port=80", "true"],
+      "needs another port",
+    ],
     [["resume"], "required option '--reason <name>' not specified"],
   ])("%j exits with 2 and says why", async (args, message) => {
     const { code, err } = await run(...args);

@@ -1,4 +1,5 @@
 import { InvalidArgumentError } from "commander";
+import { EVERYWHERE, parseListenAddress } from "../config/address.ts";
 import { parseSize } from "../config/units.ts";
 
 /** These functions parse the values of options; commander prints the message of what they throw. */
@@ -23,6 +24,20 @@ export function waitSeconds(text: string): number {
   const seconds = wholeNumber(text);
   if (seconds < 1 || seconds > 600) throw new InvalidArgumentError("It must be 1 to 600 seconds.");
   return seconds;
+}
+
+export function port(text: string): number {
+  const value = wholeNumber(text);
+  if (value < 1 || value > 65_535) throw new InvalidArgumentError("It must be a port, 1 to 65535.");
+  return value;
+}
+
+/** Returns `host:port`. A port alone stands for all addresses. */
+export function listenAddress(text: string): string {
+  if (/^\d+$/.test(text)) return `${EVERYWHERE}:${port(text)}`;
+  if (parseListenAddress(text) === undefined)
+    throw new InvalidArgumentError("It must be a port, or an address like 10.0.0.1:8080.");
+  return text;
 }
 
 export function size(text: string): number {

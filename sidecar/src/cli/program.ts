@@ -11,6 +11,8 @@ import {
   collect,
   count,
   databaseSequence,
+  listenAddress,
+  port,
   size,
   time,
   waitSeconds,
@@ -70,6 +72,20 @@ function complete(command: Command, name: string): void {
   for (const each of command.commands) complete(each, `${name} ${each.name()}`);
 }
 
+interface RunOptions extends CommonOptions {
+  readonly listen?: string;
+  readonly masterPort?: number;
+}
+
+/** `--listen` and `--master-port` are short for the setting `proxy` with one port. */
+function withProxy({ listen, masterPort, ...options }: RunOptions, run: Command): CommonOptions {
+  if (listen === undefined && masterPort === undefined) return options;
+  if (listen === undefined || masterPort === undefined)
+    run.error("error: give both --listen and --master-port");
+  const proxy = JSON.stringify([{ listen, master: `127.0.0.1:${masterPort}` }]);
+  return { ...options, set: [...(options.set ?? []), `proxy=${proxy}`] };
+}
+
 function addRun(program: Command, invoke: Invoke, signals: RunSignals): void {
   program
     .command("run")
@@ -78,8 +94,14 @@ function addRun(program: Command, invoke: Invoke, signals: RunSignals): void {
       "Runs one member of the cluster. While it is primary, COMMAND runs as its child process and is replicated; otherwise the member follows the primary. COMMAND finds METAMASTER_URL, METAMASTER_EPOCH, METAMASTER_MEMBER and METAMASTER_CLUSTER in its environment.\n\nSIGTERM and SIGINT stop the member without losing anything; a second signal stops it at once. The exit code is the master's if the master exited by itself.",
     )
     .argument("[command...]", "the master's command line, after --")
-    .action((command: string[], options: CommonOptions) =>
-      invoke(options, async (context) =>
+    .option(
+      "--listen <address>",
+      "with durability OnReply: port or host:port for clients; replaces the setting proxy",
+      listenAddress,
+    )
+    .option("--master-port <port>", "with --listen: port of the master on 127.0.0.1", port)
+    .action((command: string[], options: RunOptions, run: Command) =>
+      invoke(withProxy(options, run), async (context) =>
         (await commands.run()).runCommand(context, command, signals),
       ),
     );

@@ -1,7 +1,7 @@
 import { resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { bucketUrlFault, redactedUrl } from "../bucket/bucket-url.ts";
-import { isLoopback } from "./address.ts";
+import { EVERYWHERE, isLoopback, type Address } from "./address.ts";
 import type { Config } from "./config-schema.ts";
 import type { PlainIssue } from "./problems.ts";
 import { formatDuration } from "./units.ts";
@@ -85,12 +85,22 @@ function databaseIssues({ databases, dataDirectory }: Config, base: string): Pla
 
 function durabilityIssues({ durability, proxy }: Config): PlainIssue[] {
   if (durability === "OnReply" && proxy.length === 0) {
-    const message = "`OnReply` needs proxy.listen for the clients and proxy.master for the master";
+    const message =
+      "`OnReply` needs proxy.listen for the clients and proxy.master for the master (or --listen and --master-port)";
     return [{ path: ["durability"], message }];
   }
   if (durability !== "OnReply" && proxy.length > 0)
     return [{ path: ["proxy"], message: "has no effect without `durability: OnReply`" }];
-  return [];
+  // The proxy would pass each client on to itself.
+  const loop = proxy.find(({ listen, master }) => isReachedAt(listen, master));
+  if (loop === undefined) return [];
+  const message = `clients connect to port ${loop.listen.port}, so the master needs another port`;
+  return [{ path: ["proxy"], message }];
+}
+
+function isReachedAt(listen: Address, { host, port }: Address): boolean {
+  const isEverywhere = [EVERYWHERE, "0.0.0.0", "::"].includes(listen.host);
+  return listen.port === port && (listen.host === host || (isEverywhere && isLoopback(host)));
 }
 
 function extraFileIssues({ extraFiles }: Config): PlainIssue[] {

@@ -140,7 +140,7 @@ describe("each mistake gets one clear line:", () => {
     [
       "held replies without a proxy",
       `${good}durability: OnReply\n`,
-      "f:9: durability: `OnReply` needs proxy.listen for the clients and proxy.master for the master",
+      "f:9: durability: `OnReply` needs proxy.listen for the clients and proxy.master for the master (or --listen and --master-port)",
     ],
     [
       "a proxy that holds nothing back",

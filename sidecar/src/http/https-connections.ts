@@ -6,7 +6,7 @@ import type { SecureContextOptions } from "node:tls";
 import type { Clock } from "../base/clock.ts";
 import { pause } from "../base/concurrency/scope.ts";
 import type { CertificateFiles, TlsIdentity } from "./certificate-files.ts";
-import { selfSigned } from "./self-signed.ts";
+import { selfSigned } from "../base/self-signed.ts";
 
 const HANDSHAKE_MS_MAX = 10_000;
 const RELOAD_EVERY_MS = 10_000;

@@ -1,10 +1,13 @@
+import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
+import tls from "node:tls";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { SystemClock } from "../../base/system-clock.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
+import { selfSigned } from "../../base/self-signed.ts";
 import { RoleBoard } from "../../member/roles.ts";
 import type { Standstill } from "../../member/standstill.ts";
 import type { ReplyHolder, ReplyHolderDeps } from "../reply-holder.ts";
@@ -314,6 +317,50 @@ export function replyContract(makeHolder: (deps: ReplyHolderDeps) => ReplyHolder
     }
     // The limit, and what the kernel keeps for two sockets.
     expect(written).toBeLessThan(16 * 1024 * 1024);
+  });
+
+  /** Lets all barriers succeed until `isDone`. */
+  async function durableUntil(isDone: () => boolean): Promise<void> {
+    await until(() => {
+      for (const { resolve } of barriers.splice(0)) resolve();
+      return isDone();
+    });
+  }
+
+  test("a client that reads nothing doesn't hold others back", async () => {
+    let flooded: Socket | undefined;
+    answer = (request, socket) => {
+      if (request === "scan") flooded = socket;
+      socket.write(request === "scan" ? Buffer.alloc(64 << 20) : "x");
+    };
+    const [slow, other] = [await client(), await client()];
+    slow.socket.pause().write("scan");
+    for (let replies = 1; replies <= 100; replies++) {
+      other.socket.write("get");
+      await durableUntil(() => other.received().length === replies);
+    }
+    expect(flooded?.writableLength).toBeGreaterThan(0);
+  });
+
+  test("TLS passes through, and its replies wait, too", async () => {
+    const { cert, key } = selfSigned();
+    const secure = tls.createServer({ cert, key }, (socket) => {
+      socket.on("error", () => undefined).pipe(socket);
+    });
+    master.removeAllListeners("connection");
+    master.on("connection", (socket) => secure.emit("connection", socket));
+    await until(() => proxy.isListening);
+    const socket = tls.connect({ port, host: "127.0.0.1", rejectUnauthorized: false });
+    sockets.push(socket);
+    let text = "";
+    socket.on("data", (bytes: Buffer) => (text += bytes.toString())).write("one");
+    await durableUntil(() => text === "one");
+    expect(socket.getPeerCertificate().raw).toEqual(new X509Certificate(cert).raw);
+    socket.write("two");
+    await until(() => barriers.length > 0);
+    await clock.sleep(20);
+    expect(text).toBe("one");
+    await durableUntil(() => text === "onetwo");
   });
 
   /** Another process uses the proxy's port when the member becomes primary again. */
