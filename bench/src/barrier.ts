@@ -22,8 +22,8 @@ interface Subject {
   readonly flags?: readonly string[];
   /** Beside the upload. */
   readonly localWrite?: (bytes: Uint8Array) => void;
-  /** Takes its turn in each round, with as many rows as the threads have written. */
-  readonly peer?: (rows: number) => Promise<unknown>;
+  /** `rows`: how many the threads have written in the round. */
+  readonly afterRound?: (rows: number) => Promise<unknown>;
 }
 
 /** Milliseconds. */
@@ -38,7 +38,7 @@ interface Times {
  * conditions of the store.
  */
 async function measure(
-  { name, config, flags = [], localWrite, peer }: Subject,
+  { name, config, flags = [], localWrite, afterRound }: Subject,
   root: string,
   bucket: BucketConfig,
   total: number,
@@ -55,7 +55,7 @@ async function measure(
         puts.push(await timed(() => put(store, `peer/${round}-${i}`, localWrite)));
       one.push(...(await load.write(1, total / ROUNDS)));
       many.push(...(await load.write(THREADS, (total / ROUNDS) * 10)));
-      await peer?.((total / ROUNDS) * 10);
+      await afterRound?.((total / ROUNDS) * 10);
     }
     return { puts, one, many };
   } finally {
@@ -79,9 +79,9 @@ export async function barrier(root: string, bucket: BucketConfig, total: number)
       join(root, "bare"),
       () => put(store, `bare/${slot++}`),
       (load) => {
-        const peer = async (rows: number): Promise<number> =>
+        const afterRound = async (rows: number): Promise<number> =>
           bare.push(...(await load.write(THREADS, rows)));
-        return measure({ name: "barrier", peer }, root, bucket, total);
+        return measure({ name: "barrier", afterRound }, root, bucket, total);
       },
     );
     return [

@@ -87,7 +87,7 @@ export class SimulatedClock extends TimerClock {
   }
 
   after(ms: number, action: () => void): Timer {
-    // A frozen process gets the call later, and may cancel the timer before.
+    // A frozen process gets the call later, and may cancel the timer first.
     let isCancelled = false;
     const timer = this.#process.after(this.#machine.virtualMs(ms), () => {
       if (!isCancelled) action();

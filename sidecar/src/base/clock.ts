@@ -13,8 +13,8 @@ export interface Clock {
    */
   sleep(ms: number, signal?: AbortSignal): Promise<void>;
   /**
-   * Calls `action` after `ms` of the monotonic time, never before it returns. For deadlines, which
-   * are nearly always cancelled: that costs much less than aborting a sleep.
+   * Calls `action` after `ms` of the monotonic time, never synchronously. Use it for deadlines:
+   * cancelling a timer costs less than aborting a sleep.
    */
   after(ms: number, action: () => void): Timer;
 }

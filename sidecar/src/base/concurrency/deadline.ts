@@ -31,15 +31,14 @@ export async function withDeadline<T>(
   const { clock, ms, signal } = deadline;
   signal?.throwIfAborted();
   const scope = new Scope(...(signal === undefined ? [] : [signal]));
-  const { promise, resolve, reject } = Promise.withResolvers<T>();
+  const { promise: cut, reject } = Promise.withResolvers<never>();
   // Before `work` adds its own listener: its error on an abort must not come first.
   scope.signal.addEventListener("abort", () => reject(scope.signal.reason), { once: true });
   scope.abortAfter(clock, ms, () =>
     "what" in deadline ? exceeded(deadline.what, Math.round(ms)) : deadline.timeoutError(),
   );
   try {
-    work(scope.signal).then(resolve, reject);
-    return await promise;
+    return await Promise.race([work(scope.signal), cut]);
   } finally {
     scope.close();
   }

@@ -20,7 +20,7 @@ export class Notify {
     for (const wake of waiters) wake();
   }
 
-  /** Calls `wake` at the next `notify`, unless the returned function is called before. */
+  /** Calls `wake` at the next `notify`, unless the returned function is called first. */
   once(wake: () => void): () => void {
     this.#waiters.add(wake);
     return () => void this.#waiters.delete(wake);
