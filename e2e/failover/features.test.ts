@@ -77,6 +77,27 @@ test.each(Object.entries(features))(
   },
 );
 
+/** Kills each primary but the first as soon as it has acknowledged a row. */
+async function loseEachAfterPromotion(members: readonly MemberProcess[]): Promise<void> {
+  const left = new Set(members);
+  let acknowledged = 0;
+  while (left.size > 0) {
+    const most = acknowledged + (left.size === members.length ? ROWS : 0);
+    const primary = await until(
+      `a member acknowledges row ${most + 1}`,
+      () => [...left].find((member) => progressOf(member).acknowledged > most),
+      { details: () => [...left].map(({ output }) => output.slice(-2000)).join("\n\n") },
+    );
+    primary.signal("SIGKILL");
+    await primary.ended;
+    expect(progressOf(primary).opens.at(-1)).toBeGreaterThanOrEqual(acknowledged);
+    // Its first writes did not wait for a checkpoint.
+    if (left.size < members.length) expect(primary.output).not.toMatch(/went from MANIFEST/);
+    ({ acknowledged } = progressOf(primary));
+    left.delete(primary);
+  }
+}
+
 test.each([
   "--cfs=3 --track-wals",
   "--cfs=3 --no-flush-on-open --wal-compression",
@@ -94,23 +115,21 @@ test.each([
         `exec ${master} write ${member.database} --barrier=$METAMASTER_URL/v1/barrier --group=20 --rate=600 ${flags}`,
       );
     for (const member of members) start(member);
-    const left = new Set(members);
-    let acknowledged = 0;
-    while (left.size > 0) {
-      const most = acknowledged + (left.size === members.length ? ROWS : 0);
-      const primary = await until(
-        `a member acknowledges row ${most + 1} (${flags})`,
-        () => [...left].find((member) => progressOf(member).acknowledged > most),
-        { details: () => [...left].map(({ output }) => output.slice(-2000)).join("\n\n") },
-      );
-      primary.signal("SIGKILL");
-      await primary.ended;
-      expect(progressOf(primary).opens.at(-1)).toBeGreaterThanOrEqual(acknowledged);
-      // Its first writes did not wait for a checkpoint.
-      if (left.size < members.length) expect(primary.output).not.toMatch(/went from MANIFEST/);
-      ({ acknowledged } = progressOf(primary));
-      left.delete(primary);
-    }
+    await loseEachAfterPromotion(members);
+  },
+);
+
+test.each([
+  ["9.7", "OnSync"],
+  ["10.5", "Async"],
+])(
+  "with RocksDB %s in Node.js, rows are durable right after a promotion",
+  async (version, durability) => {
+    const master = new URL("binding-master.ts", import.meta.url).pathname;
+    const more = `durability: ${durability}`;
+    const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name, { more }));
+    for (const member of members) member.start(process.execPath, master, version, member.database);
+    await loseEachAfterPromotion(members);
   },
 );
 
