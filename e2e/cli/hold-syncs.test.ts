@@ -9,6 +9,7 @@ import {
   readFileSync,
   readlinkSync,
   rmSync,
+  writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
@@ -17,6 +18,7 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { LibraryServer } from "../../sidecar/src/durability/library-server.ts";
 import { pathOfOpenFile } from "../../sidecar/src/durability/open-file.ts";
+import { onPath } from "../tools/apt.ts";
 import { until } from "../tools/wait.ts";
 
 const UNPRIVILEGED = 65534;
@@ -26,19 +28,28 @@ let directory: string;
 let stop: AbortController;
 let running: Promise<void>;
 /** The program's processes. */
-let group: number;
+let group = 0;
 /** What the program asks, and how to let it continue. */
 let questions: { readonly question: string; readonly confirm: () => void }[];
+
+const run = promisify(execFile);
+
+/** Builds `DIR/program`, and returns its path. */
+async function compile(compiler: string, ...flags: string[]): Promise<string> {
+  const program = join(directory, "program");
+  await run(compiler, [...flags, "-pthread", "-o", program, resolve("e2e/cli/syncing-program.c")]);
+  return program;
+}
 
 beforeEach(async () => {
   directory = mkdtempSync(join(tmpdir(), "mm-syncs-"));
   mkdirSync(join(directory, "db"));
   for (const path of [directory, join(directory, "db")]) chmodSync(path, 0o777);
-  copyFileSync(resolve("dist/sidecar/app/hold"), join(directory, "hold"));
-  const source = resolve("e2e/cli/syncing-program.c");
-  const program = join(directory, "program");
-  await promisify(execFile)("cc", ["-static", "-pthread", "-o", program, source]);
+  for (const name of ["hold", "sync-barrier.so"])
+    copyFileSync(resolve("dist/sidecar/app", name), join(directory, name));
+  await compile("cc", "-static");
   questions = [];
+  group = 0;
   stop = new AbortController();
   const server = new LibraryServer(join(directory, "sync.sock"), {
     logger: silent,
@@ -50,6 +61,8 @@ beforeEach(async () => {
 });
 
 function signalGroup(signal: NodeJS.Signals): void {
+  // 0 would be the group of the tests.
+  if (group === 0) return;
   try {
     process.kill(-group, signal);
   } catch {
@@ -177,4 +190,61 @@ test("if the kernel refuses, the program starts and the sidecar learns why", asy
   await asked(3);
   for (const { confirm } of questions) confirm();
   expect(await ended).toEqual({ exit: 0, output: "synced\n" });
+});
+
+/** The program syncs a WAL in two processes. */
+const SYNC_WAL = ["DIR/program", "1", "DIR/db/000012.log"];
+
+async function expectHeldSyncs(ended: ReturnType<typeof start>): Promise<void> {
+  await asked(2);
+  for (const { question, confirm } of questions) {
+    expect(question).toBe(join(directory, "db/000012.log"));
+    confirm();
+  }
+  expect(await ended).toEqual({ exit: 0, output: "synced\n" });
+}
+
+test.each([
+  ["glibc", "cc"],
+  ["musl", "musl-gcc"],
+])("the syncs of a program that is dynamically linked with %s wait", async (_, compiler) => {
+  if (!isRoot && onPath(compiler) === undefined) return;
+  await compile(compiler);
+  await expectHeldSyncs(start(...SYNC_WAL));
+});
+
+test("the libraries that an image preloads stay", async () => {
+  const { output } = await startAs({}, ["printenv", "LD_PRELOAD"], ["env", "LD_PRELOAD=libm.so.6"]);
+  expect(output).toBe(`${directory}/sync-barrier.so:libm.so.6\n`);
+});
+
+/** Starts the program without privileges, in a mount namespace with an /etc of its own. */
+function startWithPreloadFile(): ReturnType<typeof start> {
+  const etc = join(directory, "etc");
+  mkdirSync(etc);
+  writeFileSync(join(etc, "ld.so.preload"), `${directory}/sync-barrier.so\n`);
+  const user = `--reuid=${UNPRIVILEGED} --regid=${UNPRIVILEGED} --clear-groups`;
+  const script = `mount --bind "$0" /etc && exec setpriv ${user} "$@"`;
+  return startAs({}, SYNC_WAL, ["unshare", "--mount", "sh", "-c", script, etc]);
+}
+
+test("with /etc/ld.so.preload, the syncs of a program with file capabilities wait", async () => {
+  if (!isRoot) return;
+  await run(onPath("setcap") ?? "setcap", ["cap_net_bind_service=ep", await compile("cc")]);
+  // It ignores LD_PRELOAD.
+  expect(await start(...SYNC_WAL)).toEqual({ exit: 0, output: "synced\n" });
+  await expectHeldSyncs(startWithPreloadFile());
+});
+
+test("a setuid program doesn't connect to a socket that its caller names", async () => {
+  if (!isRoot) return;
+  chmodSync(await compile("cc"), 0o4755);
+  expect(await startWithPreloadFile()).toEqual({ exit: 0, output: "synced\n" });
+  expect(questions).toEqual([]);
+});
+
+test("a directory with a name longer than any path doesn't crash the program", async () => {
+  await compile("cc");
+  const setting = `METAMASTER_SYNC=DIR/sync.sock\n/${"x".repeat(50_000)}`;
+  expect(await start("env", setting, ...SYNC_WAL)).toEqual({ exit: 0, output: "synced\n" });
 });

@@ -54,7 +54,14 @@ export async function writeImages(images: readonly Image[], tar: string): Promis
 /** Returns the digest of the layer. */
 async function writeLayer(folder: string, tar: string): Promise<string> {
   const plain = ["--numeric-owner", "--owner=0", "--group=0", "--sort=name", "--mtime=@0"];
-  await run("tar", [...plain, "-C", folder, "-cf", tar, "."], { timeout: TAR_MS_MAX });
+  const capabilities = [
+    "--xattrs",
+    "--xattrs-include=security.capability",
+    "--pax-option=delete=atime,delete=ctime",
+  ];
+  await run("tar", [...plain, ...capabilities, "-C", folder, "-cf", tar, "."], {
+    timeout: TAR_MS_MAX,
+  });
   const hash = createHash("sha256");
   await pipeline(createReadStream(tar), hash);
   return `sha256:${hash.digest("hex")}`;

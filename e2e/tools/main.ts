@@ -1,18 +1,21 @@
 /**
- * Installs the programs that the tests need: object stores, the tools of RocksDB, MariaDB and
- * openssl. Tests whose program is missing are skipped. Under CI=true that is an error.
+ * Installs the programs that the tests need: object stores, the tools of RocksDB, MariaDB and a few
+ * small tools. Tests whose program is missing are skipped. Under CI=true that is an error.
  */
 import { aptInstall, onPath } from "./apt.ts";
 import { installMariadb } from "../failover/mariadb.ts";
 import { rocksdbTools } from "../rocksdb/rocksdb-tools.ts";
 import { buildServers } from "../servers/build-servers.ts";
 
+/** The Debian package of each program. */
+const PACKAGES = { openssl: "openssl", "musl-gcc": "musl-tools", setcap: "libcap2-bin" };
+
 const problems = await buildServers((line) => console.log(line));
 const found = await rocksdbTools();
 if ("missing" in found) problems.push(found.missing);
-if (onPath("openssl") === undefined) {
-  const problem = await aptInstall(["openssl"]);
-  if (problem !== undefined) problems.push(`openssl, for certificates: ${problem}`);
+for (const [program, name] of Object.entries(PACKAGES)) {
+  const problem = onPath(program) === undefined ? await aptInstall([name]) : undefined;
+  if (problem !== undefined) problems.push(`${program}: ${problem}`);
 }
 await installMariadb().catch((error: unknown) => problems.push(`MariaDB: ${String(error)}`));
 for (const problem of problems) console.log(`skipped: ${problem}`);

@@ -83,6 +83,8 @@ static void read_directories(char *value) {
   char *end = value;
   for (; *end; end++)
     if (*end == '\n') *end = 0;
+  for (const char *line = value; line < end; line += length(line) + 1)
+    if (length(line) >= PATH_BYTES) return;
   if (!set_address(&syncs, value)) return;
   directories = value + length(value) + 1;
   directories_end = end;

@@ -9,6 +9,7 @@
  *
  * It asks the sidecar at `hold.sock`, next to this program. A question is a PID or a kind of probe.
  */
+#define _GNU_SOURCE
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -19,6 +20,7 @@
 
 enum { USAGE_ERROR = 64, NOT_FOUND = 127 };
 #define EXIT_WITH_SUCCESS '0'
+#define LIBRARY "/sync-barrier.so"
 
 /* hold-syncs.c */
 void hold_syncs(const char *command);
@@ -52,6 +54,22 @@ static char wait_for_answer(const char *program, const char *question) {
   return answer;
 }
 
+/*
+ * `durability: OnSync`: adds the library next to this program to LD_PRELOAD. If the operator set the
+ * variable, it would replace the image's value, which it doesn't know.
+ */
+static void preload_library(const char *program) {
+  const char *name = strrchr(program, '/'), *others = getenv("LD_PRELOAD");
+  char *value;
+  if (!name || !getenv("METAMASTER_SYNC") || (others && strstr(others, LIBRARY))) return;
+  if (asprintf(&value, "%.*s" LIBRARY "%s%s", (int)(name - program), program, others ? ":" : "",
+               others ? others : "") < 0 ||
+      setenv("LD_PRELOAD", value, 1) < 0) {
+    perror(program);
+    exit(1);
+  }
+}
+
 int main(int count, char **arguments) {
   char pid[24];
   if (count < 3) {
@@ -64,7 +82,10 @@ int main(int count, char **arguments) {
   if (!is_free &&
       wait_for_answer(arguments[0], is_master ? pid : arguments[1]) == EXIT_WITH_SUCCESS)
     return 0;
-  if (is_master || is_free) hold_syncs(arguments[2]);
+  if (is_master || is_free) {
+    preload_library(arguments[0]);
+    hold_syncs(arguments[2]);
+  }
   execvp(arguments[2], arguments + 2);
   perror(arguments[2]);
   return NOT_FOUND;

@@ -24,14 +24,15 @@ extern int *__errno_location(void);
 
 static struct sockaddr_un starts = {.sun_family = AF_UNIX};
 
-/*
- * Empties METAMASTER_HOLD in this process, and so in all that it starts. /proc/self/stat has the
- * address of the environment, because libc may not have `environ` yet.
- */
-static void forget_hold(void) {
+struct range {
+  char *start, *end;
+};
+
+/* The environment's address is from /proc, because libc may not have `environ` yet. */
+static struct range find_environment(void) {
   char text[2048];
   const long file = CALL(SYS_openat, AT_FDCWD, "/proc/self/stat", O_RDONLY | O_CLOEXEC, 0);
-  if (file < 0) return;
+  if (file < 0) return (struct range){0, 0};
   const long size = CALL(SYS_read, file, text, sizeof text - 1, 0);
   CALL(SYS_close, file, 0, 0, 0);
   const char *at = text + (size > 0 ? size : 0);
@@ -45,7 +46,13 @@ static void forget_hold(void) {
     else if (number >= ENVIRONMENT_START && *at >= '0' && *at <= '9')
       field[number - ENVIRONMENT_START] = field[number - ENVIRONMENT_START] * 10 + (*at - '0');
   }
-  for (char *line = (char *)field[0]; line < (char *)field[1]; line += length(line) + 1) {
+  return (struct range){(char *)field[0], (char *)field[1]};
+}
+
+/* Empties METAMASTER_HOLD in this process, and so in all that it starts. */
+static void forget_hold(void) {
+  const struct range environment = find_environment();
+  for (char *line = environment.start; line < environment.end; line += length(line) + 1) {
     const char *value = after(line, "METAMASTER_HOLD=");
     if (value) {
       line[value - line] = 0;
@@ -61,15 +68,33 @@ static void wait_for_start(void) {
   forget_hold();
 }
 
-/* From /proc, because libc may not have `environ` yet, and the program may change it later. */
+/* The program may change its environment later. Returns the number of bytes. */
+static long copy_environment(char copy[ENVIRONMENT_BYTES]) {
+  const long file = CALL(SYS_openat, AT_FDCWD, "/proc/self/environ", O_RDONLY | O_CLOEXEC, 0);
+  long size = 0, got;
+  if (file >= 0) {
+    while ((got = CALL(SYS_read, file, copy + size, ENVIRONMENT_BYTES - 1 - size, 0)) > 0)
+      size += got;
+    CALL(SYS_close, file, 0, 0, 0);
+    return size;
+  }
+  /* A program with file capabilities may not open this file. */
+  const struct range environment = find_environment();
+  for (const char *at = environment.start; at < environment.end && size < ENVIRONMENT_BYTES - 1;)
+    copy[size++] = *at++;
+  return size;
+}
+
+/* /etc/ld.so.preload also loads the library into `su`, which must not trust its environment. */
+static int is_setuid(void) {
+  return CALL(SYS_getuid, 0, 0, 0, 0) != CALL(SYS_geteuid, 0, 0, 0, 0) ||
+         CALL(SYS_getgid, 0, 0, 0, 0) != CALL(SYS_getegid, 0, 0, 0, 0);
+}
+
 __attribute__((constructor)) static void on_load(void) {
   static char environment[ENVIRONMENT_BYTES];
-  const long file = CALL(SYS_openat, AT_FDCWD, "/proc/self/environ", O_RDONLY | O_CLOEXEC, 0);
-  if (file < 0) return;
-  long size = 0, got;
-  while ((got = CALL(SYS_read, file, environment + size, ENVIRONMENT_BYTES - 1 - size, 0)) > 0)
-    size += got;
-  CALL(SYS_close, file, 0, 0, 0);
+  if (is_setuid()) return;
+  const long size = copy_environment(environment);
   for (char *line = environment, *next; line < environment + size; line = next) {
     next = line + length(line) + 1;
     const char *directories_value = after(line, "METAMASTER_SYNC=");

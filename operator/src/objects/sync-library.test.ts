@@ -50,3 +50,15 @@ test("what the user preloads stays, also if the value comes from elsewhere", () 
     ]);
   }
 });
+
+test.each(["HoldStart", "HoldProcess"])(
+  "with a command and %s, the image's LD_PRELOAD stays",
+  (gate) => {
+    const template = { spec: { containers: [{ name: "master", image: "m", command: ["serve"] }] } };
+    const cluster = testCluster({ durability: "OnSync", template, gate });
+    const { spec } = podTemplate(cluster, { image: "i", restartedAt: undefined });
+    const { command, env = [] } = (spec as V1PodSpec).containers[0]!;
+    expect(command?.[0]).toBe("/run/metamaster-sync/hold");
+    expect(env.map(({ name }) => name)).toEqual(["METAMASTER_SYNC", "METAMASTER_URL"]);
+  },
+);

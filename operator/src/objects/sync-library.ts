@@ -41,17 +41,18 @@ export function syncDirectory(spec: Spec): string | undefined {
 /** The master's variables with the library. Keeps the libraries that the user preloads. */
 export function withSyncLibrary(spec: Spec, container: V1Container): readonly V1EnvVar[] {
   const env = container.env ?? [];
-  const isHeld = spec.gate === "HoldProcess" && !hasCommand(container);
-  if (spec.durability !== "OnSync" && !isHeld) return env;
+  const sync =
+    spec.durability === "OnSync" ? [{ name: "METAMASTER_SYNC", value: syncSetting(spec) }] : [];
+  // `hold` preloads the library itself, and also keeps the libraries that the image preloads.
+  if (!isShared(spec) || hasCommand(container)) return [...env, ...sync];
+  const isHeld = spec.gate === "HoldProcess";
   const library = `${DIRECTORY}/sync-barrier.so`;
   const preloaded = env.find(({ name }) => name === PRELOAD);
   return [
     ...env.filter((each) => each !== preloaded),
     ...(preloaded === undefined ? [] : [{ ...preloaded, name: USER_PRELOAD }]),
     { name: PRELOAD, value: preloaded === undefined ? library : `${library}:$(${USER_PRELOAD})` },
-    ...(spec.durability === "OnSync"
-      ? [{ name: "METAMASTER_SYNC", value: syncSetting(spec) }]
-      : []),
+    ...sync,
     ...(isHeld ? [{ name: "METAMASTER_HOLD", value: `${DIRECTORY}/hold.sock` }] : []),
   ];
 }

@@ -8,7 +8,7 @@ type Value = ConditionValue<"AcknowledgedWritesDurable">;
 /** What the sidecar reports if the setting is in force, but doesn't protect the master. */
 const PROBLEMS = {
   LibraryNotLoaded:
-    "its syncs don't reach the sidecar. If the master is statically linked, set the container's command to the program itself. If it is dynamically linked, make sure that its start script keeps LD_PRELOAD. If neither helps, set spec.durability to OnReply.",
+    "its syncs don't reach the sidecar. If the master is statically linked, set the container's command to the program itself. If it is dynamically linked, make sure that its start script keeps LD_PRELOAD. If it has file capabilities, list the library in /etc/ld.so.preload. If nothing helps, set spec.durability to OnReply.",
   SeccompRefused:
     "it is statically linked, and its node doesn't let the sidecar hold its syncs. That needs Linux 5.19 and the seccomp profile RuntimeDefault. Otherwise set spec.durability to OnReply.",
   NeverSyncs: "it doesn't sync its writes. Set spec.durability to OnReply.",
@@ -47,7 +47,7 @@ function valueOf(name: string, reported: string): Value {
       return { status: "True", reason: reported, message };
     }
     case "OnSync": {
-      const message = `The master of ${name} syncs its writes, and each sync waits until they are in the bucket.`;
+      const message = `Each sync of the master of ${name} waits until its writes are in the bucket.`;
       return { status: "True", reason: reported, message };
     }
     case "NoSyncYet":
