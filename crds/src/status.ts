@@ -55,7 +55,7 @@ export const conditionReasons = {
     OnSync:
       "Each fsync of the master returns only when everything that it has written is in the bucket.",
     LibraryNotLoaded:
-      "The master's syncs don't reach the sidecar: the master was started without LD_PRELOAD, or is statically linked and not the container's `command`. The message says what to do.",
+      "The master's syncs don't reach the sidecar: the master was started without LD_PRELOAD, has file capabilities, or is statically linked and not the container's `command`. The message says what to do.",
     SeccompRefused:
       "The master is statically linked, and its node doesn't let the sidecar hold its syncs. That needs Linux 5.19. Use `OnReply`.",
     NoSyncYet: "The master has written since its start, but synced no write yet.",

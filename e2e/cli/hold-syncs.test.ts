@@ -1,4 +1,4 @@
-import { execFile, spawn } from "node:child_process";
+import { execFile, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import {
   chmodSync,
@@ -204,14 +204,19 @@ async function expectHeldSyncs(ended: ReturnType<typeof start>): Promise<void> {
   expect(await ended).toEqual({ exit: 0, output: "synced\n" });
 }
 
-test.each([
-  ["glibc", "cc"],
-  ["musl", "musl-gcc"],
-])("the syncs of a program that is dynamically linked with %s wait", async (_, compiler) => {
-  if (!isRoot && onPath(compiler) === undefined) return;
-  await compile(compiler);
-  await expectHeldSyncs(start(...SYNC_WAL));
-});
+/** CI skips nothing. */
+const testIf = (canRun: boolean): typeof test.skip =>
+  canRun || process.env["CI"] === "true" ? test : test.skip;
+const testWithMounts = testIf(
+  onPath("setcap") !== undefined && spawnSync("unshare", ["--mount", "true"]).status === 0,
+);
+
+for (const [libc, compiler] of Object.entries({ glibc: "cc", musl: "musl-gcc" })) {
+  testIf(onPath(compiler) !== undefined)(`the syncs of a program with ${libc} wait`, async () => {
+    await compile(compiler);
+    await expectHeldSyncs(start(...SYNC_WAL));
+  });
+}
 
 test("the libraries that an image preloads stay", async () => {
   const { output } = await startAs({}, ["printenv", "LD_PRELOAD"], ["env", "LD_PRELOAD=libm.so.6"]);
@@ -228,16 +233,17 @@ function startWithPreloadFile(): ReturnType<typeof start> {
   return startAs({}, SYNC_WAL, ["unshare", "--mount", "sh", "-c", script, etc]);
 }
 
-test("with /etc/ld.so.preload, the syncs of a program with file capabilities wait", async () => {
-  if (!isRoot) return;
-  await run(onPath("setcap") ?? "setcap", ["cap_net_bind_service=ep", await compile("cc")]);
-  // It ignores LD_PRELOAD.
-  expect(await start(...SYNC_WAL)).toEqual({ exit: 0, output: "synced\n" });
-  await expectHeldSyncs(startWithPreloadFile());
-});
+testWithMounts(
+  "with /etc/ld.so.preload, the syncs of a program with file capabilities wait",
+  async () => {
+    await run(onPath("setcap") ?? "setcap", ["cap_net_bind_service=ep", await compile("cc")]);
+    // It ignores LD_PRELOAD.
+    expect(await start(...SYNC_WAL)).toEqual({ exit: 0, output: "synced\n" });
+    await expectHeldSyncs(startWithPreloadFile());
+  },
+);
 
-test("a setuid program doesn't connect to a socket that its caller names", async () => {
-  if (!isRoot) return;
+testWithMounts("a setuid program doesn't connect to a socket that its caller names", async () => {
   chmodSync(await compile("cc"), 0o4755);
   expect(await startWithPreloadFile()).toEqual({ exit: 0, output: "synced\n" });
   expect(questions).toEqual([]);

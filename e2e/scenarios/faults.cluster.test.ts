@@ -356,43 +356,36 @@ scenario.concurrent("with OnSync, the writes of a static program are durable, to
   await fixed.delete();
 });
 
-scenario.concurrent(
-  "OnSync works with file capabilities, and keeps the image's LD_PRELOAD",
-  async () => {
-    await loadCapabilityImage(cluster);
-    const library = "/run/metamaster-sync/sync-barrier.so";
-    await cluster.kubectl([
-      "create",
-      "configmap",
-      "preload",
-      `--from-literal=libraries=${library}`,
-    ]);
-    const master = {
-      name: "master",
-      image: CAPABILITY_IMAGE,
-      imagePullPolicy: "Never",
-      command: ["/bin/start"],
-      args: ["write", "/data/meta", "--sync", "--rate=5"],
-      securityContext: {
-        allowPrivilegeEscalation: false,
-        capabilities: { drop: ["ALL"], add: ["NET_BIND_SERVICE"] },
-      },
-      volumeMounts: [{ name: "preload", mountPath: "/etc/ld.so.preload", subPath: "libraries" }],
-    };
-    const pod = {
-      securityContext: { runAsUser: 65532, fsGroup: 65532 },
-      containers: [master],
-      volumes: [{ name: "preload", configMap: { name: "preload" } }],
-    };
-    const spec = { durability: "OnSync", template: { spec: pod } };
-    const capable = await MetaCluster.create(cluster, store, "capable", { replicas: 1, spec });
-    await capable.apply();
-    await capable.untilCondition("AcknowledgedWritesDurable", "True OnSync");
-    const logs = await cluster.kubectl(["logs", "capable-0", "-c", "master"]);
-    expect(logs).toContain(`${library}:libm.so.6`);
-    await capable.delete();
-  },
-);
+scenario.concurrent("with OnSync, a master keeps its file capabilities", async () => {
+  await loadCapabilityImage(cluster);
+  const library = "/run/metamaster-sync/sync-barrier.so";
+  await cluster.kubectl(["create", "configmap", "preload", `--from-literal=libraries=${library}`]);
+  const master = {
+    name: "master",
+    image: CAPABILITY_IMAGE,
+    imagePullPolicy: "Never",
+    args: ["write", "/data/meta", "--sync", "--rate=5"],
+    securityContext: {
+      allowPrivilegeEscalation: false,
+      capabilities: { drop: ["ALL"], add: ["NET_BIND_SERVICE"] },
+    },
+    volumeMounts: [{ name: "preload", mountPath: "/etc/ld.so.preload", subPath: "libraries" }],
+  };
+  const pod = {
+    securityContext: { runAsUser: 65532, fsGroup: 65532 },
+    containers: [master],
+    volumes: [{ name: "preload", configMap: { name: "preload" } }],
+  };
+  const spec = { durability: "OnSync", template: { spec: pod } };
+  const capable = await MetaCluster.create(cluster, store, "capable", { replicas: 1, spec });
+  await capable.apply();
+  await capable.untilCondition("AcknowledgedWritesDurable", "True OnSync");
+  const show = ["sh", "-c", "grep CapEff /proc/$(pidof master)/status"];
+  const status = await cluster.kubectl(["exec", "capable-0", "-c", "master", "--", ...show]);
+  // Bit 10 is NET_BIND_SERVICE.
+  expect(status).toContain("0000000000000400");
+  await capable.delete();
+});
 
 scenario.concurrent("a cluster can start with the state of another one", async () => {
   const rows = await readRows(meta);

@@ -55,8 +55,8 @@ static char wait_for_answer(const char *program, const char *question) {
 }
 
 /*
- * `durability: OnSync`: adds the library next to this program to LD_PRELOAD. If the operator set the
- * variable, it would replace the image's value, which it doesn't know.
+ * `durability: OnSync`: adds the library next to this program to LD_PRELOAD. The operator can't
+ * extend this variable, because it doesn't know the image's value.
  */
 static void preload_library(const char *program) {
   const char *name = strrchr(program, '/'), *others = getenv("LD_PRELOAD");

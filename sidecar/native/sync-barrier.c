@@ -78,7 +78,7 @@ static long copy_environment(char copy[ENVIRONMENT_BYTES]) {
     CALL(SYS_close, file, 0, 0, 0);
     return size;
   }
-  /* A program with file capabilities may not open this file. */
+  /* A program with file capabilities can't open /proc/self/environ. */
   const struct range environment = find_environment();
   for (const char *at = environment.start; at < environment.end && size < ENVIRONMENT_BYTES - 1;)
     copy[size++] = *at++;
