@@ -88,6 +88,23 @@ function testFaults(name: ServerName): void {
       expect(proxy.hits).toBe(1);
     });
 
+    test.each([
+      "",
+      "<html><body>Maintenance</body></html>",
+      "<Error><Code>InternalError</Code></Error>\n",
+      '{"status":"maintenance"}',
+    ])("status 200 with %j confirms no put, and is no empty listing", async (body) => {
+      await bucket.putIfAbsent(`confirmed/${body.length}`, text("x"), {});
+      await proxy.set({ kind: "answer", status: 200, body });
+      const errors = [
+        await failure(bucket.putIfAbsent("unconfirmed", text("x"), {})),
+        await failure(bucket.putIfAbsent("unconfirmed", text("x"), {})),
+        await failure(bucket.put("unconfirmed", bytesSource(text("x")), {})),
+      ];
+      expect(errors.map(({ kind }) => kind)).toEqual(["transient", "transient", "transient"]);
+      await failure(bucket.list("confirmed/", {}));
+    });
+
     test("retries succeed after lost responses and resets, and each is reported", async () => {
       await proxy.set({ kind: "dropAnswer" }, 2);
       expect(await retryingBucket.putIfAbsent("lost/2", text("mine"), {})).toBe("exists");

@@ -4,7 +4,7 @@ import type { ListPage } from "./bucket.ts";
 import type { Download } from "./download.ts";
 import type { GcsAuth } from "./gcs-auth.ts";
 import type { HttpRequest, HttpTransport } from "../base/http-transport.ts";
-import type { StoreFailure } from "./store-errors.ts";
+import { UnexpectedResponse, type StoreFailure } from "./store-errors.ts";
 
 /** An error response of GCS. gcs-bucket.ts converts it into a MetaMasterError. */
 export class GcsFailure extends Error {
@@ -55,7 +55,8 @@ export class GcsApi {
       `--${boundary}\r\ncontent-type: application/octet-stream\r\n\r\n`;
     const parts = [Buffer.from(head), body, Buffer.from(`\r\n--${boundary}--\r\n`)];
     const headers = { "content-type": `multipart/related; boundary=${boundary}` };
-    await this.#json({ method: "POST", url, headers, body: parts, signal });
+    const created = await this.#json({ method: "POST", url, headers, body: parts, signal });
+    if (at(created, "name") !== key) throw new UnexpectedResponse("doesn't name the object");
   }
 
   /** Starts a resumable upload and returns the URL of its session. */
@@ -148,9 +149,10 @@ export class GcsApi {
     const url = new URL(`${this.#auth.endpoint}/storage/v1/b/${this.#bucket}/o`);
     url.searchParams.set("prefix", prefix);
     url.searchParams.set("maxResults", String(limit));
-    url.searchParams.set("fields", "items(name,size,timeCreated),nextPageToken");
+    url.searchParams.set("fields", "kind,items(name,size,timeCreated),nextPageToken");
     if (startOffset !== undefined) url.searchParams.set("startOffset", startOffset);
     const answer = await this.#json({ method: "GET", url, headers: {}, signal });
+    if (at(answer, "kind") !== "storage#objects") throw new UnexpectedResponse("is not a listing");
     const items: unknown = at(answer, "items") ?? [];
     if (!Array.isArray(items)) throw new GcsFailure(unexpectedAnswer("a listing without items"));
     const objects = items.map((item: unknown) => ({
@@ -245,7 +247,7 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch {
-    throw new GcsFailure(unexpectedAnswer(`invalid JSON: ${text.slice(0, 80)}`));
+    throw new UnexpectedResponse(`is not JSON: ${text.slice(0, 80)}`);
   }
 }
 

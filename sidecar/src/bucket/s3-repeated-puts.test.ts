@@ -39,7 +39,9 @@ const server = http.createServer((request, response) => {
     const status = statuses.shift() ?? 200;
     const date = new Date(new SystemClock().wallMs() + storeAheadMs).toUTCString();
     if (status !== 0)
-      response.writeHead(status, { date, "content-length": responseBody.length }).end(responseBody);
+      response
+        .writeHead(status, { date, etag: "1", "content-length": responseBody.length })
+        .end(responseBody);
   });
 });
 
@@ -127,9 +129,16 @@ test("reading a refusal needs no credentials", async () => {
 
 test("an error in a response with status 200 is an error", async () => {
   await put("log/1", "one");
-  responseBody = "<Error><Code>InternalError</Code></Error>";
-  await expect(put("log/2", "two")).rejects.toMatchObject({ name: "InternalError" });
-  expect(received).toHaveLength(2);
+  responseBody = "<Error><Code>InternalError</Code></Error>\n";
+  // The first one is repeated, and the second one takes all steps of the SDK.
+  for (let attempt = 0; attempt < 2; attempt++)
+    await expect(put("log/2", "two")).rejects.toThrow("InternalError");
+  expect(received).toHaveLength(3);
+});
+
+test("an upload in parts fails if an error follows status 200", async () => {
+  responseBody = "<Error><Code>InternalError</Code></Error>\n";
+  await expect(api.completeUpload({ key: "a", id: "1" }, ["1"], never)).rejects.toThrow("no ETag");
 });
 
 test("puts in a row use one connection, until the store refuses one", async () => {

@@ -1,5 +1,3 @@
-import { once } from "node:events";
-import type { IncomingMessage } from "node:http";
 import type {
   PutObjectCommand,
   PutObjectCommandInput,
@@ -7,6 +5,7 @@ import type {
   S3Client,
 } from "@aws-sdk/client-s3";
 import { isHttpRequest, setPayloadHash, type HttpRequest } from "./s3-request.ts";
+import { confirmPut, type HttpResponse } from "./s3-response.ts";
 
 /** Other keys look different in a URL. */
 const PLAIN_KEY = /^[\w./-]+$/;
@@ -15,11 +14,7 @@ const PLAIN_KEY = /^[\w./-]+$/;
 const ATTEMPT_HEADERS = ["amz-sdk-invocation-id", "amz-sdk-request"];
 
 interface Handled {
-  readonly response: {
-    readonly statusCode: number;
-    readonly headers: Readonly<Record<string, string>>;
-    readonly body: IncomingMessage;
-  };
+  readonly response: HttpResponse;
 }
 
 interface Step {
@@ -52,7 +47,7 @@ export interface RepeatedPut {
  * Sends `PutObject` again with another key and body. The SDK builds every request from scratch,
  * which takes up to 1 ms; a fast store answers within 2 to 4 ms. So a log entry starts from a copy
  * of an earlier request, and only the last steps of the SDK follow: it is signed with the current
- * credentials and sent. The SDK parses the response only if that isn't a plain success.
+ * credentials and sent. The SDK parses the response only if its status isn't 200.
  */
 export class RepeatedPuts {
   readonly #signals = new WeakMap<Uint8Array, AbortSignal>();
@@ -137,13 +132,11 @@ export class RepeatedPuts {
     if (abortSignal === undefined) return await parse(step);
     const handled: Handled = await this.#handle(request, { abortSignal });
     const { response } = handled;
-    // S3 can also report an error in the body of a response with status 200.
-    if (response.statusCode !== 200 || response.headers["content-length"] !== "0") {
+    if (response.statusCode !== 200) {
       this.#responses.set(body, handled);
       return await parse(step);
     }
-    // The connection is free for the next put only after the response has ended.
-    await once(response.body.resume(), "end");
+    await confirmPut(response);
     return { response, output: { $metadata: {} } };
   }
 }

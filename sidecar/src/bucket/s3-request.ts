@@ -1,5 +1,6 @@
 /** A request of the AWS SDK. */
 export interface HttpRequest {
+  readonly method: string;
   readonly protocol: string;
   readonly path: string;
   readonly headers: Record<string, string>;

@@ -1,4 +1,3 @@
-import type { IncomingMessage } from "node:http";
 import { Agent as HttpsAgent } from "node:https";
 import { Readable } from "node:stream";
 import type { ListObjectsV2CommandOutput, S3Client } from "@aws-sdk/client-s3";
@@ -13,7 +12,9 @@ import { renewingCredentials } from "./renewing-credentials.ts";
 import type { S3Api, S3Upload } from "./s3-api.ts";
 import { RepeatedPuts } from "./s3-repeated-puts.ts";
 import { isHttpRequest, setPayloadHash } from "./s3-request.ts";
+import { confirmPut, isHttpResponse } from "./s3-response.ts";
 import { S3Sha256 } from "./s3-sha256.ts";
+import { UnexpectedResponse } from "./store-errors.ts";
 
 export interface S3SdkOptions {
   readonly bucket: string;
@@ -76,6 +77,7 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<S3Api> {
   });
   client.middlewareStack.add(hashPayload(undefined), { step: "build" });
   endRefusedConnections(client);
+  confirmPuts(client);
   return new S3SdkApi(sdk, client, settings.bucket);
 }
 
@@ -98,7 +100,8 @@ function endRefusedConnections(client: S3Client): void {
       const result = await next(args);
       const { request } = args;
       if (
-        isRefusal(result.response) &&
+        isHttpResponse(result.response) &&
+        result.response.statusCode >= 400 &&
         isHttpRequest(request) &&
         request.body instanceof Uint8Array
       ) {
@@ -113,18 +116,24 @@ function endRefusedConnections(client: S3Client): void {
   );
 }
 
-function isRefusal(response: unknown): response is { readonly body: IncomingMessage } {
-  return (
-    typeof response === "object" &&
-    response !== null &&
-    "statusCode" in response &&
-    Number(response.statusCode) >= 400 &&
-    "body" in response &&
-    response.body instanceof http.IncomingMessage
+function confirmPuts(client: S3Client): void {
+  client.middlewareStack.add(
+    (next) => async (args) => {
+      const result = await next(args);
+      const { response } = result;
+      const isPut = isHttpRequest(args.request) && args.request.method === "PUT";
+      if (!isPut || !isHttpResponse(response) || response.statusCode >= 300) return result;
+      await confirmPut(response);
+      return { ...result, response: { ...response, body: Readable.from([]) } };
+    },
+    { step: "deserialize", priority: "low" },
   );
 }
 
-function objectsOf({ Contents: contents = [] }: ListObjectsV2CommandOutput): ListedObject[] {
+function objectsOf(listing: ListObjectsV2CommandOutput): ListedObject[] {
+  const { Contents: contents = [], IsTruncated: more, Name: bucket } = listing;
+  // To the SDK, any other document is an empty listing.
+  if (more === undefined && bucket === undefined) throw new UnexpectedResponse("is not a listing");
   return contents.map(({ Key = "", Size = 0, LastModified: modified }) => ({
     key: Key,
     size: Size,
@@ -280,7 +289,9 @@ class S3SdkApi implements S3Api {
       UploadId: id,
       MultipartUpload: { Parts: etags.map((etag, i) => ({ ETag: etag, PartNumber: i + 1 })) },
     });
-    await this.#client.send(command, { abortSignal: signal });
+    // S3 sends status 200 before it joins the parts, and an error later in the body.
+    const { ETag: etag } = await this.#client.send(command, { abortSignal: signal });
+    if (etag === undefined) throw new UnexpectedResponse("has no ETag");
   }
 
   async abortUpload({ key, id }: S3Upload, signal: AbortSignal): Promise<void> {

@@ -11,6 +11,17 @@ export interface StoreFailure {
   readonly requestId?: string | undefined;
 }
 
+/**
+ * A successful status without the rest of the store's confirmation. A proxy may have sent it, so
+ * the effect of the request is unknown, as without a response.
+ */
+export class UnexpectedResponse extends Error {
+  constructor(problem: string) {
+    super(`The response reports success, but ${problem}`);
+    this.name = "UnexpectedResponse";
+  }
+}
+
 const textMax = 500;
 /** Matches a code such as UNABLE_TO_VERIFY_LEAF_SIGNATURE, which no secret follows. */
 const errorCodePattern = /^[A-Z]+_[A-Z_]+: $/;
@@ -141,6 +152,13 @@ function withoutAnswer(code: string, message: string): Classification {
       "BucketTlsInvalid",
       "invalid",
       "Set `bucket.caFile` to the certificate of the store's CA, or correct `bucket.endpoint` (http or https, host name).",
+    ];
+  }
+  if (code === "UnexpectedResponse") {
+    return [
+      "BucketUnavailable",
+      "transient",
+      `${retried} If this persists, check \`bucket.endpoint\` and any proxy in front of the store.`,
     ];
   }
   if (code === "ENOTFOUND" || code === "EAI_AGAIN") {
