@@ -145,6 +145,17 @@ test("uses an older snapshot if one needs trimmed slots", async () => {
   expect(rowCount(await member.disk())).toBe(database.last);
 });
 
+test("reports a gap behind an older snapshot if the newer one needs a lost entry, too", async () => {
+  const { slot, bytes } = await withBases();
+  await database.put(7);
+  await primary.checkpoint();
+  await database.put(1);
+  await primary.barrier();
+  world.bucket.poke(snapshotKey(slot), bytes);
+  for (let lost = 1; lost <= slot + 1; lost++) await world.bucket.delete(logKey(lost), {});
+  expect(await codeOf(restored({ kind: "end" }))).toBe("LogGap");
+});
+
 test("restores a WAL from a base object and the log", async () => {
   const { slot, bytes } = await withBases();
   await database.put(7);

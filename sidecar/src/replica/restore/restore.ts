@@ -127,11 +127,7 @@ export async function replayFrom(
     checkNotBefore(target, image);
     return image;
   } catch (error) {
-    if (
-      base.image.position.slot < 0 &&
-      base.errorIfTrimmed !== undefined &&
-      hasCode(error, "TrimmedAway")
-    )
+    if (base.errorIfTrimmed !== undefined && hasCode(error, "TrimmedAway"))
       throw base.errorIfTrimmed;
     throw error;
   }
