@@ -383,7 +383,7 @@ static void connect_master(struct connection *c, int error) {
     error = errno;
     if (file >= 0) close(file);
   }
-  if (!is_refused) tell_error("Can't connect a client to the master, which must listen on its address", error);
+  if (!is_refused) tell_error("Can't connect a client to the master, which must listen on `proxy.master`", error);
   is_refused = 1;
   end_connection(c);
 }

@@ -73,6 +73,8 @@ describe("usage", () => {
     [["switchover", "--max-lag", "5MB"], "It must be a size like 64KiB"],
     [["checkpoint", "--timeout", "0"], "It must be 1 to 600 seconds"],
     [["run", "--listen", "8080", "true"], "give both --listen and --master-port"],
+    [["run", "--listen=80", "--listen=81"], "Give it only once."],
+    [["run", "--listen=127.0.0.1:0"], "It must be a port, or an address"],
     [["run", "--listen", "here"], "It must be a port, or an address"],
     [["run", "--master-port", "70000"], "It must be a port, 1 to 65535."],
     [["run", "--listen=80", "--master-port=81", "true"], "no effect without `durability: OnReply`"],

@@ -26,6 +26,15 @@ export function waitSeconds(text: string): number {
   return seconds;
 }
 
+/** For `--listen` and `--master-port`: commander would silently keep only the last value. */
+export function onePort<T>(parse: (text: string) => T): (text: string, previous?: T) => T {
+  return (text, previous) => {
+    if (previous !== undefined)
+      throw new InvalidArgumentError("Give it only once. The setting `proxy` takes several ports.");
+    return parse(text);
+  };
+}
+
 export function port(text: string): number {
   const value = wholeNumber(text);
   if (value < 1 || value > 65_535) throw new InvalidArgumentError("It must be a port, 1 to 65535.");
@@ -35,7 +44,7 @@ export function port(text: string): number {
 /** Returns `host:port`. A port alone stands for all addresses. */
 export function listenAddress(text: string): string {
   if (/^\d+$/.test(text)) return `${EVERYWHERE}:${port(text)}`;
-  if (parseListenAddress(text) === undefined)
+  if ((parseListenAddress(text)?.port ?? 0) === 0)
     throw new InvalidArgumentError("It must be a port, or an address like 10.0.0.1:8080.");
   return text;
 }

@@ -12,6 +12,7 @@ import {
   count,
   databaseSequence,
   listenAddress,
+  onePort,
   port,
   size,
   time,
@@ -97,9 +98,9 @@ function addRun(program: Command, invoke: Invoke, signals: RunSignals): void {
     .option(
       "--listen <address>",
       "with durability OnReply: port or host:port for clients; replaces the setting proxy",
-      listenAddress,
+      onePort(listenAddress),
     )
-    .option("--master-port <port>", "with --listen: port of the master on 127.0.0.1", port)
+    .option("--master-port <port>", "with --listen: port of the master on 127.0.0.1", onePort(port))
     .action((command: string[], options: RunOptions, run: Command) =>
       invoke(withProxy(options, run), async (context) =>
         (await commands.run()).runCommand(context, command, signals),

@@ -99,8 +99,8 @@ function durabilityIssues({ durability, proxy }: Config): PlainIssue[] {
 }
 
 function isReachedAt(listen: Address, { host, port }: Address): boolean {
-  const isEverywhere = [EVERYWHERE, "0.0.0.0", "::"].includes(listen.host);
-  return listen.port === port && (listen.host === host || (isEverywhere && isLoopback(host)));
+  const coversLoopback = [EVERYWHERE, "0.0.0.0", "::", "localhost"].includes(listen.host);
+  return listen.port === port && (listen.host === host || (coversLoopback && isLoopback(host)));
 }
 
 function extraFileIssues({ extraFiles }: Config): PlainIssue[] {

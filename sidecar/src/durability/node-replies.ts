@@ -116,7 +116,7 @@ export class NodeReplies implements ReplyHolder {
     this.#isRefused = true;
     this.#deps.logger.warn(
       { err: error },
-      `Can't connect a client to the master, which must listen on its address: ${error.message}`,
+      `Can't connect a client to the master, which must listen on \`proxy.master\`: ${error.message}`,
     );
   }
 }

@@ -20,7 +20,7 @@ const KEEP_ALIVE_MS = 60_000;
 const SETTLE_MS = 50;
 
 const LISTEN_HINT =
-  "Set `proxy.listen` to a free port of this machine. The master needs another one, `proxy.master`.";
+  "Set `proxy.listen` (--listen) to a free port of this machine. The master needs another one, `proxy.master`.";
 const listenTexts = { inUse: LISTEN_HINT, code: "ProxyAddressInvalid", invalid: LISTEN_HINT };
 const UNKNOWN: Standstill = { files: [], leadershipMs: 0 };
 
