@@ -79,8 +79,12 @@ export class SqlConnection {
   readonly #client: ChildProcessByStdio<Writable, Readable, null>;
   readonly #lines: AsyncIterator<string>;
 
-  constructor(usr: string, member: MemberProcess) {
-    const options = ["--no-defaults", "--user=root", `--socket=${socketOf(member)}`];
+  constructor(usr: string, server: MemberProcess | { host: string; port: number }) {
+    const target =
+      "host" in server
+        ? [`--host=${server.host}`, `--port=${server.port}`]
+        : [`--socket=${socketOf(server)}`];
+    const options = ["--no-defaults", "--user=root", ...target];
     this.#client = spawn(
       join(usr, "bin/mariadb"),
       [...options, "--batch", "--skip-column-names", "--unbuffered"],

@@ -76,6 +76,8 @@ export interface MetaClusterOptions {
   readonly masterImage?: string;
   /** Additional fields of the master's container. */
   readonly master?: object;
+  /** Additional fields of the pod's spec. */
+  readonly pod?: object;
   /** The master doesn't call the barrier. */
   readonly unmodified?: boolean;
   /** A module that the master loads before it starts. */
@@ -231,6 +233,7 @@ export class MetaCluster {
           spec: {
             securityContext: security,
             containers: [master],
+            ...this.#options.pod,
           },
         },
         databases: [{ name: "meta", path: "meta" }],
