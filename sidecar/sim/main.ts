@@ -3,7 +3,7 @@ import { writeFileSync } from "node:fs";
 import { relative } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
-import type { PlantedBug } from "./bugs/planted-bug.ts";
+import { withoutBug } from "./bugs/planted-bug.ts";
 import { plantedBugs } from "./bugs/planted-bugs.ts";
 import { scenarios } from "./profile.ts";
 import { simulate, type Outcome } from "./simulation.ts";
@@ -87,14 +87,6 @@ async function runSeed(seed: number, print?: (line: string) => void): Promise<Ou
   } finally {
     process.off("unhandledRejection", onUnhandled);
   }
-}
-
-/** The profile that shows the bug, without the bug itself. */
-function withoutBug({ adjust, scenario: ownScenario }: PlantedBug): PlantedBug {
-  return {
-    ...(adjust === undefined ? {} : { adjust }),
-    ...(ownScenario === undefined ? {} : { scenario: ownScenario }),
-  };
 }
 
 function describe(error: unknown): string {

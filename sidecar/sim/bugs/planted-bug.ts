@@ -84,6 +84,14 @@ export interface PlantedBug {
 
 export const noBug: PlantedBug = {};
 
+/** The profile that shows the bug, without the bug itself. */
+export function withoutBug({ adjust, scenario }: PlantedBug): PlantedBug {
+  return {
+    ...(adjust === undefined ? {} : { adjust }),
+    ...(scenario === undefined ? {} : { scenario }),
+  };
+}
+
 /** A profile with only these faults and `onBucketLoss: Fence`. */
 export function onlyFaults(profile: Profile, faults: NonNullable<Profile["faults"]>): Profile {
   return { ...profile, onBucketLoss: "Fence", faultEveryMs: profile.leaseMs / 2, faults };

@@ -1,16 +1,21 @@
 import { describe, expect, test } from "@jest/globals";
 import { plantedBugs } from "./planted-bugs.ts";
-import type { PlantedBug } from "./planted-bug.ts";
+import { withoutBug } from "./planted-bug.ts";
 import { simulate, type Outcome } from "../simulation.ts";
 
-/** Every bug must be found within this many seeds, starting at `startOf` or 1. */
-const seedsMax = 12;
-/** The first seed that finds each bug. The seeds before it would take most of the time. */
+/** The rarest bugs show in one seed of 100, so 1,000 seeds miss them once in 20,000 tries. */
+const seedsMax = 1000;
+/** If a search needs more seeds, the test prints the one to put into `startOf`. */
+const seedsUsual = 12;
+/**
+ * The first seed that finds each bug. It only saves time: any change in the order of events gives
+ * each seed another run, and the search continues from here.
+ */
 const startOf: Readonly<Record<string, number>> = {
   appendWithoutPutIfAbsent: 2,
   claimBeforeConformanceCheck: 2,
   assumeOwnPut: 20,
-  continueEveryImage: 52,
+  continueEveryImage: 163,
   measureBinlogOnce: 6,
   trimClaims: 2,
   gracePeriodByWallClock: 2,
@@ -23,15 +28,15 @@ const startOf: Readonly<Record<string, number>> = {
   ignoreSuspensions: 4,
   skipFsync: 4,
   shipPartialRecords: 5,
-  updateLeaseUnconditionally: 14,
-  countLeaseFromResponse: 83,
+  updateLeaseUnconditionally: 81,
+  countLeaseFromResponse: 221,
   trustLeaseTimestamps: 34,
   unreachableMeansDead: 42,
   purgeWithoutLivenessCheck: 4,
   purgeWithoutSettling: 34,
   purgeIgnoresRetriedDeletes: 5,
   dropPreparedTransactions: 13,
-  shipBeforeCheckpointAfterReopen: 64,
+  shipBeforeCheckpointAfterReopen: 132,
 };
 
 async function firstFailure(name: string): Promise<Outcome | undefined> {
@@ -40,17 +45,12 @@ async function firstFailure(name: string): Promise<Outcome | undefined> {
   const start = startOf[name] ?? 1;
   for (let seed = start; seed < start + seedsMax; seed++) {
     const outcome = await simulate({ seed, bug: make() });
-    if (outcome.violation !== undefined) return outcome;
+    if (outcome.violation === undefined) continue;
+    if (seed - start >= seedsUsual)
+      process.stderr.write(`To find this bug sooner, set \`${name}: ${seed}\` in \`startOf\`.\n`);
+    return outcome;
   }
   return undefined;
-}
-
-/** The bug's profile without the bug. */
-function withoutBug({ adjust, scenario }: PlantedBug): PlantedBug {
-  return {
-    ...(adjust === undefined ? {} : { adjust }),
-    ...(scenario === undefined ? {} : { scenario }),
-  };
 }
 
 describe("the simulator finds the planted bug, and the same seed passes without it", () => {
@@ -65,7 +65,7 @@ describe("the simulator finds the planted bug, and the same seed passes without 
       });
       expect(violation).toBeUndefined();
     },
-    300_000,
+    900_000,
   );
 
   test("at least the eight that were asked for, and more", () => {
