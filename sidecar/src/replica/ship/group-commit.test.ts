@@ -15,11 +15,11 @@ interface Setup {
   readonly answer: () => void;
 }
 
-function setup(): Setup {
+function setup(putMs = PUT_MS): Setup {
   const clock = new ManualClock();
   const waiters = new SharedFlush<number>(clock);
   const commit = new GroupCommit(clock, waiters);
-  for (let i = 0; i < 100; i++) commit.putTook(PUT_MS);
+  for (let i = 0; i < 100; i++) commit.putTook(putMs);
   return {
     clock,
     waiters,
@@ -101,6 +101,18 @@ describe("group commit", () => {
     }
     expect(waited).toBeGreaterThan(1);
     expect(waited).toBeLessThan(10);
+  });
+
+  test("with a fast store, many callers get the time that their requests take", async () => {
+    const { commit, ask, answer, clock } = setup(2);
+    ask(64);
+    answer();
+    ask(1);
+    const gathered = commit.gather(never);
+    clock.advance(6);
+    expect(await settles(gathered)).toBe(false);
+    clock.advance(1);
+    expect(await settles(gathered)).toBe(true);
   });
 
   test("the wait ends with the epoch", async () => {
