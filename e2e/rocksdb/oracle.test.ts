@@ -134,6 +134,7 @@ suite("MANIFEST edits", () => {
     ["of flushes and compactions may wait", ["--cfs=3", "--write-buffer=65536"], undefined],
     ["of flushes with blob files may wait", ["--blob", "--write-buffer=65536"], undefined],
     ["of atomic flushes may wait", ["--atomic-flush", "--flush=400", "--cfs=3"], undefined],
+    ["of flushes with two-phase commit may wait", ["--2pc", "--write-buffer=65536"], undefined],
     ["of ingestions depend on the WAL", ["--ingest=200"], /ingestion or import/],
     [
       "of flushes with rows outside the WAL depend on it",

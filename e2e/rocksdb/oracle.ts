@@ -8,6 +8,7 @@ import { ManifestCursor } from "../../sidecar/src/formats/rocksdb/manifest-curso
 import { ManifestState } from "../../sidecar/src/formats/rocksdb/manifest-state.ts";
 import { recycledPadding } from "../../sidecar/src/formats/rocksdb/record-framing.ts";
 import { RecordReader } from "../../sidecar/src/formats/rocksdb/record-reader.ts";
+import { SequenceCounter } from "../../sidecar/src/formats/rocksdb/sequence-counter.ts";
 import { SequenceCoverage } from "../../sidecar/src/formats/rocksdb/sequence-coverage.ts";
 import { WalCursor, type WalFeed } from "../../sidecar/src/formats/rocksdb/wal-cursor.ts";
 import { walkBatch } from "../../sidecar/src/formats/rocksdb/write-batch.ts";
@@ -159,14 +160,13 @@ export async function classifyAll(
 ): Promise<{ deferrable: number; reasons: string[] }> {
   const { manifest, wals } = await databaseFiles(directory);
   const coverage = new SequenceCoverage();
-  for (const wal of wals) {
-    const { records } = new WalCursor({ fileNumber: walNumber(wal), file: wal }).feed(
-      await readFile(wal),
-    );
-    for (let index = 0; index < records.length; index++) {
-      if (records.count(index) > 0)
-        coverage.add(walNumber(wal), records.sequence(index), records.lastSequence(index));
-    }
+  const sequenceCounter = new SequenceCounter();
+  for (const file of wals) {
+    const fileNumber = walNumber(file);
+    const cursor = new WalCursor({ fileNumber, file, sequenceCounter });
+    const { records } = cursor.feed(await readFile(file));
+    for (let index = 0; index < records.length; index++)
+      coverage.add(fileNumber, records.sequence(index), records.lastSequence(index));
   }
   const state = new ManifestState(manifest);
   const reasons: string[] = [];

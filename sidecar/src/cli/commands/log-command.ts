@@ -131,9 +131,11 @@ function entryText({ header, operations, position, size }: ReadEntry): string {
 }
 
 function sequencesText(sequences: ReadEntry["header"]["sequences"]): string {
-  return sequences.length === 0
+  // A prepared transaction uses no numbers yet.
+  const used = sequences.filter(({ first, last }) => BigInt(first) <= BigInt(last));
+  return used.length === 0
     ? "-"
-    : sequences.map(({ database, first, last }) => `${database} ${first}-${last}`).join(", ");
+    : used.map(({ database, first, last }) => `${database} ${first}-${last}`).join(", ");
 }
 
 function operationText(operation: Operation): string {

@@ -1,24 +1,44 @@
-import { BATCH_HEADER_BYTES, batchLayouts } from "./batch-layouts.ts";
+import { BATCH_HEADER_BYTES, batchLayouts, type BatchRecordKind } from "./batch-layouts.ts";
 
 const STRINGS = 3;
 const FAMILY = 4;
 const BLOB = 8;
+const COUNTED = 16;
 const UNKNOWN = 0xff;
 const VARINT_SHIFT_MAX = 28;
+/** See `PessimisticTransaction::SetName`. */
+const NAME_BYTES_MAX = 512;
 
 /** The layout of every tag in one byte, for speed. */
 const tags = new Uint8Array(256).fill(UNKNOWN);
-for (const [tag, { kind, strings, family }] of batchLayouts) {
-  tags[tag] = strings | (family ? FAMILY : 0) | (kind === "blobIndex" ? BLOB : 0);
+for (const [tag, { kind, strings, family, counted }] of batchLayouts) {
+  const flags = (family ? FAMILY : 0) | (counted ? COUNTED : 0);
+  tags[tag] = strings | flags | (kind === "blobIndex" ? BLOB : 0);
 }
 
-const phase = { tag: 0, family: 1, length: 2 } as const;
+const phase = { tag: 0, family: 1, length: 2, name: 3 } as const;
+
+/** A step of a two-phase commit. Only the write-committed policy has `prepare`. */
+export interface TransactionMarker {
+  readonly kind: "prepare" | "commit" | "rollback";
+  /** The xid, one character for each byte. */
+  name: string;
+  /** Those that are prepared. */
+  operations: number;
+}
+
+const markerKinds: Partial<Record<BatchRecordKind, TransactionMarker["kind"]>> = {
+  beginPrepare: "prepare",
+  commit: "commit",
+  commitWithTimestamp: "commit",
+  rollback: "rollback",
+};
 
 export type BatchFault = "blobReference" | "unknownTag" | "malformed";
 
 /**
- * Finds operations that can't be replicated. A batch may come in fragments of any size. Reads only
- * tags and lengths, and skips keys and values. One instance scans many batches, one after the
+ * Finds operations that can't be replicated, and the steps of two-phase commits. A batch may come
+ * in fragments of any size. Skips keys and values. One instance scans many batches, one after the
  * other.
  */
 export class BatchScanner {
@@ -29,9 +49,23 @@ export class BatchScanner {
   #strings = 0;
   #value = 0;
   #shift = 0;
+  /** The transaction whose operations are being read. */
+  #preparing: TransactionMarker | undefined;
+  /** The marker whose name is the last string of the current operation. */
+  #named: TransactionMarker | undefined;
+  #nameBytes = 0;
+  #markers: TransactionMarker[] = [];
   unknownTag = 0;
 
+  /** Those of the current batch so far. */
+  get markers(): readonly TransactionMarker[] {
+    return this.#markers;
+  }
+
   begin(): void {
+    if (this.#markers.length > 0) this.#markers = [];
+    this.#preparing = undefined;
+    this.#named = undefined;
     this.#phase = phase.tag;
     this.#skip = BATCH_HEADER_BYTES;
     this.#value = 0;
@@ -49,12 +83,18 @@ export class BatchScanner {
           return "unknownTag";
         }
         if ((known & BLOB) !== 0) return "blobReference";
+        if ((known & COUNTED) === 0) this.#marker(batchLayouts.get(tag)!.kind);
+        else if (this.#preparing !== undefined) this.#preparing.operations++;
         this.#strings = known & STRINGS;
         if ((known & FAMILY) !== 0) this.#phase = phase.family;
         else if (this.#strings > 0) this.#phase = phase.length;
         continue;
       }
       const byte = bytes[at++]!;
+      if (this.#phase === phase.name) {
+        this.#nameByte(byte);
+        continue;
+      }
       if (byte >= 0x80 || this.#shift > 0) {
         this.#value += (byte & 0x7f) * 2 ** this.#shift;
         this.#shift += 7;
@@ -85,7 +125,36 @@ export class BatchScanner {
       this.#phase = this.#strings > 0 ? phase.length : phase.tag;
       return 0;
     }
-    if (--this.#strings === 0) this.#phase = phase.tag;
+    if (--this.#strings > 0) return value;
+    if (this.#named !== undefined && value > 0 && value <= NAME_BYTES_MAX) {
+      this.#phase = phase.name;
+      this.#nameBytes = value;
+      return 0;
+    }
+    this.#endOperation();
     return value;
+  }
+
+  #marker(record: BatchRecordKind): void {
+    if (record === "endPrepare") {
+      this.#named = this.#preparing;
+      this.#preparing = undefined;
+    }
+    const kind = markerKinds[record];
+    if (kind === undefined) return;
+    const marker = { kind, name: "", operations: 0 };
+    this.#markers.push(marker);
+    if (kind === "prepare") this.#preparing = marker;
+    else this.#named = marker;
+  }
+
+  #nameByte(byte: number): void {
+    this.#named!.name += String.fromCodePoint(byte);
+    if (--this.#nameBytes === 0) this.#endOperation();
+  }
+
+  #endOperation(): void {
+    this.#phase = phase.tag;
+    this.#named = undefined;
   }
 }

@@ -4,6 +4,7 @@ import { BatchScanner, type BatchFault } from "./batch-scanner.ts";
 import { ByteReader, readUint32 } from "./byte-reader.ts";
 import { recordType, type RecordState, type Rejection } from "./record-framing.ts";
 import { RecordReader, unknownType } from "./record-reader.ts";
+import { SequenceCounter } from "./sequence-counter.ts";
 import { walProblem } from "./wal-problem.ts";
 import { WalRecords } from "./wal-records.ts";
 import { WHOLE_FRAME_BYTES_MAX, startOfRecord } from "./zstd-record.ts";
@@ -24,6 +25,8 @@ export interface WalCursorOptions {
   readonly fileNumber: number;
   /** The path, for errors. */
   readonly file: string;
+  /** Shared by the cursors of one database, because a transaction may span several WALs. */
+  readonly sequenceCounter?: SequenceCounter;
 }
 
 export interface PredecessorWal {
@@ -68,6 +71,9 @@ export class WalCursor {
   /** The payload size of the current logical record. */
   #payloadBytes = 0;
   readonly #scan = new BatchScanner();
+  readonly #sequenceCounter: SequenceCounter;
+  /** False if only the beginning of the current record was scanned. */
+  #isScanned = true;
   /** The start of the current compressed record, at most WHOLE_FRAME_BYTES_MAX. */
   #frame: Uint8Array[] = [];
   #frameBytes = 0;
@@ -83,6 +89,7 @@ export class WalCursor {
   constructor(options: WalCursorOptions, from?: WalCursorSnapshot) {
     this.fileNumber = options.fileNumber;
     this.file = options.file;
+    this.#sequenceCounter = options.sequenceCounter ?? new SequenceCounter();
     const start =
       from === undefined
         ? undefined
@@ -237,6 +244,7 @@ export class WalCursor {
     this.#keepHeader(record.bytes, 0, record.bytes.length);
     if (this.#headerBytes < BATCH_HEADER_BYTES) return undefined;
     this.#scan.begin();
+    this.#isScanned = record.whole;
     const fault =
       this.#scan.feed(record.bytes, 0, record.bytes.length) ??
       (record.whole ? this.#scan.end() : undefined);
@@ -281,7 +289,10 @@ export class WalCursor {
     this.#lastLow = low;
     this.#lastHigh = high;
     this.#batches++;
-    this.#records.push(endOffset, low, high, count, this.#payloadBytes);
+    const used = this.#isScanned
+      ? this.#sequenceCounter.used(count, this.#scan.markers)
+      : this.#sequenceCounter.usedAtLeast(count, this.#scan.markers);
+    this.#records.push(endOffset, low, high, count, used, this.#payloadBytes);
     return undefined;
   }
 

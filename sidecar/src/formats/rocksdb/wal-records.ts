@@ -1,4 +1,5 @@
-const START_CAPACITY = 64;
+/** V8 keeps arrays of up to 64 bytes in its heap, where they cost much less. */
+const START_CAPACITY = 8;
 const HIGH = 2 ** 32;
 const noFloats = new Float64Array(0);
 const noIntegers = new Uint32Array(0);
@@ -13,6 +14,7 @@ export class WalRecords {
   #sequencesLow = noIntegers;
   #sequencesHigh = noIntegers;
   #counts = noIntegers;
+  #used = noIntegers;
   #sizes = noFloats;
 
   get length(): number {
@@ -42,10 +44,15 @@ export class WalRecords {
     return this.#at(this.#sizes, index);
   }
 
-  /** The last sequence number that the record can use. With two-phase commit it may use fewer. */
+  /** How many sequence numbers the record uses. See `SequenceCounter`. */
+  sequencesUsed(index: number): number {
+    return this.#at(this.#used, index);
+  }
+
+  /** The last sequence number in use after the record: below `sequence` if it uses none. */
   lastSequence(index: number): bigint {
-    const count = this.count(index);
-    return count === 0 ? this.sequence(index) : this.sequence(index) + BigInt(count) - 1n;
+    const next = this.sequence(index) + BigInt(this.sequencesUsed(index));
+    return next > 0n ? next - 1n : 0n;
   }
 
   /** The end of the last record that ends at or before `offset`, or undefined. */
@@ -60,13 +67,21 @@ export class WalRecords {
     return low === 0 ? undefined : this.end(low - 1);
   }
 
-  push(end: number, sequenceLow: number, sequenceHigh: number, count: number, size: number): void {
+  push(
+    end: number,
+    sequenceLow: number,
+    sequenceHigh: number,
+    count: number,
+    used: number,
+    size: number,
+  ): void {
     if (this.#length === this.#ends.length) this.#grow();
     const index = this.#length++;
     this.#ends[index] = end;
     this.#sequencesLow[index] = sequenceLow;
     this.#sequencesHigh[index] = sequenceHigh;
     this.#counts[index] = count;
+    this.#used[index] = used;
     this.#sizes[index] = size;
   }
 
@@ -87,6 +102,7 @@ export class WalRecords {
     this.#sequencesLow = grown(this.#sequencesLow, new Uint32Array(capacity));
     this.#sequencesHigh = grown(this.#sequencesHigh, new Uint32Array(capacity));
     this.#counts = grown(this.#counts, new Uint32Array(capacity));
+    this.#used = grown(this.#used, new Uint32Array(capacity));
     this.#sizes = grown(this.#sizes, new Float64Array(capacity));
   }
 }

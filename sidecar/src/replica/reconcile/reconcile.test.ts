@@ -398,6 +398,14 @@ describe("a primary's disk", () => {
     expect(rowCount(await member.disk())).toBe(30n);
   });
 
+  test("that lost an unshipped WAL after a large prepared transaction is repaired", async () => {
+    const { member, database } = await world.primary();
+    await member.die();
+    await database.prepare("open", 100);
+    await loseWal(member, database);
+    expect(await member.reconcile()).toMatchObject({ state: "Following", how: "Repaired" });
+  });
+
   test("is not changed if the bucket has another log", async () => {
     const { member } = await world.primary();
     await member.die();

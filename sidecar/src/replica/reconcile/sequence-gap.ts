@@ -1,5 +1,6 @@
 import type { FileSystem } from "../../base/file-system.ts";
 import { parseFileName, walFileName } from "../../formats/rocksdb/file-names.ts";
+import { SequenceCounter } from "../../formats/rocksdb/sequence-counter.ts";
 import { WalCursor } from "../../formats/rocksdb/wal-cursor.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import { readLocalDatabase, type LocalDatabase } from "../disk/local-database.ts";
@@ -37,9 +38,10 @@ async function gapOf(
   let last = BigInt(image.sequences.get(location.name) ?? 0);
   for (const { largestSequence } of state.tables())
     if (largestSequence > last) last = largestSequence;
+  const sequenceCounter = new SequenceCounter();
   for (const number of await neededWals(fs, directory, state.oldestWalToKeep())) {
     const path = `${directory}/${walFileName(number)}`;
-    const range = await sequencesOf(fs, path, number);
+    const range = await sequencesOf(fs, path, number, sequenceCounter);
     if (range === undefined) continue;
     if (range.first > last + 1n)
       return `${path} begins with sequence number ${range.first}, but number ${last + 1n} is missing`;
@@ -63,11 +65,12 @@ async function sequencesOf(
   fs: FileSystem,
   path: string,
   fileNumber: number,
+  sequenceCounter: SequenceCounter,
 ): Promise<{ readonly first: bigint; readonly last: bigint } | undefined> {
   const file = await fs.open(path, "read");
   try {
     const { size } = await file.stat();
-    const cursor = new WalCursor({ fileNumber, file: path });
+    const cursor = new WalCursor({ fileNumber, file: path, sequenceCounter });
     const slice = new Uint8Array(Math.min(STEP_BYTES, size));
     let first: bigint | undefined;
     let last = 0n;

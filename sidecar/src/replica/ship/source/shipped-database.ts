@@ -1,6 +1,7 @@
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { ImagePath } from "../../../formats/entry.ts";
 import { newestOptions, parseFileName } from "../../../formats/rocksdb/file-names.ts";
+import { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
 import type { DatabaseLocation } from "../../disk/layout.ts";
 import { CurrentFile } from "./current-file.ts";
 import {
@@ -22,7 +23,10 @@ export interface CheckpointCause {
   readonly message: string;
 }
 
-export interface ShippedDatabaseDeps extends Omit<WalSetDeps, "onRecords" | "onGap"> {
+export interface ShippedDatabaseDeps extends Omit<
+  WalSetDeps,
+  "onRecords" | "onGap" | "sequenceCounter"
+> {
   readonly requireCheckpoint: (cause: CheckpointCause) => void;
   readonly metrics: { gapFound(database: string): void };
 }
@@ -47,11 +51,13 @@ export class ShippedDatabase implements CutDatabase {
   /** The MANIFEST for which a checkpoint was required. */
   #announced: string | undefined;
   readonly #stream: WalStream;
+  readonly #sequenceCounter = new SequenceCounter();
   readonly #current: CurrentFile;
   readonly #deps: ShippedDatabaseDeps;
 
   constructor(location: DatabaseLocation, deps: ShippedDatabaseDeps) {
     const onGap = (message: string): void => {
+      this.#sequenceCounter.clear();
       deps.metrics.gapFound(location.name);
       deps.requireCheckpoint({ reason: "Gap", message: `${location.name}: ${message}` });
     };
@@ -66,6 +72,7 @@ export class ShippedDatabase implements CutDatabase {
     this.wals = new WalSet(location, {
       ...deps,
       onGap,
+      sequenceCounter: this.#sequenceCounter,
       onRecords: (file, feed) => this.#stream.onRecords(file, feed),
     });
     this.manifest = new ManifestTracker(deps.fs, location.path);
@@ -270,6 +277,7 @@ export class ShippedDatabase implements CutDatabase {
     this.#announced = undefined;
     await this.wals.restart();
     this.#stream.restart();
+    this.#sequenceCounter.clear();
     this.manifest.restart();
     this.#deps.requireCheckpoint({
       reason: "Reopen",

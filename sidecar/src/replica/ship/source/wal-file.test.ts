@@ -6,6 +6,7 @@ import { BufferPool } from "../../../base/buffer-pool.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import { NodeFileSystem } from "../../../base/node-file-system.ts";
+import { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
 import { buildBatch } from "../../../formats/rocksdb/testing/batch-builder.ts";
 import { WalWriter } from "../../../formats/rocksdb/testing/wal-writer.ts";
 import { WalFile, type WalChunk } from "./wal-file.ts";
@@ -56,6 +57,7 @@ function openWal(shipped = 0): WalFile {
     fs: observed(),
     buffers: new BufferPool(PART_BYTES, 0),
     partBytesMax: PART_BYTES,
+    sequenceCounter: new SequenceCounter(),
     onRecords: () => undefined,
   });
 }

@@ -2,6 +2,7 @@ import type { BufferPool, PooledBuffer } from "../../../base/buffer-pool.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import type { Access, ImagePath } from "../../../formats/entry.ts";
+import type { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
 import { WalCursor, type WalFeed } from "../../../formats/rocksdb/wal-cursor.ts";
 import { WalHandle } from "./wal-handle.ts";
 
@@ -35,6 +36,8 @@ export interface WalFileDeps {
   readonly buffers: BufferPool;
   /** Bytes that one operation may carry. */
   readonly partBytesMax: number;
+  /** That of the database. */
+  readonly sequenceCounter: SequenceCounter;
   /** Called once for every record, in order, before its chunk is returned. */
   readonly onRecords: (file: WalFile, feed: WalFeed) => void;
 }
@@ -95,7 +98,8 @@ export class WalFile {
     this.durable = start.shipped;
     this.#deps = deps;
     this.#handle = new WalHandle(deps.fs, start.path);
-    this.cursor = new WalCursor({ fileNumber: start.number, file: start.file });
+    const { sequenceCounter } = deps;
+    this.cursor = new WalCursor({ fileNumber: start.number, file: start.file, sequenceCounter });
   }
 
   /** The image has all of it, and the master only reads it. */

@@ -7,6 +7,7 @@ import { NodeFileSystem } from "../../../base/node-file-system.ts";
 import { SystemClock } from "../../../base/system-clock.ts";
 import { silent } from "../../../base/testing/silent-logger.ts";
 import { EMPTY_IMAGE } from "../../../formats/image-state.ts";
+import { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
 import { Listings } from "../../disk/listing.ts";
 import { ModelDatabase } from "../testing/model-database.ts";
 import { Links } from "./links.ts";
@@ -36,6 +37,7 @@ test("WALs that only links retain are not given up while a group is open", async
     shipped: new ShippedImage(EMPTY_IMAGE),
     buffers: new BufferPool(PART_BYTES, 0),
     partBytesMax: PART_BYTES,
+    sequenceCounter: new SequenceCounter(),
     onRecords: () => undefined,
     onGap: (message) => void gaps.push(message),
     onError: () => undefined,

@@ -162,9 +162,7 @@ export class WalStream {
     }
     if (first < last.sequence) return this.#wentBack(file);
     if (last.isSkipped === true) return;
-    // A prepare (two-phase commit) uses none of the numbers it counts: the next batch begins where
-    // it began.
-    if (first === last.upTo + 1n || first === last.sequence) return;
+    if (first === last.upTo + 1n) return;
     this.#suspectedGaps.push({
       after: last.file.number,
       message: `between WAL ${last.file.number} (to sequence ${last.upTo}) and WAL ${file.number} (from ${first}) one may be missing`,
@@ -214,18 +212,14 @@ export class WalStream {
 function cover(coverage: SequenceCoverage, wal: number, records: WalRecords): void {
   let start = 0;
   for (let index = 0; index < records.length; index++) {
-    const next = records.approximateSequence(index) + records.count(index);
+    const next = records.approximateSequence(index) + records.sequencesUsed(index);
     if (
       index + 1 < records.length &&
       records.approximateSequence(index + 1) === next &&
       next < 2 ** 53
     )
       continue;
-    const [first, last] = [
-      records.sequence(start),
-      records.sequence(index) + BigInt(records.count(index)) - 1n,
-    ];
-    if (last >= first) coverage.add(wal, first, last);
+    coverage.add(wal, records.sequence(start), records.lastSequence(index));
     start = index + 1;
   }
 }

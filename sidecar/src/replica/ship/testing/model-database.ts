@@ -6,7 +6,7 @@ import {
   tableFileName,
   walFileName,
 } from "../../../formats/rocksdb/file-names.ts";
-import { buildBatch } from "../../../formats/rocksdb/testing/batch-builder.ts";
+import { buildBatch, prepared } from "../../../formats/rocksdb/testing/batch-builder.ts";
 import { ByteWriter } from "../../../formats/rocksdb/testing/bytes.ts";
 import { RecordWriter } from "../../../formats/rocksdb/testing/record-writer.ts";
 import { WalWriter, type WalWriterOptions } from "../../../formats/rocksdb/testing/wal-writer.ts";
@@ -53,6 +53,8 @@ export class ModelDatabase {
   #tables: Table[] = [];
   #wals: number[] = [];
   #families = 0;
+  /** The number of rows, by the name of the transaction. */
+  readonly #prepared = new Map<string, number>();
   /** In the last edit of the MANIFEST. */
   #logNumber: number;
   /** Where a recycled WAL is written next. */
@@ -135,6 +137,23 @@ export class ModelDatabase {
       value: "v".repeat(valueBytes),
     }));
     return this.#wal.append(buildBatch(first, operations));
+  }
+
+  /** The first phase of a transaction. Its rows get their numbers from `commit`. */
+  async prepare(name: string, count: number): Promise<void> {
+    const put = { type: "put", key: name, value: "v" } as const;
+    const operations = prepared(
+      name,
+      Array.from({ length: count }, () => put),
+    );
+    this.#prepared.set(name, count);
+    await this.appendRaw(this.#wal.append(buildBatch(this.#sequence + 1n, operations)));
+  }
+
+  async commit(name: string): Promise<void> {
+    const batch = buildBatch(this.#sequence + 1n, [{ type: "commit", name }]);
+    this.#take(this.#prepared.get(name) ?? 0);
+    await this.appendRaw(this.#wal.append(batch));
   }
 
   /** A batch whose value is in a blob file that no MANIFEST knows. */

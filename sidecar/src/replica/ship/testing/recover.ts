@@ -4,6 +4,7 @@ import type { Operation, ReadEntry } from "../../../formats/entry.ts";
 import { GroupAssembler } from "../../../formats/image.ts";
 import { parseCurrent, parseFileName, tableFileName } from "../../../formats/rocksdb/file-names.ts";
 import { RecordReader } from "../../../formats/rocksdb/record-reader.ts";
+import { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
 import { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
 
 export type Files = Map<string, Uint8Array>;
@@ -82,16 +83,17 @@ export function rowsOf(files: Files, database: string): Set<bigint> | undefined 
     const content: unknown = JSON.parse(Buffer.from(bytes).toString());
     for (const row of (content as { rows: string[] }).rows) rows.add(BigInt(row));
   }
+  const sequenceCounter = new SequenceCounter();
   for (const [path, bytes] of [...files].toSorted(([left], [right]) => (left < right ? -1 : 1))) {
     const folder = path.startsWith(`${database}/`) || path.startsWith(`${database}@wal/`);
     const parsed = folder ? parseFileName(path.slice(path.indexOf("/") + 1)) : undefined;
     if (parsed?.type !== "wal" || parsed.number < minimumWal) continue;
-    const cursor = new WalCursor({ fileNumber: parsed.number, file: path });
+    const cursor = new WalCursor({ fileNumber: parsed.number, file: path, sequenceCounter });
     const { records } = cursor.feed(bytes);
     if (cursor.wholeEnd !== bytes.length) throw new Error(`${path} ends in half a record`);
     for (let index = 0; index < records.length; index++) {
       for (let row = records.sequence(index); row <= records.lastSequence(index); row++) {
-        if (records.count(index) > 0) rows.add(row);
+        rows.add(row);
       }
     }
   }

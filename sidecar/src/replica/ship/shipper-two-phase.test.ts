@@ -1,0 +1,68 @@
+import { afterEach, expect, test } from "@jest/globals";
+import { GatedBucket } from "./testing/gated-bucket.ts";
+import { Bench } from "./testing/harness.ts";
+import type { ModelDatabase } from "./testing/model-database.ts";
+
+let bench: Bench;
+
+afterEach(async () => {
+  await bench.close();
+});
+
+/** Ten rows in a checkpoint, and five more from two transactions that were open together. */
+async function written(bucket = new GatedBucket()): Promise<ModelDatabase> {
+  bench = await Bench.open({ bucket });
+  const database = await bench.create();
+  bench.start();
+  await database.put(10);
+  await bench.checkpoint();
+  await database.prepare("a", 2);
+  await database.prepare("b", 3);
+  await database.commit("a");
+  await database.commit("b");
+  return database;
+}
+
+test("writes are durable while a flush of committed transactions is not uploaded", async () => {
+  const bucket = new GatedBucket();
+  const database = await written(bucket);
+  bucket.shut();
+  await database.flush({ keepWals: true });
+  await database.put(1);
+  await bench.barrier();
+  expect(await bench.prefixes()).toBe(16n);
+});
+
+test("a prepared transaction doesn't hide flushed rows that are in no WAL", async () => {
+  const database = await written();
+  await database.flush({ keepWals: true });
+  await database.put(1);
+  await database.prepare("c", 5);
+  database.putUnlogged(3);
+  await database.flush({ keepWals: true });
+  const { length } = bench.writer.entries;
+  await bench.barrier();
+  const operations = bench.writer.entries.slice(length).flatMap((entry) => entry.operations);
+  expect(operations.filter(({ type }) => type === "table")).toHaveLength(2);
+  expect(await bench.prefixes()).toBe(19n);
+});
+
+test.each(["a commit", "a prepared transaction"])(
+  "after a promotion writes are durable at once if the log ends with %s",
+  async (last) => {
+    const bucket = new GatedBucket();
+    const database = await written(bucket);
+    if (last !== "a commit") await database.prepare("c", 4);
+    await bench.barrier();
+    await bench.die();
+    bench.restart();
+    await bench.shipper.diskEqualsImage();
+    bench.start();
+    bench.shipper.masterStarting();
+    bucket.shut();
+    await database.reopen(0, { keepWals: true });
+    await database.put(1);
+    await bench.barrier();
+    expect(await bench.prefixes()).toBe(16n);
+  },
+);
