@@ -78,6 +78,8 @@ describe("the program compares the master's files", () => {
       clock: new SystemClock(),
       logger: silent,
       master: { host: "localhost", port: await listening(master) },
+      connectionsMax: 16,
+      onRefused: () => undefined,
       durable: async () => {
         questions++;
         return standstill;

@@ -10,7 +10,8 @@
  * Every connection to a client is set to end with a reset. So no client takes half of a reply for
  * all of it, however this program ends.
  *
- * To the sidecar, each line is the number of a question, "finishing", "alive", or a message to log.
+ * To the sidecar, each line is the number of a question, "finishing", "alive", "refused: " and why
+ * a client could not be connected to the master, or a message to log.
  * From the sidecar, each message is a list of strings that end in 0, with an empty one at its end:
  * "finish", "check", or the number of the question that it answers and for how many milliseconds this
  * member stays primary, and then the paths of the master's files if another barrier would only
@@ -41,7 +42,6 @@
 enum { LISTENER = 3, SIDECAR = 4 };
 
 enum {
-  CONNECTIONS_MAX = 4096,
   BUFFER_BYTES = 1 << 16,
   /* What each connection may still hold beyond the limit of all. */
   FULL_BUFFER_BYTES = 1 << 14,
@@ -68,6 +68,7 @@ enum {
    */
   FINISH_MS = 500,
   ACCEPT_PAUSE_MS = 1000,
+  REFUSAL_PAUSE_MS = 1000,
   /*
    * After this time, an idle client gets a TCP keepalive probe. The master only sees our connection,
    * so it can't find out that a client's machine is lost.
@@ -136,7 +137,7 @@ static int epoll;
 static struct side listener = {.file = LISTENER}, sidecar = {.file = SIDECAR};
 static struct connection connections = {.next = &connections, .previous = &connections};
 static struct connection *fresh, *closed;
-static int count;
+static int count, count_max;
 static size_t all_held;
 static char buffer[BUFFER_BYTES];
 
@@ -159,7 +160,9 @@ static int64_t durable_until_ms;
 static int64_t finish_ms = NEVER, accept_ms = NEVER;
 /* Before a planned stop: no more requests are passed on; the requests of clients are dropped. */
 static int is_finishing, is_finished;
-static int is_refused, is_crowded;
+/* When the next refusal of the master is reported. */
+static int64_t refusal_ms;
+static int is_crowded;
 static int is_trimmed = 1;
 
 /* Goes on while the machine is suspended, like the sidecar's clock. */
@@ -383,8 +386,10 @@ static void connect_master(struct connection *c, int error) {
     error = errno;
     if (file >= 0) close(file);
   }
-  if (!is_refused) tell_error("Can't connect a client to the master, which must listen on `proxy.master`", error);
-  is_refused = 1;
+  if (now_ms() >= refusal_ms) {
+    tell_error("refused", error);
+    refusal_ms = now_ms() + REFUSAL_PAUSE_MS;
+  }
   end_connection(c);
 }
 
@@ -394,7 +399,6 @@ static void finish_connecting(struct connection *c) {
   getsockopt(c->master.file, SOL_SOCKET, SO_ERROR, &error, &size);
   if (error == 0) {
     c->is_connected = 1;
-    is_refused = 0;
     if (is_finished) shutdown(c->master.file, SHUT_WR);
     return;
   }
@@ -426,15 +430,15 @@ static void accept_client(void) {
   setsockopt(file, IPPROTO_TCP, TCP_KEEPIDLE, &idle, sizeof idle);
   setsockopt(file, IPPROTO_TCP, TCP_KEEPINTVL, &interval, sizeof interval);
   setsockopt(file, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-  if (count >= CONNECTIONS_MAX) make_room();
-  struct connection *c = count < CONNECTIONS_MAX ? calloc(1, sizeof *c) : 0;
+  if (count >= count_max) make_room();
+  struct connection *c = count < count_max ? calloc(1, sizeof *c) : 0;
   if (!c) {
     if (!is_crowded) tell("Refused a client: too many are connected already\n");
     is_crowded = 1;
     close(file);
     return;
   }
-  if (count < CONNECTIONS_MAX / 2) is_crowded = 0;
+  if (count < count_max / 2) is_crowded = 0;
   c->client = (struct side){file, 0, c};
   c->master = (struct side){-1, 0, c};
   c->next = connections.next;
@@ -628,10 +632,11 @@ static void run_timers(void) {
   if (ask_ms <= now && asked - answered < QUESTIONS_MAX) ask();
 }
 
-/* Arguments: the port of the master, and its addresses. */
+/* Arguments: the largest number of clients, the port of the master, and its addresses. */
 int main(int argument_count, char **arguments) {
   /* The sidecar only wants to know whether this machine can execute it. */
-  if (argument_count < 2) return 0;
+  if (argument_count < 3) return 0;
+  count_max = atoi(arguments[1]);
   struct rlimit files;
   if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
     files.rlim_cur = files.rlim_max;
@@ -643,8 +648,8 @@ int main(int argument_count, char **arguments) {
    */
   prctl(PR_SET_PDEATHSIG, SIGKILL);
   for (int i = 0; i < 3; i++) signal((int[]){SIGINT, SIGTERM, SIGHUP}[i], SIG_IGN);
-  const in_port_t port = htons((uint16_t)atoi(arguments[1]));
-  for (int i = 2; i < argument_count && address_count < ADDRESSES_MAX; i++) {
+  const in_port_t port = htons((uint16_t)atoi(arguments[2]));
+  for (int i = 3; i < argument_count && address_count < ADDRESSES_MAX; i++) {
     struct sockaddr_in *four = (struct sockaddr_in *)&addresses[address_count];
     struct sockaddr_in6 *six = (struct sockaddr_in6 *)&addresses[address_count];
     if (inet_pton(AF_INET, arguments[i], &four->sin_addr) == 1)

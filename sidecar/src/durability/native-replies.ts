@@ -26,6 +26,8 @@ const FINISHING_MS_MAX = 500;
 /** A program that hangs would keep its clients waiting: it is killed after so many silent checks. */
 const CHECK_MS = 500;
 const SILENT_CHECKS_MAX = 4;
+/** The reason follows. */
+const REFUSED = "refused: ";
 
 interface Running {
   readonly program: ChildProcess;
@@ -99,8 +101,9 @@ export class NativeReplies implements ReplyHolder {
 
   /** The program takes over the listening socket. */
   #start(server: Server, addresses: readonly string[]): ChildProcess {
+    const { connectionsMax, master } = this.#deps;
     try {
-      return spawn(this.#program, [`${this.#deps.master.port}`, ...addresses], {
+      return spawn(this.#program, [`${connectionsMax}`, `${master.port}`, ...addresses], {
         stdio: ["ignore", "ignore", "ignore", descriptorOf(server), "pipe"],
       });
     } finally {
@@ -119,6 +122,7 @@ export class NativeReplies implements ReplyHolder {
       for (const line of lines) {
         if (/^\d+$/.test(line)) question = line;
         else if (line === "finishing") onFinishing();
+        else if (line.startsWith(REFUSED)) this.#deps.onRefused(line.slice(REFUSED.length));
         else if (line !== "alive") this.#deps.logger.warn({}, line);
       }
       // The answer to a question also answers those before it.

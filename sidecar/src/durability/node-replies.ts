@@ -1,12 +1,11 @@
 import { once } from "node:events";
 import { connect, type Server, type Socket } from "node:net";
 import { pause, Scope } from "../base/concurrency/scope.ts";
+import { messageOf } from "../base/errors.ts";
 import { HeldBytes } from "./held-bytes.ts";
 import { ReplyBarriers } from "./reply-barriers.ts";
 import type { ReplyHolder, ReplyHolderDeps } from "./reply-holder.ts";
 
-/** Two sockets each. */
-const CONNECTIONS_MAX = 4096;
 /**
  * How long running requests may take before a planned stop. Some masters would wait for their
  * clients until they are killed, so then the connections end.
@@ -19,8 +18,6 @@ const FINISH_MS = 500;
  */
 export class NodeReplies implements ReplyHolder {
   readonly #deps: ReplyHolderDeps;
-  /** The master refuses connections, and a log line says so. */
-  #isRefused = false;
   readonly #held = new HeldBytes();
   /** Aborts when no more requests are passed on in this term. */
   #requests = new AbortController();
@@ -32,10 +29,11 @@ export class NodeReplies implements ReplyHolder {
   async serve(listen: () => Promise<Server>, signal: AbortSignal): Promise<void> {
     this.#requests = new AbortController();
     const server = await listen();
-    server.maxConnections = CONNECTIONS_MAX;
+    const { connectionsMax, logger } = this.#deps;
+    server.maxConnections = connectionsMax;
     server.on("connection", (client) => this.#connected(client, signal));
     server.on("drop", () =>
-      this.#deps.logger.warn({}, `Refused a client: ${CONNECTIONS_MAX} are connected already`),
+      logger.warn({}, `Refused a client: ${connectionsMax} are connected already`),
     );
     if (!signal.aborted) await once(signal, "abort");
     await new Promise((resolve) => server.close(resolve));
@@ -100,23 +98,10 @@ export class NodeReplies implements ReplyHolder {
       if (!requests.aborted) inOrder(() => client.end());
     });
     let isConnected = false;
-    master.on("connect", () => {
-      isConnected = true;
-      this.#isRefused = false;
-    });
+    master.on("connect", () => (isConnected = true));
     master.on("error", (error) => {
-      if (!isConnected) this.#refused(error);
+      if (!isConnected) this.#deps.onRefused(messageOf(error));
       inOrder(() => client.resetAndDestroy());
     });
-  }
-
-  /** The master is starting, or listens only on another address. */
-  #refused(error: Error): void {
-    if (this.#isRefused) return;
-    this.#isRefused = true;
-    this.#deps.logger.warn(
-      { err: error },
-      `Can't connect a client to the master, which must listen on \`proxy.master\`: ${error.message}`,
-    );
   }
 }

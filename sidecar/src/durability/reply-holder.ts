@@ -9,6 +9,10 @@ export interface ReplyHolderDeps {
   readonly logger: Logger;
   /** Where the master listens. */
   readonly master: Address;
+  /** More clients at a time are refused. */
+  readonly connectionsMax: number;
+  /** A client was reset, because no connection to the master could be opened. */
+  readonly onRefused: (reason: string) => void;
   /**
    * Resolves when everything that the master wrote before the call is durable, or at once during
    * the first upload of existing databases: then clients would wait for hours. Rejects only with

@@ -8,8 +8,11 @@ import { listen } from "../config/listen.ts";
 import type { RoleBoard } from "../member/roles.ts";
 import type { Standstill } from "../member/standstill.ts";
 import { BarrierRetry } from "./barrier-retry.ts";
+import { MasterRefusals } from "./master-refusals.ts";
 import type { ReplyHolder, ReplyHolderDeps } from "./reply-holder.ts";
 
+/** Two sockets each. */
+const CONNECTIONS_MAX = 4096;
 const LISTEN_RETRY_MS = 1000;
 /**
  * After this time, an idle client gets a TCP keepalive probe. The master only sees the sidecar's
@@ -50,6 +53,8 @@ export class ReplyProxy {
   readonly #deps: ReplyProxyDeps;
   readonly #retry: BarrierRetry;
   readonly #holder: ReplyHolder;
+  /** Set while the proxy serves. */
+  #refusals: MasterRefusals | undefined;
   #isListening = false;
   /** The master is being stopped, so no client is served again in this term. */
   #isQuiet = false;
@@ -66,6 +71,8 @@ export class ReplyProxy {
       clock: deps.clock,
       logger: deps.logger,
       master: config.master,
+      connectionsMax: CONNECTIONS_MAX,
+      onRefused: (reason) => this.#refusals?.refused(reason),
       durable: (signal) => this.#durable(signal),
     });
   }
@@ -77,7 +84,7 @@ export class ReplyProxy {
 
   /** Why clients can't connect, although this member is primary. */
   get lastError(): string | undefined {
-    return this.#lastError;
+    return this.#lastError ?? this.#refusals?.lastError;
   }
 
   /** Throws `AddressInUse` or `ProxyAddressInvalid`, so that a mistake shows before a failover. */
@@ -119,6 +126,7 @@ export class ReplyProxy {
     const stopWatching = roles.onRole(({ writable, reason }) => {
       if (!writable) scope.abort(new MetaMasterError("NotPrimary", "conflict", reason));
     });
+    this.#refusals = new MasterRefusals(this.#config.master, this.#deps, scope.signal);
     try {
       if (!roles.state.writable) return;
       await this.#holder.serve(async () => {
@@ -140,6 +148,7 @@ export class ReplyProxy {
       if (!(await pause(clock, LISTEN_RETRY_MS, scope.signal))) this.#lastError = undefined;
     } finally {
       this.#isListening = false;
+      this.#refusals = undefined;
       stopWatching();
       // No client waits for its barriers any more.
       scope.abort(new Error("serving has ended"));

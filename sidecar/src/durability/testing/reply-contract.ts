@@ -13,6 +13,8 @@ import type { Standstill } from "../../member/standstill.ts";
 import type { ReplyHolder, ReplyHolderDeps } from "../reply-holder.ts";
 import { ReplyProxy } from "../reply-proxy.ts";
 
+const CONNECTIONS_MAX = 16;
+
 interface Barrier {
   /** What the master had answered when the barrier was requested. */
   readonly sent: number;
@@ -76,7 +78,7 @@ export function replyContract(makeHolder: (deps: ReplyHolderDeps) => ReplyHolder
         clock,
         logger: silent,
         isAdopting: () => isAdopting,
-        makeHolder,
+        makeHolder: (deps) => makeHolder({ ...deps, connectionsMax: CONNECTIONS_MAX }),
         barrier: (signal) =>
           new Promise<Standstill>((resolve, reject) => {
             const unknown = { files: [], leadershipMs: 0 };
@@ -383,6 +385,30 @@ export function replyContract(makeHolder: (deps: ReplyHolderDeps) => ReplyHolder
     other.close();
     await until(() => proxy.isListening);
     expect(proxy.lastError).toBeUndefined();
+  });
+
+  test("the status shows that the master refuses connections, until it listens again", async () => {
+    await new Promise((resolve) => master.close(resolve));
+    await until(() => proxy.isListening);
+    sockets.push(connect({ port, host: "127.0.0.1" }).on("error", () => undefined));
+    await until(() => proxy.lastError !== undefined);
+    expect(proxy.lastError).toMatch(
+      new RegExp(`^Clients can't reach the master at 127.0.0.1:${masterPort} .*refused`, "i"),
+    );
+    // No client has to come for that.
+    master.listen(masterPort, "127.0.0.1");
+    await until(() => proxy.lastError === undefined);
+  });
+
+  test("a client beyond the limit is refused, and the others are still served", async () => {
+    const first = await client();
+    for (let count = 1; count < CONNECTIONS_MAX; count++) await client();
+    const refused = connect({ port, host: "127.0.0.1" }).on("error", () => undefined);
+    await new Promise((resolve) => refused.resume().once("close", resolve));
+    first.socket.write("one");
+    await until(() => barriers.length === 1);
+    barriers[0]?.resolve();
+    await until(() => first.received() === "ONE");
   });
 
   test("a proxy that could not listen before a planned stop doesn't begin during it", async () => {
