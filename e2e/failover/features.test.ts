@@ -3,6 +3,8 @@ import { beforeAll, expect, jest, test } from "@jest/globals";
 import type { MemberProcess } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
 import { buildTestMaster } from "../rocksdb/build-program.ts";
+import { installBinding, rocksdbjni, rocksdict } from "../rocksdb/other-languages.ts";
+import { installedOrSkipped } from "../tools/installed.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
 import { progressOf, verifyRows } from "./test-master.ts";
 import { until } from "../tools/wait.ts";
@@ -92,7 +94,8 @@ async function loseEachAfterPromotion(members: readonly MemberProcess[]): Promis
     await primary.ended;
     expect(progressOf(primary).opens.at(-1)).toBeGreaterThanOrEqual(acknowledged);
     // Its first writes did not wait for a checkpoint.
-    if (left.size < members.length) expect(primary.output).not.toMatch(/went from MANIFEST/);
+    if (left.size < members.length)
+      expect(primary.output).not.toMatch(/went from MANIFEST|begins with sequence/);
     ({ acknowledged } = progressOf(primary));
     left.delete(primary);
   }
@@ -102,6 +105,7 @@ test.each([
   "--cfs=3 --track-wals",
   "--cfs=3 --no-flush-on-open --wal-compression",
   "--absolute-consistency",
+  "--cfs=3 --2pc",
 ])(
   "machines that are lost right after their promotion lose no acknowledged row (%s)",
   async (flags) => {
@@ -132,6 +136,31 @@ test.each([
     await loseEachAfterPromotion(members);
   },
 );
+
+test("with RocksDB 11.1 in Java and two-phase commit, OnSync protects rows right after a promotion", async () => {
+  const folder = await installedOrSkipped("Java", installBinding(rocksdbjni));
+  if (folder === undefined) return;
+  const master = new URL("BindingMaster.java", import.meta.url).pathname;
+  const more = "durability: OnSync";
+  const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name, { more }));
+  for (const member of members) {
+    // A killed JVM leaves its copy of RocksDB's library behind.
+    const temporary = `-Djava.io.tmpdir=${member.directory}`;
+    member.start("java", temporary, "-cp", `${folder}/*`, master, member.database);
+  }
+  await loseEachAfterPromotion(members);
+});
+
+test("with RocksDB 9.8 in Python, OnSync protects rows right after a promotion", async () => {
+  const folder = await installedOrSkipped("Python", installBinding(rocksdict));
+  if (folder === undefined) return;
+  const master = new URL("binding_master.py", import.meta.url).pathname;
+  const more = "durability: OnSync\nextraFiles: [meta/rocksdict-config.json]";
+  const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name, { more }));
+  for (const member of members)
+    member.start("env", `PYTHONPATH=${folder}`, "python3", master, member.database);
+  await loseEachAfterPromotion(members);
+});
 
 test("a prepared transaction survives two machines that are lost in a row", async () => {
   if (program === undefined) return;

@@ -6,6 +6,7 @@ import type { Readable, Writable } from "node:stream";
 import { promisify } from "node:util";
 import type { MemberProcess } from "../cli/member-process.ts";
 import { aptInstall } from "../tools/apt.ts";
+import { installedOrSkipped } from "../tools/installed.ts";
 
 const run = promisify(execFile);
 
@@ -31,18 +32,9 @@ export async function installMariadb(): Promise<string> {
   return usr;
 }
 
-/**
- * Like `installMariadb`. If that fails, prints why the tests are skipped and returns undefined;
- * throws under CI=true.
- */
-export async function requireMariadb(): Promise<string | undefined> {
-  try {
-    return await installMariadb();
-  } catch (error) {
-    if (process.env["CI"] === "true") throw error;
-    console.warn(`SKIPPED: MariaDB: ${String(error)}`);
-    return undefined;
-  }
+/** Like `installMariadb`, but see `installedOrSkipped`. */
+export function requireMariadb(): Promise<string | undefined> {
+  return installedOrSkipped("MariaDB", installMariadb());
 }
 
 /** The files beside the RocksDB database `rocksdb`, if the rows are in the database `meta`. */

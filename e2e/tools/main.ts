@@ -1,9 +1,11 @@
 /**
- * Installs the programs that the tests need: object stores, the tools of RocksDB, MariaDB and a few
- * small tools. Tests whose program is missing are skipped. Under CI=true that is an error.
+ * Installs the programs that the tests need: object stores, the tools and bindings of RocksDB,
+ * MariaDB and a few small tools. Tests whose program is missing are skipped. Under CI=true that is
+ * an error.
  */
 import { aptInstall, onPath } from "./apt.ts";
 import { installMariadb } from "../failover/mariadb.ts";
+import { installBinding, rocksdbjni, rocksdict } from "../rocksdb/other-languages.ts";
 import { rocksdbTools } from "../rocksdb/rocksdb-tools.ts";
 import { buildServers } from "../servers/build-servers.ts";
 
@@ -18,5 +20,9 @@ for (const [program, name] of Object.entries(PACKAGES)) {
   if (problem !== undefined) problems.push(`${program}: ${problem}`);
 }
 await installMariadb().catch((error: unknown) => problems.push(`MariaDB: ${String(error)}`));
+for (const binding of [rocksdbjni, rocksdict])
+  await installBinding(binding).catch((error: unknown) =>
+    problems.push(`${binding.name}: ${String(error)}`),
+  );
 for (const problem of problems) console.log(`skipped: ${problem}`);
 if (problems.length > 0 && process.env["CI"] === "true") process.exitCode = 1;

@@ -39,6 +39,7 @@ import { MemberListeners } from "./member-listeners.ts";
 import { makePreStop } from "./pre-stop.ts";
 import { RunningMember } from "./running-member.ts";
 import { productVersion, type System } from "./system.ts";
+import { warnOfUnreplicatedFiles } from "./unreplicated-files.ts";
 
 export interface RunMemberDeps {
   readonly config: LoadedConfig["config"];
@@ -130,7 +131,7 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
 }
 
 async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
-  const { scope, inBackground, served } = run;
+  const { config, system, logger, scope, inBackground, served } = run;
   const proxies = makeProxies(run);
   for (const proxy of proxies) await proxy.checkAddress();
   served.proxies = proxies;
@@ -142,6 +143,9 @@ async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
   const started = await unlessAborted(scope.signal, () => startMember(run, master));
   if (started === undefined) return stoppedEarly;
   for (const proxy of proxies) inBackground((signal) => proxy.run(served.board, signal));
+  inBackground((signal) =>
+    warnOfUnreplicatedFiles(config, { ...system, logger, roles: served.board }, signal),
+  );
   let unsafe: { readonly error: unknown } | undefined;
   inBackground(async (signal) => {
     try {

@@ -1,0 +1,67 @@
+import { execFile } from "node:child_process";
+import { existsSync } from "node:fs";
+import { mkdir, mkdtemp, rename, rm } from "node:fs/promises";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { cacheFolder } from "../servers/catalog.ts";
+import { aptInstall, onPath } from "../tools/apt.ts";
+
+const run = promisify(execFile);
+const DOWNLOAD_MS_MAX = 300_000;
+
+/** RocksDB for a language whose packages npm doesn't have. */
+export interface Binding {
+  readonly name: string;
+  /** The Debian package of each program that it needs. */
+  readonly programs: Readonly<Record<string, string>>;
+  readonly download: (folder: string) => readonly [string, ...string[]];
+}
+
+/** RocksDB 11.1. */
+export const rocksdbjni: Binding = {
+  name: "rocksdbjni-11.1.1",
+  programs: { javac: "default-jdk-headless", mvn: "maven" },
+  download: (folder) => [
+    "mvn",
+    "--quiet",
+    "--batch-mode",
+    "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy",
+    "-Dartifact=org.rocksdb:rocksdbjni:11.1.1",
+    `-DoutputDirectory=${folder}`,
+  ],
+};
+
+/** RocksDB 9.8. */
+export const rocksdict: Binding = {
+  name: "rocksdict-0.3.29",
+  programs: { pip3: "python3-pip" },
+  download: (folder) => [
+    "python3",
+    "-m",
+    "pip",
+    "install",
+    "--only-binary=:all:",
+    `--target=${folder}`,
+    "rocksdict==0.3.29",
+  ],
+};
+
+/** Returns the directory for the class path or for `PYTHONPATH`. Throws if it can't be had. */
+export async function installBinding({ name, programs, download }: Binding): Promise<string> {
+  for (const [program, debianPackage] of Object.entries(programs)) {
+    const problem = onPath(program) === undefined ? await aptInstall([debianPackage]) : undefined;
+    if (problem !== undefined) throw new Error(`${program}: ${problem}`);
+  }
+  const installed = join(cacheFolder(), name);
+  if (existsSync(installed)) return installed;
+  await mkdir(cacheFolder(), { recursive: true });
+  const folder = await mkdtemp(join(cacheFolder(), `.${name}-`));
+  try {
+    const [program, ...args] = download(folder);
+    await run(program, args, { cwd: folder, timeout: DOWNLOAD_MS_MAX });
+    await rename(folder, installed);
+    return installed;
+  } finally {
+    await rm(folder, { recursive: true, force: true });
+  }
+}
