@@ -18,17 +18,19 @@ for (const [tag, { kind, strings, family, counted }] of batchLayouts) {
 
 const phase = { tag: 0, family: 1, length: 2, name: 3 } as const;
 
-/** A step of a two-phase commit. Only the write-committed policy has `prepare`. */
+/** A step of a two-phase commit. Only write-committed has `prepare`, the others `otherPolicy`. */
 export interface TransactionMarker {
-  readonly kind: "prepare" | "commit" | "rollback";
+  readonly kind: "prepare" | "otherPolicy" | "commit" | "rollback";
   /** The xid, one character for each byte. */
   name: string;
-  /** Those that are prepared. */
+  /** The number of prepared operations. */
   operations: number;
 }
 
 const markerKinds: Partial<Record<BatchRecordKind, TransactionMarker["kind"]>> = {
   beginPrepare: "prepare",
+  beginPersistedPrepare: "otherPolicy",
+  beginUnprepare: "otherPolicy",
   commit: "commit",
   commitWithTimestamp: "commit",
   rollback: "rollback",
@@ -57,7 +59,7 @@ export class BatchScanner {
   #markers: TransactionMarker[] = [];
   unknownTag = 0;
 
-  /** Those of the current batch so far. */
+  /** The markers found so far in the current batch. */
   get markers(): readonly TransactionMarker[] {
     return this.#markers;
   }
@@ -145,7 +147,7 @@ export class BatchScanner {
     const marker = { kind, name: "", operations: 0 };
     this.#markers.push(marker);
     if (kind === "prepare") this.#preparing = marker;
-    else this.#named = marker;
+    else if (kind !== "otherPolicy") this.#named = marker;
   }
 
   #nameByte(byte: number): void {

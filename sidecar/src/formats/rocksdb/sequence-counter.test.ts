@@ -18,13 +18,15 @@ interface Reading {
 function used(
   batches: readonly (readonly BatchOperation[] | Uint8Array)[],
   { pieceBytes = Infinity, compressed = false, ...options }: Reading = {},
-): number[] {
+): (number | undefined)[] {
   const writer = new WalWriter(4, { compressed });
   const bytes = Buffer.concat(
-    batches.map((each) => writer.append(each instanceof Uint8Array ? each : buildBatch(1n, each))),
+    batches.map((each, index) =>
+      writer.append(each instanceof Uint8Array ? each : buildBatch(BigInt(100 * index), each)),
+    ),
   );
   const cursor = new WalCursor({ fileNumber: 4, file: "000004.log", ...options });
-  const found: number[] = [];
+  const found: (number | undefined)[] = [];
   while (cursor.nextOffset < bytes.length) {
     const { nextOffset } = cursor;
     const { records } = cursor.feed(bytes.subarray(nextOffset, nextOffset + pieceBytes));
@@ -45,9 +47,11 @@ test.each<[string, Reading]>([
     [put, ...prepared("b", [put, put, put]), ...prepared("c", [put]), commit("a")],
     [{ type: "rollback", name: "c" } as const],
     [put, commit("b"), ...prepared("a", [put])],
-    [commit("a"), commit("b"), commit("c")],
+    [commit("a")],
+    [commit("b")],
+    [commit("c")],
   ];
-  expect(used(batches, reading)).toEqual([0, 3, 0, 4, 1]);
+  expect(used(batches, reading)).toEqual([0, 3, 0, 4, 1, undefined, undefined]);
 });
 
 test("a transaction's name may span two blocks of the WAL", () => {
@@ -59,7 +63,7 @@ test("a transaction's name may span two blocks of the WAL", () => {
 });
 
 test("a commit with a timestamp names its transaction last", () => {
-  const batch = new ByteWriter().fixed64(1n).fixed32(0).byte(0x15).prefixed("b").prefixed("a");
+  const batch = new ByteWriter().fixed64(200n).fixed32(0).byte(0x15).prefixed("b").prefixed("a");
   expect(used([prepared("a", [put, put]), prepared("b", [put]), batch.done()])).toEqual([0, 0, 2]);
 });
 
@@ -69,19 +73,31 @@ test("a transaction is committed in a later WAL", () => {
   expect(used([[commit("a")]], { sequenceCounter })).toEqual([2]);
 });
 
-test("the commit of an unknown transaction counts only its own operations", () => {
+test("the count of an unknown transaction's commit is unknown", () => {
   const [long, longer] = ["n".repeat(513), "n".repeat(514)];
-  expect(used([[put, commit("a")]])).toEqual([1]);
-  expect(used([prepared(long, [put]), [commit(longer)]])).toEqual([0, 0]);
+  expect(used([[put, commit("a")]])).toEqual([undefined]);
+  expect(used([prepared(long, [put]), [commit(longer)]])).toEqual([0, undefined]);
 });
 
 test("only the newest 10,000 open transactions are kept", () => {
   const many = Array.from({ length: 10_001 }, (_, name) => prepared(`${name}`, [put])).flat();
-  expect(used([many, [commit("0")], [commit("1")]])).toEqual([0, 0, 1]);
+  expect(used([many, [commit("0")], [commit("1")]])).toEqual([0, undefined, 1]);
 });
 
-test("a compressed record that is too large to search uses no numbers while transactions are open", () => {
+test("a compressed record that is too large to search has an unknown count while transactions are open", () => {
   const huge = { type: "put", key: "k", value: new Uint8Array(17 << 20) } as const;
   const batches = [[huge], prepared("a", [put]), [huge, ...prepared("a", [])], [commit("a")]];
-  expect(used(batches, { compressed: true })).toEqual([1, 0, 0, 0]);
+  expect(used(batches, { compressed: true })).toEqual([1, 0, undefined, undefined]);
+});
+
+test("all counts are unknown after a transaction with the write-prepared policy", () => {
+  const batch = new ByteWriter().fixed64(100n).fixed32(0).byte(0x12).byte(0x0a).prefixed("a");
+  expect(used([[put], batch.done(), [put, put]])).toEqual([1, undefined, undefined]);
+});
+
+test("all counts are unknown after a batch has used fewer numbers than it has operations", () => {
+  const sequenceCounter = new SequenceCounter();
+  const batches = [buildBatch(1n, [put, put]), buildBatch(3n, [put, put]), buildBatch(4n, [put])];
+  expect(used(batches, { sequenceCounter })).toEqual([2, 2, undefined]);
+  expect(sequenceCounter.isReliable).toBe(false);
 });

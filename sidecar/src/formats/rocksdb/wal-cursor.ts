@@ -83,6 +83,8 @@ export class WalCursor {
   #batches = 0;
   #lastLow = 0;
   #lastHigh = 0;
+  /** The sequence numbers that the last batch uses, as far as they are known. */
+  #lastUsed = 0;
   #records = new WalRecords();
   #wentBackAt: number | undefined;
 
@@ -286,12 +288,15 @@ export class WalCursor {
       return { kind: "corrupt", reason: "a batch with a sequence number above 2^56" };
     const back = high < this.#lastHigh || (high === this.#lastHigh && low < this.#lastLow);
     if (back) this.#wentBackAt ??= this.#records.length;
+    const step = (high - this.#lastHigh) * 2 ** 32 + low - this.#lastLow;
+    if (!back && step < this.#lastUsed) this.#sequenceCounter.distrust();
     this.#lastLow = low;
     this.#lastHigh = high;
     this.#batches++;
     const used = this.#isScanned
       ? this.#sequenceCounter.used(count, this.#scan.markers)
-      : this.#sequenceCounter.usedAtLeast(count, this.#scan.markers);
+      : this.#sequenceCounter.usedByUnsearched(count, this.#scan.markers);
+    this.#lastUsed = used ?? 0;
     this.#records.push(endOffset, low, high, count, used, this.#payloadBytes);
     return undefined;
   }

@@ -1,6 +1,7 @@
 /** V8 keeps arrays of up to 64 bytes in its heap, where they cost much less. */
 const START_CAPACITY = 8;
 const HIGH = 2 ** 32;
+const UNKNOWN = -1;
 const noFloats = new Float64Array(0);
 const noIntegers = new Uint32Array(0);
 
@@ -14,7 +15,7 @@ export class WalRecords {
   #sequencesLow = noIntegers;
   #sequencesHigh = noIntegers;
   #counts = noIntegers;
-  #used = noIntegers;
+  #used = noFloats;
   #sizes = noFloats;
 
   get length(): number {
@@ -44,14 +45,18 @@ export class WalRecords {
     return this.#at(this.#sizes, index);
   }
 
-  /** How many sequence numbers the record uses. See `SequenceCounter`. */
-  sequencesUsed(index: number): number {
-    return this.#at(this.#used, index);
+  /** How many sequence numbers the record uses; undefined if unknown. See `SequenceCounter`. */
+  sequencesUsed(index: number): number | undefined {
+    const used = this.#at(this.#used, index);
+    return used === UNKNOWN ? undefined : used;
   }
 
-  /** The last sequence number in use after the record: below `sequence` if it uses none. */
+  /**
+   * The last sequence number in use after the record: below `sequence` if it uses none, and equal
+   * to it if the count is unknown.
+   */
   lastSequence(index: number): bigint {
-    const next = this.sequence(index) + BigInt(this.sequencesUsed(index));
+    const next = this.sequence(index) + BigInt(this.sequencesUsed(index) ?? 1);
     return next > 0n ? next - 1n : 0n;
   }
 
@@ -72,7 +77,7 @@ export class WalRecords {
     sequenceLow: number,
     sequenceHigh: number,
     count: number,
-    used: number,
+    used: number | undefined,
     size: number,
   ): void {
     if (this.#length === this.#ends.length) this.#grow();
@@ -81,7 +86,7 @@ export class WalRecords {
     this.#sequencesLow[index] = sequenceLow;
     this.#sequencesHigh[index] = sequenceHigh;
     this.#counts[index] = count;
-    this.#used[index] = used;
+    this.#used[index] = used ?? UNKNOWN;
     this.#sizes[index] = size;
   }
 
@@ -102,7 +107,7 @@ export class WalRecords {
     this.#sequencesLow = grown(this.#sequencesLow, new Uint32Array(capacity));
     this.#sequencesHigh = grown(this.#sequencesHigh, new Uint32Array(capacity));
     this.#counts = grown(this.#counts, new Uint32Array(capacity));
-    this.#used = grown(this.#used, new Uint32Array(capacity));
+    this.#used = grown(this.#used, new Float64Array(capacity));
     this.#sizes = grown(this.#sizes, new Float64Array(capacity));
   }
 }

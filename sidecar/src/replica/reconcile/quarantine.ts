@@ -318,6 +318,8 @@ async function countRecords(
         if (records.end(index) <= from) continue;
         total.records += records.count(index);
         const [first, last] = [records.sequence(index), records.lastSequence(index)];
+        // A prepared transaction uses no numbers yet.
+        if (last < first) continue;
         if (total.first === undefined || first < total.first) total.first = first;
         if (total.last === undefined || last > total.last) total.last = last;
       }

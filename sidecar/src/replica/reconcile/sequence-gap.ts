@@ -14,8 +14,8 @@ const STEP_BYTES = 1024 * 1024;
  * an error.
  *
  * Each WAL must continue the sequence numbers of the tables, the log or the WAL before it. After
- * some compactions this reports a gap that doesn't exist, but it never misses one. A false report
- * is safe, because the bucket repairs the disk.
+ * some compactions this reports a gap that doesn't exist. That is safe, because the bucket repairs
+ * the disk. It misses only lost records that use no numbers, such as a prepared transaction.
  */
 export async function findSequenceGap(
   { fs, layout }: Pick<ReplicaDeps, "fs" | "layout">,

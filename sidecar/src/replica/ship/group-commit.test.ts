@@ -103,15 +103,18 @@ describe("group commit", () => {
     expect(waited).toBeLessThan(10);
   });
 
-  test("with a fast store, many callers get the time that their requests take", async () => {
+  test.each([
+    [50, 5],
+    [500, 6],
+  ])("with puts of 2 ms, the first of %i callers waits up to %i ms", async (callers, ms) => {
     const { commit, ask, answer, clock } = setup(2);
-    ask(64);
+    ask(callers);
     answer();
     ask(1);
     const gathered = commit.gather(never);
-    clock.advance(6);
+    clock.advance(ms - 0.5);
     expect(await settles(gathered)).toBe(false);
-    clock.advance(1);
+    clock.advance(0.5);
     expect(await settles(gathered)).toBe(true);
   });
 

@@ -2,13 +2,15 @@ import type { Clock } from "../../base/clock.ts";
 import type { SharedFlush } from "../../base/concurrency/shared-flush.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 
-/** The first caller waits at most this share of a put's time for the others. */
+/** The first caller waits this share of a put's time for the others. */
 const WAIT_SHARE = 0.75;
 /**
- * Or this long for each caller, because their answers and requests are handled one by one. That
- * takes 64 callers longer than a put to a fast store.
+ * The wait is at least this long per caller, because requests are handled one by one. For 64
+ * callers that takes longer than a put to a fast store.
  */
 const CALLER_MS = 0.1;
+/** The longest wait, in puts. The callers of a burst may never come back. */
+const CALLERS_SHARE_MAX = 3;
 const WAIT_MS_MAX = 50;
 /** After a wait in vain this many groups don't wait, twice as many each time. */
 const PASS_MAX = 8;
@@ -50,19 +52,16 @@ export class GroupCommit {
 
   async gather(signal: AbortSignal): Promise<void> {
     if (!this.expectsMore) return;
-    const wantedMs = Math.max(this.#putMs * WAIT_SHARE, this.#expected * CALLER_MS);
+    const callersMs = Math.min(this.#expected * CALLER_MS, this.#putMs * CALLERS_SHARE_MAX);
+    const waitMs = Math.min(WAIT_MS_MAX, Math.max(this.#putMs * WAIT_SHARE, callersMs));
+    if (waitMs === 0) return;
     if (this.#toPass > 0) {
       this.#toPass--;
       return;
     }
     const all = new Notify();
     this.#waiters.onReach(this.#expected, () => all.notify());
-    await sleepOrNotified(
-      this.#clock,
-      Math.min(WAIT_MS_MAX, wantedMs),
-      { notify: all, since: 0 },
-      signal,
-    );
+    await sleepOrNotified(this.#clock, waitMs, { notify: all, since: 0 }, signal);
     signal.throwIfAborted();
     this.#passes = this.expectsMore ? Math.min(PASS_MAX, Math.max(1, this.#passes * 2)) : 0;
     this.#toPass = this.#passes;

@@ -66,3 +66,20 @@ test.each(["a commit", "a prepared transaction"])(
     expect(await bench.prefixes()).toBe(16n);
   },
 );
+
+test("the commit of an earlier primary's transaction has a sequence number in the log", async () => {
+  const database = await written();
+  await database.prepare("c", 4);
+  await bench.barrier();
+  await bench.die();
+  bench.restart();
+  await bench.shipper.diskEqualsImage();
+  bench.start();
+  bench.shipper.masterStarting();
+  await database.reopen(0, { keepWals: true });
+  await database.commit("c");
+  await bench.barrier();
+  // A restore up to number 15 must end before this entry.
+  const ranges = bench.writer.entries.flatMap(({ header }) => header.sequences);
+  expect(ranges.at(-1)).toMatchObject({ first: "16", last: "16" });
+});

@@ -1,7 +1,6 @@
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { ImagePath } from "../../../formats/entry.ts";
 import { newestOptions, parseFileName } from "../../../formats/rocksdb/file-names.ts";
-import { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
 import type { DatabaseLocation } from "../../disk/layout.ts";
 import { CurrentFile } from "./current-file.ts";
 import {
@@ -51,13 +50,12 @@ export class ShippedDatabase implements CutDatabase {
   /** The MANIFEST for which a checkpoint was required. */
   #announced: string | undefined;
   readonly #stream: WalStream;
-  readonly #sequenceCounter = new SequenceCounter();
   readonly #current: CurrentFile;
   readonly #deps: ShippedDatabaseDeps;
 
   constructor(location: DatabaseLocation, deps: ShippedDatabaseDeps) {
     const onGap = (message: string): void => {
-      this.#sequenceCounter.clear();
+      this.#stream.sequenceCounter.clear();
       deps.metrics.gapFound(location.name);
       deps.requireCheckpoint({ reason: "Gap", message: `${location.name}: ${message}` });
     };
@@ -72,7 +70,7 @@ export class ShippedDatabase implements CutDatabase {
     this.wals = new WalSet(location, {
       ...deps,
       onGap,
-      sequenceCounter: this.#sequenceCounter,
+      sequenceCounter: this.#stream.sequenceCounter,
       onRecords: (file, feed) => this.#stream.onRecords(file, feed),
     });
     this.manifest = new ManifestTracker(deps.fs, location.path);
@@ -277,7 +275,6 @@ export class ShippedDatabase implements CutDatabase {
     this.#announced = undefined;
     await this.wals.restart();
     this.#stream.restart();
-    this.#sequenceCounter.clear();
     this.manifest.restart();
     this.#deps.requireCheckpoint({
       reason: "Reopen",

@@ -36,7 +36,7 @@ export interface WalFileDeps {
   readonly buffers: BufferPool;
   /** Bytes that one operation may carry. */
   readonly partBytesMax: number;
-  /** That of the database. */
+  /** All WALs of a database share one counter. */
   readonly sequenceCounter: SequenceCounter;
   /** Called once for every record, in order, before its chunk is returned. */
   readonly onRecords: (file: WalFile, feed: WalFeed) => void;

@@ -1,3 +1,4 @@
+import { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
 import { SequenceCoverage } from "../../../formats/rocksdb/sequence-coverage.ts";
 import type { WalFeed } from "../../../formats/rocksdb/wal-cursor.ts";
 import type { WalRecords } from "../../../formats/rocksdb/wal-records.ts";
@@ -25,6 +26,8 @@ export interface WalStreamDeps {
  * must continue where the one before it ended.
  */
 export class WalStream {
+  /** For the cursors of all WALs. */
+  readonly sequenceCounter = new SequenceCounter();
   readonly #deps: WalStreamDeps;
   readonly #coverage = new SequenceCoverage();
   /** The last batch that was read: its first and its last sequence number. */
@@ -80,7 +83,7 @@ export class WalStream {
    * numbers?
    */
   covers(oldestWal: number, first: bigint, last: bigint): boolean {
-    return this.#coverage.covers(oldestWal, first, last);
+    return this.sequenceCounter.isReliable && this.#coverage.covers(oldestWal, first, last);
   }
 
   /**
@@ -96,8 +99,9 @@ export class WalStream {
 
   /** WALs below the minimum are not read: a checkpoint makes them obsolete. */
   skipToMinimum(): void {
-    if (this.#last !== undefined && this.#last.file.number < this.#minimum)
-      this.#last = { ...this.#last, isSkipped: true };
+    if (this.#last === undefined || this.#last.file.number >= this.#minimum) return;
+    this.#last = { ...this.#last, isSkipped: true };
+    this.sequenceCounter.clear();
   }
 
   /** What the next cut measures is final. */
@@ -128,7 +132,7 @@ export class WalStream {
 
   /** Another database begins. */
   restart(): void {
-    this.#coverage.clear();
+    this.#forgetSequences();
     this.#imageEnd = undefined;
     this.#last = undefined;
     this.#suspectedGaps.length = 0;
@@ -138,6 +142,8 @@ export class WalStream {
   onRecords(file: WalFile, { records, wentBackAt }: WalFeed): void {
     if (wentBackAt !== undefined) this.#wentBack(file);
     if (records.length === 0) return;
+    // After a read error, the end of a WAL is read later than the next WAL.
+    if (file.number < (this.#last?.file.number ?? 0)) this.sequenceCounter.clear();
     if (file.cursor.batches === records.length) this.#begin(file, records.sequence(0));
     // After `#begin`, which may clear it.
     cover(this.#coverage, file.number, records);
@@ -154,7 +160,7 @@ export class WalStream {
     if (last === undefined) {
       if (imageEnd === undefined || first === imageEnd + 1n) return;
       // The master may use numbers again whose rows it has lost.
-      this.#coverage.clear();
+      this.#forgetSequences();
       this.#deps.onReopen(
         `WAL ${file.number} begins with sequence number ${first}, and the log ends with ${imageEnd}`,
       );
@@ -197,8 +203,13 @@ export class WalStream {
     }
   }
 
-  #wentBack(file: WalFile): void {
+  #forgetSequences(): void {
     this.#coverage.clear();
+    this.sequenceCounter.clear();
+  }
+
+  #wentBack(file: WalFile): void {
+    this.#forgetSequences();
     this.#deps.onGap(
       `sequence numbers go back in WAL ${file.number}: the database was reopened after losing writes`,
     );
@@ -212,14 +223,15 @@ export class WalStream {
 function cover(coverage: SequenceCoverage, wal: number, records: WalRecords): void {
   let start = 0;
   for (let index = 0; index < records.length; index++) {
-    const next = records.approximateSequence(index) + records.sequencesUsed(index);
+    const used = records.sequencesUsed(index) ?? 0;
+    const next = records.approximateSequence(index) + used;
     if (
       index + 1 < records.length &&
       records.approximateSequence(index + 1) === next &&
       next < 2 ** 53
     )
       continue;
-    coverage.add(wal, records.sequence(start), records.lastSequence(index));
+    coverage.add(wal, records.sequence(start), records.sequence(index) + BigInt(used) - 1n);
     start = index + 1;
   }
 }
