@@ -14,11 +14,15 @@ jest.setTimeout(120_000);
 const ROWS = 300;
 const cluster = new TestCluster();
 let program: string | undefined;
+let classPath: string | undefined;
+let pythonPath: string | undefined;
 
 beforeAll(async () => {
   const tools = await requireRocksdbTools("RocksDB's features under failover");
   if (tools !== undefined) program = await buildTestMaster(tools);
-}, 300_000);
+  classPath = await installedOrSkipped("Java", installBinding(rocksdbjni));
+  pythonPath = await installedOrSkipped("Python", installBinding(rocksdict));
+}, 900_000);
 
 const small = "--write-buffer=65536 --table-bytes=32768";
 
@@ -138,27 +142,25 @@ test.each([
 );
 
 test("with RocksDB 11.1 in Java and two-phase commit, OnSync protects rows right after a promotion", async () => {
-  const folder = await installedOrSkipped("Java", installBinding(rocksdbjni));
-  if (folder === undefined) return;
+  if (classPath === undefined) return;
   const master = new URL("BindingMaster.java", import.meta.url).pathname;
   const more = "durability: OnSync";
   const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name, { more }));
   for (const member of members) {
     // A killed JVM leaves its copy of RocksDB's library behind.
     const temporary = `-Djava.io.tmpdir=${member.directory}`;
-    member.start("java", temporary, "-cp", `${folder}/*`, master, member.database);
+    member.start("java", temporary, "-cp", `${classPath}/*`, master, member.database);
   }
   await loseEachAfterPromotion(members);
 });
 
 test("with RocksDB 9.8 in Python, OnSync protects rows right after a promotion", async () => {
-  const folder = await installedOrSkipped("Python", installBinding(rocksdict));
-  if (folder === undefined) return;
+  if (pythonPath === undefined) return;
   const master = new URL("binding_master.py", import.meta.url).pathname;
   const more = "durability: OnSync\nextraFiles: [meta/rocksdict-config.json]";
   const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name, { more }));
   for (const member of members)
-    member.start("env", `PYTHONPATH=${folder}`, "python3", master, member.database);
+    member.start("env", `PYTHONPATH=${pythonPath}`, "python3", master, member.database);
   await loseEachAfterPromotion(members);
 });
 

@@ -32,7 +32,7 @@ export async function installMariadb(): Promise<string> {
   return usr;
 }
 
-/** Like `installMariadb`, but see `installedOrSkipped`. */
+/** Installs MariaDB. Returns undefined if the tests must be skipped. */
 export function requireMariadb(): Promise<string | undefined> {
   return installedOrSkipped("MariaDB", installMariadb());
 }

@@ -167,7 +167,8 @@ test("the status says why acknowledged writes are not protected", async () => {
   bare.start("env", "-u", "LD_PRELOAD", program, "write", bare.database, "--sync");
   await untilProtected(careless, "NeverSyncs");
   await untilProtected(bare, "LibraryNotLoaded");
-  expect((await bare.cli("status")).out).toMatch(/NOT PROTECTED +.*LibraryNotLoaded/);
+  expect((await bare.cli("status")).out).toMatch(/NOT PROTECTED +.*LibraryNotLoaded.*LD_PRELOAD/);
+  await until("the log says why", () => /can be lost.*LD_PRELOAD/.test(bare.output));
 });
 
 test("a master with existing rows isn't blocked by the first upload, and is protected after it", async () => {

@@ -9,7 +9,7 @@ import { aptInstall, onPath } from "../tools/apt.ts";
 const run = promisify(execFile);
 const DOWNLOAD_MS_MAX = 300_000;
 
-/** RocksDB for a language whose packages npm doesn't have. */
+/** A RocksDB binding that is not on npm. */
 export interface Binding {
   readonly name: string;
   /** The Debian package of each program that it needs. */
@@ -46,7 +46,7 @@ export const rocksdict: Binding = {
   ],
 };
 
-/** Returns the directory for the class path or for `PYTHONPATH`. Throws if it can't be had. */
+/** Returns the directory for the class path or for `PYTHONPATH`. Throws if the installation fails. */
 export async function installBinding({ name, programs, download }: Binding): Promise<string> {
   for (const [program, debianPackage] of Object.entries(programs)) {
     const problem = onPath(program) === undefined ? await aptInstall([debianPackage]) : undefined;

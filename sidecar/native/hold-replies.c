@@ -10,8 +10,8 @@
  * Every connection to a client is set to end with a reset. So no client takes half of a reply for
  * all of it, however this program ends.
  *
- * To the sidecar, each line is the number of a question, "finishing", "alive", "refused: " and why
- * a client could not be connected to the master, or a message to log.
+ * To the sidecar, each line is the number of a question, "finishing", "alive", "refused: REASON" if
+ * a connection to the master failed, or a message to log.
  * From the sidecar, each message is a list of strings that end in 0, with an empty one at its end:
  * "finish", "check", or the number of the question that it answers and for how many milliseconds this
  * member stays primary, and then the paths of the master's files if another barrier would only
@@ -160,7 +160,7 @@ static int64_t durable_until_ms;
 static int64_t finish_ms = NEVER, accept_ms = NEVER;
 /* Before a planned stop: no more requests are passed on; the requests of clients are dropped. */
 static int is_finishing, is_finished;
-/* When the next refusal of the master is reported. */
+/* No refusal is reported before this time. */
 static int64_t refusal_ms;
 static int is_crowded;
 static int is_trimmed = 1;

@@ -8,8 +8,8 @@ const seedsMax = 1000;
 /** If a search needs more seeds, the test prints the one to put into `startOf`. */
 const seedsUsual = 12;
 /**
- * The first seed that finds each bug. It only saves time: any change in the order of events gives
- * each seed another run, and the search continues from here.
+ * The search for each bug starts at this seed, to save time. If a change has reordered events, it
+ * continues with the next seeds.
  */
 const startOf: Readonly<Record<string, number>> = {
   appendWithoutPutIfAbsent: 2,

@@ -26,7 +26,7 @@ test("a primary names the files in a database's directory that no standby gets",
   const running = warnOfUnreplicatedFiles(layout, deps, stop.signal);
   const warningsAs = async (role: "Standby" | "Primary"): Promise<string[]> => {
     roles.enter(role, "a test");
-    for (let minute = 0; minute < 3; minute++) {
+    for (let minute = 0; minute < 5; minute++) {
       await nextTurn();
       clock.advance(60_000);
     }

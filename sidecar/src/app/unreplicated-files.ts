@@ -9,8 +9,7 @@ import type { RoleBoard } from "../member/roles.ts";
 import { parseGlob } from "../replica/disk/glob.ts";
 import { directoriesOf, type Layout } from "../replica/disk/layout.ts";
 
-/** A master has created its files by then, and has renamed temporary ones. */
-const STARTED_MS = 5000;
+const CHECK_MS = 10_000;
 const SHOWN_MAX = 10;
 
 export interface UnreplicatedFilesDeps {
@@ -21,9 +20,9 @@ export interface UnreplicatedFilesDeps {
 }
 
 /**
- * Logs a warning after each start of the master if a database's directory has files that are
- * neither RocksDB's nor in `extraFiles`. Some bindings keep their settings there and can't open the
- * database without them, which would show only in a failover. Returns when `signal` aborts.
+ * Logs a warning if a database's directory on the primary has files that are neither RocksDB's nor
+ * in `extraFiles`. Some bindings keep their settings there and can't open the database without
+ * them, which would show only in a failover. Returns when `signal` aborts.
  */
 export async function warnOfUnreplicatedFiles(
   layout: Layout,
@@ -31,18 +30,20 @@ export async function warnOfUnreplicatedFiles(
   signal: AbortSignal,
 ): Promise<void> {
   const { clock, logger, roles } = deps;
-  while (!signal.aborted) {
-    const { role, version } = roles.state;
-    if (role === "Primary" && (await pause(clock, STARTED_MS, signal))) {
-      const files = await findUnreplicatedFiles(layout, deps);
-      const more = files.length > SHOWN_MAX ? `, and ${files.length - SHOWN_MAX} more` : "";
-      if (files.length > 0)
-        logger.warn(
-          {},
-          `Files in a database's directory are not replicated: ${files.slice(0, SHOWN_MAX).join(", ")}${more}. If the master needs them after a failover, add them to \`extraFiles\`.`,
-        );
-    }
-    await roles.after(version, signal).catch(() => undefined);
+  let before = new Set<string>();
+  let isWarned = false;
+  while (await pause(clock, CHECK_MS, signal)) {
+    const found = roles.state.role === "Primary" ? await findUnreplicatedFiles(layout, deps) : [];
+    // A file that only one check finds is temporary.
+    const files = found.filter((file) => before.has(file));
+    before = new Set(found);
+    const more = files.length > SHOWN_MAX ? `, and ${files.length - SHOWN_MAX} more` : "";
+    if (files.length > 0 && !isWarned)
+      logger.warn(
+        {},
+        `Files in a database's directory are not replicated: ${files.slice(0, SHOWN_MAX).join(", ")}${more}. If the master needs them, add them to \`extraFiles\` before a failover.`,
+      );
+    isWarned = files.length > 0;
   }
 }
 

@@ -1,4 +1,5 @@
 import { isPlainObject } from "../config/document.ts";
+import { adviceFor } from "../durability/advice.ts";
 import { approximateDuration, approximateSize } from "../config/units.ts";
 
 type Fields = Record<string, unknown>;
@@ -50,9 +51,11 @@ function protectionRows(writes: unknown): [string, string][] {
   const { durable, reason } = writes;
   // Whether the master syncs before it acknowledges is not known.
   const safe = reason === "OnSync" ? "synced" : "acknowledged";
-  return durable === true
-    ? [["durability", `${word(reason)}: ${safe} writes are in the bucket`]]
-    : [["NOT PROTECTED", `acknowledged writes can be lost: ${word(reason)}`]];
+  if (durable === true)
+    return [["durability", `${word(reason)}: ${safe} writes are in the bucket`]];
+  const advice = adviceFor(word(reason));
+  const problem = `acknowledged writes can be lost: ${word(reason)}`;
+  return [["NOT PROTECTED", advice === undefined ? problem : `${problem}. ${advice}`]];
 }
 
 function promotionRows(failover: unknown): [string, string][] {

@@ -13,8 +13,8 @@ export interface MasterRefusalsDeps {
 
 /**
  * Reports that the proxy can't connect clients to the master. After a refusal it tries the master's
- * address itself. So a master that is just starting causes no error in the status, and the error
- * ends even if no client comes back.
+ * address itself. So a refusal shows in the status only if it lasts a second, and the error ends
+ * even if no client comes back.
  */
 export class MasterRefusals {
   readonly #master: Address;
@@ -33,7 +33,7 @@ export class MasterRefusals {
 
   refused(reason: string): void {
     if (this.#isChecking) return;
-    const message = `Clients can't reach the master at ${formatAddress(this.#master)} (${reason}). Unless it is still starting, correct \`proxy.master\` or the master's port.`;
+    const message = `Clients can't reach the master at ${formatAddress(this.#master)} (${reason}). Check that the master has started, and that it listens on \`proxy.master\` (--master-port).`;
     this.#deps.logger.warn({}, message);
     void this.#showUntilAccepted(message);
   }

@@ -26,7 +26,7 @@ const FINISHING_MS_MAX = 500;
 /** A program that hangs would keep its clients waiting: it is killed after so many silent checks. */
 const CHECK_MS = 500;
 const SILENT_CHECKS_MAX = 4;
-/** The reason follows. */
+/** Starts a line that reports a failed connection to the master. */
 const REFUSED = "refused: ";
 
 interface Running {

@@ -9,7 +9,7 @@ export interface ReplyHolderDeps {
   readonly logger: Logger;
   /** Where the master listens. */
   readonly master: Address;
-  /** More clients at a time are refused. */
+  /** Clients beyond this number are refused. */
   readonly connectionsMax: number;
   /** A client was reset, because no connection to the master could be opened. */
   readonly onRefused: (reason: string) => void;

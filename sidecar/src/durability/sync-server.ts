@@ -3,6 +3,7 @@ import { retry } from "../base/concurrency/retry.ts";
 import { pause } from "../base/concurrency/scope.ts";
 import type { Logger } from "../base/logger.ts";
 import { isDatabaseGone } from "../member/decisions.ts";
+import { adviceFor } from "./advice.ts";
 import { BARRIER_RETRY, BarrierRetry } from "./barrier-retry.ts";
 import { LibraryServer } from "./library-server.ts";
 import { pathOfOpenFile } from "./open-file.ts";
@@ -62,6 +63,8 @@ export class SyncServer {
   readonly #replaced = new Map<string, string>();
   /** Syncs that returned before their file was in the bucket, since the last successful check. */
   #earlyReturns = 0;
+  /** The reason in the last warning, until the syncs are protected. */
+  #warnedOf: string | undefined;
 
   constructor(socket: string, deps: SyncServerDeps) {
     this.#deps = deps;
@@ -112,11 +115,25 @@ export class SyncServer {
     let catchingUp: Promise<void> | undefined;
     while (await pause(clock, TICK_MS, signal)) {
       this.#evidence.tick({ walBytes: walBytes(), isServing: isServing() });
+      this.#logProtection();
       if (this.#earlyReturns > 0)
         catchingUp ??= this.#catchUp(signal).finally(() => (catchingUp = undefined));
     }
     await catchingUp;
     await serving;
+  }
+
+  #logProtection(): void {
+    const { logger } = this.#deps;
+    const reason = this.#evidence.protection;
+    const advice = adviceFor(reason);
+    if (advice !== undefined && reason !== this.#warnedOf) {
+      logger.warn({ reason }, `Acknowledged writes can be lost. ${advice}`);
+      this.#warnedOf = reason;
+    } else if (reason === "OnSync" && this.#warnedOf !== undefined) {
+      logger.info({}, "The master's syncs wait for the bucket now");
+      this.#warnedOf = undefined;
+    }
   }
 
   /** Finds out whether the files of syncs that returned too early are durable by now. */

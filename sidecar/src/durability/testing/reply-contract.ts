@@ -14,6 +14,8 @@ import type { ReplyHolder, ReplyHolderDeps } from "../reply-holder.ts";
 import { ReplyProxy } from "../reply-proxy.ts";
 
 const CONNECTIONS_MAX = 16;
+/** Other tests don't use it, so the master's port stays free while it is closed. */
+const MASTER_HOST = "127.0.0.77";
 
 interface Barrier {
   /** What the master had answered when the barrier was requested. */
@@ -22,8 +24,8 @@ interface Barrier {
   readonly reject: (error: Error) => void;
 }
 
-async function listening(server: Server): Promise<number> {
-  server.listen(0, "127.0.0.1");
+async function listening(server: Server, host = "127.0.0.1"): Promise<number> {
+  server.listen(0, host);
   await once(server, "listening");
   return (server.address() as AddressInfo).port;
 }
@@ -70,10 +72,10 @@ export function replyContract(makeHolder: (deps: ReplyHolderDeps) => ReplyHolder
       socket.on("end", () => socket.end());
     });
     port = await freePort();
-    masterPort = await listening(master);
+    masterPort = await listening(master, MASTER_HOST);
     roles = new RoleBoard(clock);
     proxy = new ReplyProxy(
-      { listen: { host: "127.0.0.1", port }, master: { host: "127.0.0.1", port: masterPort } },
+      { listen: { host: "127.0.0.1", port }, master: { host: MASTER_HOST, port: masterPort } },
       {
         clock,
         logger: silent,
@@ -222,7 +224,7 @@ export function replyContract(makeHolder: (deps: ReplyHolderDeps) => ReplyHolder
     await until(() => first.received() === "ONE");
     // A master that waits for its clients can end.
     await new Promise<void>((resolve) => master.close(() => resolve()));
-    master.listen(masterPort, "127.0.0.1");
+    master.listen(masterPort, MASTER_HOST);
     // The next term passes requests on again.
     roles.enter("Fencing", "the master has ended");
     await until(() => second.closed() && third.closed());
@@ -393,10 +395,10 @@ export function replyContract(makeHolder: (deps: ReplyHolderDeps) => ReplyHolder
     sockets.push(connect({ port, host: "127.0.0.1" }).on("error", () => undefined));
     await until(() => proxy.lastError !== undefined);
     expect(proxy.lastError).toMatch(
-      new RegExp(`^Clients can't reach the master at 127.0.0.1:${masterPort} .*refused`, "i"),
+      new RegExp(`^Clients can't reach the master at ${MASTER_HOST}:${masterPort} .*refused`, "i"),
     );
-    // No client has to come for that.
-    master.listen(masterPort, "127.0.0.1");
+    // The error ends without another client.
+    master.listen(masterPort, MASTER_HOST);
     await until(() => proxy.lastError === undefined);
   });
 
