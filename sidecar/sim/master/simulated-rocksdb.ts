@@ -324,6 +324,11 @@ export class SimulatedRocksDb {
   }
 
   *#openForWriting(flushes: boolean): Step {
+    // RocksDB 6 begins a MANIFEST before it replays the WALs, too.
+    if (this.#disk.exists(`${this.config.path}/CURRENT`) && this.#random.chance(0.3)) {
+      yield* this.#beginManifest([], this.#snapshotEdits());
+      yield;
+    }
     const recovered = [...this.#families].filter(([, { memtable }]) => memtable.length > 0);
     const tables: [Family, Table][] = [];
     if (flushes)
@@ -469,14 +474,12 @@ export class SimulatedRocksDb {
   }
 
   #writeOptions(): void {
-    const { path } = this.config;
+    const { path, twoPhase } = this.config;
     const number = this.#nextFile++;
-    writeWhole(
-      this.#disk,
-      `${path}/${names.options(number)}.dbtmp`,
-      Buffer.from("[Version]\n  options_file_version=1.1\n"),
-    );
-    this.#disk.rename(`${path}/${names.options(number)}.dbtmp`, `${path}/${names.options(number)}`);
+    const file = `${path}/${names.options(number)}`;
+    const text = `[Version]\n  options_file_version=1.1\n[DBOptions]\n  allow_2pc=${twoPhase}\n`;
+    writeWhole(this.#disk, `${file}.dbtmp`, Buffer.from(text));
+    this.#disk.rename(`${file}.dbtmp`, file);
     if (this.#options !== 0) this.#disk.unlink(`${path}/${names.options(this.#options)}`);
     this.#options = number;
   }

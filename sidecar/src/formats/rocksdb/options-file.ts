@@ -88,6 +88,11 @@ export function flushesWalManually(bytes: Uint8Array): boolean {
   return isOn(bytes, "manual_wal_flush");
 }
 
+/** `TransactionDB` sets this option. */
+export function allowsTwoPhaseCommit(bytes: Uint8Array): boolean {
+  return isOn(bytes, "allow_2pc");
+}
+
 function isOn(bytes: Uint8Array, option: string): boolean {
   const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
   return new RegExp(`^[ \\t]*${option}[ \\t]*=[ \\t]*true[ \\t\\r]*$`, "m").test(text);

@@ -26,6 +26,11 @@ export class SequenceCounter {
     return this.#isReliable;
   }
 
+  /** A transaction is prepared, and neither committed nor rolled back. */
+  get hasOpenTransactions(): boolean {
+    return this.#prepared.size > 0;
+  }
+
   /**
    * `count`: the operations in the batch's header, including prepared ones. Undefined if the batch
    * commits a transaction that the counter has not seen.

@@ -12,6 +12,7 @@ import type { QuarantineReport } from "./reconciled.ts";
 import { FileDigests } from "../disk/file-digests.ts";
 import { holdsBytes, listLocalFiles, type LocalFile } from "../disk/local-files.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
+import { readWal } from "../disk/read-wal.ts";
 
 export interface QuarantineConfig {
   /** Above `maxCount` quarantines or `maxBytes`, every start logs an error. */
@@ -306,27 +307,16 @@ async function countRecords(
   total: Total,
 ): Promise<void> {
   const cursor = new WalCursor({ fileNumber: number, file: local });
-  const file = await fs.open(local, "read");
-  try {
-    const slice = new Uint8Array(MIB);
-    for (;;) {
-      const offset = cursor.nextOffset;
-      const got = await file.read(slice, offset);
-      if (got === 0) return;
-      const { records } = cursor.feed(slice.subarray(0, got));
-      for (let index = 0; index < records.length; index++) {
-        if (records.end(index) <= from) continue;
-        total.records += records.count(index);
-        const [first, last] = [records.sequence(index), records.lastSequence(index)];
-        // A prepared transaction uses no numbers yet.
-        if (last < first) continue;
-        if (total.first === undefined || first < total.first) total.first = first;
-        if (total.last === undefined || last > total.last) total.last = last;
-      }
-      if (cursor.nextOffset <= offset) return;
+  for await (const records of readWal(fs, cursor)) {
+    for (let index = 0; index < records.length; index++) {
+      if (records.end(index) <= from) continue;
+      total.records += records.count(index);
+      const [first, last] = [records.sequence(index), records.lastSequence(index)];
+      // A prepared transaction uses no numbers yet.
+      if (last < first) continue;
+      if (total.first === undefined || first < total.first) total.first = first;
+      if (total.last === undefined || last > total.last) total.last = last;
     }
-  } finally {
-    await file.close();
   }
 }
 

@@ -4,9 +4,8 @@ import { SequenceCounter } from "../../formats/rocksdb/sequence-counter.ts";
 import { WalCursor } from "../../formats/rocksdb/wal-cursor.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import { readLocalDatabase, type LocalDatabase } from "../disk/local-database.ts";
+import { readWal } from "../disk/read-wal.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
-
-const STEP_BYTES = 1024 * 1024;
 
 /**
  * Finds a gap in the writes that a database has beyond the log. A power failure may remove or
@@ -67,26 +66,15 @@ async function sequencesOf(
   fileNumber: number,
   sequenceCounter: SequenceCounter,
 ): Promise<{ readonly first: bigint; readonly last: bigint } | undefined> {
-  const file = await fs.open(path, "read");
-  try {
-    const { size } = await file.stat();
-    const cursor = new WalCursor({ fileNumber, file: path, sequenceCounter });
-    const slice = new Uint8Array(Math.min(STEP_BYTES, size));
-    let first: bigint | undefined;
-    let last = 0n;
-    for (let offset = 0; offset < size; offset = cursor.nextOffset) {
-      const got = await file.read(slice.subarray(0, Math.min(slice.length, size - offset)), offset);
-      if (got === 0) break;
-      const { records } = cursor.feed(slice.subarray(0, got));
-      for (let index = 0; index < records.length; index++) {
-        first ??= records.sequence(index);
-        const end = records.lastSequence(index);
-        if (end > last) last = end;
-      }
-      if (cursor.nextOffset <= offset) break;
+  let first: bigint | undefined;
+  let last = 0n;
+  const cursor = new WalCursor({ fileNumber, file: path, sequenceCounter });
+  for await (const records of readWal(fs, cursor)) {
+    for (let index = 0; index < records.length; index++) {
+      first ??= records.sequence(index);
+      const end = records.lastSequence(index);
+      if (end > last) last = end;
     }
-    return first === undefined ? undefined : { first, last };
-  } finally {
-    await file.close();
   }
+  return first === undefined ? undefined : { first, last };
 }

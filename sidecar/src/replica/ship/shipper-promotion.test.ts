@@ -92,6 +92,21 @@ test.each(starts)(
   },
 );
 
+test.each(starts)(
+  "after a %s the master may write two MANIFESTs while it opens",
+  async (_, start) => {
+    const bucket = new GatedBucket();
+    const database = await start(bucket);
+    bucket.shut();
+    await database.beginRecovery();
+    await bench.barrier();
+    await database.reopen();
+    await database.put(5);
+    await bench.barrier();
+    expect(await bench.prefixes()).toBe(25n);
+  },
+);
+
 test("after two restarts, with a checkpoint under way at the second, the log has every row", async () => {
   const bucket = new GatedBucket();
   const database = await restart(bucket);

@@ -10,8 +10,8 @@ afterEach(async () => {
 });
 
 /** Ten rows in a checkpoint, and five more from two transactions that were open together. */
-async function written(bucket = new GatedBucket()): Promise<ModelDatabase> {
-  bench = await Bench.open({ bucket });
+async function written(bucket = new GatedBucket(), twoPhase = true): Promise<ModelDatabase> {
+  bench = await Bench.open({ bucket, model: { twoPhase } });
   const database = await bench.create();
   bench.start();
   await database.put(10);
@@ -21,6 +21,16 @@ async function written(bucket = new GatedBucket()): Promise<ModelDatabase> {
   await database.commit("a");
   await database.commit("b");
   return database;
+}
+
+/** Another member takes over, with everything that was written. */
+async function promote(): Promise<void> {
+  await bench.barrier();
+  await bench.die();
+  bench.restart();
+  await bench.shipper.diskEqualsImage();
+  bench.start();
+  bench.shipper.masterStarting();
 }
 
 test("writes are durable while a flush of committed transactions is not uploaded", async () => {
@@ -53,12 +63,7 @@ test.each(["a commit", "a prepared transaction"])(
     const bucket = new GatedBucket();
     const database = await written(bucket);
     if (last !== "a commit") await database.prepare("c", 4);
-    await bench.barrier();
-    await bench.die();
-    bench.restart();
-    await bench.shipper.diskEqualsImage();
-    bench.start();
-    bench.shipper.masterStarting();
+    await promote();
     bucket.shut();
     await database.reopen(0, { keepWals: true });
     await database.put(1);
@@ -67,15 +72,11 @@ test.each(["a commit", "a prepared transaction"])(
   },
 );
 
-test("the commit of an earlier primary's transaction has a sequence number in the log", async () => {
-  const database = await written();
+test("the commit of an unknown transaction has a sequence number in the log", async () => {
+  // Without the option, the WALs of the image are not searched.
+  const database = await written(new GatedBucket(), false);
   await database.prepare("c", 4);
-  await bench.barrier();
-  await bench.die();
-  bench.restart();
-  await bench.shipper.diskEqualsImage();
-  bench.start();
-  bench.shipper.masterStarting();
+  await promote();
   await database.reopen(0, { keepWals: true });
   await database.commit("c");
   await bench.barrier();
@@ -83,3 +84,31 @@ test("the commit of an earlier primary's transaction has a sequence number in th
   const ranges = bench.writer.entries.flatMap(({ header }) => header.sequences);
   expect(ranges.at(-1)).toMatchObject({ first: "16", last: "16" });
 });
+
+test("a flush of an earlier primary's transaction makes no write wait", async () => {
+  const bucket = new GatedBucket();
+  const database = await written(bucket);
+  await database.prepare("c", 4);
+  await promote();
+  bucket.shut();
+  await database.reopen(0, { keepWals: true });
+  await database.commit("c");
+  await database.flush({ keepWals: true });
+  await database.put(1);
+  await bench.barrier();
+  expect(await bench.prefixes()).toBe(20n);
+});
+
+test.each([0, 1])(
+  "a rollback in a WAL that is gone before it was read is a gap, with %i rows after it",
+  async (rows) => {
+    const database = await written();
+    await database.prepare("c", 1);
+    await bench.barrier();
+    // For the shipper, this is the same as a WAL with the rollback that it has never seen.
+    await database.flush();
+    if (rows > 0) await database.put(rows);
+    await bench.barrier();
+    expect(bench.gaps).toEqual(["db"]);
+  },
+);

@@ -12,6 +12,7 @@ import {
   type ChangingFile,
 } from "./cut.ts";
 import { ManifestTracker } from "./manifest-tracker.ts";
+import { findOpenTransactions } from "./open-transactions.ts";
 import type { WalChunk } from "./wal-file.ts";
 import { WalSet, type WalSetDeps } from "./wal-set.ts";
 import { WalStream } from "./wal-stream.ts";
@@ -49,13 +50,15 @@ export class ShippedDatabase implements CutDatabase {
   manifestCommits = 0;
   /** The MANIFEST for which a checkpoint was required. */
   #announced: string | undefined;
+  /** Resolves when the stream knows the open transactions of the image. */
+  #transactionsFound: Promise<void> | undefined;
   readonly #stream: WalStream;
   readonly #current: CurrentFile;
   readonly #deps: ShippedDatabaseDeps;
 
   constructor(location: DatabaseLocation, deps: ShippedDatabaseDeps) {
     const onGap = (message: string): void => {
-      this.#stream.sequenceCounter.clear();
+      this.#stream.forgetTransactions();
       deps.metrics.gapFound(location.name);
       deps.requireCheckpoint({ reason: "Gap", message: `${location.name}: ${message}` });
     };
@@ -129,6 +132,11 @@ export class ShippedDatabase implements CutDatabase {
     await this.manifest.follow(manifest, undefined, signal);
     this.manifest.expectSuccessor();
     this.#stream.continueImage(newestWal, last);
+    const wals = { oldestWal: this.manifest.minimumWal([]), newestWal };
+    const deps = { ...this.#deps, sequenceCounter: this.#stream.sequenceCounter };
+    this.#transactionsFound = findOpenTransactions(this.location, wals, deps, signal).then(() =>
+      this.#stream.countedThrough(newestWal),
+    );
   }
 
   /**
@@ -181,6 +189,7 @@ export class ShippedDatabase implements CutDatabase {
 
   /** Reads the MANIFEST up to the cut, and as much WAL as it takes to classify its edits. */
   async follow(cut: DatabaseCut, signal: AbortSignal): Promise<void> {
+    await this.#transactionsFound;
     const { manifest } = cut;
     const shipped = this.replaced ? undefined : this.shippedManifest();
     this.absent = undefined;
@@ -197,6 +206,9 @@ export class ShippedDatabase implements CutDatabase {
       options !== undefined &&
       !this.#deps.shipped.files.has(this.imagePath(options));
     const isNew = this.manifest.isNew(manifest);
+    // RocksDB 6 writes one MANIFEST before it replays the WALs, and another one after that.
+    if (isNew && this.manifest.continuesFormer && this.#stream.isAtImageEnd && !this.replaced)
+      this.manifest.expectSuccessor();
     const wal = {
       isManifestShipped: manifest.name === shipped,
       covers: (oldestWal: number, first: bigint, last: bigint) =>
@@ -325,6 +337,7 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   async close(): Promise<void> {
+    await this.#transactionsFound;
     await this.wals.close();
     await this.manifest.close();
   }

@@ -37,6 +37,8 @@ export class WalStream {
   #minimum = 0;
   /** The last sequence number of the image, if the first batch must continue it. */
   #imageEnd: bigint | undefined;
+  /** The last WAL that was counted, if transactions are open at its end. */
+  #openThrough: number | undefined;
   /** What is read now. */
   #sizes: WalSizes = [];
   #hasMasterEnded = false;
@@ -65,7 +67,7 @@ export class WalStream {
       }
       if (file.problem !== undefined) return;
     }
-    this.#finalize(this.#hasMasterEnded);
+    this.#cutEnded();
   }
 
   /** Reads up to the cut before any of it is shipped. */
@@ -75,7 +77,7 @@ export class WalStream {
       signal.throwIfAborted();
       await this.#deps.get(number)?.checkTo(size);
     }
-    this.#finalize(this.#hasMasterEnded);
+    this.#cutEnded();
   }
 
   /**
@@ -99,9 +101,9 @@ export class WalStream {
 
   /** WALs below the minimum are not read: a checkpoint makes them obsolete. */
   skipToMinimum(): void {
-    if (this.#last === undefined || this.#last.file.number >= this.#minimum) return;
-    this.#last = { ...this.#last, isSkipped: true };
-    this.sequenceCounter.clear();
+    if (this.#last !== undefined && this.#last.file.number < this.#minimum)
+      this.#last = { ...this.#last, isSkipped: true };
+    if ((this.#openThrough ?? Infinity) < this.#minimum) this.forgetTransactions();
   }
 
   /** What the next cut measures is final. */
@@ -116,6 +118,22 @@ export class WalStream {
   continueImage(newestWal: number, last: bigint): void {
     this.#coverage.add(newestWal, 1n, last);
     this.#imageEnd = last;
+  }
+
+  /** Has the master written no batch since it started with the image? */
+  get isAtImageEnd(): boolean {
+    return this.#imageEnd !== undefined;
+  }
+
+  /** The counter has seen all batches up to this WAL. */
+  countedThrough(wal: number): void {
+    this.#openThrough = this.sequenceCounter.hasOpenTransactions ? wal : undefined;
+  }
+
+  /** Call it if batches are missing. */
+  forgetTransactions(): void {
+    this.sequenceCounter.clear();
+    this.#openThrough = undefined;
   }
 
   /**
@@ -143,17 +161,24 @@ export class WalStream {
     if (wentBackAt !== undefined) this.#wentBack(file);
     if (records.length === 0) return;
     // After a read error, the end of a WAL is read later than the next WAL.
-    if (file.number < (this.#last?.file.number ?? 0)) this.sequenceCounter.clear();
+    if (file.number < (this.#last?.file.number ?? 0)) this.forgetTransactions();
     if (file.cursor.batches === records.length) this.#begin(file, records.sequence(0));
     // After `#begin`, which may clear it.
     cover(this.#coverage, file.number, records);
     const index = records.length - 1;
     this.#last = { file, sequence: records.sequence(index), upTo: records.lastSequence(index) };
+    this.countedThrough(file.number);
   }
 
   /** The first batch of a WAL: does it continue the one before? */
   #begin(file: WalFile, first: bigint): void {
     this.#finalize(false);
+    // A WAL that only ends and prepares transactions uses no numbers, so they can't show its loss.
+    if (this.#openThrough !== undefined)
+      this.#suspectedGaps.push({
+        after: this.#openThrough,
+        message: `between WAL ${this.#openThrough} (with open transactions) and WAL ${file.number} one may be missing`,
+      });
     const last = this.#last;
     const imageEnd = this.#imageEnd;
     this.#imageEnd = undefined;
@@ -173,6 +198,16 @@ export class WalStream {
       after: last.file.number,
       message: `between WAL ${last.file.number} (to sequence ${last.upTo}) and WAL ${file.number} (from ${first}) one may be missing`,
     });
+  }
+
+  /** Everything up to the cut was read. RocksDB keeps the WAL of an open transaction. */
+  #cutEnded(): void {
+    this.#finalize(this.#hasMasterEnded);
+    const wal = this.#openThrough;
+    if (wal !== undefined && wal < this.#minimum)
+      this.#deps.onGap(
+        `a transaction that was open in WAL ${wal} has ended in no WAL that was read`,
+      );
   }
 
   #confirmGaps(): void {
@@ -205,7 +240,7 @@ export class WalStream {
 
   #forgetSequences(): void {
     this.#coverage.clear();
-    this.sequenceCounter.clear();
+    this.forgetTransactions();
   }
 
   #wentBack(file: WalFile): void {

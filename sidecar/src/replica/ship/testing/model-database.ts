@@ -23,6 +23,8 @@ export interface ModelOptions extends WalWriterOptions {
   readonly walPath?: string;
   /** Deleted WALs are kept in archive/. */
   readonly archive?: boolean;
+  /** OPTIONS have `allow_2pc`. */
+  readonly twoPhase?: boolean;
 }
 
 interface Edit {
@@ -266,6 +268,20 @@ export class ModelDatabase {
     await this.#fs.unlink(old);
   }
 
+  /** The first step of `reopen` in RocksDB 6: a new MANIFEST with the same state. */
+  async beginRecovery(): Promise<void> {
+    const old = this.manifestFile;
+    this.#manifestNumber = this.#nextFile++;
+    this.#manifest = new RecordWriter(this.#manifestNumber, false);
+    await this.#edit({});
+    const logNumber = this.#logNumber;
+    for (let family = 1; family <= this.#families; family++)
+      await this.#edit({ addFamily: `family-${family}`, logNumber }, family);
+    await this.#edit({ logNumber, added: this.#tables });
+    await this.#fs.writeFileAtomic(`${this.path}/CURRENT`, formatCurrent(this.#manifestNumber));
+    await this.#fs.unlink(old);
+  }
+
   /**
    * The process died and was started again: what the WALs hold is flushed, MANIFEST and WAL are
    * new. `lost`: so many last rows are lost.
@@ -320,8 +336,9 @@ export class ModelDatabase {
       await this.#advanceFamilies();
     }
     await this.#fs.writeFileAtomic(`${this.path}/CURRENT`, formatCurrent(this.#manifestNumber));
+    const twoPhase = this.#options.twoPhase === true ? "[DBOptions]\n  allow_2pc=true\n" : "";
     const options = `${this.path}/${optionsFileName(this.#nextFile++)}`;
-    await this.#append(options, Buffer.from("[Version]\n"));
+    await this.#append(options, Buffer.from(`[Version]\n${twoPhase}`));
   }
 
   async #edit(edit: Edit, family = 0): Promise<void> {
