@@ -3,7 +3,7 @@ import { plantedBugs } from "./planted-bugs.ts";
 import { withoutBug } from "./planted-bug.ts";
 import { simulate, type Outcome } from "../simulation.ts";
 
-/** The rarest bugs show in one seed of 100, so 1,000 seeds miss them once in 20,000 tries. */
+/** The rarest bugs show in one seed of a few hundred. */
 const seedsMax = 1000;
 /** If a search needs more seeds, the test prints the one to put into `startOf`. */
 const seedsUsual = 12;
@@ -28,8 +28,8 @@ const startOf: Readonly<Record<string, number>> = {
   ignoreSuspensions: 4,
   skipFsync: 4,
   shipPartialRecords: 5,
-  updateLeaseUnconditionally: 81,
-  countLeaseFromResponse: 221,
+  updateLeaseUnconditionally: 663,
+  countLeaseFromResponse: 314,
   trustLeaseTimestamps: 34,
   unreachableMeansDead: 42,
   purgeWithoutLivenessCheck: 4,

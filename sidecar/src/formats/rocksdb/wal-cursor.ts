@@ -296,7 +296,8 @@ export class WalCursor {
     const used = this.#isScanned
       ? this.#sequenceCounter.used(count, this.#scan.markers)
       : this.#sequenceCounter.usedByUnsearched(count, this.#scan.markers);
-    this.#lastUsed = used ?? 0;
+    // After a gap, a commit may be counted with an older transaction of the same name.
+    this.#lastUsed = this.#scan.markers.length > 0 ? 0 : (used ?? 0);
     this.#records.push(endOffset, low, high, count, used, this.#payloadBytes);
     return undefined;
   }

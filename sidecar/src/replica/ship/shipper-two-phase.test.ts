@@ -1,3 +1,4 @@
+import { writeFile } from "node:fs/promises";
 import { afterEach, expect, test } from "@jest/globals";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { Bench } from "./testing/harness.ts";
@@ -11,7 +12,7 @@ afterEach(async () => {
 
 /** Ten rows in a checkpoint, and five more from two transactions that were open together. */
 async function written(bucket = new GatedBucket(), twoPhase = true): Promise<ModelDatabase> {
-  bench = await Bench.open({ bucket, model: { twoPhase } });
+  bench = await Bench.open({ bucket, model: { twoPhase }, extraFiles: ["binlog"] });
   const database = await bench.create();
   bench.start();
   await database.put(10);
@@ -112,3 +113,16 @@ test.each([0, 1])(
     expect(bench.gaps).toEqual(["db"]);
   },
 );
+
+test("such a gap is found before a group with an extra file begins", async () => {
+  const database = await written();
+  await database.prepare("c", 1);
+  await bench.barrier();
+  const { length } = bench.writer.entries;
+  await database.flush();
+  await database.put(1);
+  await writeFile(`${bench.directory}/binlog`, "row");
+  await bench.barrier();
+  // The first group already has the flushed table, and so no longer the open transaction.
+  expect(bench.writer.entries[length]?.operations.map(({ type }) => type)).toContain("table");
+});

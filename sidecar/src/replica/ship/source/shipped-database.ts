@@ -132,7 +132,8 @@ export class ShippedDatabase implements CutDatabase {
     await this.manifest.follow(manifest, undefined, signal);
     this.manifest.expectSuccessor();
     this.#stream.continueImage(newestWal, last);
-    const wals = { oldestWal: this.manifest.minimumWal([]), newestWal };
+    // Until the MANIFEST names a minimum, RocksDB replays all WALs.
+    const wals = { oldestWal: this.manifest.minimumWal([0]), newestWal };
     const deps = { ...this.#deps, sequenceCounter: this.#stream.sequenceCounter };
     this.#transactionsFound = findOpenTransactions(this.location, wals, deps, signal).then(() =>
       this.#stream.countedThrough(newestWal),
@@ -248,6 +249,7 @@ export class ShippedDatabase implements CutDatabase {
     // The checkpoint of a new MANIFEST makes earlier WALs obsolete.
     const wals = isShipped ? cut.wals : cut.wals.filter(({ number }) => number >= minimumWal);
     await this.#stream.readAhead(wals, signal);
+    this.#stream.confirmGaps();
     for (const { number } of wals) {
       const error = this.wals.get(number)?.readError;
       if (error !== undefined && number >= minimumWal) throw error;

@@ -60,7 +60,7 @@ export class WalStream {
       for (;;) {
         signal.throwIfAborted();
         const chunk = await file.next(size);
-        this.#confirmGaps();
+        this.confirmGaps();
         if (chunk === undefined) break;
         yield chunk;
         file.taken();
@@ -96,7 +96,7 @@ export class WalStream {
   setMinimum(minimum: number): void {
     this.#minimum = minimum;
     this.#coverage.forgetBelow(minimum);
-    this.#confirmGaps();
+    this.confirmGaps();
   }
 
   /** WALs below the minimum are not read: a checkpoint makes them obsolete. */
@@ -210,7 +210,8 @@ export class WalStream {
       );
   }
 
-  #confirmGaps(): void {
+  /** Reports the suspected gaps that the minimum makes possible, and forgets the others. */
+  confirmGaps(): void {
     for (const { after, message } of this.#suspectedGaps.splice(0)) {
       if (this.#minimum > after + 1) this.#deps.onGap(message);
     }
