@@ -1,5 +1,6 @@
 import { writeFile } from "node:fs/promises";
 import { afterEach, expect, test } from "@jest/globals";
+import { walFileName } from "../../formats/rocksdb/file-names.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { Bench } from "./testing/harness.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
@@ -101,16 +102,17 @@ test("a flush of an earlier primary's transaction makes no write wait", async ()
 });
 
 test.each([0, 1])(
-  "a rollback in a WAL that is gone before it was read is a gap, with %i rows after it",
+  "a checkpoint replaces a rollback whose WAL is gone before it was read, with %i rows after it",
   async (rows) => {
     const database = await written();
     await database.prepare("c", 1);
     await bench.barrier();
+    const preparedIn = `db/${walFileName(database.walNumber)}`;
     // For the shipper, this is the same as a WAL with the rollback that it has never seen.
     await database.flush();
     if (rows > 0) await database.put(rows);
     await bench.barrier();
-    expect(bench.gaps).toEqual(["db"]);
+    expect([...(await bench.replay()).keys()]).not.toContain(preparedIn);
   },
 );
 

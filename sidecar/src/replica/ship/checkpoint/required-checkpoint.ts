@@ -30,7 +30,7 @@ export class RequiredCheckpoint {
     this.#version++;
     const { reason, message } = cause;
     const isGap = reason === "Gap";
-    if (isGap) {
+    if (isGap && cause.isPrecaution !== true) {
       this.#gaps++;
       this.#logger.warn({ reason }, `WAL is missing, a checkpoint replaces it: ${message}`);
     } else this.#logger.info({ reason }, `A checkpoint is required before more WAL: ${message}`);

@@ -21,6 +21,8 @@ import { WalStream } from "./wal-stream.ts";
 export interface CheckpointCause {
   readonly reason: "Gap" | "Reopen" | "Start";
   readonly message: string;
+  /** The gap is only possible, and not reported as one. */
+  readonly isPrecaution?: true;
 }
 
 export interface ShippedDatabaseDeps extends Omit<
@@ -67,6 +69,12 @@ export class ShippedDatabase implements CutDatabase {
     this.#stream = new WalStream({
       get: (number) => this.wals.get(number),
       onGap,
+      onPossibleGap: (message) =>
+        deps.requireCheckpoint({
+          reason: "Gap",
+          message: `${location.name}: ${message}`,
+          isPrecaution: true,
+        }),
       onReopen: (message) =>
         deps.requireCheckpoint({ reason: "Reopen", message: `${location.name}: ${message}` }),
     });

@@ -17,6 +17,8 @@ export interface WalStreamDeps {
   readonly get: (number: number) => WalFile | undefined;
   /** WAL is missing between what is shipped and what follows: a checkpoint comes first. */
   readonly onGap: (message: string) => void;
+  /** Like `onGap`, but most likely nothing is missing. */
+  readonly onPossibleGap: (message: string) => void;
   /** The new WAL does not continue the image. */
   readonly onReopen: (message: string) => void;
 }
@@ -32,7 +34,7 @@ export class WalStream {
   readonly #coverage = new SequenceCoverage();
   /** The last batch that was read: its first and its last sequence number. */
   #last: LastBatch | undefined;
-  readonly #suspectedGaps: { readonly after: number; readonly message: string }[] = [];
+  readonly #suspectedGaps: { readonly after: number; readonly report: () => void }[] = [];
   /** The smallest WAL that the MANIFEST of the cut needs. */
   #minimum = 0;
   /** The last sequence number of the image, if the first batch must continue it. */
@@ -174,11 +176,11 @@ export class WalStream {
   #begin(file: WalFile, first: bigint): void {
     this.#finalize(false);
     // A WAL that only ends and prepares transactions uses no numbers, so they can't show its loss.
-    if (this.#openThrough !== undefined)
-      this.#suspectedGaps.push({
-        after: this.#openThrough,
-        message: `between WAL ${this.#openThrough} (with open transactions) and WAL ${file.number} one may be missing`,
-      });
+    if (this.#openThrough !== undefined) {
+      const message = `the transactions of WAL ${this.#openThrough} were flushed before WAL ${file.number} was read`;
+      const report = (): void => this.#deps.onPossibleGap(message);
+      this.#suspectedGaps.push({ after: this.#openThrough, report });
+    }
     const last = this.#last;
     const imageEnd = this.#imageEnd;
     this.#imageEnd = undefined;
@@ -194,10 +196,8 @@ export class WalStream {
     if (first < last.sequence) return this.#wentBack(file);
     if (last.isSkipped === true) return;
     if (first === last.upTo + 1n) return;
-    this.#suspectedGaps.push({
-      after: last.file.number,
-      message: `between WAL ${last.file.number} (to sequence ${last.upTo}) and WAL ${file.number} (from ${first}) one may be missing`,
-    });
+    const message = `between WAL ${last.file.number} (to sequence ${last.upTo}) and WAL ${file.number} (from ${first}) one may be missing`;
+    this.#suspectedGaps.push({ after: last.file.number, report: () => this.#deps.onGap(message) });
   }
 
   /** Everything up to the cut was read. RocksDB keeps the WAL of an open transaction. */
@@ -212,8 +212,8 @@ export class WalStream {
 
   /** Reports the suspected gaps that the minimum makes possible, and forgets the others. */
   confirmGaps(): void {
-    for (const { after, message } of this.#suspectedGaps.splice(0)) {
-      if (this.#minimum > after + 1) this.#deps.onGap(message);
+    for (const { after, report } of this.#suspectedGaps.splice(0)) {
+      if (this.#minimum > after + 1) report();
     }
   }
 
