@@ -142,6 +142,11 @@ suite("MANIFEST edits", () => {
       /not all are in WALs|the same log number/,
     ],
     [
+      "of flushes that merge a row outside the WAL into a later one depend on the WAL",
+      ["--merge", "--mixed-merge=200"],
+      /not all are in WALs/,
+    ],
+    [
       "of flushes without a WAL depend on the log position",
       ["--disable-wal", "--flush=400"],
       /not all are in WALs|the same log number/,

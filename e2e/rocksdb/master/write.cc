@@ -16,6 +16,7 @@ class Writer {
   void Write(uint64_t row) {
     ChangeFamilies(row);
     if (Every("ingest", row)) return Ingest(row);
+    if (Every("mixed-merge", row)) return MergeIntoRowWithoutWal(row);
     if (flags_.Has("2pc")) return WriteTwoTransactions(row);
     rocksdb::WriteBatch batch;
     Fill(row, &batch);
@@ -77,6 +78,17 @@ class Writer {
     Check(batch->Put(family, Key('t', row), "temporary"), "put");
     if (row > 1) Check(batch->DeleteRange(database_.Family(row - 1), Key('t', 0), Key('t', row)), "delete range");
     if (row % 5 == 0) Check(batch->SingleDelete(family, "never"), "single delete");
+  }
+
+  // The table gets only the sequence number of the second half, which is in the WAL.
+  void MergeIntoRowWithoutWal(uint64_t row) {
+    const std::string value = Value(row, flags_.Number("value-bytes", 200));
+    rocksdb::WriteOptions without_wal;
+    without_wal.disableWAL = true;
+    Flush();
+    Check(database_.db()->Put(without_wal, database_.Family(row), Key('r', row), value.substr(0, value.size() / 2)), "put");
+    Check(database_.db()->Merge(options_, database_.Family(row), Key('r', row), value.substr(value.size() / 2)), "merge");
+    Flush();
   }
 
   void Ingest(uint64_t row) {

@@ -23,7 +23,7 @@ const state = new ManifestState("test");
 state.apply(unit({ columnFamily: 1, addedColumnFamily: "one", logNumber: 4 }));
 state.apply(unit({ logNumber: 5, addedTables: [table(10, 100, 200, 3), table(11, 201, 300, 4)] }));
 const coverage = new SequenceCoverage();
-coverage.add(4, 601n, 700n);
+coverage.add(3, 1n, 300n);
 coverage.add(5, 301n, 400n);
 coverage.add(6, 402n, 500n);
 
@@ -46,7 +46,7 @@ test.each<[string, EditSpec[]]>([
     "an atomic flush",
     [
       { logNumber: 8, addedTables: [table(12, 310, 390)], remainingInGroup: 1 },
-      { columnFamily: 1, logNumber: 8, addedTables: [table(13, 402, 500)], remainingInGroup: 0 },
+      { columnFamily: 1, logNumber: 8, addedTables: [table(13, 391, 400)], remainingInGroup: 0 },
     ],
   ],
   [
@@ -97,8 +97,13 @@ test.each<[string, EditSpec[], string]>([
     "not all are in WALs",
   ],
   [
+    "a flush that may have merged a row outside the WALs into a later one",
+    [{ logNumber: 8, addedTables: [table(12, 402, 500)] }],
+    "not all are in WALs",
+  ],
+  [
     "a flush of rows whose numbers are only in a WAL that recovery skips",
-    [{ logNumber: 8, addedTables: [table(12, 601, 610)] }],
+    [{ logNumber: 8, addedTables: [table(12, 291, 300)] }],
     "not all are in WALs",
   ],
   [

@@ -20,6 +20,9 @@ import type { AddedTable, VersionEdit } from "./version-edit.ts";
  *   RocksDB does not start a new one (db/db_impl/db_impl_write.cc, SwitchMemtable,
  *   `creating_new_log`) and the log number stays the same. Then no WAL contains the rows:
  *   dependent.
+ * - A flush applies merge operands, and the result has the number of the newest one
+ *   (db/merge_helper.cc, `MergeUntil`). So a table can contain rows with smaller numbers than its
+ *   smallest one, and the WALs must also cover the numbers since the end of the older WALs.
  * - A compaction (db/compaction/compaction_job.cc, `InstallCompactionResults`) sets no log number and
  *   deletes its inputs. Its outputs have no higher sequence number than the inputs, and the
  *   smallest of their epoch numbers. A table that only moves to another level is deleted and added
@@ -38,8 +41,8 @@ export interface ClassifyContext {
   /** The MANIFEST before the unit. */
   readonly state: ManifestState;
   /**
-   * Whether the WALs from number `oldestWal` on have records of all sequence numbers of the range
-   * (see `SequenceCoverage`).
+   * Whether the WALs from number `oldestWal` on have records of all sequence numbers of the range,
+   * and of those between the older WALs and the range (see `SequenceCoverage`).
    */
   readonly walCovers: (oldestWal: number, first: bigint, last: bigint) => boolean;
 }
@@ -105,7 +108,7 @@ function dependentFlush(
     return "a flush with the same log number: no WAL contains its rows";
   for (const table of edit.addedTables) {
     if (!context.walCovers(logNumber, table.smallestSequence, table.largestSequence)) {
-      return `table ${table.number} has the sequence numbers ${table.smallestSequence} to ${table.largestSequence}, and not all are in WALs`;
+      return `table ${table.number} has sequence numbers up to ${table.largestSequence}, and not all are in WALs`;
     }
   }
   return undefined;

@@ -12,6 +12,8 @@ interface Range {
 export class SequenceCoverage {
   /** By the WAL's number. Ranges ascend, with gaps between them. */
   readonly #wals = new Map<number, Range[]>();
+  /** The last sequence number in the WALs that were forgotten. */
+  #forgottenEnd = 0n;
 
   add(wal: number, first: bigint, last: bigint): void {
     if (last < first) return;
@@ -31,9 +33,13 @@ export class SequenceCoverage {
     if (ranges.length > INTERVALS_MAX) ranges.shift();
   }
 
-  /** Do the WALs from number `oldestWal` on have all these sequence numbers? */
+  /**
+   * Do the WALs from number `oldestWal` on have all these sequence numbers, and all between the
+   * older WALs and `first`?
+   */
   covers(oldestWal: number, first: bigint, last: bigint): boolean {
-    let next = first;
+    const end = this.#endBelow(oldestWal);
+    let next = end < first ? end + 1n : first;
     const wals = [...this.#wals].filter(([wal]) => wal >= oldestWal);
     for (const [, ranges] of wals.toSorted(([left], [right]) => left - right)) {
       const range = ranges.find((each) => each.first <= next && next <= each.last);
@@ -44,6 +50,7 @@ export class SequenceCoverage {
 
   /** No column family needs WALs with smaller numbers any more. */
   forgetBelow(oldestWal: number): void {
+    this.#forgottenEnd = this.#endBelow(oldestWal);
     for (const wal of this.#wals.keys()) {
       if (wal < oldestWal) this.#wals.delete(wal);
     }
@@ -52,5 +59,16 @@ export class SequenceCoverage {
   /** Call it after a gap, or a reopen that reuses numbers. */
   clear(): void {
     this.#wals.clear();
+    this.#forgottenEnd = 0n;
+  }
+
+  /** The last sequence number in WALs with smaller numbers, 0 if none is known. */
+  #endBelow(oldestWal: number): bigint {
+    let end = this.#forgottenEnd;
+    for (const [wal, ranges] of this.#wals) {
+      const last = ranges.at(-1)?.last ?? 0n;
+      if (wal < oldestWal && last > end) end = last;
+    }
+    return end;
   }
 }

@@ -152,7 +152,7 @@ test("rows that are in no WAL are shipped before a restart, even if an earlier r
   expect((await bench.rows()).size).toBe(17);
 });
 
-test("after a start with other sequence numbers, a flush of logged rows delays no barrier", async () => {
+test("after a start with other sequence numbers, only the first flush delays a barrier", async () => {
   const bucket = new GatedBucket();
   bench = await Bench.open({ bucket });
   const database = await bench.create();
@@ -165,12 +165,16 @@ test("after a start with other sequence numbers, a flush of logged rows delays n
   await database.reopen();
   await database.put(3);
   await bench.checkpoint();
+  // The memtable may have had rows without a WAL before these three.
+  await database.flush();
+  await database.put(1);
+  await bench.barrier();
   bucket.shut();
   await database.flush();
   await database.put(1);
   await bench.barrier();
   bucket.open();
-  expect(await bench.prefixes()).toBe(15n);
+  expect(await bench.prefixes()).toBe(16n);
 });
 
 const changes: readonly (readonly [string, (database: ModelDatabase) => Promise<void>])[] = [

@@ -267,6 +267,21 @@ describe("dependent edits", () => {
     expect(await bench.prefixes()).toBe(15n);
   });
 
+  test("a barrier covers a row without a WAL that the flush has merged into a later one", async () => {
+    await open();
+    const database = await bench.create();
+    bench.start();
+    await database.put(5);
+    await database.flush({ walFirst: true });
+    await bench.checkpoint();
+    database.putUnlogged(1);
+    await database.put(4);
+    await bench.barrier();
+    await database.flush({ walFirst: true, merged: 1 });
+    await bench.barrier();
+    expect((await bench.rows()).size).toBe(10);
+  });
+
   test("the flush of a database without a WAL commits together with other databases' WAL", async () => {
     await open({ databases: ["journal", "state"] });
     const journal = await bench.create("journal");

@@ -18,10 +18,7 @@ export interface LiveFile {
 export interface CutWal {
   /** Does the image have the MANIFEST, or a part of it? */
   readonly isManifestShipped: boolean;
-  /**
-   * Do the records read so far, in WALs from number `oldestWal` on, account for all these sequence
-   * numbers?
-   */
+  /** `SequenceCoverage.covers` for the records that were read so far. */
   covers(oldestWal: number, first: bigint, last: bigint): boolean;
   /** Reads the rest of the cut. */
   readAhead(): Promise<void>;

@@ -82,10 +82,7 @@ export class WalStream {
     this.#cutEnded();
   }
 
-  /**
-   * Do the records read so far, in WALs from number `oldestWal` on, account for all these sequence
-   * numbers?
-   */
+  /** `SequenceCoverage.covers` for the records that were read so far. */
   covers(oldestWal: number, first: bigint, last: bigint): boolean {
     return this.sequenceCounter.isReliable && this.#coverage.covers(oldestWal, first, last);
   }

@@ -15,6 +15,8 @@ interface Table {
   readonly number: number;
   readonly size: number;
   readonly rows: readonly bigint[];
+  /** So many first rows were merged into a later one, so the MANIFEST lacks their numbers. */
+  readonly merged?: number;
 }
 
 export interface ModelOptions extends WalWriterOptions {
@@ -208,11 +210,16 @@ export class ModelDatabase {
 
   /**
    * The memtable becomes a table, a new WAL is begun, older ones are deleted. `walFirst`: as
-   * RocksDB does it, so that the numbers of the WALs adjoin.
+   * RocksDB does it, so that the numbers of the WALs adjoin. `merged`: see `Table`.
    */
-  async flush({ keepWals = false, switchWal = true, walFirst = false } = {}): Promise<void> {
+  async flush({
+    keepWals = false,
+    switchWal = true,
+    walFirst = false,
+    merged = 0,
+  } = {}): Promise<void> {
     if (walFirst) await this.switchWal();
-    const table = await this.#writeTable(this.#unflushed);
+    const table = { ...(await this.#writeTable(this.#unflushed)), merged };
     this.#unflushed = [];
     if (switchWal && !walFirst) await this.switchWal();
     this.#tables.push(table);
@@ -380,8 +387,8 @@ export class ModelDatabase {
 }
 
 /** NewFile4 (tag 103) with no custom field. */
-function newFile(out: ByteWriter, { number, size, rows }: Table): void {
-  const first = rows[0] ?? 0n;
+function newFile(out: ByteWriter, { number, size, rows, merged = 0 }: Table): void {
+  const first = rows[merged] ?? 0n;
   const last = rows.at(-1) ?? 0n;
   out
     .varint(103)
