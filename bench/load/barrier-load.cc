@@ -1,14 +1,16 @@
-// Measures durable writes: `barrier-load --db=DIR --jobs=DIR [--sync]`.
+// Measures durable writes: `barrier-load --db=DIR --jobs=DIR [--sync | --backlog]`.
 //
 // A job is a file `N.job` with the number of threads and rows. Each thread writes a row, then waits
 // for its barrier. The result is `N.times` with the microseconds that each row took. With --sync, or
-// without METAMASTER_URL, there is no barrier.
+// without METAMASTER_URL, there is no barrier. With --backlog there is none either, and large random
+// rows fill one WAL.
 #include <rocksdb/db.h>
 
 #include <chrono>
 #include <fstream>
 #include <mutex>
 #include <optional>
+#include <random>
 #include <thread>
 
 #include "../../e2e/rocksdb/master/flags.h"
@@ -16,8 +18,16 @@
 
 using Clock = std::chrono::steady_clock;
 
+// Bytes that zstd can't compress.
+static std::string RandomValue() {
+  thread_local std::mt19937_64 random;
+  uint64_t words[125];
+  for (uint64_t& word : words) word = random();
+  return std::string(reinterpret_cast<const char*>(words), sizeof words);
+}
+
 // `url`: of the barrier, or empty.
-static std::vector<int64_t> Run(rocksdb::DB* db, const rocksdb::WriteOptions& options, const std::string& url, int job, int thread_count, int rows) {
+static std::vector<int64_t> Run(rocksdb::DB* db, const rocksdb::WriteOptions& options, const std::string& url, bool is_backlog, int job, int thread_count, int rows) {
   std::atomic<int> next{0};
   std::mutex mutex;
   std::vector<int64_t> times;
@@ -31,7 +41,7 @@ static std::vector<int64_t> Run(rocksdb::DB* db, const rocksdb::WriteOptions& op
       for (int row = next++; row < rows; row = next++) {
         const std::string key = std::to_string(job) + "-" + std::to_string(row);
         const auto start = Clock::now();
-        const rocksdb::Status status = db->Put(options, key, std::string(100, 'x'));
+        const rocksdb::Status status = db->Put(options, key, is_backlog ? RandomValue() : std::string(100, 'x'));
         if (!status.ok() || (barrier && !barrier->Wait(&answer))) {
           fprintf(stderr, "row %s: %s, barrier: %s\n", key.c_str(), status.ToString().c_str(), answer.c_str());
           exit(1);
@@ -47,17 +57,18 @@ static std::vector<int64_t> Run(rocksdb::DB* db, const rocksdb::WriteOptions& op
 }
 
 int main(int argc, char** argv) {
-  const Flags flags = Flags::Parse(argc, argv, {"db", "jobs", "sync"});
+  const Flags flags = Flags::Parse(argc, argv, {"db", "jobs", "sync", "backlog"});
   const char* sidecar = getenv("METAMASTER_URL");
-  const std::string url = flags.Has("sync") || sidecar == nullptr ? "" : std::string(sidecar) + "/v1/barrier";
+  const std::string url = flags.Has("sync") || flags.Has("backlog") || sidecar == nullptr ? "" : std::string(sidecar) + "/v1/barrier";
   if (!flags.Has("db") || !flags.Has("jobs")) {
-    fprintf(stderr, "usage: barrier-load --db=DIR --jobs=DIR [--sync]\n");
+    fprintf(stderr, "usage: barrier-load --db=DIR --jobs=DIR [--sync | --backlog]\n");
     return 64;
   }
   rocksdb::WriteOptions write_options;
   write_options.sync = flags.Has("sync");
   rocksdb::Options options;
   options.create_if_missing = true;
+  if (flags.Has("backlog")) options.write_buffer_size = size_t{8} << 30;
   rocksdb::DB* db = nullptr;
   const rocksdb::Status status = rocksdb::DB::Open(options, flags.Text("db"), &db);
   if (!status.ok()) {
@@ -70,7 +81,7 @@ int main(int argc, char** argv) {
     int rows = 0;
     while (!(std::ifstream(name + ".job") >> thread_count >> rows)) std::this_thread::sleep_for(std::chrono::milliseconds(2));
     std::ofstream out(name + ".part");
-    for (const int64_t time : Run(db, write_options, url, job, thread_count, rows)) out << time << "\n";
+    for (const int64_t time : Run(db, write_options, url, flags.Has("backlog"), job, thread_count, rows)) out << time << "\n";
     out.close();
     rename((name + ".part").c_str(), (name + ".times").c_str());
   }

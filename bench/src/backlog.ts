@@ -8,8 +8,9 @@ import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { open } from "../../e2e/servers/stores.ts";
 import { until } from "../../e2e/tools/wait.ts";
 import { BenchMember } from "./bench-member.ts";
+import { LoadGenerator } from "./load-generator.ts";
 import { listAll } from "./objects.ts";
-import { median, type Row } from "./rows.ts";
+import { median, timed, type Row } from "./rows.ts";
 
 const run = promisify(execFile);
 /** Smaller log entries are not part of the backlog. */
@@ -38,8 +39,18 @@ async function plainLoop(store: Bucket, prefix: string, sizes: readonly number[]
   return performance.now() - start;
 }
 
+/** Returns the milliseconds from the end of the sidecar's pause until its backlog is durable. */
+async function shipAfterPause(member: BenchMember, bytes: number): Promise<number> {
+  const load = await LoadGenerator.create(member.directory);
+  member.start(...load.command(member.database, "--backlog"));
+  await load.write(1, 1);
+  await member.checkpoint();
+  await member.frozenDuring(() => load.write(1, Math.ceil(bytes / 1024)));
+  return await timed(() => member.barrier());
+}
+
 /** Returns the milliseconds from the member's start as primary until its backlog is durable. */
-async function shipBacklog(member: BenchMember, bytes: number): Promise<number> {
+async function shipAdopted(member: BenchMember, bytes: number): Promise<number> {
   await makeBacklog(member.database, bytes);
   member.start("sleep", "100000");
   await member.role("Primary");
@@ -52,6 +63,30 @@ async function shipBacklog(member: BenchMember, bytes: number): Promise<number> 
   return performance.now() - start;
 }
 
+interface Situation {
+  readonly name: string;
+  readonly description: string;
+  /** Lines of the member's configuration. */
+  readonly config: readonly string[];
+  readonly ship: (member: BenchMember, bytes: number) => Promise<number>;
+}
+
+const situations: readonly Situation[] = [
+  {
+    name: "paused",
+    description: "after a pause of the sidecar",
+    config: ["election:", "  lease: 60s"],
+    ship: shipAfterPause,
+  },
+  // Here all WAL is checked before the first put.
+  {
+    name: "adopted",
+    description: "in a checkpoint",
+    config: ["bootstrap: Adopt"],
+    ship: shipAdopted,
+  },
+];
+
 /** Compares the time to make a WAL backlog durable with plain uploads of the same sizes. */
 export async function backlog(
   root: string,
@@ -59,15 +94,28 @@ export async function backlog(
   bytes: number,
   rounds: number,
 ): Promise<Row[]> {
+  const rows: Row[] = [];
+  for (const situation of situations)
+    rows.push(await measureBacklog(situation, root, newBucket, bytes, rounds));
+  return rows;
+}
+
+async function measureBacklog(
+  { name, description, config, ship }: Situation,
+  root: string,
+  newBucket: () => Promise<BucketConfig>,
+  bytes: number,
+  rounds: number,
+): Promise<Row> {
   const ratios: number[] = [];
   const rates: number[] = [];
   const plainRates: number[] = [];
   for (let round = 0; round < rounds; round++) {
     const bucket = await newBucket();
-    const member = await BenchMember.create(`backlog-${round}`, root, bucket, ["bootstrap: Adopt"]);
+    const member = await BenchMember.create(`${name}-${round}`, root, bucket, config);
     const store = await open(bucket);
     try {
-      const ms = await shipBacklog(member, bytes);
+      const ms = await ship(member, bytes);
       const sizes = (await listAll(store, "log/"))
         .map(({ size }) => size)
         .filter((size) => size >= LARGE_BYTES);
@@ -79,18 +127,17 @@ export async function backlog(
     } finally {
       await store.close();
       await member.kill();
+      rmSync(member.directory, { recursive: true });
     }
   }
-  return [
-    {
-      what: `time to make a WAL backlog of ${Math.round(bytes / (1 << 20))} MiB durable`,
-      against: `plain uploads of the same sizes (${median(plainRates).toFixed(0)} MB/s)`,
-      measured: `${median(ratios).toFixed(2)} (${median(rates).toFixed(0)} MB/s of objects)`,
-      bound: ">= 0.9",
-      holds: median(ratios) >= 0.9,
-      figures: { ratios, rates, plainRates },
-    },
-  ];
+  return {
+    what: `time to make a WAL backlog of ${Math.round(bytes / (1 << 20))} MiB durable, ${description}`,
+    against: `plain uploads of the same sizes (${median(plainRates).toFixed(0)} MB/s)`,
+    measured: `${median(ratios).toFixed(2)} (${median(rates).toFixed(0)} MB/s of objects)`,
+    bound: ">= 0.9",
+    holds: median(ratios) >= 0.9,
+    figures: { ratios, rates, plainRates },
+  };
 }
 
 /** Compares the time to make a WAL backlog durable with and without encryption. */
@@ -108,7 +155,7 @@ export async function encryption(
       "bootstrap: Adopt",
     ]);
     try {
-      return await shipBacklog(member, bytes);
+      return await shipAdopted(member, bytes);
     } finally {
       await member.kill();
       rmSync(member.directory, { recursive: true });

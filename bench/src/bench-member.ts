@@ -119,18 +119,36 @@ export class BenchMember {
     );
   }
 
-  async checkpoint(): Promise<void> {
+  /** Stops the sidecar, but not its master, while `work` runs. */
+  async frozenDuring(work: () => Promise<unknown>): Promise<void> {
+    this.#child?.kill("SIGSTOP");
+    try {
+      await work();
+    } finally {
+      this.#child?.kill("SIGCONT");
+    }
+  }
+
+  checkpoint(): Promise<void> {
+    return this.#post("checkpoint");
+  }
+
+  barrier(): Promise<void> {
+    return this.#post("barrier");
+  }
+
+  async #post(operation: "checkpoint" | "barrier"): Promise<void> {
     const signal = AbortSignal.timeout(1_200_000);
     const file = readFileSync(join(this.directory, "data/.metamaster/http.json"), "utf8");
     const { token } = JSON.parse(file) as { readonly token: string };
     const headers = { authorization: `Bearer ${token}` };
-    const answer = await fetch(`${this.sidecarUrl}/v1/checkpoint`, {
+    const answer = await fetch(`${this.sidecarUrl}/v1/${operation}`, {
       method: "POST",
       headers,
       signal,
     });
     if (!answer.ok)
-      throw new Error(`The checkpoint failed: ${answer.status} ${await answer.text()}`);
+      throw new Error(`The ${operation} failed: ${answer.status} ${await answer.text()}`);
   }
 
   async kill(): Promise<void> {

@@ -1,3 +1,4 @@
+import { randomBytes } from "node:crypto";
 import { describe, expect, test } from "@jest/globals";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { MetaMasterError } from "../base/errors.ts";
@@ -84,6 +85,24 @@ describe("appending", () => {
     expect(all.map(({ position }) => position.slot)).toEqual([1, 2, 3, 4, 5]);
     expect(most).toBe(1);
     expect(await texts(a)).toEqual(["claim", "a", "b", "c", "d", "e"]);
+  });
+
+  test("lets the put of a large entry begin before it encodes the next one", async () => {
+    const { a, writer, clock } = await setUp();
+    const sleep = clock.sleep.bind(clock);
+    clock.sleep = (ms, signal) => settle().then(() => sleep(ms, signal));
+    const large = {
+      type: "append",
+      file: "db/000001.log",
+      offset: 0,
+      bytes: randomBytes(2 << 20),
+    } as const;
+    let putsAtEncoding = 0;
+    const next = { ...wal("next"), release: (): void => void (putsAtEncoding = puts) };
+    let puts = 0;
+    a.bucket.gate = () => settle().then(() => void puts++);
+    await Promise.all([writer.append(draft("wal", [large]), never), writer.append(next, never)]);
+    expect(putsAtEncoding).toBe(1);
   });
 
   test("puts the same bytes again after errors and lost answers", async () => {

@@ -7,6 +7,13 @@ import { isClusterGone, type DeletionCheck } from "./deletion-check.ts";
 import type { Appended, Draft, LogWriter } from "./log-types.ts";
 import { putDefaults, putIntoSlot, readSlot, type PutDeps, type PutConfig } from "./slot-put.ts";
 
+/**
+ * A large entry is usually followed by another, whose hash blocks the thread for up to 7 ms. So the
+ * put gets this long to reach its socket first, and the store works in the meantime.
+ */
+const SEND_MS = 1;
+const LARGE_ENTRY_BYTES = 1024 * 1024;
+
 export interface LogWriterDeps extends PutDeps {
   readonly compression: Compression;
   /** Buffers that all writers of this process share. */
@@ -245,9 +252,10 @@ export class BucketLogWriter implements LogWriter {
     if (head?.sentMs === undefined || head.encoding === undefined || next === undefined) return;
     if (next.encoding !== undefined) return;
     const slot = this.#position.slot + 1;
-    next.encoding = head.encoding.then(({ chain }) =>
-      this.#encodeDraft(next.draft, { slot, chain }),
-    );
+    next.encoding = head.encoding.then(async ({ chain, bytes }) => {
+      if (bytes.length >= LARGE_ENTRY_BYTES) await this.#deps.clock.sleep(SEND_MS);
+      return await this.#encodeDraft(next.draft, { slot, chain });
+    });
     // The error is reported when the append becomes the head.
     next.encoding.catch(() => undefined);
   }
