@@ -1,6 +1,6 @@
 const ADVICE: Readonly<Record<string, string>> = {
   LibraryNotLoaded:
-    "No sync of the master has reached the sidecar. Unless it is still opening its databases, start it directly or keep LD_PRELOAD in its script. Otherwise use `durability: OnReply`.",
+    "No sync of the master has reached the sidecar. Start it directly, or keep LD_PRELOAD in its script. Otherwise use `durability: OnReply`.",
   SeccompRefused:
     "The kernel doesn't hold the syncs of this statically linked master. Use `durability: OnReply`.",
   NeverSyncs: "The master doesn't sync its writes. Use `durability: OnReply`.",

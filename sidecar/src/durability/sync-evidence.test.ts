@@ -5,13 +5,14 @@ let evidence: SyncEvidence;
 let walBytes: number;
 /** Of a second database. */
 let otherBytes: number;
-const tick = (isServing: boolean): void =>
+const tick = (isServing: boolean, isOpening = false): void =>
   evidence.tick({
     walBytes: new Map([
       ["/db", walBytes],
       ["/other", otherBytes],
     ]),
     isServing,
+    isOpening,
   });
 const began = (name: string): (() => void) => evidence.began("/db", name);
 
@@ -38,6 +39,14 @@ test("a master that serves without a sync runs without the library", () => {
   expect(evidence.protection).toBe("OnSync");
   evidence.restart();
   expect(evidence.protection).toBe("MasterStarting");
+});
+
+test("a master that writes without a sync runs without the library, even if it seems to start", () => {
+  for (let second = 0; second < 10; second++) {
+    walBytes += 100;
+    tick(true, true);
+  }
+  expect(evidence.protection).toBe("LibraryNotLoaded");
 });
 
 test("a static master whose syncs can't be held is not protected", () => {

@@ -11,6 +11,14 @@ const SYNCED_TICKS_MIN = 3;
 /** WAL bytes that were shipped, by database. */
 export type WalBytes = ReadonlyMap<string, number>;
 
+interface Tick {
+  readonly walBytes: WalBytes;
+  /** The health check has succeeded, or there is none. */
+  readonly isServing: boolean;
+  /** No database has a new MANIFEST yet. RocksDB writes it after it has replayed the WALs. */
+  readonly isOpening: boolean;
+}
+
 /**
  * Collects proof that the master's syncs reach the sidecar. RocksDB syncs a MANIFEST whenever it
  * opens a database, so a master that serves and has synced nothing runs without the library. That
@@ -69,21 +77,21 @@ export class SyncEvidence {
     };
   }
 
+  /** Has the master synced a MANIFEST since it started? */
+  get hasSeenDatabase(): boolean {
+    return this.#seen.size > 0;
+  }
+
   /** Call it once per second. */
-  tick({
-    walBytes,
-    isServing,
-  }: {
-    readonly walBytes: WalBytes;
-    readonly isServing: boolean;
-  }): void {
+  tick({ walBytes, isServing, isOpening }: Tick): void {
     const growing = [...walBytes.keys()].filter(
       (database) => (walBytes.get(database) ?? 0) > (this.#walBytes.get(database) ?? Infinity),
     );
     for (const database of growing) this.#grown.add(database);
     // Paths are not compared, because the master may see the directories under other names.
     const isSilent =
-      this.#seen.size === 0 || (growing.length > 0 && this.#grown.size > this.#seen.size);
+      (this.#seen.size === 0 && !isOpening) ||
+      (growing.length > 0 && this.#grown.size > this.#seen.size);
     if (isServing && isSilent) this.#silentTicks++;
     if (growing.length > 0)
       this.#growing = [...this.#growing, this.#isSynced || this.#waiting > 0].slice(-GROWING_TICKS);

@@ -14,7 +14,17 @@ interface Barrier {
   readonly signal: AbortSignal;
 }
 
-const clock = new SystemClock();
+/** Its sleeps can be shortened. */
+class FastClock extends SystemClock {
+  speed = 1;
+
+  override sleep(ms: number, signal?: AbortSignal): Promise<void> {
+    return super.sleep(ms / this.speed, signal);
+  }
+}
+
+let clock: FastClock;
+let ticks: number;
 let directory: string;
 let server: SyncServer;
 let stop: AbortController;
@@ -29,6 +39,8 @@ const sockets: Socket[] = [];
 
 beforeEach(async () => {
   directory = mkdtempSync(join(tmpdir(), "mm-sync-"));
+  clock = new FastClock();
+  ticks = 0;
   barriers = [];
   manifest = undefined;
   adoption = undefined;
@@ -44,7 +56,10 @@ beforeEach(async () => {
     manifestOf: async () => manifest,
     holdsExtraFile: async (path) => ["", "state", "state/binlog.000001"].includes(path.join("/")),
     adoption: () => adoption,
-    walBytes: () => new Map(),
+    walBytes: () => {
+      ticks++;
+      return new Map();
+    },
     isServing: () => true,
     isStandby: () => isStandby,
   });
@@ -237,6 +252,17 @@ test("a sync of an unknown file waits, but proves nothing", async () => {
   barriers[0]?.resolve();
   expect(await returned).toBe(true);
   expect(server.protection).toBe("MasterStarting");
+});
+
+test("a slow start is no warning, but a database that opens without a sync is", async () => {
+  clock.speed = 1000;
+  manifest = "MANIFEST-000001";
+  server.masterStarting(true);
+  await until(() => ticks > 20);
+  expect([server.protection, warnings]).toEqual(["MasterStarting", []]);
+  manifest = "MANIFEST-000005";
+  await until(() => warnings.length > 0);
+  expect(server.protection).toBe("LibraryNotLoaded");
 });
 
 test("a static master starts also if the kernel doesn't hold its syncs", async () => {

@@ -63,6 +63,8 @@ export class SyncServer {
   readonly #replaced = new Map<string, string>();
   /** Syncs that returned before their file was in the bucket, since the last successful check. */
   #earlyReturns = 0;
+  /** The result of `#manifests` before the master started. */
+  #manifestsAtStart: Promise<string> | undefined;
   /** The reason in the last warning, until the syncs are protected. */
   #warnedOf: string | undefined;
 
@@ -101,6 +103,7 @@ export class SyncServer {
     }
     this.#replaced.clear();
     this.#evidence.restart();
+    this.#manifestsAtStart = this.#manifests();
   }
 
   /** Throws `SyncSocketInvalid`. Call it before the master starts, and then `run`. */
@@ -114,13 +117,26 @@ export class SyncServer {
     const serving = this.#server.run(signal);
     let catchingUp: Promise<void> | undefined;
     while (await pause(clock, TICK_MS, signal)) {
-      this.#evidence.tick({ walBytes: walBytes(), isServing: isServing() });
+      const isOpening = isServing() && (await this.#isOpening());
+      this.#evidence.tick({ walBytes: walBytes(), isServing: isServing(), isOpening });
       this.#logProtection();
       if (this.#earlyReturns > 0)
         catchingUp ??= this.#catchUp(signal).finally(() => (catchingUp = undefined));
     }
     await catchingUp;
     await serving;
+  }
+
+  async #isOpening(): Promise<boolean> {
+    if (this.#evidence.hasSeenDatabase) return false;
+    return (await this.#manifestsAtStart) === (await this.#manifests());
+  }
+
+  /** The names of all current MANIFESTs. The shipper reports if one can't be read. */
+  async #manifests(): Promise<string> {
+    const { directories, manifestOf } = this.#deps;
+    const names = directories.map((directory) => manifestOf(directory).catch(() => undefined));
+    return (await Promise.all(names)).join();
   }
 
   #logProtection(): void {

@@ -1,0 +1,80 @@
+/** The native programs, built for arm64 and run by QEMU. */
+import { execFile } from "node:child_process";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { promisify } from "node:util";
+import { afterAll, beforeAll, describe, expect, test } from "@jest/globals";
+import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
+import { LibraryServer } from "../../sidecar/src/durability/library-server.ts";
+import { NativeReplies } from "../../sidecar/src/durability/native-replies.ts";
+import { replyContract } from "../../sidecar/src/durability/testing/reply-contract.ts";
+import {
+  ARM64_COMPILER,
+  ARM64_EMULATOR,
+  ARM64_ROOT,
+  buildForArm64,
+  hasArm64Tools,
+} from "../tools/arm64.ts";
+import { until } from "../tools/wait.ts";
+
+const run = promisify(execFile);
+/** CI skips nothing. */
+const suite = hasArm64Tools() || process.env["CI"] === "true" ? describe : describe.skip;
+
+suite("on arm64", () => {
+  let directory: string;
+  let compilerOutput: string;
+
+  beforeAll(async () => {
+    directory = mkdtempSync(join(tmpdir(), "mm-arm64-"));
+    compilerOutput = await buildForArm64(directory);
+    const script = `#!/bin/sh\nexec ${ARM64_EMULATOR} ${directory}/hold-replies "$@"\n`;
+    writeFileSync(join(directory, "emulated"), script, { mode: 0o755 });
+  });
+
+  afterAll(() => rmSync(directory, { recursive: true }));
+
+  test("all native programs compile without a warning", () => {
+    expect(compilerOutput).toBe("");
+  });
+
+  test("the library holds the syncs of a WAL, and no others", async () => {
+    const program = join(directory, "program");
+    const socket = join(directory, "sync.sock");
+    const database = join(directory, "db");
+    mkdirSync(database);
+    await run(ARM64_COMPILER, ["-pthread", "-o", program, resolve("e2e/cli/syncing-program.c")]);
+    const questions: string[] = [];
+    const confirmed = Promise.withResolvers<"Continue">();
+    const server = new LibraryServer(socket, {
+      logger: silent,
+      answer: (question) => {
+        questions.push(question);
+        return confirmed.promise;
+      },
+    });
+    await server.listen();
+    const stop = new AbortController();
+    const serving = server.run(stop.signal);
+    const wal = join(database, "000012.log");
+    const options = ["-L", ARM64_ROOT, "-E", `LD_PRELOAD=${directory}/sync-barrier.so`];
+    const env = { ...process.env, METAMASTER_SYNC: `${socket}\n${database}` };
+    const ended = run(ARM64_EMULATOR, [...options, program, "2", join(database, "LOG"), wal], {
+      env,
+    });
+    try {
+      await until("two threads of two processes ask", () => questions.length >= 4);
+      expect(ended.child.exitCode).toBeNull();
+    } finally {
+      confirmed.resolve("Continue");
+      await ended.finally(() => stop.abort());
+      await serving;
+    }
+    expect([(await ended).stdout, questions]).toEqual(["synced\n", [wal, wal, wal, wal]]);
+  });
+
+  describe("a proxy with the native program", () => {
+    replyContract((deps) => new NativeReplies(join(directory, "emulated"), deps));
+  });
+});

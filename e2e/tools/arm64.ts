@@ -1,0 +1,33 @@
+import { execFile } from "node:child_process";
+import { existsSync } from "node:fs";
+import { promisify } from "node:util";
+import { aptInstall, onPath } from "./apt.ts";
+
+export const ARM64_COMPILER = "aarch64-linux-gnu-gcc";
+export const ARM64_EMULATOR = "qemu-aarch64";
+/** Has the dynamic loader and libc. */
+export const ARM64_ROOT = "/usr/aarch64-linux-gnu";
+
+const PACKAGES = ["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross", "qemu-user"];
+
+/** Whether programs can be built for arm64 and run on this machine. */
+export function hasArm64Tools(): boolean {
+  const programs = [ARM64_COMPILER, ARM64_EMULATOR];
+  return (
+    programs.every((each) => onPath(each) !== undefined) && existsSync(`${ARM64_ROOT}/include`)
+  );
+}
+
+/** Returns the problem, undefined after success. */
+export async function installArm64Tools(): Promise<string | undefined> {
+  return hasArm64Tools() ? undefined : await aptInstall(PACKAGES);
+}
+
+/** Builds all of `sidecar/native` into `directory`. Returns the warnings and errors. */
+export async function buildForArm64(directory: string): Promise<string> {
+  const variables = [`CC=${ARM64_COMPILER}`, `NATIVE=${directory}`];
+  // An outer make would pass on flags that make this one print.
+  const env = { ...process.env, MAKEFLAGS: "", MAKELEVEL: "" };
+  const { stdout, stderr } = await promisify(execFile)("make", ["native", ...variables], { env });
+  return stdout + stderr;
+}
