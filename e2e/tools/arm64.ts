@@ -5,7 +5,7 @@ import { aptInstall, onPath } from "./apt.ts";
 
 export const ARM64_COMPILER = "aarch64-linux-gnu-gcc";
 export const ARM64_EMULATOR = "qemu-aarch64";
-/** Has the dynamic loader and libc. */
+/** This directory has the dynamic loader and libc. */
 export const ARM64_ROOT = "/usr/aarch64-linux-gnu";
 
 const PACKAGES = ["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross", "qemu-user"];

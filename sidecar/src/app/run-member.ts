@@ -206,7 +206,7 @@ function makeSyncServer({
     logger,
     barrier: (signal) => served.started().barrier(signal, "Existing"),
     directories: directoriesOf(config.databases),
-    manifestOf: async (directory) => (await new CurrentFile(system.fs, directory).mark())?.name,
+    manifestOf: (directory) => new CurrentFile(system.fs, directory).mark(),
     holdsExtraFile: async (path) =>
       extraFiles.some((glob) => glob.matches(path)) ||
       (extraFiles.some((glob) => glob.mayMatchBelow(path)) &&

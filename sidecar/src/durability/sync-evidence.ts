@@ -15,7 +15,7 @@ interface Tick {
   readonly walBytes: WalBytes;
   /** The health check has succeeded, or there is none. */
   readonly isServing: boolean;
-  /** No database has a new MANIFEST yet. RocksDB writes it after it has replayed the WALs. */
+  /** No MANIFEST has changed yet. RocksDB writes a new one after it has replayed the WALs. */
   readonly isOpening: boolean;
 }
 

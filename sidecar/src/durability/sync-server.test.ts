@@ -32,6 +32,7 @@ let ended: Promise<void>;
 let barriers: Barrier[];
 /** The MANIFEST that CURRENT names. */
 let manifest: string | undefined;
+let manifestBytes: number;
 let adoption: AdoptionPhase | undefined;
 let isStandby: boolean;
 let warnings: string[];
@@ -43,6 +44,7 @@ beforeEach(async () => {
   ticks = 0;
   barriers = [];
   manifest = undefined;
+  manifestBytes = 100;
   adoption = undefined;
   isStandby = false;
   warnings = [];
@@ -53,7 +55,8 @@ beforeEach(async () => {
     barrier: (signal) =>
       new Promise<void>((resolve, reject) => void barriers.push({ resolve, reject, signal })),
     directories: ["/db", directory],
-    manifestOf: async () => manifest,
+    manifestOf: async () =>
+      manifest === undefined ? undefined : { name: manifest, size: manifestBytes, inode: 1n },
     holdsExtraFile: async (path) => ["", "state", "state/binlog.000001"].includes(path.join("/")),
     adoption: () => adoption,
     walBytes: () => {
@@ -254,13 +257,16 @@ test("a sync of an unknown file waits, but proves nothing", async () => {
   expect(server.protection).toBe("MasterStarting");
 });
 
-test("a slow start is no warning, but a database that opens without a sync is", async () => {
+test.each<[string, () => unknown]>([
+  ["a new MANIFEST", () => (manifest = "MANIFEST-000005")],
+  ["a flush", () => manifestBytes++],
+])("a slow start causes no warning, but %s without a sync does", async (_, change) => {
   clock.speed = 1000;
   manifest = "MANIFEST-000001";
   server.masterStarting(true);
   await until(() => ticks > 20);
   expect([server.protection, warnings]).toEqual(["MasterStarting", []]);
-  manifest = "MANIFEST-000005";
+  change();
   await until(() => warnings.length > 0);
   expect(server.protection).toBe("LibraryNotLoaded");
 });

@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from "node:util";
 import type { Clock } from "../base/clock.ts";
 import { retry } from "../base/concurrency/retry.ts";
 import { pause } from "../base/concurrency/scope.ts";
@@ -24,6 +25,12 @@ const REPLACEMENT_MS = 1000;
  */
 export type AdoptionPhase = "Uploading" | "CatchingUp";
 
+interface ManifestFile {
+  readonly name: string;
+  readonly size: number;
+  readonly inode: bigint;
+}
+
 export interface SyncServerDeps {
   readonly clock: Clock;
   readonly logger: Logger;
@@ -31,8 +38,8 @@ export interface SyncServerDeps {
   readonly barrier: (signal: AbortSignal) => Promise<unknown>;
   /** Those of the databases and their WALs. */
   readonly directories: readonly string[];
-  /** The name of the MANIFEST that the database in a directory uses; undefined: there is none. */
-  readonly manifestOf: (directory: string) => Promise<string | undefined>;
+  /** The MANIFEST that the database in a directory uses; undefined: there is none. */
+  readonly manifestOf: (directory: string) => Promise<ManifestFile | undefined>;
   /**
    * Whether this is a file that is replicated beside the databases, or a directory that may have
    * some: programs replace small files and then sync the directory. `path` is relative to the data
@@ -64,7 +71,7 @@ export class SyncServer {
   /** Syncs that returned before their file was in the bucket, since the last successful check. */
   #earlyReturns = 0;
   /** The result of `#manifests` before the master started. */
-  #manifestsAtStart: Promise<string> | undefined;
+  #manifestsAtStart: Promise<readonly (ManifestFile | undefined)[]> | undefined;
   /** The reason in the last warning, until the syncs are protected. */
   #warnedOf: string | undefined;
 
@@ -129,14 +136,13 @@ export class SyncServer {
 
   async #isOpening(): Promise<boolean> {
     if (this.#evidence.hasSeenDatabase) return false;
-    return (await this.#manifestsAtStart) === (await this.#manifests());
+    return isDeepStrictEqual(await this.#manifestsAtStart, await this.#manifests());
   }
 
-  /** The names of all current MANIFESTs. The shipper reports if one can't be read. */
-  async #manifests(): Promise<string> {
+  /** The current MANIFEST of each directory. The shipper reports if one can't be read. */
+  #manifests(): Promise<readonly (ManifestFile | undefined)[]> {
     const { directories, manifestOf } = this.#deps;
-    const names = directories.map((directory) => manifestOf(directory).catch(() => undefined));
-    return (await Promise.all(names)).join();
+    return Promise.all(directories.map((each) => manifestOf(each).catch(() => undefined)));
   }
 
   #logProtection(): void {
@@ -220,7 +226,7 @@ export class SyncServer {
       { clock, signal, pauseMs: BARRIER_RETRY, onError: (error) => this.#retry.failed(error) },
       () => this.#deps.manifestOf(directory),
     );
-    if (changed === current) {
+    if (changed === current?.name) {
       await this.#durable(signal);
       if (this.#replaced.get(directory) === changed) this.#replaced.delete(directory);
     } else if (isManifest) {

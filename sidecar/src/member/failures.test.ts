@@ -389,13 +389,14 @@ describe("a claim", () => {
     await world.until(() => a.role === "Primary");
     a.write("row");
     await world.settle(a.member.barrier(never));
-    b.start({ gate: "RoleAware" });
+    let announced = 0;
+    b.start({ gate: "RoleAware" }, { hooks: { masterStarting: () => void announced++ } });
     await world.until(() => b.role === "Standby" && b.master.running);
     a.crash();
     await world.until(() => b.role === "Primary");
     expect(b.master.starts).toBe(1);
     expect(b.member.roles.state.writable).toBe(true);
-    expect(b.shipper?.masterStarts).toBe(1);
+    expect([b.shipper?.masterStarts, announced]).toEqual([1, 1]);
     world.log.cutOff.add("b");
     await world.until(() => !b.master.running);
     expect(b.member.roles.state.writable).toBe(false);

@@ -110,7 +110,7 @@ async function runMasterOnce(
   const adopted = config.gate === "RoleAware" && master.running;
   try {
     term.renewFor(untilMs - clock.monotonicMs());
-    if (adopted) term.shipper.masterStarting();
+    if (adopted) term.masterStarting();
     else await term.startMaster();
   } catch (error) {
     const failure = `it could not be started: ${messageOf(error)}`;

@@ -168,12 +168,17 @@ export class Term {
     this.#renewUntilMs = this.#nowMs() + ms;
   }
 
+  /** The master is about to open its databases. With `gate: RoleAware` it may run already. */
+  masterStarting(): void {
+    this.shipper.masterStarting();
+    this.#context.deps.hooks?.masterStarting?.(this.isTailDurable);
+  }
+
   /** The watchdog kills the master at the end of the lease unless it is renewed. */
   async startMaster(): Promise<void> {
     const { deps } = this.#context;
     this.signal.throwIfAborted();
-    this.shipper.masterStarting();
-    deps.hooks?.masterStarting?.(this.isTailDurable);
+    this.masterStarting();
     await deps.master.start(this.epoch, Math.max(0, this.#deadMs - this.#nowMs()));
     deps.master.extend(this.#nowMs(), Math.max(0, this.#deadMs - this.#nowMs()));
   }

@@ -38,7 +38,7 @@ test("SequenceCoverage joins WALs, and leaves out those that are too old", () =>
   expect([ranges.covers(4, 10n, 10n), ranges.covers(4, 11n, 30n)]).toEqual([false, true]);
 });
 
-test("SequenceCoverage needs every number since the older WALs, also if it has forgotten them", () => {
+test("SequenceCoverage needs every number since the older WALs, even after it has forgotten them", () => {
   const ranges = new SequenceCoverage();
   ranges.add(4, 2n, 10n);
   ranges.add(5, 12n, 20n);

@@ -15,7 +15,7 @@ interface Table {
   readonly number: number;
   readonly size: number;
   readonly rows: readonly bigint[];
-  /** So many first rows were merged into a later one, so the MANIFEST lacks their numbers. */
+  /** The number of leading rows that the flush merged into a later one. */
   readonly merged?: number;
 }
 
