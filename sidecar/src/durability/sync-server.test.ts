@@ -31,7 +31,7 @@ let stop: AbortController;
 let ended: Promise<void>;
 let barriers: Barrier[];
 /** The MANIFEST that CURRENT names. */
-let manifest: string | undefined;
+let manifest: string | Error | undefined;
 let manifestBytes: number;
 let adoption: AdoptionPhase | undefined;
 let isStandby: boolean;
@@ -55,8 +55,12 @@ beforeEach(async () => {
     barrier: (signal) =>
       new Promise<void>((resolve, reject) => void barriers.push({ resolve, reject, signal })),
     directories: ["/db", directory],
-    manifestOf: async () =>
-      manifest === undefined ? undefined : { name: manifest, size: manifestBytes, inode: 1n },
+    manifestOf: async () => {
+      if (manifest instanceof Error) throw manifest;
+      return manifest === undefined
+        ? undefined
+        : { name: manifest, size: manifestBytes, inode: 1n };
+    },
     holdsExtraFile: async (path) => ["", "state", "state/binlog.000001"].includes(path.join("/")),
     adoption: () => adoption,
     walBytes: () => {
@@ -269,6 +273,24 @@ test.each<[string, () => unknown]>([
   change();
   await until(() => warnings.length > 0);
   expect(server.protection).toBe("LibraryNotLoaded");
+});
+
+test("a new MANIFEST waits also if the database was opened with its old one", async () => {
+  manifest = "MANIFEST-000005";
+  const edit = sync("MANIFEST-000005");
+  await until(() => barriers.length === 1);
+  barriers[0]?.resolve();
+  await edit.returned;
+  await sync("MANIFEST-000009").returned;
+  manifest = "MANIFEST-000009";
+  const { returned } = sync("");
+  const waits = until(() => barriers.length === 2 || stop.signal.aborted).then(() => "waits");
+  expect(await Promise.race([waits, returned])).toBe("waits");
+});
+
+test("the sync of a new MANIFEST returns while CURRENT names none, as in a repair", async () => {
+  manifest = new MetaMasterError("ManifestMissing", "corrupt", "There is no such file.");
+  expect(await sync("MANIFEST-000001").returned).toBe(true);
 });
 
 test("a static master starts also if the kernel doesn't hold its syncs", async () => {

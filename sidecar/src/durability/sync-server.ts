@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { Clock } from "../base/clock.ts";
 import { retry } from "../base/concurrency/retry.ts";
 import { pause } from "../base/concurrency/scope.ts";
+import { isKind } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { isDatabaseGone } from "../member/decisions.ts";
 import { adviceFor } from "./advice.ts";
@@ -224,9 +225,16 @@ export class SyncServer {
     const { clock } = this.#deps;
     const current = await retry(
       { clock, signal, pauseMs: BARRIER_RETRY, onError: (error) => this.#retry.failed(error) },
-      () => this.#deps.manifestOf(directory),
+      // `RepairDB` replaces a damaged CURRENT only after this sync.
+      () =>
+        this.#deps.manifestOf(directory).catch((error: unknown) => {
+          if (isKind(error, "corrupt")) return undefined;
+          throw error;
+        }),
     );
     if (changed === current?.name) {
+      // With `reuse_manifest_on_open`, the database was opened without a new MANIFEST.
+      this.#opened.add(directory);
       await this.#durable(signal);
       if (this.#replaced.get(directory) === changed) this.#replaced.delete(directory);
     } else if (isManifest) {

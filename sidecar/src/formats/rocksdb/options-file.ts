@@ -93,6 +93,11 @@ export function allowsTwoPhaseCommit(bytes: Uint8Array): boolean {
   return isOn(bytes, "allow_2pc");
 }
 
+/** Since RocksDB 9.11. */
+export function verifiesWals(bytes: Uint8Array): boolean {
+  return isOn(bytes, "track_and_verify_wals");
+}
+
 function isOn(bytes: Uint8Array, option: string): boolean {
   const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
   return new RegExp(`^[ \\t]*${option}[ \\t]*=[ \\t]*true[ \\t\\r]*$`, "m").test(text);

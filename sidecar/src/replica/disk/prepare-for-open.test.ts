@@ -92,6 +92,23 @@ describe("prepareForOpen", () => {
     expect(await readFile(path, "utf8")).toBe("[DBOptions]\n  wal_dir=\n  max_open_files=7\n");
   });
 
+  test.each([
+    ["track_and_verify_wals", ["000001.log"]],
+    ["track_and_verify_wals_in_manifest", []],
+  ])("a database with %s and no WAL in the log gets the WALs %j", async (option, wals) => {
+    await standby.die();
+    await primary.restart();
+    await primary.lead();
+    await database.flush();
+    await writeFile(`${primary.directory}/db/OPTIONS-000099`, `[DBOptions]\n  ${option}=true\n`);
+    await primary.checkpoint();
+    await primary.die();
+    await standby.follow();
+    await prepareForOpen(standby);
+    const names = await readdir(`${standby.directory}/db`);
+    expect(names.filter((name) => name.endsWith(".log"))).toEqual(wals);
+  });
+
   const holes: [string, (database: ModelDatabase) => Promise<void>, RegExp][] = [
     ["a WAL is missing", ({ walFile }) => unlink(local(walFile)), /000\d+\.log.* is missing/],
     [

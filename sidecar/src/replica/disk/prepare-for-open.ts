@@ -8,6 +8,7 @@ import { checkMatchesImage, checkDatabases } from "./consistency.ts";
 import { DiskImage, fileIdentity } from "./disk-image.ts";
 import { RUNS_MAX, type FileIdentity, type StateStore } from "./local-state.ts";
 import type { ReplicaDeps, RunIdentity } from "./replica-deps.ts";
+import { addRequiredWals } from "./required-wal.ts";
 
 export interface PrepareForOpenInput {
   readonly replica: ReplicaDeps;
@@ -58,7 +59,7 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   await breakHardLinks(input);
   if (matchesImage) await checkMatchesImage({ fs, layout }, image);
   else await checkDatabases({ fs, layout });
-  await rewriteAllOptions(replica, disk);
+  await adaptForMaster(replica, disk);
   await disk.sync();
   const identities = new Map<string, FileIdentity>();
   for (const [path, file] of image.files) {
@@ -107,11 +108,17 @@ async function breakHardLinks({ replica, disk }: PrepareForOpenInput): Promise<v
   }
 }
 
+/** Makes the files of an image fit for RocksDB on this machine. */
+export async function adaptForMaster(replica: ReplicaDeps, disk: DiskImage): Promise<void> {
+  await rewriteAllOptions(replica, disk);
+  await addRequiredWals(replica, disk);
+}
+
 /**
  * OPTIONS from another member may name its directories. RocksDB would read and delete the WALs
  * there.
  */
-export async function rewriteAllOptions(
+async function rewriteAllOptions(
   { fs, layout, logger }: ReplicaDeps,
   disk: DiskImage,
 ): Promise<void> {

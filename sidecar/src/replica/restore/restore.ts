@@ -20,7 +20,7 @@ import {
   type RestoreTarget,
 } from "./restore-target.ts";
 import { TableRestore, type KnownTables } from "./restore-tables.ts";
-import { rewriteAllOptions } from "../disk/prepare-for-open.ts";
+import { adaptForMaster } from "../disk/prepare-for-open.ts";
 import { FileDigests, hashOf } from "../disk/file-digests.ts";
 import { historyMismatch } from "../disk/log-positions.ts";
 import type { FileIdentity, LocalState, StateStore } from "../disk/local-state.ts";
@@ -105,7 +105,7 @@ export async function restoreForMaster(
 ): Promise<Restored> {
   const restored = await restore(deps, target, signal);
   const disk = new DiskImage(deps.replica, new Map());
-  await rewriteAllOptions(deps.replica, disk);
+  await adaptForMaster(deps.replica, disk);
   await disk.sync();
   await disk.staging.clear();
   return restored;

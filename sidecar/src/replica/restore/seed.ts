@@ -6,7 +6,7 @@ import { DiskImage } from "../disk/disk-image.ts";
 import { directoriesOf, layoutBelow, type Layout } from "../disk/layout.ts";
 import { LocalFolders } from "../disk/local-folders.ts";
 import { restore } from "./restore.ts";
-import { rewriteAllOptions } from "../disk/prepare-for-open.ts";
+import { adaptForMaster } from "../disk/prepare-for-open.ts";
 import { StateStore } from "../disk/local-state.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
@@ -77,7 +77,7 @@ export async function seed(deps: SeedDeps, signal: AbortSignal): Promise<void> {
   }
   const disk = new DiskImage(replica, new Map());
   await moveIn(replica, disk, folders);
-  await rewriteAllOptions(replica, disk);
+  await adaptForMaster(replica, disk);
   await disk.sync();
   await disk.staging.clear();
   await fs.writeFileAtomic(folders.seeded, await fs.readFile(folders.whole, 65_536));

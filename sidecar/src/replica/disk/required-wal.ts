@@ -1,0 +1,26 @@
+import { newestOptions, parseFileName, walFileName } from "../../formats/rocksdb/file-names.ts";
+import { OPTIONS_BYTES_MAX, verifiesWals } from "../../formats/rocksdb/options-file.ts";
+import type { DiskImage } from "./disk-image.ts";
+import type { ReplicaDeps } from "./replica-deps.ts";
+
+/** The first MANIFEST has this number, so no real WAL has it. */
+const UNUSED_NUMBER = 1;
+
+/**
+ * The log has no empty WALs. But with `track_and_verify_wals`, RocksDB refuses a database without a
+ * WAL file (db/db_impl/db_impl_open.cc, `Recover`). Such a database gets an empty one, which
+ * RocksDB deletes when it opens the database.
+ */
+export async function addRequiredWals({ fs, layout }: ReplicaDeps, disk: DiskImage): Promise<void> {
+  for (const { path, walPath = path } of layout.layout.databases) {
+    if ((await fs.stat(path))?.kind !== "directory") continue;
+    const name = newestOptions(await fs.list(path));
+    if (name === undefined || (await fs.stat(walPath))?.kind !== "directory") continue;
+    if ((await fs.list(walPath)).some((file) => parseFileName(file.name)?.type === "wal")) continue;
+    const options = `${path}/${name}`;
+    if (!verifiesWals(await fs.readFile(options, OPTIONS_BYTES_MAX))) continue;
+    const wal = `${walPath}/${walFileName(UNUSED_NUMBER)}`;
+    const access = (await fs.stat(options)) ?? {};
+    await disk.staging.replace(disk.directories, wal, new Uint8Array(0), access);
+  }
+}
