@@ -8,7 +8,7 @@ PROVIDER ?= local
 NPM_INSTALL = npm install --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
-.PHONY: help demo dev cluster test unit integration sim kube e2e bench lint words format docs install.yaml native \
+.PHONY: help demo dev cluster test unit integration sim damage kube e2e bench lint words format docs install.yaml native \
   recording site site-dev install build test-tools images kube-programs clean
 
 # A comment `##` at a target becomes its line here, `##@` a heading.
@@ -38,6 +38,9 @@ integration: test-tools ## the tests with real RocksDB and real object stores (A
 
 sim: build ## whole clusters in the simulator (SEEDS=10000; ARGS="--seed 42" repeats one)
 	@node dist/sidecar/sim/main.js --seeds $(SEEDS) --parallel 2 $(ARGS)
+
+damage: test-tools ## every damaged file with real RocksDB (three hours; CELLS="Wal .* Primary")
+	@METAMASTER_CELLS="$(or $(CELLS),.)" $(JEST) --selectProjects=e2e --runInBand failover/damage
 
 kube: build ## the tests with a real Kubernetes API server (Go; ten minutes the first time)
 	@node dist/e2e/cluster/main.js kube

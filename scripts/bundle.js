@@ -1,5 +1,5 @@
 /**
- * Bundles the sidecar's command line and its watchdog into dist/sidecar/app: `node
+ * Bundles the sidecar's command line, its HTTP thread and its watchdog into dist/sidecar/app: `node
  * scripts/bundle.js`. They start in half the time and need 16 MB less memory than the separate
  * files, because most of what their packages contain is never used.
  */
@@ -11,10 +11,16 @@ const project = resolve(import.meta.dirname, "..");
 /** Where `make build` puts the sidecar. */
 export const SIDECAR = join(project, "dist/sidecar/app");
 /**
- * Stay in node_modules: a native module, and one that google-auth-library imports in a way that
+ * Stay in node_modules: native modules, and one that google-auth-library imports in a way that
  * works only outside of a bundle.
  */
-export const NOT_BUNDLED = ["@node-rs/crc32", "https-proxy-agent"];
+export const NOT_BUNDLED = [
+  "@node-rs/crc32",
+  "@node-rs/xxhash",
+  "lz4-napi",
+  "snappy",
+  "https-proxy-agent",
+];
 
 /**
  * Functions keep their names, so that a stack trace can be read.
@@ -44,6 +50,7 @@ if (import.meta.main) {
     absWorkingDir: project,
     entryPoints: {
       main: "sidecar/src/cli/main.ts",
+      "remote-main": "sidecar/src/http/remote-main.ts",
       "watchdog-main": "sidecar/src/pod/watchdog-main.ts",
     },
     outdir: SIDECAR,

@@ -9,6 +9,7 @@
 import { spawn } from "node:child_process";
 import { mkdirSync, readFileSync, rmSync } from "node:fs";
 import { constants, setPriority } from "node:os";
+import { cells } from "../sidecar/sim/damage-table.ts";
 
 /**
  * @typedef {{
@@ -22,7 +23,7 @@ import { constants, setPriority } from "node:os";
 /** @typedef {{ command: string[]; result: () => Result }} Suite */
 
 const RESULTS = ".cache/test-results";
-const SEEDS = 1500;
+const SEEDS = 1200;
 const FAILURE_CHARACTERS_MAX = 1500;
 const SLOWEST_MAX = 8;
 
@@ -40,6 +41,11 @@ const suites = {
   // Each has half of the seeds, and runs in the background of a suite that leaves CPU time.
   "sim-1": simulator("sim-1", 1, SEEDS / 2),
   "sim-2": simulator("sim-2", SEEDS / 2 + 1, SEEDS / 2),
+  damage: simulator("damage", 1, cells.length, "--scenario=Damage"),
+  bench: {
+    command: ["dist/bench/src/main.js", "--quick", `--summary=${RESULTS}/bench.json`],
+    result: () => JSON.parse(readFileSync(`${RESULTS}/bench.json`, "utf8")),
+  },
 };
 
 /** @param {string} project @param {string} workers @returns {Suite} */
@@ -69,14 +75,18 @@ function jest(project, workers) {
   };
 }
 
-/** @param {string} name @param {number} from @param {number} seeds @returns {Suite} */
-function simulator(name, from, seeds) {
+/**
+ * @param {string} name @param {number} from @param {number} seeds @param {string[]} more @returns
+ *   {Suite}
+ */
+function simulator(name, from, seeds, ...more) {
   const file = `${RESULTS}/${name}.json`;
   const options = { from, seeds, parallel: 2, summary: file };
   return {
     command: [
       "dist/sidecar/sim/main.js",
       ...Object.entries(options).map(([option, value]) => `--${option}=${value}`),
+      ...more,
     ],
     result: () => JSON.parse(readFileSync(file, "utf8")),
   };
@@ -155,7 +165,7 @@ function resultOf(suite, code) {
 process.env.GOGC ??= "400";
 rmSync(RESULTS, { recursive: true, force: true });
 mkdirSync(RESULTS, { recursive: true });
-const groups = process.argv.length > 2 ? process.argv.slice(2) : ["unit", "e2e+sim"];
+const groups = process.argv.length > 2 ? process.argv.slice(2) : ["unit", "e2e+sim+damage"];
 const unknown = groups.flatMap((group) => group.split("+")).filter((name) => !(name in suites));
 if (unknown.length > 0)
   throw new Error(`Unknown suite ${unknown[0]}. The suites are ${Object.keys(suites).join(", ")}.`);

@@ -50,9 +50,13 @@ export class LoadGenerator {
       .map((line) => Number(line) / 1000);
   }
 
+  /** When the master started, in milliseconds since 1970. */
+  get startedAtMs(): number {
+    return statSync(join(this.#jobs, "started")).mtimeMs;
+  }
+
   /** Milliseconds from the start of the master until the first job was done. */
   get firstMs(): number {
-    const [started, done] = ["started", "0.times"].map((name) => statSync(join(this.#jobs, name)));
-    return (done?.mtimeMs ?? Number.NaN) - (started?.mtimeMs ?? Number.NaN);
+    return statSync(join(this.#jobs, "0.times")).mtimeMs - this.startedAtMs;
   }
 }

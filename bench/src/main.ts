@@ -1,7 +1,9 @@
 /**
  * `make bench` measures the figures of docs/performance.md. `ARGS="--only failover --quick"`
- * selects a group and takes fewer samples. Saves all samples in `bench/results/`.
+ * selects a group, and takes so few samples that they only show whether it still runs. CI runs all
+ * groups like that. Saves all samples in `bench/results/`.
  */
+
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { cpus, release, tmpdir, totalmem } from "node:os";
 import { join } from "node:path";
@@ -19,20 +21,22 @@ import { operatorMemory } from "./operator-memory.ts";
 import { promotion } from "./promotion.ts";
 import { raft } from "./raft.ts";
 import { reply } from "./reply.ts";
+import { rejoin } from "./rejoin.ts";
 import { restore } from "./restore.ts";
-import { table, type Row } from "./rows.ts";
+import { table, type Row, timed } from "./rows.ts";
 import { followingMemory, lagAndMemory, writeRate } from "./write-rate.ts";
 
 const { values } = parseArgs({
   options: {
     only: { type: "string" },
     quick: { type: "boolean", default: false },
+    summary: { type: "string" },
     "restore-gib": { type: "string", default: "5" },
   },
 });
 const root = mkdtempSync(join(tmpdir(), "metamaster-bench-"));
 const rounds = values.quick ? 1 : 3;
-const samples = values.quick ? 200 : 1000;
+const samples = values.quick ? 30 : 1000;
 
 /** Runs `work` with buckets of a local MinIO. */
 async function withMinio(
@@ -76,46 +80,60 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
   synced: () => nearAndDistantMinio((directory, bucket) => synced(directory, bucket, samples)),
   reply: () => nearAndDistantMinio((directory, bucket) => reply(directory, bucket, samples)),
   slowPuts: () => withMinio(async (createBucket) => slowPuts(root, await createBucket(), samples)),
-  promotion: () => withMinio(async (createBucket) => promotion(root, await createBucket())),
+  rejoin: () =>
+    withMinio(async (createBucket) => rejoin(root, await createBucket(), values.quick ? 1 : 30)),
+  promotion: () =>
+    withMinio(async (createBucket) =>
+      promotion(root, await createBucket(), (values.quick ? 16 : 256) << 20),
+    ),
   backlog: () =>
     withMinio((createBucket) =>
-      backlog(root, createBucket, (values.quick ? 128 : 512) << 20, rounds),
+      backlog(root, createBucket, (values.quick ? 16 : 512) << 20, rounds),
     ),
   encryption: () =>
     withHttpsMinio((createBucket) =>
-      encryption(root, createBucket, (values.quick ? 128 : 512) << 20, rounds),
+      encryption(root, createBucket, (values.quick ? 16 : 512) << 20, rounds),
     ),
   checkpoint: () =>
     withMinio(async (createBucket) =>
-      checkpoint(root, await createBucket(), (values.quick ? 64 : 512) << 20),
+      checkpoint(root, await createBucket(), (values.quick ? 16 : 512) << 20),
     ),
-  write: () => writeRate(root, rounds, values.quick ? 5 : 15),
-  lag: () => lagAndMemory(root, values.quick ? 15 : 60),
-  following: () => followingMemory(root, values.quick ? 10 : 30),
+  write: () => writeRate(root, rounds, values.quick ? 1 : 15),
+  lag: () => lagAndMemory(root, values.quick ? 3 : 60),
+  following: () => followingMemory(root, values.quick ? 5 : 30),
   raft: () =>
     withMinio(async (createBucket) =>
-      raft(root, await createBucket(), values.quick ? 3 : 15, rounds),
+      raft(root, await createBucket(), values.quick ? 1 : 15, rounds),
     ),
   restore: () =>
     withMinio(async (createBucket) =>
       restore(
         root,
         await createBucket(),
-        (values.quick ? 0.25 : Number(values["restore-gib"])) * (1 << 30),
+        (values.quick ? 0.03 : Number(values["restore-gib"])) * (1 << 30),
         rounds,
       ),
     ),
   operator: () =>
-    values.quick ? operatorMemory(root, 500, 100) : operatorMemory(root, 5000, 1000),
+    values.quick ? operatorMemory(root, 10, 3, 2) : operatorMemory(root, 5000, 1000, 120),
 };
 
 const machine = `${cpus().length} x ${cpus()[0]?.model ?? "?"}, ${Math.round(totalmem() / (1 << 30))} GiB, Linux ${release()}, Node ${process.version}`;
 const rows: Row[] = [];
+const failures: string[] = [];
+let passed = 0;
 try {
   for (const [name, measure] of Object.entries(groups)) {
     if (values.only !== undefined && !values.only.split(",").includes(name)) continue;
     console.log(`measuring: ${name} ...`);
-    rows.push(...(await measure()));
+    try {
+      const ms = await timed(async () => rows.push(...(await measure())));
+      console.log(`${name} took ${Math.round(ms / 1000)} s`);
+      passed++;
+    } catch (error) {
+      failures.push(`${name}: ${error instanceof Error ? error.stack : String(error)}`);
+      console.log(failures.at(-1));
+    }
   }
 } finally {
   rmSync(root, { recursive: true, force: true });
@@ -125,3 +143,7 @@ mkdirSync("bench/results", { recursive: true });
 const file = `bench/results/${new Date().toISOString().replaceAll(":", "-")}.json`;
 writeFileSync(file, `${JSON.stringify({ machine, arguments: values, rows }, undefined, 2)}\n`);
 console.log(`\nAll samples: ${file}`);
+// For scripts/test.js. A missed goal is no failure: times depend on the machine.
+const summary = { passed, failed: failures.length, skipped: 0, failures };
+if (values.summary !== undefined) writeFileSync(values.summary, JSON.stringify(summary));
+process.exitCode = failures.length === 0 ? 0 : 1;

@@ -25,7 +25,7 @@ const CLAIMS = `/api/v1${NAMESPACE}/persistentvolumeclaims`;
 const RESOURCES = `/apis/metamaster.io/v1alpha1${NAMESPACE}/metamasterclusters`;
 const SETS = `/apis/apps/v1${NAMESPACE}/statefulsets`;
 const GOAL_BYTES = 200e6;
-const SAMPLED_S = 120;
+
 const REVISION = "revision-1";
 
 /** A node as a cloud provider creates it, with 50 images. */
@@ -207,6 +207,7 @@ export async function operatorMemory(
   root: string,
   nodes: number,
   clusters: number,
+  seconds: number,
 ): Promise<Row[]> {
   const image = join(root, "image");
   await run(process.execPath, ["scripts/app-tree.js", image, "operator"]);
@@ -219,7 +220,7 @@ export async function operatorMemory(
     await populate(server, start, { nodes, clusters });
     const operator = start();
     const residents: number[] = [];
-    for (let second = 0; second < SAMPLED_S; second++) {
+    for (let second = 0; second < seconds; second++) {
       await sleep(1000);
       residents.push(residentBytes(operator.pid ?? 0));
     }

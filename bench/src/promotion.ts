@@ -7,7 +7,6 @@ import { BenchMember } from "./bench-member.ts";
 import { LoadGenerator } from "./load-generator.ts";
 import { median, timed, type Row } from "./rows.ts";
 
-const WAL_BYTES = 256 << 20;
 /** What the sidecar may add, beside one upload. */
 const ADDED_MS_MAX = 200;
 
@@ -15,21 +14,27 @@ const ADDED_MS_MAX = 200;
  * A standby takes over a database with much WAL. Measures the time from the start of its master to
  * the first durable row, and the same with the database alone.
  */
-export async function promotion(root: string, bucket: BucketConfig): Promise<Row[]> {
+export async function promotion(
+  root: string,
+  bucket: BucketConfig,
+  walBytes: number,
+): Promise<Row[]> {
   const more = ["election:", "  lease: 3s"];
   const first = await BenchMember.create("first", root, bucket, ["bootstrap: Adopt", ...more]);
   const second = await BenchMember.create("second", root, bucket, more);
   const store = await open(bucket);
   try {
-    await makeBacklog(first.database, WAL_BYTES);
+    await makeBacklog(first.database, walBytes);
     first.start("sleep", "100000");
     await first.role("Primary");
     await first.checkpoint();
     const load = await LoadGenerator.create(second.directory);
     second.start(...load.command(second.database));
     await second.role("Standby");
-    await first.kill();
+    const stoppedAtMs = Date.now();
+    await first.stop();
     await load.write(1, 1);
+    const handoverMs = load.startedAtMs - stoppedAtMs;
     const aloneMs = await alone(first);
     const puts: number[] = [];
     for (let i = 0; i < 20; i++)
@@ -37,12 +42,20 @@ export async function promotion(root: string, bucket: BucketConfig): Promise<Row
     const [ourMs, putMs] = [load.firstMs, median(puts)];
     return [
       {
-        what: `first durable row after a promotion, with ${WAL_BYTES >> 20} MiB of WAL to replay`,
+        what: `first durable row after a promotion, with ${walBytes >> 20} MiB of WAL to replay`,
         against: `first row of the same database alone (${(aloneMs / 1000).toFixed(2)} s)`,
         measured: `+ ${((ourMs - aloneMs) / 1000).toFixed(2)} s (${(ourMs / 1000).toFixed(2)} s)`,
         bound: `+ one upload + ${ADDED_MS_MAX / 1000} s`,
         holds: ourMs <= aloneMs + putMs + ADDED_MS_MAX,
         figures: { ourMs, aloneMs, putMs },
+      },
+      {
+        what: "from the primary's SIGTERM until the next master starts, with the check of that WAL",
+        against: "-",
+        measured: `${(handoverMs / 1000).toFixed(2)} s`,
+        bound: "-",
+        holds: undefined,
+        figures: { handoverMs },
       },
     ];
   } finally {

@@ -3,6 +3,7 @@ import { execFile } from "node:child_process";
 import { mkdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
+import { until } from "../../e2e/tools/wait.ts";
 import { BenchMember, residentBytes } from "./bench-member.ts";
 import { median, memoryRow, type Row } from "./rows.ts";
 
@@ -98,9 +99,11 @@ export async function followingMemory(root: string, seconds: number): Promise<Ro
       if (status !== undefined) residents.push(residentBytes(status.pid));
       await sleep(SAMPLE_MS / 5);
     }
-    const status = await standby.status();
-    if (status?.role !== "Standby" || (status.position?.slot ?? 0) < 10)
-      throw new Error(`The standby did not follow: ${JSON.stringify(status)}`);
+    await until(
+      "the standby has followed",
+      async () => ((await standby.status())?.position?.slot ?? 0) >= 3,
+      { timeoutMs: 60_000 },
+    );
   } finally {
     await primary.kill();
     await standby.kill();

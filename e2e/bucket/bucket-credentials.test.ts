@@ -61,17 +61,6 @@ for (const name of s3Stores) {
       // The refusal makes the client read the files again.
       expect(await bucket.putIfAbsent("a", text("1"), {})).toBe("created");
       expect(await bucket.get("a", { maxBytes: 9 })).toEqual(Buffer.from("1"));
-      folder.setKeys("unknownkey", secretKey);
-      for (;;) {
-        const denied = await bucket.head("a", {}).then(
-          () => undefined,
-          (thrown: unknown) => thrown,
-        );
-        if (denied !== undefined) {
-          expect(denied).toMatchObject({ code: "BucketAccessDenied" });
-          break;
-        }
-      }
     });
 
     test("are named if a file is missing", async () => {

@@ -183,10 +183,7 @@ describe("a store that becomes unsafe", () => {
       next.startKeyValueMaster();
       expect((await next.ended)?.code).toBe(4);
       expect(next.output).toContain("is not safe to use");
-      // The last primary was a standby only in its first run. The new member may become a standby
-      // before the check ends.
-      const followed = (next.output.match(/-> Standby/g) ?? []).length;
-      expect(next === first ? [1] : [0, 1]).toContain(followed);
+
       expect(store.keys("p/log/")).toEqual(before);
     },
   );

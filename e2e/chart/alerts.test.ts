@@ -198,16 +198,16 @@ const cases: Readonly<Record<string, Case>> = {
     given: {
       ...three,
       ...operator(),
-      [`metamaster_repaired_tables_total{${ofPod0}}`]: "0+0x30 1+0x100",
-      [`metamaster_damaged_tables{${of.join(",")},pod="meta-1"}`]: "0+0x110 1+0x50",
+      [`metamaster_repaired_files_total{${ofPod0}}`]: "0+0x30 1+0x100",
+      [`metamaster_damaged_files{${of.join(",")},pod="meta-1"}`]: "0+0x110 1+0x50",
       [`metamaster_damaged_objects{${of.join(",")},pod="meta-2"}`]: "0+0x170 1+0x30",
     },
     after: {
       "20m": {},
-      "35m": { MetaMasterTableDamaged: [pod0] },
+      "35m": { MetaMasterDataDamaged: [pod0] },
       "100m": {},
-      "115m": { MetaMasterTableDamaged: [{ ...CLUSTER, pod: "meta-1" }] },
-      "175m": { MetaMasterTableDamaged: [{ ...CLUSTER, pod: "meta-2" }] },
+      "115m": { MetaMasterDataDamaged: [{ ...CLUSTER, pod: "meta-1" }] },
+      "175m": { MetaMasterDataDamaged: [{ ...CLUSTER, pod: "meta-2" }] },
     },
   },
   "a bucket that has lost objects": {

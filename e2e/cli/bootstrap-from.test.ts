@@ -116,7 +116,9 @@ test("a bootstrap does not overwrite existing databases", async () => {
   writeFileSync(join(beta.database, "CURRENT"), "MANIFEST-000001\n");
   beta.startKeyValueMaster();
   await beta.untilRole("Halted");
-  expect(beta.output).toMatch(/data\/meta\/CURRENT already exists.*Use an empty data directory/);
+  expect(beta.output).toMatch(
+    /data\/meta\/CURRENT already exists.*only copy.*use an empty data directory/,
+  );
 });
 
 test.each([

@@ -172,7 +172,7 @@ test("a damaged snapshot is reported, and the next older one is used", async () 
   expect(beta.output).toContain("Using an older snapshot");
 });
 
-test("a restore names a damaged MANIFEST and works once it is back", async () => {
+test("a restore names a damaged MANIFEST and takes its bytes from the log", async () => {
   const { alpha } = await primaryAndOldStandby();
   const [key = ""] = bucket.keys("tables", /MANIFEST-\d+-/);
   const slots = bucket.keys("snapshots").map((name) => slotOf(name.replace(".json", "")));
@@ -183,14 +183,11 @@ test("a restore names a damaged MANIFEST and works once it is back", async () =>
   expect([key, slot]).toEqual([expect.stringMatching(/^tables/), expect.any(Number)]);
   for (const kind of kinds) {
     const putBack = bucket.damage(key, kind);
-    const restore = (): ReturnType<MemberProcess["cli"]> =>
-      alpha.cli("restore", "--to", join(cluster.root, kind), "--slot", String(slot));
-    const refused = await restore();
-    expect(refused).toMatchObject({ code: 5, err: expect.stringContaining(key) });
-    expect(refused.err).toMatch(/^ +what to do: .*([Rr]estore|[Bb]ring) (the object|it)/m);
-    expect(existsSync(join(cluster.root, kind, "meta/CURRENT"))).toBe(false);
+    const to = join(cluster.root, kind);
+    const restored = await alpha.cli("restore", "--to", to, "--slot", String(slot));
+    expect(restored).toMatchObject({ code: 0, err: expect.stringContaining(key) });
+    expect(existsSync(join(to, "meta/CURRENT"))).toBe(true);
     putBack();
-    expect(await restore()).toMatchObject({ code: 0 });
   }
 });
 

@@ -1,21 +1,27 @@
-import { randomBytes } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
 import {
   copyFileSync,
+  cpSync,
   mkdirSync,
   readdirSync,
   readFileSync,
   renameSync,
+  rmSync,
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
 import { beforeEach, expect, jest, test } from "@jest/globals";
+import { BucketFolder } from "./damaged-bucket.ts";
 import { listKeys, put } from "./key-value.ts";
+import type { MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
 
 jest.setTimeout(180_000);
 
 const cluster = new TestCluster();
 const TEXT = "a row that must not be readable";
+/** Too large for a log entry. */
+const PIN = "12345".padEnd(300_000);
 
 let keys: string;
 beforeEach(() => {
@@ -82,4 +88,54 @@ test("a member waits for keys that it lacks, at its first start and after a rota
   await alpha.end();
   await beta.untilRole("Primary");
   expect(await listKeys(await beta.masterUrl())).toEqual(["a"]);
+});
+
+/** A stopped cluster with one row and a large extra file. All have the same name and key. */
+async function stoppedCluster(name: string): Promise<MemberProcess> {
+  const member = await cluster.start(name, "Primary", {
+    bucket: join(cluster.root, `${name}-bucket`),
+    environment: { METAMASTER_BUCKET_ENCRYPTION_KEYS_DIRECTORY: keys },
+    more: "extraFiles: [pin-*]",
+  });
+  await put(await member.masterUrl(), name, "1");
+  writeFileSync(join(member.data, "pin-of-alice"), PIN);
+  await member.stop();
+  return member;
+}
+
+test("objects reveal no digest, and are refused under another URL unless the first one is named", async () => {
+  const [ours, theirs] = await Promise.all([stoppedCluster("ours"), stoppedCluster("theirs")]);
+  const [bucket, source] = [join(cluster.root, "ours-bucket"), join(cluster.root, "theirs-bucket")];
+  const folder = new BucketFolder(bucket);
+  const digest = createHash("sha256").update(PIN).digest();
+  expect(folder.keys("tables", /_extra/)).toHaveLength(1);
+  for (const key of folder.keys("")) {
+    const seen = Buffer.concat([Buffer.from(key), readFileSync(folder.file(key))]);
+    const secrets = [digest.subarray(0, 8), digest.toString("hex").slice(0, 16), "alice"];
+    expect([key, secrets.filter((secret) => seen.includes(secret))]).toEqual([key, []]);
+  }
+
+  rmSync(bucket, { recursive: true });
+  cpSync(source, bucket, { recursive: true });
+  const original = `--set=bucket.originalUrl=file://${source}`;
+  const restore = ["restore", "--to", join(cluster.root, "restored")];
+  for (const command of [restore, ["verify", "--deep"], ["log", "list"], ["snapshot", "list"]]) {
+    const refused = { code: 1, err: expect.stringContaining(`was created at file://${source}.`) };
+    expect(await ours.cli(...command)).toMatchObject(refused);
+    expect(await ours.cli(...command, original)).toMatchObject({ code: 0 });
+  }
+
+  const { environment } = theirs;
+  const fresh = cluster.member("fresh", { bucket, environment, more: "extraFiles: [pin-*]" });
+  for (const [member, code] of [
+    [ours, "ForeignCluster"],
+    [fresh, "ClusterCopied"],
+  ] as const) {
+    member.startKeyValueMaster();
+    expect(await member.untilRole("Halted")).toMatchObject({ halt: { code } });
+    await member.end();
+  }
+  fresh.environment = { ...environment, METAMASTER_BUCKET_ORIGINAL_URL: `file://${source}` };
+  fresh.startKeyValueMaster();
+  expect(await listKeys(await fresh.masterUrl())).toEqual(["theirs"]);
 });

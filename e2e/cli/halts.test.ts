@@ -72,6 +72,7 @@ test("a member halts at the bucket of another cluster until its configuration is
   );
   alpha.startKeyValueMaster();
   await expectHalted(alpha, "ForeignCluster", "ForeignCluster");
+  await alpha.untilStatusShows(/This disk has meta \(.*sequence number [1-9][^]*only copy/);
   // `resume` needs the right reason, and the member halts again while the cause remains.
   expect(await alpha.cli("resume", "--reason", "LogGap")).toMatchObject({
     err: expect.stringContaining("ResumeReasonMismatch"),

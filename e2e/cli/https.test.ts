@@ -13,7 +13,7 @@ import type { Timer } from "../../sidecar/src/base/clock.ts";
 import { SystemClock } from "../../sidecar/src/base/system-clock.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { CertificateFiles } from "../../sidecar/src/http/certificate-files.ts";
-import { httpDefaults, MemberHttp } from "../../sidecar/src/http/server.ts";
+import { MemberHttp } from "../../sidecar/src/http/server.ts";
 import type { StatusDocument } from "../../sidecar/src/http/status-document.ts";
 import { TestServer } from "../../sidecar/src/http/testing/test-server.ts";
 import { CertificateAuthority, type TlsFiles } from "../cluster/local/certificates.ts";
@@ -97,7 +97,6 @@ async function serve(initial?: TlsFiles): Promise<void> {
   stub.status = () => status as unknown as StatusDocument;
   server = new MemberHttp(
     {
-      ...httpDefaults,
       address: { host: "127.0.0.1", port: 0 },
       access: { from: "Anywhere" },
       certificate: files,

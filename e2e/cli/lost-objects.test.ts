@@ -1,6 +1,7 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
+import { until } from "../tools/wait.ts";
 import { BucketFolder } from "./damaged-bucket.ts";
 import { listKeys, put, tryPut } from "./key-value.ts";
 import { TestCluster } from "./test-cluster.ts";
@@ -30,7 +31,9 @@ test("after the bucket lost its newest entries and a table, and then all disks, 
   const lost = [...bucket.keys("log").slice(-4), ...bucket.keys("tables", /\.sst-/).slice(0, 1)];
   expect(lost).toHaveLength(5);
   for (const key of lost) rmSync(bucket.file(key));
-  await alpha.untilStatusShows(/^ *LOST +the bucket had lost \d+ objects at \S+, repaired/m);
+  await alpha.untilStatusShows(
+    /^ *LOST +the bucket had lost or damaged \d+ objects at \S+, repaired/m,
+  );
   expect(alpha.output).toContain("No write is acknowledged until");
   // A barrier during the repair fails, and the client repeats its write.
   while ((await tryPut(url, "behind", "1")) !== 200);
@@ -42,4 +45,24 @@ test("after the bucket lost its newest entries and a table, and then all disks, 
   }
   const gamma = await cluster.start("gamma", "Primary", options);
   expect(await listKeys(await gamma.masterUrl())).toEqual(rows.toSorted());
+});
+
+test("a standby stores a table again that the bucket and the primary have lost", async () => {
+  const bucket = new BucketFolder(join(cluster.root, "bucket"));
+  const alpha = await cluster.start("alpha", "Primary", options);
+  await put(await alpha.masterUrl(), "flushed", "1");
+  await alpha.stop();
+  alpha.startKeyValueMaster();
+  await alpha.masterUrl();
+  expect(await alpha.cli("checkpoint")).toMatchObject({ code: 0 });
+  const beta = await cluster.start("beta", "Standby", options);
+  const [key = ""] = bucket.keys("tables", /\.sst-/);
+  rmSync(join(alpha.data, "meta", /\d+\.sst/.exec(key)?.[0] ?? "?"));
+  rmSync(bucket.file(key));
+
+  await beta.untilRole("Primary");
+  const url = await beta.masterUrl();
+  await until("a write succeeds", async () => (await tryPut(url, "later", "1")) === 200);
+  expect(await listKeys(url)).toEqual(["flushed", "later"]);
+  await alpha.untilRole("Standby");
 });

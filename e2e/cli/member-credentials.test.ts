@@ -3,7 +3,7 @@ import { describeStore } from "../servers/describe-store.ts";
 import { SecretFolder } from "../servers/secret-folder.ts";
 import { accessKey, secretKey, StoreServer } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
-import { listKeys, put, tryPut } from "./key-value.ts";
+import { listKeys, put } from "./key-value.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { until } from "../tools/wait.ts";
 
@@ -23,7 +23,7 @@ afterEach(async () => {
 });
 
 describeStore("minio", "credentials in files", () => {
-  test("a member waits for valid credentials and survives a late rotation without a restart", async () => {
+  test("a member waits for valid credentials and keeps them when they are deleted or replaced by wrong ones", async () => {
     server = await StoreServer.start("minio");
     const { url } = await newBucket(server);
     const { path } = secret;
@@ -45,11 +45,19 @@ describeStore("minio", "credentials in files", () => {
     const master = await alpha.masterUrl();
     await put(master, "a", "1");
     const { pid } = alpha;
-    secret.setKeys(accessKey, "revoked");
-    await until("a put fails", async () => (await tryPut(master, "b", "1", 3000)) !== 200);
-    await alpha.untilError(/./);
+    const untilWarning = (pattern: RegExp): Promise<boolean> =>
+      until(`a warning like ${String(pattern)}`, async () => {
+        await put(master, "b", "1");
+        return pattern.test(JSON.stringify((await alpha.status())?.["warning"] ?? null));
+      });
+    secret.set({});
+    await untilWarning(/AWS_ACCESS_KEY_ID in \S+ is missing/);
+    await alpha.untilStatusShows(/The last good version stays in use/);
+    secret.setKeys(accessKey, "wrong-secret");
+    await untilWarning(/The store rejects the new credentials/);
     secret.setKeys(accessKey, secretKey);
-    await until("a put succeeds", async () => (await tryPut(master, "c", "1", 10_000)) === 200);
+    await untilWarning(/^null$/);
+    await put(master, "c", "1");
     expect(await listKeys(master)).toEqual(expect.arrayContaining(["a", "c"]));
     expect(alpha.pid).toBe(pid);
     expect((await alpha.status())?.["role"]).toBe("Primary");

@@ -216,3 +216,66 @@ describe("the program compares the master's files", () => {
     expect(String(await serving)).toMatch(/hold-replies has ended with SIGKILL/);
   });
 });
+
+describe("a client that doesn't use its connection", () => {
+  const sockets: Socket[] = [];
+  let stop: () => Promise<unknown>;
+
+  afterEach(async () => {
+    for (const socket of sockets.splice(0)) socket.destroy();
+    await stop();
+  });
+
+  /** A proxy for one client. The master answers "large" with 32 MB, and echoes anything else. */
+  async function start(unreadMsMax: number, onMasterClosed?: () => void): Promise<() => Socket> {
+    const master = createServer((socket) => {
+      socket.on("error", () => undefined).on("close", () => onMasterClosed?.());
+      socket.on("data", (bytes) =>
+        socket.write(String(bytes) === "large" ? Buffer.alloc(32e6) : bytes),
+      );
+    });
+    const deps = {
+      clock: new SystemClock(),
+      logger: silent,
+      master: { host: "127.0.0.1", port: await listening(master) },
+      connectionsMax: 1,
+      onRefused: () => undefined,
+      durable: async () => ({ files: [], leadershipMs: 0 }),
+    };
+    const clients = createServer();
+    const port = await listening(clients);
+    const ended = new AbortController();
+    const serving = new NativeReplies(PROGRAM, deps, unreadMsMax).serve(
+      async () => clients,
+      ended.signal,
+    );
+    stop = () => (ended.abort(), master.close(), serving);
+    await sleep(TICK_MS);
+    return () => {
+      const socket = connect(port, "127.0.0.1").on("error", () => undefined);
+      sockets.push(socket);
+      return socket;
+    };
+  }
+
+  test("is reset when it has read nothing for too long", async () => {
+    const closed = Promise.withResolvers<void>();
+    (await start(300, closed.resolve))().write("large");
+    await closed.promise;
+  });
+
+  test.each([
+    ["reads", "large"],
+    ["sends", ""],
+  ])("makes room for another one if it %s nothing", async (_what, request) => {
+    const open = await start(3000);
+    open().write(request);
+    for (let isServed = false; !isServed; await sleep(TICK_MS)) {
+      const socket = open();
+      socket.write("hello");
+      isServed = await new Promise((done) =>
+        socket.on("data", () => done(true)).on("close", () => done(false)),
+      );
+    }
+  });
+});

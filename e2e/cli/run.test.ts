@@ -293,7 +293,7 @@ test("`verify` names damaged objects and exits with 5", async () => {
   expect(await alpha.cli("checkpoint")).toMatchObject({ code: 0 });
   expect(await alpha.cli("verify", "--local")).toMatchObject({
     code: 0,
-    out: expect.stringContaining("only its tables were compared"),
+    out: expect.stringContaining("no problems: the directory matches"),
   });
   await alpha.stop();
   expect(await alpha.cli("verify", "--local")).toMatchObject({

@@ -211,7 +211,8 @@ function testStore(name: ServerName): void {
     // A kubelet replaces both files together.
     writeFileSync(join(credentialsDirectory, "AWS_SECRET_ACCESS_KEY"), OTHER_SECRETS[0] ?? "");
     writeFileSync(join(credentialsDirectory, "AWS_ACCESS_KEY_ID"), accessKey);
-    await member.untilError(/403/);
+    await member.untilStatusShows(/rejects the new credentials/);
+    await put(url, "c", "3");
     writeFileSync(join(credentialsDirectory, "AWS_SECRET_ACCESS_KEY"), secretKey);
     writeFileSync(join(credentialsDirectory, "AWS_ACCESS_KEY_ID"), `${accessKey}\n`);
     await put(url, "b", "2");

@@ -107,13 +107,14 @@ scenario("writes continue after the API server was down for longer than the leas
   await meta.untilStable(3);
 });
 
-scenario("wrong credentials are reported, and corrected ones need no restart", async () => {
+scenario("wrong credentials are reported, and the last good ones stay in use", async () => {
   const before = await lastChanges();
   await whileWriting(meta, "wrong credentials", async () => {
     await applySecret(cluster, "wrong");
-    await untilBucketReachable("False");
+    await untilWarned(true);
+    expect(await meta.condition("BucketReachable")).toMatch(/^True/);
     await applySecret(cluster, secretKey);
-    await untilBucketReachable("True");
+    await untilWarned(false);
   });
   expect(await lastChanges()).toEqual(before);
 });
@@ -140,6 +141,13 @@ async function lastChanges(): Promise<readonly unknown[]> {
 async function untilBucketReachable(status: "True" | "False"): Promise<void> {
   await eventually(`BucketReachable is ${status}`, async () =>
     (await meta.condition("BucketReachable")).startsWith(status),
+  );
+}
+
+async function untilWarned(isWarned: boolean): Promise<void> {
+  await eventually(
+    `Degraded ${isWarned ? "names" : "no longer names"} the credentials`,
+    async () => (await meta.message("Degraded")).includes("credentials") === isWarned,
   );
 }
 

@@ -10,6 +10,8 @@ export type Fault =
   | { readonly kind: "dropAnswer" }
   /** The server executes the request, but no response arrives and the connection stays open. */
   | { readonly kind: "stall" }
+  /** The connection carries so many bytes of requests and responses, and then stays open. */
+  | { readonly kind: "freeze"; readonly afterBytes: number }
   /** PUT requests get lost without a response. Other requests succeed. */
   | { readonly kind: "stallPuts" }
   /** Each PUT request reaches the server this much later. */
@@ -96,9 +98,16 @@ export class FaultProxy {
     upstream.on("close", () => client.end());
     for (const socket of [client, upstream]) socket.on("close", () => this.#sockets.delete(socket));
     let fault: Fault | { readonly kind: "swallow" } | undefined;
+    let carried = 0;
+    const isFrozen = (chunk: Buffer): boolean => {
+      if (fault?.kind !== "freeze" || (carried += chunk.length) <= fault.afterBytes) return false;
+      for (const socket of [client, upstream]) socket.pause();
+      return true;
+    };
     client.on("data", (chunk: Buffer) => {
       if (connection <= this.#silentUpTo) return;
       fault ??= this.#take();
+      if (isFrozen(chunk)) return;
       // A connection carries several requests, so every chunk may be the start of a PUT.
       if (fault.kind === "stallPuts" && chunk.subarray(0, 4).toString() === "PUT ")
         fault = { kind: "swallow" };
@@ -117,7 +126,7 @@ export class FaultProxy {
     });
     let passed = 0;
     upstream.on("data", (chunk: Buffer) => {
-      if (connection <= this.#silentUpTo) return;
+      if (connection <= this.#silentUpTo || isFrozen(chunk)) return;
       const kind = fault?.kind ?? "none";
       if (kind === "dropAnswer") client.resetAndDestroy();
       else if (kind === "stall") return;

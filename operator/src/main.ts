@@ -1,13 +1,14 @@
 import { KubeConfig } from "@kubernetes/client-node";
 import { randomUUID } from "node:crypto";
-import { createServer, type Server } from "node:http";
 import { hostname } from "node:os";
 import { pino } from "pino";
+import { standardOutput } from "../../sidecar/src/base/output.ts";
 import { SystemClock } from "../../sidecar/src/base/system-clock.ts";
 import { CertificateFiles } from "../../sidecar/src/http/certificate-files.ts";
 import { withSharedConnections } from "./kube/connections.ts";
 import { LeaderElection } from "./kube/leader-election.ts";
 import { StatusClient } from "./members/status-client.ts";
+import { serveHttp } from "./metrics/serve-http.ts";
 import { Operator } from "./operator.ts";
 
 // The operator's process. README.md lists the environment variables.
@@ -15,35 +16,19 @@ import { Operator } from "./operator.ts";
 const env = process.env;
 const LEASE = { leaseMs: 15_000, renewDeadlineMs: 10_000, retryMs: 2000 };
 const clock = new SystemClock();
-const logger = pino({
-  level: (env["LOG_LEVEL"] ?? "info").toLowerCase(),
-  base: {},
-  timestamp: pino.stdTimeFunctions.isoTime,
-});
+const logger = pino(
+  {
+    level: (env["LOG_LEVEL"] ?? "info").toLowerCase(),
+    base: {},
+    timestamp: pino.stdTimeFunctions.isoTime,
+  },
+  { write: (line) => standardOutput.write(line) },
+);
 
 function required(name: string): string {
   const value = env[name];
   if (value !== undefined && value !== "") return value;
   throw new Error(`The environment variable ${name} is not set. Set it to the sidecars' image.`);
-}
-
-function serveHttp(operator: Operator, isReady: () => boolean): Server {
-  const server = createServer((request, response) => {
-    const answer = (status: number, text: string, type = "text/plain"): void => {
-      response.writeHead(status, { "content-type": type }).end(text);
-    };
-    const path = request.url ?? "/";
-    if (path === "/healthz") return answer(200, "ok\n");
-    if (path === "/readyz") return isReady() ? answer(200, "ok\n") : answer(503, "stopping\n");
-    if (path !== "/metrics")
-      return answer(404, "Not found. The paths are /metrics, /healthz and /readyz.\n");
-    const { registry } = operator.metrics;
-    registry.metrics().then(
-      (text) => answer(200, text, registry.contentType),
-      (error: unknown) => answer(500, `${String(error)}\n`),
-    );
-  });
-  return server.listen(Number(env["HTTP_PORT"] ?? 8080));
 }
 
 async function main(): Promise<void> {
@@ -86,7 +71,11 @@ async function main(): Promise<void> {
       isLeader: () => election.isLeader,
     },
   );
-  const server = serveHttp(operator, () => !stop.signal.aborted);
+  const server = serveHttp(Number(env["HTTP_PORT"] ?? 8080), {
+    clock,
+    registry: operator.metrics.registry,
+    isReady: () => !stop.signal.aborted,
+  });
   try {
     await election.acquire(stop.signal);
     logger.info({}, "This operator is the leader");
@@ -103,9 +92,12 @@ async function main(): Promise<void> {
     if (!stop.signal.aborted) throw error;
   } finally {
     server.close();
-    server.closeAllConnections();
   }
   logger.info({}, "Stopped");
 }
 
-await main();
+try {
+  await main();
+} finally {
+  await standardOutput.flush();
+}

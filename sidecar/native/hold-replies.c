@@ -74,6 +74,10 @@ enum {
    * so it can't find out that a client's machine is lost.
    */
   KEEP_ALIVE_S = 60,
+  /* How often clients that read nothing are looked for. */
+  SWEEP_MS = 500,
+  /* While memory or connections are short, such a client gets only this part of its time. */
+  CROWDED_DIVISOR = 15,
 };
 
 #define NEVER INT64_MAX
@@ -107,6 +111,10 @@ struct connection {
   char *request;
   size_t request_size, request_sent;
   int64_t piece_ms;
+  /* Since when the client has taken no byte of a reply that is durable; 0: none waits for it. */
+  int64_t unread_ms;
+  /* When it was accepted; 0: the client has sent something. */
+  int64_t silent_ms;
   int address;
   char is_connected, is_fresh, is_requested, is_closed;
   /* A write has reported that the master sent a reset. After that, a read only shows an end. */
@@ -157,7 +165,8 @@ static uint64_t list;
 static struct marks durable;
 static int64_t durable_until_ms;
 
-static int64_t finish_ms = NEVER, accept_ms = NEVER;
+static int64_t finish_ms = NEVER, accept_ms = NEVER, sweep_ms = NEVER;
+static int64_t unread_ms_max;
 /* Before a planned stop: no more requests are passed on; the requests of clients are dropped. */
 static int is_finishing, is_finished;
 /* No refusal is reported before this time. */
@@ -287,8 +296,15 @@ static void deliver(struct connection *c) {
         end_connection(c);
         return;
       }
-      if (sent > 0) piece->sent += sent;
-      if (piece->sent < piece->size) break;
+      if (sent > 0) {
+        piece->sent += sent;
+        c->unread_ms = 0;
+      }
+      if (piece->sent < piece->size) {
+        if (!c->unread_ms) c->unread_ms = now_ms();
+        if (sweep_ms == NEVER) sweep_ms = now_ms() + SWEEP_MS;
+        break;
+      }
     } else if (piece->type == RESET) {
       end_connection(c);
       return;
@@ -347,6 +363,7 @@ static void receive_request(struct connection *c) {
     if (c->replies_ended) end_connection(c);
   } else if (is_passed_on) {
     c->is_requested = 1;
+    c->silent_ms = 0;
     send_request(c, buffer, size);
   }
 }
@@ -407,11 +424,38 @@ static void finish_connecting(struct connection *c) {
   connect_master(c, error);
 }
 
-/* The master may have closed a connection long ago, and its client hasn't noticed. */
+static int is_before(int64_t ms, int64_t limit_ms) { return ms && ms <= limit_ms; }
+
+/*
+ * The master may have closed a connection long ago, and its client hasn't noticed. Or a client
+ * doesn't use its connection.
+ */
 static void make_room(void) {
-  struct connection *c = connections.previous;
-  while (c != &connections && !c->replies_ended) c = c->previous;
-  if (c != &connections) end_connection(c);
+  const int64_t limit_ms = now_ms() - unread_ms_max / CROWDED_DIVISOR;
+  for (struct connection *c = connections.previous; c != &connections; c = c->previous) {
+    if (c->replies_ended || is_before(c->unread_ms, limit_ms) || is_before(c->silent_ms, limit_ms)) {
+      end_connection(c);
+      return;
+    }
+  }
+}
+
+/* Resets the clients that have read nothing for too long. */
+static void sweep(void) {
+  const int64_t now = now_ms();
+  const int is_short = all_held >= ALL_HELD_BYTES_MAX;
+  const int64_t limit_ms = now - unread_ms_max / (is_short ? CROWDED_DIVISOR : 1);
+  int ended = 0;
+  sweep_ms = NEVER;
+  for (struct connection *c = connections.next, *next; c != &connections; c = next) {
+    next = c->next;
+    /* epoll reports room only after a slow client has read a large part of the kernel's buffer. */
+    if (c->unread_ms) deliver(c);
+    if (c->is_closed || !is_before(c->unread_ms, limit_ms)) continue;
+    end_connection(c);
+    ended = 1;
+  }
+  if (ended) tell("Reset clients that don't read their replies\n");
 }
 
 static void accept_client(void) {
@@ -441,6 +485,7 @@ static void accept_client(void) {
   if (count < count_max / 2) is_crowded = 0;
   c->client = (struct side){file, 0, c};
   c->master = (struct side){-1, 0, c};
+  c->silent_ms = now_ms();
   c->next = connections.next;
   c->previous = &connections;
   c->next->previous = c->previous->next = c;
@@ -615,6 +660,7 @@ static void handle(struct side *side, uint32_t events) {
 
 static int timeout(void) {
   int64_t next = finish_ms < accept_ms ? finish_ms : accept_ms;
+  if (sweep_ms < next) next = sweep_ms;
   if (asked - answered < QUESTIONS_MAX && ask_ms < next) next = ask_ms;
   if (next == NEVER) return -1;
   const int64_t ms = next - now_ms();
@@ -622,9 +668,10 @@ static int timeout(void) {
 }
 
 static void run_timers(void) {
-  if (finish_ms == NEVER && accept_ms == NEVER && ask_ms == NEVER) return;
+  if (finish_ms == NEVER && accept_ms == NEVER && ask_ms == NEVER && sweep_ms == NEVER) return;
   const int64_t now = now_ms();
   if (finish_ms <= now) end_requests();
+  if (sweep_ms <= now) sweep();
   if (accept_ms <= now) {
     accept_ms = NEVER;
     watch(&listener, EPOLLIN);
@@ -632,15 +679,21 @@ static void run_timers(void) {
   if (ask_ms <= now && asked - answered < QUESTIONS_MAX) ask();
 }
 
-/* Arguments: the largest number of clients, the port of the master, and its addresses. */
+/*
+ * Arguments: the largest number of clients, for how many milliseconds a client may read nothing,
+ * the port of the master, and its addresses.
+ */
 int main(int argument_count, char **arguments) {
   /* The sidecar only wants to know whether this machine can execute it. */
-  if (argument_count < 3) return 0;
+  if (argument_count < 4) return 0;
   count_max = atoi(arguments[1]);
+  unread_ms_max = atoi(arguments[2]);
   struct rlimit files;
   if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
     files.rlim_cur = files.rlim_max;
     setrlimit(RLIMIT_NOFILE, &files);
+    /* Two for each client. Without a free one it could not accept a client to make room for. */
+    if (files.rlim_max < 2 * (rlim_t)count_max + 16) count_max = ((int)files.rlim_max - 16) / 2;
   }
   /*
    * It ends with the sidecar, also if it is stopped at that time, and not before: these signals may be
@@ -648,8 +701,8 @@ int main(int argument_count, char **arguments) {
    */
   prctl(PR_SET_PDEATHSIG, SIGKILL);
   for (int i = 0; i < 3; i++) signal((int[]){SIGINT, SIGTERM, SIGHUP}[i], SIG_IGN);
-  const in_port_t port = htons((uint16_t)atoi(arguments[2]));
-  for (int i = 3; i < argument_count && address_count < ADDRESSES_MAX; i++) {
+  const in_port_t port = htons((uint16_t)atoi(arguments[3]));
+  for (int i = 4; i < argument_count && address_count < ADDRESSES_MAX; i++) {
     struct sockaddr_in *four = (struct sockaddr_in *)&addresses[address_count];
     struct sockaddr_in6 *six = (struct sockaddr_in6 *)&addresses[address_count];
     if (inet_pton(AF_INET, arguments[i], &four->sin_addr) == 1)

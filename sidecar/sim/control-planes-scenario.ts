@@ -2,12 +2,14 @@ import type { Cluster } from "./cluster/cluster.ts";
 import type { Machine } from "./cluster/machine.ts";
 import { LeaseServer } from "./environment/lease-server.ts";
 import { epochMs } from "./environment/sim-clock.ts";
+import type { Profile } from "./profile.ts";
 import type { ScenarioContext } from "./scenario.ts";
 import { Violation } from "./checks/violation.ts";
 
 /**
  * Two Kubernetes clusters, blue and green, use the same prefix. Green must leave the healthy
- * primary of blue alone and take over when blue ends. Then blue comes back and must follow.
+ * primary of blue alone and take over when blue ends. Then blue comes back and must follow. In some
+ * runs green elects through the log.
  */
 export async function runControlPlanesScenario(context: ScenarioContext): Promise<void> {
   const { environment, profile, recoveryMs } = context;
@@ -22,7 +24,9 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
 
   cluster.quiet = random.chance(0.5);
   const leases = new LeaseServer();
-  const green = blue.map(() => cluster.makeMachine(false, leases));
+  const byLog = environment.random.stream("election of green").chance(0.4);
+  const own: Profile = byLog ? { ...profile, election: "Log", onBucketLoss: "Fence" } : profile;
+  const green = blue.map(() => cluster.makeMachine(false, { leases, profile: own }));
   setClocks(environment.scheduler.nowMs, cluster);
   for (const machine of green) machine.start();
   await context.until("both run", profile.chaosMs, () => !leads(blue) && leads(green), true);

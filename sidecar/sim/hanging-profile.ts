@@ -2,6 +2,9 @@ import { noFaults } from "./environment/network.ts";
 import type { SeededRandom } from "./environment/seeded-random.ts";
 import type { Profile } from "./profile.ts";
 
+/** The note is uploaded like a table, and is too large to be repeated while its upload runs. */
+const LARGE_NOTE = { note: true, noteBytes: 300_000, losesTailOnReopen: false };
+
 /**
  * An idle cluster with the deadlines of production, on a good network that never answers some
  * requests.
@@ -29,6 +32,7 @@ export function withHanging(profile: Profile, random: SeededRandom): Profile {
     },
     master: {
       ...master,
+      workload: random.chance(0.3) ? { ...master.workload, ...LARGE_NOTE } : master.workload,
       process: { ...master.process, writeEveryMs: 10_000, jobEveryMs: 20_000 },
     },
   };

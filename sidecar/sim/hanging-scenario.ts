@@ -6,6 +6,8 @@ import type { ScenarioContext } from "./scenario.ts";
 const FAILOVERS = 2;
 /** Between two failovers, in leases. */
 const QUIET_LEASES = 25;
+/** The deadline of the upload is 11 s. */
+const HUNG_UPLOAD_MS = 7000;
 /**
  * From a crash of the primary until another member leads. Without hung requests it takes a lease
  * and about a second.
@@ -33,7 +35,25 @@ export async function runHangingScenario(context: ScenarioContext): Promise<void
     );
     before.start();
   }
+  const { note, noteBytes } = profile.master.workload;
+  if (note && noteBytes > 0) await hangUpload(context, await healthyPrimary(context, cluster));
   await context.recover(cluster);
+}
+
+/** An upload that hangs delays a barrier by seconds, and not until its deadline. */
+async function hangUpload(context: ScenarioContext, primary: Machine): Promise<void> {
+  const { main, log } = primary.routes;
+  for (const route of [main, log])
+    route.faults = { ...route.faults, lostResponseShare: 0, swallowedShare: 0 };
+  let hangs = false;
+  main.onHungUpload = () => (hangs = true);
+  await context.until("an upload hangs", QUIET_LEASES * context.profile.leaseMs, () => hangs, true);
+  main.onHungUpload = undefined;
+  if (!hangs) return;
+  let hasReturned = false;
+  const onReturn = (): boolean => (hasReturned = true);
+  primary.member?.barrier(new AbortController().signal).then(onReturn, onReturn);
+  await context.until("a barrier returns despite a hung upload", HUNG_UPLOAD_MS, () => hasReturned);
 }
 
 /** Waits until one member leads, and all others could take over. */

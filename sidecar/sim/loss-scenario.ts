@@ -10,7 +10,7 @@ import type { Cluster } from "./cluster/cluster.ts";
 import type { Machine } from "./cluster/machine.ts";
 import { affectedStores, storeOf } from "./cluster/stores.ts";
 import type { SeededRandom } from "./environment/seeded-random.ts";
-import type { ScenarioContext } from "./scenario.ts";
+import { type ScenarioContext, every } from "./scenario.ts";
 
 const PREFIXES = [LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX];
 /** How often the bucket is compared with the log. */
@@ -40,7 +40,11 @@ export async function runLossScenario(context: ScenarioContext): Promise<void> {
     await context.until(
       "the bucket is complete again",
       ship.checkpointIntervalMs + REPAIR_LEASES * leaseMs,
-      every(environment.scheduler, () => findMissingObject(cluster.store, cluster.logChecker)),
+      every(
+        environment.scheduler,
+        CHECK_MS,
+        () => findMissingObject(cluster.store, cluster.logChecker) === undefined,
+      ),
     );
     // Until the primary has shipped again what only its disk has, a power failure may destroy it.
     const repaired = cluster.rowChecker.acknowledgements;
@@ -97,17 +101,4 @@ function disturb({ faults }: Cluster, machine: Machine, random: SeededRandom): v
   const how = random.weighted({ crash: 2, powerFailure: 1, wipe: 1 });
   machine[how]();
   faults.restart(machine);
-}
-
-/** Evaluates an expensive check only now and then. */
-function every(
-  scheduler: ScenarioContext["environment"]["scheduler"],
-  problem: () => string | undefined,
-): () => boolean {
-  let nextMs = 0;
-  return () => {
-    if (scheduler.nowMs < nextMs) return false;
-    nextMs = scheduler.nowMs + CHECK_MS;
-    return problem() === undefined;
-  };
 }

@@ -1,3 +1,5 @@
+import { withRejoin } from "./rejoin-scenario.ts";
+import type { Cell } from "./damage-table.ts";
 import type { FaultWeights } from "./cluster/fault-kinds.ts";
 import { noFaults, type NetworkFaults } from "./environment/network.ts";
 import type { FileSystemTiming } from "./environment/sim-file-system.ts";
@@ -75,6 +77,8 @@ export const scenarios = [
   "Loss",
   "ControlPlanes",
   "Hanging",
+  "Damage",
+  "Rejoin",
 ] as const;
 export type Scenario = (typeof scenarios)[number];
 
@@ -85,6 +89,8 @@ export interface Profile {
   readonly purge: PurgePlan | undefined;
   /** Only in scenario `Bootstrap`. */
   readonly bootstrap: BootstrapPlan | undefined;
+  /** Only in scenario `Damage`. */
+  readonly cell?: Cell;
   readonly members: number;
   readonly leaseMs: number;
   readonly onBucketLoss: "Fence" | "Hold";
@@ -108,6 +114,10 @@ export interface Profile {
   readonly damage: boolean;
   /** Other programs write below the cluster's prefix. */
   readonly foreignObjects: boolean;
+  /** Objects with names that MetaMaster uses appear below the prefix. */
+  readonly strayObjects: boolean;
+  /** The first member can never open an epoch. */
+  readonly brokenMember: boolean;
   /** The log has a store of its own. */
   readonly logStore: boolean;
   /**
@@ -152,8 +162,11 @@ export function profileOf(
   if (scenario === "Retention") return withRetention(plain, random.stream("retention"));
   if (scenario === "Hanging") return withHanging(plain, random.stream("hanging"));
   if (scenario === "Bootstrap") return withBootstrap(plain, random.stream("seed"));
+  if (scenario === "Rejoin") return withRejoin(plain);
   if (scenario === "Suspension") return withSuspensions(plain);
   if (scenario === "ControlPlanes") return withControlPlanes(plain);
+  if (scenario === "Cluster" && random.stream("broken member").chance(0.02))
+    return withBrokenMember(plain);
   return random.stream("damage").chance(0.08) ? withDamage(plain) : plain;
 }
 
@@ -164,6 +177,7 @@ function randomScenario(random: SeededRandom): Scenario {
   if (random.stream("suspension").chance(0.04)) return "Suspension";
   if (random.stream("loss").chance(0.04)) return "Loss";
   if (random.stream("control planes").chance(0.03)) return "ControlPlanes";
+  if (random.stream("rejoin family").chance(0.01)) return "Rejoin";
   return random.stream("hanging family").chance(0.02) ? "Hanging" : "Cluster";
 }
 
@@ -258,6 +272,7 @@ function withPurge(profile: Profile, random: SeededRandom): Profile {
       : {}),
     foreignMember: false,
     foreignObjects: false,
+    strayObjects: false,
     // A purge deletes only what is listed.
     listingDelayMsMax: 0,
     adoption: undefined,
@@ -290,11 +305,17 @@ export function withDamage(profile: Profile): Profile {
   return { ...profile, damage: true, adoption: undefined, master: { ...master, workload } };
 }
 
+export function withBrokenMember(profile: Profile): Profile {
+  return { ...profile, brokenMember: true, adoption: undefined };
+}
+
 function withBootstrap(profile: Profile, random: SeededRandom): Profile {
   const { leaseMs, master } = profile;
   return {
     ...profile,
     scenario: "Bootstrap",
+    // The source may be purged, and a purge takes the highest name for the end of the log.
+    strayObjects: false,
     listingDelayMsMax: 0,
     members: random.pick([1, 2, 3]),
     foreignMember: false,
@@ -338,6 +359,8 @@ function plainProfile(random: SeededRandom): Profile {
       : undefined,
     damage: false,
     foreignObjects: random.stream("foreign objects").chance(0.05),
+    strayObjects: random.stream("stray objects").chance(0.06),
+    brokenMember: false,
     logStore: random.stream("log store").chance(0.1),
     listingDelayMsMax: listingDelayOf(random.stream("late listings")),
     network: networkOf(random),

@@ -55,7 +55,7 @@ export async function runPurgeScenario(context: ScenarioContext): Promise<void> 
     await context.until(
       "the next cluster reports the objects that are in its way",
       context.recoveryMs,
-      () => next.allSawDeletion || next.progressed(0),
+      () => next.allSawDeletion || next.machines.some(hasMetStray) || next.progressed(0),
     );
   else await context.recover(next);
   const uid = next.logChecker.clusterUid;
@@ -64,6 +64,11 @@ export async function runPurgeScenario(context: ScenarioContext): Promise<void> 
       "NextClusterHasNewUid",
       `the cluster created after the purge has the uid of the deleted one, ${uid}`,
     );
+}
+
+/** A late entry of the deleted cluster is in the next slot. */
+function hasMetStray({ member }: Cluster["machines"][number]): boolean {
+  return member?.status.halt?.details["isMisplaced"] === true;
 }
 
 /** The purge of one cluster, and the checks on its result. */

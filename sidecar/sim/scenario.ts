@@ -1,3 +1,4 @@
+import { Scheduler } from "./environment/scheduler.ts";
 import type { Cluster, Environment } from "./cluster/cluster.ts";
 import type { BootstrapSource } from "./cluster/machine-deps.ts";
 import type { Profile } from "./profile.ts";
@@ -16,4 +17,14 @@ export interface ScenarioContext {
    * Ends all faults, then waits until the cluster acknowledges rows again and all members agree.
    */
   recover(cluster: Cluster): Promise<void>;
+}
+
+/** Evaluates an expensive condition only once in `ms`. */
+export function every(scheduler: Scheduler, ms: number, isReached: () => boolean): () => boolean {
+  let nextMs = 0;
+  return () => {
+    if (scheduler.nowMs < nextMs) return false;
+    nextMs = scheduler.nowMs + ms;
+    return isReached();
+  };
 }

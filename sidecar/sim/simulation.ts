@@ -1,3 +1,6 @@
+import { runRejoinScenario } from "./rejoin-scenario.ts";
+import { withDamageCell, runDamageScenario } from "./damage-scenario.ts";
+import { cells } from "./damage-table.ts";
 import { Cluster, type Environment } from "./cluster/cluster.ts";
 import { runControlPlanesScenario } from "./control-planes-scenario.ts";
 import { runLossScenario } from "./loss-scenario.ts";
@@ -5,7 +8,7 @@ import { runHangingScenario } from "./hanging-scenario.ts";
 import { runPurgeScenario } from "./purge-scenario.ts";
 import { runRetentionScenario } from "./retention-scenario.ts";
 import { runSuspensionScenario } from "./suspension-scenario.ts";
-import type { ScenarioContext } from "./scenario.ts";
+import { type ScenarioContext, every } from "./scenario.ts";
 import { noBug, type PlantedBug } from "./bugs/planted-bug.ts";
 import { BackingStore } from "./environment/object-store.ts";
 import type { BootstrapSource } from "./cluster/machine-deps.ts";
@@ -42,6 +45,8 @@ export interface Outcome {
 }
 
 const stepsMax = 3_000_000;
+/** A prime that doesn't divide the number of cells. */
+const CELL_STEP = 331;
 /**
  * Time limit to recover after the last fault: first until a primary acknowledges rows, then until
  * all members agree. A number of leases, plus a constant for work that does not depend on the
@@ -84,7 +89,13 @@ class SimulationRun implements ScenarioContext {
     // A bug runs in the scenario that contains the code it changes.
     const bugScenario = bug === noBug ? undefined : (bug.scenario ?? "Cluster");
     const drawn = profileOf(random.stream("profile"), scenario ?? bugScenario);
-    const profile: Profile = bug === noBug ? drawn : { ...drawn, election: "Log" };
+    // Consecutive seeds run all cells, and a few of them already have all values.
+    const cell = cells[(seed * CELL_STEP) % cells.length];
+    const isDamage = (scenario ?? bugScenario) === "Damage" && cell !== undefined;
+    const plain = isDamage
+      ? withDamageCell(drawn, bug.cell?.(cell) ?? cell, random.stream("cell"))
+      : drawn;
+    const profile: Profile = bug === noBug ? plain : { ...plain, election: "Log" };
     this.profile = bug.adjust?.(profile) ?? profile;
     this.#trace = new Trace(() => scheduler.nowMs, print);
     const report = (error: unknown): void => {
@@ -109,6 +120,8 @@ class SimulationRun implements ScenarioContext {
     if (scenario === "Retention") return await runRetentionScenario(this);
     if (scenario === "Suspension") return await runSuspensionScenario(this);
     if (scenario === "ControlPlanes") return await runControlPlanesScenario(this);
+    if (scenario === "Damage") return await runDamageScenario(this);
+    if (scenario === "Rejoin") return await runRejoinScenario(this);
     if (scenario === "Hanging") return await runHangingScenario(this);
     const cluster = this.addCluster("", "m");
     cluster.start();
@@ -174,9 +187,10 @@ class SimulationRun implements ScenarioContext {
     this.#trace.line("world", `agreed at slot ${cluster.logChecker.lastSlot}`);
     if (this.profile.damage) {
       // While masters write, compactions may remove a damaged table before anything reads it.
-      for (const machine of cluster.machines) machine.flipByte();
-      await this.until("all damaged tables are repaired", limitMs, () => cluster.repaired());
-      await this.until("all members agree again", limitMs, () => cluster.agreed());
+      if (this.profile.cell === undefined)
+        for (const machine of cluster.machines) machine.flipByte();
+      const isDone = every(this.#scheduler, 100, () => cluster.repaired() && cluster.agreed());
+      await this.until("all damaged files are repaired", limitMs, isDone);
     }
     cluster.checkFinalState();
   }

@@ -182,14 +182,14 @@ groups:
         description:
           "The member had writes that never reached the bucket. The report in the quarantine
           directory lists them."
-      - alert: MetaMasterTableDamaged
+      - alert: MetaMasterDataDamaged
         expr: |-
-          metamaster_damaged_tables > 0
+          metamaster_damaged_files > 0
             or metamaster_damaged_objects > 0
-            or increase(metamaster_repaired_tables_total[1h]) > 0
+            or increase(metamaster_repaired_files_total[1h]) > 0
         for: 0m
         severity: warning
-        summary: "{{ $labels.namespace }}/{{ $labels.pod }} has found damaged tables."
+        summary: "{{ $labels.namespace }}/{{ $labels.pod }} has found damaged data."
         description:
           "The member's disk, or the bucket, has returned wrong bytes. Members replace a damaged
           copy by an intact one, but more of them may follow."

@@ -144,6 +144,11 @@ spec:
                           description: secretRef refers to a Secret in the same namespace.
                       required:
                         - secretRef
+                    originalUrl:
+                      description: originalUrl is the URL at which an encrypted cluster was created, if you have copied its objects to url. Members refuse a copy without it.
+                      type: string
+                      maxLength: 512
+                      pattern: ^(s3|gs|file):\/\/\S+$
                     log:
                       description: log puts the cluster's log into a separate store. A faster store makes writes durable sooner. It shares credentials, region and CA with the main bucket. Can't be added or removed later.
                       type: object
@@ -845,7 +850,7 @@ spec:
                     resources:
                       type: object
                       properties: {}
-                      description: resources are the sidecar's resource requirements, as in a Container. If unset, it requests 100m and 160Mi, and its memory is limited to 1Gi.
+                      description: resources are the sidecar's resource requirements, as in a Container. If unset, it requests 100m and 192Mi, and its memory is limited to 1Gi.
                       x-kubernetes-preserve-unknown-fields: true
                     watchdogResources:
                       type: object

@@ -53,6 +53,15 @@ export const bucket = z
       description:
         "encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. Can't be added or removed later.",
     }),
+    originalUrl: z
+      .string()
+      .max(512)
+      .regex(/^(s3|gs|file):\/\/\S+$/)
+      .optional()
+      .meta({
+        description:
+          "originalUrl is the URL at which an encrypted cluster was created, if you have copied its objects to url. Members refuse a copy without it.",
+      }),
     log: z
       .object({
         url: url(

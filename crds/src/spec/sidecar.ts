@@ -9,7 +9,7 @@ export const sidecar = section("sidecar configures the container that replicates
     description: "imagePullPolicy is the pull policy of the sidecar's image, as in a Container.",
   }),
   resources: opaque(
-    "resources are the sidecar's resource requirements, as in a Container. If unset, it requests 100m and 160Mi, and its memory is limited to 1Gi.",
+    "resources are the sidecar's resource requirements, as in a Container. If unset, it requests 100m and 192Mi, and its memory is limited to 1Gi.",
   ).optional(),
   watchdogResources: opaque(
     "watchdogResources are the watchdog's resource requirements, as in a Container. It uses about 55 MB, most of it shared with the sidecar. If unset, its memory is limited to 128Mi.",

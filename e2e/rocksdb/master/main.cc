@@ -4,7 +4,7 @@
 int main(int argc, char** argv) {
   const Flags flags = Flags::Parse(
       argc, argv,
-      {"rows",        "seconds",     "rate",        "group",        "until-stdin",  "barrier",     "health",       "crash",
+      {"rows",        "seconds",     "rate",        "group",        "until-stdin", "stay",  "barrier",     "health",       "crash",
        "cfs",         "value-bytes", "write-buffer", "table-bytes", "max-manifest", "recycle",     "wal-compression", "wal-dir",
        "wal-ttl",     "track-wals",  "no-flush-on-open", "blob",        "2pc", "hold-prepared",          "atomic-flush", "delete-range", "merge",       "log-data",
        "ingest",      "add-cf",      "drop-cf",     "disable-wal",  "mixed-wal",    "flush",       "manual-wal-flush", "sync",

@@ -170,6 +170,7 @@ int WriteCommand(const Flags& flags) {
     if (!writer.Durable(row)) continue;
     if (!run.Acknowledge(row, database.db()->GetLatestSequenceNumber())) return 75;
   }
+  while (flags.Has("stay") && run.Continues(0)) usleep(20000);
   if (flags.Has("crash")) {
     fflush(stdout);
     _exit(0);

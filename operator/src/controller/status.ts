@@ -83,9 +83,11 @@ function conditionOf(type: ConditionType, state: ClusterState): Condition {
 
 function memberStatus(member: Member): MemberStatus {
   const { name, role, slot, lagSeconds, report, podFailure, tlsError } = member;
-  const { halt, lastError, since } = report ?? {};
+  const { halt, lastError, warning, since } = report ?? {};
   const error =
-    halt === undefined ? (podFailure ?? lastError ?? tlsError) : `${halt.reason}: ${halt.remedy}`;
+    halt === undefined
+      ? (podFailure ?? lastError ?? warning ?? tlsError)
+      : `${halt.reason}: ${halt.remedy}`;
   return {
     name,
     role,

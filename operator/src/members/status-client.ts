@@ -42,6 +42,7 @@ const report = z.looseObject({
     .optional(),
   lastError: z.string().optional(),
   bucketError: z.string().optional(),
+  warning: z.string().optional(),
   canTakeOver: z.boolean().optional(),
   ineligibleReason: z.string().optional(),
   acknowledgedWrites: z.looseObject({ durable: z.boolean(), reason: z.string() }).optional(),

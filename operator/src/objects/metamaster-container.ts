@@ -30,7 +30,7 @@ const TEMPORARY_VOLUME = "metamaster-tmp";
  * the default of the namespace's LimitRange, which may be too small for it.
  */
 const RESOURCES: V1ResourceRequirements = {
-  requests: { cpu: "100m", memory: "160Mi" },
+  requests: { cpu: "100m", memory: "192Mi" },
   limits: { memory: "1Gi" },
 };
 

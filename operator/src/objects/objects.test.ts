@@ -179,7 +179,7 @@ test("the watchdog starts first, as the sidecar's user and with the same data, a
     emptyDir: { medium: "Memory", sizeLimit: "1Mi" },
   });
   expect(sidecar.resources).toEqual({
-    requests: { cpu: "100m", memory: "160Mi" },
+    requests: { cpu: "100m", memory: "192Mi" },
     limits: { memory: "1Gi" },
   });
   const limits = { limits: { cpu: "50m", memory: "96Mi" } };

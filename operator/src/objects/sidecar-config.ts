@@ -39,6 +39,7 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
       forcePathStyle: bucket.forcePathStyle,
       credentialsDirectory: bucket.credentials && CREDENTIALS_DIRECTORY,
       encryptionKeysDirectory: bucket.encryption && KEYS_DIRECTORY,
+      originalUrl: bucket.originalUrl,
       log: bucket.log,
       caFile: bucket.ca && `${CA_DIRECTORY}/${bucket.ca.key}`,
     },

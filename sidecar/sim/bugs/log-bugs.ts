@@ -27,11 +27,6 @@ export function claimBeforeConformanceCheck(): PlantedBug {
   return { deps: (deps) => ({ ...deps, conformance: { within: async () => true } }) };
 }
 
-/** Files of other programs below the prefix are taken for entries and snapshots. */
-export function readForeignObjects(): PlantedBug {
-  return { adjust: (profile) => ({ ...profile, foreignObjects: true }), listsForeign: true };
-}
-
 /** A retried append has another timestamp, so its bytes differ. */
 export function retryWithOtherBytes(): PlantedBug {
   return {
@@ -98,7 +93,11 @@ export function claimWithoutFollowing(): PlantedBug {
 /** The log of another cluster is followed, and claimed with the own uid. */
 export function followForeignLog(): PlantedBug {
   return {
-    adjust: (profile) => ({ ...onlyFaults(profile, { crash: 3, wipe: 1 }), foreignMember: true }),
+    adjust: (profile) => ({
+      ...onlyFaults(profile, { crash: 3, wipe: 1 }),
+      foreignMember: true,
+      network: { ...profile.network, flippedShare: 0 },
+    }),
     readsAs: async (cluster, bucket, signal) => {
       const { objects } = await bucket.list(LOG_PREFIX, { limit: 1, signal });
       const key = objects[0]?.key;

@@ -1,3 +1,4 @@
+import type { Cell } from "../damage-table.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import type { FileSystem } from "../../src/base/file-system.ts";
 import type { Bucket } from "../../src/bucket/bucket.ts";
@@ -36,12 +37,12 @@ export interface PlantedBug {
   readonly adjust?: (profile: Profile) => Profile;
   /** Default: `Cluster`. */
   readonly scenario?: Scenario;
+  /** Changes the cell of scenario `Damage`. */
+  readonly cell?: (cell: Cell) => Cell;
   /** Patches classes. Returns a function that undoes it. */
   readonly install?: () => () => void;
   readonly fs?: (fs: FileSystem) => FileSystem;
   readonly bucket?: (bucket: Bucket) => Bucket;
-  /** Listings contain objects that MetaMaster didn't create. */
-  readonly listsForeign?: true;
   /** False: a request that hangs is only repeated after its deadline. */
   readonly hedges?: false;
   /** The cluster identity with which this process reads the log. */
@@ -85,9 +86,10 @@ export interface PlantedBug {
 export const noBug: PlantedBug = {};
 
 /** The profile that shows the bug, without the bug itself. */
-export function withoutBug({ adjust, scenario }: PlantedBug): PlantedBug {
+export function withoutBug({ adjust, scenario, cell }: PlantedBug): PlantedBug {
   return {
     ...(adjust === undefined ? {} : { adjust }),
+    ...(cell === undefined ? {} : { cell }),
     ...(scenario === undefined ? {} : { scenario }),
   };
 }

@@ -1,5 +1,11 @@
 import { adoptDespiteHistory, startEmptyDespiteData } from "./adoption-bugs.ts";
-import { neverVerifyTables } from "./disk-bugs.ts";
+import {
+  neverVerifyTables,
+  restartWithoutCheck,
+  trustOpenedDatabase,
+  trustListedObjects,
+  rejoinByReadingTheLog,
+} from "./disk-bugs.ts";
 import {
   bootstrapEveryMember,
   bootstrapIgnoresSlot,
@@ -33,7 +39,6 @@ import {
 import {
   appendWithoutPutIfAbsent,
   claimBeforeConformanceCheck,
-  readForeignObjects,
   retryWithOtherBytes,
   assumeOwnPut,
   claimWithoutFollowing,
@@ -47,7 +52,14 @@ import {
 } from "./log-bugs.ts";
 import { trustListings } from "./listing-bugs.ts";
 import { ignoreLostObjects } from "./loss-bugs.ts";
-import { waitForHungRequests } from "./hanging-bugs.ts";
+import {
+  forgetFailures,
+  ignorePrimarySettings,
+  nameByDigest,
+  trustObjectNames,
+} from "./object-bugs.ts";
+
+import { waitForHungRequests, waitForHungUploads } from "./hanging-bugs.ts";
 import {
   purgeWithoutFence,
   purgeDeletesIdentityFirst,
@@ -75,7 +87,6 @@ import type { PlantedBug } from "./planted-bug.ts";
 export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   appendWithoutPutIfAbsent,
   claimBeforeConformanceCheck,
-  readForeignObjects,
   retryWithOtherBytes,
   assumeOwnPut,
   claimWithoutFollowing,
@@ -128,9 +139,18 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   bootstrapTrustsPartialRestore,
   renewLeaseWithDeadMaster,
   neverVerifyTables,
+  restartWithoutCheck,
+  trustOpenedDatabase,
+  trustListedObjects,
+  rejoinByReadingTheLog,
   dropPreparedTransactions,
   ignoreLostObjects,
   trustListings,
   waitForHungRequests,
+  waitForHungUploads,
   countLeaseFromMainStore,
+  nameByDigest,
+  trustObjectNames,
+  forgetFailures,
+  ignorePrimarySettings,
 };

@@ -14,6 +14,7 @@ import {
 import { partsOf } from "../../src/formats/image.ts";
 import { decodeSnapshot, type Snapshot } from "../../src/formats/snapshot.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
+import { checkNameHidesContent } from "./name-checker.ts";
 import { ReferenceImage, type ImageFiles } from "./reference-image.ts";
 import type { ObjectStore, StoreChange } from "../environment/object-store.ts";
 import { isPurge, PurgeChecker } from "./purge-checker.ts";
@@ -91,6 +92,11 @@ export class LogChecker {
     return this.#objects.has(key);
   }
 
+  isAsWritten(key: string, bytes: Uint8Array | undefined): boolean {
+    const written = this.#objects.get(key);
+    return written !== undefined && bytes !== undefined && Buffer.compare(written, bytes) === 0;
+  }
+
   /** A barrier reported that everything up to this position is durable. */
   acknowledged(who: string, { slot, chain }: Position): void {
     if (this.#slots[slot]?.chain === chain) return;
@@ -148,6 +154,7 @@ export class LogChecker {
       return this.#window.deleted(key, who, this.#nowMs());
     }
     this.#trace.line("store", `${who} ${what} ${key} ${bytes.length}`);
+    checkNameHidesContent(change);
     if (what === "created" && this.#continuesLostLog(key)) this.#goBackTo(key);
     const before = this.#objects.get(key);
     if (
@@ -166,7 +173,8 @@ export class LogChecker {
       const snapshot = await decodeSnapshot(bytes, key, inlineCompression);
       this.#window.addSnapshot(snapshot);
       this.snapshots.set(key, snapshot);
-    } else this.#objects.set(key, bytes.slice());
+    }
+    this.#objects.set(key, bytes.slice());
     if (key.startsWith(LOG_PREFIX) && before === undefined) await this.#append(key, bytes, who);
   }
 

@@ -13,8 +13,9 @@ export function findMissingObject(store: ObjectStore, log: LogChecker): string |
   if (!objects.has(CLUSTER_KEY)) return CLUSTER_KEY;
   const newest = [...objects.keys()].findLast((key) => key.startsWith(SNAPSHOT_PREFIX));
   const snapshot = newest === undefined ? undefined : log.snapshots.get(newest);
+  if (newest !== undefined && !log.isAsWritten(newest, objects.get(newest))) return newest;
   for (const file of snapshot?.files.values() ?? []) {
-    const missing = partsOf(file).find(({ key }) => !objects.has(key));
+    const missing = partsOf(file).find(({ key }) => !log.isAsWritten(key, objects.get(key)));
     if (missing !== undefined) return missing.key;
   }
   const from = snapshot === undefined ? 0 : oldestSlotNeeded(snapshot);

@@ -12,6 +12,7 @@ import { LateListings } from "../environment/late-listings.ts";
 import { noFaults } from "../environment/network.ts";
 import { ObjectStore, type BackingStore, type StoreChange } from "../environment/object-store.ts";
 import { affectedStores, storeOf } from "./stores.ts";
+import { addStray } from "./stray-objects.ts";
 import { checkUnchanged } from "./existing-data.ts";
 import { LocalFolders } from "../../src/replica/disk/local-folders.ts";
 import { dataDirectory, type Profile } from "../profile.ts";
@@ -148,6 +149,7 @@ export class Cluster {
   start(): void {
     const { members, adoption } = this.profile;
     if (this.profile.foreignObjects) this.store.addForeign(foreignObjects);
+    if (this.profile.strayObjects) this.#addStrays();
     for (let index = 0; index < members; index++) this.makeMachine();
     const [first, second] = this.machines;
     if (adoption !== undefined) {
@@ -164,10 +166,10 @@ export class Cluster {
     this.makeMachine(foreign).start();
   }
 
-  /** `leases`: the API server of its Kubernetes cluster. */
-  makeMachine(foreign = false, leases = this.leases): Machine {
+  /** `own`: what differs from the other machines, such as the API server of its Lease. */
+  makeMachine(foreign = false, own: Partial<MachineDeps> = {}): Machine {
     const name = `${this.#letter}${this.machines.length + 1}`;
-    const machine = new Machine(name, { ...this.#machineDeps, leases }, foreign);
+    const machine = new Machine(name, { ...this.#machineDeps, ...own }, foreign);
     this.machines.push(machine);
     return machine;
   }
@@ -308,6 +310,17 @@ export class Cluster {
       const code = member === undefined ? startError : member.status.halt?.code;
       return code !== undefined && deletionCodes.has(code);
     });
+  }
+
+  #addStrays(): void {
+    const { scheduler, trace, report } = this.#environment;
+    const random = this.#environment.random.stream(`strays of ${this.#letter}`);
+    const add = async (): Promise<void> => {
+      const added = await addStray(this.store, this.logChecker, random);
+      if (added !== undefined) trace.line("world", added);
+    };
+    for (let count = random.between(1, 8); count > 0; count--)
+      scheduler.after(random.float() * this.profile.chaosMs, () => void add().catch(report));
   }
 
   /** An object that is only listed late must not count as lost. */

@@ -1,5 +1,7 @@
+import type { Member } from "../../src/member/member.ts";
+import { LogChecker } from "../checks/log-checker.ts";
 import type { Layout } from "../../src/replica/disk/layout.ts";
-import { localPath } from "../checks/disk-checker.ts";
+import { localPath, checkDisk } from "../checks/disk-checker.ts";
 import { bytesOf, type ImageFiles } from "../checks/reference-image.ts";
 import type { Disk, FileNode } from "../environment/disk.ts";
 import { Violation } from "../checks/violation.ts";
@@ -81,4 +83,44 @@ export class DiskDamage {
 function toggle({ file, offset }: Flip): void {
   const bytes = file.data.view();
   bytes[offset] = (bytes[offset] ?? 0) ^ 1;
+}
+
+/** What the checks for the scenario `Damage` use of a machine. */
+interface DamagedMachine {
+  readonly name: string;
+  readonly disk: Disk;
+  readonly layout: Layout;
+  readonly member: Member | undefined;
+  beforeOpen: (() => boolean) | undefined;
+  recoverableRows(): number;
+}
+
+export function differsFromLog(machine: DamagedMachine, logChecker: LogChecker): boolean {
+  const { disk, layout, name: who, member } = machine;
+  const { position, role } = member?.status ?? {};
+  if (position === undefined) return false;
+  try {
+    const { slot } = position;
+    const how = role?.role === "Standby" ? "Followed" : "Ahead";
+    checkDisk({ disk, layout, who, files: logChecker.filesAt(slot), slot, how });
+    machine.recoverableRows();
+    return false;
+  } catch (error) {
+    if (error instanceof Violation) return true;
+    throw error;
+  }
+}
+
+/** Runs `beforeOpen` once. True if the master then finds fewer rows, or can't open. */
+export function losesRowsAtOpen(machine: DamagedMachine): boolean {
+  const damage = machine.beforeOpen;
+  if (damage === undefined) return false;
+  const rows = machine.recoverableRows();
+  if (!damage()) return false;
+  machine.beforeOpen = undefined;
+  try {
+    return machine.recoverableRows() < rows;
+  } catch {
+    return true;
+  }
 }

@@ -1,3 +1,5 @@
+import { MAY_BE_FLUSHED } from "../../src/replica/disk/damage.ts";
+import { RowChecker } from "../checks/row-checker.ts";
 import { messageOf, MetaMasterError } from "../../src/base/errors.ts";
 import type { Logger } from "../../src/base/logger.ts";
 import type { Bucket } from "../../src/bucket/bucket.ts";
@@ -22,7 +24,8 @@ import type { ObjectStore } from "../environment/object-store.ts";
 import { layoutOf } from "./machine-layout.ts";
 import { runMasterAlone, type ExistingData } from "./existing-data.ts";
 import type { MachineDeps } from "./machine-deps.ts";
-import { DiskDamage } from "./disk-damage.ts";
+import { failingToOpen } from "./broken-member.ts";
+import { DiskDamage, differsFromLog, losesRowsAtOpen } from "./disk-damage.ts";
 import { dataDirectory } from "../profile.ts";
 import { withForeignIdentity } from "./foreign-bucket.ts";
 import { simulatedBucket, storeRoutes, type StoreRoutes } from "./stores.ts";
@@ -78,6 +81,10 @@ export class Machine {
   existingData: ExistingData | undefined;
   /** Error code of the last failed start. */
   startError: string | undefined;
+  /** Its disk may differ from the log. Otherwise a report of damage is a false alarm. */
+  wasDamaged = false;
+  /** Damages the disk when a master is about to open it. True if it did. */
+  beforeOpen: (() => boolean) | undefined;
   /** Time until the next SIGKILL to a master takes effect. */
   dyingMs = 0;
 
@@ -108,12 +115,17 @@ export class Machine {
     const { logChecker, trace, scheduler } = this.#deps;
     const random = this.#random.stream(`flip ${scheduler.steps}`);
     const path = this.damage.flip(logChecker.filesAt(logChecker.lastSlot), random);
-    if (path !== undefined) trace.line(this.name, `a byte of ${path} FLIPS`);
+    if (path === undefined) return;
+    this.wasDamaged = true;
+    trace.line(this.name, `a byte of ${path} FLIPS`);
   }
 
   /** Also while a damaged table is being replaced. */
   get isDamaged(): boolean {
-    return this.damage.paths.length > 0 || (this.#sidecar?.damagedTables() ?? []).length > 0;
+    if (this.damage.paths.length > 0 || (this.#sidecar?.damagedTables() ?? []).length > 0)
+      return true;
+    const { profile, logChecker } = this.#deps;
+    return profile.cell !== undefined && this.wasDamaged && differsFromLog(this, logChecker);
   }
 
   /** Whether its member reports that the bucket has lost objects. */
@@ -245,6 +257,7 @@ export class Machine {
     this.#endAll();
     this.disk.powerFailure(this.#random.stream(`power ${this.#boots}`));
     this.#boots++;
+    this.wasDamaged = true;
   }
 
   wipe(): void {
@@ -333,6 +346,8 @@ export class Machine {
       bootId: `boot-${this.#boots}`,
       pid: this.#runs,
       isAlive: (pid) => pid === this.#runs && process.alive,
+      // The master never closes a database while it runs.
+      isLocked: () => this.master !== undefined,
       profile,
       layout: this.layout,
       clock: processClock(this.clock, process, profile.scenario === "Suspension", bug.uptimeMs),
@@ -353,7 +368,7 @@ export class Machine {
       bucket: this.foreign ? withForeignIdentity(bucket) : bucket,
       master,
       logger,
-      bug,
+      bug: profile.brokenMember && this.name === "m1" ? failingToOpen(bug) : bug,
       signal: stop.signal,
       bootstrapFrom: bootstrapFrom && {
         source: bootstrapFrom.source,
@@ -363,9 +378,14 @@ export class Machine {
         if (process.alive) bootstrapFrom?.onSeeded(this);
       },
       onIdle: ({ slot, chain }) => {
-        if (!process.alive || !random.chance(0.3)) return;
+        if (!process.alive || !random.chance(0.3) || (this.wasDamaged && profile.cell)) return;
         // Otherwise the store has lost the entry, and the log continued without it.
         if (slot < 0 || logChecker.slot(slot)?.chain === chain) this.#check(slot, "Followed");
+      },
+      onDamage: ({ path, fault }) => {
+        const isPossible = this.wasDamaged || profile.master.workload.losesTailOnReopen;
+        if (!isPossible && fault !== MAY_BE_FLUSHED && process.alive)
+          report(new Violation("NoFalseAlarm", `${this.name} reports that ${path} ${fault}`));
       },
       onUncheckedClaim: () =>
         report(
@@ -436,8 +456,12 @@ export class Machine {
     epoch: number,
     onExit: ConstructorParameters<typeof MasterProcess>[1]["onExit"],
   ): MasterProcess {
-    const { scheduler, rowChecker, logChecker, trace, profile, report, quiet, barriersAlways } =
-      this.#deps;
+    const { scheduler, logChecker, trace, profile, quiet, barriersAlways } = this.#deps;
+    // Such a master may do anything, as long as none of it is acknowledged or reaches the log.
+    const hasLess = losesRowsAtOpen(this);
+    const rowChecker = hasLess ? new RowChecker() : this.#deps.rowChecker;
+    const report = hasLess ? () => undefined : this.#deps.report;
+    if (hasLess) rowChecker.opened = rowChecker.writes = () => undefined;
     const process = new SimulatedProcess(scheduler, `${this.name}.master`);
     const reopens = this.#ownTail;
     const random = this.#random.stream(`master ${epoch} ${scheduler.steps}`);
@@ -464,6 +488,13 @@ export class Machine {
         const member = this.#sidecar?.process === sidecar ? this.#sidecar.member : undefined;
         if (member === undefined || sidecar.frozen) throw new Error("the sidecar does not answer");
         const { position } = await member.barrier(new AbortController().signal);
+        if (hasLess)
+          this.#deps.report(
+            new Violation(
+              "LessIsNotAcknowledged",
+              `${this.name} has opened with less than the log has, and its barrier succeeds`,
+            ),
+          );
         try {
           logChecker.acknowledged(this.name, position);
         } catch (error) {

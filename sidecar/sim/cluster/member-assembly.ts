@@ -1,11 +1,13 @@
+import { primaryDisk } from "../../src/replica/verify/primary-disk.ts";
+import { PrimaryState } from "../../src/replica/disk/primary-state.ts";
+import { KnownDamage, type Damage } from "../../src/replica/disk/known-damage.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import { isKind, messageOf, MetaMasterError } from "../../src/base/errors.ts";
 import type { FileSystem } from "../../src/base/file-system.ts";
 import type { Logger } from "../../src/base/logger.ts";
 import type { Processes } from "../../src/base/processes.ts";
 import type { Bucket } from "../../src/bucket/bucket.ts";
-import type { Position, WriterId } from "../../src/formats/entry.ts";
-import type { ImageState } from "../../src/formats/image-state.ts";
+import type { Position, WriterId, ImagePath } from "../../src/formats/entry.ts";
 import type { LeaseStore } from "../../src/kube/lease-store.ts";
 import { makeClaim } from "../../src/log/claim.ts";
 import { Collector } from "../../src/log/collector.ts";
@@ -33,7 +35,7 @@ import { LocalFolders } from "../../src/replica/disk/local-folders.ts";
 import { LocalReplica } from "../../src/replica/reconcile/local-replica.ts";
 import { quarantineDefaults } from "../../src/replica/reconcile/quarantine.ts";
 import type { Follower } from "../../src/replica/follow/follower.ts";
-import { noMetrics } from "../../src/replica/ship/ship-config.ts";
+import { noMetrics, type ShipDeps } from "../../src/replica/ship/ship-config.ts";
 import type { SnapshotReader } from "../../src/log/log-types.ts";
 import {
   seed as seedDirectory,
@@ -45,8 +47,6 @@ import { StateStore } from "../../src/replica/disk/local-state.ts";
 import type { ReplicaDeps } from "../../src/replica/disk/replica-deps.ts";
 import { BucketRepair } from "../../src/replica/verify/bucket-repair.ts";
 import { DiskVerifier } from "../../src/replica/verify/disk-verifier.ts";
-import { MasterTables } from "../../src/replica/verify/master-tables.ts";
-import { switchOverAfterRepair } from "../../src/app/after-repair.ts";
 import { CollectingShipper } from "../../src/app/collecting-shipper.ts";
 import { entryBuffers } from "../../src/formats/entry-codec.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
@@ -62,6 +62,7 @@ export interface AssemblyDeps {
   readonly bootId: string;
   readonly pid: number;
   readonly isAlive: (pid: number) => boolean;
+  readonly isLocked: (path: string) => boolean;
   readonly profile: Profile;
   readonly layout: Layout;
   readonly clock: Clock;
@@ -88,6 +89,8 @@ export interface AssemblyDeps {
    * it.
    */
   readonly onPrepared: (slot: number, ahead: boolean) => void;
+  /** Called when the member reports damage of its disk. */
+  readonly onDamage: (damage: Damage) => void;
   /** Called when a member claims before the bucket conformance check has passed. */
   readonly onUncheckedClaim: () => void;
 }
@@ -117,12 +120,14 @@ function memberConfigOf(deps: AssemblyDeps): MemberConfig {
   return {
     ...defaults,
     bootstrap: bootstrapOf(deps),
+    settings: { ...defaults.settings, election: profile.election },
     health: { intervalMs: leaseMs / 8, timeoutMs: leaseMs / 8, failureThreshold: 3 },
     failover: { restartGraceMs: 2 * leaseMs, openTimeoutMs: 8 * leaseMs },
     stop: { graceMs: leaseMs, shipTimeoutMs: 2 * leaseMs },
     switchover: { reservedMs: leaseMs, answerMs: leaseMs },
     killWithinMs: leaseMs / 2,
     saveIntervalMs: leaseMs,
+    repeatedFailures: { minMs: leaseMs / 15, maxMs: 4 * leaseMs, forgetAfterMs: 4 * leaseMs },
     retry: { minMs: 20, maxMs: leaseMs },
     haltRetry: { minMs: 2 * leaseMs, maxMs: 4 * leaseMs },
   };
@@ -249,6 +254,7 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
     layout: new ImageLayout(layout),
     folders,
     fetch: { rangeBytes: 4096, parallelRanges: 4, parallelFiles: 2 },
+    damage: new WatchedDamage(logger, deps.onDamage),
   };
   await copySourceState(deps, replica, snapshots, clock);
   const conformance = new SimulatedConformance(deps.clock, random.stream("proof"), profile.leaseMs);
@@ -266,7 +272,7 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
   const silenceMs = profile.purge === undefined ? {} : { silenceMs: profile.purge.silenceMs };
   const checkDeps = { bucket, clock, cluster, ...silenceMs };
   const realClaim = makeClaim(
-    { cluster: cluster.uid, writer },
+    { cluster: cluster.uid, writer, settings: memberConfigOf(deps).settings },
     {
       bucket,
       clock,
@@ -281,10 +287,17 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
   );
   const claim = bug.claim?.(realClaim, reader) ?? realClaim;
   const passMs = 2 * profile.leaseMs;
-  const verifier = new DiskVerifier({ passMs, bytesPerSecondMin: 50_000 }, replica);
+  const verifier = new DiskVerifier(
+    { bytesPerSecond: 50_000, passMsMin: passMs, passMsMax: passMs },
+    replica,
+  );
+  const onDiffers = (path: ImagePath): void => verifier.suspect(path);
   const repair =
-    ["Loss", "Purge"].includes(profile.scenario) || profile.listingDelayMsMax > 0
-      ? new BucketRepair({ intervalMs: profile.ship.checkpointIntervalMs }, replica, snapshots)
+    ["Loss", "Purge", "Damage"].includes(profile.scenario) || profile.listingDelayMsMax > 0
+      ? new BucketRepair(
+          { intervalMs: profile.ship.checkpointIntervalMs },
+          { replica, snapshots, random: random.stream("reads"), onDiffers },
+        )
       : undefined;
   const election = electionOf({ ...deps, clock }, bugDeps);
   let damagedAtClaim: readonly string[] = [];
@@ -315,8 +328,10 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
       return withDiskChecks(deps, bug.follower?.(follower) ?? follower);
     },
     findEnd: (end, endSignal) => localReplica.findEnd(end, endSignal),
-    prepareAhead: async (image, at, epoch) => {
-      const prepared = await localReplica.prepareAhead(image, at, epoch);
+    checkBeforeRestart: (...given) => localReplica.checkBeforeRestart(...given),
+    damage: replica.damage,
+    prepareAhead: async (image, at, ...rest) => {
+      const prepared = await localReplica.prepareAhead(image, at, ...rest);
       deps.onPrepared(at.slot, true);
       return prepared;
     },
@@ -326,16 +341,9 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
         input,
         snapshots,
         repair,
-        (image) => {
-          const tables = new MasterTables({
-            replica,
-            image,
-            onRepaired: (path) => switchOverAfterRepair(member, path, logger),
-          });
-          verifier.use(tables);
-          return tables;
-        },
+        { state: new PrimaryState(replica, store), damage: replica.damage, onDiffers },
       );
+      verifier.use(primaryDisk(replica, shipper));
       if (!input.ahead) await shipper.diskEqualsImage();
       return bug.shipper?.(shipper) ?? shipper;
     },
@@ -350,7 +358,7 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
     damagedSinceClaim: () => damagedTables().filter((path) => damagedAtClaim.includes(path)),
     lostObjects: () => repair?.lostObjects ?? 0,
     run: async (runSignal) => {
-      if (profile.damage) void verifier.run(runSignal);
+      void verifier.run(runSignal);
       const end = await member.run(runSignal);
       await lock.release();
       return end;
@@ -363,7 +371,7 @@ function makeShipper(
   input: ShipperInput,
   snapshots: Snapshots,
   repair: BucketRepair | undefined,
-  tablesOf: (image: () => ImageState) => MasterTables,
+  disk: Pick<ShipDeps, "state" | "damage" | "onDiffers">,
 ): CollectingShipper {
   const { bucket, fs, clock, random, logger, layout, profile, bug } = deps;
   const { ship, retention } = profile;
@@ -381,7 +389,11 @@ function makeShipper(
     {
       fs,
       clock,
-      random,
+      // The secrets of table keys have a stream of their own.
+      random: {
+        float: () => random.float(),
+        bytes: (count) => random.stream(`table keys ${input.writer.epoch}`).bytes(count),
+      },
       bucket,
       writer: input.writer,
       logger,
@@ -389,9 +401,10 @@ function makeShipper(
       metrics: noMetrics,
       image: input.image,
       snapshots,
+      isLocked: deps.isLocked,
+      ...disk,
     },
     (shipper) => [
-      ...(profile.damage ? [tablesOf(() => shipper.image)] : []),
       ...(repair === undefined ? [] : [repair.of(shipper)]),
       new Collector(
         {
@@ -430,10 +443,24 @@ function withDiskChecks(deps: AssemblyDeps, follower: Follower): Follower {
       return entries;
     },
     save: () => follower.save(),
-    prepareForOpen: async (claim, epoch) => {
-      const image = await follower.prepareForOpen(claim, epoch);
+    prepareForOpen: async (claim, ...rest) => {
+      const image = await follower.prepareForOpen(claim, ...rest);
       deps.onPrepared(claim.slot, false);
       return image;
     },
   };
+}
+
+class WatchedDamage extends KnownDamage {
+  readonly #onDamage: AssemblyDeps["onDamage"];
+
+  constructor(logger: Logger, onDamage: AssemblyDeps["onDamage"]) {
+    super(logger);
+    this.#onDamage = onDamage;
+  }
+
+  override report(first: Damage, ...more: readonly Damage[]): MetaMasterError {
+    this.#onDamage(first);
+    return super.report(first, ...more);
+  }
 }

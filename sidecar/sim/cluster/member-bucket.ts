@@ -3,8 +3,8 @@ import type { Bucket } from "../../src/bucket/bucket.ts";
 import { hedged } from "../../src/bucket/hedged-bucket.ts";
 import { retrying } from "../../src/bucket/retrying-bucket.ts";
 import { OwnObjects } from "../../src/log/own-objects.ts";
+import { Strays } from "../../src/log/strays.ts";
 import { repeatAfterMs } from "../../src/member/election/lease-times.ts";
-import type { PlantedBug } from "../bugs/planted-bug.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import type { Profile } from "../profile.ts";
 
@@ -15,11 +15,7 @@ import type { Profile } from "../profile.ts";
 export function retriedBucket(
   bucket: Bucket,
   clock: Clock,
-  {
-    random,
-    profile,
-    bug,
-  }: { readonly random: SeededRandom; readonly profile: Profile; readonly bug: PlantedBug },
+  { random, profile }: { readonly random: SeededRandom; readonly profile: Profile },
 ): Bucket {
   const policy = {
     attempt: { callMs: 600, minBytesPerSecond: 1_000_000 },
@@ -32,7 +28,7 @@ export function retriedBucket(
     policy: profile.scenario === "Hanging" ? undefined : policy,
     onRetry: () => undefined,
   });
-  return bug.listsForeign === true ? retried : new OwnObjects(retried, () => undefined);
+  return new OwnObjects(retried, new Strays());
 }
 
 export function withHedges(bucket: Bucket, clock: Clock, { leaseMs }: Profile): Bucket {

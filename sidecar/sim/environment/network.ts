@@ -49,6 +49,8 @@ export interface Route {
   faults: NetworkFaults;
   /** `cut`: requests are lost. `mute`: responses are lost. `refused`: calls fail at once. */
   state: "open" | "cut" | "mute" | "refused";
+  /** If set, the next large upload is lost. It is called then, and removed. */
+  onHungUpload?: (() => void) | undefined;
 }
 
 /** The client side of a call. */

@@ -56,8 +56,11 @@ export class ObjectStore {
   readonly #objects: MemoryBucket;
   readonly #damaged = new Set<string>();
   readonly #foreign = new Set<string>();
+  /** Foreign objects that a trim may delete, because they have a name that MetaMaster uses. */
+  readonly #strays = new Set<string>();
   readonly #onChange: (change: StoreChange) => void;
   readonly #lateListings: LateListings | undefined;
+  onGet: ((who: string, key: string) => void) | undefined;
 
   constructor(
     onChange: (change: StoreChange) => void,
@@ -94,10 +97,21 @@ export class ObjectStore {
     }
   }
 
+  /** Another program writes an object with a name that MetaMaster uses. False: it exists. */
+  addStray(key: string, bytes: Uint8Array): boolean {
+    if (this.#objects.entries().some(([each]) => each === this.#prefix + key)) return false;
+    this.#foreign.add(key);
+    this.#strays.add(key);
+    this.#objects.poke(this.#prefix + key, bytes);
+    return true;
+  }
+
   /** Foreign objects that were deleted. */
   get deletedForeign(): readonly string[] {
     const keys = new Set(this.#objects.entries().map(([key]) => key));
-    return [...this.#foreign].filter((key) => !keys.has(this.#prefix + key));
+    return [...this.#foreign].filter(
+      (key) => !keys.has(this.#prefix + key) && !this.#strays.has(key),
+    );
   }
 
   /** The store replaces its objects by these, without a request. */
@@ -128,6 +142,7 @@ export class ObjectStore {
         changed(existed ? "replaced" : "created", key, await source.read(0, source.size));
       },
       get: async (key, { maxBytes, range, flipAt }) => {
+        this.onGet?.(who, key);
         const bytes = await objects.get(full(key), { maxBytes, range });
         const once = `${who} ${key}`;
         const damage =

@@ -1,4 +1,5 @@
 import { MetaMasterError } from "../../src/base/errors.ts";
+import { SLICE_BYTES } from "../../src/base/sliced-body.ts";
 import type {
   Bucket,
   ByteSource,
@@ -8,7 +9,9 @@ import type {
   ListPage,
 } from "../../src/bucket/bucket.ts";
 import { bytesSource, readExactly } from "../../src/bucket/byte-source.ts";
+import { ProgressWatch } from "../../src/bucket/progress-watch.ts";
 import { callOver, type NetworkEnd } from "./network.ts";
+import { SimulatedClock } from "./sim-clock.ts";
 import type { ObjectStore, StoreView } from "./object-store.ts";
 
 export interface SimBucketDeps extends NetworkEnd {
@@ -42,7 +45,22 @@ export class SimulatedBucket implements Bucket {
   async put(key: string, source: ByteSource, call: CallOptions): Promise<void> {
     call.signal?.throwIfAborted();
     const bytes = new Uint8Array(await readExactly(source, 0, source.size));
-    await this.#call(`put ${key}`, call, (store) => store.put(key, bytesSource(bytes)));
+    const { route, machine, process } = this.#deps;
+    const { onHungUpload } = route;
+    if (onHungUpload === undefined || bytes.length <= SLICE_BYTES)
+      return await this.#call(`put ${key}`, call, (store) => store.put(key, bytesSource(bytes)));
+    route.onHungUpload = undefined;
+    onHungUpload();
+    // As in a real store, only the watch or the deadline ends it.
+    const context = { url: this.url, operation: "put" as const, key };
+    await new ProgressWatch(new SimulatedClock(machine, process)).run(
+      { context, signal: call.signal },
+      (signal) =>
+        callOver(
+          { ...this.#deps, route: { ...route, state: "cut" } },
+          { what: `put ${key}`, codes: "Bucket", ...call, signal, effect: async () => undefined },
+        ),
+    );
   }
 
   get(key: string, call: GetOptions): Promise<Uint8Array | undefined> {

@@ -34,6 +34,11 @@ export class Encoder {
     return this;
   }
 
+  raw(bytes: Uint8Array): this {
+    this.#parts.push(Buffer.from(bytes));
+    return this;
+  }
+
   done(): Uint8Array {
     return Buffer.concat(this.#parts);
   }
@@ -75,15 +80,15 @@ export class Decoder {
   }
 
   text(): string {
-    const length = this.varint();
+    return this.raw(this.varint()).toString("latin1");
+  }
+
+  /** A view of the next `length` bytes. */
+  raw(length: number): Buffer {
     const end = this.#at + length;
     if (end > this.#bytes.length) throw new Error("read past the end");
-    const text = Buffer.from(
-      this.#bytes.buffer,
-      this.#bytes.byteOffset + this.#at,
-      length,
-    ).toString("latin1");
+    const bytes = Buffer.from(this.#bytes.buffer, this.#bytes.byteOffset + this.#at, length);
     this.#at = end;
-    return text;
+    return bytes;
   }
 }

@@ -28,3 +28,8 @@ export function oldestWalOf(families: Iterable<Family>): number {
   }
   return oldest;
 }
+
+/** The order of rows in a table. */
+export function byKey(a: Row, b: Row): number {
+  return a.key < b.key ? -1 : a.key > b.key ? 1 : a.sequence - b.sequence;
+}

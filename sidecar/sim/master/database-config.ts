@@ -15,6 +15,8 @@ export interface DatabaseConfig {
   readonly atomicFlush: boolean;
   /** Two-phase commit (`allow_2pc`). */
   readonly twoPhase: boolean;
+  /** Each table has a blob file. */
+  readonly blobs?: boolean;
   /** Share of writes that are visible half done for a moment. */
   readonly tornShare: number;
   /** Share of WAL writes that are followed by a sync. */

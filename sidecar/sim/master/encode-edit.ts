@@ -8,6 +8,8 @@ export interface TableMetadata {
   readonly largest: string;
   readonly firstSequence: number;
   readonly lastSequence: number;
+  /** The number of a blob file that belongs to this table only. */
+  readonly blob?: number | undefined;
 }
 
 /**
@@ -23,7 +25,7 @@ export interface VersionEdit {
   readonly minLogToKeep?: number;
   readonly nextFile?: number;
   readonly lastSequence?: number;
-  readonly deleted?: readonly Pick<TableMetadata, "level" | "number">[];
+  readonly deleted?: readonly Pick<TableMetadata, "level" | "number" | "blob">[];
   readonly added?: readonly TableMetadata[];
   /** In an atomic group: number of edits that follow. */
   readonly remaining?: number;
@@ -42,7 +44,11 @@ const tag = {
   dropFamily: 202,
   maxFamily: 203,
   atomicGroup: 300,
+  blobAdded: 400,
+  blobGarbage: 401,
 } as const;
+
+const OLDEST_BLOB_FIELD = 4;
 
 /** The internal key with sequence and type (db/dbformat.h). */
 function internalKey(key: string, sequence: number): Uint8Array {
@@ -68,8 +74,17 @@ export function encodeEdit(edit: VersionEdit): Uint8Array {
     out
       .text(internalKey(each.smallest, each.firstSequence))
       .text(internalKey(each.largest, each.lastSequence));
-    out.varint(each.firstSequence).varint(each.lastSequence).varint(1);
+    out.varint(each.firstSequence).varint(each.lastSequence);
+    if (each.blob !== undefined)
+      out.varint(OLDEST_BLOB_FIELD).text(new Encoder().varint(each.blob).done());
+    out.varint(1);
   }
+  // One blob of one byte, without a checksum or further fields.
+  for (const { blob } of edit.added ?? [])
+    if (blob !== undefined)
+      out.varint(tag.blobAdded).varint(blob).varint(1).varint(1).text("").text("").varint(0);
+  for (const { blob } of edit.deleted ?? [])
+    if (blob !== undefined) out.varint(tag.blobGarbage).varint(blob).varint(1).varint(1).varint(0);
   if (edit.family !== undefined && edit.family !== 0) number("family", edit.family);
   if (edit.addFamily !== undefined && edit.family !== 0)
     out.varint(tag.addFamily).text(edit.addFamily);
@@ -122,6 +137,11 @@ export function decodeEdit(bytes: Uint8Array): VersionEdit {
       case tag.newFile4:
         added.push(decodeTable(input));
         break;
+      case tag.blobAdded:
+      case tag.blobGarbage:
+        // The tables name their blob files. An empty text is one byte, like these numbers.
+        for (let fields = next === tag.blobAdded ? 6 : 4; fields > 0; fields--) input.varint();
+        break;
       default:
         throw new Error(`unknown tag ${next}`);
     }
@@ -137,6 +157,11 @@ function decodeTable(input: Decoder): TableMetadata {
   const largest = input.text().slice(0, -8);
   const firstSequence = input.varint();
   const lastSequence = input.varint();
-  for (let field = input.varint(); field !== 1; field = input.varint()) input.text();
-  return { level, number, size, smallest, largest, firstSequence, lastSequence };
+  let blob: number | undefined;
+  for (let field = input.varint(); field !== 1; field = input.varint()) {
+    // Its length, and its value.
+    input.varint();
+    blob = input.varint();
+  }
+  return { level, number, size, smallest, largest, firstSequence, lastSequence, blob };
 }

@@ -1,3 +1,4 @@
+import type { TableMetadata } from "./encode-edit.ts";
 import type { Disk, FileNode } from "../environment/disk.ts";
 
 export type Step = Generator<void, void, void>;
@@ -5,11 +6,12 @@ export type Step = Generator<void, void, void>;
 export const names = {
   wal: (number: number): string => `${String(number).padStart(6, "0")}.log`,
   table: (number: number): string => `${String(number).padStart(6, "0")}.sst`,
+  blob: (number: number): string => `${String(number).padStart(6, "0")}.blob`,
   manifest: (number: number): string => `MANIFEST-${String(number).padStart(6, "0")}`,
   options: (number: number): string => `OPTIONS-${String(number).padStart(6, "0")}`,
 };
 
-const numbered = /^(?:MANIFEST-|OPTIONS-)?(\d{6,})(?:\.log|\.sst|\.dbtmp)?$/;
+const numbered = /^(?:MANIFEST-|OPTIONS-)?(\d{6,})(?:\.log|\.sst|\.blob|\.dbtmp)?$/;
 
 /** The file number in a name, if it has one. */
 export function numberOf(name: string): number | undefined {
@@ -39,4 +41,25 @@ export function writeWhole(disk: Disk, path: string, bytes: Uint8Array): FileNod
   disk.append(file, bytes);
   file.data.sync();
   return file;
+}
+
+interface NeededFiles {
+  readonly tables: readonly TableMetadata[];
+  readonly oldestWal: number;
+  readonly manifest: number | undefined;
+  /** 0: this run has written no OPTIONS yet. */
+  readonly options: number;
+}
+
+export function isObsolete(
+  name: string,
+  { tables, oldestWal, manifest, options }: NeededFiles,
+): boolean {
+  const number = numberOf(name);
+  if (number === undefined) return false;
+  if (name.endsWith(".sst")) return !tables.some((table) => table.number === number);
+  if (name.endsWith(".blob")) return !tables.some(({ blob }) => blob === number);
+  if (name.endsWith(".log")) return number < oldestWal;
+  if (name.startsWith("MANIFEST-")) return number !== manifest;
+  return name.startsWith("OPTIONS-") && number !== options && options !== 0;
 }

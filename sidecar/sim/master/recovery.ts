@@ -1,3 +1,4 @@
+import { isBlobFileIntact } from "./blob-file.ts";
 import type { Disk } from "../environment/disk.ts";
 import { Violation } from "../checks/violation.ts";
 import { names, numberOf } from "./model-files.ts";
@@ -147,6 +148,13 @@ function rowsOf(location: DatabaseLocation, mark: TableMetadata): readonly Row[]
     throw broken(location, `table ${path} has ${bytes.length} bytes, not ${mark.size}`);
   const rows = decodeTable(bytes);
   if (rows === undefined) throw broken(location, `table ${path} is damaged`);
+  if (mark.blob === undefined) return rows;
+  const blob = `${location.path}/${names.blob(mark.blob)}`;
+  if (
+    !location.disk.exists(blob) ||
+    !isBlobFileIntact(mark.blob, location.disk.file(blob).data.view())
+  )
+    throw broken(location, `blob file ${blob} is missing or damaged`);
   return rows;
 }
 

@@ -1,11 +1,19 @@
+import { encodeBlobFile } from "./blob-file.ts";
 import { dirname } from "node:path/posix";
 import { RecordWriter } from "../../src/formats/rocksdb/testing/record-writer.ts";
 import { WalWriter } from "../../src/formats/rocksdb/testing/wal-writer.ts";
 import type { Disk, FileNode } from "../environment/disk.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
-import { oldestWalOf, type Family, type Table } from "./column-family.ts";
+import { oldestWalOf, type Family, type Table, byKey } from "./column-family.ts";
 import type { DatabaseConfig } from "./database-config.ts";
-import { names, numberOf, writeInPieces, writeWhole, type Step } from "./model-files.ts";
+import {
+  names,
+  numberOf,
+  writeInPieces,
+  writeWhole,
+  type Step,
+  isObsolete,
+} from "./model-files.ts";
 import { PreparedTransactions } from "./prepared-transactions.ts";
 import { recover } from "./recovery.ts";
 import { encodeTable, type Row } from "./table-file.ts";
@@ -376,13 +384,14 @@ export class SimulatedRocksDb {
 
   *#writeTable(rows: readonly Row[], level: number): Generator<void, Table, void> {
     const number = this.#nextFile++;
-    const sorted = rows.toSorted((a, b) =>
-      a.key < b.key ? -1 : a.key > b.key ? 1 : a.sequence - b.sequence,
-    );
+    const sorted = rows.toSorted(byKey);
     const bytes = encodeTable(sorted);
     const file = this.#disk.create(`${this.config.path}/${names.table(number)}`);
     yield* writeInPieces(this.#disk, file, 0, bytes, this.#split());
     file.data.sync();
+    const blob = this.config.blobs === true ? this.#nextFile++ : undefined;
+    if (blob !== undefined)
+      writeWhole(this.#disk, `${this.config.path}/${names.blob(blob)}`, encodeBlobFile(blob));
     this.#disk.syncDirectory(this.config.path);
     const sequences = rows.map(({ sequence }) => sequence);
     return {
@@ -394,6 +403,7 @@ export class SimulatedRocksDb {
       firstSequence: Math.min(...sequences),
       lastSequence: Math.max(...sequences),
       rows: sorted,
+      blob,
     };
   }
 
@@ -477,7 +487,7 @@ export class SimulatedRocksDb {
     const { path, twoPhase } = this.config;
     const number = this.#nextFile++;
     const file = `${path}/${names.options(number)}`;
-    const text = `[Version]\n  options_file_version=1.1\n[DBOptions]\n  allow_2pc=${twoPhase}\n`;
+    const text = `[Version]\n  options_file_version=1.1\n[DBOptions]\n  allow_2pc=${twoPhase}\n[CFOptions "default"]\n  table_factory=BlockBasedTable\n`;
     writeWhole(this.#disk, `${file}.dbtmp`, Buffer.from(text));
     this.#disk.rename(`${file}.dbtmp`, file);
     if (this.#options !== 0) this.#disk.unlink(`${path}/${names.options(this.#options)}`);
@@ -489,26 +499,15 @@ export class SimulatedRocksDb {
   }
 
   *#deleteObsolete(): Step {
-    const { path, walPath } = this.config;
-    const live = new Set([...this.#families.values()].flatMap(({ tables }) => [...tables.keys()]));
-    const oldest = this.config.twoPhase ? this.#minLogToKeep : this.#oldestLog();
-    const dead = (name: string): boolean => {
-      const number = numberOf(name);
-      if (number === undefined) return false;
-      if (name.endsWith(".sst")) return !live.has(number);
-      if (name.endsWith(".log")) return number < oldest;
-      if (name.startsWith("MANIFEST-")) return number !== this.#manifest?.number;
-      return name.startsWith("OPTIONS-") && number !== this.#options && this.#options !== 0;
-    };
+    const { path, walPath, walStyle } = this.config;
+    const tables = [...this.#families.values()].flatMap((family) => [...family.tables.values()]);
+    const oldestWal = this.config.twoPhase ? this.#minLogToKeep : this.#oldestLog();
+    const needed = { tables, oldestWal, manifest: this.#manifest?.number, options: this.#options };
     for (const directory of new Set([path, walPath])) {
       for (const { name } of this.#disk.list(directory)) {
         const file = `${directory}/${name}`;
-        if (!dead(name) || this.#spare.includes(file)) continue;
-        if (
-          name.endsWith(".log") &&
-          this.config.walStyle === "Recycled" &&
-          this.#spare.length < 2
-        ) {
+        if (!isObsolete(name, needed) || this.#spare.includes(file)) continue;
+        if (name.endsWith(".log") && walStyle === "Recycled" && this.#spare.length < 2) {
           this.#spare.push(file);
           continue;
         }

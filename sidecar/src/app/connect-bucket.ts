@@ -4,12 +4,14 @@ import type { Logger } from "../base/logger.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { openCluster } from "../log/cluster-identity.ts";
 import { logHalt } from "../member/halted.ts";
-import { haltFor, haltReasonFor } from "../member/halt-reasons.ts";
+import { haltFor, haltReasonFor, withDataAtRisk } from "../member/halt-reasons.ts";
 import type { MemberMetrics } from "../metrics/member-metrics.ts";
 import type { LocalFolders } from "../replica/disk/local-folders.ts";
 import { StateStore } from "../replica/disk/local-state.ts";
 import type { Progress } from "../replica/disk/progress.ts";
 import { ConformanceCheck } from "./conformance-check.ts";
+import { describeData } from "./describe-data.ts";
+import { layoutOf, locationOf } from "./layer-config.ts";
 import { historyOf, type History } from "./open-history.ts";
 import type { RunningMember } from "./running-member.ts";
 import { seedMember } from "./seed-member.ts";
@@ -62,7 +64,10 @@ async function connectOrHalt(
     } catch (error) {
       const reason = haltReasonFor(error);
       if (reason === undefined || signal.aborted) throw error;
-      const halt = haltFor(error, reason, deps.system.clock.wallMs());
+      const { clock, fs } = deps.system;
+      const halt = await withDataAtRisk(haltFor(error, reason, clock.wallMs()), () =>
+        describeData(fs, layoutOf(deps.config)),
+      );
       logHalt(halt, deps.logger);
       await deps.served.stayHalted(halt, signal);
     }
@@ -80,7 +85,10 @@ async function connect(deps: ConnectBucketDeps, signal: AbortSignal): Promise<Co
     const local = await new StateStore(system.fs, folders).read();
     const cluster = await openCluster(
       { ...system, bucket: store.steady, beforeCreation: check },
-      { uid: local.found === "state" ? local.state.cluster : undefined },
+      {
+        uid: local.found === "state" ? local.state.cluster : undefined,
+        location: locationOf(config),
+      },
       signal,
     );
     const history = historyOf(store, cluster, system, logger);

@@ -31,6 +31,8 @@ export function makeHoldServer(
 ): LibraryServer {
   return new LibraryServer(`${directory}/hold.sock`, {
     logger,
+    // Each answer reads the table of processes.
+    connectionsMax: 64,
     answer: async (question, signal) => {
       const probe = probeTypes.find((type) => type === question);
       if (probe !== undefined) return probes.mayFail(probe) ? "Continue" : "ExitWithSuccess";

@@ -19,6 +19,8 @@ export interface Kubernetes {
   readonly leases: KubeLeaseStore;
   readonly holderCheck: HolderCheck;
   readonly podUid: string;
+  /** Why the token or the CA is an earlier one. */
+  readonly warning: () => string | undefined;
 }
 
 /** Throws `KubeNotInCluster`. Sends no request yet. */
@@ -27,7 +29,7 @@ export async function openKubernetes(
   { clock }: System,
 ): Promise<Kubernetes> {
   const { election, cluster, databases } = config;
-  const access = await inClusterAccess(process.env, election.serviceAccount);
+  const access = await inClusterAccess(process.env, election.serviceAccount, clock);
   const { podUid } = election;
   if (podUid === undefined) {
     throw new MetaMasterError(
@@ -51,6 +53,7 @@ export async function openKubernetes(
     client,
     pod: new OwnPod(client, podUid, selector),
     podUid,
+    warning: () => access.warning?.(),
     leases: new KubeLeaseStore(client, cluster, { [CLUSTER_LABEL]: cluster }),
     holderCheck: {
       // A master that was a child is dead by then; one in a container of its own may still run.

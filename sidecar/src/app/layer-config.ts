@@ -1,5 +1,7 @@
 import type { BucketConfig } from "../bucket/open.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
+import type { PrimarySettings } from "../formats/entry.ts";
+import type { ClusterLocation } from "../log/cluster-location.ts";
 import { collectorDefaults, type CollectorConfig } from "../log/collector.ts";
 import type { LeaseTimes } from "../member/election/lease-times.ts";
 import type { HealthCheck } from "../member/master/health.ts";
@@ -30,8 +32,17 @@ function takesCredentials({ endpoint, credentialsDirectory }: Config["bucket"]):
   );
 }
 
+export function locationOf({ bucket }: Config): ClusterLocation | undefined {
+  const { url, originalUrl, encryptionKeysDirectory } = bucket;
+  return encryptionKeysDirectory === undefined ? undefined : { url, originalUrl };
+}
+
 export function layoutOf({ dataDirectory, databases, extraFiles }: Config): Layout {
   return { dataDirectory, databases, extraFiles };
+}
+
+export function settingsOf({ election, durability }: Config): PrimarySettings {
+  return { election: election.type, leaseMs: election.lease, durability };
 }
 
 export function memberConfigOf(config: Config, nonce: string): MemberConfig {
@@ -40,6 +51,7 @@ export function memberConfigOf(config: Config, nonce: string): MemberConfig {
     ...defaultMemberConfig({ member, nonce }, election.lease),
     bootstrap: bootstrapOf(config),
     gate: config.gate,
+    settings: settingsOf(config),
     health: {
       intervalMs: health.interval,
       timeoutMs: health.timeout,

@@ -1,5 +1,7 @@
+import { primaryDisk } from "../replica/verify/primary-disk.ts";
+import { holdersOf } from "../member/master/lock-holders.ts";
+import { PrimaryState } from "../replica/disk/primary-state.ts";
 import type { Logger } from "../base/logger.ts";
-import type { ImagePath } from "../formats/entry.ts";
 import type { ImageState } from "../formats/image-state.ts";
 import { makeClaim } from "../log/claim.ts";
 import { Collector } from "../log/collector.ts";
@@ -22,16 +24,14 @@ import type { Progress } from "../replica/disk/progress.ts";
 import type { Follower } from "../replica/follow/follower.ts";
 import { StateStore } from "../replica/disk/local-state.ts";
 import type { ReplicaDeps, RunIdentity } from "../replica/disk/replica-deps.ts";
-import { BucketVerifier, bucketVerifierDefaults } from "../replica/verify/bucket-verifier.ts";
 import { BucketRepair } from "../replica/verify/bucket-repair.ts";
 import { DiskVerifier, diskVerifierDefaults } from "../replica/verify/disk-verifier.ts";
-import { MasterTables } from "../replica/verify/master-tables.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import type { MemberMetrics } from "../metrics/member-metrics.ts";
 import { Adoption } from "./adoption.ts";
-import { switchOverAfterRepair } from "./after-repair.ts";
 import { checkDirectories } from "./check-directories.ts";
 import { CollectingShipper } from "./collecting-shipper.ts";
+import { describeData } from "./describe-data.ts";
 import type { Kubernetes } from "./kubernetes.ts";
 import { replicaDeps, type History } from "./open-history.ts";
 import {
@@ -40,6 +40,7 @@ import {
   leaseTimesOf,
   memberConfigOf,
   reconcileConfigOf,
+  settingsOf,
   shipConfigOf,
 } from "./layer-config.ts";
 import type { System } from "./system.ts";
@@ -65,7 +66,7 @@ export interface MadeMember {
   readonly member: Member;
   /** Must run as long as the member. */
   readonly verifier: DiskVerifier;
-  readonly bucketVerifier: BucketVerifier;
+
   readonly bucketRepair: BucketRepair;
   /** Size of the WAL that a takeover would replay; undefined unless this is a standby. */
   followedWalBytes(): number | undefined;
@@ -89,13 +90,12 @@ export function makeMember(deps: MakeMemberDeps): MadeMember {
     reconcileConfigOf(config),
   );
   const verifier = new DiskVerifier(diskVerifierDefaults, replica);
-  const bucketVerifier = new BucketVerifier(bucketVerifierDefaults, replica);
+
   const bucketRepair = new BucketRepair(
     { intervalMs: shipConfigOf(config).checkpoint.intervalMs },
-    replica,
-    history.snapshots,
+    { replica, snapshots: history.snapshots, random, onDiffers: (path) => verifier.suspect(path) },
   );
-  const onRepaired = (path: ImagePath): void => switchOverAfterRepair(member, path, logger);
+
   let follower: Follower | undefined;
   let adoption: Adoption | undefined;
   const memberDeps: MemberDeps = {
@@ -121,16 +121,19 @@ export function makeMember(deps: MakeMemberDeps): MadeMember {
       return (follower = made);
     },
     findEnd: (end, signal) => localReplica.findEnd(end, signal),
-    prepareAhead: (image, claim, epoch) => localReplica.prepareAhead(image, claim, epoch),
+    prepareAhead: (...given) => localReplica.prepareAhead(...given),
+    checkBeforeRestart: (...given) => localReplica.checkBeforeRestart(...given),
+    damage: replica.damage,
     makeShipper: async (input) => {
       follower = undefined;
       const adopts = input.ahead && input.image.files.size === 0;
       adoption = adopts && config.durability !== "Async" ? new Adoption(clock) : undefined;
-      const verifiers = { replica, verifier, bucketVerifier, bucketRepair, onRepaired };
+      const verifiers = { replica, verifier, bucketRepair };
       const shipper = makeShipper(deps, input, { ...verifiers, adoption });
       if (!input.ahead) await shipper.diskEqualsImage();
       return shipper;
     },
+    describeData: () => describeData(system.fs, layout),
     hooks: {
       failover: (record) => metrics.becamePrimary(record),
       quarantined: () => metrics.quarantined(),
@@ -142,18 +145,22 @@ export function makeMember(deps: MakeMemberDeps): MadeMember {
   return {
     member,
     verifier,
-    bucketVerifier,
+
     bucketRepair,
     followedWalBytes: () => (follower === undefined ? undefined : walBytes(follower.image)),
     adoption: () => adoption?.phase,
   };
 }
 
-function makeMemberClaim({ system, logger, history, run }: MakeMemberDeps): Claim {
+function makeMemberClaim({ config, system, logger, history, run }: MakeMemberDeps): Claim {
   const { clock, random, compression } = system;
   const { cluster, store } = history;
   return makeClaim(
-    { cluster: cluster.uid, writer: { member: run.member, nonce: run.nonce } },
+    {
+      cluster: cluster.uid,
+      writer: { member: run.member, nonce: run.nonce },
+      settings: settingsOf(config),
+    },
     {
       bucket: store.hedged,
       clock,
@@ -181,16 +188,16 @@ function makeElection({ config, system, logger, run, kubernetes }: MakeMemberDep
   return new LeaseElection(settings, { clock, random, logger, store: leases, holderCheck });
 }
 
-interface TaskDeps extends Pick<MadeMember, "verifier" | "bucketVerifier" | "bucketRepair"> {
+interface TaskDeps extends Pick<MadeMember, "verifier" | "bucketRepair"> {
   readonly replica: ReplicaDeps;
-  readonly onRepaired: (path: ImagePath) => void;
+
   readonly adoption: Adoption | undefined;
 }
 
 function makeShipper(
   { system, logger, metrics, progress, history, config }: MakeMemberDeps,
   { writer, image }: ShipperInput,
-  { replica, verifier, bucketVerifier, bucketRepair, onRepaired, adoption }: TaskDeps,
+  { replica, verifier, bucketRepair, adoption }: TaskDeps,
 ): CollectingShipper {
   const { bucket } = replica;
   const { fs, clock, random } = system;
@@ -198,19 +205,26 @@ function makeShipper(
   const shared = { bucket, clock, logger, snapshots, writer };
   return new CollectingShipper(
     shipConfigOf(config),
-    { ...shared, fs, random, progress, metrics, image },
+    {
+      ...shared,
+      fs,
+      random,
+      progress,
+      metrics,
+      image,
+      state: new PrimaryState(replica, new StateStore(fs, replica.folders)),
+      damage: replica.damage,
+      onDiffers: (path) => verifier.suspect(path),
+      isLocked: (path) => holdersOf([path]).length > 0,
+    },
     (shipper) => {
-      const tables = new MasterTables({ replica, image: () => shipper.image, onRepaired });
-      verifier.use(tables);
+      verifier.use(primaryDisk(replica, shipper));
       const collector = new Collector(collectorConfigOf(config), {
         ...shared,
         image: () => shipper.image,
         pinnedKeys: () => shipper.pinnedKeys(),
       });
-      const verifiesBucket = {
-        run: (signal: AbortSignal) => bucketVerifier.run(() => shipper.image, signal),
-      };
-      const tasks = [collector, tables, verifiesBucket, bucketRepair.of(shipper)];
+      const tasks = [collector, bucketRepair.of(shipper)];
       return adoption === undefined ? tasks : [...tasks, adoption.of(shipper)];
     },
   );

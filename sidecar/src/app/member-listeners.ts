@@ -8,7 +8,8 @@ import type { Config } from "../config/config-schema.ts";
 import { httpFile } from "../http/member-client.ts";
 import type { ServedMember } from "../http/served-member.ts";
 import { CertificateFiles } from "../http/certificate-files.ts";
-import { httpDefaults, MemberHttp } from "../http/server.ts";
+import { RemoteListener } from "../http/remote-listener.ts";
+import { MemberHttp } from "../http/server.ts";
 
 const TOKEN_BYTES = 32;
 
@@ -21,14 +22,14 @@ export interface ListenersDeps {
 
 /**
  * Serves the HTTP API: on a loopback address for the master and the command line, and on another
- * one for other machines if it is configured. So callers from outside can't delay a barrier.
+ * one for other machines if it is configured.
  */
 export class MemberListeners {
   readonly #config: Config;
   readonly #deps: ListenersDeps;
   readonly #token: string;
   readonly #local: MemberHttp;
-  readonly #remote: MemberHttp | undefined;
+  readonly #remote: RemoteListener | undefined;
   /** With `http.tlsDirectory`. */
   readonly certificate: CertificateFiles | undefined;
 
@@ -40,18 +41,10 @@ export class MemberListeners {
     this.certificate =
       tlsDirectory === undefined ? undefined : new CertificateFiles(tlsDirectory, deps);
     const access = { from: "SameMachine", token: this.#token } as const;
-    this.#local = new MemberHttp({ ...httpDefaults, address, access }, deps);
+    this.#local = new MemberHttp({ address, access }, deps);
     this.#remote =
       remoteAddress &&
-      new MemberHttp(
-        {
-          ...httpDefaults,
-          address: remoteAddress,
-          access: { from: "Anywhere" },
-          certificate: this.certificate,
-        },
-        deps,
-      );
+      new RemoteListener(remoteAddress, { ...deps, certificate: this.certificate });
   }
 
   /** Resolves with the URL for this machine, which is also in a file for the command line. */

@@ -1,10 +1,13 @@
+import { KnownDamage } from "../replica/disk/known-damage.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { readCluster } from "../log/cluster-identity.ts";
+import { checkLocation } from "../log/cluster-location.ts";
 import { BucketLogReader } from "../log/log-reader.ts";
 import type { ClusterIdentity } from "../log/log-types.ts";
 import { OwnObjects } from "../log/own-objects.ts";
 import { Snapshots } from "../log/snapshots.ts";
+import { Strays } from "../log/strays.ts";
 import type { Layout } from "../replica/disk/layout.ts";
 import { ImageLayout } from "../replica/disk/image-layout.ts";
 import { LocalFolders } from "../replica/disk/local-folders.ts";
@@ -12,6 +15,7 @@ import type { Progress } from "../replica/disk/progress.ts";
 import type { ReplicaDeps } from "../replica/disk/replica-deps.ts";
 import { fetchDefaults } from "../replica/disk/table-fetch.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
+import { locationOf } from "./layer-config.ts";
 import { openStore, type Store } from "./store.ts";
 import type { System } from "./system.ts";
 
@@ -21,6 +25,7 @@ export interface History {
   readonly cluster: ClusterIdentity;
   readonly reader: BucketLogReader;
   readonly snapshots: Snapshots;
+  readonly strays: Strays;
 }
 
 /** Opens the configured cluster without joining it; throws `HistoryMissing` if there is none. */
@@ -32,7 +37,9 @@ export async function openHistory(
 ): Promise<History> {
   const store = await openStore(config, system, logger);
   try {
-    return historyOf(store, await expectCluster(store, signal), system, logger);
+    const cluster = await expectCluster(store, signal);
+    checkLocation(cluster, locationOf(config));
+    return historyOf(store, cluster, system, logger);
   } catch (error) {
     await store.single.close();
     throw error;
@@ -56,20 +63,22 @@ export function historyOf(
   logger: Logger,
 ): History {
   const { compression, clock } = system;
-  const onForeign = (keys: readonly string[]): void =>
+  const strays = new Strays((key, why) =>
     logger.warn(
-      { keys },
-      `Ignoring objects in ${opened.steady.url} that MetaMaster did not create: ${keys.slice(0, 3).join(", ")}${keys.length > 3 ? " ..." : ""}. Move them to another prefix.`,
-    );
-  const bucket = new OwnObjects(opened.steady, onForeign);
+      { key },
+      `Ignoring ${key} in ${opened.steady.url}. ${why} Move it to another prefix.`,
+    ),
+  );
+  const bucket = new OwnObjects(opened.steady, strays);
   const store = { ...opened, steady: bucket };
   const onCorrupt = (error: MetaMasterError): void =>
     logger.warn({ err: error }, `${error.message} Fetching it again.`);
   return {
     store,
     cluster,
-    reader: new BucketLogReader({ cluster, bucket, compression, onCorrupt }),
-    snapshots: new Snapshots({ cluster: cluster.uid, bucket, clock, compression }),
+    reader: new BucketLogReader({ cluster, bucket, compression, onCorrupt, strays }),
+    snapshots: new Snapshots({ cluster: cluster.uid, bucket, clock, compression, strays }),
+    strays,
   };
 }
 
@@ -92,5 +101,6 @@ export function replicaDeps(
     layout: new ImageLayout(layout),
     folders: new LocalFolders(layout.dataDirectory),
     fetch: fetchDefaults,
+    damage: new KnownDamage(more.logger),
   };
 }

@@ -1,6 +1,7 @@
 import { pino, type Logger as PinoLogger, type DestinationStream } from "pino";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
+import { standardError } from "../base/output.ts";
 import { redact } from "../bucket/store-errors.ts";
 import { plainDetails } from "../http/problem.ts";
 
@@ -10,32 +11,11 @@ export interface LoggerConfig {
   readonly member: string;
 }
 
-export interface ProductLogger extends Logger {
-  /** Writes buffered lines; call it before the process exits. */
-  flush(): void;
-}
-
-const STDERR = 2;
-/** A reader that stops reading must not block the member: beyond this, lines are dropped. */
-const BUFFER_BYTES_MAX = 4 * 1024 * 1024;
-
 /** Logs to standard error without blocking: readable text on a terminal, JSON elsewhere. */
-export async function createLogger(
-  config: LoggerConfig,
-  isTerminal: boolean,
-): Promise<ProductLogger> {
-  const output = pino.destination({ fd: STDERR, sync: false, maxLength: BUFFER_BYTES_MAX });
+export async function createLogger(config: LoggerConfig, isTerminal: boolean): Promise<Logger> {
+  const output = { write: (line: string): void => standardError.write(line) };
   const readable = config.format === "Pretty" || (config.format === "Auto" && isTerminal);
-  const logger = pinoLogger(config, readable ? await prettyStream(output, isTerminal) : output);
-  return Object.assign(adapt(logger), {
-    flush: (): void => {
-      try {
-        output.flushSync();
-      } catch {
-        // The reader is gone, or the stream is not open yet.
-      }
-    },
-  });
+  return adapt(pinoLogger(config, readable ? await prettyStream(output, isTerminal) : output));
 }
 
 export function pinoLogger(config: LoggerConfig, output: DestinationStream): PinoLogger {
@@ -58,13 +38,13 @@ async function prettyStream(
   colorize: boolean,
 ): Promise<DestinationStream> {
   const { default: pretty } = await import("pino-pretty");
-  return pretty({
-    destination,
+  const format = pretty.prettyFactory({
     colorize,
     translateTime: "SYS:HH:MM:ss.l",
     ignore: "pid,hostname,member,version",
     singleLine: true,
   });
+  return { write: (line) => destination.write(format(line)) };
 }
 
 export function adapt(logger: PinoLogger): Logger {

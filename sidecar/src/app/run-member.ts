@@ -31,6 +31,7 @@ import { CurrentFile } from "../replica/ship/source/current-file.ts";
 import { claimDirectory } from "./claim-directory.ts";
 import type { ConformanceCheck } from "./conformance-check.ts";
 import { connectBucket } from "./connect-bucket.ts";
+import { reportFilesWarning } from "./files-warning.ts";
 import { openKubernetes, type Kubernetes } from "./kubernetes.ts";
 import { syncSocketOf, type MasterMaker } from "./make-master.ts";
 import { makeHoldServer, makeProbes } from "./hold-server.ts";
@@ -278,6 +279,8 @@ async function startMember(run: ServedRun, master: Master): Promise<StartedMembe
   });
   const { member, verifier } = made;
   inBackground((signal) => verifier.run(signal));
+  const warning = (): string | undefined => history.store.warning() ?? kubernetes?.warning();
+  inBackground((signal) => reportFilesWarning({ ...system, logger, served, warning }, signal));
   served.start({
     ...made,
     clusterUid: history.cluster.uid,

@@ -1,4 +1,7 @@
+import type { Verification } from "../replica/verify/bucket-repair.ts";
 import type { Clock } from "../base/clock.ts";
+import { Scope } from "../base/concurrency/scope.ts";
+import { sharedCall } from "../base/concurrency/shared-call.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { ReplyProxy } from "../durability/reply-proxy.ts";
 import type { AdoptionPhase, SyncServer } from "../durability/sync-server.ts";
@@ -11,14 +14,18 @@ import {
   type StatusDocument,
 } from "../http/status-document.ts";
 import { Resumption, resumeRefusal } from "../member/halted.ts";
-import { haltReasons, type Halt } from "../member/halt-reasons.ts";
+import { haltReasons, mayEndByItself, type Halt } from "../member/halt-reasons.ts";
 import type { Member, MemberStatus } from "../member/member.ts";
 import { RoleBoard } from "../member/roles.ts";
-import type { Verification } from "../replica/verify/bucket-verifier.ts";
 import type { MemberMetrics } from "../metrics/member-metrics.ts";
 import type { Gate } from "../pod/gate.ts";
 import type { MasterProbes } from "../pod/master-probes.ts";
 import type { MadeMember } from "./make-member.ts";
+
+/** The primary checks `cluster.json` this often. */
+const HALT_RETRY_MS = 30_000;
+/** Collecting the metrics takes a few milliseconds. */
+const METRICS_EVERY_MS = 200;
 
 interface Started extends MadeMember {
   readonly clusterUid: string;
@@ -40,7 +47,9 @@ export class RunningMember implements ServedMember {
   readonly board: RoleBoard;
   readonly gate: Gate | undefined;
   readonly #metrics: MemberMetrics;
+  readonly #metricsText: () => Promise<string>;
   readonly #facts: ProcessFacts;
+  readonly #clock: Clock;
   readonly #resumption = new Resumption();
   #started: Started | undefined;
   #halt: Halt | undefined;
@@ -56,6 +65,8 @@ export class RunningMember implements ServedMember {
   probes: MasterProbes | undefined;
   /** Set before the member starts, with `http.tlsDirectory`. */
   certificate: Pick<CertificateFiles, "lastError"> | undefined;
+  /** Why earlier credentials, keys or an earlier CA are in use. */
+  filesWarning: string | undefined;
   /** What the process waits for before the member can start. */
   lastError: string | undefined;
 
@@ -65,7 +76,9 @@ export class RunningMember implements ServedMember {
     this.board = new RoleBoard(clock);
     this.gate = gate;
     this.#facts = facts;
+    this.#clock = clock;
     this.#metrics = metrics;
+    this.#metricsText = sharedCall(clock, METRICS_EVERY_MS, () => metrics.registry.metrics());
     this.board.enter("Syncing", "connecting to the bucket");
     metrics.watch({
       status: () => this.memberStatus,
@@ -85,14 +98,21 @@ export class RunningMember implements ServedMember {
   }
 
   /**
-   * Halts before the member has started, until `resume`; rejects with the signal's reason. The halt
-   * is not recorded on the disk, because every start checks its cause again.
+   * Halts before the member has started, until `resume` or until a primary may have repaired the
+   * cause. Rejects with the signal's reason. The halt is not recorded on the disk, because every
+   * start checks its cause again.
    */
   async stayHalted(halt: Halt, signal: AbortSignal): Promise<void> {
     this.#halt = halt;
     this.lastError = undefined;
     this.board.enter("Halted", `${halt.reason}: ${halt.message}`);
-    await this.#resumption.wait(signal);
+    const scope = new Scope(signal);
+    try {
+      const retried = mayEndByItself(halt) ? [this.#clock.sleep(HALT_RETRY_MS, scope.signal)] : [];
+      await Promise.race([this.#resumption.wait(scope.signal), ...retried]);
+    } finally {
+      scope.abort(new Error("the halt has ended"));
+    }
     this.#halt = undefined;
     this.board.enter("Syncing", `resumed after ${halt.reason}`);
   }
@@ -155,16 +175,14 @@ export class RunningMember implements ServedMember {
 
   get #verification(): Verification | undefined {
     if (this.#started === undefined) return undefined;
-    const { verifier, bucketVerifier, bucketRepair } = this.#started;
-    const { lostObjects, lastLoss } = bucketRepair;
-    const { damaged: damagedObjects } = bucketVerifier.status;
+    const { verifier, bucketRepair } = this.#started;
+    const { damagedObjects, lostObjects, lastLoss } = bucketRepair;
     return { ...verifier.status, damagedObjects, lostObjects, lastLoss };
   }
 
   get #damageError(): string | undefined {
-    const { damaged: [table] = [], damagedObjects: [object] = [] } = this.#verification ?? {};
-    if (table !== undefined) return `The table ${table} is damaged on this disk.`;
-    return object && `The object ${object} in the bucket is damaged.`;
+    const [object] = this.#verification?.damagedObjects ?? [];
+    return object && `The object ${object} in the bucket is damaged or archived.`;
   }
 
   get #proxyError(): string | undefined {
@@ -176,6 +194,7 @@ export class RunningMember implements ServedMember {
     return statusDocument(memberStatus, this.#facts, {
       clusterUid: this.#started?.clusterUid,
       bucketError: memberStatus.writeError ?? this.#started?.bucketError(),
+      warning: this.filesWarning,
       verification: this.#verification,
       acknowledgedWrites: this.#acknowledgedWrites,
     });
@@ -199,7 +218,6 @@ export class RunningMember implements ServedMember {
   }
 
   async metrics(): Promise<{ readonly contentType: string; readonly text: string }> {
-    const { registry } = this.#metrics;
-    return { contentType: registry.contentType, text: await registry.metrics() };
+    return { contentType: this.#metrics.registry.contentType, text: await this.#metricsText() };
   }
 }

@@ -5,7 +5,7 @@ import type { Random } from "../base/random.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { hedged } from "../bucket/hedged-bucket.ts";
 import { observed, type BucketObserver } from "../bucket/observed-bucket.ts";
-import { openBucket } from "../bucket/open.ts";
+import { openBucket, type OpenDeps } from "../bucket/open.ts";
 import { retrying, type Retry } from "../bucket/retrying-bucket.ts";
 import type { CallInfo } from "../bucket/wrapped-bucket.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
@@ -23,6 +23,8 @@ export interface Store {
   readonly onRetry: (retry: Retry) => void;
   /** Why calls are being retried; undefined after one has succeeded. */
   readonly lastError: () => string | undefined;
+  /** Why earlier credentials, keys or an earlier CA are in use. */
+  readonly warning: () => string | undefined;
 }
 
 /** A few failed attempts are normal and only logged as debug. */
@@ -56,7 +58,10 @@ export async function openStore(
       { key },
       `Ignoring the content of ${key} in ${config.bucket.url}, because it was not encrypted with this cluster's keys or was changed since. Restore the object from the bucket's versions.`,
     );
-  const opened = await openBucket(bucketConfigOf(config), { clock, random, onRetry, onRejected });
+  const sources: { readonly warning: string | undefined }[] = [];
+  const onFiles: OpenDeps["onFiles"] = (files) => void sources.push(files);
+  const deps = { clock, random, onRetry, onRejected, onFiles };
+  const opened = await openBucket(bucketConfigOf(config), deps);
   const observer: BucketObserver = {
     onCall: (call) => {
       if (successes.has(call.outcome)) lastError = undefined;
@@ -78,6 +83,7 @@ export async function openStore(
     steady: retrying(prompt, { clock, random, onRetry }),
     onRetry,
     lastError: () => lastError,
+    warning: () => sources.map(({ warning }) => warning).find((each) => each !== undefined),
   };
 }
 

@@ -4,12 +4,12 @@ import type { Logger } from "../base/logger.ts";
 import { DirectoryLock } from "../replica/disk/directory-lock.ts";
 import { StateStore } from "../replica/disk/local-state.ts";
 import type { ReplicaDeps } from "../replica/disk/replica-deps.ts";
-import { verifyDirectory, verifyTables } from "../replica/verify/verify-directory.ts";
+import { verifyDirectory } from "../replica/verify/verify-directory.ts";
 import type { VerifyReport } from "../replica/verify/verify-bucket.ts";
 import type { History } from "./open-history.ts";
 import type { System } from "./system.ts";
 
-/** Compares the data directory with the log. While a member uses it, only its tables. */
+/** Compares the data directory with the log. */
 export async function verifyLocal(
   history: History,
   replica: ReplicaDeps,
@@ -21,17 +21,16 @@ export async function verifyLocal(
   const nonce = Buffer.from(system.random.bytes(16)).toString("hex");
   await replica.fs.makeDirectory(replica.folders.root);
   await replica.fs.makeDirectory(replica.folders.alive);
-  if (await isLocked(replica.folders.alive)) {
-    return await verifyTables(replica, history.snapshots, signal);
-  }
+  const deps = {
+    replica,
+    snapshots: history.snapshots,
+    store: new StateStore(system.fs, replica.folders),
+    isRunning: await isLocked(replica.folders.alive),
+  };
+  if (deps.isRunning) return await verifyDirectory(deps, signal);
   const lock = await DirectoryLock.acquire(system.fs, replica.folders, processes, nonce, logger);
   try {
-    return await verifyDirectory(
-      replica,
-      history.snapshots,
-      new StateStore(system.fs, replica.folders),
-      signal,
-    );
+    return await verifyDirectory(deps, signal);
   } finally {
     await lock.release();
   }

@@ -1,6 +1,7 @@
 import type { Agent, IncomingMessage } from "node:http";
 import { Agent as HttpsAgent, request as httpsRequest } from "node:https";
 import { http } from "./node-http.ts";
+import { SLICE_BYTES, slicedBody } from "./sliced-body.ts";
 
 export interface HttpRequest {
   readonly method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
@@ -9,6 +10,8 @@ export interface HttpRequest {
   /** Sent one after the other, without copying them into one buffer. */
   readonly body?: readonly Uint8Array[] | undefined;
   readonly signal: AbortSignal;
+  /** Called while a large body is sent. */
+  readonly onProgress?: (() => void) | undefined;
 }
 
 export interface HttpTransportConfig {
@@ -47,7 +50,14 @@ export class HttpTransport {
    * Resolves with the response head. The caller reads or destroys the body. Rejects with Node's
    * errors.
    */
-  send({ method, url, headers, body = [], signal }: HttpRequest): Promise<IncomingMessage> {
+  send({
+    method,
+    url,
+    headers,
+    body = [],
+    signal,
+    onProgress,
+  }: HttpRequest): Promise<IncomingMessage> {
     signal.throwIfAborted();
     const length = body.reduce((sum, part) => sum + part.length, 0);
     const secure = url.protocol === "https:";
@@ -69,8 +79,12 @@ export class HttpTransport {
     // Never removed: after the response head the body reports errors too, and this event must not be
     // unhandled.
     request.on("error", reject);
-    for (const part of body) request.write(part);
-    request.end();
+    if (onProgress !== undefined && length > SLICE_BYTES)
+      slicedBody(body, onProgress).pipe(request);
+    else {
+      for (const part of body) request.write(part);
+      request.end();
+    }
     return promise;
   }
 

@@ -1,6 +1,7 @@
 import { constants } from "node:fs";
 import { open, readdir, rename, rm, type FileHandle } from "node:fs/promises";
 import { connect, createServer, type Server, type Socket } from "node:net";
+import { ConnectionLimit } from "./serving/connection-limit.ts";
 import { errnoOf, fileError } from "./node-file-errors.ts";
 
 /** Errors of file systems that don't support sockets. */
@@ -29,19 +30,15 @@ export class InstanceLock {
   readonly #folder: FileHandle;
   readonly #name: string;
   readonly #server: Server;
-  /** Connections of processes that wait for our end. */
-  readonly #watchers = new Set<Socket>();
+  /** Connections of processes that wait for our end. They connect again if one is closed. */
+  readonly #watchers: ConnectionLimit;
 
   private constructor(folder: FileHandle, name: string, server: Server) {
     this.#folder = folder;
     this.#name = name;
     this.#server = server;
-    server.on("connection", (socket) => {
-      this.#watchers.add(socket);
-      socket.on("error", () => undefined);
-      socket.once("close", () => this.#watchers.delete(socket));
-      socket.resume();
-    });
+    this.#watchers = new ConnectionLimit(server, { total: 64 });
+    server.on("connection", (socket) => socket.on("data", () => socket.destroy()));
   }
 
   /**
@@ -79,7 +76,7 @@ export class InstanceLock {
   async release(): Promise<void> {
     await rm(pathIn(this.#folder, this.#name), { force: true });
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()));
-    for (const socket of this.#watchers) socket.destroy();
+    this.#watchers.closeAll();
     await closed;
     await this.#folder.close();
   }

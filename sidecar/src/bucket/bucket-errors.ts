@@ -55,6 +55,13 @@ export function bucketTimeout(context: ErrorContext, ms: number, cause?: unknown
   );
 }
 
+export function bucketStalled(context: ErrorContext, ms: number): MetaMasterError {
+  return bucketError("BucketTimeout", "transient", context, `no progress for ${ms} ms.`, {
+    hint: "MetaMaster retries. If this persists, check that this machine can reach the store and that the store is not overloaded.",
+    details: { silentMs: ms },
+  });
+}
+
 export function bucketSlowBody(
   context: ErrorContext,
   got: number,

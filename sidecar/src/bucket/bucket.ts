@@ -6,8 +6,8 @@
  *
  * Errors, all MetaMasterError:
  *
- * - transient: `BucketTimeout`, `BucketSlowBody`, `BucketUnavailable` (5xx, 409, throttling, a broken
- *   connection)
+ * - transient: `BucketTimeout`, `BucketSlowBody`, `BucketCredentialsExpired`, `BucketUnavailable`
+ *   (5xx, 409, throttling, a broken connection)
  * - invalid: `BucketNotFound`, `BucketAccessDenied` (401, 403), `BucketRequestInvalid` (other 4xx),
  *   `BucketKeyInvalid`, `BucketCallInvalid`, `BucketClosed`
  *
@@ -29,7 +29,8 @@ export interface Bucket {
   put(key: string, source: ByteSource, call: CallOptions): Promise<void>;
   /**
    * The whole object or a `range` of it, or undefined if there is no object. A range past the end
-   * is cut, down to no bytes at all. Throws `ObjectTooLarge` (corrupt) above `maxBytes`.
+   * is cut, down to no bytes at all. Throws `ObjectTooLarge` above `maxBytes`, and `ObjectArchived`
+   * (corrupt).
    */
   get(key: string, call: GetOptions): Promise<Uint8Array | undefined>;
   /** The size in bytes, or undefined if there is no object. */
@@ -78,6 +79,8 @@ export interface ListedObject {
   readonly size: number;
   /** When it was written, milliseconds since 1970 by the store's clock. NaN if not reported. */
   readonly modifiedMs: number;
+  /** Its storage class is one that can't be read at once. */
+  readonly isArchived?: true;
 }
 
 export interface ListPage {

@@ -4,15 +4,17 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Bucket } from "./bucket.ts";
-import { CaFile, withCaOf } from "./ca-file.ts";
+import { selfSigned } from "../base/self-signed.ts";
+import { CaFile } from "./ca-file.ts";
+import { withReload } from "./reload.ts";
 import { ManualClock } from "../base/testing/test-clock.ts";
 
 let folder: string;
 let path: string;
 let clock: ManualClock;
 
-const pem = (name: string): string =>
-  `-----BEGIN CERTIFICATE-----\n${name}\n-----END CERTIFICATE-----\n`;
+const certificates = { one: selfSigned().cert, two: selfSigned().cert };
+const pem = (name: "one" | "two"): string => certificates[name];
 
 beforeEach(() => {
   folder = mkdtempSync(join(tmpdir(), "mm-ca-"));
@@ -48,7 +50,7 @@ test("reloads the CA at once when a certificate is rejected, and repeats the cal
   const heard = await attached(ca);
   const { bucket, calls } = store(heard, pem("two"));
   writeFileSync(path, pem("two"));
-  await withCaOf(ca, bucket).delete("key", {});
+  await withReload(ca, bucket).delete("key", {});
   expect([heard.pem, calls()]).toEqual([pem("two"), 2]);
 });
 
@@ -56,7 +58,7 @@ test("names the file if the certificate is still rejected, and does not call aga
   const ca = await CaFile.open(path, clock);
   const heard = await attached(ca);
   const { bucket, calls } = store(heard, pem("two"));
-  await expect(withCaOf(ca, bucket).delete("key", {})).rejects.toMatchObject({
+  await expect(withReload(ca, bucket).delete("key", {})).rejects.toMatchObject({
     code: "BucketTlsInvalid",
     hint: expect.stringContaining(path),
   });
@@ -67,7 +69,7 @@ test("stops trusting an old CA within ten seconds", async () => {
   const ca = await CaFile.open(path, clock);
   const heard = await attached(ca);
   const { bucket } = store(heard, pem("one"));
-  const trusting = withCaOf(ca, bucket);
+  const trusting = withReload(ca, bucket);
   writeFileSync(path, pem("two"));
   clock.advance(9_999);
   await trusting.delete("key", {});
@@ -82,17 +84,17 @@ test("keeps the old CA while the file is incomplete, missing or too large, and s
   for (const text of [
     "",
     "-----BEGIN CERTIFICATE-----\nhalf",
-    `${pem("x")}${"x".repeat(1024 * 1024)}`,
+    `${pem("two")}${"x".repeat(1024 * 1024)}`,
   ]) {
     writeFileSync(path, text);
-    expect(await ca.changedSince(pem("one"))).toBe(false);
-    expect(ca.lastError).toContain(path);
+    expect(await ca.rejected(pem("one"))).toBe(false);
+    expect(ca.warning).toContain(path);
   }
   rmSync(path);
-  expect(await ca.changedSince(pem("one"))).toBe(false);
-  expect([heard.pem, ca.lastError]).toEqual([pem("one"), expect.stringContaining("ENOENT")]);
+  expect(await ca.rejected(pem("one"))).toBe(false);
+  expect([heard.pem, ca.warning]).toEqual([pem("one"), expect.stringContaining("ENOENT")]);
   const { bucket } = store(heard, pem("two"));
-  await expect(withCaOf(ca, bucket).delete("key", {})).rejects.toMatchObject({
+  await expect(withReload(ca, bucket).delete("key", {})).rejects.toMatchObject({
     hint: expect.stringContaining("ENOENT"),
   });
 });

@@ -27,6 +27,11 @@ export function s3CredentialsOf(
   const accessKeyId = directory.required(files, "AWS_ACCESS_KEY_ID");
   const secretAccessKey = directory.required(files, "AWS_SECRET_ACCESS_KEY");
   const sessionToken = files["AWS_SESSION_TOKEN"];
+  // Both are sent in headers.
+  if (/[^\x20-\x7e]/.test(`${accessKeyId}${sessionToken ?? ""}`))
+    throw new NoCredentials(
+      `The access key or token in ${directory.path} is not one line of text.`,
+    );
   return {
     accessKeyId,
     secretAccessKey,

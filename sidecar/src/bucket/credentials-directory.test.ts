@@ -14,15 +14,12 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { gcsCredentialsOf, s3CredentialsOf, S3_CREDENTIAL_FILES } from "./credential-files.ts";
 import { CredentialsDirectory } from "./credentials-directory.ts";
-import { ManualClock } from "../base/testing/test-clock.ts";
 
 let root: string;
-let clock: ManualClock;
 let versions = 0;
 
 beforeEach(() => {
   root = mkdtempSync(join(tmpdir(), "mm-credentials-"));
-  clock = new ManualClock();
 });
 
 afterEach(() => {
@@ -43,40 +40,24 @@ function mountSecret(files: Readonly<Record<string, string>>): void {
 }
 
 function s3(): CredentialsDirectory {
-  return new CredentialsDirectory(root, S3_CREDENTIAL_FILES, clock);
+  return new CredentialsDirectory(root, S3_CREDENTIAL_FILES);
 }
 
 test("reads plain files and mounted Secrets, and trims them", async () => {
   writeFileSync(join(root, "AWS_ACCESS_KEY_ID"), "id\n");
   writeFileSync(join(root, "AWS_SECRET_ACCESS_KEY"), " secret ");
   const plain = s3();
-  expect(s3CredentialsOf(plain, await plain.current())).toEqual({
+  expect(s3CredentialsOf(plain, await plain.read())).toEqual({
     accessKeyId: "id",
     secretAccessKey: "secret",
   });
   mountSecret({ AWS_ACCESS_KEY_ID: "i", AWS_SECRET_ACCESS_KEY: "s", AWS_SESSION_TOKEN: "t" });
   const mounted = s3();
-  expect(s3CredentialsOf(mounted, await mounted.current())).toEqual({
+  expect(s3CredentialsOf(mounted, await mounted.read())).toEqual({
     accessKeyId: "i",
     secretAccessKey: "s",
     sessionToken: "t",
   });
-});
-
-test("notices a change after a second, or at once in changedSince", async () => {
-  mountSecret({ AWS_ACCESS_KEY_ID: "1", AWS_SECRET_ACCESS_KEY: "1" });
-  const directory = s3();
-  await directory.current();
-  const { version } = directory;
-  expect(await directory.changedSince(version)).toBe(false);
-  mountSecret({ AWS_ACCESS_KEY_ID: "2", AWS_SECRET_ACCESS_KEY: "2" });
-  expect((await directory.current())["AWS_ACCESS_KEY_ID"]).toBe("1");
-  clock.advance(1001);
-  expect((await directory.current())["AWS_ACCESS_KEY_ID"]).toBe("2");
-  expect(directory.version).toBe(version + 1);
-  mountSecret({ AWS_ACCESS_KEY_ID: "3", AWS_SECRET_ACCESS_KEY: "3" });
-  expect(await directory.changedSince(version + 1)).toBe(true);
-  expect((await directory.current())["AWS_ACCESS_KEY_ID"]).toBe("3");
 });
 
 test("never mixes two versions of the files", async () => {
@@ -87,7 +68,7 @@ test("never mixes two versions of the files", async () => {
   execFileSync("mkfifo", [slow]);
   const real = realpathSync(slow);
   const directory = s3();
-  const reading = directory.current();
+  const reading = directory.read();
   // The reader has the first version of the other file, or will notice the change.
   const writer = await open(real, "w");
   mountSecret({ AWS_ACCESS_KEY_ID: "2", AWS_SECRET_ACCESS_KEY: "2" });
@@ -98,22 +79,22 @@ test("never mixes two versions of the files", async () => {
 
 test("errors name the file, never its content", async () => {
   const none = s3();
-  const files = await none.current();
+  const files = await none.read();
   expect(() => s3CredentialsOf(none, files)).toThrow(
     `The file AWS_ACCESS_KEY_ID in ${root} is missing`,
   );
   mountSecret({ AWS_ACCESS_KEY_ID: "id", AWS_SECRET_ACCESS_KEY: "\n" });
   const empty = s3();
-  const halves = await empty.current();
+  const halves = await empty.read();
   expect(() => s3CredentialsOf(empty, halves)).toThrow(
     `The file AWS_SECRET_ACCESS_KEY in ${root} is empty`,
   );
   mountSecret({ AWS_ACCESS_KEY_ID: "x".repeat(65 * 1024) });
-  await expect(s3().current()).rejects.toThrow("it has more than 65536 bytes");
+  await expect(s3().read()).rejects.toThrow("it has more than 65536 bytes");
   rmSync(join(root, "AWS_ACCESS_KEY_ID"));
   mountSecret({});
   mkdirSync(join(root, "..data", "AWS_ACCESS_KEY_ID"));
-  await expect(s3().current()).rejects.toThrow(/AWS_ACCESS_KEY_ID can't be read/);
+  await expect(s3().read()).rejects.toThrow(/AWS_ACCESS_KEY_ID can't be read/);
 });
 
 test.each([
@@ -133,7 +114,7 @@ test.each([
     "lacks credential_source",
   ],
 ])("credentials.json %s: %s", (text, why) => {
-  const directory = new CredentialsDirectory(root, ["credentials.json"], clock);
+  const directory = new CredentialsDirectory(root, ["credentials.json"]);
   const thrown = (): unknown => gcsCredentialsOf(directory, { "credentials.json": text });
   expect(thrown).toThrow(`${root}/credentials.json ${why}`);
   expect(thrown).not.toThrow("verysecret");

@@ -4,7 +4,6 @@ import { freeMemory } from "../base/free-memory.ts";
 import { countReceivedBytes } from "../base/young-generation.ts";
 import type { GetOptions } from "./bucket.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
-import { CANCELLED, pause, Scope } from "../base/concurrency/scope.ts";
 import {
   bucketError,
   bucketSlowBody,
@@ -12,11 +11,9 @@ import {
   objectTooLarge,
   type ErrorContext,
 } from "./bucket-errors.ts";
+import type { ProgressWatch } from "./progress-watch.ts";
 import { failureOf, storeError } from "./store-errors.ts";
 import { transferMs, type TransferConfig } from "./transfer.ts";
-
-/** A body that pauses for longer is fetched again. Checked this often. */
-const SILENT_MS = 5000;
 
 export interface Download {
   /** Bytes of the body, if the store reported them. */
@@ -27,6 +24,12 @@ export interface Download {
 export interface DownloadDeps {
   readonly clock: Clock;
   readonly transfer: TransferConfig;
+  readonly watch: ProgressWatch;
+}
+
+interface Progress {
+  got: number;
+  readonly onProgress: () => void;
 }
 
 /**
@@ -35,7 +38,7 @@ export interface DownloadDeps {
  * that is neither read to its end nor destroyed would keep its socket forever.
  */
 export async function download(
-  { clock, transfer }: DownloadDeps,
+  { clock, transfer, watch }: DownloadDeps,
   context: ErrorContext & { readonly key: string },
   call: GetOptions,
   open: (signal: AbortSignal) => Promise<Download | undefined>,
@@ -56,7 +59,6 @@ export async function download(
   const { body, length } = found;
   // An error after we destroy the body must not be unhandled.
   body.on("error", () => undefined);
-  const scope = new Scope(...(signal === undefined ? [] : [signal]));
   try {
     if (length !== undefined && length > maxBytes)
       throw objectTooLarge(context.url, context.key, length, maxBytes);
@@ -64,41 +66,29 @@ export async function download(
     const bodyMs = transferMs(transfer, length ?? maxBytes);
     const leftMs =
       deadlineMs === undefined ? bodyMs : Math.max(1, deadlineMs - (clock.monotonicMs() - startMs));
-    const progress = { got: 0 };
-    const timeoutError = (): Error =>
-      bucketSlowBody(context, progress.got, length ?? maxBytes, leftMs);
-    void untilSilent(clock, progress, scope.signal).then((forMs) =>
-      scope.abort(bucketSlowBody(context, progress.got, length ?? maxBytes, forMs)),
-    );
-    return await withDeadline({ clock, signal: scope.signal, ms: leftMs, timeoutError }, () =>
-      length === undefined
-        ? collectUnknown(body, context, maxBytes, progress)
-        : collect(body, context, length, progress),
+    const part = call.range?.offset ?? "";
+    let progress: Progress | undefined;
+    const error = (ms: number): Error =>
+      bucketSlowBody(context, progress?.got ?? 0, length ?? maxBytes, ms);
+    const deadline = { clock, signal, ms: leftMs, timeoutError: () => error(leftMs) };
+    return await withDeadline(deadline, (inner) =>
+      watch.run({ context, part, signal: inner, error }, (_, onProgress) => {
+        progress = { got: 0, onProgress };
+        return length === undefined
+          ? collectUnknown(body, context, maxBytes, progress)
+          : collect(body, context, length, progress);
+      }),
     );
   } finally {
-    scope.abort(CANCELLED);
     if (!body.readableEnded) body.destroy();
   }
-}
-
-/** Resolves when no byte has arrived for a while, with the time since the call, or on an abort. */
-async function untilSilent(
-  clock: Clock,
-  progress: { readonly got: number },
-  signal: AbortSignal,
-): Promise<number> {
-  const startMs = clock.monotonicMs();
-  let before: number;
-  do before = progress.got;
-  while ((await pause(clock, SILENT_MS, signal)) && progress.got !== before);
-  return clock.monotonicMs() - startMs;
 }
 
 async function collect(
   body: Readable,
   context: ErrorContext,
   length: number,
-  progress: { got: number },
+  progress: Progress,
 ): Promise<Uint8Array> {
   const bytes = new Uint8Array(length);
   await eachChunk(body, context, (chunk) => {
@@ -106,6 +96,7 @@ async function collect(
       throw brokenBody(context, `more than the announced ${length} bytes`);
     bytes.set(chunk, progress.got);
     progress.got += chunk.length;
+    progress.onProgress();
     freeMemory(chunk);
   });
   if (progress.got !== length) throw brokenBody(context, `${progress.got} of ${length} bytes`);
@@ -116,11 +107,12 @@ async function collectUnknown(
   body: Readable,
   context: ErrorContext & { readonly key: string },
   maxBytes: number,
-  progress: { got: number },
+  progress: Progress,
 ): Promise<Uint8Array> {
   const chunks: Uint8Array[] = [];
   await eachChunk(body, context, (chunk) => {
     progress.got += chunk.length;
+    progress.onProgress();
     if (progress.got > maxBytes)
       throw objectTooLarge(context.url, context.key, progress.got, maxBytes);
     chunks.push(chunk);

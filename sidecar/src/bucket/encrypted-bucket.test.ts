@@ -8,6 +8,7 @@ import type { ByteSource } from "./bucket.ts";
 import { bytesSource } from "./byte-source.ts";
 import { EncryptedBucket } from "./encrypted-bucket.ts";
 import { EncryptionKeys } from "./encryption-keys.ts";
+import { HEADER_BYTES } from "./object-cipher.ts";
 import { bucketContract } from "./testing/bucket-contract.ts";
 import { MemoryBucket } from "./testing/memory-bucket.ts";
 
@@ -135,6 +136,28 @@ test("changed, truncated, moved and foreign objects read as zeros and are report
     expect([bytes.length, found?.every((byte) => byte === 0)]).toEqual([bytes.length, true]);
     expect(rejected).toEqual([key]);
   }
+});
+
+test("one wrong bit in the header is damage, and never a missing key", async () => {
+  await bucket.putIfAbsent("a", Buffer.from("content"), {});
+  const sealed = stored("a");
+  for (let bit = 0; bit < 8 * HEADER_BYTES; bit++) {
+    const flipped = sealed.slice();
+    flipped[bit >>> 3]! ^= 1 << (bit & 7);
+    store.poke("a", flipped);
+    for (const range of [undefined, { offset: 0, length: 7 }])
+      expect(await bucket.get("a", { maxBytes: 7, range })).toEqual(new Uint8Array(7));
+  }
+});
+
+test("a part is not encrypted again after its file has changed", async () => {
+  const body = randomBytes(2 * CHUNK);
+  store.put = async (_key, source) => {
+    await source.read(0, source.size);
+    body[CHUNK + 5]! ^= 1;
+    await source.read(0, source.size);
+  };
+  expect(await codeOf(bucket.put("a", bytesSource(body), {}))).toBe("SourceChanged");
 });
 
 test("a range of an object that was replaced is read from the new one", async () => {

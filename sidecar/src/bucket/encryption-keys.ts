@@ -1,35 +1,59 @@
 import { createHash, createSecretKey } from "node:crypto";
 import { readdir } from "node:fs/promises";
 import { join } from "node:path";
+import type { Clock } from "../base/clock.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
+import { LastGood, readSmallFile } from "../base/last-good.ts";
+import { SystemClock } from "../base/system-clock.ts";
 import type { EncryptionKey } from "./object-cipher.ts";
-import { readSmallFile } from "./reload.ts";
 
 const FILE_BYTES_MAX = 1024;
 const SECRET_BYTES = 32;
+const CHECK_MS = 1000;
 
 /**
  * The keys in a directory, such as a mounted Secret: one per file, as `openssl rand -base64 32`
  * writes them. Objects are written with the one whose file name sorts last, and read with all. A
- * key that is added later is found when an object needs it.
+ * key that is added later is found when an object needs it, and no key is ever forgotten.
  */
 export class EncryptionKeys {
   readonly #directory: string;
   readonly newest: EncryptionKey;
   #all: readonly EncryptionKey[];
+  /** Finds out whether this member would have its keys after a restart. */
+  readonly #check: LastGood<true>;
 
-  private constructor(directory: string, newest: EncryptionKey, all: readonly EncryptionKey[]) {
+  private constructor(
+    directory: string,
+    newest: EncryptionKey,
+    all: readonly EncryptionKey[],
+    clock: Clock,
+  ) {
     this.#directory = directory;
     this.newest = newest;
     this.#all = all;
+    const read = async (previous: true | undefined): Promise<true> => {
+      if (previous === undefined) return true;
+      const found = await readKeys(directory);
+      const lost = this.#all.find((key) => !has(found, key));
+      if (lost === undefined) return true;
+      throw new Error(`the key ${Buffer.from(lost.id).toString("hex")} is gone from ${directory}`);
+    };
+    this.#check = new LastGood({ clock, maxAgeMs: CHECK_MS, what: "The encryption keys", read });
   }
 
   /** Throws `BucketEncryptionKeyInvalid`. */
-  static async open(directory: string): Promise<EncryptionKeys> {
+  static async open(directory: string, clock: Clock = new SystemClock()): Promise<EncryptionKeys> {
     const all = await readKeys(directory);
     const newest = all.at(-1);
     if (newest === undefined) throw invalid(directory, "it has no files");
-    return new EncryptionKeys(directory, newest, all);
+    return new EncryptionKeys(directory, newest, all, clock);
+  }
+
+  /** The result of the last check of the files. Starts the next one if it is due. */
+  get warning(): string | undefined {
+    void this.#check.current();
+    return this.#check.warning;
   }
 
   /**
@@ -37,12 +61,12 @@ export class EncryptionKeys {
    * has no key. `object`: what needs the key.
    */
   async find(id: Uint8Array, object: string): Promise<EncryptionKey> {
-    // The file of the newest key may have been removed since the start.
     const find = (): EncryptionKey | undefined =>
-      [this.newest, ...this.#all].find((key) => Buffer.compare(key.id, id) === 0);
+      this.#all.find((key) => Buffer.compare(key.id, id) === 0);
     const known = find();
     if (known !== undefined) return known;
-    this.#all = await readKeys(this.#directory);
+    const found = await readKeys(this.#directory);
+    this.#all = [...this.#all, ...found.filter((key) => !has(this.#all, key))];
     const added = find();
     if (added !== undefined) return added;
     const hex = Buffer.from(id).toString("hex");
@@ -58,15 +82,19 @@ export class EncryptionKeys {
   }
 }
 
+function has(keys: readonly EncryptionKey[], { id }: EncryptionKey): boolean {
+  return keys.some((key) => Buffer.compare(key.id, id) === 0);
+}
+
 async function readKeys(directory: string): Promise<readonly EncryptionKey[]> {
   try {
     // A mounted Secret also has `..data` and other links to directories.
     const names = (await readdir(directory)).filter((name) => !name.startsWith(".")).toSorted();
-    return await Promise.all(
-      names.map(async (name) =>
-        keyOf(await readSmallFile(join(directory, name), FILE_BYTES_MAX), name),
-      ),
-    );
+    const keys: EncryptionKey[] = [];
+    // One after the other, because a read that hangs blocks a thread.
+    for (const name of names)
+      keys.push(keyOf(await readSmallFile(join(directory, name), FILE_BYTES_MAX), name));
+    return keys;
   } catch (error) {
     throw invalid(directory, messageOf(error), error);
   }

@@ -1,3 +1,4 @@
+import { constants } from "node:fs";
 import { link, open, readdir, rename, stat, unlink, type FileHandle } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -21,7 +22,8 @@ import { fileBucketError } from "./file-bucket-errors.ts";
 import { FileListing } from "./file-listing.ts";
 import { checkKeyPrefix, fullKey } from "./keys.ts";
 import { checkGet, listLimit } from "./limits.ts";
-import { transferMs, type TransferConfig } from "./transfer.ts";
+import { ProgressWatch, type Transfer } from "./progress-watch.ts";
+import { storeWorkMs, transferMs, type TransferConfig } from "./transfer.ts";
 
 export interface FileBucketConfig extends TransferConfig {
   /** The absolute path of an existing folder that contains only this bucket. */
@@ -40,6 +42,8 @@ export interface FileBucketDeps {
 /** Keys never contain `~`, so listings skip this folder. */
 const temporaryFolder = "~tmp";
 const copyBytes = 1 << 20;
+/** Otherwise a FIFO with the name of an object would block a thread forever. */
+const READ = constants.O_RDONLY | constants.O_NONBLOCK;
 
 /**
  * A folder as a bucket, for several processes on one machine, or on several with a shared POSIX
@@ -57,6 +61,7 @@ export class FileBucket implements Bucket {
   readonly #random: Random;
   readonly #directories: DurableDirectories;
   readonly #listing: FileListing;
+  readonly #watch: ProgressWatch;
   /** A different inode means that the file system was unmounted, or the folder replaced. */
   readonly #rootInode: bigint;
   #sweptMs: number | undefined;
@@ -67,6 +72,7 @@ export class FileBucket implements Bucket {
     this.#config = config;
     this.#clock = deps.clock;
     this.#random = deps.random;
+    this.#watch = new ProgressWatch(deps.clock);
     this.#directories = new DurableDirectories(config.root);
     this.#rootInode = rootInode;
     this.#listing = new FileListing(config.root);
@@ -110,21 +116,27 @@ export class FileBucket implements Bucket {
     checkGet(call);
     const { maxBytes, range } = call;
     const ms = transferMs(this.#config, range?.length ?? maxBytes);
-    return this.#run({ url: this.url, operation: "get", key }, call, ms, async () => {
-      const handle = await this.#unlessMissing(open(path, "r"));
-      if (handle === undefined) return undefined;
-      try {
-        const { size, nlink, isFile } = await statOf(handle);
-        if (!isFile) return undefined;
-        if (nlink > 1) await syncDirectory(dirname(path));
-        const offset = range?.offset ?? 0;
-        const length = Math.max(0, Math.min(range?.length ?? size, size - offset));
-        if (length > maxBytes) throw objectTooLarge(this.url, key, length, maxBytes);
-        return await readFully(handle, offset, length);
-      } finally {
-        await handle.close();
-      }
-    });
+    const context: ErrorContext = { url: this.url, operation: "get", key };
+    return this.#transfer(
+      { context, part: range?.offset ?? "" },
+      call,
+      ms,
+      async (_, onProgress) => {
+        const handle = await this.#unlessMissing(open(path, READ));
+        if (handle === undefined) return undefined;
+        try {
+          const { size, nlink, isFile } = await statOf(handle);
+          if (!isFile) return undefined;
+          if (nlink > 1) await syncDirectory(dirname(path));
+          const offset = range?.offset ?? 0;
+          const length = Math.max(0, Math.min(range?.length ?? size, size - offset));
+          if (length > maxBytes) throw objectTooLarge(this.url, key, length, maxBytes);
+          return await readFully(handle, offset, length, onProgress);
+        } finally {
+          await handle.close();
+        }
+      },
+    );
   }
 
   async head(key: string, call: CallOptions): Promise<number | undefined> {
@@ -205,6 +217,17 @@ export class FileBucket implements Bucket {
     });
   }
 
+  #transfer<T>(
+    transfer: Omit<Transfer, "signal">,
+    call: CallOptions,
+    defaultMs: number,
+    work: (signal: AbortSignal, onProgress: () => void) => Promise<T>,
+  ): Promise<T> {
+    return this.#run(transfer.context, call, defaultMs, (signal) =>
+      this.#watch.run({ ...transfer, signal }, work),
+    );
+  }
+
   /** Writes a temporary file, moves it with `place`, and always removes the temporary name. */
   async #write<T>(
     operation: "put" | "putIfAbsent",
@@ -215,12 +238,16 @@ export class FileBucket implements Bucket {
   ): Promise<T> {
     const path = this.#path(key);
     const ms = transferMs(this.#config, source.size);
-    return this.#run({ url: this.url, operation, key }, call, ms, async (signal) => {
+    // A small write shows no progress, and has a short deadline.
+    const workMs = source.size > copyBytes ? storeWorkMs(source.size) : Infinity;
+    const transfer = { context: { url: this.url, operation, key }, workMs };
+    return this.#transfer(transfer, call, ms, async (signal, onProgress) => {
       const [temporary, handle] = await this.#createTemporary();
       try {
         try {
-          await copyTo(handle, source, signal);
+          await copyTo(handle, source, signal, onProgress);
           await handle.sync();
+          onProgress();
         } finally {
           await handle.close();
         }
@@ -345,7 +372,12 @@ async function statOf(
   return { size: found.size, nlink: found.nlink, isFile: found.isFile() };
 }
 
-async function copyTo(handle: FileHandle, source: ByteSource, signal: AbortSignal): Promise<void> {
+async function copyTo(
+  handle: FileHandle,
+  source: ByteSource,
+  signal: AbortSignal,
+  onProgress?: () => void,
+): Promise<void> {
   const buffer = new Uint8Array(Math.min(copyBytes, source.size));
   for (let offset = 0; offset < source.size; offset += copyBytes) {
     signal.throwIfAborted();
@@ -354,14 +386,26 @@ async function copyTo(handle: FileHandle, source: ByteSource, signal: AbortSigna
     for (let written = 0; written < bytes.length;) {
       const answer = await handle.write(bytes, written, bytes.length - written, offset + written);
       written += answer.bytesWritten;
+      onProgress?.();
     }
   }
 }
 
-async function readFully(handle: FileHandle, offset: number, length: number): Promise<Uint8Array> {
+async function readFully(
+  handle: FileHandle,
+  offset: number,
+  length: number,
+  onProgress?: () => void,
+): Promise<Uint8Array> {
   const bytes = new Uint8Array(length);
   for (let got = 0; got < length;) {
-    const { bytesRead } = await handle.read(bytes, got, length - got, offset + got);
+    const { bytesRead } = await handle.read(
+      bytes,
+      got,
+      Math.min(copyBytes, length - got),
+      offset + got,
+    );
+    onProgress?.();
     // Another program has truncated the object. The caller's digest check finds out.
     if (bytesRead === 0) return bytes.subarray(0, got);
     got += bytesRead;

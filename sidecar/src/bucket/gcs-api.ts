@@ -41,6 +41,7 @@ export class GcsApi {
     body: Uint8Array,
     ifAbsent: boolean,
     signal: AbortSignal,
+    onProgress?: () => void,
   ): Promise<void> {
     const url = this.#uploadUrl("multipart", key, ifAbsent);
     const boundary = randomUUID();
@@ -55,7 +56,14 @@ export class GcsApi {
       `--${boundary}\r\ncontent-type: application/octet-stream\r\n\r\n`;
     const parts = [Buffer.from(head), body, Buffer.from(`\r\n--${boundary}--\r\n`)];
     const headers = { "content-type": `multipart/related; boundary=${boundary}` };
-    const created = await this.#json({ method: "POST", url, headers, body: parts, signal });
+    const created = await this.#json({
+      method: "POST",
+      url,
+      headers,
+      body: parts,
+      signal,
+      onProgress,
+    });
     if (at(created, "name") !== key) throw new UnexpectedResponse("doesn't name the object");
   }
 
@@ -83,10 +91,11 @@ export class GcsApi {
     offset: number,
     size: number,
     signal: AbortSignal,
+    onProgress: () => void,
   ): Promise<number> {
     const headers = { "content-range": `bytes ${offset}-${offset + chunk.length - 1}/${size}` };
     return this.#sessionAnswer(
-      { method: "PUT", url: session, headers, body: [chunk], signal },
+      { method: "PUT", url: session, headers, body: [chunk], signal, onProgress },
       size,
     );
   }

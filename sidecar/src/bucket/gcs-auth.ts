@@ -1,8 +1,8 @@
 import { IdentityPoolClient, JWT, UserRefreshClient, type AuthClient } from "google-auth-library";
 import type { Clock } from "../base/clock.ts";
-import { gcsCredentialsOf, type GcsCredentials } from "./credential-files.ts";
-import type { CredentialFiles, CredentialsDirectory } from "./credentials-directory.ts";
-import { renewingCredentials } from "./renewing-credentials.ts";
+import type { GcsCredentials } from "./credential-files.ts";
+import { FileCredentials } from "./file-credentials.ts";
+import { RenewingCredentials } from "./renewing-credentials.ts";
 
 export interface GcsAuth {
   /** e.g. `https://storage.googleapis.com`, without a slash at its end. */
@@ -16,8 +16,8 @@ export interface GcsAuthOptions {
   readonly endpoint: string | undefined;
   /** Send credentials to a custom endpoint. Emulators, and so the SDK, need none. */
   readonly authenticateCustomEndpoint: boolean;
-  /** Replaces the credentials that the SDK finds. */
-  readonly directory: CredentialsDirectory | undefined;
+  /** From files, or those that the SDK finds. */
+  readonly credentials: FileCredentials<GcsCredentials> | RenewingCredentials;
   readonly clock: Clock;
 }
 
@@ -27,17 +27,17 @@ export interface GcsAuthOptions {
  * several forms (docs/decisions). Only GCS buckets load the SDK.
  */
 export async function openGcsAuth(settings: GcsAuthOptions): Promise<GcsAuth> {
-  const { endpoint, authenticateCustomEndpoint, directory, clock } = settings;
+  const { endpoint, authenticateCustomEndpoint, credentials, clock } = settings;
   const { Storage } = await import("@google-cloud/storage");
   const options = endpoint === undefined ? {} : { apiEndpoint: endpoint };
   const { apiEndpoint, customEndpoint } = new Storage(options);
   const headersOf =
-    directory === undefined
-      ? renewingCredentials(clock, () => {
+    credentials instanceof FileCredentials
+      ? clientOf(credentials, clock)
+      : credentials.from(() => {
           const { authClient } = new Storage(options);
           return () => authClient.getRequestHeaders(apiEndpoint);
-        })
-      : clientOf(directory, clock);
+        });
   const anonymous = customEndpoint && !authenticateCustomEndpoint;
   return {
     endpoint: apiEndpoint.replace(/\/+$/, ""),
@@ -53,17 +53,16 @@ export async function openGcsAuth(settings: GcsAuthOptions): Promise<GcsAuth> {
 const SCOPE = "https://www.googleapis.com/auth/devstorage.read_write";
 
 /** Creates a new client when the credentials change. The SDK caches and renews its token. */
-function clientOf(directory: CredentialsDirectory, clock: Clock): () => Promise<Headers> {
-  let made: { readonly of: CredentialFiles; readonly headers: () => Promise<Headers> } | undefined;
+function clientOf(files: FileCredentials<GcsCredentials>, clock: Clock): () => Promise<Headers> {
+  let made: { readonly of: GcsCredentials; readonly headers: () => Promise<Headers> } | undefined;
   return async () => {
-    const files = await directory.current();
-    if (made?.of !== files) {
-      const credentials = gcsCredentialsOf(directory, files);
-      const headers = renewingCredentials(clock, () => {
+    const credentials = await files.get();
+    if (made?.of !== credentials) {
+      const headers = new RenewingCredentials(clock).from(() => {
         const client = authClientOf(credentials);
         return () => client.getRequestHeaders();
       });
-      made = { of: files, headers };
+      made = { of: credentials, headers };
     }
     return await made.headers();
   };
@@ -82,7 +81,7 @@ function authClientOf(credentials: GcsCredentials): AuthClient {
     } = credentials;
     return new UserRefreshClient({ clientId, clientSecret, refreshToken });
   }
-  const client = new IdentityPoolClient(credentials);
+  const client = new IdentityPoolClient({ ...credentials });
   client.scopes = [SCOPE];
   return client;
 }

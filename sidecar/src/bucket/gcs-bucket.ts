@@ -11,11 +11,13 @@ import type {
 } from "./bucket.ts";
 import { readPart } from "./byte-source.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
+import { SLICE_BYTES } from "../base/sliced-body.ts";
 import { download } from "./download.ts";
 import { bucketClosed, bucketError, bucketTimeout, type ErrorContext } from "./bucket-errors.ts";
 import { GcsFailure, type GcsApi } from "./gcs-api.ts";
 import { checkKeyPrefix, fullKey } from "./keys.ts";
 import { checkGet, listLimit } from "./limits.ts";
+import { ProgressWatch } from "./progress-watch.ts";
 import { retryCall, type RetryDeps } from "./retrying-bucket.ts";
 import { Semaphore } from "../base/concurrency/semaphore.ts";
 import { failureOf, isUploadLost, storeError } from "./store-errors.ts";
@@ -48,6 +50,7 @@ export class GcsBucket implements Bucket {
   readonly #deps: GcsBucketDeps;
   readonly #api: GcsApi;
   readonly #chunks: Semaphore;
+  readonly #watch: ProgressWatch;
   readonly #cleanups = new Set<Promise<void>>();
   #closed = false;
 
@@ -56,6 +59,7 @@ export class GcsBucket implements Bucket {
     this.#config = config;
     this.#deps = deps;
     this.#api = api;
+    this.#watch = new ProgressWatch(deps.clock);
     this.#chunks = new Semaphore(config.parallelParts);
   }
 
@@ -68,7 +72,12 @@ export class GcsBucket implements Bucket {
     const context: ErrorContext = { url: this.url, operation: "putIfAbsent", key };
     return this.#run(context, call, transferMs(this.#config, body.length), async (signal) => {
       try {
-        await this.#api.insert(full, body, true, signal);
+        const insert = (inner: AbortSignal, onProgress?: () => void): Promise<void> =>
+          this.#api.insert(full, body, true, inner, onProgress);
+        // A small entry has no progress to show, and `hedged` repeats it sooner.
+        await (body.length > SLICE_BYTES
+          ? this.#watch.run({ context, signal }, insert)
+          : insert(signal));
         return "created";
       } catch (error) {
         if (statusOf(error) === 412) return "exists";
@@ -85,7 +94,9 @@ export class GcsBucket implements Bucket {
         return this.#putInChunks(context, full, source, signal);
       return this.#chunks.use(signal, async () => {
         const { bytes, free } = await readPart(source, 0, source.size);
-        await this.#api.insert(full, bytes, false, signal);
+        await this.#watch.run({ context, signal }, (inner, onProgress) =>
+          this.#api.insert(full, bytes, false, inner, onProgress),
+        );
         free();
       });
     });
@@ -99,7 +110,7 @@ export class GcsBucket implements Bucket {
     const header =
       range === undefined ? undefined : `bytes=${range.offset}-${range.offset + range.length - 1}`;
     let beyondEnd = false;
-    const components = { clock: this.#deps.clock, transfer: this.#config };
+    const components = { clock: this.#deps.clock, transfer: this.#config, watch: this.#watch };
     const got = await download(components, context, call, async (signal) => {
       const answer = await this.#mapped(context, signal, async () => {
         try {
@@ -213,8 +224,10 @@ export class GcsBucket implements Bucket {
     source: ByteSource,
     signal: AbortSignal,
   ): Promise<void> {
-    const session = await this.#run(context, { signal }, this.#config.callMs, (inner) =>
-      this.#api.startUpload(full, source.size, inner),
+    const session = await this.#run(context, { signal }, this.#config.callMs, (limited) =>
+      this.#watch.run({ context, part: "start", signal: limited }, (inner) =>
+        this.#api.startUpload(full, source.size, inner),
+      ),
     );
     try {
       for (let offset = 0; offset < source.size;) {
@@ -253,16 +266,25 @@ export class GcsBucket implements Bucket {
     const attemptMs = transferMs(this.#config, chunk.length);
     const limits = { signal, attemptMs, totalMs: attemptMs + chunkTriesMs, isFinal: isUploadLost };
     return retryCall(info, limits, this.#deps, (ms, attempt) =>
-      this.#run(context, { signal, deadlineMs: ms }, ms, async (inner) => {
-        // The store may have the chunk although the response was lost.
-        const has =
-          attempt > 1 ? await this.#api.uploadedBytes(session, source.size, inner) : offset;
-        if (has > offset) return has;
-        const end = await this.#api.sendChunk(session, chunk, offset, source.size, inner);
-        // Otherwise a request may still be reading the bytes.
-        if (attempt === 1 && end === offset + length) free();
-        return end;
-      }),
+      this.#run(context, { signal, deadlineMs: ms }, ms, (limited) =>
+        this.#watch.run({ context, part: offset, signal: limited }, async (inner, onProgress) => {
+          // The store may have the chunk although the response was lost.
+          const has =
+            attempt > 1 ? await this.#api.uploadedBytes(session, source.size, inner) : offset;
+          if (has > offset) return has;
+          const end = await this.#api.sendChunk(
+            session,
+            chunk,
+            offset,
+            source.size,
+            inner,
+            onProgress,
+          );
+          // Otherwise a request may still be reading the bytes.
+          if (attempt === 1 && end === offset + length) free();
+          return end;
+        }),
+      ),
     );
   }
 

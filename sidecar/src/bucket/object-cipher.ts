@@ -9,13 +9,14 @@ import {
   type DecipherGCM,
   type KeyObject,
 } from "node:crypto";
+import { MetaMasterError } from "../base/errors.ts";
 import { freeMemory } from "../base/free-memory.ts";
 import type { ByteSource } from "./bucket.ts";
 import { readExactly } from "./byte-source.ts";
 
 // The format of an encrypted object: a header, then the content in chunks, each with its own tag.
 //
-//   "MMC1" | id of the key (8 bytes) | salt (24 bytes) | chunk 0 | chunk 1 | ...
+//   "MMC1" | id of the key (8 bytes) | its checksum (4) | salt (20) | chunk 0 | chunk 1 | ...
 //
 // Each object has a key of its own, derived from the salt and the object's name. So a copy under
 // another name can't be decrypted, and the number of the chunk is a safe nonce. The last chunk has
@@ -23,12 +24,13 @@ import { readExactly } from "./byte-source.ts";
 
 const MAGIC = Buffer.from("MMC1");
 const KEY_ID_BYTES = 8;
-const SALT_BYTES = 24;
+const CHECKSUM_BYTES = 4;
+const SALT_BYTES = 20;
 const TAG_BYTES = 16;
 const CHUNK_BYTES = 256 * 1024;
 const PIECE_BYTES = 32 * 1024;
 const SEALED_CHUNK_BYTES = CHUNK_BYTES + TAG_BYTES;
-export const HEADER_BYTES = MAGIC.length + KEY_ID_BYTES + SALT_BYTES;
+export const HEADER_BYTES = MAGIC.length + KEY_ID_BYTES + CHECKSUM_BYTES + SALT_BYTES;
 const ALGORITHM = "aes-256-gcm";
 const TAG = { authTagLength: TAG_BYTES };
 
@@ -50,10 +52,20 @@ export function openedSize(size: number): number {
   return Math.max(0, size - HEADER_BYTES - TAG_BYTES * chunks);
 }
 
-/** The id of the key in a header; undefined: the object is not encrypted. */
+/**
+ * The id of the key in a header. Undefined: the object is not encrypted, or the id is damaged,
+ * which must not look like a missing key.
+ */
 export function keyIdOf(header: Uint8Array): Uint8Array | undefined {
-  const isHeader = header.length >= HEADER_BYTES && MAGIC.equals(header.subarray(0, MAGIC.length));
-  return isHeader ? header.subarray(MAGIC.length, MAGIC.length + KEY_ID_BYTES) : undefined;
+  if (header.length < HEADER_BYTES) return undefined;
+  const id = header.subarray(MAGIC.length, MAGIC.length + KEY_ID_BYTES);
+  return headerStart(id).equals(header.subarray(0, HEADER_BYTES - SALT_BYTES)) ? id : undefined;
+}
+
+/** The header without the salt. */
+function headerStart(id: Uint8Array): Buffer {
+  const checksum = createHash("sha256").update(id).digest().subarray(0, CHECKSUM_BYTES);
+  return Buffer.concat([MAGIC, id, checksum]);
 }
 
 /** A part of the object, in bytes. */
@@ -66,17 +78,20 @@ interface Range {
 export class ObjectCipher {
   readonly header: Uint8Array;
   readonly #key: KeyObject;
+  /** Of the chunks that were encrypted, by number. */
+  readonly #tags = new Map<number, string>();
 
   private constructor(header: Uint8Array, { secret }: EncryptionKey, name: string) {
     this.header = header;
-    const salt = header.subarray(MAGIC.length + KEY_ID_BYTES, HEADER_BYTES);
+    const salt = header.subarray(HEADER_BYTES - SALT_BYTES, HEADER_BYTES);
     const info = createHash("sha256").update(`metamaster ${name}`).digest();
     this.#key = createSecretKey(new Uint8Array(hkdfSync("sha256", secret, salt, info, 32)));
   }
 
   /** For a new object. Two ciphers of the same object have different keys. */
   static create(key: EncryptionKey, name: string): ObjectCipher {
-    return new ObjectCipher(Buffer.concat([MAGIC, key.id, randomBytes(SALT_BYTES)]), key, name);
+    const header = Buffer.concat([headerStart(key.id), randomBytes(SALT_BYTES)]);
+    return new ObjectCipher(header, key, name);
   }
 
   static of(header: Uint8Array, key: EncryptionKey, name: string): ObjectCipher {
@@ -85,7 +100,8 @@ export class ObjectCipher {
 
   /**
    * A range of the object with the content of `source`. The same content gives the same bytes each
-   * time, so that a part can be sent again. `sealed`: where to put them.
+   * time, so that a part can be sent again. `sealed`: where to put them. Throws `SourceChanged`
+   * (invalid) if a chunk has other content than before.
    */
   async seal(
     { offset, length }: Range,
@@ -110,9 +126,24 @@ export class ObjectCipher {
       const cipher = this.#cipher(index, from + content.length >= size);
       transform(cipher, content, (piece, at) => add(piece, start + at));
       cipher.final();
-      add(cipher.getAuthTag(), start + content.length);
+      add(this.#checkedTag(index, cipher.getAuthTag()), start + content.length);
     }
     return sealed;
+  }
+
+  /** Two contents under one nonce would reveal both, so the second one must never be sent. */
+  #checkedTag(index: number, tag: Buffer): Buffer {
+    const text = tag.toString("latin1");
+    if ((this.#tags.get(index) ?? text) !== text) {
+      throw new MetaMasterError(
+        "SourceChanged",
+        "invalid",
+        `The source of an upload changed near offset ${index * CHUNK_BYTES}.`,
+        { hint: "MetaMaster retries with the file as it is now." },
+      );
+    }
+    this.#tags.set(index, text);
+    return tag;
   }
 
   /** The content of a whole object. Undefined: it was changed, or written under another name. */

@@ -3,9 +3,17 @@ import type { Clock } from "../base/clock.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "./bucket.ts";
-import { CaFile, withCaOf } from "./ca-file.ts";
-import { CredentialsDirectory, withCredentialsOf } from "./credentials-directory.ts";
-import { GCS_CREDENTIAL_FILES, S3_CREDENTIAL_FILES, s3CredentialsOf } from "./credential-files.ts";
+import { CaFile } from "./ca-file.ts";
+import { CredentialsDirectory, type CredentialFiles } from "./credentials-directory.ts";
+import {
+  GCS_CREDENTIAL_FILES,
+  gcsCredentialsOf,
+  S3_CREDENTIAL_FILES,
+  s3CredentialsOf,
+} from "./credential-files.ts";
+import { FileCredentials } from "./file-credentials.ts";
+import { withReload, type Reloadable } from "./reload.ts";
+import { RenewingCredentials } from "./renewing-credentials.ts";
 import { isDirectoryBucket, parseBucketUrl, redactedUrl } from "./bucket-url.ts";
 import { EncryptedBucket, type EncryptedBucketDeps } from "./encrypted-bucket.ts";
 import { EncryptionKeys } from "./encryption-keys.ts";
@@ -50,6 +58,8 @@ export interface OpenDeps {
   readonly onRetry: RetryDeps["onRetry"];
   /** An object is not encrypted, or was changed. */
   readonly onRejected: EncryptedBucketDeps["onRejected"];
+  /** Called with each source whose files can become unusable later: credentials, CA, keys. */
+  readonly onFiles?: (files: { readonly warning: string | undefined }) => void;
 }
 
 const temporaryMaxAgeMs = 3_600_000;
@@ -64,7 +74,8 @@ const parts = { partBytes: 8 << 20, parallelParts: 4 };
 export async function openBucket(config: BucketConfig, deps: OpenDeps): Promise<Bucket> {
   const { encryptionKeysDirectory: directory } = config;
   if (directory === undefined) return await openStores(config, deps);
-  const keys = await EncryptionKeys.open(directory);
+  const keys = await EncryptionKeys.open(directory, deps.clock);
+  deps.onFiles?.(keys);
   return new EncryptedBucket(await openStores(config, deps), { ...deps, keys });
 }
 
@@ -101,8 +112,8 @@ async function openS3(config: BucketConfig, url: URL, deps: OpenDeps): Promise<B
     import("./s3-bucket.ts"),
     import("./s3-folders.ts"),
   ]);
-  const directory = directoryOf(config, S3_CREDENTIAL_FILES, deps.clock);
-  const ca = await caOf(config, deps.clock);
+  const credentials = credentialsOf(config, S3_CREDENTIAL_FILES, s3CredentialsOf, deps);
+  const ca = await caOf(config, deps);
   const sdk = await openS3Sdk({
     bucket,
     region:
@@ -113,15 +124,11 @@ async function openS3(config: BucketConfig, url: URL, deps: OpenDeps): Promise<B
     ca,
     maxSockets: config.maxSockets ?? MAX_SOCKETS,
     connectMs: 10_000,
-    clock: deps.clock,
-    credentials:
-      directory === undefined
-        ? undefined
-        : async () => s3CredentialsOf(directory, await directory.current()),
+    credentials: credentials instanceof FileCredentials ? () => credentials.get() : credentials,
   });
   const api = isDirectoryBucket(bucket) ? withFolders(sdk) : sdk;
   const settings = { url: `s3://${bucket}/${prefix}`, prefix, ...transferDefaults, ...parts };
-  return guarded(new S3Bucket(settings, deps, api), ca, directory);
+  return guarded(new S3Bucket(settings, deps, api), ca, credentials);
 }
 
 async function openGcs(config: BucketConfig, url: URL, deps: OpenDeps): Promise<Bucket> {
@@ -133,30 +140,38 @@ async function openGcs(config: BucketConfig, url: URL, deps: OpenDeps): Promise<
     import("./gcs-bucket.ts"),
     import("../base/http-transport.ts"),
   ]);
-  const directory = directoryOf(config, GCS_CREDENTIAL_FILES, deps.clock);
+  const credentials = credentialsOf(config, GCS_CREDENTIAL_FILES, gcsCredentialsOf, deps);
   const { authenticateCustomEndpoint = false } = config;
   const auth = await openGcsAuth({
     endpoint,
     authenticateCustomEndpoint,
-    directory,
+    credentials,
     clock: deps.clock,
   });
-  const ca = await caOf(config, deps.clock);
+  const ca = await caOf(config, deps);
   const transport = new HttpTransport({
     ca: ca?.pem,
     maxSockets: config.maxSockets ?? MAX_SOCKETS,
   });
   ca?.attach((pem) => transport.trust(pem));
   const settings = { url: `gs://${bucket}/${prefix}`, prefix, ...transferDefaults, ...parts };
-  return guarded(new GcsBucket(settings, deps, new GcsApi(bucket, auth, transport)), ca, directory);
+  return guarded(
+    new GcsBucket(settings, deps, new GcsApi(bucket, auth, transport)),
+    ca,
+    credentials,
+  );
 }
 
-function directoryOf(
+function credentialsOf<T>(
   { credentialsDirectory: path }: BucketConfig,
   names: readonly string[],
-  clock: Clock,
-): CredentialsDirectory | undefined {
-  return path === undefined ? undefined : new CredentialsDirectory(path, names, clock);
+  parse: (directory: CredentialsDirectory, files: CredentialFiles) => T,
+  { clock, onFiles }: OpenDeps,
+): FileCredentials<T> | RenewingCredentials {
+  if (path === undefined) return new RenewingCredentials(clock);
+  const credentials = new FileCredentials(new CredentialsDirectory(path, names), parse, clock);
+  onFiles?.(credentials);
+  return credentials;
 }
 
 function storePlace(config: BucketConfig, url: URL): { bucket: string; prefix: string } {
@@ -190,15 +205,13 @@ function checkedEndpoint({ endpoint }: BucketConfig): string | undefined {
   return endpoint.replace(/\/+$/, "");
 }
 
-async function caOf({ caFile }: BucketConfig, clock: Clock): Promise<CaFile | undefined> {
-  return caFile === undefined ? undefined : await CaFile.open(caFile, clock);
+async function caOf({ caFile }: BucketConfig, deps: OpenDeps): Promise<CaFile | undefined> {
+  if (caFile === undefined) return undefined;
+  const ca = await CaFile.open(caFile, deps.clock);
+  deps.onFiles?.(ca);
+  return ca;
 }
 
-function guarded(
-  bucket: Bucket,
-  ca: CaFile | undefined,
-  directory: CredentialsDirectory | undefined,
-): Bucket {
-  const trusting = ca === undefined ? bucket : withCaOf(ca, bucket);
-  return directory === undefined ? trusting : withCredentialsOf(directory, trusting);
+function guarded(bucket: Bucket, ca: CaFile | undefined, credentials: Reloadable<unknown>): Bucket {
+  return withReload(credentials, ca === undefined ? bucket : withReload(ca, bucket));
 }

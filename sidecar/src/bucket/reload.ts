@@ -1,49 +1,45 @@
-import { open } from "node:fs/promises";
-import { hasCode, type MetaMasterError } from "../base/errors.ts";
+import { MetaMasterError } from "../base/errors.ts";
 import type { Bucket } from "./bucket.ts";
 import { WrappedBucket } from "./wrapped-bucket.ts";
 
-/** Files that a store's calls need, and that may change at any time: the credentials, the CA. */
+/** With the version in use, a newer one, and the last one that the store has accepted. */
+const ATTEMPTS = 3;
+
+/** What a store's calls need, and what may change at any time: the credentials, the CA. */
 export interface Reloadable<T> {
-  /** The error of a call that was rejected because of the files. */
-  readonly code: string;
-  /** The version of the content before a call. */
-  readonly current: () => T | Promise<T>;
-  /** Reloads the files. Returns whether they differ from that version. */
-  readonly changedSince: (version: T) => Promise<boolean>;
-  /** Adds the path of the files to the error. */
-  readonly explain: (error: MetaMasterError) => MetaMasterError;
+  /** The errors of a call that may have been rejected because of it. */
+  readonly codes: readonly string[];
+  /** The version that the next call uses. */
+  current(): T | Promise<T>;
+  /** A call with this version has succeeded. */
+  accepted?(version: T): void;
+  /** A call with this version was rejected. Returns whether there is another one to try. */
+  rejected(version: T): Promise<boolean>;
+  /** Adds to the error where the version comes from. */
+  explain?(error: MetaMasterError): MetaMasterError;
 }
 
-/** Repeats a call once if it was rejected because of the files and they have changed. */
-export function withReload<T>(
-  { code, current, changedSince, explain }: Reloadable<T>,
-  bucket: Bucket,
-): Bucket {
+/** Repeats a call that was rejected if there is another version. */
+export function withReload<T>(source: Reloadable<T>, bucket: Bucket): Bucket {
   return new WrappedBucket(bucket, async (_info, call, work) => {
-    const before = await current();
-    try {
-      return await work(call);
-    } catch (error) {
-      if (!hasCode(error, code)) throw error;
-      if (!(await changedSince(before))) throw explain(error);
-    }
-    try {
-      return await work(call);
-    } catch (error) {
-      throw hasCode(error, code) ? explain(error) : error;
+    for (let attempt = 1; ; attempt++) {
+      const version = await source.current();
+      try {
+        const result = await work(call);
+        source.accepted?.(version);
+        return result;
+      } catch (error) {
+        if (!(error instanceof MetaMasterError) || !source.codes.includes(error.code)) throw error;
+        const hasOther = attempt < ATTEMPTS && (await source.rejected(version));
+        if (!hasOther) throw source.explain?.(error) ?? error;
+      }
     }
   });
 }
 
-/** Throws if the file is larger than `bytesMax`. */
-export async function readSmallFile(path: string, bytesMax: number): Promise<string> {
-  const file = await open(path, "r");
-  try {
-    const { bytesRead, buffer } = await file.read(Buffer.alloc(bytesMax + 1), 0, bytesMax + 1);
-    if (bytesRead > bytesMax) throw new Error(`it has more than ${bytesMax} bytes`);
-    return buffer.toString("utf8", 0, bytesRead);
-  } finally {
-    await file.close();
-  }
-}
+/** Malformed credentials can get status 400. */
+export const CREDENTIAL_ERRORS = [
+  "BucketAccessDenied",
+  "BucketCredentialsExpired",
+  "BucketRequestInvalid",
+];

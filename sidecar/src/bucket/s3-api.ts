@@ -13,6 +13,8 @@ export interface S3Api {
     readonly sha256?: string | undefined;
     readonly ifAbsent: boolean;
     readonly signal: AbortSignal;
+    /** Called while a large body is sent. */
+    readonly onProgress?: (() => void) | undefined;
   }): Promise<void>;
   /**
    * `range` is the header, e.g. `bytes=0-9`. `ranged` is false if the store ignored it; otherwise
@@ -46,6 +48,7 @@ export interface S3Api {
     part: number,
     body: Uint8Array,
     signal: AbortSignal,
+    onProgress?: () => void,
   ): Promise<string>;
   /** `etags` in the order of the parts, from part 1. */
   completeUpload(upload: S3Upload, etags: readonly string[], signal: AbortSignal): Promise<void>;

@@ -12,15 +12,17 @@ import type {
 } from "./bucket.ts";
 import { readPart, type Part } from "./byte-source.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
+import { SLICE_BYTES } from "../base/sliced-body.ts";
 import { download } from "./download.ts";
 import { bucketClosed, bucketError, bucketTimeout, type ErrorContext } from "./bucket-errors.ts";
 import { checkKeyPrefix, fullKey } from "./keys.ts";
 import { checkGet, listLimit } from "./limits.ts";
+import { ProgressWatch, type Transfer } from "./progress-watch.ts";
 import { retryCall, type RetryDeps } from "./retrying-bucket.ts";
 import type { S3Api, S3Upload } from "./s3-api.ts";
 import { Semaphore } from "../base/concurrency/semaphore.ts";
 import { failureOf, isUploadLost, storeError, type StoreFailure } from "./store-errors.ts";
-import { transferMs, type TransferConfig } from "./transfer.ts";
+import { storeWorkMs, transferMs, type TransferConfig } from "./transfer.ts";
 
 export interface S3BucketConfig extends TransferConfig {
   /** `s3://bucket/prefix` */
@@ -44,8 +46,7 @@ export interface S3BucketDeps {
 const partsMax = 9_000;
 const partTriesMs = 60_000;
 const abortUploadMs = 10_000;
-/** Some stores copy all parts when an upload ends. */
-const completion: TransferConfig = { callMs: 60_000, minBytesPerSecond: 16 << 20 };
+const COMPLETION_MS = 60_000;
 
 /** Implements the rules of S3 on top of S3Api, without knowing the SDK. */
 export class S3Bucket implements Bucket {
@@ -54,6 +55,7 @@ export class S3Bucket implements Bucket {
   readonly #deps: S3BucketDeps;
   readonly #api: S3Api;
   readonly #parts: Semaphore;
+  readonly #watch: ProgressWatch;
   /** Aborts of unfinished uploads. They continue after their put has failed. */
   readonly #cleanups = new Set<Promise<void>>();
   /**
@@ -68,6 +70,7 @@ export class S3Bucket implements Bucket {
     this.#config = config;
     this.#deps = deps;
     this.#api = api;
+    this.#watch = new ProgressWatch(deps.clock);
     this.#parts = new Semaphore(config.parallelParts);
   }
 
@@ -81,12 +84,29 @@ export class S3Bucket implements Bucket {
     return this.#run(context, call, transferMs(this.#config, body.length), async (signal) => {
       try {
         const { sha256 } = call;
-        await this.#request(context, () =>
-          this.#api.putObject({ key: full, body, sha256, ifAbsent: true, signal }),
-        );
+        const put = (inner: AbortSignal, onProgress?: () => void): Promise<void> =>
+          this.#api.putObject({
+            key: full,
+            body,
+            sha256,
+            ifAbsent: true,
+            signal: inner,
+            onProgress,
+          });
+        // A small entry has no progress to show, and `hedged` repeats it sooner.
+        if (body.length > SLICE_BYTES) await this.#transfer({ context, signal }, put);
+        else await this.#request(context, () => put(signal));
         return "created";
       } catch (error) {
         if (statusOf(error) === 412) return "exists";
+        // Some stores close the connection while a large body is still sent, and their 412 is lost.
+        const isBroken = hasCode(error, "BucketUnavailable") && statusOf(error) === undefined;
+        if (
+          isBroken &&
+          body.length > SLICE_BYTES &&
+          (await this.head(key, { signal })) !== undefined
+        )
+          return "exists";
         throw error;
       }
     });
@@ -100,8 +120,8 @@ export class S3Bucket implements Bucket {
         return this.#putInParts(context, full, source, signal);
       return this.#parts.use(signal, async () => {
         const { bytes: body, free } = await readPart(source, 0, source.size);
-        await this.#request(context, () =>
-          this.#api.putObject({ key: full, body, ifAbsent: false, signal }),
+        await this.#transfer({ context, signal }, (inner, onProgress) =>
+          this.#api.putObject({ key: full, body, ifAbsent: false, signal: inner, onProgress }),
         );
         free();
       });
@@ -117,7 +137,7 @@ export class S3Bucket implements Bucket {
       range === undefined ? undefined : `bytes=${range.offset}-${range.offset + range.length - 1}`;
     let beyondEnd = false;
     const got = await download(
-      { clock: this.#deps.clock, transfer: this.#config },
+      { clock: this.#deps.clock, transfer: this.#config, watch: this.#watch },
       context,
       call,
       async (signal) => {
@@ -153,10 +173,10 @@ export class S3Bucket implements Bucket {
       try {
         return await this.#request(context, () => this.#api.headObject(full, signal));
       } catch (error) {
-        if (statusOf(error) !== 404) throw error;
+        if (statusOf(error) !== 404 && statusOf(error) !== 400) throw error;
       }
-      // The response to a HEAD has no body, so a missing key looks like a missing bucket. A GET
-      // shows the difference.
+      // The response to a HEAD has no body, so a missing key looks like a missing bucket, and an
+      // expired token like an invalid request. A GET shows the difference.
       return this.#sizeByGet(context, full, signal);
     });
   }
@@ -216,6 +236,16 @@ export class S3Bucket implements Bucket {
     return withDeadline({ clock: this.#deps.clock, signal: call.signal, ms, timeoutError }, work);
   }
 
+  /** A request of an upload. */
+  #transfer<T>(
+    transfer: Transfer,
+    send: (signal: AbortSignal, onProgress: () => void) => Promise<T>,
+  ): Promise<T> {
+    return this.#watch.run(transfer, (signal, onProgress) =>
+      this.#request(transfer.context, () => send(signal, onProgress)),
+    );
+  }
+
   /** Converts the errors of the client into MetaMasterErrors. */
   async #request<T>(context: ErrorContext, send: () => Promise<T>): Promise<T> {
     try {
@@ -268,14 +298,19 @@ export class S3Bucket implements Bucket {
     signal: AbortSignal,
   ): Promise<void> {
     const { callMs } = this.#config;
-    const id = await this.#run(context, { signal }, callMs, (inner) =>
-      this.#request(context, () => this.#api.createUpload(full, inner)),
+    const id = await this.#run(context, { signal }, callMs, (limited) =>
+      this.#transfer({ context, part: "start", signal: limited }, (inner) =>
+        this.#api.createUpload(full, inner),
+      ),
     );
     const upload: S3Upload = { key: full, id };
     try {
       const etags = await this.#sendParts(context, upload, source, signal);
-      await this.#run(context, { signal }, transferMs(completion, source.size), (inner) =>
-        this.#request(context, () => this.#api.completeUpload(upload, etags, inner)),
+      const workMs = storeWorkMs(source.size);
+      await this.#run(context, { signal }, COMPLETION_MS + workMs, (limited) =>
+        this.#transfer({ context, part: "end", signal: limited, workMs }, (inner) =>
+          this.#api.completeUpload(upload, etags, inner),
+        ),
       );
     } catch (error) {
       this.#abandon(context, upload);
@@ -333,8 +368,10 @@ export class S3Bucket implements Bucket {
     const attemptMs = transferMs(this.#config, body.length);
     const limits = { signal, attemptMs, totalMs: attemptMs + partTriesMs, isFinal: isUploadLost };
     return retryCall(info, limits, this.#deps, async (ms, attempt) => {
-      const etag = await this.#run(context, { signal, deadlineMs: ms }, ms, (inner) =>
-        this.#request(context, () => this.#api.uploadPart(upload, number, body, inner)),
+      const etag = await this.#run(context, { signal, deadlineMs: ms }, ms, (limited) =>
+        this.#transfer({ context, part: number, signal: limited }, (inner, onProgress) =>
+          this.#api.uploadPart(upload, number, body, inner, onProgress),
+        ),
       );
       // An earlier attempt may still be reading the bytes.
       if (attempt === 1) free();

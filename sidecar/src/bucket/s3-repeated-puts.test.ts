@@ -3,8 +3,8 @@ import type { IncomingHttpHeaders } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { http } from "../base/node-http.ts";
-import { SystemClock } from "../base/system-clock.ts";
 import type { S3Api } from "./s3-api.ts";
+import { SystemClock } from "../base/system-clock.ts";
 import { openS3Sdk } from "./s3-sdk.ts";
 
 interface Received {
@@ -58,7 +58,6 @@ beforeEach(async () => {
     ca: undefined,
     maxSockets: 4,
     connectMs: 5000,
-    clock: new SystemClock(),
     credentials: async () => {
       if (!hasCredentials) throw new Error("no credentials");
       return { accessKeyId, secretAccessKey: "secret" };

@@ -1,7 +1,6 @@
 import type { AddressInfo, Socket } from "node:net";
 import { afterEach, expect, test } from "@jest/globals";
 import { http } from "../base/node-http.ts";
-import { SystemClock } from "../base/system-clock.ts";
 import { openS3Sdk } from "./s3-sdk.ts";
 
 const signal = new AbortController().signal;
@@ -27,7 +26,6 @@ test("a connection is not used again after the store has refused a put", async (
     ca: undefined,
     maxSockets: 1,
     connectMs: 5000,
-    clock: new SystemClock(),
     credentials: async () => ({ accessKeyId: "id", secretAccessKey: "secret" }),
   });
   try {

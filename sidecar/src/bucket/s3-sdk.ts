@@ -1,14 +1,14 @@
 import { Agent as HttpsAgent } from "node:https";
 import { Readable } from "node:stream";
 import type { ListObjectsV2CommandOutput, S3Client } from "@aws-sdk/client-s3";
-import type { Clock } from "../base/clock.ts";
 import { connectionOptions } from "../base/http-transport.ts";
 import { http } from "../base/node-http.ts";
+import { SLICE_BYTES, slicedBody } from "../base/sliced-body.ts";
 import type { ListedObject } from "./bucket.ts";
 import { isDirectoryBucket } from "./bucket-url.ts";
 import type { CaFile } from "./ca-file.ts";
 import type { S3Credentials } from "./credential-files.ts";
-import { renewingCredentials } from "./renewing-credentials.ts";
+import { RenewingCredentials } from "./renewing-credentials.ts";
 import type { S3Api, S3Upload } from "./s3-api.ts";
 import { RepeatedPuts } from "./s3-repeated-puts.ts";
 import { isHttpRequest, setPayloadHash } from "./s3-request.ts";
@@ -26,10 +26,12 @@ export interface S3SdkOptions {
   readonly ca: CaFile | undefined;
   readonly maxSockets: number;
   readonly connectMs: number;
-  readonly clock: Clock;
-  /** Called before every request. Undefined: the SDK's default chain. */
-  readonly credentials: (() => Promise<S3Credentials>) | undefined;
+  /** A function that is called before every request, or the SDK's default chain. */
+  readonly credentials: (() => Promise<S3Credentials>) | RenewingCredentials;
 }
+
+/** Twice a listing of 1,000 keys of the largest length. */
+const DOCUMENT_BYTES_MAX = 4 << 20;
 
 const silent = (): void => undefined;
 /** Without a logger the SDK writes to the console. Our errors contain the same information. */
@@ -41,7 +43,7 @@ type Sdk = typeof import("@aws-sdk/client-s3");
 export async function openS3Sdk(settings: S3SdkOptions): Promise<S3Api> {
   const sdk = await import("@aws-sdk/client-s3");
   const { defaultProvider } = await import("@aws-sdk/credential-provider-node");
-  const { region, endpoint, ca, maxSockets, credentials, clock } = settings;
+  const { region, endpoint, ca, maxSockets, credentials } = settings;
   const agent = connectionOptions(maxSockets);
   const httpsAgent = new HttpsAgent(agent);
   // For new connections. Node does not reuse a connection that was made with another CA.
@@ -51,11 +53,14 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<S3Api> {
   const client = new sdk.S3Client({
     ...(region === undefined ? {} : { region }),
     ...(endpoint === undefined ? {} : { endpoint }),
-    // The SDK asks for expired credentials before every request, and ours are cached.
-    ...(credentials === undefined
-      ? {}
-      : { credentials: async () => ({ ...(await credentials()), expiration: new Date(0) }) }),
-    credentialDefaultProvider: (input) => renewingCredentials(clock, () => defaultProvider(input)),
+    ...(credentials instanceof RenewingCredentials
+      ? {
+          // Otherwise the SDK reads the shared credentials file only once in a process.
+          credentialDefaultProvider: (input: object) =>
+            credentials.from(() => defaultProvider({ ...input, ignoreCache: true })),
+        }
+      : // The SDK asks for expired credentials before every request, and ours are cached.
+        { credentials: async () => ({ ...(await credentials()), expiration: new Date(0) }) }),
     forcePathStyle: settings.forcePathStyle,
     // Some stores reject the checksums that the SDK would add.
     requestChecksumCalculation: "WHEN_REQUIRED",
@@ -76,6 +81,7 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<S3Api> {
     },
   });
   client.middlewareStack.add(hashPayload(undefined), { step: "build" });
+  limitDocuments(client);
   endRefusedConnections(client);
   confirmPuts(client);
   return new S3SdkApi(sdk, client, settings.bucket);
@@ -88,6 +94,43 @@ function hashPayload(sha256: string | undefined) {
       if (isHttpRequest(step.request)) setPayloadHash(step.request, sha256);
       return next(step);
     };
+}
+
+/** After the request is signed, and before the response is read. */
+const LAST_STEP = { step: "deserialize", priority: "low" } as const;
+
+/** A step of the SDK. Given a stream from the start, the SDK would not sign the body. */
+function inSlices(body: Uint8Array, onProgress: () => void) {
+  return <Step extends { readonly request: unknown }, Result>(next: (step: Step) => Result) =>
+    (step: Step): Result => {
+      if (!isHttpRequest(step.request)) return next(step);
+      return next({ ...step, request: { ...step.request, body: slicedBody([body], onProgress) } });
+    };
+}
+
+/** The SDK reads every response but an object into memory, however long it is. */
+function limitDocuments(client: S3Client): void {
+  client.middlewareStack.add(
+    (next, { commandName }) =>
+      async (args) => {
+        const result = await next(args);
+        const { response } = result;
+        if (!isHttpResponse(response)) return result;
+        if (commandName === "GetObjectCommand" && response.statusCode < 300) return result;
+        const body = Readable.from(limited(response.body), { objectMode: false });
+        return { ...result, response: { ...response, body } };
+      },
+    LAST_STEP,
+  );
+}
+
+async function* limited(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  let size = 0;
+  for await (const chunk of body) {
+    size += chunk.length;
+    if (size > DOCUMENT_BYTES_MAX) throw new Error(`The response has more than ${size} bytes.`);
+    yield chunk;
+  }
 }
 
 /**
@@ -111,8 +154,7 @@ function endRefusedConnections(client: S3Client): void {
       }
       return result;
     },
-    // Before the response is read.
-    { step: "deserialize", priority: "low" },
+    LAST_STEP,
   );
 }
 
@@ -126,7 +168,7 @@ function confirmPuts(client: S3Client): void {
       await confirmPut(response);
       return { ...result, response: { ...response, body: Readable.from([]) } };
     },
-    { step: "deserialize", priority: "low" },
+    LAST_STEP,
   );
 }
 
@@ -134,10 +176,11 @@ function objectsOf(listing: ListObjectsV2CommandOutput): ListedObject[] {
   const { Contents: contents = [], IsTruncated: more, Name: bucket } = listing;
   // To the SDK, any other document is an empty listing.
   if (more === undefined && bucket === undefined) throw new UnexpectedResponse("is not a listing");
-  return contents.map(({ Key = "", Size = 0, LastModified: modified }) => ({
+  return contents.map(({ Key = "", Size = 0, LastModified: modified, StorageClass: tier }) => ({
     key: Key,
     size: Size,
     modifiedMs: modified?.getTime() ?? Number.NaN,
+    ...(tier === "GLACIER" || tier === "DEEP_ARCHIVE" ? { isArchived: true as const } : {}),
   }));
 }
 
@@ -161,8 +204,10 @@ class S3SdkApi implements S3Api {
     sha256,
     ifAbsent,
     signal,
+    onProgress,
   }: Parameters<S3Api["putObject"]>[0]): Promise<void> {
-    const repeated = ifAbsent ? this.#repeated : undefined;
+    const isSliced = onProgress !== undefined && body.length > SLICE_BYTES;
+    const repeated = ifAbsent && !isSliced ? this.#repeated : undefined;
     if ((await repeated?.put({ key, body, sha256, signal })) === true) return;
     const command = new this.#sdk.PutObjectCommand({
       Bucket: this.#bucket,
@@ -175,6 +220,7 @@ class S3SdkApi implements S3Api {
     // With a low priority, this comes after the client's own step.
     if (sha256 !== undefined)
       command.middlewareStack.add(hashPayload(sha256), { step: "build", priority: "low" });
+    if (isSliced) command.middlewareStack.add(inSlices(body, onProgress), LAST_STEP);
     repeated?.learn(command, key);
     await this.#client.send(command, { abortSignal: signal });
   }
@@ -264,6 +310,7 @@ class S3SdkApi implements S3Api {
     part: number,
     body: Uint8Array,
     signal: AbortSignal,
+    onProgress?: () => void,
   ): Promise<string> {
     const command = new this.#sdk.UploadPartCommand({
       Bucket: this.#bucket,
@@ -273,6 +320,8 @@ class S3SdkApi implements S3Api {
       Body: body,
       ContentLength: body.length,
     });
+    if (onProgress !== undefined)
+      command.middlewareStack.add(inSlices(body, onProgress), LAST_STEP);
     const { ETag: etag } = await this.#client.send(command, { abortSignal: signal });
     if (etag === undefined) throw new TypeError("The response has no etag.");
     return etag;

@@ -61,7 +61,7 @@ describe("storeError", () => {
   test.each([
     [404, "XAdminUserNotFound", "BucketAccessDenied", "credentials"],
     [403, "RequestTimeTooSkewed", "BucketUnavailable", "clock"],
-    [400, "ExpiredToken", "BucketUnavailable", "retries"],
+    [400, "ExpiredToken", "BucketCredentialsExpired", "expired"],
     [400, "RequestTimeout", "BucketUnavailable", "retries"],
     [501, "NotImplemented", "BucketRequestInvalid", "lacks a feature"],
     [400, "AuthorizationHeaderMalformed", "BucketRequestInvalid", "region"],

@@ -78,9 +78,6 @@ const permissions: Readonly<Record<"s3" | "gs", Readonly<Record<Operation, strin
 const transientCodes = new Set([
   "RequestTimeout",
   "RequestTimeTooSkewed",
-  "ExpiredToken",
-  "ExpiredTokenException",
-  "TokenRefreshRequired",
   "SlowDown",
   "Throttling",
   "ThrottlingException",
@@ -93,6 +90,8 @@ const transientCodes = new Set([
   "InternalError",
   "ServiceUnavailable",
 ]);
+
+const expiredCodes = new Set(["ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired"]);
 
 const credentialCodes = new Set([
   "CredentialsProviderError",
@@ -129,7 +128,11 @@ export function storeError(failure: StoreFailure, context: ErrorContext): MetaMa
   });
 }
 
-type Classification = readonly [code: string, kind: "transient" | "invalid", hint: string];
+type Classification = readonly [
+  code: string,
+  kind: "transient" | "invalid" | "corrupt",
+  hint: string,
+];
 
 function withoutAnswer(code: string, message: string): Classification {
   // The client refused to send the request.
@@ -189,6 +192,12 @@ function withoutAnswer(code: string, message: string): Classification {
   ];
 }
 
+const archived: Classification = [
+  "ObjectArchived",
+  "corrupt",
+  "A lifecycle rule has archived the object: remove that rule. A running primary stores the data again. Without one, restore the object from the archive.",
+];
+
 function withAnswer(
   status: number,
   code: string,
@@ -200,6 +209,13 @@ function withAnswer(
       "BucketFull",
       "transient",
       "Give the store more space, or raise its quota. MetaMaster retries.",
+    ];
+  }
+  if (expiredCodes.has(code)) {
+    return [
+      "BucketCredentialsExpired",
+      "transient",
+      "The credentials have expired. Renew them where they come from; MetaMaster reads them again and retries.",
     ];
   }
   const isUserUnknown = unknownUser.test(code);
@@ -236,7 +252,8 @@ function withAnswer(
       `${retried} If this persists, check the health of the store and its rate limits.`,
     ];
   }
-  if (status === 401 || status === 403 || isUserUnknown) {
+  if (code === "InvalidObjectState") return archived;
+  if (status === 401 || status === 403 || isUserUnknown || code === "InvalidToken") {
     const scheme = context.url.startsWith("gs:") ? "gs" : "s3";
     return [
       "BucketAccessDenied",

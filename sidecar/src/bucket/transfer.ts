@@ -14,3 +14,8 @@ const dayMs = 86_400_000;
 export function transferMs({ callMs, minBytesPerSecond }: TransferConfig, bytes: number): number {
   return Math.min(dayMs, callMs + (bytes / minBytesPerSecond) * 1000);
 }
+
+/** Milliseconds that a store may need to join the parts of an object, or to sync it. */
+export function storeWorkMs(bytes: number): number {
+  return (bytes / (16 << 20)) * 1000;
+}

@@ -22,6 +22,7 @@ export function statusText(status: Fields): string {
     ...verificationRows(status["verification"]),
   ];
   if (typeof status["lastError"] === "string") rows.push(["error", status["lastError"]]);
+  if (typeof status["warning"] === "string") rows.push(["warning", status["warning"]]);
   rows.push(...haltRows(status["halt"]));
   return rows.map(([name, value]) => `${name.padEnd(10)} ${value}`).join("\n");
 }
@@ -72,20 +73,17 @@ export function verificationRows(verification: unknown): [string, string][] {
   if (!isPlainObject(verification)) return [];
   const { completed, damaged, repaired, lastLoss } = verification;
   const rows: [string, string][] = [
-    ["tables", completed === undefined ? "not verified yet" : `verified ${word(completed)}`],
+    ["files", completed === undefined ? "not verified yet" : `verified ${word(completed)}`],
   ];
-  if (Number(repaired) > 0) rows.push(["", `${word(repaired)} damaged tables were repaired`]);
+  if (Number(repaired) > 0) rows.push(["", `${word(repaired)} damaged files were repaired`]);
   if (Array.isArray(damaged) && damaged.length > 0)
-    rows.push([
-      "DAMAGED",
-      `${damaged.slice(0, 5).map(word).join(", ")} (${damaged.length} tables)`,
-    ]);
+    rows.push(["DAMAGED", `${damaged.slice(0, 5).map(word).join(", ")} (${damaged.length} files)`]);
   if (isPlainObject(lastLoss)) rows.push(["LOST", lossText(lastLoss)]);
   return rows;
 }
 
 function lossText({ noticed, objects, isRepaired, slots }: Fields): string {
-  const text = `the bucket had lost ${word(objects)} objects at ${word(noticed)}, ${isRepaired === true ? "repaired" : "being repaired"}`;
+  const text = `the bucket had lost or damaged ${word(objects)} objects at ${word(noticed)}, ${isRepaired === true ? "repaired" : "being repaired"}`;
   return isPlainObject(slots)
     ? `${text}; no point in time in slots ${word(slots["from"])} to ${word(slots["through"])} can be restored`
     : text;

@@ -150,6 +150,9 @@ function bucketIssues({ bucket, dataDirectory }: Config, base: string): PlainIss
   const data = resolve(base, dataDirectory);
   const issues = urlIssues(["bucket", "url"], bucket.url, data);
   if (issues.length > 0) return issues;
+  const fault = bucket.originalUrl === undefined ? undefined : bucketUrlFault(bucket.originalUrl);
+  if (fault !== undefined)
+    return [{ path: ["bucket", "originalUrl"], message: `can't be used: ${fault}` }];
   if (isFolder(bucket.url) && bucket.credentialsDirectory !== undefined) {
     const message = "a file:// bucket takes no credentials; leave it out";
     return [{ path: ["bucket", "credentialsDirectory"], message }];

@@ -73,6 +73,11 @@ const bucket = z.strictObject({
   encryptionKeysDirectory: path(
     "Directory with keys that encrypt all objects. [Only for new clusters](storage.md#encryption).",
   ).optional(),
+  originalUrl: advanced(
+    bucketUrl(
+      "URL at which an encrypted cluster was created, if you have [moved its objects](storage.md#moving-an-encrypted-bucket).",
+    ).optional(),
+  ),
   log: logStore.optional(),
 });
 
@@ -108,7 +113,7 @@ const election = z.strictObject({
     ["Log", "Lease"],
   ).prefault("Log"),
   lease: duration(
-    "A standby takes over after this time without a sign of life; the same on all members.",
+    "A standby takes over after this time without a sign of life, or after the primary's if that is longer.",
     { min: SECOND, max: leaseMsMax },
   ).prefault("15s"),
   podUid: advanced(

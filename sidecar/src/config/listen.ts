@@ -2,6 +2,9 @@ import type { Server } from "node:net";
 import { MetaMasterError } from "../base/errors.ts";
 import { EVERYWHERE, formatAddress, type Address } from "./address.ts";
 
+/** When the kernel's queue of new connections is full, a client tries again only after a second. */
+const BACKLOG = 4096;
+
 export interface ListenTexts {
   /** What to do if another process uses the address. */
   readonly inUse: string;
@@ -28,7 +31,7 @@ export async function listen(
       reject(new MetaMasterError(isInUse ? "AddressInUse" : code, "invalid", message, more));
     };
     server.once("error", fail);
-    server.listen(host === EVERYWHERE ? { port } : { host, port }, () => {
+    server.listen({ ...(host === EVERYWHERE ? {} : { host }), port, backlog: BACKLOG }, () => {
       server.off("error", fail);
       resolve();
     });

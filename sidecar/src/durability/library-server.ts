@@ -2,11 +2,14 @@ import { once } from "node:events";
 import { chmod, rm } from "node:fs/promises";
 import { createServer, type Server, type Socket } from "node:net";
 import { CANCELLED, Scope } from "../base/concurrency/scope.ts";
+import { ConnectionLimit } from "../base/serving/connection-limit.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 
 /** The longest path that the library sends. */
 const QUESTION_LENGTH_MAX = 8192;
+/** It sends a question with one system call. */
+const READS_MAX = 8;
 
 /** The byte that is sent. */
 const ANSWERS = { Continue: "1", ExitWithSuccess: "0" } as const;
@@ -15,6 +18,8 @@ export type Answer = keyof typeof ANSWERS;
 
 export interface LibraryServerDeps {
   readonly logger: Logger;
+  /** Beyond this number a connection is closed. Its process then asks again. Default: 512. */
+  readonly connectionsMax?: number;
   /**
    * Resolves when the process may continue or must exit. `signal` aborts when it has ended. If this
    * rejects, the process asks again.
@@ -30,6 +35,8 @@ export class LibraryServer {
   readonly #socket: string;
   readonly #deps: LibraryServerDeps;
   readonly #ended = new AbortController();
+  /** Connections whose question is complete. */
+  readonly #asking = new WeakSet<Socket>();
   #server: Server | undefined;
 
   /** `socket`: the path of the Unix socket. */
@@ -43,6 +50,8 @@ export class LibraryServer {
     // A previous run may have left it behind.
     await rm(this.#socket, { force: true });
     const server = createServer((socket) => this.#connected(socket));
+    const isNeeded = (socket: Socket): boolean => this.#asking.has(socket);
+    void new ConnectionLimit(server, { total: this.#deps.connectionsMax ?? 512, isNeeded });
     server.listen(this.#socket);
     try {
       await once(server, "listening");
@@ -78,16 +87,18 @@ export class LibraryServer {
   #connected(socket: Socket): void {
     const scope = new Scope(this.#ended.signal);
     let question = "";
+    let reads = 0;
     socket.setEncoding("utf8");
-    socket.on("error", () => undefined);
     socket.on("close", () => scope.abort(CANCELLED));
     scope.signal.addEventListener("abort", () => socket.destroy(), { once: true });
     socket.on("data", (text: string) => {
       question += text;
-      if (question.length > QUESTION_LENGTH_MAX) socket.destroy();
-      if (!question.endsWith("\0")) return;
+      const isTooLong = question.length > QUESTION_LENGTH_MAX || ++reads > READS_MAX;
+      if (isTooLong || this.#asking.has(socket)) socket.destroy();
+      if (socket.destroyed || !question.endsWith("\0")) return;
+      this.#asking.add(socket);
       this.#deps.answer(question.slice(0, -1), scope.signal).then(
-        (answer) => socket.end(ANSWERS[answer]),
+        (answer) => socket.end(ANSWERS[answer], () => socket.destroy()),
         (error: unknown) => {
           if (!scope.signal.aborted)
             this.#deps.logger.warn(

@@ -26,6 +26,8 @@ const FINISHING_MS_MAX = 500;
 /** A program that hangs would keep its clients waiting: it is killed after so many silent checks. */
 const CHECK_MS = 500;
 const SILENT_CHECKS_MAX = 4;
+/** A client that takes no byte of a durable reply for so long is reset. */
+const UNREAD_MS_MAX = 30_000;
 /** Starts a line that reports a failed connection to the master. */
 const REFUSED = "refused: ";
 
@@ -43,9 +45,11 @@ interface Running {
 export class NativeReplies implements ReplyHolder {
   readonly #program: string;
   readonly #deps: ReplyHolderDeps;
+  readonly #unreadMsMax: number;
   #running: Running | undefined;
 
-  constructor(program: string, deps: ReplyHolderDeps) {
+  constructor(program: string, deps: ReplyHolderDeps, unreadMsMax = UNREAD_MS_MAX) {
+    this.#unreadMsMax = unreadMsMax;
     this.#program = program;
     this.#deps = deps;
   }
@@ -102,8 +106,9 @@ export class NativeReplies implements ReplyHolder {
   /** The program takes over the listening socket. */
   #start(server: Server, addresses: readonly string[]): ChildProcess {
     const { connectionsMax, master } = this.#deps;
+    const numbers = [connectionsMax, this.#unreadMsMax, master.port].map(String);
     try {
-      return spawn(this.#program, [`${connectionsMax}`, `${master.port}`, ...addresses], {
+      return spawn(this.#program, [...numbers, ...addresses], {
         stdio: ["ignore", "ignore", "ignore", descriptorOf(server), "pipe"],
       });
     } finally {

@@ -317,3 +317,24 @@ test("syncs pass while existing databases are uploaded for the first time", asyn
   sync("");
   await until(() => barriers.length === 2);
 });
+
+test("a file in a stranger's directory is never read, and its sync only waits for a barrier", async () => {
+  // Reading CURRENT would fail forever.
+  manifest = new Error("it must not be read");
+  ask("/stranger/MANIFEST-000001");
+  await until(() => barriers.length === 1);
+  expect(warnings).toEqual([]);
+});
+
+test("idle connections are closed before those of syncs that wait", async () => {
+  sync("000004.log");
+  await until(() => barriers.length === 1);
+  let closed = 0;
+  for (let idle = 0; idle < 600; idle++) {
+    const socket = connect(join(directory, "sync.sock")).once("close", () => closed++);
+    sockets.push(socket);
+    await new Promise((resolve) => socket.once("connect", resolve));
+  }
+  await until(() => closed >= 600 - 511);
+  expect(barriers[0]?.signal.aborted).toBe(false);
+});

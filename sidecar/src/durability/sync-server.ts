@@ -1,3 +1,4 @@
+import { realpath } from "node:fs/promises";
 import { isDeepStrictEqual } from "node:util";
 import type { Clock } from "../base/clock.ts";
 import { retry } from "../base/concurrency/retry.ts";
@@ -75,6 +76,7 @@ export class SyncServer {
   #manifestsAtStart: Promise<readonly (ManifestFile | undefined)[]> | undefined;
   /** The reason in the last warning, until the syncs are protected. */
   #warnedOf: string | undefined;
+  #hasWarnedOfRefusal = false;
 
   constructor(socket: string, deps: SyncServerDeps) {
     this.#deps = deps;
@@ -174,6 +176,8 @@ export class SyncServer {
 
   #refused(problem: string): void {
     this.#evidence.refused();
+    if (this.#hasWarnedOfRefusal) return;
+    this.#hasWarnedOfRefusal = true;
     this.#deps.logger.warn(
       {},
       `\`durability: OnSync\` can't protect this statically linked master, because the kernel refuses the seccomp filter: ${problem}. Use Linux 5.19 or later, and a program without file capabilities or a setuid bit. Otherwise use \`durability: OnReply\`.`,
@@ -198,15 +202,27 @@ export class SyncServer {
     const name = path.slice(at + 1);
     const below = path.indexOf(BELOW_DATA);
     const isWal = below < 0 && name.endsWith(".log");
-    const ended =
-      below < 0 ? this.#evidence.began(path.slice(0, at), name) : (): undefined => undefined;
+    const directory = below < 0 ? await this.#knownDirectory(path.slice(0, at)) : "";
+    // Any local user can ask. Opening a file in that user's directory could block a thread forever.
+    if (directory === undefined) return await this.#durable(signal);
+    const ended = below < 0 ? this.#evidence.began(directory, name) : (): undefined => undefined;
     try {
       if (below >= 0) await this.#syncedExtra(path.slice(below + BELOW_DATA.length), signal);
       else if (isWal) await this.#durable(signal);
-      else await this.#syncedManifest(path.slice(0, at), name, signal);
+      else await this.#syncedManifest(directory, name, signal);
     } finally {
       ended();
     }
+  }
+
+  /** In a pod, the master knows the directories by the names in the spec, which may have links. */
+  async #knownDirectory(name: string): Promise<string | undefined> {
+    const { directories } = this.#deps;
+    if (directories.includes(name)) return name;
+    const [asked, ...known] = await Promise.all(
+      [name, ...directories].map((path) => realpath(path).catch(() => path)),
+    );
+    return directories.find((_, index) => known[index] === asked);
   }
 
   /**
@@ -246,7 +262,8 @@ export class SyncServer {
   /** `path`: relative to the data directory. */
   async #syncedExtra(path: string, signal: AbortSignal): Promise<void> {
     const { holdsExtraFile, isStandby, clock } = this.#deps;
-    if (!(await holdsExtraFile(path.split("/").filter((name) => name !== "")))) return;
+    const names = path.split("/").filter((name) => name !== "");
+    if (names.includes("..") || !(await holdsExtraFile(names))) return;
     const untilMs = clock.monotonicMs() + REPLACEMENT_MS;
     await this.#durable(signal, async () => {
       // A standby's files are not replicated, and a barrier would never succeed.

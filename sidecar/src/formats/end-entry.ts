@@ -1,4 +1,5 @@
 import { MetaMasterError } from "../base/errors.ts";
+import { startEmpty } from "../base/only-copy.ts";
 import { DIGEST_BYTES, PREFIX_BYTES, digestsOf, writePrefix } from "./entry-frame.ts";
 import type { Digest } from "./entry.ts";
 
@@ -67,7 +68,7 @@ export function clusterDeleted(where: string): MetaMasterError {
     "invalid",
     `${where}: \`metamaster purge\` is deleting the cluster, so it accepts no more writes.`,
     {
-      hint: "If the purge was interrupted, run `metamaster purge` again. After it, a new cluster can use this prefix; its members need empty data directories.",
+      hint: `If the purge was interrupted, run \`metamaster purge\` again. ${startEmpty("For a new cluster under this prefix")}`,
     },
   );
 }

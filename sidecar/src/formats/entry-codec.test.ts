@@ -8,6 +8,7 @@ import {
   decodeEntryHeader,
   encodeEntry,
 } from "./entry-codec.ts";
+import { encodeOperations } from "./operation-codec.ts";
 import {
   ENTRY_BODY_BYTES_MAX,
   WRITE_BYTES_MAX,
@@ -176,6 +177,13 @@ describe("an entry", () => {
     // Nor one above the limit.
     const large = await withBody("wal", Buffer.alloc(ENTRY_BODY_BYTES_MAX + 1));
     await expect(decode(large)).rejects.toThrow(/a body of 8388609 bytes/);
+  });
+
+  test("with millions of tiny operations is rejected before they fill the memory", async () => {
+    const removal = Buffer.concat(encodeOperations([{ type: "remove", file: "a/b" }]));
+    const bomb = await withBody("wal", Buffer.alloc(removal.length * 1_000_000, removal));
+    expect(bomb.length).toBeLessThan(3000);
+    await expect(decode(bomb)).rejects.toThrow(/more than 65536 operations/);
   });
 
   test("of a newer format is FormatTooNew, but only with a valid digest", async () => {

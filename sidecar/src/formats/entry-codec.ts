@@ -126,7 +126,7 @@ function corrupt(key: string, reason: string, cause?: unknown): MetaMasterError 
     {
       cause,
       details: { key },
-      hint: "If this persists, restore the object from the bucket's versions, or restore an older snapshot into a new prefix.",
+      hint: "If this persists, restore the object from the bucket's versions, or restore an older snapshot into a new prefix. Removing it loses the writes in it: do that only if another program has put it into an empty slot.",
     },
   );
 }

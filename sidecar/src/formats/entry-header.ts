@@ -1,6 +1,6 @@
 import type { MetaMasterError } from "../base/errors.ts";
 import { parseJson } from "./image-json.ts";
-import type { EntryHeader, EntryKind, SequenceRange, WriterId } from "./entry.ts";
+import type { EntryHeader, EntryKind, PrimarySettings, SequenceRange, WriterId } from "./entry.ts";
 
 export const HEADER_BYTES_MAX = 64 * 1024;
 const NAME_BYTES_MAX = 253;
@@ -25,6 +25,7 @@ type Fail = (reason: string) => MetaMasterError;
 export function encodeHeader(header: EntryHeader): Uint8Array {
   const { version, cluster, slot, epoch, kind, previous, writer, wallTimeMs, more, sequences } =
     header;
+  const { settings } = header;
   const ordered = {
     version,
     cluster,
@@ -36,6 +37,11 @@ export function encodeHeader(header: EntryHeader): Uint8Array {
     wallTimeMs,
     more,
     sequences: sequences.map(({ database, first, last }) => ({ database, first, last })),
+    settings: settings && {
+      election: settings.election,
+      leaseMs: settings.leaseMs,
+      durability: settings.durability,
+    },
   };
   return Buffer.from(JSON.stringify(ordered));
 }
@@ -45,6 +51,7 @@ class Fields {
   readonly #fail: Fail;
   readonly #where: string;
 
+  /** A name that ends with `?` may be missing. */
   constructor(value: unknown, names: readonly string[], where: string, fail: Fail) {
     if (typeof value !== "object" || value === null || Array.isArray(value))
       throw fail(`${where} is not an object`);
@@ -52,8 +59,10 @@ class Fields {
     this.#fail = fail;
     this.#where = where;
     for (const name of this.#values.keys())
-      if (!names.includes(name)) throw fail(`${where} has an unknown field`);
-    for (const name of names) if (!this.#values.has(name)) throw fail(`${where} lacks ${name}`);
+      if (!names.includes(name) && !names.includes(`${name}?`))
+        throw fail(`${where} has an unknown field`);
+    for (const name of names)
+      if (!name.endsWith("?") && !this.#values.has(name)) throw fail(`${where} lacks ${name}`);
   }
 
   raw(name: string): unknown {
@@ -96,6 +105,15 @@ function parseWriter(value: unknown, fail: Fail): WriterId {
   };
 }
 
+function parseSettings(value: unknown, fail: Fail): PrimarySettings {
+  const fields = new Fields(value, ["election", "leaseMs", "durability"], "header.settings", fail);
+  return {
+    election: fields.text("election", isName),
+    leaseMs: fields.count("leaseMs"),
+    durability: fields.text("durability", isName),
+  };
+}
+
 const isSequence = (text: string): boolean => DECIMAL.test(text) && BigInt(text) <= UINT64_MAX;
 
 function parseSequences(value: unknown, fail: Fail): SequenceRange[] {
@@ -122,6 +140,7 @@ const FIELDS = [
   "wallTimeMs",
   "more",
   "sequences",
+  "settings?",
 ];
 
 /** Rejects unknown and missing fields, wrong types and values out of range. */
@@ -132,6 +151,7 @@ export function decodeHeader(bytes: Uint8Array, fail: Fail): EntryHeader {
   if (!isKindName(kind)) throw fail("header.kind is not valid");
   const slot = fields.count("slot");
   const more = fields.flag("more");
+  const settings = fields.raw("settings");
   if (more && kind !== "wal" && kind !== "checkpoint")
     throw fail(`an entry of kind ${kind} can't have more to come`);
   return {
@@ -145,5 +165,6 @@ export function decodeHeader(bytes: Uint8Array, fail: Fail): EntryHeader {
     wallTimeMs: fields.count("wallTimeMs"),
     more,
     sequences: parseSequences(fields.raw("sequences"), fail),
+    ...(settings === undefined ? {} : { settings: parseSettings(settings, fail) }),
   };
 }

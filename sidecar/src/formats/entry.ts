@@ -24,6 +24,14 @@ export interface WriterId {
   readonly nonce: string;
 }
 
+/** The settings of a primary that the other members must know (docs/decisions/0027). */
+export interface PrimarySettings {
+  /** `election.type`. */
+  readonly election: string;
+  readonly leaseMs: number;
+  readonly durability: string;
+}
+
 export type EntryKind =
   /** Starts an epoch, in which only `writer` writes. Has no operations and is never deleted. */
   | "claim"
@@ -64,6 +72,8 @@ export interface EntryHeader {
   readonly more: boolean;
   /** The sequence numbers of the WAL records, per database, as decimal strings (uint64). */
   readonly sequences: readonly SequenceRange[];
+  /** In every entry of a member, so that the last one is enough to decide on a takeover. */
+  readonly settings?: PrimarySettings | undefined;
 }
 
 export interface SequenceRange {
@@ -88,6 +98,8 @@ export type Operation =
       readonly owner?: Owner | undefined;
       readonly offset: number;
       readonly bytes: Uint8Array;
+      /** The CRC32C of `bytes`, if they are released before an image gets them. It isn't stored. */
+      readonly crc32c?: number;
     }
   /** Replaces a small file atomically (CURRENT, OPTIONS, IDENTITY, a small extra file). */
   | {

@@ -42,13 +42,14 @@ function fileToJson(path: ImagePath, file: ImageFile): object {
   const { owner } = file;
   const owned = owner === undefined ? {} : { uid: owner.uid, gid: owner.gid };
   if (file.kind === "append") {
-    const { kind, size, firstSlot, base, permissions } = file;
+    const { kind, size, crc32c, firstSlot, base, permissions } = file;
     const access = permissions === undefined ? owned : { permissions, ...owned };
-    if (base === undefined) return { path, kind, size, firstSlot, ...access };
+    if (base === undefined) return { path, kind, size, crc32c, firstSlot, ...access };
     return {
       path,
       kind,
       size,
+      crc32c,
       firstSlot,
       ...access,
       base: base.parts.map(({ key, size: bytes, sha256 }) => ({ key, size: bytes, sha256 })),
@@ -151,6 +152,7 @@ function fileFromJson(raw: Raw, path: string, check: Check, last: number): Image
         ...(raw["permissions"] === undefined ? {} : { permissions: permissions() }),
         ...owned,
         size: count("size"),
+        crc32c: count("crc32c", 0xffff_ffff),
         firstSlot: count("firstSlot", last + 1),
       };
       if (raw["base"] === undefined) return file;

@@ -26,6 +26,8 @@ export type ImageFile =
       readonly permissions?: number | undefined;
       readonly owner?: Owner | undefined;
       readonly size: number;
+      /** Of all `size` bytes. So a disk is compared with the log without reading the log. */
+      readonly crc32c: number;
       readonly firstSlot: number;
       readonly base?: Base;
     }
@@ -51,6 +53,9 @@ export type ImageFile =
 
 /** An immutable file, which is an object of its own in the bucket. */
 export type TableFile = Extract<ImageFile, { kind: "table" }>;
+
+/** A WAL, a MANIFEST, or an extra file that grows. */
+export type AppendFile = Extract<ImageFile, { kind: "append" }>;
 
 export interface ImageState {
   readonly position: Position;

@@ -1,6 +1,7 @@
+import { crc32c } from "./rocksdb/crc32c.ts";
 import { describe, expect, test } from "@jest/globals";
 import type { EntryKind, Operation, ReadEntry, SequenceRange } from "./entry.ts";
-import { Image, objectKeysOf, oldestSlotNeeded } from "./image.ts";
+import { Image, objectKeysOf, oldestSlotNeeded, withChecksum } from "./image.ts";
 import { imageToJson } from "./image-json.ts";
 import { EMPTY_IMAGE, type ImageState } from "./image-state.ts";
 
@@ -93,7 +94,7 @@ describe("an image", () => {
       "db/3.log",
       "db/CURRENT",
     ]);
-    expect(image.files.get("db/3.log")).toEqual({ kind: "append", size: 1, firstSlot: 3 });
+    expect(image.files.get("db/3.log")).toMatchObject({ kind: "append", size: 1, firstSlot: 3 });
     expect(image.files.get("db/CURRENT")).toEqual({
       kind: "small",
       permissions: 0o644,
@@ -258,7 +259,7 @@ describe("a group", () => {
       { slots: [], at: 0, files: 0 },
       { slots: [1, 3, 4], at: 4, files: 1 },
     ]);
-    expect(image.files.get("db/1.log")).toEqual({ kind: "append", size: 3, firstSlot: 1 });
+    expect(image.files.get("db/1.log")).toMatchObject({ kind: "append", size: 3, firstSlot: 1 });
   });
 
   test("never takes effect if a claim comes first", () => {
@@ -268,7 +269,7 @@ describe("a group", () => {
       claim,
       wal(append("db/1.log", 0, 1)),
     ]);
-    expect(image.files.get("db/1.log")).toEqual({ kind: "append", size: 1, firstSlot: 3 });
+    expect(image.files.get("db/1.log")).toMatchObject({ kind: "append", size: 1, firstSlot: 3 });
     expect(image.position.slot).toBe(3);
   });
 
@@ -377,5 +378,24 @@ test("random logs: continuing from the state at any position gives the same imag
     const from = image.position.slot;
     for (const entry of historyOf(lines)) if (entry.header.slot > from) image.push(entry);
     expect(text(image)).toBe(whole);
+  }
+});
+
+test("the checksum of a file is that of its bytes, also if they were released before", () => {
+  const bytes = Buffer.from(Array.from({ length: 70_000 }, (_, index) => index * 7));
+  const parts = [0, 1, 1, 900, 70_000];
+  for (const change of [(operation: Operation) => operation, withChecksum]) {
+    const operations = parts.slice(1).map((end, index) =>
+      change({
+        type: "append",
+        file: "db/1.log",
+        offset: parts[index]!,
+        bytes: bytes.subarray(parts[index], end),
+      }),
+    );
+    const image = new Image(EMPTY_IMAGE);
+    const header = { slot: 0, epoch: 0, kind: "wal", more: false, sequences: [] };
+    image.push({ header, operations, position: { slot: 0, chain: "" } } as unknown as ReadEntry);
+    expect(image.files.get("db/1.log")).toMatchObject({ crc32c: crc32c(bytes) });
   }
 });

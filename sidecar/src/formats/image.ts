@@ -1,3 +1,4 @@
+import { extendCrc, combineCrc } from "./rocksdb/crc32c.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Access, ImagePath, Operation, Position, ReadEntry } from "./entry.ts";
 import type { ImageFile, ImageState, PendingTrim, StoredPart } from "./image-state.ts";
@@ -165,7 +166,12 @@ export class Image {
     const grown = size + bytes.length;
     if (!Number.isSafeInteger(grown)) throw invalid(slot, `${file} becomes too large`);
     const next = known ?? { kind: "append", firstSlot: slot };
-    this.#put(this.#files, file, { ...next, ...accessOf(operation), size: grown });
+    const before = known?.crc32c ?? 0;
+    const crc32c =
+      operation.crc32c === undefined
+        ? extendCrc(before, bytes)
+        : combineCrc(before, operation.crc32c, bytes.length);
+    this.#put(this.#files, file, { ...next, ...accessOf(operation), size: grown, crc32c });
   }
 
   #table(operation: OperationOf<"table">, slot: number): void {
@@ -226,6 +232,12 @@ export class Image {
     if (value === undefined) map.delete(key);
     else map.set(key, value);
   }
+}
+
+/** An image can apply the result after the memory of its bytes was used again. */
+export function withChecksum(operation: Operation): Operation {
+  if (operation.type !== "append") return operation;
+  return { ...operation, crc32c: extendCrc(0, operation.bytes) };
 }
 
 /** What an operation sets. */

@@ -25,6 +25,11 @@ const TAG = {
 const STRING_BYTES_MAX = 0xffff;
 /** In one `trim` operation. */
 export const TRIM_KEYS_MAX = 10_000;
+/**
+ * Operations and trimmed keys of one entry. Each takes far more memory than bytes in the body. The
+ * shipper counts 256 bytes for an operation, so it writes at most half as many.
+ */
+const ITEMS_MAX = 65_536;
 const PERMISSIONS_MAX = 0o7777;
 /** As in chown(2): not given. */
 const NO_PERMISSIONS = 0xffff;
@@ -313,8 +318,11 @@ const ALLOWED: Readonly<Record<EntryKind, ReadonlySet<Operation["type"]>>> = {
 export function decodeOperations(kind: EntryKind, body: Uint8Array, fail: Fail): Operation[] {
   const reader = new Reader(body, fail);
   const operations: Operation[] = [];
+  let items = 0;
   while (!reader.done) {
     const operation = decodeOne(reader);
+    items += operation.type === "trim" ? 1 + operation.keys.length : 1;
+    if (items > ITEMS_MAX) throw reader.fail(`more than ${ITEMS_MAX} operations`);
     if (!ALLOWED[kind].has(operation.type))
       throw reader.fail(`an entry of kind ${kind} with ${operation.type}`);
     operations.push(operation);

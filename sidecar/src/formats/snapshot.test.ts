@@ -22,11 +22,12 @@ const snapshot: Snapshot = {
   position: { slot: 41, chain: digest },
   epoch: 2,
   files: new Map<string, ImageFile>([
-    ["meta/000012.log", { kind: "append", size: 100, firstSlot: 30 }],
+    ["meta/000012.log", { kind: "append", crc32c: 7, size: 100, firstSlot: 30 }],
     [
       "meta/MANIFEST-000004",
       {
         kind: "append",
+        crc32c: 7,
         size: 50,
         firstSlot: 42,
         base: {
@@ -145,6 +146,26 @@ describe("a snapshot", () => {
   });
 });
 
+test.each([
+  ["blanks", " ", 60_000_000],
+  ["objects", "{},", 60_000_000],
+  ["lists", "[],", 900_000],
+  ["nested lists", "[", 900_000],
+  ["numbers", "0,", 900_000],
+])("a small snapshot that expands to many %s is rejected unparsed", async (_what, part, bytes) => {
+  const body = await compression.compress(Buffer.alloc(bytes, part));
+  const head = JSON.stringify({ metamaster: "snapshot", version: 1, encoding: "zstd", bytes });
+  await expect(decode(resealed(head, body))).rejects.toThrow(/bytes would expand to/);
+});
+
+test("a snapshot of many similar files is readable, although it would expand too much", async () => {
+  const files = new Map<string, ImageFile>();
+  for (let number = 0; number < 40_000; number++)
+    files.set(`@extra/${number}`, { kind: "directory", permissions: 0o755 });
+  const decoded = await decode(await encodeSnapshot({ ...snapshot, files }, compression));
+  expect(decoded.files.size).toBe(files.size);
+});
+
 type Change = (raw: Record<string, unknown>) => unknown;
 const file =
   (fields: object): Change =>
@@ -162,15 +183,21 @@ const broken: readonly (readonly [string, Change])[] = [
     "a path with ..",
     (raw) => (raw["files"] = [{ path: "a/../b", kind: "directory", permissions: 0 }]),
   ],
-  ["a negative size", file({ kind: "append", size: -1, firstSlot: 0 })],
-  ["a first slot after the position", file({ kind: "append", size: 1, firstSlot: 43 })],
+  ["a negative size", file({ kind: "append", crc32c: 7, size: -1, firstSlot: 0 })],
+  ["a first slot after the position", file({ kind: "append", crc32c: 7, size: 1, firstSlot: 43 })],
   [
     "a base larger than its file",
-    file({ kind: "append", size: 1, firstSlot: 0, base: { key: "k", size: 2, sha256: digest } }),
+    file({
+      kind: "append",
+      crc32c: 7,
+      size: 1,
+      firstSlot: 0,
+      base: { key: "k", size: 2, sha256: digest },
+    }),
   ],
   [
     "a base without a digest",
-    file({ kind: "append", size: 1, firstSlot: 0, base: { key: "k", size: 1 } }),
+    file({ kind: "append", crc32c: 7, size: 1, firstSlot: 0, base: { key: "k", size: 1 } }),
   ],
   [
     "a table without a key",

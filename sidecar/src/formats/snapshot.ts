@@ -11,6 +11,13 @@ const SNAPSHOT_VERSION = 1;
 export const SNAPSHOT_BYTES_MAX = 256 * 1024 * 1024;
 /** Smaller snapshots stay readable JSON, larger ones are compressed. */
 const PLAIN_BYTES_MAX = 64 * 1024;
+/**
+ * Limits for what a small object can make a reader allocate. The JSON of real snapshots is about
+ * six times as large as the object. One that would exceed a limit is not compressed.
+ */
+const EXPANSION = { bytes: 16, values: 1, freeBytes: 64 * 1024 };
+/** A parsed value takes up to 100 bytes, and `{},` only 3. A table has 7 values. */
+const VALUES_MAX = 8_000_000;
 const HEAD_BYTES_MAX = 1024;
 /** "\n", 64 hex digits, "\n". */
 const TAIL_BYTES = 66;
@@ -30,15 +37,20 @@ export async function encodeSnapshot(
 ): Promise<Uint8Array> {
   const { cluster, wallTimeMs } = snapshot;
   const json = Buffer.from(JSON.stringify({ cluster, wallTimeMs, ...imageToJson(snapshot) }));
-  const encoding = json.length <= PLAIN_BYTES_MAX ? "json" : "zstd";
+  const values = countValues(json);
+  const packed = json.length <= PLAIN_BYTES_MAX ? undefined : await compression.compress(json);
+  const isPacked =
+    packed !== undefined &&
+    json.length <= mostOf("bytes", packed) &&
+    values <= mostOf("values", packed);
+  const [encoding, body] = isPacked ? ["zstd", packed] : ["json", json];
   const head = { metamaster: "snapshot", version: SNAPSHOT_VERSION, encoding, bytes: json.length };
-  const body = encoding === "json" ? json : await compression.compress(json);
   const all = Buffer.concat([Buffer.from(`${JSON.stringify(head)}\n`), body]);
-  if (Math.max(json.length, all.length + TAIL_BYTES) > SNAPSHOT_BYTES_MAX) {
+  if (Math.max(json.length, all.length + TAIL_BYTES) > SNAPSHOT_BYTES_MAX || values > VALUES_MAX) {
     throw new MetaMasterError(
       "SnapshotTooLarge",
       "invalid",
-      `A snapshot of ${snapshot.files.size} files would have ${json.length} bytes, and ${SNAPSHOT_BYTES_MAX} are allowed.`,
+      `A snapshot of ${snapshot.files.size} files would have ${json.length} bytes and ${values} values, and ${SNAPSHOT_BYTES_MAX} and ${VALUES_MAX} are allowed.`,
       { hint: "Replicate fewer files with `extraFiles`." },
     );
   }
@@ -82,9 +94,13 @@ export async function decodeSnapshot(
   const length = check.count(head["bytes"], "bytes", 0, SNAPSHOT_BYTES_MAX);
   const encoding = check.text(head["encoding"], "encoding", /^(json|zstd)$/);
   const body = all.subarray(lineEnd + 1);
+  if (length > mostOf("bytes", body)) throw fail(`${body.length} bytes would expand to ${length}`);
   const json = encoding === "json" ? body : await unpack(body, length, compression, fail);
   if (json.length !== length)
     throw fail(`it has ${json.length} bytes of JSON instead of ${length}`);
+  const values = countValues(json);
+  if (values > Math.min(VALUES_MAX, mostOf("values", body)))
+    throw fail(`${body.length} bytes would expand to ${values} values`);
   const value = parseJson(json, "it", fail);
   const raw = check.object(value, "the snapshot");
   return {
@@ -92,6 +108,20 @@ export async function decodeSnapshot(
     cluster: check.text(raw["cluster"], "cluster", /^[\x21-\x7e]{1,253}$/),
     wallTimeMs: check.count(raw["wallTimeMs"], "wallTimeMs"),
   };
+}
+
+function mostOf(what: "bytes" | "values", body: Uint8Array): number {
+  return EXPANSION[what] * (body.length + EXPANSION.freeBytes);
+}
+
+/** No fewer than the JSON has: each value but the first follows a comma or an opening bracket. */
+function countValues(json: Uint8Array): number {
+  let count = 1;
+  for (let at = 0; at < json.length; at++) {
+    const byte = json[at];
+    if (byte === 0x2c || byte === 0x5b || byte === 0x7b) count++;
+  }
+  return count;
 }
 
 async function unpack(

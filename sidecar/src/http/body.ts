@@ -1,6 +1,5 @@
 import type { IncomingMessage } from "node:http";
 import { MetaMasterError } from "../base/errors.ts";
-import { isPlainObject } from "../config/document.ts";
 import { requestInvalid } from "./problem.ts";
 
 const BODY_BYTES_MAX = 16 * 1024;
@@ -32,9 +31,10 @@ export async function readJson(
   } catch {
     throw requestInvalid("the body must be JSON");
   }
-  if (!isPlainObject(value)) throw requestInvalid("the body must be a JSON object");
+  if (typeof value !== "object" || value === null || Array.isArray(value))
+    throw requestInvalid("the body must be a JSON object");
   refuseUnknown("field", Object.keys(value), keys);
-  return value;
+  return { ...value };
 }
 
 export function refuseUnknown(

@@ -3,6 +3,8 @@ import { createSecureContext } from "node:tls";
 import type { Clock } from "../base/clock.ts";
 import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
+import { LastGood } from "../base/last-good.ts";
+import { checkCertificates } from "../base/pem.ts";
 import { CredentialsDirectory, type CredentialFiles } from "../bucket/credentials-directory.ts";
 
 /** The keys of a Secret of the type `kubernetes.io/tls`, as cert-manager writes it. */
@@ -28,6 +30,7 @@ export interface CertificateFilesDeps {
 export class CertificateFiles {
   readonly #path: string;
   readonly #directory: CredentialsDirectory;
+  readonly #read: LastGood<CredentialFiles>;
   readonly #deps: CertificateFilesDeps;
   #files: CredentialFiles | undefined;
   #identity: TlsIdentity | undefined;
@@ -36,7 +39,10 @@ export class CertificateFiles {
 
   constructor(path: string, deps: CertificateFilesDeps) {
     this.#path = path;
-    this.#directory = new CredentialsDirectory(path, NAMES, deps.clock);
+    this.#directory = new CredentialsDirectory(path, NAMES);
+    const read = (): Promise<CredentialFiles> => this.#directory.read();
+    const what = `The certificate in ${path}`;
+    this.#read = new LastGood({ clock: deps.clock, maxAgeMs: 1000, what, read });
     this.#deps = deps;
   }
 
@@ -65,7 +71,7 @@ export class CertificateFiles {
     const nowMs = this.#deps.clock.wallMs();
     const isValid = nowMs < this.#expiresWallMs;
     try {
-      const files = await this.#directory.current();
+      const files = await this.#read.current();
       if (files !== this.#files) {
         const { identity, fromWallMs, untilWallMs } = this.#parse(files);
         if (isValid && nowMs < fromWallMs) throw new Error("it is not valid yet");
@@ -80,7 +86,7 @@ export class CertificateFiles {
       const remedy = "Correct the files; MetaMaster reloads them when they change.";
       return `The certificate in ${this.#path} can't be used: ${reason}.${effect} ${remedy}`;
     }
-    if (nowMs < this.#expiresWallMs) return undefined;
+    if (nowMs < this.#expiresWallMs) return this.#read.warning;
     return `The certificate in ${this.#path} has expired. Renew it; MetaMaster reloads the files when they change.`;
   }
 
@@ -94,16 +100,9 @@ export class CertificateFiles {
       this.#directory.required(files, name),
     );
     const { validFromDate, validToDate } = new X509Certificate(cert);
-    checkCertificates(ca);
+    checkCertificates(ca, "ca.crt");
     const identity = { cert, key, ca };
     createSecureContext(identity);
     return { identity, fromWallMs: validFromDate.getTime(), untilWallMs: validToDate.getTime() };
   }
-}
-
-/** `createSecureContext` ignores what is no certificate. */
-function checkCertificates(pem: string): void {
-  const found = pem.match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g) ?? [];
-  if (found.length === 0) throw new Error("ca.crt has no PEM certificate");
-  for (const each of found) void new X509Certificate(each);
 }

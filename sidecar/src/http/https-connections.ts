@@ -1,8 +1,9 @@
 import { constants } from "node:crypto";
-import type { RequestListener, ServerOptions } from "node:http";
+import type { ServerOptions } from "node:http";
 import { createServer, type Server } from "node:https";
 import type { Socket } from "node:net";
 import type { SecureContextOptions } from "node:tls";
+import { isDeepStrictEqual } from "node:util";
 import type { Clock } from "../base/clock.ts";
 import { pause } from "../base/concurrency/scope.ts";
 import type { CertificateFiles, TlsIdentity } from "./certificate-files.ts";
@@ -18,41 +19,28 @@ const RELOAD_EVERY_MS = 10_000;
  */
 export class HttpsConnections {
   readonly server: Server;
-  readonly #files: CertificateFiles;
+  readonly #files: Pick<CertificateFiles, "current">;
   #identity = untrusted();
   /** Connections that were accepted with the current certificate and CA. */
   #current = new WeakSet<Socket>();
-  /** Also those whose TLS handshake isn't complete, which the server doesn't close by itself. */
-  readonly #sockets = new Set<Socket>();
 
-  constructor(files: CertificateFiles, options: ServerOptions, serve: RequestListener) {
+  constructor(files: Pick<CertificateFiles, "current">, options: ServerOptions) {
     this.#files = files;
-    this.server = createServer(
-      {
-        ...options,
-        ...this.#context(),
-        handshakeTimeout: HANDSHAKE_MS_MAX,
-        requestCert: true,
-        // The kubelet has no certificate. `checkRequest` refuses other calls without one.
-        rejectUnauthorized: false,
-      },
-      serve,
-    );
-    this.server.on("secureConnection", (socket) => this.#current.add(socket));
-    this.server.on("connection", (socket: Socket) => {
-      this.#sockets.add(socket);
-      socket.once("close", () => this.#sockets.delete(socket));
+    this.server = createServer({
+      ...options,
+      ...this.#context(),
+      handshakeTimeout: HANDSHAKE_MS_MAX,
+      requestCert: true,
+      // The kubelet has no certificate. `checkRequest` refuses other calls without one.
+      rejectUnauthorized: false,
     });
+    this.server.on("secureConnection", (socket) => this.#current.add(socket));
   }
 
   /** Loads the files, and reloads them until `signal` aborts. */
   async start(clock: Clock, signal: AbortSignal): Promise<void> {
     await this.#reload();
     void this.#watch(clock, signal);
-  }
-
-  closeAll(): void {
-    for (const socket of this.#sockets) socket.destroy();
   }
 
   /** The connection should close after its next answer: its client may have lost access. */
@@ -66,7 +54,7 @@ export class HttpsConnections {
 
   async #reload(): Promise<void> {
     const identity = await this.#files.current();
-    if (identity === undefined || identity === this.#identity) return;
+    if (identity === undefined || isDeepStrictEqual(identity, this.#identity)) return;
     this.#identity = identity;
     this.server.setSecureContext(this.#context());
     this.#current = new WeakSet();

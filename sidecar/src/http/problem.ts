@@ -16,7 +16,6 @@ const statusByCode: Readonly<Record<string, number>> = {
   HttpForbidden: 403,
   HttpNotFound: 404,
   HttpRequestInvalid: 400,
-  HttpTooBusy: 503,
   NotHalted: 409,
   ResumeReasonMismatch: 400,
   SwitchoverRefused: 409,

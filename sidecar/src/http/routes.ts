@@ -1,8 +1,8 @@
 import type { IncomingMessage } from "node:http";
 import { hasCode, MetaMasterError } from "../base/errors.ts";
-import type { RoleState } from "../member/roles.ts";
 import { probeTypes } from "../pod/master-probes.ts";
 import { readJson, refuseUnknown } from "./body.ts";
+import { localAddressOf } from "../base/serving/guarded-connections.ts";
 import { requestInvalid } from "./problem.ts";
 import type { Need } from "./request-guard.ts";
 import type { ServedMember } from "./served-member.ts";
@@ -31,11 +31,6 @@ export interface Route {
   readonly needs?: Need;
   /** The kubelet calls it, which has no client certificate. */
   readonly isProbe?: true;
-  /**
-   * A long poll, which has a limit of its own. Beyond the limit a `reject`ed call fails, and an
-   * `answer`ed one returns the current state without waiting.
-   */
-  readonly longPoll?: { readonly beyondLimit: "reject" | "answer" };
   /** Accepted in the query; undefined: any, because probes and scrapers add their own. */
   readonly parameters?: readonly string[];
   readonly handle: (call: RouteCall) => Answer | Promise<Answer>;
@@ -56,23 +51,12 @@ const SWITCHOVER_SECONDS = 300;
 export const routes: Readonly<Record<string, Route>> = {
   "/v1/barrier": { method: "POST", needs: "SameMachine", parameters: TIMEOUT, handle: barrier },
   "/v1/checkpoint": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: checkpoint },
-  "/v1/gate": {
-    method: "GET",
-    isProbe: true,
-    longPoll: { beyondLimit: "answer" },
-    parameters: ["waitSeconds"],
-    handle: gate,
-  },
+  "/v1/gate": { method: "GET", isProbe: true, parameters: ["waitSeconds"], handle: gate },
   "/v1/pre-stop": { method: "GET", isProbe: true, parameters: [], handle: preStop },
   "/v1/probe": { method: "GET", isProbe: true, parameters: ["type"], handle: probe },
   "/v1/resume": { method: "POST", needs: "Token", parameters: [], handle: resume },
-  "/v1/role": {
-    method: "GET",
-    longPoll: { beyondLimit: "reject" },
-    parameters: ["version", "waitSeconds"],
-    handle: role,
-  },
-  "/v1/status": { method: "GET", handle: ({ member }) => json(200, member.status()) },
+  "/v1/role": { method: "GET", parameters: ["version", "waitSeconds"], handle: role },
+  "/v1/status": { method: "GET", handle: async ({ member }) => json(200, await member.status()) },
   "/v1/switchover": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: switchover },
   "/healthz": { method: "GET", isProbe: true, handle: healthz },
   "/livez": { method: "GET", isProbe: true, handle: () => json(200, { status: "ok" }) },
@@ -135,20 +119,20 @@ async function resume({ member, request }: RouteCall): Promise<Answer> {
  * `waitSeconds` with the current one.
  */
 async function role({ member, query, within }: RouteCall): Promise<Answer> {
-  const { board } = member;
   const text = query.get("version");
-  if (text === null) return json(200, roleBody(member, board.state));
+  if (text === null) return json(200, roleBody(member));
   if (!/^\d{1,15}$/.test(text))
     throw requestInvalid("`version` must be the version of an earlier answer");
   const version = Number(text);
   // After a restart the versions start from 1 again.
-  if (version > board.state.version) return json(200, roleBody(member, board.state));
+  if (version > member.board.state.version) return json(200, roleBody(member));
   const seconds = secondsOf(query, "waitSeconds", ROLE_SECONDS);
-  await untilTimeout(within(seconds, (signal) => board.after(version, signal)));
-  return json(200, roleBody(member, board.state));
+  await untilTimeout(within(seconds, (signal) => member.board.after(version, signal)));
+  return json(200, roleBody(member));
 }
 
-function roleBody(member: ServedMember, state: RoleState): object {
+function roleBody(member: ServedMember): object {
+  const { state } = member.board;
   return {
     member: member.name,
     role: state.role,
@@ -166,7 +150,7 @@ function roleBody(member: ServedMember, state: RoleState): object {
  * it asks rarely.
  */
 async function gate({ member, query, within }: RouteCall): Promise<Answer> {
-  const { gate: waited, board } = member;
+  const { gate: waited } = member;
   if (waited === undefined) {
     throw new MetaMasterError(
       "HttpNotFound",
@@ -177,15 +161,16 @@ async function gate({ member, query, within }: RouteCall): Promise<Answer> {
   }
   const seconds = secondsOf(query, "waitSeconds", GATE_SECONDS);
   await untilTimeout(within(seconds, (signal) => waited.opened(signal)));
-  const { role: name, reason } = board.state;
-  return json(waited.isOpen ? 200 : 503, { open: waited.isOpen, role: name, reason });
+  const { role: name, reason } = member.board.state;
+  const open = member.gate?.isOpen === true;
+  return json(open ? 200 : 503, { open, role: name, reason });
 }
 
 /** Answers the kubelet's probes of the master's container, also while the master isn't running. */
 async function probe({ member, request, query, within }: RouteCall): Promise<Answer> {
   const type = probeTypes.find((each) => each === query.get("type"));
   if (type === undefined) throw requestInvalid(`\`type\` must be ${probeTypes.join(", ")}`);
-  const host = (request.socket.localAddress ?? "127.0.0.1").replace(/^::ffff:/, "");
+  const host = (localAddressOf(request) ?? "127.0.0.1").replace(/^::ffff:/, "");
   const health = await within(PROBE_SECONDS, async (signal) =>
     member.probes?.check(type, host, signal),
   );

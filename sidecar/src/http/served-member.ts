@@ -7,11 +7,11 @@ import type { StatusDocument } from "./status-document.ts";
 /** What the HTTP server shows and calls. */
 export interface ServedMember {
   readonly name: string;
-  readonly board: RoleBoard;
+  readonly board: Pick<RoleBoard, "state" | "after">;
   /** The writer of the newest claim that this member has seen. */
   readonly primary: { readonly member: string; readonly epoch: number } | undefined;
   /** Only for a master in a container of its own. */
-  readonly gate: Gate | undefined;
+  readonly gate: Pick<Gate, "isOpen" | "opened"> | undefined;
   /** Only with `gate: HoldProcess`. */
   readonly probes: Pick<MasterProbes, "check"> | undefined;
   /**
@@ -19,10 +19,12 @@ export interface ServedMember {
    * container of its own.
    */
   readonly preStop: ((signal: AbortSignal) => Promise<void>) | undefined;
+  /** Only in another thread than the member's. Updates `board`, `primary` and `gate`. */
+  readonly refresh?: (signal: AbortSignal) => Promise<void>;
   /** Throws `NotPrimary` while the member is starting. */
   started(): Pick<Member, "barrier" | "checkpoint" | "switchover">;
   resume(reason: string): void;
-  status(): StatusDocument;
+  status(): StatusDocument | Promise<StatusDocument>;
   /** In Prometheus' text format. */
   metrics(): Promise<{ readonly contentType: string; readonly text: string }>;
 }

@@ -1,11 +1,8 @@
 import { connect } from "node:net";
 import { networkInterfaces } from "node:os";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
-import type { Position } from "../formats/entry.ts";
-import { Gate } from "../pod/gate.ts";
-import { TestServer, untilAborted } from "./testing/test-server.ts";
+import { TestServer } from "./testing/test-server.ts";
 
-const position: Position = { slot: 7, chain: "c0ffee" };
 let server: TestServer;
 
 beforeEach(async () => {
@@ -78,47 +75,6 @@ describe("rejects", () => {
     for (const host of ["localhost", "LOCALHOST:99", "[::1]:8401", "127.1.2.3"]) {
       expect(await server.raw("/v1/barrier", { headers: { host } })).toMatchObject({ status: 200 });
     }
-  });
-
-  test("more calls than the limit; long polls have their own", async () => {
-    await server.close();
-    await server.open({ callsMax: 1, longPollsMax: 1 });
-    const begun = Promise.withResolvers<void>();
-    const release = new AbortController();
-    server.member.barrierWork = async () => {
-      begun.resolve();
-      await untilAborted(release.signal).catch(() => undefined);
-      return { position, waitedMs: 0 };
-    };
-    const first = server.call("/v1/barrier", { method: "POST" });
-    await begun.promise;
-    expect(await server.call("/v1/barrier", { method: "POST" })).toMatchObject({
-      status: 503,
-      body: { code: "HttpTooBusy" },
-    });
-    expect(await server.call("/v1/role")).toMatchObject({ status: 200 });
-    release.abort();
-    expect(await first).toMatchObject({ status: 200 });
-    expect(await server.call("/v1/barrier", { method: "POST" })).toMatchObject({ status: 200 });
-  });
-
-  test("more long polls than the limit, except for the gate, which answers without waiting", async () => {
-    await server.close();
-    await server.open({ callsMax: 2, longPollsMax: 1 });
-    const gate = new Gate();
-    server.member.gate = gate;
-    const version = `/v1/role?version=${server.member.board.state.version}`;
-    const first = server.call(`${version}&waitSeconds=20`);
-    await new Promise((resolve) => setTimeout(resolve, 50));
-    expect(await server.call(version)).toMatchObject({
-      status: 503,
-      body: { code: "HttpTooBusy" },
-    });
-    expect(await server.call("/v1/gate")).toMatchObject({ status: 503, body: { open: false } });
-    gate.open();
-    expect(await server.call("/v1/gate")).toMatchObject({ status: 200, body: { open: true } });
-    server.member.board.enter("Standby", "test");
-    expect(await first).toMatchObject({ status: 200 });
   });
 
   test("large headers, and other callers do not notice", async () => {

@@ -1,4 +1,4 @@
-import type { IncomingMessage, Server, ServerOptions, ServerResponse } from "node:http";
+import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Clock } from "../base/clock.ts";
 import { Scope } from "../base/concurrency/scope.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
@@ -6,11 +6,11 @@ import type { Logger } from "../base/logger.ts";
 import { http } from "../base/node-http.ts";
 import type { Address } from "../config/address.ts";
 import { listen, type ListenTexts } from "../config/listen.ts";
-import { limitConnections } from "./connection-limit.ts";
+import { guardConnections, SERVER_OPTIONS } from "../base/serving/guarded-connections.ts";
 import { HttpsConnections } from "./https-connections.ts";
 import { toProblem } from "./problem.ts";
 import { checkRequest, isCertified, type Access } from "./request-guard.ts";
-import { checkQuery, json, routes, type Answer, type Route, type RouteCall } from "./routes.ts";
+import { checkQuery, json, routes, type Answer, type RouteCall } from "./routes.ts";
 import type { ServedMember } from "./served-member.ts";
 import type { CertificateFiles } from "./certificate-files.ts";
 
@@ -18,29 +18,14 @@ export interface HttpConfig {
   /** Port 0: a free one. */
   readonly address: Address;
   readonly access: Access;
-  /** Calls at a time, long polls not counted. */
-  readonly callsMax: number;
-  readonly longPollsMax: number;
   /** Serves HTTPS with it; undefined: HTTP. */
-  readonly certificate?: CertificateFiles | undefined;
+  readonly certificate?: Pick<CertificateFiles, "current"> | undefined;
 }
 
-export const httpDefaults: Omit<HttpConfig, "address" | "access"> = {
-  callsMax: 1024,
-  longPollsMax: 256,
-};
-
-const OPTIONS: ServerOptions = {
-  maxHeaderSize: 8 * 1024,
-  headersTimeout: 10_000,
-  requestTimeout: 30_000,
-  // Longer than most clients keep an idle connection, so that the client closes it, not the server.
-  keepAliveTimeout: 75_000,
-  noDelay: true,
-};
-const CONNECTIONS_MAX = { total: 2048, perAddress: 2048 };
-/** Other machines can't use up the connections, whatever they keep open. */
-const REMOTE_CONNECTIONS_MAX = { total: 1024, perAddress: 64 };
+const LOCAL_LIMITS = { total: 2048, servesMaster: true };
+const REMOTE_LIMITS = { total: 512, perAddress: 64, servesMaster: false };
+/** The kubelet disconnects earlier, after the time-out of its probe. */
+const REFRESH_SECONDS = 600;
 /** For the answers to calls that were waiting when the server closed. */
 const CLOSE_MS = 20;
 
@@ -57,20 +42,17 @@ export class MemberHttp {
   readonly #server: Server;
   readonly #https: HttpsConnections | undefined;
   readonly #closing = new AbortController();
-  #calls = 0;
-  #longPolls = 0;
+  readonly #connections: ReturnType<typeof guardConnections>;
 
   constructor(config: HttpConfig, deps: HttpDeps) {
     this.#config = config;
     this.#deps = deps;
     const serve = (request: IncomingMessage, response: ServerResponse): void =>
       void this.#serve(request, response);
-    this.#https = config.certificate && new HttpsConnections(config.certificate, OPTIONS, serve);
-    this.#server = this.#https?.server ?? http.createServer(OPTIONS, serve);
-    limitConnections(
-      this.#server,
-      config.access.from === "Anywhere" ? REMOTE_CONNECTIONS_MAX : CONNECTIONS_MAX,
-    );
+    this.#https = config.certificate && new HttpsConnections(config.certificate, SERVER_OPTIONS);
+    this.#server = this.#https?.server ?? http.createServer(SERVER_OPTIONS);
+    const limits = config.access.from === "Anywhere" ? REMOTE_LIMITS : LOCAL_LIMITS;
+    this.#connections = guardConnections(this.#server, limits, { clock: deps.clock, serve });
   }
 
   /** Resolves with the address it listens on; throws `AddressInUse` or `HttpAddressInvalid`. */
@@ -94,8 +76,7 @@ export class MemberHttp {
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()));
     this.#server.closeIdleConnections();
     await this.#deps.clock.sleep(CLOSE_MS);
-    this.#server.closeAllConnections();
-    this.#https?.closeAll();
+    this.#connections.closeAll();
     await closed;
   }
 
@@ -161,36 +142,10 @@ export class MemberHttp {
     checkRequest(request, route, this.#config.access);
     const query = new URLSearchParams(mark < 0 ? "" : target.slice(mark + 1));
     checkQuery(route, query);
-    return await this.#limited(route, (mayWait) => {
-      const { member } = this.#deps;
-      const within: RouteCall["within"] = (seconds, work) =>
-        this.#within(response, mayWait ? seconds : 0, work);
-      return route.handle({ member, request, query, within });
-    });
-  }
-
-  /** Counts the call; beyond the limit it is refused or, if the route says so, may not wait. */
-  async #limited(
-    { longPoll }: Route,
-    work: (mayWait: boolean) => Answer | Promise<Answer>,
-  ): Promise<Answer> {
-    const { callsMax, longPollsMax } = this.#config;
-    const full = this.#longPolls >= longPollsMax;
-    const mayWait = longPoll === undefined || !full;
-    const isPoll = longPoll !== undefined && (mayWait || longPoll.beyondLimit === "reject");
-    if (isPoll ? full : this.#calls >= callsMax) {
-      throw new MetaMasterError("HttpTooBusy", "transient", "Too many calls are waiting.", {
-        hint: "Share barriers between callers: one covers everything written before it.",
-      });
-    }
-    if (isPoll) this.#longPolls += 1;
-    else this.#calls += 1;
-    try {
-      return await work(mayWait);
-    } finally {
-      if (isPoll) this.#longPolls -= 1;
-      else this.#calls -= 1;
-    }
+    const { member } = this.#deps;
+    const within: RouteCall["within"] = (seconds, work) => this.#within(response, seconds, work);
+    if (member.refresh !== undefined) await within(REFRESH_SECONDS, member.refresh);
+    return await route.handle({ member, request, query, within });
   }
 
   async #within<T>(
@@ -202,6 +157,7 @@ export class MemberHttp {
     const onClose = (): void =>
       scope.abort(new MetaMasterError("DeadlineExceeded", "transient", "the caller disconnected"));
     response.once("close", onClose);
+    if (response.destroyed) onClose();
     scope.abortAfter(this.#deps.clock, seconds * 1000, () => timedOut(seconds));
     try {
       return await work(scope.signal);

@@ -1,8 +1,7 @@
 import type { Position } from "../formats/entry.ts";
 import type { FailoverRecord } from "../member/failover-record.ts";
 import type { MemberStatus } from "../member/member.ts";
-import type { BucketLoss } from "../replica/verify/bucket-repair.ts";
-import type { Verification } from "../replica/verify/bucket-verifier.ts";
+import type { BucketLoss, Verification } from "../replica/verify/bucket-repair.ts";
 import type { ShipStatus } from "../replica/ship/ship-types.ts";
 
 /** What stays the same while the process runs. */
@@ -45,6 +44,8 @@ interface StartedFacts {
   readonly clusterUid: string | undefined;
   /** Why calls to the bucket fail at the moment. */
   readonly bucketError: string | undefined;
+  /** The member works with earlier credentials, keys or an earlier CA, and a restart would fail. */
+  readonly warning: string | undefined;
   readonly verification: Verification | undefined;
   readonly acknowledgedWrites: AcknowledgedWrites | undefined;
 }
@@ -73,14 +74,14 @@ export interface StatusDocument extends Omit<StartedFacts, "verification"> {
   readonly lastError: string | undefined;
   readonly lastFailover: FailoverRecord | undefined;
   readonly failovers: readonly FailoverRecord[];
-  /** The comparison of this disk's tables with the log, which runs in the background. */
+  /** The comparison of this disk's files with the log, which runs in the background. */
   readonly verification:
     | {
         /** When the last complete pass ended, ISO 8601. */
         readonly completed: string | undefined;
         /** Tables that are damaged and not repaired yet. */
         readonly damaged: readonly string[];
-        /** Number of repaired tables since the process started. */
+        /** Number of repaired files since the process started. */
         readonly repaired: number;
         /** Damaged tables in the bucket that this primary could not replace. */
         readonly damagedObjects: readonly string[];
@@ -109,7 +110,7 @@ export interface StatusDocument extends Omit<StartedFacts, "verification"> {
 export function statusDocument(
   status: MemberStatus,
   facts: ProcessFacts,
-  { clusterUid, bucketError, verification, acknowledgedWrites }: StartedFacts,
+  { clusterUid, bucketError, warning, verification, acknowledgedWrites }: StartedFacts,
 ): StatusDocument {
   const { role, primary, failovers } = status;
   return {
@@ -128,6 +129,7 @@ export function statusDocument(
     halt: status.halt,
     lastError: status.lastError ?? status.ship?.lastError,
     bucketError,
+    warning,
     acknowledgedWrites,
     lastFailover: failovers.at(-1),
     failovers,

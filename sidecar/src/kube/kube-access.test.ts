@@ -2,6 +2,7 @@ import { mkdtemp, rename, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { ManualClock } from "../base/testing/test-clock.ts";
 import { inClusterAccess } from "./kube-access.ts";
 
 let folder: string;
@@ -19,11 +20,13 @@ afterEach(async () => {
 
 test("reads the pod's environment and files, and the token again when it changes", async () => {
   await writeFile(join(folder, "namespace"), "db");
-  const access = await inClusterAccess(environment, folder);
+  const clock = new ManualClock();
+  const access = await inClusterAccess(environment, folder, clock);
   expect(access).toMatchObject({ url: "https://10.0.0.1:6443", namespace: "db" });
   expect(await access.token()).toBe("token-1");
   await writeFile(join(folder, "new"), "token-22\n");
   await rename(join(folder, "new"), join(folder, "token"));
+  clock.advance(1000);
   expect(await access.token()).toBe("token-22");
 });
 

@@ -1,5 +1,5 @@
 import { encodeEntry, type EncodedEntry } from "../formats/entry-codec.ts";
-import type { Position, WriterId } from "../formats/entry.ts";
+import type { Position, PrimarySettings, WriterId } from "../formats/entry.ts";
 import type { Claim } from "./log-types.ts";
 import { BucketLogWriter, type LogWriterDeps } from "./log-writer.ts";
 import { putDefaults, putIntoSlot, type PutConfig } from "./slot-put.ts";
@@ -16,6 +16,7 @@ export interface ClaimConfig {
   /** uid. */
   readonly cluster: string;
   readonly writer: WriterId;
+  readonly settings?: PrimarySettings | undefined;
 }
 
 /**
@@ -23,7 +24,7 @@ export interface ClaimConfig {
  * same bytes, and its lease counts from the first time that they were sent.
  */
 export function makeClaim(
-  { cluster, writer }: ClaimConfig,
+  { cluster, writer, settings }: ClaimConfig,
   deps: LogWriterDeps,
   config: PutConfig = putDefaults,
 ): Claim {
@@ -44,6 +45,7 @@ export function makeClaim(
         wallTimeMs: Math.max(0, Math.trunc(clock.wallMs())),
         more: false,
         sequences: [],
+        settings,
       };
       const entry = await encodeEntry({ header, operations: [] }, compression);
       last = { end, epoch, entry, sentMs: clock.monotonicMs() };
@@ -54,7 +56,7 @@ export function makeClaim(
     if (outcome === "taken") return { outcome: "lost" };
     const position = { slot, chain: entry.chain };
     await deletionCheck?.afterClaim(position, sentMs, signal);
-    const start = { cluster, writer, epoch, position, sentMs };
+    const start = { cluster, writer, settings, epoch, position, sentMs };
     return { outcome: "won", writer: new BucketLogWriter(start, deps, config), chain: entry.chain };
   };
 }

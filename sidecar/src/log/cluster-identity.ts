@@ -1,8 +1,10 @@
 import { sha256Hex } from "../base/sha256.ts";
 import type { Clock } from "../base/clock.ts";
-import { MetaMasterError, hasCode } from "../base/errors.ts";
+import { MetaMasterError, hasCode, isKind } from "../base/errors.ts";
+import { startEmpty } from "../base/only-copy.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "../bucket/bucket.ts";
+import { bytesSource } from "../bucket/byte-source.ts";
 import { keyIdOf } from "../bucket/object-cipher.ts";
 import { clusterDeleted, clusterGone } from "../formats/end-entry.ts";
 import {
@@ -14,6 +16,7 @@ import {
   type WriterId,
 } from "../formats/entry.ts";
 import { Check, parseJson } from "../formats/image-json.ts";
+import { canonicalUrl, checkLocation, type ClusterLocation } from "./cluster-location.ts";
 import type { ClusterIdentity, LogReader } from "./log-types.ts";
 import {
   checkLogStore,
@@ -38,6 +41,7 @@ const DELETED_FORMAT = 2;
  */
 const OWN_LOG_FORMAT = 3;
 const CLUSTER_BYTES_MAX = 4096;
+const URL_PATTERN = /^[a-z0-9]+:\/\/[\x21-\x7e]{1,2000}$/;
 
 export interface ClusterDeps {
   readonly bucket: Bucket;
@@ -50,20 +54,26 @@ export interface ClusterDeps {
 export interface ClusterExpectation {
   /** The uid of the cluster that this member's disk belongs to, if any. */
   readonly uid: string | undefined;
+  /** Only with encryption. */
+  readonly location?: ClusterLocation | undefined;
 }
 
 /**
  * Reads the cluster's identity from the bucket, or creates it. Throws `ForeignCluster` (invalid) if
  * the uid is not the expected one, `ClusterMissing` (invalid) if one is expected or the bucket has
- * a log, and there is none, `LogStoreMismatch` (invalid), `ClusterFileCorrupt`, `FormatTooNew`, and
- * the bucket's own errors.
+ * a log, and there is none, `ClusterCopied` and `LogStoreMismatch` (invalid), `ClusterFileCorrupt`,
+ * `FormatTooNew`, and the bucket's own errors.
  */
 export async function openCluster(
   deps: ClusterDeps,
-  { uid }: ClusterExpectation,
+  expected: ClusterExpectation,
   signal: AbortSignal,
 ): Promise<ClusterIdentity> {
-  return (await readCluster(deps.bucket, signal, uid)) ?? (await create(deps, uid, signal));
+  const found =
+    (await readCluster(deps.bucket, signal, expected.uid)) ??
+    (await create(deps, expected, signal));
+  checkLocation(found, expected.location);
+  return found;
 }
 
 function foreign(url: string, found: string, expected: string): MetaMasterError {
@@ -73,7 +83,7 @@ function foreign(url: string, found: string, expected: string): MetaMasterError 
     `${url} belongs to the cluster ${found}, but this member's data belongs to ${expected}.`,
     {
       details: { found, expected },
-      hint: "Check the bucket and the prefix. To let this member join that cluster, move its data directory away first.",
+      hint: `Check the bucket and the prefix. ${startEmpty("To let this member join that cluster")}`,
     },
   );
 }
@@ -127,7 +137,7 @@ export async function readIdentity(
 
 async function create(
   { bucket, clock, random, beforeCreation }: ClusterDeps,
-  expected: string | undefined,
+  { uid: expected, location }: ClusterExpectation,
   signal: AbortSignal,
 ): Promise<ClusterIdentity> {
   if (expected !== undefined) {
@@ -157,6 +167,7 @@ async function create(
     uid,
     createdAt: new Date(clock.wallMs()).toISOString(),
     ...(logUrl === undefined ? {} : { logUrl }),
+    ...(location === undefined ? {} : { url: canonicalUrl(location.url) }),
   };
   // If another member is faster, an unused marker stays. It is harmless.
   if (logUrl !== undefined) await reserveLogStore(bucket, uid, signal);
@@ -202,7 +213,7 @@ function identityLost({ url, logUrl = url }: Bucket, key: string): MetaMasterErr
 }
 
 /**
- * Stores `cluster.json`, or the marker in the log's store, again if the bucket has lost it. Returns
+ * Stores `cluster.json`, or the marker in the log's store, again if it is lost or damaged. Returns
  * its key, or undefined. Only for a primary, with its own claim. A purge deletes all entries before
  * `cluster.json`, so if the claim still exists, the cluster was not purged. If the claim is missing
  * too, this throws `ClusterMissing` (invalid) and stores nothing. Throws `ForeignCluster` (invalid)
@@ -215,7 +226,13 @@ export async function restoreIdentity(
   signal: AbortSignal,
 ): Promise<string | undefined> {
   const { cluster } = reader;
-  const found = await readIdentity(bucket, signal);
+  let isDamaged = false;
+  const found = await readIdentity(bucket, signal).catch((error: unknown) => {
+    // This member has read it before, so it can't need another key.
+    isDamaged = isKind(error, "corrupt") || hasCode(error, "BucketEncryptionKeyMissing");
+    if (!isDamaged) throw error;
+    return undefined;
+  });
   if (found !== undefined) {
     if (isDeleted(found)) return undefined;
     checkUid(bucket, found, cluster.uid);
@@ -232,7 +249,9 @@ export async function restoreIdentity(
     );
   }
   if (cluster.logUrl !== undefined) await putLogOwner(bucket, cluster.uid, signal);
-  await bucket.putIfAbsent(CLUSTER_KEY, encodeCluster(cluster), { signal });
+  const bytes = encodeCluster(cluster);
+  if (isDamaged) await bucket.put(CLUSTER_KEY, bytesSource(bytes), { signal });
+  else await bucket.putIfAbsent(CLUSTER_KEY, bytes, { signal });
   return lost;
 }
 
@@ -258,16 +277,17 @@ export async function checkNotDeleted(
     throw clusterGone(`${CLUSTER_KEY} in ${bucket.url}`);
 }
 
-function digestOf({ formatVersion, uid, createdAt, logUrl }: ClusterIdentity): string {
+function digestOf({ formatVersion, uid, createdAt, logUrl, url }: ClusterIdentity): string {
   const log = logUrl === undefined ? "" : `${logUrl}\n`;
-  return sha256Hex(`${formatVersion}\n${uid}\n${createdAt}\n${log}`);
+  const location = url === undefined ? "" : `url ${url}\n`;
+  return sha256Hex(`${formatVersion}\n${uid}\n${createdAt}\n${log}${location}`);
 }
 
 export function encodeCluster(identity: ClusterIdentity): Uint8Array {
-  const { formatVersion, uid, createdAt, logUrl } = identity;
+  const { formatVersion, uid, createdAt, logUrl, url } = identity;
   const sha256 = digestOf(identity);
   return Buffer.from(
-    `${JSON.stringify({ metamaster: "cluster", formatVersion, uid, createdAt, logUrl, sha256 })}\n`,
+    `${JSON.stringify({ metamaster: "cluster", formatVersion, uid, createdAt, logUrl, url, sha256 })}\n`,
   );
 }
 
@@ -279,7 +299,7 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
       "corrupt",
       `${CLUSTER_KEY} in ${url} is damaged: ${reason}.`,
       {
-        hint: "Restore an earlier version of the object, or use another prefix.",
+        hint: "A running primary stores it again within about 30 s. Otherwise restore an earlier version of the object, or use another prefix.",
       },
     );
   checkEncryption(bytes, url);
@@ -292,7 +312,8 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
     createdAt: check.text(raw["createdAt"], "createdAt", /^[0-9TZ:.+-]{1,40}$/),
     ...(raw["logUrl"] === undefined
       ? {}
-      : { logUrl: check.text(raw["logUrl"], "logUrl", /^[a-z0-9]+:\/\/[\x21-\x7e]{1,2000}$/) }),
+      : { logUrl: check.text(raw["logUrl"], "logUrl", URL_PATTERN) }),
+    ...(raw["url"] === undefined ? {} : { url: check.text(raw["url"], "url", URL_PATTERN) }),
   };
   if (raw["sha256"] !== digestOf(identity)) throw fail("its sha256 doesn't match");
   if (identity.formatVersion === OWN_LOG_FORMAT && identity.logUrl === undefined)

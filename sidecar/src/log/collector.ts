@@ -1,6 +1,6 @@
 import type { Clock } from "../base/clock.ts";
 import { eachParallel } from "../base/concurrency/each-parallel.ts";
-import { MetaMasterError, isKind, messageOf } from "../base/errors.ts";
+import { MetaMasterError, hasCode, isKind, messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
@@ -164,7 +164,8 @@ export class Collector {
 
   /** Reads the snapshots that are new since the last round. */
   async #readNewSnapshots(signal: AbortSignal): Promise<void> {
-    const times = await this.#deps.snapshots.listTimes(signal);
+    const { snapshots, image } = this.#deps;
+    const times = await snapshots.listTimes(signal, image().position.slot);
     this.#storeClock.observe([...times.values()].at(-1) ?? -Infinity);
     for (const slot of this.#summaries.keys()) if (!times.has(slot)) this.#summaries.delete(slot);
     for (const [slot, storedMs] of times)
@@ -186,7 +187,7 @@ export class Collector {
         bases,
       });
     } catch (error) {
-      if (!isKind(error, "corrupt")) throw error;
+      if (!isKind(error, "corrupt") && !hasCode(error, "BucketEncryptionKeyMissing")) throw error;
       logger.error(
         { err: error, slot },
         `The snapshot at slot ${slot} can't be restored and does not count as kept: ${messageOf(error)}`,

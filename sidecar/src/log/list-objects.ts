@@ -1,4 +1,4 @@
-import type { Bucket } from "../bucket/bucket.ts";
+import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
 import { LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX, logKey } from "../formats/entry.ts";
 
@@ -6,25 +6,34 @@ import { LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX, logKey } from "../formats/en
 const PREFIXES = [LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX] as const;
 
 /**
- * All log entries from `fromSlot` on, all snapshots and all tables, with their sizes. One request
- * if they fit one page.
+ * All log entries from `fromSlot` on, all snapshots and all tables, by key. One request if they fit
+ * one page.
  */
 export async function listObjects(
   bucket: Bucket,
   fromSlot: number,
   signal: AbortSignal,
-): Promise<ReadonlyMap<string, number>> {
+): Promise<ReadonlyMap<string, ListedObject>> {
   const from = fromSlot > 0 ? logKey(fromSlot - 1) : LOG_PREFIX;
   const first = await bucket.list("", { startAfter: from, signal });
-  const sizes = new Map(first.objects.map(({ key, size }) => [key, size]));
-  if (!first.more) return sizes;
+  const objects = new Map(first.objects.map((object) => [object.key, object]));
+  if (!first.more) return objects;
   // The rest by prefix, because thousands of other objects may be between them.
   const last = first.objects.at(-1)?.key ?? from;
   for (const prefix of PREFIXES) {
     if (last > prefix && !last.startsWith(prefix)) continue;
     const startAfter = last.startsWith(prefix) ? last : undefined;
     for await (const page of pagesOf(bucket, prefix, signal, startAfter))
-      for (const { key, size } of page) sizes.set(key, size);
+      for (const object of page) objects.set(object.key, object);
   }
-  return sizes;
+  return objects;
+}
+
+/**
+ * The first listed object in a slot that a primary at `slot` has not reached. None if the next slot
+ * is taken: the primary itself or its successor may have written it.
+ */
+export function findObjectAhead(keys: Iterable<string>, slot: number): string | undefined {
+  const ahead = [...keys].find((key) => key.startsWith(LOG_PREFIX) && key > logKey(slot));
+  return ahead === logKey(slot + 1) ? undefined : ahead;
 }

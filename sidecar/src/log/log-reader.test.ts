@@ -4,7 +4,7 @@ import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { ENTRY_OBJECT_BYTES_MAX } from "../formats/entry-codec.ts";
 import { CLUSTER_KEY, logKey, snapshotKey, type Position } from "../formats/entry.ts";
 import { encodeCluster } from "./cluster-identity.ts";
-import { BucketLogReader, findLastSlot } from "./log-reader.ts";
+import { BucketLogReader } from "./log-reader.ts";
 import {
   CLUSTER,
   FaultyBucket,
@@ -218,10 +218,11 @@ describe("an invalid object", () => {
     const log = await setUp(0);
     await poke(log.store, { header: header({ cluster: "other" }), operations: [] });
     await expect(log.reader.next(START, never)).rejects.toMatchObject({
-      code: "ForeignCluster",
-      kind: "invalid",
-      details: { found: "other", expected: CLUSTER },
+      code: "EntryCorrupt",
+      message: `${logKey(0)} holds an entry of the cluster other, not ${CLUSTER}.`,
     });
+    log.store.poke(CLUSTER_KEY, encodeCluster({ ...log.reader.cluster, uid: "other" }));
+    await expect(log.reader.next(START, never)).rejects.toMatchObject({ code: "ForeignCluster" });
   });
 
   test("passes on the bucket's error if it can't be read", async () => {
@@ -270,19 +271,6 @@ describe("a slot without an entry", () => {
   });
 });
 
-test("a gap before another cluster's entry is reported as ForeignCluster, not as LogGap", async () => {
-  const log = await setUp(0);
-  log.store.poke(CLUSTER_KEY, encodeCluster(log.reader.cluster));
-  await poke(log.store, {
-    header: header({ cluster: "other", slot: 9, previous: "0".repeat(64) }),
-    operations: [],
-  });
-  await expect(log.reader.findGap(0, never)).rejects.toMatchObject({
-    code: "ForeignCluster",
-    details: { key: logKey(9), found: "other" },
-  });
-});
-
 test("a gap below the identity of another cluster is reported as ForeignCluster", async () => {
   const log = await setUp(6);
   await log.store.delete(logKey(2), {});
@@ -292,15 +280,4 @@ test("a gap below the identity of another cluster is reported as ForeignCluster"
     code: "ForeignCluster",
     details: { found: "new" },
   });
-});
-
-test("findLastSlot lists across gaps and pages", async () => {
-  const log = await setUp(0);
-  expect(await findLastSlot(log.bucket, -1, never)).toBe(-1);
-  for (let slot = 0; slot < 2500; slot++) log.store.poke(logKey(slot * 2), new Uint8Array(1));
-  expect(await findLastSlot(log.bucket, -1, never)).toBe(4998);
-  expect(await findLastSlot(log.bucket, 4997, never)).toBe(4998);
-  expect(await findLastSlot(log.bucket, 7000, never)).toBe(7000);
-  log.store.poke("log/zzz", new Uint8Array(1));
-  await expect(findLastSlot(log.bucket, 0, never)).rejects.toMatchObject({ code: "LogKeyInvalid" });
 });

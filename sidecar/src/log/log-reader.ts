@@ -1,7 +1,8 @@
 import type { Compression } from "../base/compression.ts";
-import { MetaMasterError, hasCode, isKind } from "../base/errors.ts";
+import { eachParallel } from "../base/concurrency/each-parallel.ts";
+import { MetaMasterError, isKind } from "../base/errors.ts";
 import { freeMemory } from "../base/free-memory.ts";
-import type { Bucket } from "../bucket/bucket.ts";
+import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { ENTRY_OBJECT_BYTES_MAX, decodeEntry } from "../formats/entry-codec.ts";
 import { clusterGone } from "../formats/end-entry.ts";
 import {
@@ -12,10 +13,21 @@ import {
   type Position,
   type ReadEntry,
 } from "../formats/entry.ts";
-import { SNAPSHOT_PREFIX, snapshotKey } from "../formats/entry.ts";
 import { readCluster } from "./cluster-identity.ts";
 import { hasLogOwner } from "./log-store.ts";
 import type { ClusterIdentity, LogReader } from "./log-types.ts";
+import { slotIn } from "./own-objects.ts";
+import { BucketSnapshotReader } from "./snapshot-reader.ts";
+import { isMisplaced, Strays, type Inspected } from "./strays.ts";
+
+/**
+ * An unreadable object that is at most this many slots after an empty one may be a damaged entry
+ * after lost ones. Further ahead it is a stray.
+ */
+export const DOUBT_SLOTS = 32;
+/** How many objects after an empty slot are read. A failover waits for it. */
+const INSPECTED_MAX = 32;
+const PARALLEL_READS = 8;
 
 export interface LogReaderConfig {
   /** The most entries that are prefetched while catching up. */
@@ -32,6 +44,7 @@ export interface LogReaderDeps {
   readonly compression: Compression;
   /** Called for a corrupt object before it is fetched a second time. */
   readonly onCorrupt?: ((error: MetaMasterError) => void) | undefined;
+  readonly strays?: Strays | undefined;
 }
 
 /** Fetches each slot once per call. The caller retries transient errors. */
@@ -39,6 +52,8 @@ export class BucketLogReader implements LogReader {
   readonly cluster: ClusterIdentity;
   readonly #config: LogReaderConfig;
   readonly #deps: LogReaderDeps;
+  readonly #strays: Strays;
+  readonly #snapshots: BucketSnapshotReader;
   /** Prefetched bytes by slot. If a prefetch fails or finds nothing, the slot is fetched again. */
   readonly #prefetched = new Map<number, Promise<Uint8Array | undefined>>();
   #lastFound = -2;
@@ -50,6 +65,9 @@ export class BucketLogReader implements LogReader {
     this.cluster = deps.cluster;
     this.#config = config;
     this.#deps = deps;
+    const strays = deps.strays ?? new Strays();
+    this.#strays = strays;
+    this.#snapshots = new BucketSnapshotReader({ ...deps, cluster: deps.cluster.uid, strays });
   }
 
   async next(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined> {
@@ -83,56 +101,57 @@ export class BucketLogReader implements LogReader {
 
   async findGap(slot: number, signal: AbortSignal): Promise<"trimmed" | undefined> {
     const { bucket } = this.#deps;
-    const { objects } = await bucket.list(LOG_PREFIX, {
-      startAfter: logKey(slot),
-      limit: 1,
-      signal,
-    });
-    const behind = objects[0]?.key;
-    // The slot was written since `next` read it.
-    if (behind === undefined || (await bucket.head(logKey(slot), { signal })) !== undefined)
+    const call = { startAfter: logKey(slot), limit: INSPECTED_MAX, signal };
+    const { objects } = await bucket.list(LOG_PREFIX, call);
+    // The slot may have been written since `next` read it.
+    if (objects.length === 0 || (await bucket.head(logKey(slot), { signal })) !== undefined)
       return undefined;
-    const identity = await this.#checkNotPurged(behind, signal);
-    const startAfter = snapshotKey(slot - 1);
-    const snapshots = await bucket.list(SNAPSHOT_PREFIX, {
-      ...(slot > 0 ? { startAfter } : {}),
-      limit: 1,
-      signal,
-    });
-    if (snapshots.objects.length > 0) return "trimmed";
+    // A purge leaves gaps on purpose, and another cluster may have started here since.
+    const identity = await readCluster(bucket, signal, this.cluster.uid);
+    const behind = await this.#findLaterEntry(slot, objects, signal);
+    if (behind?.error?.code === "ClusterDeleted") throw behind.error;
+    const isCovered = ((await this.#snapshots.list(signal, slot - 1)).at(-1) ?? -1) >= slot;
+    if (!isCovered && behind === undefined) return undefined;
+    // If only strays follow, the primary may have written the slot and a snapshot in the meantime.
+    const isProven = behind !== undefined && behind.error === undefined;
+    if (!isProven && (await bucket.head(logKey(slot), { signal })) !== undefined) return undefined;
+    if (isCovered || behind === undefined) return "trimmed";
     if (identity === undefined && !(await this.#hasOwnLogStore(signal)))
       throw clusterGone(`${CLUSTER_KEY} in ${bucket.url}`);
-    throw new MetaMasterError(
-      "LogGap",
-      "corrupt",
-      `${logKey(slot)} is missing in ${bucket.url}. The log continues at ${behind}, and no snapshot covers the gap.`,
-      {
-        details: { slot, behind },
-        hint: "Restore the object from the bucket's versions. Only MetaMaster may delete below log/: find out what else did.",
-      },
-    );
+    // A key or a permission may be all that is missing.
+    if (behind.error?.kind === "invalid") throw behind.error;
+    throw logGap(slot, behind, bucket.url);
   }
 
-  /**
-   * A purge leaves gaps on purpose. It marks them with an end entry behind them and in the
-   * cluster's identity. After the purge another cluster may have started here. The entry behind the
-   * gap may also belong to another cluster, which still wrote while it was purged.
-   */
-  async #checkNotPurged(behind: string, signal: AbortSignal): Promise<ClusterIdentity | undefined> {
-    const { bucket } = this.#deps;
-    const identity = await readCluster(bucket, signal, this.cluster.uid);
-    try {
-      await this.read(slotOfLogKey(behind, bucket.url), signal);
-    } catch (error) {
-      if (
-        hasCode(error, "ClusterDeleted") ||
-        hasCode(error, "ForeignCluster") ||
-        isKind(error, "transient")
-      )
-        throw error;
-      signal.throwIfAborted();
+  /** The first of the objects after an empty slot that is, or may be, an entry of this log. */
+  async #findLaterEntry(
+    empty: number,
+    objects: readonly ListedObject[],
+    signal: AbortSignal,
+  ): Promise<LaterEntry | undefined> {
+    const found = new Map<ListedObject, Inspected>();
+    const inspect = async (object: ListedObject, inner: AbortSignal): Promise<void> => {
+      const slot = slotIn(object.key);
+      if (slot === undefined) return;
+      found.set(
+        object,
+        await this.#strays.inspect(object, () => this.#read(slot, undefined, inner)),
+      );
+    };
+    // The first one is usually enough.
+    for (const batch of [objects.slice(0, 1), objects.slice(1)]) {
+      await eachParallel(batch, PARALLEL_READS, signal, inspect);
+      const ours = batch.find((object) => found.get(object) === "ours");
+      if (ours !== undefined) return { key: ours.key };
     }
-    return identity;
+    for (const object of objects) {
+      const error = found.get(object);
+      if (!(error instanceof MetaMasterError)) continue;
+      const isNear = object.key <= logKey(empty + DOUBT_SLOTS);
+      if (isNear && !isMisplaced(error)) return { key: object.key, error };
+      this.#strays.add(object, error);
+    }
+    return undefined;
   }
 
   /**
@@ -185,6 +204,11 @@ export class BucketLogReader implements LogReader {
       return await this.#decode(slot, ahead ?? (await this.#fetch(slot, signal)));
     } catch (error) {
       if (!isKind(error, "corrupt")) throw error;
+      if (isMisplaced(error)) {
+        // The whole prefix may belong to another cluster by now.
+        await readCluster(this.#deps.bucket, signal, this.cluster.uid);
+        throw error;
+      }
       this.#deps.onCorrupt?.(error);
       return await this.#decode(slot, await this.#fetch(slot, signal));
     }
@@ -196,30 +220,47 @@ export class BucketLogReader implements LogReader {
     const size = bytes.length;
     const { header, operations, chain } = await decodeEntry(bytes, key, this.#deps.compression);
     freeMemory(bytes);
-    if (header.cluster !== this.cluster.uid) throw foreign(key, header.cluster, this.cluster.uid);
-    if (header.slot !== slot) {
-      throw new MetaMasterError(
-        "EntryCorrupt",
-        "corrupt",
-        `${key} holds the entry of slot ${header.slot}.`,
-        {
-          details: { key, slot: header.slot },
-          hint: "Objects below log/ were copied or renamed. Restore the right ones from the bucket's versions.",
-        },
-      );
-    }
+    if (header.cluster !== this.cluster.uid)
+      throw misplaced(key, `an entry of the cluster ${header.cluster}, not ${this.cluster.uid}`);
+    if (header.slot !== slot) throw misplaced(key, `the entry of slot ${header.slot}`);
     return { header, operations, position: { slot, chain }, size };
   }
 }
 
-function foreign(key: string, found: string, expected: string): MetaMasterError {
+function misplaced(key: string, what: string): MetaMasterError {
+  return new MetaMasterError("EntryCorrupt", "corrupt", `${key} holds ${what}.`, {
+    details: { key, isMisplaced: true },
+    hint: "It was copied there, or another cluster writes below this prefix. If it has replaced an entry, the writes in that entry are lost unless you restore the object from the bucket's versions. Otherwise remove it.",
+  });
+}
+
+interface LaterEntry {
+  readonly key: string;
+  /** Why it can't be read. */
+  readonly error?: MetaMasterError;
+}
+
+function logGap(slot: number, { key, error }: LaterEntry, url: string): MetaMasterError {
+  const details = { slot, behind: key };
+  if (error !== undefined) {
+    return new MetaMasterError(
+      "LogGap",
+      "corrupt",
+      `${logKey(slot)} is missing in ${url}, and ${key} after it can't be read. It may be a damaged entry after lost ones.`,
+      {
+        cause: error,
+        details,
+        hint: `If this cluster wrote ${key}, the writes from slot ${slot} on are lost unless you restore the objects from the bucket's versions. If another program wrote it, remove it.`,
+      },
+    );
+  }
   return new MetaMasterError(
-    "ForeignCluster",
-    "invalid",
-    `${key} belongs to the cluster ${found}, but this member belongs to ${expected}.`,
+    "LogGap",
+    "corrupt",
+    `${logKey(slot)} is missing in ${url}. The log continues at ${key}, and no snapshot covers the gap.`,
     {
-      details: { key, found, expected },
-      hint: "Two clusters write below one prefix, or objects were copied between prefixes: give every cluster its own prefix. If a member of a deleted cluster still writes here, stop it and remove the object.",
+      details,
+      hint: "Restore the object from the bucket's versions. Only MetaMaster may delete below log/: find out what else did.",
     },
   );
 }
@@ -237,31 +278,10 @@ function chainBroken(entry: ReadEntry, position: Position): MetaMasterError {
   );
 }
 
-/**
- * The last slot after `fromSlot` (which need not exist), found by listing. `fromSlot` if there is
- * none.
- */
-export async function findLastSlot(
-  bucket: Bucket,
-  fromSlot: number,
-  signal: AbortSignal,
-): Promise<number> {
-  let last = fromSlot;
-  for (;;) {
-    const startAfter = last < 0 ? {} : { startAfter: logKey(last) };
-    const { objects, more } = await bucket.list(LOG_PREFIX, { ...startAfter, signal });
-    const key = objects.at(-1)?.key;
-    if (key === undefined) return last;
-    last = slotOfLogKey(key, bucket.url);
-    if (!more) return last;
-  }
-}
-
 /** Throws `LogKeyInvalid` (corrupt). */
 export function slotOfLogKey(key: string, url: string): number {
-  const digits = key.slice(LOG_PREFIX.length);
-  const slot = Number(digits);
-  if (/^[0-9]{20}$/.test(digits) && Number.isSafeInteger(slot)) return slot;
+  const slot = slotIn(key);
+  if (slot !== undefined) return slot;
   throw new MetaMasterError(
     "LogKeyInvalid",
     "corrupt",

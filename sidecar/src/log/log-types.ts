@@ -1,3 +1,4 @@
+import type { StoredPart } from "../formats/image-state.ts";
 import type {
   Digest,
   EntryKind,
@@ -16,6 +17,8 @@ export interface ClusterIdentity {
   readonly createdAt: string;
   /** The URL of the log's store, if the log has one of its own. */
   readonly logUrl?: string | undefined;
+  /** The URL at which the cluster was created, if it is encrypted. */
+  readonly url?: string | undefined;
 }
 
 /**
@@ -28,8 +31,9 @@ export interface LogReader {
    * The entry after `position`, or undefined if that slot is not written yet. An empty slot is no
    * proof that the log ends there: see `findGap`.
    *
-   * A corrupt object is fetched a second time, then throws `EntryCorrupt`. Also throws
-   * `ChainBroken` (corrupt), `ForeignCluster` and `FormatTooNew` (invalid).
+   * A corrupt object is fetched a second time, then throws `EntryCorrupt`, as does an entry of
+   * another cluster or slot. Also throws `ChainBroken` (corrupt), `FormatTooNew`, and
+   * `ForeignCluster` (invalid) if the whole prefix belongs to another cluster.
    */
   next(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined>;
   /** The entry in `slot`, verified except for its `previous` digest. */
@@ -37,20 +41,34 @@ export interface LogReader {
   /**
    * Tells whether an empty slot is the end of the log (undefined) or was trimmed. In the second
    * case a snapshot at or after the slot exists, from which the member can restore. Throws `LogGap`
-   * (corrupt) if entries follow and no snapshot covers the gap.
+   * (corrupt) if entries follow, or may follow, and no snapshot covers the gap. Strays don't
+   * count.
    */
   findGap(slot: number, signal: AbortSignal): Promise<"trimmed" | undefined>;
 }
 
 /** Reads the bucket's snapshots. */
 export interface SnapshotReader {
-  /** Slots, ascending. Includes snapshots that a trim marked for deletion but that still exist. */
-  list(signal: AbortSignal): Promise<readonly number[]>;
+  /**
+   * Slots, ascending. Includes snapshots that a trim marked for deletion but that still exist. The
+   * last one is never a stray, so the log has reached its slot. That costs a read, unless the
+   * caller knows that the log has reached `knownSlot`, and no snapshot is newer.
+   */
+  list(signal: AbortSignal, knownSlot?: number): Promise<readonly number[]>;
   /**
    * Undefined if there is none. A corrupt snapshot is fetched a second time, then throws
-   * `SnapshotCorrupt` (corrupt). Also throws `ForeignCluster` and `FormatTooNew` (invalid).
+   * `SnapshotCorrupt` (corrupt), as does one of another cluster or slot. Also throws
+   * `FormatTooNew`.
    */
   read(slot: number, signal: AbortSignal): Promise<Snapshot | undefined>;
+}
+
+/** What a restore from a snapshot needs, apart from tables. */
+export interface NewestSnapshot {
+  readonly slot: number;
+  readonly oldestSlotNeeded: number;
+  /** Of its bases. */
+  readonly parts: readonly StoredPart[];
 }
 
 export interface Draft {

@@ -2,7 +2,13 @@ import type { BufferPool } from "../base/buffer-pool.ts";
 import type { Compression } from "../base/compression.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import { encodeEntry, entryBuffers, type EncodedEntry } from "../formats/entry-codec.ts";
-import { logKey, type EntryHeader, type Position, type WriterId } from "../formats/entry.ts";
+import {
+  logKey,
+  type EntryHeader,
+  type Position,
+  type PrimarySettings,
+  type WriterId,
+} from "../formats/entry.ts";
 import { isClusterGone, type DeletionCheck } from "./deletion-check.ts";
 import type { Appended, Draft, LogWriter } from "./log-types.ts";
 import { putDefaults, putIntoSlot, readSlot, type PutDeps, type PutConfig } from "./slot-put.ts";
@@ -28,6 +34,7 @@ export interface LogWriterDeps extends PutDeps {
 export interface EpochStart {
   readonly cluster: string;
   readonly writer: WriterId;
+  readonly settings?: PrimarySettings | undefined;
   readonly epoch: number;
   readonly position: Position;
   readonly sentMs: number;
@@ -52,6 +59,7 @@ export class BucketLogWriter implements LogWriter {
   readonly epoch: number;
   readonly writer: WriterId;
   readonly #cluster: string;
+  readonly #settings: PrimarySettings | undefined;
   readonly #config: PutConfig;
   readonly #deps: LogWriterDeps;
   readonly #queue: Pending[] = [];
@@ -68,6 +76,7 @@ export class BucketLogWriter implements LogWriter {
     this.epoch = start.epoch;
     this.writer = start.writer;
     this.#cluster = start.cluster;
+    this.#settings = start.settings;
     this.#position = start.position;
     this.#lastSentMs = start.sentMs;
     this.#deps = {
@@ -272,6 +281,7 @@ export class BucketLogWriter implements LogWriter {
       wallTimeMs: Math.max(0, Math.trunc(this.#deps.clock.wallMs())),
       more: draft.more,
       sequences: draft.sequences,
+      settings: this.#settings,
     };
   }
 
@@ -290,7 +300,7 @@ export class BucketLogWriter implements LogWriter {
 function fencedError(slot: number, epoch: number, by: EntryHeader | undefined): MetaMasterError {
   const who =
     by === undefined
-      ? "an object that is not a valid entry"
+      ? "an object that this member did not write and can't read"
       : `the ${by.kind} entry of member ${by.writer.member} (epoch ${by.epoch})`;
   return new MetaMasterError(
     "Fenced",
@@ -298,7 +308,7 @@ function fencedError(slot: number, epoch: number, by: EntryHeader | undefined): 
     `Epoch ${epoch} of this member is over: ${logKey(slot)} holds ${who}.`,
     {
       details: { slot, epoch, byMember: by?.writer.member, byEpoch: by?.epoch },
-      hint: "Nothing to do: another member took over, and this one follows it.",
+      hint: "This member now follows the log. If no member can read the object, they halt and name it.",
     },
   );
 }

@@ -2,7 +2,6 @@ import { expect, test } from "@jest/globals";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
 import { LOG_PREFIX, logKey, snapshotKey } from "../formats/entry.ts";
-import { findLastSlot } from "./log-reader.ts";
 import { OwnObjects } from "./own-objects.ts";
 import {
   START,
@@ -16,6 +15,7 @@ import {
 import { JumpingClock } from "../base/testing/test-clock.ts";
 import { BucketLogReader } from "./log-reader.ts";
 import { Snapshots } from "./snapshots.ts";
+import { Strays } from "./strays.ts";
 
 const FOREIGN = [
   "log/notes.txt",
@@ -23,6 +23,10 @@ const FOREIGN = [
   "log/old/00000000000000000001",
   "log/2026-12-01-00-00-00-ACCESSLOG",
   "log/000",
+  "log/20261226020000123456",
+  "snapshots/20261226020000123456.json",
+  `tables/1/db/a copy-${"0".repeat(64)}`,
+  "standbys/00000000000000000001/a b",
   "snapshots/README",
   "snapshots/2026/00000000000000000009.json",
   "tables/x",
@@ -39,7 +43,7 @@ function bucketWith(keys: readonly string[]): {
   const store = new MemoryBucket();
   for (const key of keys) store.poke(key, Buffer.from("foreign"));
   const reported: string[] = [];
-  return { store, own: new OwnObjects(store, (found) => reported.push(...found)), reported };
+  return { store, own: new OwnObjects(store, new Strays((key) => reported.push(key))), reported };
 }
 
 test("listings skip foreign objects in every folder, and report each of them once", async () => {
@@ -71,7 +75,6 @@ test("foreign objects below log/ are neither a gap nor the end of the log", asyn
   const reader = new BucketLogReader({ cluster, bucket: own, compression });
   expect(await readAll(reader, START)).toHaveLength(1);
   expect(await reader.findGap(end.slot + 1, never)).toBeUndefined();
-  expect(await findLastSlot(own, -1, never)).toBe(0);
   const clock = new JumpingClock();
   const snapshots = new Snapshots({ cluster: CLUSTER, bucket: own, clock, compression });
   expect(await snapshots.list(never)).toEqual([]);

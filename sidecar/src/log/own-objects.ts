@@ -1,4 +1,5 @@
 import type { Bucket, ListOptions, ListPage } from "../bucket/bucket.ts";
+import { isKeySegment } from "../bucket/keys.ts";
 import { WrappedBucket } from "../bucket/wrapped-bucket.ts";
 import {
   CLUSTER_KEY,
@@ -8,20 +9,24 @@ import {
   STANDBY_PREFIX,
   TABLE_PREFIX,
 } from "../formats/entry.ts";
+import type { Strays } from "./strays.ts";
 
 const PROBE_PREFIX = "probe/";
 /** In a store of its own for the log. */
 const LOG_PROBE_PREFIX = "log-probe/";
 
+const ENTRY_NAME = /^log\/([0-9]{20})$/;
+const SNAPSHOT_NAME = /^snapshots\/([0-9]{20})\.json$/;
+
 /** The keys that MetaMaster creates, by folder. All other objects are foreign and stay. */
 const NAMES: Readonly<Record<string, RegExp>> = {
-  [SNAPSHOT_PREFIX]: /^snapshots\/[0-9]{20}\.json$/,
+  [SNAPSHOT_PREFIX]: SNAPSHOT_NAME,
   [TABLE_PREFIX]: /^tables\/[0-9]+\/.+-[0-9a-f]{64}$/,
   [STANDBY_PREFIX]: /^standbys\/[0-9]{20}\/[^/]+$/,
   [PROBE_PREFIX]: /^probe\/[0-9a-f]{24}\/.+$/,
   [LOG_PROBE_PREFIX]: /^log-probe\/[0-9a-f]{24}\/.+$/,
   [LOG_OWNER_PREFIX]: /^log-owner\/[0-9a-f]{32}$/,
-  [LOG_PREFIX]: /^log\/[0-9]{20}$/,
+  [LOG_PREFIX]: ENTRY_NAME,
 };
 
 /** In the order of deletion. The markers in the log's store are deleted after them. */
@@ -30,24 +35,29 @@ export const folders: readonly string[] = Object.keys(NAMES).filter(
 );
 
 export function isOurs(key: string): boolean {
-  return key === CLUSTER_KEY || Object.values(NAMES).some((name) => name.test(key));
+  if (key === CLUSTER_KEY) return true;
+  if (key.startsWith(LOG_PREFIX) || key.startsWith(SNAPSHOT_PREFIX))
+    return slotIn(key) !== undefined;
+  // No call accepts other characters, so such an object could never be deleted.
+  return Object.values(NAMES).some((name) => name.test(key)) && key.split("/").every(isKeySegment);
 }
 
-/** The most foreign keys that are remembered, and so reported, by one process. */
-const REPORTED_MAX = 100;
+/** The slot in the key of an entry or a snapshot. Undefined for other keys, and above 2^53 - 1. */
+export function slotIn(key: string): number | undefined {
+  const slot = Number((ENTRY_NAME.exec(key) ?? SNAPSHOT_NAME.exec(key))?.[1]);
+  return Number.isSafeInteger(slot) ? slot : undefined;
+}
 
 /**
- * A bucket whose listings hold only objects that MetaMaster created. Access logs, folder markers
- * and files that a person left below the prefix must not look like log entries or snapshots.
+ * A bucket whose listings hold only names that MetaMaster uses. Access logs, folder markers and
+ * files that a person left below the prefix must not look like log entries or snapshots.
  */
 export class OwnObjects extends WrappedBucket {
-  readonly #onForeign: (keys: readonly string[]) => void;
-  readonly #reported = new Set<string>();
+  readonly #strays: Strays;
 
-  /** `onForeign` gets each foreign key once. */
-  constructor(inner: Bucket, onForeign: (keys: readonly string[]) => void) {
+  constructor(inner: Bucket, strays: Strays) {
     super(inner, (_info, call, work) => work(call));
-    this.#onForeign = onForeign;
+    this.#strays = strays;
   }
 
   /** Skips pages without own objects, so an empty page means that no own object follows. */
@@ -57,7 +67,8 @@ export class OwnObjects extends WrappedBucket {
       const page = await super.list(prefix, { ...call, startAfter, limit });
       const own = page.objects.filter(({ key }) => isOurs(key));
       if (own.length < page.objects.length)
-        this.#report(page.objects.map(({ key }) => key).filter((key) => !isOurs(key)));
+        for (const { key } of page.objects)
+          if (!isOurs(key)) this.#strays.report(key, "MetaMaster creates no object of this name.");
       startAfter = page.objects.at(-1)?.key;
       if (own.length > 0 || !page.more || startAfter === undefined) {
         const objects = own.slice(0, call.limit);
@@ -66,13 +77,5 @@ export class OwnObjects extends WrappedBucket {
       // The caller wanted few objects, but there may be thousands of foreign ones before them.
       limit = undefined;
     }
-  }
-
-  #report(foreign: readonly string[]): void {
-    const fresh = foreign
-      .filter((key) => !this.#reported.has(key))
-      .slice(0, REPORTED_MAX - this.#reported.size);
-    for (const key of fresh) this.#reported.add(key);
-    if (fresh.length > 0) this.#onForeign(fresh);
   }
 }

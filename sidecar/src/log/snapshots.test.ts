@@ -42,7 +42,7 @@ test("list reads all pages and skips foreign objects", async () => {
   for (let slot = 0; slot < 2100; slot++) store.poke(snapshotKey(slot), new Uint8Array(1));
   store.poke("snapshots/README", new Uint8Array(1));
   store.poke("snapshots/0000000000000000000a.json", new Uint8Array(1));
-  expect(await snapshots.list(never)).toHaveLength(2100);
+  expect(await snapshots.list(never, Infinity)).toHaveLength(2100);
 });
 
 test("put keeps an existing snapshot", async () => {
@@ -77,12 +77,12 @@ test("refuses a snapshot of another slot or another cluster", async () => {
   store.poke(snapshotKey(6), store.entries()[0]?.[1] ?? new Uint8Array());
   await expect(snapshots.read(6, never)).rejects.toMatchObject({ code: "SnapshotCorrupt" });
   await expect(setUp("other", store).snapshots.read(5, never)).rejects.toMatchObject({
-    code: "ForeignCluster",
+    code: "SnapshotCorrupt",
   });
 });
 
 const append = (fields: Partial<Extract<ImageFile, { kind: "append" }>>): Map<string, ImageFile> =>
-  new Map([["db/1.log", { kind: "append", size: 10, firstSlot: 4, ...fields }]]);
+  new Map([["db/1.log", { kind: "append", crc32c: 7, size: 10, firstSlot: 4, ...fields }]]);
 const part = { key: "tables/1/db/1.log-x", size: 8, sha256: digest };
 const base = { size: 8, parts: [part] };
 

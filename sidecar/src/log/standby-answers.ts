@@ -34,7 +34,7 @@ export class BucketStandbyAnswers implements StandbyAnswers {
   async present(slot: number, signal: AbortSignal): Promise<readonly string[]> {
     const folder = standbyFolder(slot);
     const { objects } = await this.#bucket.list(folder, { signal });
-    return objects.map(({ key }) => key.slice(folder.length));
+    return objects.filter(({ size }) => size === 0).map(({ key }) => key.slice(folder.length));
   }
 
   async clearBefore(slot: number, signal: AbortSignal): Promise<void> {

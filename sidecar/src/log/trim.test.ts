@@ -165,7 +165,7 @@ describe("a trim", () => {
     ];
     const base = { size: 1, parts: [{ key: "tables/5/db/image", size: 1, sha256 }] };
     const files = new Map<string, ImageFile>([
-      ["db/1.log", { kind: "append", size: 2, firstSlot: 9, base }],
+      ["db/1.log", { kind: "append", crc32c: 7, size: 2, firstSlot: 9, base }],
     ]);
     expect(planTrim(facts({ snapshots }, { files }), retention)?.keys).toEqual([
       snapshotKey(8),

@@ -14,16 +14,12 @@ export interface Retention {
 
 export const retentionDefaults: Retention = { snapshots: 3, windowMs: 0, gracePeriodMs: 3_600_000 };
 
-/** What a restore from a snapshot needs, apart from tables. */
-export interface StoredSnapshot {
+/** What a trim needs to know about a snapshot. */
+export interface SnapshotSummary {
   readonly slot: number;
   readonly oldestSlotNeeded: number;
   /** Base objects of its WALs and MANIFESTs. The log does not track them. */
   readonly bases: readonly string[];
-}
-
-/** What a trim needs to know about a snapshot. */
-export interface SnapshotSummary extends StoredSnapshot {
   /** By the clock of the primary that wrote it. */
   readonly wallTimeMs: number;
   /** By the store's clock. */

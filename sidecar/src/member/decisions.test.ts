@@ -34,10 +34,11 @@ describe("after an error while following", () => {
       "damage on this disk, again at the same slot",
       failure("LocalDamaged", "corrupt"),
       true,
-      "CorruptHistory",
+      "Resync",
     ],
     ["an incomplete image, the first time", failure("ImageIncomplete", "corrupt"), false, "Resync"],
-    ["an entry that fails its check", failure("EntryCorrupt", "corrupt"), false, "CorruptHistory"],
+    ["an entry that fails its check", failure("EntryCorrupt", "corrupt"), false, "Resync"],
+    ["the same entry again", failure("EntryCorrupt", "corrupt"), true, "CorruptHistory"],
     [
       "an entry that breaks the chain, the first time",
       failure("ChainBroken", "corrupt"),
@@ -62,8 +63,11 @@ describe("after an error while following", () => {
   ];
 
   test.each(table)("%s", (_name, error, again, expected) => {
-    const decided = afterFollowError(error, again);
-    expect(decided.action === "Halt" ? decided.reason : decided.action).toBe(expected);
+    const decided = afterFollowError(error);
+    const repeated = again && decided.action === "Resync" ? decided.haltIfRepeated : undefined;
+    expect(decided.action === "Halt" ? decided.reason : (repeated ?? decided.action)).toBe(
+      expected,
+    );
   });
 });
 

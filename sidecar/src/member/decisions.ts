@@ -10,27 +10,22 @@ import { haltReasonFor, type HaltReason } from "./halt-reasons.ts";
 export type ErrorAction =
   | { readonly action: "Retry" }
   /** Compare the disk with the log again, which may repair it. */
-  | { readonly action: "Resync" }
+  | { readonly action: "Resync"; readonly haltIfRepeated?: HaltReason }
   | { readonly action: "Halt"; readonly reason: HaltReason };
 
-/** Damage in the log itself, which another comparison would only find again. */
-const historyCodes: ReadonlySet<string> = new Set(["EntryCorrupt", "SnapshotCorrupt"]);
-
 export function afterSyncError(error: unknown): ErrorAction {
-  const reason = haltReasonFor(error);
+  // A file was damaged again during its repair.
+  const reason = hasCode(error, "LocalDamaged") ? undefined : haltReasonFor(error);
   return reason === undefined ? { action: "Retry" } : { action: "Halt", reason };
 }
 
-/**
- * After an error while following the log or opening a new epoch. `again`: the same error at the
- * same slot has led to a resync before.
- */
-export function afterFollowError(error: unknown, again: boolean): ErrorAction {
+/** After an error while following the log or opening a new epoch. */
+export function afterFollowError(error: unknown): ErrorAction {
+  if (hasCode(error, "LocalDamaged")) return { action: "Resync" };
   const reason = haltReasonFor(error);
   if (reason !== undefined && reason !== "CorruptHistory") return { action: "Halt", reason };
   if (reason === "CorruptHistory") {
-    const hopeless = again || (error instanceof MetaMasterError && historyCodes.has(error.code));
-    return hopeless ? { action: "Halt", reason } : { action: "Resync" };
+    return { action: "Resync", haltIfRepeated: reason };
   }
   if (isKind(error, "conflict") || isKind(error, "fenced") || hasCode(error, "FileNotFound"))
     return { action: "Resync" };

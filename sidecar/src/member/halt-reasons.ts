@@ -1,4 +1,6 @@
+import { unreadableObjectCodes } from "../replica/disk/unreadable-object.ts";
 import { MetaMasterError, messageOf } from "../base/errors.ts";
+import { ONLY_COPY, startEmpty } from "../base/only-copy.ts";
 
 /** Why a member waits for a person. The names are stable: `metamaster resume --reason NAME`. */
 export const haltReasons = {
@@ -10,17 +12,16 @@ export const haltReasons = {
   ForeignCluster: {
     meaning:
       "The bucket's prefix belongs to a different cluster than this member's data directory, or to no cluster.",
-    remedy: "Point `bucket` at this cluster's prefix, or use an empty data directory. Then resume.",
+    remedy: `Point \`bucket\` at this cluster's prefix. ${startEmpty("To join the cluster in the bucket instead")} Then resume.`,
   },
   ClusterDeleted: {
     meaning: "`metamaster purge` has deleted this cluster, or the bucket has lost its objects.",
-    remedy:
-      "After a purge, stop this member; a new cluster under the same prefix needs empty data directories. If it was not purged, keep all data directories: they may have the last copy. Restore the bucket's objects, then resume, or adopt the databases into a new prefix.",
+    remedy: `After a purge, stop this member. If it was not purged, restore the bucket's objects, then resume, or adopt the databases into a new prefix. ${startEmpty("For a new cluster under the same prefix")}`,
   },
   LogGap: {
     meaning: "An entry in the middle of the log is missing, and no snapshot covers the gap.",
     remedy:
-      "A running primary repairs this within `checkpoint.interval`, and this member then continues. Without one, restore the missing object from the bucket's versions or from a backup, or restore the cluster into a new prefix. Then resume.",
+      "A running primary repairs this within `checkpoint.interval`, and this member then continues. Without one, restore the missing object from the bucket's versions or from a backup, or restore the cluster into a new prefix, which loses the writes after the gap. Then resume.",
   },
   FormatTooNew: {
     meaning: "The bucket holds entries in a format that this release does not support.",
@@ -30,18 +31,16 @@ export const haltReasons = {
     meaning:
       "An object in the bucket is damaged, and a second read did not help. Nothing of it was applied.",
     remedy:
-      "Find the object with `metamaster verify`. Restore it from the bucket's versions, or restore an older snapshot into a new prefix. Then resume.",
+      "Find the object with `metamaster verify`. Restore it from the bucket's versions, or restore an older snapshot into a new prefix, which loses the writes after the damage. Then resume.",
   },
   AdoptionRefused: {
     meaning: "This disk holds databases, but the bucket has no history.",
-    remedy:
-      "To start the cluster with these databases, set `bootstrap: adopt`. Otherwise use an empty data directory. Then restart this member.",
+    remedy: `To start the cluster with these databases, set \`bootstrap: Adopt\`. ${startEmpty("To start without them")} Then restart this member.`,
   },
   ForeignDatabase: {
     meaning:
       "A database on this disk is not the one that the bucket holds under the same name. Nothing was changed.",
-    remedy:
-      "Use an empty data directory to get the bucket's databases, or another prefix to start a cluster with these. Then resume.",
+    remedy: `Use another prefix to start a cluster with these databases. ${startEmpty("To get those of the bucket")} Then resume.`,
   },
   DatabaseNotConfigured: {
     meaning:
@@ -92,6 +91,7 @@ interface HaltCode {
 export const haltCodes: Readonly<Record<string, HaltCode>> = {
   ForeignCluster: { reason: "ForeignCluster", clearedByRestart: false },
   ClusterMissing: { reason: "ForeignCluster", clearedByRestart: false },
+  ClusterCopied: { reason: "ForeignCluster", clearedByRestart: true },
   ClusterDeleted: { reason: "ClusterDeleted", clearedByRestart: false },
   DuplicateIdentity: { reason: "DuplicateIdentity", clearedByRestart: false },
   LogGap: { reason: "LogGap", clearedByRestart: false },
@@ -114,11 +114,12 @@ export function isClearedByRestart({ code }: Halt): boolean {
 }
 
 /**
- * Something is missing in the bucket, and nothing was changed. The primary re-creates it, or a
- * person restores it.
+ * Something is missing or damaged in the bucket, and nothing was changed. The primary re-creates
+ * it, or a person restores it.
  */
 export function mayEndByItself({ code }: Halt): boolean {
-  return code === "LogGap" || code === "TableMissing" || code === "HistoryMismatch";
+  if (code === "ClusterFileCorrupt") return true;
+  return code === "LogGap" || code === "HistoryMismatch" || unreadableObjectCodes.has(code ?? "");
 }
 
 /** Errors of the kind `corrupt` without a code of their own mean damage in the history. */
@@ -143,6 +144,16 @@ export function haltFor(error: unknown, reason: HaltReason, atWallMs: number): H
     details,
     atWallMs,
   };
+}
+
+/** Adds what is on the disk, if the advice is one that loses it. */
+export async function withDataAtRisk(
+  halt: Halt,
+  describeData: (() => Promise<string>) | undefined,
+): Promise<Halt> {
+  const isAtRisk = `${halt.hint} ${haltReasons[halt.reason].remedy}`.includes(ONLY_COPY);
+  if (!isAtRisk || describeData === undefined) return halt;
+  return { ...halt, message: `${halt.message} ${await describeData()}` };
 }
 
 export function isHaltReason(text: string): text is HaltReason {

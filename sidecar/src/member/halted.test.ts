@@ -36,8 +36,8 @@ test("a halt because of a missing object ends by itself once the object is back"
   expect(a.records.halt).toBeUndefined();
 });
 
-test("a halt because of a damaged object waits for a person", async () => {
-  startWithout("EntryCorrupt", 1);
+test("a halt because of an invalid history waits for a person", async () => {
+  startWithout("HistoryInvalid", 1);
   await world.until(() => a.role === "Halted");
   await world.pass(24 * 3_600_000);
   expect(a.role).toBe("Halted");

@@ -2,7 +2,7 @@ import { messageOf, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { stopped, type MemberContext, type Next } from "./member-context.ts";
 import { killMaster } from "./fencing.ts";
-import { haltReasons, mayEndByItself, type Halt } from "./halt-reasons.ts";
+import { haltReasons, mayEndByItself, withDataAtRisk, type Halt } from "./halt-reasons.ts";
 import { Notify } from "../base/concurrency/notify.ts";
 import { pause, Scope } from "../base/concurrency/scope.ts";
 
@@ -61,10 +61,12 @@ export function logHalt(halt: Halt, logger: Logger): void {
 /** Stops the master and waits for `metamaster resume`, also after a restart. */
 export async function runHalted(
   context: MemberContext,
-  halt: Halt,
+  found: Halt,
   resumption: Resumption,
 ): Promise<Next> {
   const { board, deps, memory, stop } = context;
+  // The halt of an earlier run has the figures already.
+  const halt = found === memory.halt ? found : await withDataAtRisk(found, deps.describeData);
   memory.halt = halt;
   board.enter("Halted", `${halt.reason}: ${halt.message}`);
   logHalt(halt, deps.logger);
@@ -92,8 +94,7 @@ export async function runHalted(
   }
   await deps.records.clearHalt();
   memory.halt = undefined;
-  memory.lastResync = undefined;
-  return { to: "Syncing", reason };
+  return { to: "Syncing", reason, isPlanned: true };
 }
 
 /** Resolves with the reason for the next role. */
@@ -107,7 +108,7 @@ async function untilResumed(
     const resumed = resumption.wait(scope.signal).then(() => `resumed after ${halt.reason}`);
     if (!mayEndByItself(halt)) return await resumed;
     const retried = deps.clock
-      .sleep(memory.haltRetry.nextMs(), scope.signal)
+      .sleep(memory.failures.nextHaltMs(), scope.signal)
       .then(() => `checking whether the bucket is complete again, after ${halt.reason}`);
     return await Promise.race([resumed, retried]);
   } finally {

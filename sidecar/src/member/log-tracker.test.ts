@@ -31,6 +31,7 @@ test("a trim inside an unfinished group, which the claim voids, still takes effe
     const prepared = await tracker.prepareForOpen(
       { slot: writer.position.slot + 1, chain: "00".repeat(32) },
       2,
+      new AbortController().signal,
     );
     expect(prepared.trims).toEqual([{ slot: 2, throughSlot: -1, keys }]);
     expect(prepared.files.size).toBe(0);

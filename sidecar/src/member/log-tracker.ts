@@ -21,7 +21,7 @@ export interface LogTracker {
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]>;
   save(): Promise<void>;
   /** Called after this member's claim. Returns the image that the master will open. */
-  prepareForOpen(claim: Position, epoch: number): Promise<ImageState>;
+  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState>;
 }
 
 export class FollowingTracker implements LogTracker {
@@ -57,8 +57,8 @@ export class FollowingTracker implements LogTracker {
     return this.#follower.save();
   }
 
-  prepareForOpen(claim: Position, epoch: number): Promise<ImageState> {
-    return this.#follower.prepareForOpen(claim, epoch);
+  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState> {
+    return this.#follower.prepareForOpen(claim, epoch, signal);
   }
 }
 
@@ -73,6 +73,7 @@ export type PrepareAhead = (
   image: ImageState,
   claim: Position,
   epoch: number,
+  signal: AbortSignal,
 ) => Promise<ImageState>;
 
 /**
@@ -138,9 +139,9 @@ export class AheadTracker implements LogTracker {
     // Nothing was applied.
   }
 
-  prepareForOpen(claim: Position, epoch: number): Promise<ImageState> {
+  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState> {
     const image = new Image(this.#image);
     for (const trim of this.#trims) image.push(trim);
-    return this.#prepareForOpen(image.state(), claim, epoch);
+    return this.#prepareForOpen(image.state(), claim, epoch, signal);
   }
 }

@@ -1,3 +1,4 @@
+import type { PrimarySettings } from "../formats/entry.ts";
 import { idleHeartbeatLeases } from "./election/foreign-primary.ts";
 
 /** All times in milliseconds. */
@@ -17,6 +18,8 @@ export interface MemberConfig {
    */
   readonly gate: "HoldStart" | "HoldProcess" | "RoleAware";
   readonly leaseMs: number;
+  /** What this member records in its entries as primary. */
+  readonly settings: PrimarySettings;
   readonly health: HealthConfig;
   readonly failover: {
     /** How long a failing master is restarted in place before another member may take over. */
@@ -54,6 +57,15 @@ export interface MemberConfig {
   readonly idleHeartbeatMs: number;
   /** For the backoff after errors. */
   readonly retry: { readonly minMs: number; readonly maxMs: number };
+  /**
+   * The pauses after the second and later failures of one kind. They are forgotten after
+   * `forgetAfterMs` as standby or primary, which must be longer than the wait for a lease.
+   */
+  readonly repeatedFailures: {
+    readonly minMs: number;
+    readonly maxMs: number;
+    readonly forgetAfterMs: number;
+  };
   /** How soon a member that halted because an object is missing checks whether it is back. */
   readonly haltRetry: { readonly minMs: number; readonly maxMs: number };
 }
@@ -75,6 +87,7 @@ export function defaultMemberConfig(
     bootstrap: "New",
     gate: "HoldStart",
     leaseMs,
+    settings: { election: "Log", leaseMs, durability: "Async" },
     health: { intervalMs: 2000, timeoutMs: 2000, failureThreshold: 3 },
     failover: { restartGraceMs: 30_000, openTimeoutMs: 120_000, triesAfterRestart: true },
     stop: { graceMs: 30_000, shipTimeoutMs: 30_000 },
@@ -87,7 +100,8 @@ export function defaultMemberConfig(
     // Longer than between two heartbeats, which notice a claim too.
     fenceCheckMs: Math.max(1000, Math.round(leaseMs * 0.4)),
     idleHeartbeatMs: leaseMs * idleHeartbeatLeases,
+    repeatedFailures: { minMs: 1000, maxMs: 60_000, forgetAfterMs: 4 * leaseMs },
     retry: { minMs: 100, maxMs: 10_000 },
-    haltRetry: { minMs: 60_000, maxMs: 3_600_000 },
+    haltRetry: { minMs: 5000, maxMs: 300_000 },
   };
 }

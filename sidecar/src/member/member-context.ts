@@ -1,5 +1,5 @@
+import { KnownDamage } from "../replica/disk/known-damage.ts";
 import type { Clock } from "../base/clock.ts";
-import type { Backoff } from "../base/concurrency/backoff.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Random } from "../base/random.ts";
@@ -19,11 +19,12 @@ import type { DuplicateIdentityDetector } from "./duplicate-identity.ts";
 import type { Master, MasterExit } from "./master/master.ts";
 import type { BucketConformance } from "./conformance.ts";
 import type { MemberRecords } from "./records.ts";
+import type { RepeatedFailures, Resync } from "./repeated-failures.ts";
 import type { RoleBoard } from "./roles.ts";
 import type { MemberConfig } from "./member-config.ts";
 import type { Switchovers } from "./switchover.ts";
 import type { Term } from "./term.ts";
-import type { LogTracker } from "./log-tracker.ts";
+import type { LogTracker, PrepareAhead } from "./log-tracker.ts";
 
 /** Everything a member uses; the simulator passes simulated ones. */
 export interface MemberDeps {
@@ -46,8 +47,17 @@ export interface MemberDeps {
    * Prepares a disk that is ahead of `image` for a master: breaks hard links to files that the
    * master appends to, and records the claim.
    */
-  readonly prepareAhead: (image: ImageState, claim: Position, epoch: number) => Promise<ImageState>;
+  readonly prepareAhead: PrepareAhead;
+  /** `LocalReplica.checkBeforeRestart`. */
+  readonly checkBeforeRestart: (
+    image: ImageState,
+    isShipped: boolean,
+    signal: AbortSignal,
+  ) => Promise<void>;
+  readonly damage: Pick<KnownDamage, "error" | "isOnlyTables" | "wait">;
   readonly makeShipper: (input: ShipperInput) => Shipper | Promise<Shipper>;
+  /** A sentence with figures of the databases on this disk. Never rejects. */
+  readonly describeData?: (() => Promise<string>) | undefined;
   readonly hooks?: MemberHooks | undefined;
 }
 
@@ -88,7 +98,8 @@ export type MemberEnd =
 
 /** The next state of a member, with what it needs. */
 export type Next =
-  | { readonly to: "Syncing"; readonly reason: string; readonly pauseMs?: number }
+  /** It counts as a failure unless `isPlanned`. */
+  | (Resync & { readonly to: "Syncing"; readonly pauseMs?: number; readonly isPlanned?: boolean })
   | { readonly to: "Standby"; readonly tracker: LogTracker; readonly reason: string }
   | { readonly to: "Promoting"; readonly tracker: LogTracker; readonly candidacy: Candidacy }
   | { readonly to: "Primary"; readonly term: Term }
@@ -130,13 +141,10 @@ export interface MemberMemory {
     | undefined;
   /** This standby takes part in the election. */
   canTakeOver: boolean;
-  /** The error that last sent this member back to Syncing, and its slot. */
-  lastResync: { readonly code: string; readonly slot: number } | undefined;
+  readonly failures: RepeatedFailures;
   term: Term | undefined;
   tracker: LogTracker | undefined;
   halt: Halt | undefined;
-  /** See `MemberConfig.haltRetry`. */
-  readonly haltRetry: Backoff;
   /** Shown in the status while the member retries. */
   lastError: string | undefined;
   /** Why the master failed last, until it is healthy again. */

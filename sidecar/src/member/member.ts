@@ -18,10 +18,11 @@ import { killMaster, runFencing } from "./fencing.ts";
 import { Resumption, resumeRefusal, runHalted } from "./halted.ts";
 import { FailedTerms } from "./failed-terms.ts";
 import type { FailoverRecord } from "./failover-record.ts";
-import { isClearedByRestart, haltReasons, type Halt } from "./halt-reasons.ts";
+import { isClearedByRestart, haltFor, haltReasons, type Halt } from "./halt-reasons.ts";
 import { DuplicateIdentityDetector } from "./duplicate-identity.ts";
 import { runPromoting } from "./promoting.ts";
 import { runPrimary } from "./primary.ts";
+import { RepeatedFailures } from "./repeated-failures.ts";
 import { RoleBoard, roleText, type RoleState } from "./roles.ts";
 import { pause, untilAborted } from "../base/concurrency/scope.ts";
 import type { MemberConfig } from "./member-config.ts";
@@ -81,8 +82,9 @@ export class Member {
     this.#deps = deps;
     this.#board = board;
     this.#switchovers = new Switchovers(deps.clock);
-    this.#memory = emptyMemory(config);
+    this.#memory = emptyMemory(config, deps);
     this.#board.onRole((state, previous) => {
+      this.#memory.failures.entered(state.role);
       deps.logger.info(
         { role: state.role, from: previous.role, epoch: state.epoch, version: state.version },
         roleText(state, previous),
@@ -106,7 +108,12 @@ export class Member {
       ship: term?.shipStatus,
       halt: halt === undefined ? undefined : { ...halt, ...haltReasons[halt.reason] },
       writeError: writeError(term),
-      lastError: this.#memory.lastError ?? writeError(term) ?? this.#electionError(),
+      lastError:
+        this.#memory.lastError ??
+        this.#deps.damage.error?.message ??
+        writeError(term) ??
+        this.#electionError() ??
+        this.#repeatedError(),
       failovers: this.#memory.failovers,
       restarts: this.#memory.restarts,
       fencedTotal: this.#memory.fencedTotal,
@@ -125,15 +132,15 @@ export class Member {
     if (this.#hasStarted)
       throw new MetaMasterError("AlreadyRunning", "invalid", "A member can run only once.");
     this.#hasStarted = true;
-    const backoff = new Backoff(this.#config.retry, this.#deps.random);
-    const context = await this.#readRecords(signal, backoff);
+    const context = await this.#readRecords(signal);
     let next = this.#firstState(context);
     while (next.to !== "End") {
       try {
         next = await this.#runState(context, next);
       } catch (error) {
-        next = await this.#unexpected(context, error, backoff.nextMs());
+        next = await this.#unexpected(context, error);
       }
+      next = this.#withoutLoop(next);
       if (!electionStates.has(next.to)) await this.#deps.election.endStandby();
     }
     this.#switchovers.fail(
@@ -212,6 +219,26 @@ export class Member {
     return electionErrorText(this.#deps.election.lastError);
   }
 
+  /** A primary that serves has overcome it, for now. */
+  #repeatedError(): string | undefined {
+    return this.#board.state.role === "Primary" ? undefined : this.#memory.failures.lastError;
+  }
+
+  /** Every cycle of roles that a failure causes passes through Syncing. */
+  #withoutLoop(next: Next): Next {
+    if (next.to !== "Syncing" || next.isPlanned === true) return next;
+    const { clock, logger } = this.#deps;
+    const { failures } = this.#memory;
+    const decided = failures.add(next);
+    if (decided.action === "Halt")
+      return { to: "Halted", halt: haltFor(next.cause, decided.reason, clock.wallMs()) };
+    if (decided.pauseMs === 0) return next;
+    // It says more than the error alone.
+    this.#memory.lastError = undefined;
+    logger.error({ err: next.cause, pauseMs: decided.pauseMs }, failures.lastError ?? next.reason);
+    return { ...next, pauseMs: decided.pauseMs };
+  }
+
   #writingTerm(): Term {
     const { term } = this.#memory;
     const { role, writable } = this.#board.state;
@@ -233,7 +260,8 @@ export class Member {
    * Reads the records of earlier runs. Retries until they are readable, because a halt must not be
    * missed.
    */
-  async #readRecords(stop: AbortSignal, backoff: Backoff): Promise<MemberContext> {
+  async #readRecords(stop: AbortSignal): Promise<MemberContext> {
+    const backoff = new Backoff(this.#config.retry, this.#deps.random);
     const { records, clock, logger } = this.#deps;
     const { member, nonce } = this.#config;
     let earlier: readonly string[] = [];
@@ -253,7 +281,6 @@ export class Member {
         await pause(clock, backoff.nextMs(), stop);
       }
     }
-    backoff.reset();
     return {
       config: this.#config,
       deps: this.#deps,
@@ -306,7 +333,7 @@ export class Member {
   /**
    * A bug in this member or in a component: stop the master and start again, which is always safe.
    */
-  async #unexpected(context: MemberContext, error: unknown, pauseMs: number): Promise<Next> {
+  async #unexpected(context: MemberContext, error: unknown): Promise<Next> {
     const reason = `unexpected error: ${messageOf(error)}`;
     this.#deps.logger.error(
       { err: error },
@@ -314,7 +341,7 @@ export class Member {
     );
     this.#memory.lastError = reason;
     if (this.#memory.halt !== undefined) {
-      await pause(this.#deps.clock, pauseMs, context.forceStop);
+      await pause(this.#deps.clock, this.#config.retry.maxMs, context.forceStop);
       if (context.forceStop.aborted && (await killMaster(context, 1)) !== undefined) {
         return {
           to: "End",
@@ -323,7 +350,8 @@ export class Member {
       }
       return { to: "Halted", halt: this.#memory.halt };
     }
-    return { to: "Fencing", reason, after: { to: "Syncing", reason, pauseMs } };
+    const pauseMs = this.#config.retry.minMs;
+    return { to: "Fencing", reason, after: { to: "Syncing", reason, cause: error, pauseMs } };
   }
 }
 
@@ -340,24 +368,25 @@ function writeError(term: Term | undefined): string | undefined {
   return `Slot ${term.writer.position.slot + 1} is not durable yet: ${messageWithHint(term.writer.lastError)}`;
 }
 
-function emptyMemory({ member, switchover, failover, haltRetry }: MemberConfig): MemberMemory {
+function emptyMemory(config: MemberConfig, { clock }: MemberDeps): MemberMemory {
+  const { member, switchover, failover } = config;
+  const failedTerms = new FailedTerms({
+    member,
+    reservedMs: switchover.reservedMs,
+    startMsMax: failover.openTimeoutMs + 2 * failover.restartGraceMs,
+    triesAfterRestart: failover.triesAfterRestart === true,
+  });
   return {
     lastPrimary: undefined,
     steppedDown: false,
-    failedTerms: new FailedTerms({
-      member,
-      reservedMs: switchover.reservedMs,
-      startMsMax: failover.openTimeoutMs + 2 * failover.restartGraceMs,
-      triesAfterRestart: failover.triesAfterRestart === true,
-    }),
+    failedTerms,
     diskRejectsWrites: false,
     ineligible: undefined,
     canTakeOver: false,
-    lastResync: undefined,
+    failures: new RepeatedFailures(config, clock, failedTerms),
     term: undefined,
     tracker: undefined,
     halt: undefined,
-    haltRetry: new Backoff(haltRetry),
     lastError: undefined,
     masterFailure: undefined,
     containerExit: undefined,

@@ -1,6 +1,7 @@
 import { messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
 import type { ReadEntry } from "../formats/entry.ts";
-import { codeOf, noteEntry, type MemberContext, type Next } from "./member-context.ts";
+import { noteEntry, type MemberContext, type Next } from "./member-context.ts";
+import { compareSettings } from "./compare-settings.ts";
 import { afterFollowError } from "./decisions.ts";
 import { haltFor } from "./halt-reasons.ts";
 import { answerHandover } from "./switchover-answers.ts";
@@ -23,6 +24,7 @@ export async function pollLog(
     observeIdentity(context, entry);
     election.observed(entry, readMs);
     noteEntry(context, entry);
+    if (entry.header.kind === "claim") compareSettings(context, entry);
   }
   await answerHandover(context, tracker, entries);
   if (entries.length === 0) {
@@ -38,6 +40,12 @@ export function observeIdentity({ identity, deps }: MemberContext, entry: ReadEn
   if (deps.election.isElectedHere(entry.header.writer)) identity.observe(entry);
 }
 
+/** This is normal after a switchover. With the slot in the reason, only a loop repeats it. */
+export function afterStale({ end }: LogTracker): Next {
+  const reason = `the log has a new entry in slot ${end.slot}, and this disk was ahead of it`;
+  return { to: "Syncing", reason };
+}
+
 /** The next state after an error of `pollLog`; undefined: retry after a pause. */
 export function afterPollError(
   context: MemberContext,
@@ -45,15 +53,12 @@ export function afterPollError(
   error: unknown,
 ): Next | undefined {
   const { deps, memory } = context;
-  const code = codeOf(error);
   const { slot } = tracker.end;
-  const again = memory.lastResync?.code === code && memory.lastResync.slot === slot;
-  const decided = afterFollowError(error, again);
+  const decided = afterFollowError(error);
   switch (decided.action) {
     case "Halt":
       return { to: "Halted", halt: haltFor(error, decided.reason, deps.clock.wallMs()) };
     case "Resync":
-      memory.lastResync = { code, slot };
       deps.logger.warn(
         { err: error, slot },
         `Can't apply the log, comparing the disk with it again: ${messageOf(error)}`,
@@ -61,7 +66,8 @@ export function afterPollError(
       return {
         to: "Syncing",
         reason: messageOf(error),
-        ...(again ? { pauseMs: context.config.retry.maxMs } : {}),
+        cause: error,
+        haltIfRepeated: decided.haltIfRepeated,
       };
     case "Retry":
       break;

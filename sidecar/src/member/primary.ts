@@ -12,6 +12,7 @@ const successorPollMs = 100;
 type Event =
   | { readonly kind: "Lost"; readonly reason: string }
   | { readonly kind: "Failed"; readonly failure: MasterFailure }
+  | { readonly kind: "Damaged"; readonly reason: string }
   | { readonly kind: "Stop" }
   | { readonly kind: "Switchover"; readonly pending: PendingSwitchover };
 
@@ -55,11 +56,11 @@ async function nextEvent(
           ? { kind: "Lost", reason: messageOf(term.signal.reason) }
           : { kind: "Failed", failure },
       ),
-      context.switchovers.next(signal).then(
-        (pending): Event => ({ kind: "Switchover", pending }),
-        // Rejects only after another event has won the race.
-        () => new Promise<Event>(() => {}),
-      ),
+      // These two reject only after another event has won the race.
+      context.deps.damage
+        .wait(signal)
+        .then(({ message }): Event => ({ kind: "Damaged", reason: message })),
+      context.switchovers.next(signal).then((pending): Event => ({ kind: "Switchover", pending })),
     ]);
   } finally {
     scope.abort(new Error("another event came first"));
@@ -87,6 +88,12 @@ async function act(
       return fencing(context, term, term.signal.reason ?? event.reason);
     case "Failed":
       return await stepDown(context, term, event.failure);
+    case "Damaged":
+      await endSupervision();
+      return await stepDown(context, term, {
+        reason: event.reason,
+        canShip: context.deps.damage.isOnlyTables && !term.shipper.hasEnded,
+      });
     case "Stop":
       return await stop(context, term, endSupervision);
     case "Switchover":
@@ -95,18 +102,19 @@ async function act(
   return await switchOver(context, term, event.pending, endSupervision);
 }
 
-function fencing(context: MemberContext, term: Term, error: unknown): Next {
+function fencing(context: MemberContext, term: Term, error: unknown, isPlanned = false): Next {
   const reason = messageOf(error);
   term.abort(reason);
   const { minMs } = context.config.retry;
-  return { to: "Fencing", reason, after: { to: "Syncing", reason, pauseMs: minMs } };
+  const after: Next = { to: "Syncing", reason, cause: error, pauseMs: minMs, isPlanned };
+  return { to: "Fencing", reason, after };
 }
 
-/** The master keeps failing here; another member may do better. */
+/** The master keeps failing here, or the disk is damaged; another member may do better. */
 async function stepDown(
   context: MemberContext,
   term: Term,
-  { reason: failure, isDatabaseGone }: MasterFailure,
+  { reason: failure, canShip }: MasterFailure,
 ): Promise<Next> {
   const { memory, deps } = context;
   const reason = `the master could not be kept running: ${failure}`;
@@ -117,9 +125,10 @@ async function stepDown(
   memory.steppedDown = true;
   const failed = memory.failedTerms.add(failure);
   const isReleased =
-    !isDatabaseGone && (await stopAndRelease(context, { to: "", term, failed, lap: () => {} }));
-  if (!isReleased) await releaseFailed(context, term, failed);
-  return fencing(context, term, reason);
+    canShip && (await stopAndRelease(context, { to: "", term, failed, lap: () => {} }));
+  // After a release all members take turns, with the growing pauses of `FailedTerms`.
+  const isPlanned = isReleased || (await releaseFailed(context, term, failed));
+  return fencing(context, term, reason, isPlanned);
 }
 
 async function stop(
@@ -200,6 +209,7 @@ async function switchOver(
     context,
     term,
     shipped ? "handed over to another member" : "the switchover failed",
+    shipped,
   );
 }
 

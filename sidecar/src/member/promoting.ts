@@ -1,4 +1,4 @@
-import { hasCode, messageOf, messageWithHint } from "../base/errors.ts";
+import { hasCode, isKind, messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
 import type { Position } from "../formats/entry.ts";
 import type { LogWriter } from "../log/log-types.ts";
 import { whyIneligible } from "./ineligible.ts";
@@ -8,7 +8,7 @@ import { notePrimary, type MemberContext, type Next } from "./member-context.ts"
 import type { Candidacy } from "./election/election.ts";
 import { isUnusable } from "./decisions.ts";
 import { FailoverTimer } from "./failover-record.ts";
-import { pollLog, afterPollError } from "./poll-log.ts";
+import { pollLog, afterPollError, afterStale } from "./poll-log.ts";
 import { haltFor, haltReasonFor } from "./halt-reasons.ts";
 import { withGrace } from "../base/concurrency/deadline.ts";
 import { pause } from "../base/concurrency/scope.ts";
@@ -53,8 +53,10 @@ export async function runPromoting(
     );
     memory.diskRejectsWrites = hasCode(error, "DiskFull") || hasCode(error, "FileSystemFailure");
     const after = afterOpening(context, tracker, error);
-    const isHopeless = after.to === "Halted" || hasCode(error, "PromotionStalled");
-    if ((isHopeless || memory.diskRejectsWrites) && !term.signal.aborted)
+    const isHopeless =
+      after.to === "Halted" || hasCode(error, "PromotionStalled") || isKind(error, "corrupt");
+    const isRepeated = after.to === "Syncing" && memory.failures.has(after);
+    if ((isHopeless || isRepeated || memory.diskRejectsWrites) && !term.signal.aborted)
       await releaseFailed(context, term, memory.failedTerms.add(reason));
     term.abort(reason);
     return { to: "Fencing", reason, after };
@@ -66,14 +68,11 @@ function afterOpening(context: MemberContext, tracker: LogTracker, error: unknow
   if (isUnusable(error)) {
     return { to: "Halted", halt: haltFor(error, "LocalUnusable", context.deps.clock.wallMs()) };
   }
+  const next = afterPollError(context, tracker, error);
+  if (next?.to === "Halted") return next;
+  // No halt if it repeats: the epoch is then released, and a later repair may still succeed.
   const { minMs } = context.config.retry;
-  return (
-    afterPollError(context, tracker, error) ?? {
-      to: "Syncing",
-      reason: messageOf(error),
-      pauseMs: minMs,
-    }
-  );
+  return { to: "Syncing", reason: messageOf(error), cause: error, pauseMs: minMs };
 }
 
 /**
@@ -91,10 +90,7 @@ async function claimNextSlot(
     if (stop.aborted) return { next: await stopStandby(context, tracker) };
     try {
       const found = await readToEnd(context, tracker);
-      if (tracker.stale)
-        return {
-          next: { to: "Syncing", reason: "the log has new entries, and this disk was ahead of it" },
-        };
+      if (tracker.stale) return { next: afterStale(tracker) };
       timer.drained();
       if (whyIneligible(context, tracker) !== undefined) {
         return { next: { to: "Standby", tracker, reason: "its master can't be started now" } };
@@ -140,7 +136,7 @@ async function tryClaim(
     // A store that lost its newest entries looks like the end of the log to a member that had read
     // them, and to one that had not. A claim behind or in the gap would make a second primary.
     if ((await findEnd(context, tracker, signal)) === "trimmed")
-      return { next: { to: "Syncing", reason: "the log was trimmed past this member's position" } };
+      return { next: afterTrim(tracker) };
     const result = await deps.claim(tracker.end, tracker.epoch + 1, signal);
     timer.claimTried();
     if (result.outcome === "lost") return undefined;
@@ -149,6 +145,20 @@ async function tryClaim(
     await releaseClaim(context, tracker, result.writer, signal);
     return { next: await stopStandby(context, tracker) };
   });
+}
+
+/** A resync restores a newer snapshot. If it ends at the same slot again, the log is lost. */
+function afterTrim({ end: { slot } }: LogTracker): Next {
+  const cause = new MetaMasterError(
+    "LogGap",
+    "corrupt",
+    `Slot ${slot + 1} of the log is empty, but the bucket has a snapshot that was made later.`,
+    {
+      details: { slot: slot + 1 },
+      hint: "The bucket has lost log entries. Restore them from the bucket's versions.",
+    },
+  );
+  return { to: "Syncing", reason: cause.message, cause, haltIfRepeated: "LogGap" };
 }
 
 /**
@@ -227,12 +237,12 @@ async function confirm(
   const { deps, config, memory } = context;
   const { reader, logger, clock } = deps;
   const backoff = new Backoff(config.retry, deps.random);
-  const lost = (reason: string): Claimed => {
+  const lost = (reason: string, cause?: unknown): Claimed => {
     logger.error(
       { epoch: writer.epoch, slot: writer.position.slot },
       `The claim of epoch ${writer.epoch} is void: ${reason}`,
     );
-    return { next: { to: "Syncing", reason } };
+    return { next: { to: "Syncing", reason, cause } };
   };
   for (;;) {
     signal.throwIfAborted();
@@ -247,7 +257,7 @@ async function confirm(
     } catch (error) {
       signal.throwIfAborted();
       const reason = haltReasonFor(error);
-      if (reason === "LogGap" || reason === "CorruptHistory") return lost(messageOf(error));
+      if (reason === "LogGap" || reason === "CorruptHistory") return lost(messageOf(error), error);
       // Objects of another cluster, or a cluster that is being deleted: retrying would never
       // succeed.
       if (reason !== undefined)

@@ -1,10 +1,12 @@
+import { readUnlessDamaged } from "../replica/disk/log-positions.ts";
 import { messageOf } from "../base/errors.ts";
 import type { ReadEntry } from "../formats/entry.ts";
+import { compareSettings } from "./compare-settings.ts";
 import { becameIneligible } from "./ineligible.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import { noteEntry, stopped, type MemberContext, type Next } from "./member-context.ts";
 import { isOwnEpoch } from "./decisions.ts";
-import { pollLog, afterPollError, observeIdentity } from "./poll-log.ts";
+import { pollLog, afterPollError, afterStale, observeIdentity } from "./poll-log.ts";
 import { RoleAwareRunner } from "./role-aware.ts";
 import { answerHandover } from "./switchover-answers.ts";
 import { sleepOrNotified } from "../base/concurrency/notify.ts";
@@ -40,15 +42,9 @@ export async function runStandby(
       }
       hasJoined = true;
       memory.canTakeOver = isCandidate(context) && election.ineligibleReason === undefined;
-      if (tracker.stale)
-        return { to: "Syncing", reason: "the log has new entries, and this disk was ahead of it" };
+      if (tracker.stale) return afterStale(tracker);
       const entries = await pollLog(context, tracker);
-      if (tracker.stale)
-        return { to: "Syncing", reason: "the log has new entries, and this disk was ahead of it" };
-      if (entries.length > 0) {
-        memory.lastResync = undefined;
-        memory.haltRetry.reset();
-      }
+      if (tracker.stale) return afterStale(tracker);
       await roleAware.keepRunning(tracker);
       const nowMs = clock.monotonicMs();
       if (nowMs - savedMs >= config.saveIntervalMs) {
@@ -97,8 +93,12 @@ async function startElection(
   await answerHandover(context, tracker, handovers);
   handovers.length = 0;
   const { slot } = tracker.end;
-  if (last === undefined && slot >= 0) last = await deps.reader.read(slot, stop);
+  if (last === undefined && slot >= 0) {
+    const entry = await readUnlessDamaged(deps.reader, slot, stop);
+    if (entry !== "damaged") last = entry;
+  }
   if (last !== undefined) noteEntry(context, last);
+  if (last !== undefined) compareSettings(context, last);
   deps.election.startStandby({
     slot,
     last,

@@ -27,8 +27,8 @@ const hopelessRuns = 3;
 
 export interface MasterFailure {
   readonly reason: string;
-  /** The master has removed its database, so there is nothing to ship. */
-  readonly isDatabaseGone: boolean;
+  /** False if nothing more can be shipped, for example because the database is gone. */
+  readonly canShip: boolean;
 }
 
 /**
@@ -73,7 +73,7 @@ export async function superviseMaster(
     logger.error({ epoch: term.epoch, running: master.running }, memory.lastError);
     const isHopeless = runs >= hopelessRuns && memory.failedTerms.hasFailedElsewhere(reason);
     if (isHopeless || afterMasterFailure({ nowMs, failingSinceMs, restartGraceMs }) === "StepDown")
-      return { reason, isDatabaseGone: false };
+      return { reason, canShip: true };
     const restOfGraceMs = failingSinceMs + restartGraceMs - nowMs;
     const { graceMs } = config.stop;
     term.renewFor(restOfGraceMs + graceMs);
@@ -84,8 +84,15 @@ export async function superviseMaster(
       signal,
     );
     if (isDatabaseGone(shipError))
-      return { reason: `its database is gone: ${messageOf(shipError)}`, isDatabaseGone: true };
+      return { reason: `its database is gone: ${messageOf(shipError)}`, canShip: false };
     if (!(await pause(clock, backoff.nextMs(), signal))) return undefined;
+    try {
+      await deps.checkBeforeRestart(term.shipper.image, term.isTailDurable, signal);
+      if (deps.damage.error !== undefined) throw deps.damage.error;
+    } catch (error) {
+      if (signal.aborted) return undefined;
+      return { reason: messageOf(error), canShip: false };
+    }
     memory.restarts += 1;
     logger.warn({ epoch: term.epoch, restarts: memory.restarts }, "Restarting the master in place");
   }

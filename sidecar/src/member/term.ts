@@ -1,4 +1,4 @@
-import { isKind, messageOf, MetaMasterError } from "../base/errors.ts";
+import { isKind, messageOf, MetaMasterError, hasCode } from "../base/errors.ts";
 import type { Position } from "../formats/entry.ts";
 import type { Appended, Draft, LogWriter } from "../log/log-types.ts";
 import type { Barrier, BarrierScope, Shipper, ShipStatus } from "../replica/ship/ship-types.ts";
@@ -93,7 +93,7 @@ export class Term {
 
   async #open(tracker: LogTracker): Promise<void> {
     const { deps, config } = this.#context;
-    const image = await this.track(tracker.prepareForOpen(this.claim, this.epoch));
+    const image = await this.track(tracker.prepareForOpen(this.claim, this.epoch, this.signal));
     this.#checkShipping();
     const ahead = tracker.reconciled === "Ahead";
     this.#shipper = await deps.makeShipper({
@@ -287,7 +287,8 @@ export class Term {
         // `finish` ended it.
         return;
       } catch (error) {
-        if (this.signal.aborted || this.#isShippingOver) return;
+        // After damage the primary steps down.
+        if (this.signal.aborted || this.#isShippingOver || hasCode(error, "LocalDamaged")) return;
         if (isKind(error, "fenced") || this.writer.fenced !== undefined) {
           this.lose("another member claimed", error);
           return;

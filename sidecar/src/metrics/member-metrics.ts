@@ -1,10 +1,11 @@
+import type { Verification } from "../replica/verify/bucket-repair.ts";
 import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from "prom-client";
+import { standardError, standardOutput } from "../base/output.ts";
 import type { BucketObserver, ObservedCall } from "../bucket/observed-bucket.ts";
 import type { FailoverRecord } from "../member/failover-record.ts";
 import type { MemberStatus } from "../member/member.ts";
 import type { CheckpointReason } from "../replica/ship/ship-types.ts";
 import type { ShipMetrics } from "../replica/ship/ship-config.ts";
-import type { Verification } from "../replica/verify/bucket-verifier.ts";
 import { failoverParts } from "./failover-parts.ts";
 
 const ROLES = ["Syncing", "Standby", "Promoting", "Primary", "Fencing", "Halted"] as const;
@@ -174,6 +175,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       if (halt !== undefined) gauge.set({ reason: halt.reason }, 1);
     });
     this.#watchVerification(deps);
+    this.#watchOutput();
     this.#readCounter(
       "fenced_total",
       "Number of times this member lost leadership because it could not renew it or another member claimed",
@@ -186,10 +188,27 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     );
   }
 
+  #watchOutput(): void {
+    const name = "output_dropped_lines_total";
+    const help = "Lines that were dropped because standard output or standard error was not read";
+    this.#describe("counter", name, help, ["source"]);
+    const counter: Counter = new Counter({
+      name: `metamaster_${name}`,
+      help,
+      labelNames: ["source"],
+      registers: [this.registry],
+      collect: () => {
+        counter.reset();
+        for (const source of ["sidecar", "master"] as const)
+          counter.inc({ source }, standardOutput.dropped[source] + standardError.dropped[source]);
+      },
+    });
+  }
+
   #watchVerification({ verification, wallMs }: MemberMetricsDeps): void {
     this.#read(
       "verification_age_seconds",
-      "Time since all tables on this disk were last compared with the log",
+      "Time since all files on this disk were last compared with the log",
       [],
       (gauge) => {
         const atMs = verification()?.completedWallMs;
@@ -198,25 +217,25 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       },
     );
     this.#read(
-      "damaged_tables",
-      "Damaged tables on this disk that are not repaired yet",
+      "damaged_files",
+      "Damaged files on this disk that are not repaired yet",
       [],
       (gauge) => gauge.set(verification()?.damaged.length ?? 0),
     );
     this.#read(
       "damaged_objects",
-      "Damaged tables in the bucket that this primary could not replace",
+      "Damaged or archived objects in the bucket that this primary has not replaced yet",
       [],
       (gauge) => gauge.set(verification()?.damagedObjects.length ?? 0),
     );
     this.#readCounter(
       "lost_objects_total",
-      "Objects that a restore needs and that the bucket had lost",
+      "Objects that a restore needs and that the bucket had lost, damaged or archived",
       () => verification()?.lostObjects ?? 0,
     );
     this.#readCounter(
-      "repaired_tables_total",
-      "Damaged tables on this disk that were replaced by the bucket's copy",
+      "repaired_files_total",
+      "Damaged files on this disk that were replaced by the bucket's copy",
       () => verification()?.repaired ?? 0,
     );
   }

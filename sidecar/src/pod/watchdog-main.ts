@@ -5,6 +5,8 @@ import { LinuxProcessTable } from "./container-processes.ts";
 import { CHILD_FD } from "./watchdog-connection.ts";
 import { DatabaseLockout } from "./database-lockout.ts";
 import { Watchdog } from "./watchdog.ts";
+import { ConnectionLimit } from "../base/serving/connection-limit.ts";
+import { standardError } from "../base/output.ts";
 import { returnFreeMemory } from "../base/return-free-memory.ts";
 import { uptimeHundredths } from "../base/uptime.ts";
 
@@ -21,7 +23,7 @@ function logError(message: string, error: unknown): void {
   if (nowMs - loggedMs < logIntervalMs) return;
   loggedMs = nowMs;
   const cause = error instanceof Error ? { error: error.message } : {};
-  process.stderr.write(
+  standardError.write(
     `${JSON.stringify({ level: "error", time: new Date().toISOString(), ...cause, msg: `watchdog: ${message}` })}\n`,
   );
 }
@@ -84,7 +86,7 @@ const watchdog = new Watchdog({
   table: new LinuxProcessTable(),
   uptime: uptimeHundredths,
   logError,
-  exit: () => exit(0),
+  exit: () => void standardError.flush().then(() => exit(0)),
 });
 
 // A signal that reaches every process of the pod must end the sidecar first.
@@ -96,6 +98,7 @@ if (socket === undefined) {
   watchdog.exitWhenIdle();
 } else {
   const server = createServer((stream) => watchdog.accept(stream));
+  void new ConnectionLimit(server, { total: 64, isNeeded: (each) => watchdog.isSidecar(each) });
   server.once("error", (error) =>
     fail(
       `the watchdog can't listen at ${socket}: ${error.message}`,

@@ -14,6 +14,8 @@ const firstMessageMsMax = 1000;
 const timerMsMax = 250;
 /** Both processes read the same clock, so a message can't come from the future. */
 const clockSlackHundredths = 100;
+/** A sidecar sends a deadline with its second line. */
+const strangerLinesMax = 16;
 
 export interface WatchdogDeps {
   readonly lockout: DatabaseLockout;
@@ -54,13 +56,22 @@ export class Watchdog {
   accept(stream: Duplex): void {
     const { table } = this.#deps;
     this.#connections.add(stream);
-    readLines(stream, (line) => this.#onMessage(stream, line));
+    let lines = 0;
+    readLines(stream, (line) => {
+      if (!this.isSidecar(stream) && ++lines > strangerLinesMax) stream.destroy();
+      else this.#onMessage(stream, line);
+    });
     stream.once("close", () => {
       this.#connections.delete(stream);
       if (this.#connections.size === 0) table.peer = undefined;
       if (this.#sidecar === stream) this.#onSidecarLost();
       else this.#check();
     });
+  }
+
+  /** Whether the master is killed when this connection ends. */
+  isSidecar(stream: Duplex): boolean {
+    return stream === this.#sidecar;
   }
 
   /** Calls `exit` once there is no sidecar and no master left. */

@@ -49,3 +49,9 @@ test("if only the primary can't reach the bucket, the message names its node and
   );
   expect(text).toContain("kubectl delete pod meta-0");
 });
+
+test("credentials that would not survive a restart make the cluster degraded", () => {
+  const warning = "The store rejects the new credentials.";
+  const members = [member(0, "Primary", { warning })];
+  expect(conditions(members)["Degraded"]).toBe("True MemberFailing");
+});

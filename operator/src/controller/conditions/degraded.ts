@@ -45,6 +45,9 @@ export function degraded(state: ClusterState): Value {
     .find((each) => each !== undefined && state.nowMs - each.atMs < OUT_OF_MEMORY_RECENT_MS);
   if (outOfMemory !== undefined) return problem("OutOfMemory", outOfMemory.message);
   if (resize?.error !== undefined) return problem("VolumeUpdateFailed", resize.error);
+  for (const { name, report } of members)
+    if (report?.warning !== undefined)
+      return problem("MemberFailing", `${name}: ${report.warning}`);
   const failover = recentFailover(state);
   if (failover !== undefined) {
     const from = failover.from === undefined ? "" : ` from ${failover.from}`;

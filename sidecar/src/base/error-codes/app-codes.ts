@@ -51,11 +51,6 @@ export const appErrorCodes: ErrorCodes = {
     meaning: "A request parameter is invalid.",
     remedy: "Correct the parameter that the message names.",
   },
-  HttpTooBusy: {
-    kind: "transient",
-    meaning: "Too many requests are waiting for an answer.",
-    remedy: "Try again later. Callers that wait for the same write can share one barrier.",
-  },
   Interrupted: {
     kind: "transient",
     meaning: "A signal stopped the command before it was done.",

@@ -19,6 +19,11 @@ export const bucketErrorCodes: ErrorCodes = {
     remedy:
       "This is harmless while a member stops. Otherwise it is a bug in MetaMaster: please report it with the log.",
   },
+  BucketCredentialsExpired: {
+    kind: "transient",
+    meaning: "The object store says that the temporary credentials have expired.",
+    remedy: "Renew them in their file or Secret. MetaMaster reads them again, without a restart.",
+  },
   BucketEncryptionKeyInvalid: {
     kind: "invalid",
     meaning: "The directory with the encryption keys has no keys, or an invalid one.",
@@ -85,6 +90,12 @@ export const bucketErrorCodes: ErrorCodes = {
     meaning: "`bucket.url` or `bucket.endpoint` is invalid.",
     remedy:
       "Use s3://bucket/prefix, gs://bucket/prefix or file:///absolute/folder, without credentials in the URL.",
+  },
+  ObjectArchived: {
+    kind: "corrupt",
+    meaning: "A lifecycle rule has moved an object to a storage class that can't be read at once.",
+    remedy:
+      "Remove the rule. A running primary stores the data again. Without one, restore the object from the archive.",
   },
   ObjectTooLarge: {
     kind: "corrupt",

@@ -42,7 +42,7 @@ export const formatErrorCodes: ErrorCodes = {
     meaning:
       "An SST file is not in the database's directory: it is in another one (db_paths, cf_paths), or it was deleted.",
     remedy:
-      "Configure the master to keep all SST files in the database's directory. To get a deleted file back, fail over or empty the directory.",
+      "Configure the master to keep all SST files in the database's directory. To get a deleted file back, fail over.",
   },
   FormatTooNew: {
     kind: "invalid",

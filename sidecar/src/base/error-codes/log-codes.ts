@@ -1,3 +1,4 @@
+import { startEmpty } from "../only-copy.ts";
 import type { ErrorCodes } from "./error-code.ts";
 
 /** Alphabetical. */
@@ -15,11 +16,16 @@ export const logErrorCodes: ErrorCodes = {
     remedy:
       "Stop all members first. If another cluster uses the prefix, keep the data with `deletionPolicy: Retain`. If you are sure that no member runs, use `metamaster purge --even-if-alive`: it fences the cluster before it deletes anything.",
   },
+  ClusterCopied: {
+    kind: "invalid",
+    meaning: "The prefix holds an encrypted cluster that was created at another URL.",
+    remedy:
+      "If you have [moved it](storage.md#moving-an-encrypted-bucket), set `bucket.originalUrl`. Otherwise another cluster's objects have replaced yours: restore them from the bucket's versions.",
+  },
   ClusterDeleted: {
     kind: "invalid",
     meaning: "`metamaster purge` has deleted this cluster, or the bucket has lost its objects.",
-    remedy:
-      "After a purge, stop the member. If the purge was interrupted, run it again. A new cluster under the same prefix needs members with empty data directories. If the cluster was not purged, keep all data directories and restore the bucket's objects.",
+    remedy: `After a purge, stop the member. If the purge was interrupted, run it again. If the cluster was not purged, restore the bucket's objects. ${startEmpty("For a new cluster under the same prefix")}`,
   },
   ClusterFileCorrupt: {
     kind: "corrupt",
@@ -40,15 +46,14 @@ export const logErrorCodes: ErrorCodes = {
   },
   ForeignCluster: {
     kind: "invalid",
-    meaning: "The bucket, or an object in it, belongs to another cluster.",
-    remedy:
-      "Check `bucket.url`: every cluster needs a prefix of its own. To join the cluster in the bucket, move this member's data directory away first.",
+    meaning: "The prefix in the bucket belongs to another cluster.",
+    remedy: `Check \`bucket.url\`: every cluster needs a prefix of its own. ${startEmpty("To join the cluster in the bucket")}`,
   },
   LogGap: {
     kind: "corrupt",
     meaning: "A log entry is missing, and no snapshot covers the gap.",
     remedy:
-      "Restore the object from the bucket's versions. Then find out what deleted it: only MetaMaster may delete objects under `log/`.",
+      "Restore the object from the bucket's versions. Then find out what deleted it: only MetaMaster may delete objects under `log/`. If the message names an object that another program wrote, remove that one.",
   },
   LogKeyInvalid: {
     kind: "corrupt",

@@ -25,6 +25,13 @@ export const memberErrorCodes: ErrorCodes = {
     remedy:
       "Stop the other process and give each member its own name and data directory. Then run `metamaster resume --reason DuplicateIdentity`.",
   },
+  ElectionDiffers: {
+    kind: "invalid",
+    meaning:
+      "The primary has another `election.type`, so this standby can't tell whether it is alive.",
+    remedy:
+      "Give all members the same type. To [change it](../operations/upgrade.md#settings-that-all-members-share), stop the members with the old one.",
+  },
   LeadershipLost: {
     kind: "fenced",
     meaning: "This member is no longer the primary, so it can't confirm the request.",

@@ -1,3 +1,4 @@
+import { startEmpty } from "../only-copy.ts";
 import type { ErrorCodes } from "./error-code.ts";
 
 /** Alphabetical. */
@@ -12,8 +13,7 @@ export const replicaErrorCodes: ErrorCodes = {
   AdoptionRefused: {
     kind: "invalid",
     meaning: "The disk holds databases, but the bucket has no log.",
-    remedy:
-      "To start the cluster with these databases, set `bootstrap: Adopt`. Otherwise use an empty data directory.",
+    remedy: `To start the cluster with these databases, set \`bootstrap: Adopt\`. ${startEmpty("To start without them")}`,
   },
   ApplyPending: {
     kind: "transient",
@@ -103,8 +103,7 @@ export const replicaErrorCodes: ErrorCodes = {
   ForeignDatabase: {
     kind: "invalid",
     meaning: "The database on the disk is not the one that the bucket holds under this name.",
-    remedy:
-      "To get the database from the bucket, use an empty data directory. To start a new cluster with the one on the disk, use another prefix.",
+    remedy: `To start a new cluster with the database on the disk, use another prefix. ${startEmpty("To get the one from the bucket")}`,
   },
   GroupUnfinished: {
     kind: "fenced",
@@ -120,8 +119,7 @@ export const replicaErrorCodes: ErrorCodes = {
   HistoryMismatch: {
     kind: "corrupt",
     meaning: "The log in the bucket is not the one that this disk belongs to.",
-    remedy:
-      "The bucket was emptied, rolled back or replaced. Restore its objects. If the bucket is right, empty this data directory.",
+    remedy: `The bucket was emptied, rolled back or replaced. Restore its objects, or adopt this disk's databases into a new prefix. ${startEmpty("If the bucket is right")}`,
   },
   ImageIncomplete: {
     kind: "corrupt",
@@ -136,15 +134,15 @@ export const replicaErrorCodes: ErrorCodes = {
   },
   LocalDamaged: {
     kind: "corrupt",
-    meaning: "The disk lost data that is in the bucket, as after a power failure.",
+    meaning:
+      "A file on this disk is damaged, or the master has opened a database without writes that the log has.",
     remedy:
-      "Nothing to do: MetaMaster repairs the files from the bucket, and moves data that only this disk has to quarantine.",
+      "MetaMaster repairs the files from the bucket. Check the disk, and whether another program changes the data directory.",
   },
   ManifestMissing: {
     kind: "corrupt",
     meaning: "CURRENT names a MANIFEST that does not exist.",
-    remedy:
-      "The database on this disk is damaged. Stop the member and empty its data directory: it restores from the bucket.",
+    remedy: `The database on this disk is damaged. ${startEmpty("To restore it from the bucket")}`,
   },
   ManifestShrank: {
     kind: "corrupt",
@@ -154,8 +152,7 @@ export const replicaErrorCodes: ErrorCodes = {
   NotInHistory: {
     kind: "invalid",
     meaning: "The disk holds databases, but the bucket has nothing yet to compare them with.",
-    remedy:
-      "MetaMaster retries, and compares them after the primary's first checkpoint. To start a cluster with these databases, use an empty prefix and set `bootstrap: Adopt` on every member. Otherwise use an empty data directory.",
+    remedy: `MetaMaster retries, and compares them after the primary's first checkpoint. To start a cluster with these databases, use an empty prefix and set \`bootstrap: Adopt\` on every member. ${startEmpty("To join without them")}`,
   },
   NotRocksDb: {
     kind: "invalid",
@@ -178,7 +175,7 @@ export const replicaErrorCodes: ErrorCodes = {
   StateTooNew: {
     kind: "invalid",
     meaning: "A newer release wrote the state of this data directory.",
-    remedy: "Upgrade this member, or empty its data directory: it restores from the bucket.",
+    remedy: `Upgrade this member. ${startEmpty("To restore from the bucket instead")}`,
   },
   StateUnreadable: {
     kind: "corrupt",
@@ -204,12 +201,6 @@ export const replicaErrorCodes: ErrorCodes = {
     meaning: "An object that the log refers to is missing from the bucket.",
     remedy:
       "Restore the object from the bucket's versions, or from a member that has a file with the same sha256.",
-  },
-  TableSizeMismatch: {
-    kind: "corrupt",
-    meaning: "An SST file does not have the size that the MANIFEST says.",
-    remedy:
-      "The database on this disk is damaged. Let another member take over, and restore this one from the bucket.",
   },
   TargetNotReached: {
     kind: "invalid",
@@ -238,11 +229,5 @@ export const replicaErrorCodes: ErrorCodes = {
     meaning: "A WAL became shorter than the part that is in the bucket.",
     remedy:
       "A program other than the master changed it. The member ships nothing from this WAL until a checkpoint covers it.",
-  },
-  WalTailUnclear: {
-    kind: "transient",
-    meaning: "The end of a WAL is not a valid record, so MetaMaster can't ship the data behind it.",
-    remedy:
-      "MetaMaster retries. If this persists, the disk or the master damaged the WAL; shipping continues after the master's next flush.",
   },
 };

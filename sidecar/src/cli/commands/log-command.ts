@@ -1,6 +1,8 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import { pagesOf } from "../../bucket/list-pages.ts";
 import { LOG_PREFIX, logKey, type Operation, type ReadEntry } from "../../formats/entry.ts";
+import { slotOfLogKey } from "../../log/log-reader.ts";
+import { isUnusableObject } from "../../log/strays.ts";
 import { openHistory, type History } from "../../app/open-history.ts";
 import { approximateSize } from "../../config/units.ts";
 import { table } from "../console.ts";
@@ -21,12 +23,7 @@ export async function logListCommand(
 ): Promise<number> {
   const history = await open(context);
   try {
-    const slots = await slotsToShow(history, options, context.signal);
-    const entries: ReadEntry[] = [];
-    for (const slot of slots) {
-      const entry = await history.reader.read(slot, context.signal);
-      if (entry !== undefined) entries.push(entry);
-    }
+    const entries = await entriesToShow(history, options, context);
     context.console.result(entries.map(summary), () =>
       table([
         ["slot", "epoch", "kind", "member", "written", "size", "operations", "sequences"],
@@ -63,19 +60,39 @@ async function open(context: CommandContext): Promise<History> {
   return await openHistory(config, context.system, context.logger, context.signal);
 }
 
-async function slotsToShow(
-  { store }: History,
+/** Objects that can't be read are named in a warning, and don't count towards the limit. */
+async function entriesToShow(
+  history: History,
   { from, limit }: LogListOptions,
-  signal: AbortSignal,
-): Promise<number[]> {
-  const slots: number[] = [];
-  const after = from === undefined || from === 0 ? undefined : logKey(from - 1);
-  for await (const page of pagesOf(store.steady, LOG_PREFIX, signal, after)) {
-    for (const { key } of page) slots.push(Number(key.slice(LOG_PREFIX.length)));
-    if (from !== undefined && slots.length >= limit) return slots.slice(0, limit);
-    if (from === undefined && slots.length > limit) slots.splice(0, slots.length - limit);
+  { signal, logger }: CommandContext,
+): Promise<ReadEntry[]> {
+  const entries: ReadEntry[] = [];
+  for await (const slot of listedSlots(history, from, signal)) {
+    try {
+      const entry = await history.reader.read(slot, signal);
+      if (entry !== undefined && entries.push(entry) === limit) break;
+    } catch (error) {
+      if (!isUnusableObject(error)) throw error;
+      logger.warn({ err: error }, `Skipping slot ${slot}: ${error.message}`);
+    }
   }
-  return slots;
+  return from === undefined ? entries.toReversed() : entries;
+}
+
+/** Without `from`, the newest comes first. */
+async function* listedSlots(
+  { store: { steady } }: History,
+  from: number | undefined,
+  signal: AbortSignal,
+): AsyncGenerator<number> {
+  const all: number[] = [];
+  const after = from === undefined || from === 0 ? undefined : logKey(from - 1);
+  for await (const page of pagesOf(steady, LOG_PREFIX, signal, after)) {
+    const slots = page.map(({ key }) => slotOfLogKey(key, steady.url));
+    if (from === undefined) all.push(...slots);
+    else yield* slots;
+  }
+  yield* all.toReversed();
 }
 
 function summary({ header, operations, position, size }: ReadEntry): object {
@@ -116,6 +133,7 @@ function entryText({ header, operations, position, size }: ReadEntry): string {
     `epoch     ${header.epoch}`,
     `kind      ${header.kind}${header.more ? ", continues in the next entry" : ""}`,
     `writer    ${header.writer.member} (${header.writer.nonce})`,
+    `settings  ${header.settings === undefined ? "-" : JSON.stringify(header.settings)}`,
     `written   ${iso(header.wallTimeMs)}`,
     `size      ${approximateSize(size)}`,
     `sequences ${sequencesText(header.sequences)}`,

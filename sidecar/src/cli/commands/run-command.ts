@@ -1,4 +1,6 @@
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import { standardError, standardOutput } from "../../base/output.ts";
 import type { MemberEnd } from "../../member/member-context.ts";
 import type { Master } from "../../member/master/master.ts";
 import type { Member } from "../../member/member.ts";
@@ -9,7 +11,7 @@ import {
   type MakeMasterDeps,
 } from "../../app/make-master.ts";
 import { runMember } from "../../app/run-member.ts";
-import { createLogger, type ProductLogger } from "../../app/pino-logger.ts";
+import { createLogger } from "../../app/pino-logger.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { ProgressView } from "../progress-view.ts";
@@ -75,7 +77,6 @@ async function runUntilStopped(
   });
   signals.onDefect((error) => void dieOf(error, logger, running?.master, signals));
   const line = (text: string, fields: object): void => logger.info(fields, text);
-  const draw = (text: string): void => context.console.raw(text);
   const progress = new ProgressView(context.system.clock, isTerminal ? { line, draw } : { line });
   try {
     const end = await runMember(
@@ -91,14 +92,22 @@ async function runUntilStopped(
     );
     return exitCodeOfEnd(end, logger);
   } finally {
-    logger.flush();
+    await flushOutput();
   }
+}
+
+function draw(text: string): void {
+  standardError.write(text);
+}
+
+async function flushOutput(): Promise<void> {
+  await Promise.all([standardOutput.flush(), standardError.flush()]);
 }
 
 /** After an unexpected error nothing may continue, least of all the master. */
 async function dieOf(
   error: unknown,
-  logger: ProductLogger,
+  logger: Logger,
   master: Master | undefined,
   signals: RunSignals,
 ): Promise<void> {
@@ -109,12 +118,12 @@ async function dieOf(
     // The watchdog kills it once this process is gone.
     logger.error({ err: killError }, `can't kill the master: ${messageOf(killError)}`);
   }
-  logger.flush();
+  await flushOutput();
   signals.exit(exitCodes.defect.code);
 }
 
 /** The master's exit code, unless something went wrong while stopping. */
-function exitCodeOfEnd(end: MemberEnd, logger: ProductLogger): number {
+function exitCodeOfEnd(end: MemberEnd, logger: Logger): number {
   if (end.reason === "MasterWillNotDie") {
     logger.error({}, "stopped, but the master could not be killed and may still be writing");
     return exitCodes.masterAlive.code;

@@ -1,6 +1,7 @@
-import { hasCode, MetaMasterError } from "../../base/errors.ts";
+import { MetaMasterError } from "../../base/errors.ts";
 import type { ImageFile } from "../../formats/image-state.ts";
 import type { Snapshot } from "../../formats/snapshot.ts";
+import { isUnusableObject } from "../../log/strays.ts";
 import { openHistory } from "../../app/open-history.ts";
 import { approximateSize } from "../../config/units.ts";
 import { table } from "../console.ts";
@@ -29,7 +30,7 @@ export async function snapshotListCommand(context: CommandContext): Promise<numb
           approximateSize(bytes),
         ]);
       } catch (error) {
-        if (!hasCode(error, "SnapshotCorrupt")) throw error;
+        if (!isUnusableObject(error)) throw error;
         found.push({ slot, damaged: error.message });
         rows.push([String(slot), "-", `DAMAGED: ${error.message}`, "-", "-"]);
       }

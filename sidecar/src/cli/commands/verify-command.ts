@@ -1,5 +1,9 @@
 import { MetaMasterError } from "../../base/errors.ts";
-import { verifyBucket, type VerifyReport } from "../../replica/verify/verify-bucket.ts";
+import {
+  strayFinding,
+  verifyBucket,
+  type VerifyReport,
+} from "../../replica/verify/verify-bucket.ts";
 import { openHistory, replicaDeps } from "../../app/open-history.ts";
 import { layoutOf } from "../../app/layer-config.ts";
 import { verifyLocal } from "../../app/verify-local.ts";
@@ -24,10 +28,12 @@ export async function verifyCommand(
   const history = await openHistory(config, system, logger, signal);
   try {
     const replica = replicaDeps(history, layoutOf(config), { system, logger, progress });
-    const report = local
+    const checked = local
       ? await verifyLocal(history, replica, system, logger, signal)
       : await verifyBucket(replica, history.snapshots, { digests: deep }, signal);
     progress.end();
+    const strays = [...history.strays.reported].map(([key, why]) => strayFinding(key, why));
+    const report = { ...checked, findings: [...checked.findings, ...strays] };
     const subject = local ? config.dataDirectory : history.store.steady.url;
     const problems = report.findings.filter(({ severity }) => severity === "error");
     context.console.result({ subject, deep, ...report, problems: problems.length }, () =>

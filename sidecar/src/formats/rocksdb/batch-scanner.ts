@@ -4,6 +4,7 @@ const STRINGS = 3;
 const FAMILY = 4;
 const BLOB = 8;
 const COUNTED = 16;
+const LASTING = 32;
 const UNKNOWN = 0xff;
 const VARINT_SHIFT_MAX = 28;
 /** See `PessimisticTransaction::SetName`. */
@@ -13,7 +14,8 @@ const NAME_BYTES_MAX = 512;
 const tags = new Uint8Array(256).fill(UNKNOWN);
 for (const [tag, { kind, strings, family, counted }] of batchLayouts) {
   const flags = (family ? FAMILY : 0) | (counted ? COUNTED : 0);
-  tags[tag] = strings | flags | (kind === "blobIndex" ? BLOB : 0);
+  const isLasting = kind === "put" || kind === "delete" || kind === "putEntity";
+  tags[tag] = strings | flags | (kind === "blobIndex" ? BLOB : 0) | (isLasting ? LASTING : 0);
 }
 
 const phase = { tag: 0, family: 1, length: 2, name: 3 } as const;
@@ -25,6 +27,8 @@ export interface TransactionMarker {
   name: string;
   /** The number of prepared operations. */
   operations: number;
+  /** `BatchScanner.lastingFamily` at the end of the prepared operations. */
+  lastingFamily?: number | undefined;
 }
 
 const markerKinds: Partial<Record<BatchRecordKind, TransactionMarker["kind"]>> = {
@@ -58,6 +62,17 @@ export class BatchScanner {
   #nameBytes = 0;
   #markers: TransactionMarker[] = [];
   unknownTag = 0;
+  /** The column family of the last operation. */
+  #family = 0;
+  #isLasting = false;
+
+  /**
+   * The column family of the last operation, if a flush is sure to write that operation to a table.
+   * A `SingleDelete`, a merge or a range may leave nothing.
+   */
+  get lastingFamily(): number | undefined {
+    return this.#isLasting ? this.#family : undefined;
+  }
 
   /** The markers found so far in the current batch. */
   get markers(): readonly TransactionMarker[] {
@@ -68,6 +83,7 @@ export class BatchScanner {
     if (this.#markers.length > 0) this.#markers = [];
     this.#preparing = undefined;
     this.#named = undefined;
+    this.#isLasting = false;
     this.#phase = phase.tag;
     this.#skip = BATCH_HEADER_BYTES;
     this.#value = 0;
@@ -86,7 +102,7 @@ export class BatchScanner {
         }
         if ((known & BLOB) !== 0) return "blobReference";
         if ((known & COUNTED) === 0) this.#marker(batchLayouts.get(tag)!.kind);
-        else if (this.#preparing !== undefined) this.#preparing.operations++;
+        else this.#operation(known);
         this.#strings = known & STRINGS;
         if ((known & FAMILY) !== 0) this.#phase = phase.family;
         else if (this.#strings > 0) this.#phase = phase.length;
@@ -124,6 +140,7 @@ export class BatchScanner {
     this.#value = 0;
     this.#shift = 0;
     if (this.#phase === phase.family) {
+      this.#family = value;
       this.#phase = this.#strings > 0 ? phase.length : phase.tag;
       return 0;
     }
@@ -137,8 +154,15 @@ export class BatchScanner {
     return value;
   }
 
+  #operation(layout: number): void {
+    this.#family = 0;
+    this.#isLasting = (layout & LASTING) !== 0;
+    if (this.#preparing !== undefined) this.#preparing.operations++;
+  }
+
   #marker(record: BatchRecordKind): void {
     if (record === "endPrepare") {
+      if (this.#preparing !== undefined) this.#preparing.lastingFamily = this.lastingFamily;
       this.#named = this.#preparing;
       this.#preparing = undefined;
     }

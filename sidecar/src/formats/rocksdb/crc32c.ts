@@ -7,6 +7,7 @@ import { crc32c as nativeCrc32c } from "@node-rs/crc32";
 const NATIVE_FROM_BYTES = 600;
 const CASTAGNOLI_REFLECTED = 0x82f63b78;
 const MASK_DELTA = 0xa282ead8;
+const X_TO_THE_8 = 0x00800000;
 
 const tables = buildTables();
 
@@ -26,9 +27,9 @@ function buildTables(): Int32Array {
   return table;
 }
 
-function sliced(bytes: Uint8Array, start: number, end: number): number {
+function sliced(bytes: Uint8Array, start: number, end: number, before: number): number {
   const t = tables;
-  let crc = ~0;
+  let crc = ~before;
   let at = start;
   for (; at + 8 <= end; at += 8) {
     const low =
@@ -47,11 +48,46 @@ function sliced(bytes: Uint8Array, start: number, end: number): number {
   return ~crc >>> 0;
 }
 
-/** CRC32C (Castagnoli) of bytes[start, end), unsigned. */
-export function crc32c(bytes: Uint8Array, start: number = 0, end: number = bytes.length): number {
+/** CRC32C (Castagnoli) of bytes[start, end), unsigned. `before` is the CRC of the preceding bytes. */
+export function crc32c(
+  bytes: Uint8Array,
+  start: number = 0,
+  end: number = bytes.length,
+  before: number = 0,
+): number {
   return end - start < NATIVE_FROM_BYTES
-    ? sliced(bytes, start, end)
-    : nativeCrc32c(bytes.subarray(start, end)) >>> 0;
+    ? sliced(bytes, start, end, before)
+    : nativeCrc32c(bytes.subarray(start, end), before) >>> 0;
+}
+
+/** The CRC32C of some bytes followed by `bytes`, from that of the first part. It begins at 0. */
+export function extendCrc(crc: number, bytes: Uint8Array): number {
+  return crc32c(bytes, 0, bytes.length, crc);
+}
+
+/**
+ * Like `extendCrc`, if only the CRC32C and the length of the second part are known. Appending n
+ * bytes multiplies the first CRC by x^(8n), modulo the polynomial.
+ */
+export function combineCrc(first: number, second: number, secondBytes: number): number {
+  let product = first;
+  let power = X_TO_THE_8;
+  for (let left = secondBytes; left > 0; left = Math.floor(left / 2)) {
+    if (left % 2 === 1) product = multiply(product, power);
+    power = multiply(power, power);
+  }
+  return (product ^ second) >>> 0;
+}
+
+/** Polynomials over GF(2), reflected: the highest bit is x^0. */
+function multiply(left: number, right: number): number {
+  let product = 0;
+  let shifted = right;
+  for (let bits = left | 0; bits !== 0; bits <<= 1) {
+    if (bits < 0) product ^= shifted;
+    shifted = (shifted & 1) === 1 ? (shifted >>> 1) ^ CASTAGNOLI_REFLECTED : shifted >>> 1;
+  }
+  return product;
 }
 
 /** RocksDB stores checksums masked, because the data may contain other checksums (util/crc32c.h). */

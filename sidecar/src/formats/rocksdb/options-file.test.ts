@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { checkOptions, rewriteOptions } from "./options-file.ts";
+import { checkOptions, rewriteOptions, usesOnlyBlockBasedTables } from "./options-file.ts";
 
 const text = [
   "[DBOptions]",
@@ -77,4 +77,16 @@ test("rejects blob direct write, but not blob files", () => {
   for (const line of ["  enable_blob_direct_write=false", "  blob_direct_write_partitions=4", ""]) {
     expect(checkOptions(withLine(line), "db/OPTIONS-000007")).toBeUndefined();
   }
+});
+
+test.each([
+  [["BlockBasedTable"], true],
+  [["BlockBasedTable", "BlockBasedTable\r"], true],
+  [[], false],
+  [["BlockBasedTable", "PlainTable"], false],
+  [["BlockBasedTableWithMore"], false],
+  [["BlockBasedTable", ""], false],
+])("the table factories %j are only block-based: %s", (factories, expected) => {
+  const lines = factories.map((name) => `[CFOptions "a"]\n  table_factory=${name}\n`);
+  expect(usesOnlyBlockBasedTables(Buffer.from(text + lines.join("")))).toBe(expected);
 });

@@ -98,7 +98,21 @@ export function verifiesWals(bytes: Uint8Array): boolean {
   return isOn(bytes, "track_and_verify_wals");
 }
 
+/** A `Put` may overwrite a row in the memtable, which then keeps its sequence number. */
+export function updatesInPlace(bytes: Uint8Array): boolean {
+  return isOn(bytes, "inplace_update_support");
+}
+
+/** True if the options name at least one table factory, and none other than BlockBasedTable. */
+export function usesOnlyBlockBasedTables(bytes: Uint8Array): boolean {
+  const factories = [...textOf(bytes).matchAll(/^[ \t]*table_factory[ \t]*=(.*)$/gm)];
+  return factories.length > 0 && factories.every(([, name]) => name!.trim() === "BlockBasedTable");
+}
+
 function isOn(bytes: Uint8Array, option: string): boolean {
-  const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
-  return new RegExp(`^[ \\t]*${option}[ \\t]*=[ \\t]*true[ \\t\\r]*$`, "m").test(text);
+  return new RegExp(`^[ \\t]*${option}[ \\t]*=[ \\t]*true[ \\t\\r]*$`, "m").test(textOf(bytes));
+}
+
+function textOf(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
 }

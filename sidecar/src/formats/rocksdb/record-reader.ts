@@ -344,3 +344,10 @@ export function unknownType(type: number): Rejection | undefined {
   if ((type & IGNORABLE_TYPE_BIT) !== 0) return undefined;
   return { kind: "unsupported", reason: `a record of the unknown type ${type}` };
 }
+
+/** Says where a record has its full length but fails its checksum. It may still be written. */
+export function unreadableTail(state: RecordState): string | undefined {
+  if (state.kind !== "torn" || state.cause === "partial" || state.cause === "zeros")
+    return undefined;
+  return `offset ${state.offset}: ${state.reason}`;
+}

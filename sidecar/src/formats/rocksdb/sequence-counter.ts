@@ -13,8 +13,10 @@ const PREPARED_MAX = 10_000;
  * high would hide such rows.
  */
 export class SequenceCounter {
-  /** The number of operations, by the name of the transaction. */
-  readonly #prepared = new Map<string, number>();
+  /** By the name of the transaction. */
+  readonly #prepared = new Map<string, TransactionMarker>();
+  /** The `lastingFamily` of the transaction that the last batch with markers has committed last. */
+  committedFamily: number | undefined;
   #isReliable = true;
 
   /**
@@ -38,17 +40,20 @@ export class SequenceCounter {
   used(count: number, markers: readonly TransactionMarker[]): number | undefined {
     let used = count;
     let isKnown = true;
-    for (const { kind, name, operations } of markers) {
+    for (const marker of markers) {
+      const { kind, name, operations } = marker;
+      this.committedFamily =
+        kind === "commit" ? this.#prepared.get(name)?.lastingFamily : undefined;
       if (kind === "otherPolicy") this.distrust();
       if (kind === "commit") {
         isKnown &&= this.#prepared.has(name);
-        used += this.#prepared.get(name) ?? 0;
+        used += this.#prepared.get(name)?.operations ?? 0;
       }
       this.#prepared.delete(name);
       if (kind !== "prepare") continue;
       used -= operations;
       // The scanner leaves out a name that is too long.
-      if (name !== "") this.#prepared.set(name, operations);
+      if (name !== "") this.#prepared.set(name, marker);
       if (this.#prepared.size > PREPARED_MAX) this.#forgetOldest();
     }
     return isKnown && this.#isReliable && used >= 0 ? used : undefined;

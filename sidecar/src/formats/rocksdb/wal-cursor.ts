@@ -51,6 +51,17 @@ export interface WalCursorSnapshot {
   readonly lastSequence: string | undefined;
 }
 
+/** The last batch of a WAL that uses sequence numbers, or may do so. */
+export interface LastBatch {
+  readonly wal: number;
+  /** Its first sequence number. */
+  readonly sequence: bigint;
+  /** False if it is unknown how many numbers it uses. */
+  readonly isCounted: boolean;
+  /** See `BatchScanner.lastingFamily`. For a commit, that of the prepared operations. */
+  readonly lastingFamily: number | undefined;
+}
+
 export interface WalFeed {
   readonly records: WalRecords;
   /**
@@ -85,6 +96,13 @@ export class WalCursor {
   #lastHigh = 0;
   /** The sequence numbers that the last batch uses, as far as they are known. */
   #lastUsed = 0;
+  /** The fields of `lastBatch`. An object for each record would be too slow. */
+  readonly #numbered = {
+    low: 0,
+    high: -1,
+    isCounted: false,
+    family: undefined as number | undefined,
+  };
   #records = new WalRecords();
   #wentBackAt: number | undefined;
 
@@ -157,6 +175,13 @@ export class WalCursor {
     return this.#batches === 0
       ? undefined
       : (BigInt(this.#lastHigh) << 32n) | BigInt(this.#lastLow);
+  }
+
+  get lastBatch(): LastBatch | undefined {
+    const { low, high, isCounted, family: lastingFamily } = this.#numbered;
+    if (high < 0) return undefined;
+    const sequence = (BigInt(high) << 32n) | BigInt(low);
+    return { wal: this.fileNumber, sequence, isCounted, lastingFamily };
   }
 
   /** The previous WAL, if this one names it (since RocksDB 9.11, with track_and_verify_wals). */
@@ -298,8 +323,19 @@ export class WalCursor {
       : this.#sequenceCounter.usedByUnsearched(count, this.#scan.markers);
     // After a gap, a commit may be counted with an older transaction of the same name.
     this.#lastUsed = this.#scan.markers.length > 0 ? 0 : (used ?? 0);
+    if (used !== 0) this.#noteNumbered(used !== undefined);
     this.#records.push(endOffset, low, high, count, used, this.#payloadBytes);
     return undefined;
+  }
+
+  #noteNumbered(isCounted: boolean): void {
+    const numbered = this.#numbered;
+    numbered.low = this.#lastLow;
+    numbered.high = this.#lastHigh;
+    numbered.isCounted = isCounted;
+    if (!this.#isScanned) numbered.family = undefined;
+    else if (this.#scan.markers.length === 0) numbered.family = this.#scan.lastingFamily;
+    else numbered.family = isCounted ? this.#sequenceCounter.committedFamily : undefined;
   }
 
   #special(

@@ -7,7 +7,7 @@ import type { SwitchoverRequest, SwitchoverResult } from "../../member/switchove
 import type { Gate } from "../../pod/gate.ts";
 import type { Barrier } from "../../replica/ship/ship-types.ts";
 import type { ServedMember } from "../served-member.ts";
-import { httpDefaults, MemberHttp, type HttpConfig } from "../server.ts";
+import { MemberHttp, type HttpConfig } from "../server.ts";
 import type { StatusDocument } from "../status-document.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 
@@ -101,7 +101,6 @@ export class TestServer {
   make(config: Partial<HttpConfig> = {}): MemberHttp {
     return new MemberHttp(
       {
-        ...httpDefaults,
         address: { host: "127.0.0.1", port: 0 },
         access: { from: "SameMachine", token: TOKEN },
         ...config,

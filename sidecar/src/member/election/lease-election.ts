@@ -53,7 +53,7 @@ export class LeaseElection implements Election {
     this.#config = config;
     this.#deps = deps;
     this.#client = new LeaseClient(config.self, config, deps);
-    this.#foreignPrimary = new ForeignPrimary(config.leaseMs);
+    this.#foreignPrimary = new ForeignPrimary(config.leaseMs, "Lease");
   }
 
   get lastError(): unknown {

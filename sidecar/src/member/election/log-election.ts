@@ -13,6 +13,7 @@ import {
   type LeadershipTerm,
   type StandbyStart,
 } from "./election.ts";
+import { ForeignPrimary } from "./foreign-primary.ts";
 import {
   startObservation,
   candidacyByLog,
@@ -59,8 +60,8 @@ export class LogElection implements Election {
   readonly changed = new Notify();
   /** The log's reader and writer report its errors. */
   readonly lastError = undefined;
-  readonly ineligibleReason = undefined;
   readonly #changes = new Notify();
+  readonly #foreignPrimary: ForeignPrimary;
   #observation: LogObservation;
   /** Renews the term after a durable entry; undefined while this member does not lead. */
   #confirm: (() => void) | undefined;
@@ -69,11 +70,17 @@ export class LogElection implements Election {
   constructor(config: LogElectionConfig, deps: LogElectionDeps) {
     this.#config = config;
     this.#deps = deps;
+    this.#foreignPrimary = new ForeignPrimary(config.leaseMs, "Log");
     this.#jitter = deps.random.float();
     this.#observation = startObservation(
       { slot: 0, last: undefined, ownEpoch: false, atMs: deps.clock.monotonicMs() },
       config.member,
     );
+  }
+
+  get ineligibleReason(): Error | undefined {
+    if (this.#observation.last.kind === "OwnEpoch") return undefined;
+    return this.#foreignPrimary.reason(this.#deps.clock.monotonicMs());
   }
 
   isElectedHere(): boolean {
@@ -83,6 +90,11 @@ export class LogElection implements Election {
   startStandby(start: StandbyStart): void {
     this.#jitter = this.#deps.random.float();
     this.#observation = startObservation(start, this.#config.member);
+    if (start.last === undefined) return;
+    // Only a release may count by the wall clock: a wrong one must not replace a live primary.
+    const { kind, wallTimeMs } = start.last.header;
+    const ageMs = kind === "release" ? this.#deps.clock.wallMs() - wallTimeMs : 0;
+    this.#foreignPrimary.observed(start.last, start.atMs, ageMs);
   }
 
   async endStandby(): Promise<void> {
@@ -92,6 +104,7 @@ export class LogElection implements Election {
   observed(entry: ReadEntry, atMs: number): void {
     this.#jitter = this.#deps.random.float();
     this.#observation = observeEntry(this.#observation, entry, atMs, this.#config.member);
+    this.#foreignPrimary.observed(entry, atMs);
   }
 
   observedEnd(atMs: number): void {
@@ -99,6 +112,9 @@ export class LogElection implements Election {
   }
 
   candidacy(nowMs: number): Candidacy | undefined {
+    const { last, lastEmptyMs = -Infinity } = this.#observation;
+    if (last.kind !== "OwnEpoch" && lastEmptyMs < this.#foreignPrimary.waitUntilMs)
+      return undefined;
     return candidacyByLog(this.#observation, this.#observationConfig(), nowMs);
   }
 

@@ -13,6 +13,8 @@ export interface LogObservation {
   /** When the last entry was read, or when the observation started. */
   readonly lastAtMs: number;
   readonly last: LastSeen;
+  /** The lease of the member that wrote it; 0 if it is not known. */
+  readonly lastLeaseMs: number;
   /** When the first and the latest poll that found no new entry were sent. */
   readonly firstEmptyMs: number | undefined;
   readonly lastEmptyMs: number | undefined;
@@ -66,6 +68,7 @@ export function startObservation(start: StandbyStart, member: string): LogObserv
   const base: LogObservation = {
     lastAtMs: start.atMs,
     last: { kind: "Alive" },
+    lastLeaseMs: 0,
     firstEmptyMs: undefined,
     lastEmptyMs: undefined,
     pollOftenUntilMs: start.atMs,
@@ -83,7 +86,7 @@ export function observeEntry(
   atMs: number,
   member: string,
 ): LogObservation {
-  const { kind, writer } = entry.header;
+  const { kind, writer, settings } = entry.header;
   const announced = entry.operations.find((operation) => operation.type === "handover");
   const often = announced === undefined ? atMs : atMs + announced.untilMs;
   // Later entries in this epoch come from the same dead run.
@@ -103,6 +106,7 @@ export function observeEntry(
   return {
     lastAtMs: atMs,
     last,
+    lastLeaseMs: settings?.leaseMs ?? 0,
     firstEmptyMs: undefined,
     lastEmptyMs: undefined,
     pollOftenUntilMs: Math.max(often, before),
@@ -127,7 +131,10 @@ function requiredMs(observation: LogObservation, config: LogObservationConfig): 
     case "OwnEpoch":
       return 0;
     case "Alive":
-      return config.leaseMs * (1 + config.jitter * jitterOfLease);
+      // The primary's master runs until the end of its own lease.
+      return (
+        Math.max(config.leaseMs, observation.lastLeaseMs) * (1 + config.jitter * jitterOfLease)
+      );
     case "Release":
       break;
   }

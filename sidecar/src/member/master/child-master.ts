@@ -10,7 +10,7 @@ import { ChildWatchdog } from "./child-watchdog.ts";
 import type { Health, HealthProbe } from "./health.ts";
 import { lockHolders, type LockHolder } from "./lock-holders.ts";
 import { heldElsewhere, lockedByAnyProcess } from "./lock-probe.ts";
-import { LastLines } from "./last-lines.ts";
+import { MasterOutput } from "./master-output.ts";
 import type { Master, MasterExit } from "./master.ts";
 import { isMasterOf, isSystemError, livingMembers } from "./process-group.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
@@ -113,7 +113,8 @@ export class ChildMaster implements Master {
     }
     this.#checkCommand();
     const deadlineMs = this.#clock.monotonicMs() + leaseMs;
-    const child = this.#launch(epoch);
+    const output = new MasterOutput();
+    const child = this.#launch(epoch, output);
     if (child.pid === undefined) throw await spawnError(child, this.#config.command);
     // No await between the spawn and this assignment, so `kill` always finds the process.
     const exit = Promise.withResolvers<MasterExit>();
@@ -129,13 +130,10 @@ export class ChildMaster implements Master {
       killed: false,
     };
     this.#run = run;
-    const lastLines = child.stderr === null ? undefined : new LastLines(child.stderr);
     child.once("exit", (code, signal) => {
       this.#onExit(run);
-      const resolveWith = (output?: string): void =>
-        exit.resolve({ code: code ?? undefined, signal: signal ?? undefined, output });
-      if (lastLines === undefined) resolveWith();
-      else void lastLines.atExit(this.#clock).then(resolveWith);
+      const how = { code: code ?? undefined, signal: signal ?? undefined };
+      void output.atExit(this.#clock).then((text) => exit.resolve({ ...how, output: text }));
     });
     try {
       await this.#withinStart(watchdog.ready);
@@ -237,13 +235,13 @@ export class ChildMaster implements Master {
     this.#run?.child.kill(signal);
   }
 
-  #launch(epoch: number): ChildProcess {
+  #launch(epoch: number, output: MasterOutput): ChildProcess {
     const { launcher = [], command, args, cwd, env, url, member, cluster } = this.#config;
     const words = [...launcher, command, ...args];
-    return spawn("/bin/sh", ["-c", launchScript, "metamaster-launch", ...words], {
+    const child = spawn("/bin/sh", ["-c", launchScript, "metamaster-launch", ...words], {
       cwd,
       detached: true,
-      stdio: ["ignore", "inherit", "pipe", "pipe"],
+      stdio: ["ignore", ...output.stdio, "pipe"],
       env: {
         ...env,
         METAMASTER_URL: url,
@@ -252,6 +250,8 @@ export class ChildMaster implements Master {
         METAMASTER_EPOCH: `${epoch}`,
       },
     });
+    output.read(child);
+    return child;
   }
 
   /** The launcher's `exec` would report it only on the master's stderr. */

@@ -1,3 +1,4 @@
+import { KnownDamage } from "../../replica/disk/known-damage.ts";
 import { findPosition } from "../../replica/disk/log-positions.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -119,6 +120,8 @@ export class Machine {
         this.disk.ownEpoch = epoch;
         return { ...image, position, epoch };
       },
+      checkBeforeRestart: async () => undefined,
+      damage: new KnownDamage(logger),
       makeShipper: ({ writer, image }) =>
         (this.shipper = new ModelShipper(this.disk, image.files.size, writer, this.clock)),
       ...override,

@@ -126,6 +126,8 @@ export class ModelShipper implements Shipper {
   uploads = 0;
   masterStarts = 0;
   readonly checkpoints: CheckpointReason[] = [];
+  readonly image = EMPTY_IMAGE;
+  hasEnded = false;
 
   constructor(disk: ModelDisk, shipped: number, writer: LogWriter, clock: Clock) {
     this.writer = writer;

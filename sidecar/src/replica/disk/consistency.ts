@@ -51,30 +51,28 @@ export async function checkMatchesImage(deps: ConsistencyDeps, image: ImageState
 }
 
 /**
- * Checks the databases by their own files, without an image: they are ahead of it or were never
- * replicated. The end of a WAL or MANIFEST may be torn, because RocksDB handles that. Throws
- * `ImageIncomplete` (corrupt).
+ * Checks a database by its own files, without an image. The end of a WAL or MANIFEST may be torn,
+ * because RocksDB handles that. Undefined if there is none. Throws `ImageIncomplete` (corrupt).
  */
-export async function checkDatabases(deps: ConsistencyDeps): Promise<LocalDatabase[]> {
-  const databases: LocalDatabase[] = [];
-  for (const location of deps.layout.layout.databases) {
-    const database = await readLocalDatabase(deps.fs, location);
-    if (database === undefined) {
-      const directory = await deps.fs.stat(location.path);
-      const names = directory === undefined ? [] : await deps.fs.list(location.path);
-      const left = names.find(({ name }) =>
-        ["table", "blob", "manifest"].includes(parseFileName(name)?.type ?? ""),
-      );
-      if (left !== undefined)
-        throw databaseIncomplete(location, `${left.name} exists, but CURRENT is missing`, {
-          file: left.name,
-        });
-      continue;
-    }
-    await checkLiveFiles(deps.fs, database);
-    databases.push(database);
+export async function checkDatabase(
+  fs: FileSystem,
+  location: DatabaseLocation,
+): Promise<LocalDatabase | undefined> {
+  const database = await readLocalDatabase(fs, location);
+  if (database !== undefined) {
+    await checkLiveFiles(fs, database);
+    return database;
   }
-  return databases;
+  const names: string[] = [];
+  for (const directory of new Set([location.path, location.walPath ?? location.path]))
+    if ((await fs.stat(directory)) !== undefined)
+      names.push(...(await fs.list(directory)).map(({ name }) => name));
+  const first = (...types: string[]): string | undefined =>
+    names.find((name) => types.includes(parseFileName(name)?.type ?? ""));
+  // A master that is killed while it creates a database leaves a MANIFEST and nothing else.
+  const left = first("table", "blob") ?? (first("wal") && first("manifest"));
+  if (left === undefined) return undefined;
+  throw databaseIncomplete(location, `${left} exists, but CURRENT is missing`, { file: left });
 }
 
 function isData(path: ImagePath): boolean {
@@ -100,7 +98,8 @@ async function checkFiles({ fs, layout }: ConsistencyDeps, image: ImageState): P
   );
 }
 
-function sizeOf(file: ImageFile): number | undefined {
+/** In bytes; undefined for a directory. */
+export function sizeOf(file: ImageFile): number | undefined {
   if (file.kind === "directory") return undefined;
   return file.kind === "small" ? file.bytes.length : file.size;
 }

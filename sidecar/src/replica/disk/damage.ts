@@ -1,91 +1,192 @@
-import { MetaMasterError, hasCode } from "../../base/errors.ts";
-import type { ImagePath } from "../../formats/entry.ts";
-import type { ImageState } from "../../formats/image-state.ts";
-import { parseCurrent, parseFileName } from "../../formats/rocksdb/file-names.ts";
-import { checkDatabases } from "./consistency.ts";
+import { findTableDamage } from "./table-damage.ts";
+import { hasOnlyBlockBasedTables } from "./newest-options.ts";
+import { faultOf, MISSING } from "./file-fault.ts";
+import {
+  parseCurrent,
+  parseFileName,
+  newestOptions,
+  type FileName,
+} from "../../formats/rocksdb/file-names.ts";
+import { settledAfterMs } from "./listing.ts";
+import { hasCode } from "../../base/errors.ts";
+import { checkDatabase } from "./consistency.ts";
 import type { LocalDatabase } from "./local-database.ts";
-import { FileDigests } from "./file-digests.ts";
+import { findLostWrites } from "./lost-writes.ts";
+import type { Damage } from "./known-damage.ts";
+import type { ImageState, ImageFile } from "../../formats/image-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
+import type { FileIdentity } from "./local-state.ts";
+import type { ImagePath } from "../../formats/entry.ts";
 
-/**
- * Finds out whether a former primary's disk lost shipped data, as after a power failure. Undefined
- * if the databases are consistent and lack nothing except files that their own MANIFESTs call
- * obsolete.
- */
+/** How a disk may differ from an image. */
+export interface Expectation {
+  /**
+   * A master has used the disk since it held the image. So files may have grown, and those that the
+   * master's own MANIFEST calls obsolete may be gone.
+   */
+  readonly isAhead: boolean;
+  /**
+   * The master's changes of extra files are in the image up to this time, in milliseconds since 1970.
+   * Files that were changed or removed later are not compared. Infinity: all are.
+   */
+  readonly shippedThroughMs: number;
+  /**
+   * Tables may be too large to read them all. They are read until the comparison has taken this
+   * many milliseconds. The others are compared by size.
+   */
+  readonly tablesMs: number;
+  /** Tables that have another modification time now are always read. */
+  readonly identities?: ReadonlyMap<ImagePath, FileIdentity>;
+}
+
+/** The disk must hold the image and nothing newer. Reads no tables. */
+export const EXACT: Expectation = { isAhead: false, shippedThroughMs: Infinity, tablesMs: 0 };
+
+/** `tablesMs` before a master starts. It adds to every failover. */
+export const TABLES_BEFORE_OPEN_MS = 250;
+
+type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout">;
+
+/** Compares the bytes on the disk with the image. Reads nothing from the bucket. */
 export async function findDamage(
-  replica: ReplicaDeps,
+  replica: Deps,
   image: ImageState,
-): Promise<MetaMasterError | undefined> {
-  let databases: readonly LocalDatabase[];
+  expectation: Expectation,
+  signal: AbortSignal,
+): Promise<Damage[]> {
+  const { clock, layout } = replica;
+  const untilMs = clock.monotonicMs() + expectation.tablesMs;
+  const found: Damage[] = [];
+  const databases = expectation.isAhead ? await readDatabases(replica, found) : undefined;
+  const files = [...image.files];
+  const isTable = ([, { kind }]: (typeof files)[number]): boolean => kind === "table";
+  for (const each of [...files.filter((file) => !isTable(file)), ...files.filter(isTable)]) {
+    const [path] = each;
+    const root = layout.rootOf(path);
+    if (root === undefined && !(await isShipped(replica, path, expectation))) continue;
+    const database = root && databases?.get(root.database.name);
+    if (database !== undefined && (await isObsolete(replica, database, each))) continue;
+    const fault = await faultInTime(replica, each, { ...expectation, untilMs }, signal);
+    if (fault === MISSING && database !== undefined && mayBeFlushed(layout.nameOf(path), database))
+      found.push({ path, fault: MAY_BE_FLUSHED });
+    else if (fault !== undefined) found.push({ path, fault });
+  }
+  for (const database of databases?.values() ?? []) {
+    const fault = await findLostWrites(replica, database, image);
+    if (fault !== undefined) found.push({ path: `${database.location.name}/`, fault });
+    found.push(...(await checkNewTables(replica, database, { image, untilMs }, signal)));
+  }
+  return found;
+}
+
+/** By name. Those that RocksDB could not open are added to `found` instead. */
+async function readDatabases(
+  { fs, layout }: Deps,
+  found: Damage[],
+): Promise<ReadonlyMap<string, LocalDatabase>> {
+  const databases = new Map<string, LocalDatabase>();
+  for (const location of layout.layout.databases) {
+    try {
+      const database = await checkDatabase(fs, location);
+      if (database !== undefined) databases.set(location.name, database);
+    } catch (error) {
+      if (!hasCode(error, "ImageIncomplete")) throw error;
+      found.push({ path: `${location.name}/`, fault: `is incomplete: ${error.details["reason"]}` });
+    }
+  }
+  return databases;
+}
+
+async function isShipped(
+  { fs, layout }: Deps,
+  extraFile: ImagePath,
+  { shippedThroughMs }: Expectation,
+): Promise<boolean> {
+  if (shippedThroughMs === Infinity) return true;
+  const stat = await fs.stat(layout.toLocal(extraFile));
+  if (stat === undefined) return false;
+  return Number(stat.modifiedNs / 1_000_000n) + settledAfterMs(stat.modifiedNs) < shippedThroughMs;
+}
+
+/** True if the database's own files say that it has replaced this one. */
+async function isObsolete(
+  { fs, layout }: Deps,
+  { location, manifestNumber, state }: LocalDatabase,
+  [path, file]: readonly [ImagePath, ImageFile],
+): Promise<boolean> {
+  const name = layout.nameOf(path);
+  if (name?.type === "current")
+    return file.kind === "small" && parseCurrent(file.bytes, path).number < manifestNumber;
+  if (name === undefined || (await fs.stat(layout.toLocal(path))) !== undefined) return false;
+  if (name.type === "manifest") return name.number < manifestNumber;
+  if (name.type === "wal") return name.archived || name.number < state.oldestWalToKeep();
+  if (name.type === "options") {
+    const newest = parseFileName(newestOptions(await fs.list(location.path)) ?? "");
+    return newest?.type === "options" && newest.number > name.number;
+  }
+  // `checkDatabase` has found all live tables, and RocksDB needs no IDENTITY.
+  return true;
+}
+
+export const MAY_BE_FLUSHED =
+  "is missing, and RocksDB before 7.1 doesn't record whether all column families had flushed it";
+
+/** Such a RocksDB deletes a WAL without an edit for the column families that had no rows in it. */
+function mayBeFlushed(name: FileName | undefined, { state }: LocalDatabase): boolean {
+  if (name?.type !== "wal" || state.minLogNumberToKeep > 0) return false;
+  return [...state.columnFamilies.values()].some(({ logNumber }) => logNumber > name.number);
+}
+
+/** The tables that the image doesn't have yet are checked against RocksDB's own checksums. */
+async function checkNewTables(
+  { fs, clock }: Deps,
+  { location, state }: LocalDatabase,
+  { image, untilMs }: { readonly image: ImageState; readonly untilMs: number },
+  signal: AbortSignal,
+): Promise<Damage[]> {
+  const found: Damage[] = [];
+  let isBlockBased: boolean | undefined;
+  for (const name of state.liveFiles()) {
+    const path = `${location.name}/${name}`;
+    if (image.files.has(path) || clock.monotonicMs() >= untilMs) continue;
+    isBlockBased ??= await hasOnlyBlockBasedTables(fs, location.path);
+    try {
+      const local = `${location.path}/${name}`;
+      const { damage } = await findTableDamage(fs, local, { name, isBlockBased }, signal);
+      if (damage !== undefined) found.push({ path, fault: `is damaged: ${damage}` });
+    } catch (error) {
+      // It has the name of an old format, or a running master has deleted it.
+      if (!hasCode(error, "FileNotFound") && !hasCode(error, "FileChanged")) throw error;
+    }
+  }
+  return found;
+}
+
+const OUT_OF_TIME = new Error("no time is left for tables");
+
+async function faultInTime(
+  replica: Deps,
+  each: readonly [ImagePath, ImageFile],
+  { untilMs, identities }: Expectation & { readonly untilMs: number },
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  const { fs, clock, layout } = replica;
+  const [path, file] = each;
+  const stat = file.kind === "table" ? await fs.stat(layout.toLocal(path)) : undefined;
+  const known = identities?.get(path);
+  const isChanged = stat?.inode === known?.inode && stat?.modifiedNs !== known?.modifiedNs;
+  if (file.kind !== "table" || stat?.size !== file.size || isChanged)
+    return await faultOf(replica, each, signal);
+  const checkTime = async (): Promise<void> => {
+    if (clock.monotonicMs() >= untilMs) throw OUT_OF_TIME;
+  };
   try {
-    databases = await checkDatabases(replica);
+    await checkTime();
+    return await faultOf(replica, each, signal, checkTime);
   } catch (error) {
-    if (hasCode(error, "ImageIncomplete")) return error;
+    if (error === OUT_OF_TIME) return undefined;
     throw error;
   }
-  const byName = new Map(databases.map((database) => [database.location.name, database]));
-  for (const [path, file] of image.files) {
-    const root = replica.layout.rootOf(path);
-    if (root === undefined) continue;
-    const database = byName.get(root.database.name);
-    if (database === undefined)
-      return localDamaged(path, "is in the log, but the disk does not have the database");
-    const name = path.slice(path.indexOf("/") + 1);
-    if (file.kind === "small" && name === "CURRENT") {
-      const { number } = parseCurrent(file.bytes, path);
-      if (number > database.manifestNumber)
-        return localDamaged(
-          path,
-          `names MANIFEST ${number} in the log, but an older one on the disk`,
-        );
-    }
-    if (file.kind !== "append") continue;
-    const stat = await replica.fs.stat(replica.layout.toLocal(path));
-    if (stat === undefined) {
-      if (!isObsolete(database, name))
-        return localDamaged(path, "is in the log, but missing from the disk");
-    } else if (stat.size < file.size)
-      return localDamaged(path, `has ${stat.size} bytes on the disk, but ${file.size} in the log`);
-  }
-  return undefined;
-}
-
-/**
- * Finds an extra file that differs from the shipped one. Call it only after a reboot. In the same
- * boot the master changed the file, and the change is shipped. After a reboot the change may be a
- * lost write, and shipping it would delete acknowledged data on all members.
- */
-export async function findLostExtraFile(
-  replica: ReplicaDeps,
-  image: ImageState,
-  signal: AbortSignal,
-): Promise<ImagePath | undefined> {
-  const digests = new FileDigests(replica.fs);
-  for (const [path, file] of image.files) {
-    if (replica.layout.rootOf(path) !== undefined) continue;
-    const local = replica.layout.toLocal(path);
-    const stat = await replica.fs.stat(local);
-    if (stat === undefined || (stat.kind === "directory") !== (file.kind === "directory"))
-      return path;
-    if (file.kind === "small") {
-      if (stat.size !== file.bytes.length) return path;
-      if (Buffer.compare(await replica.fs.readFile(local, stat.size), file.bytes) !== 0)
-        return path;
-    } else if (file.kind === "table") {
-      if (stat.size !== file.size || (await digests.of(local, stat, signal)).sha256 !== file.sha256)
-        return path;
-    } else if (file.kind === "append" && stat.size < file.size) return path;
-  }
-  return undefined;
-}
-
-/** True if the database's own MANIFEST no longer needs this WAL or MANIFEST. */
-function isObsolete(database: LocalDatabase, name: string): boolean {
-  const parsed = parseFileName(name);
-  if (parsed?.type === "manifest") return parsed.number < database.manifestNumber;
-  return (
-    parsed?.type === "wal" && (parsed.archived || parsed.number < database.state.oldestWalToKeep())
-  );
 }
 
 /** The sizes of the image's WALs, MANIFESTs and growing extra files. */
@@ -93,11 +194,4 @@ export function appendFileSizes({ files }: Pick<ImageState, "files">): Map<Image
   const sizes = new Map<ImagePath, number>();
   for (const [path, file] of files) if (file.kind === "append") sizes.set(path, file.size);
   return sizes;
-}
-
-function localDamaged(path: ImagePath, what: string): MetaMasterError {
-  return new MetaMasterError("LocalDamaged", "corrupt", `${path} ${what}.`, {
-    hint: "Nothing to do: MetaMaster repairs the files from the bucket, and moves data that only this disk has to quarantine.",
-    details: { file: path },
-  });
 }

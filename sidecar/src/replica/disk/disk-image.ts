@@ -1,14 +1,13 @@
 import { dirname } from "node:path";
 import type { FileStat } from "../../base/file-system.ts";
 import type { Digest, ImagePath, Operation } from "../../formats/entry.ts";
-import type { ImageFile, TableFile } from "../../formats/image-state.ts";
+import type { ImageFile } from "../../formats/image-state.ts";
 import { AppendFiles } from "./append-files.ts";
 import { Directories } from "./directories.ts";
 import { FileAccess } from "./file-access.ts";
 import type { EffectiveEntry } from "./image-builder.ts";
 import { Staging } from "./staging.ts";
 import { TableFetcher, type FetchRequest } from "./table-fetch.ts";
-import { isIntact } from "./file-digests.ts";
 import type { FileIdentity } from "./local-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
@@ -120,30 +119,6 @@ export class DiskImage {
     for (const current of currents) await this.#small(current);
     for (const operation of operations)
       if (operation.type === "remove" && isFinal(operation)) this.#remove(operation.file);
-  }
-
-  /**
-   * Replaces a damaged table by the bucket's copy. False if the table is intact or no longer in
-   * use. The damaged file is moved away first: if the download fails, nothing can open or link it.
-   */
-  async repairTable(path: ImagePath, table: TableFile, signal: AbortSignal): Promise<boolean> {
-    if (this.#tables.get(path) !== table.sha256 || this.#removals.has(path)) return false;
-    const { fs, layout, folders } = this.#replica;
-    const local = layout.toLocal(path);
-    if (await isIntact(fs, local, table, signal)) return false;
-    if ((await fs.stat(local)) !== undefined) {
-      await fs.makeDirectory(folders.damaged);
-      const aside = `${folders.damaged}/${table.sha256}`;
-      await fs.unlink(aside);
-      await fs.rename(local, aside);
-      this.directories.changed(dirname(local));
-    }
-    const fetched = await this.fetcher.fetch(table, signal);
-    await this.access.apply(fetched, table);
-    await fs.rename(fetched, local);
-    this.directories.changed(dirname(local));
-    this.#changed(path, table.size);
-    return true;
   }
 
   /** Makes all changes so far durable. */

@@ -1,5 +1,5 @@
 import { createHash, type Hash } from "node:crypto";
-import { MetaMasterError, hasCode } from "../../base/errors.ts";
+import { MetaMasterError } from "../../base/errors.ts";
 import type { FileHandle, FileStat, FileSystem } from "../../base/file-system.ts";
 import type { Digest } from "../../formats/entry.ts";
 
@@ -49,22 +49,18 @@ export class FileDigests {
   }
 }
 
-/**
- * The sha256 of a file. `afterSlice` is called after each part, with its size. Throws like
- * `FileDigests.of`.
- */
+/** The sha256 of a file. Throws like `FileDigests.of`. */
 export async function readDigest(
   fs: FileSystem,
   path: string,
   expected: FileStat,
   signal: AbortSignal,
-  afterSlice?: (bytes: number) => Promise<void>,
 ): Promise<Digest> {
   const [identity, { size }] = [identityOf(expected), expected];
   const file = await fs.open(path, "read");
   try {
     if (identityOf(await file.stat()) !== identity) throw changed(path);
-    const hash = await hashOf(file, { offset: 0, size }, signal, afterSlice);
+    const hash = await hashOf(file, { offset: 0, size }, signal);
     if (identityOf(await file.stat()) !== identity) throw changed(path);
     return hash.digest("hex");
   } finally {
@@ -75,49 +71,34 @@ export async function readDigest(
 /** The sha256 of a part of a file. If the file ends before the part, of what there is. */
 export async function hashOf(
   file: Pick<FileHandle, "read">,
-  { offset, size }: { readonly offset: number; readonly size: number },
+  range: Range,
   signal: AbortSignal,
-  afterSlice?: (bytes: number) => Promise<void>,
 ): Promise<Hash> {
   const hash = createHash("sha256");
+  for await (const slice of slicesOf(file, range, signal)) hash.update(slice);
+  return hash;
+}
+
+interface Range {
+  readonly offset: number;
+  readonly size: number;
+}
+
+/** A part of a file, piece by piece, up to the file's end. The next piece overwrites the last. */
+export async function* slicesOf(
+  file: Pick<FileHandle, "read">,
+  { offset, size }: Range,
+  signal: AbortSignal,
+): AsyncGenerator<Uint8Array> {
   const slice = new Uint8Array(Math.min(SLICE_BYTES, size));
   const end = offset + size;
   for (let at = offset; at < end;) {
     signal.throwIfAborted();
     const got = await file.read(slice.subarray(0, Math.min(slice.length, end - at)), at);
-    if (got === 0) break;
-    hash.update(slice.subarray(0, got));
+    if (got === 0) return;
+    yield slice.subarray(0, got);
     at += got;
-    await afterSlice?.(got);
   }
-  return hash;
-}
-
-/**
- * Reads the file again and compares it with the log. False also if the disk can't read it, or if it
- * is missing or changes.
- */
-export async function isIntact(
-  fs: FileSystem,
-  path: string,
-  expected: Digested,
-  signal: AbortSignal,
-  afterSlice?: (bytes: number) => Promise<void>,
-): Promise<boolean> {
-  const stat = await fs.stat(path);
-  if (stat?.kind !== "file" || stat.size !== expected.size) return false;
-  try {
-    return (await readDigest(fs, path, stat, signal, afterSlice)) === expected.sha256;
-  } catch (error) {
-    if (hasCode(error, "FileNotFound") || hasCode(error, "FileChanged") || isDiskError(error))
-      return false;
-    throw error;
-  }
-}
-
-/** EIO: the disk can't return the bytes. */
-function isDiskError(error: unknown): boolean {
-  return hasCode(error, "FileSystemFailure") && error.details["errno"] === "EIO";
 }
 
 /** A hard link has the identity of its file, because it doesn't change the modification time. */

@@ -1,3 +1,4 @@
+import { extendCrc } from "../../formats/rocksdb/crc32c.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import { ENTRY_BODY_BYTES_MAX, MIB, type Operation, type ReadEntry } from "../../formats/entry.ts";
 import { Image } from "../../formats/image.ts";
@@ -114,5 +115,6 @@ function stripped(entry: ReadEntry): ReadEntry {
 
 function withoutBytes(operation: Operation): Operation {
   if (operation.type !== "append" || operation.bytes.length > blank.length) return operation;
-  return { ...operation, bytes: blank.subarray(0, operation.bytes.length) };
+  const crc32c = extendCrc(0, operation.bytes);
+  return { ...operation, crc32c, bytes: blank.subarray(0, operation.bytes.length) };
 }

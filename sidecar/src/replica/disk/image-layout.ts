@@ -129,6 +129,11 @@ export class ImageLayout {
     return this.#byRoot.get(file.slice(0, file.indexOf("/")));
   }
 
+  /** What RocksDB's name of a file means; undefined for extra files and directories. */
+  nameOf(file: ImagePath): FileName | undefined {
+    return this.rootOf(file) === undefined ? undefined : parseFileName(split(file)[1]);
+  }
+
   /** The image path of a local file, or undefined if it can't be part of an image. */
   toImage(local: string): ImagePath | undefined {
     for (const { root, directory, walOnly } of this.roots) {

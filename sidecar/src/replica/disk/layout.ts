@@ -21,6 +21,11 @@ export interface Layout {
   readonly extraFiles: readonly string[];
 }
 
+/** "" if the WALs are in the database's own directory. */
+export function separateWalPath({ path, walPath = path }: DatabaseLocation): string {
+  return walPath === path ? "" : walPath;
+}
+
 /** All directories with files of the databases. */
 export function directoriesOf(databases: readonly DatabaseLocation[]): string[] {
   return databases.flatMap(({ path, walPath }) =>

@@ -127,7 +127,7 @@ export function databaseIncomplete(
     {
       ...(cause === undefined ? {} : { cause }),
       hint: "MetaMaster does not start the master, and repairs the disk from the bucket. If this doesn't help, run `metamaster verify`.",
-      details: { database: location.name, path: location.path, ...details },
+      details: { database: location.name, path: location.path, reason, ...details },
     },
   );
 }

@@ -112,7 +112,7 @@ export async function holdsSmallFile(
 export async function holdsBytes(
   { fs }: Pick<ReplicaDeps, "fs">,
   { local, size }: Pick<LocalFile, "local" | "size">,
-  { bytes }: Extract<ImageFile, { kind: "small" }>,
+  { bytes }: { readonly bytes: Uint8Array },
 ): Promise<boolean> {
   return (
     size === bytes.length && Buffer.compare(await fs.readFile(local, bytes.length), bytes) === 0

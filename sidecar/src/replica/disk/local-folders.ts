@@ -10,12 +10,9 @@ export class LocalFolders {
   readonly incoming: string;
   /** New files before they are renamed into place. */
   readonly staging: string;
-  /** Damaged tables, until all tables of the disk are intact again. */
-  readonly damaged: string;
-  /** When the tables were verified (disk-verifier.ts). */
+
+  /** When the files were verified (disk-verifier.ts). */
   readonly verified: string;
-  /** Its modification time is that of the last verification of the bucket. */
-  readonly bucketVerified: string;
   readonly links: string;
   readonly quarantine: string;
   /** The socket for the master's syncs, with `durability: OnSync`. */
@@ -30,9 +27,9 @@ export class LocalFolders {
     this.alive = `${this.root}/alive`;
     this.incoming = `${this.root}/incoming`;
     this.staging = `${this.root}/staging`;
-    this.damaged = `${this.root}/damaged`;
+
     this.verified = `${this.root}/verified.json`;
-    this.bucketVerified = `${this.root}/bucket-verified`;
+
     this.links = `${this.root}/links`;
     this.quarantine = `${this.root}/quarantine`;
     this.syncSocket = `${this.root}/sync.sock`;

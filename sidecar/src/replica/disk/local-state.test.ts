@@ -1,7 +1,7 @@
 import { describe, expect, test } from "@jest/globals";
 import { hasCode } from "../../base/errors.ts";
 import { EMPTY_IMAGE } from "../../formats/image-state.ts";
-import { decodeState, encodeState, type LocalState } from "./local-state.ts";
+import { decodeState, encodeState, type LocalState, checksumField } from "./local-state.ts";
 
 const digest = "ab".repeat(32);
 const state: LocalState = {
@@ -18,7 +18,7 @@ const state: LocalState = {
     epoch: 3,
     claims: [0, 3, 7],
     files: new Map([
-      ["db/000004.log", { kind: "append", size: 10, firstSlot: 2 }],
+      ["db/000004.log", { kind: "append", crc32c: 7, size: 10, firstSlot: 2 }],
       [
         "db/000005.sst",
         { kind: "table", size: 9, sha256: digest, key: "tables/1/x", permissions: 0o644 },
@@ -46,7 +46,8 @@ const codeOf = (bytes: Uint8Array): string => {
 
 function changed(change: Record<string, unknown>): Uint8Array {
   const raw = JSON.parse(Buffer.from(encodeState(state)).toString()) as object;
-  return Buffer.from(JSON.stringify({ ...raw, ...change }));
+  const json = JSON.stringify({ ...raw, sha256: undefined, ...change }).slice(0, -1);
+  return Buffer.from(json + checksumField(Buffer.from(json)));
 }
 
 describe("the local state", () => {
@@ -87,6 +88,12 @@ describe("the local state", () => {
 
   test("is refused if its format is newer", () =>
     expect(codeOf(changed({ format: 2 }))).toBe("StateTooNew"));
+
+  test("is unreadable if any one bit is wrong", () => {
+    const bytes = encodeState(state);
+    for (let offset = 0; offset < bytes.length; offset++)
+      expect(codeOf(bytes.with(offset, bytes[offset]! ^ 1))).toBe("StateUnreadable");
+  });
 
   test("is unreadable if it is binary", () =>
     expect(codeOf(Buffer.from([0xff, 0xfe, 0, 1]))).toBe("StateUnreadable"));

@@ -1,6 +1,8 @@
+import { sha256Hex } from "../../base/sha256.ts";
 import { decodeUtf8 } from "../../base/utf8.ts";
 import { dirname } from "node:path";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
+import { startEmpty } from "../../base/only-copy.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { ImagePath, Position } from "../../formats/entry.ts";
 import type { ImageState } from "../../formats/image-state.ts";
@@ -45,11 +47,26 @@ export interface LocalState {
   /** The boot in which the state was saved. After a reboot unsynced data may be lost. */
   readonly bootId: string;
   /**
-   * `follower`: the disk holds at least this image. `primary`: the disk held this image when the
-   * master started. `restoring`: only its tables are valid.
+   * `follower`: the disk holds at least this image. `primary`: the master has written at least this
+   * image. `restoring`: the disk may have some of its files.
    */
   readonly image: ImageState;
   readonly identities: ReadonlyMap<ImagePath, FileIdentity>;
+  /** Only for a `primary`: see `Expectation` in damage.ts. */
+  readonly shippedThroughMs?: number;
+}
+
+/** The identities of a state that are valid for another image: those of the same tables. */
+export function identitiesIn(
+  { files }: Pick<ImageState, "files">,
+  state: Pick<LocalState, "image" | "identities"> | undefined,
+): Map<ImagePath, FileIdentity> {
+  return new Map(
+    [...(state?.identities ?? [])].filter(([path]) => {
+      const [was, is] = [state?.image.files.get(path), files.get(path)];
+      return was?.kind === "table" && is?.kind === "table" && was.sha256 === is.sha256;
+    }),
+  );
 }
 
 export type StateFound =
@@ -123,7 +140,20 @@ export function encodeState(state: LocalState): Uint8Array {
       ]),
     ),
   };
-  return Buffer.from(`${JSON.stringify(body)}\n`);
+  // JSON has no Infinity.
+  const json = JSON.stringify({
+    ...body,
+    ...(rest.shippedThroughMs === Infinity ? ALL_SHIPPED : {}),
+  });
+  return Buffer.from(`${json.slice(0, -1)}${checksumField(Buffer.from(json.slice(0, -1)))}`);
+}
+
+const ALL_SHIPPED = { shippedThroughMs: Number.MAX_SAFE_INTEGER };
+const CHECKSUM_FIELD_BYTES = checksumField(new Uint8Array(0)).length;
+
+/** The end of the file, with the sha256 of all bytes before it. */
+export function checksumField(before: Uint8Array): string {
+  return `,"sha256":"${sha256Hex(before)}"}\n`;
 }
 
 /** Throws `StateUnreadable` (corrupt) and `StateTooNew` (invalid). */
@@ -134,13 +164,17 @@ export function decodeState(bytes: Uint8Array, path: string): LocalState {
       details: { path },
     });
   const raw = parse(bytes, fail);
+  // Before the format: a damaged number must not look like a newer release.
+  const field = Buffer.from(bytes.subarray(-CHECKSUM_FIELD_BYTES)).toString("latin1");
+  if (field !== checksumField(bytes.subarray(0, -CHECKSUM_FIELD_BYTES)))
+    throw fail("its sha256 doesn't match");
   if (typeof raw["format"] === "number" && raw["format"] > STATE_FORMAT) {
     throw new MetaMasterError(
       "StateTooNew",
       "invalid",
       `${path} has format ${raw["format"]}. This release supports format ${STATE_FORMAT}.`,
       {
-        hint: "Upgrade this member, or empty its data directory: it restores from the bucket.",
+        hint: `Upgrade this member. ${startEmpty("To restore from the bucket instead")}`,
         details: { path },
       },
     );
@@ -158,6 +192,7 @@ export function decodeState(bytes: Uint8Array, path: string): LocalState {
   if (typeof epoch !== "number" || !Number.isSafeInteger(epoch) || epoch < 0)
     throw fail("epoch is not a number");
   const claim = raw["claim"] === undefined ? undefined : positionOf(raw["claim"], fail);
+  const shipped = raw["shippedThroughMs"];
   if (role === "primary" && claim === undefined) throw fail("a primary's claim is missing");
   return {
     cluster: text("cluster"),
@@ -169,6 +204,9 @@ export function decodeState(bytes: Uint8Array, path: string): LocalState {
     bootId: text("bootId"),
     image: imageFromJson(raw["image"], fail),
     identities: identitiesOf(raw["identities"], fail),
+    ...(typeof shipped === "number"
+      ? { shippedThroughMs: shipped === ALL_SHIPPED.shippedThroughMs ? Infinity : shipped }
+      : {}),
   };
 }
 

@@ -1,5 +1,6 @@
-import { MetaMasterError } from "../../base/errors.ts";
-import type { Position } from "../../formats/entry.ts";
+import { MetaMasterError, isKind } from "../../base/errors.ts";
+import type { Position, ReadEntry } from "../../formats/entry.ts";
+import { startEmpty } from "../../base/only-copy.ts";
 import type { LogReader } from "../../log/log-types.ts";
 
 /** `in`: the log contains the position. `trimmed`: a snapshot covers it. */
@@ -7,8 +8,7 @@ export type PositionFound = "in" | "trimmed";
 
 /** True if the log has, or had, any entry. */
 export async function hasEntries(reader: LogReader, signal: AbortSignal): Promise<boolean> {
-  const start: Position = { slot: -1, chain: "" };
-  if ((await reader.next(start, signal)) !== undefined) return true;
+  if ((await readUnlessDamaged(reader, 0, signal)) !== undefined) return true;
   return (await reader.findGap(0, signal)) !== undefined;
 }
 
@@ -34,9 +34,25 @@ export async function comparePosition(
   signal: AbortSignal,
 ): Promise<PositionFound | "lost"> {
   if (slot < 0) return "in";
-  const entry = await reader.read(slot, signal);
+  const entry = await readUnlessDamaged(reader, slot, signal);
+  // This disk needs only the entries after it, and the next one names its digest.
+  if (entry === "damaged") return "in";
   if (entry !== undefined) return entry.position.chain === chain ? "in" : "lost";
   return (await reader.findGap(slot, signal)) ?? "lost";
+}
+
+/** For an entry whose operations are not needed. */
+export async function readUnlessDamaged(
+  reader: LogReader,
+  slot: number,
+  signal: AbortSignal,
+): Promise<ReadEntry | "damaged" | undefined> {
+  try {
+    return await reader.read(slot, signal);
+  } catch (error) {
+    if (isKind(error, "corrupt")) return "damaged";
+    throw error;
+  }
 }
 
 export function historyMismatch(slot: number, why: string): MetaMasterError {
@@ -45,7 +61,7 @@ export function historyMismatch(slot: number, why: string): MetaMasterError {
     "corrupt",
     `This disk is at slot ${slot} of a log that the bucket no longer holds: ${why}.`,
     {
-      hint: "The bucket was emptied, rolled back or replaced. Restore its objects. If the bucket is right, empty this data directory.",
+      hint: `The bucket was emptied, rolled back or replaced. Restore its objects, or adopt this disk's databases into a new prefix. ${startEmpty("If the bucket is right")}`,
       details: { slot },
     },
   );
@@ -70,10 +86,14 @@ export async function findFork(
   own: { readonly claim: Position; readonly runs: readonly string[] },
   signal: AbortSignal,
 ): Promise<Fork | undefined> {
+  const read = async (slot: number): Promise<ReadEntry | undefined> => {
+    const entry = await readUnlessDamaged(reader, slot, signal);
+    return entry === "damaged" ? undefined : entry;
+  };
   for (const slot of claims) {
     if (slot <= own.claim.slot) continue;
-    const claim = await reader.read(slot, signal);
-    const entry = claim ?? (await reader.read(slot + 1, signal));
+    const claim = await read(slot);
+    const entry = claim ?? (await read(slot + 1));
     if (entry !== undefined && own.runs.includes(entry.header.writer.nonce)) continue;
     const chain = claim?.header.previous ?? "";
     return { by: entry?.header.writer.member ?? "unknown", at: { slot: slot - 1, chain } };

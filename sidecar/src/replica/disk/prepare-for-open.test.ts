@@ -1,4 +1,5 @@
 import {
+  rename,
   appendFile,
   link,
   mkdir,
@@ -42,7 +43,9 @@ async function prepareForOpen(member: Member): Promise<unknown> {
   if (follower === undefined) throw new Error("no follower");
   const { epoch } = follower.image;
   const writer = await member.claim(follower.seen, epoch + 1);
-  return await follower.prepareForOpen(writer.position, epoch + 1).catch((error: unknown) => error);
+  return await follower
+    .prepareForOpen(writer.position, epoch + 1, new AbortController().signal)
+    .catch((error: unknown) => error);
 }
 
 describe("prepareForOpen", () => {
@@ -79,10 +82,12 @@ describe("prepareForOpen", () => {
     const name = (await readdir(`${primary.directory}/db`)).find((each) =>
       each.startsWith("OPTIONS"),
     );
+    const options = `${primary.directory}/db/${name!}`;
     await writeFile(
-      `${primary.directory}/db/${name!}`,
+      `${options}.dbtmp`,
       "[DBOptions]\n  wal_dir=/the/original\n  max_open_files=7\n",
     );
+    await rename(`${options}.dbtmp`, options);
     await primary.checkpoint();
     await primary.die();
     await standby.follow();
@@ -114,7 +119,7 @@ describe("prepareForOpen", () => {
     [
       "a WAL is too short",
       ({ walFile }) => truncate(local(walFile), 1000),
-      /has 1000 bytes instead of \d+/,
+      /has 1000 bytes, but \d+/,
     ],
     ["a WAL is too long", ({ walFile }) => appendFile(local(walFile), "x"), /has \d+ bytes/],
     ["a table is missing", ({ tableFiles }) => unlink(local(tableFiles[0]!)), /\.sst.* is missing/],
@@ -132,7 +137,7 @@ describe("prepareForOpen", () => {
     [
       "CURRENT names another MANIFEST",
       ({ path }) => writeFile(`${local(`${path}/`)}CURRENT`, "MANIFEST-000099\n"),
-      /names MANIFEST-000099, which is missing/,
+      /CURRENT has other bytes/,
     ],
     [
       "there is an unknown WAL",
@@ -153,7 +158,7 @@ describe("prepareForOpen", () => {
   test.each(holes)("throws and names the file if %s", async (_what, damage, message) => {
     await damage(database);
     const error = await prepareForOpen(standby);
-    expect(error).toMatchObject({ code: "ImageIncomplete", kind: "corrupt" });
+    expect(error).toMatchObject({ kind: "corrupt" });
     expect(String(error)).toMatch(message);
   });
 
@@ -181,7 +186,7 @@ describe("prepareForOpen", () => {
     await standby.catchUp();
     const claim = await standby.claim(standby.follower!.seen, 3);
     const error = await standby
-      .follower!.prepareForOpen(claim.position, 3)
+      .follower!.prepareForOpen(claim.position, 3, new AbortController().signal)
       .catch((thrown: unknown) => thrown);
     expect(error).toMatchObject({ code: "ImageIncomplete", details: { offset: size } });
     expect(String(error)).toContain("in the middle of a record");

@@ -1,12 +1,14 @@
+import { separateWalPath } from "./layout.ts";
+import { EXACT, TABLES_BEFORE_OPEN_MS, findDamage } from "./damage.ts";
 import type { Position } from "../../formats/entry.ts";
 import type { Image } from "../../formats/image.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import { parseFileName } from "../../formats/rocksdb/file-names.ts";
 import { OPTIONS_BYTES_MAX, rewriteOptions } from "../../formats/rocksdb/options-file.ts";
 import { breakLink } from "./append-files.ts";
-import { checkMatchesImage, checkDatabases } from "./consistency.ts";
-import { DiskImage, fileIdentity } from "./disk-image.ts";
-import { RUNS_MAX, type FileIdentity, type StateStore } from "./local-state.ts";
+import { checkMatchesImage } from "./consistency.ts";
+import { DiskImage } from "./disk-image.ts";
+import { RUNS_MAX, type StateStore, identitiesIn } from "./local-state.ts";
 import type { ReplicaDeps, RunIdentity } from "./replica-deps.ts";
 import { addRequiredWals } from "./required-wal.ts";
 
@@ -21,6 +23,7 @@ export interface PrepareForOpenInput {
   readonly disk: DiskImage;
   /** True if the disk holds exactly the image, false if it is ahead of it. */
   readonly matchesImage: boolean;
+  readonly signal: AbortSignal;
 }
 
 /**
@@ -49,26 +52,27 @@ export function claimedImage(image: Image, claim: Position, epoch: number): Imag
 }
 
 /**
- * Prepares the databases for the master: no WAL or MANIFEST has a second hard link, OPTIONS name
- * only local directories, the files are complete, and the state names the new epoch.
+ * Prepares the databases for the master: the files have the bytes of the log, no WAL or MANIFEST
+ * has a second hard link, OPTIONS name only local directories, and the state names the new epoch.
+ * Throws `LocalDamaged` and `ImageIncomplete` (corrupt).
  */
 export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> {
   const { replica, store, run, image, claim, epoch, disk, matchesImage } = input;
   const { fs, layout } = replica;
   if (matchesImage) await fs.removeTree(replica.folders.links);
   await breakHardLinks(input);
+  const found = await store.read();
+  const before = found.found === "state" ? found.state : undefined;
+  const expectation = {
+    ...(matchesImage ? EXACT : { isAhead: true, shippedThroughMs: before?.shippedThroughMs ?? 0 }),
+    tablesMs: TABLES_BEFORE_OPEN_MS,
+    identities: before?.identities ?? new Map<never, never>(),
+  };
+  replica.damage.throwIfAny(await findDamage(replica, image, expectation, input.signal));
   if (matchesImage) await checkMatchesImage({ fs, layout }, image);
-  else await checkDatabases({ fs, layout });
   await adaptForMaster(replica, disk);
   await disk.sync();
-  const identities = new Map<string, FileIdentity>();
-  for (const [path, file] of image.files) {
-    if (file.kind !== "table") continue;
-    const stat = await fs.stat(layout.toLocal(path));
-    if (matchesImage && stat !== undefined) identities.set(path, fileIdentity(stat));
-  }
-  const before = await store.read();
-  const runs = before.found === "state" && !matchesImage ? before.state.runs : [];
+  const runs = matchesImage ? [] : (before?.runs ?? []);
   await store.write({
     cluster: replica.reader.cluster.uid,
     member: run.member,
@@ -78,7 +82,8 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
     claim,
     bootId: run.bootId,
     image,
-    identities,
+    identities: identitiesIn(image, before),
+    shippedThroughMs: 0,
   });
 }
 
@@ -122,7 +127,8 @@ async function rewriteAllOptions(
   { fs, layout, logger }: ReplicaDeps,
   disk: DiskImage,
 ): Promise<void> {
-  for (const { path, walPath } of layout.layout.databases) {
+  for (const database of layout.layout.databases) {
+    const { path } = database;
     if ((await fs.stat(path))?.kind !== "directory") continue;
     for (const { name } of await fs.list(path)) {
       if (parseFileName(name)?.type !== "options") continue;
@@ -130,7 +136,7 @@ async function rewriteAllOptions(
       const stat = await fs.stat(file);
       const { bytes, changes } = rewriteOptions(
         await fs.readFile(file, OPTIONS_BYTES_MAX),
-        walPath === path ? "" : (walPath ?? ""),
+        separateWalPath(database),
       );
       if (changes.length === 0) continue;
       await disk.staging.replace(disk.directories, file, bytes, stat ?? {});

@@ -1,3 +1,4 @@
+import { KnownDamage } from "./known-damage.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -28,4 +29,5 @@ export interface ReplicaDeps {
   readonly layout: ImageLayout;
   readonly folders: LocalFolders;
   readonly fetch: FetchConfig;
+  readonly damage: KnownDamage;
 }

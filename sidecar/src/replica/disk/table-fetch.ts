@@ -1,3 +1,4 @@
+import { identityOf } from "./file-digests.ts";
 import { createHash, type Hash } from "node:crypto";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError, hasCode, isKind, messageOf } from "../../base/errors.ts";
@@ -55,6 +56,8 @@ export class TableFetcher {
   readonly #config: FetchConfig;
   readonly #pool: RangePool;
   readonly #running = new Map<Digest, Promise<string>>();
+  /** The identities of the files that this object has verified. */
+  readonly #downloaded = new Map<Digest, string>();
 
   constructor(deps: FetchDeps, config: FetchConfig = fetchDefaults) {
     this.#deps = deps;
@@ -96,6 +99,7 @@ export class TableFetcher {
   /** Removes all downloads, complete or not, except those in `keep`. */
   async clear(keep: ReadonlySet<Digest> = new Set()): Promise<void> {
     const { fs, folders } = this.#deps;
+    this.#downloaded.clear();
     if ((await fs.stat(folders.incoming)) === undefined) return;
     for (const { name } of await fs.list(folders.incoming)) {
       if (!keep.has(name.replace(/\.part$/, "")))
@@ -114,9 +118,13 @@ export class TableFetcher {
     signal.throwIfAborted();
     await fs.makeDirectory(folders.incoming);
     const existing = await fs.stat(path);
-    if (existing?.kind === "file" && existing.size === wanted.size) {
-      onBytes(wanted.size);
-      return path;
+    if (existing?.kind === "file") {
+      if (this.#downloaded.get(wanted.sha256) === identityOf(existing)) {
+        onBytes(wanted.size);
+        return path;
+      }
+      // An earlier run left it, so its bytes are verified again.
+      await fs.rename(path, part);
     }
     for (let attempt = 1; ; attempt++) {
       let counted = 0;
@@ -127,6 +135,8 @@ export class TableFetcher {
       try {
         await this.#toPart(part, wanted, signal, count);
         await fs.rename(part, path);
+        const stat = await fs.stat(path);
+        if (stat !== undefined) this.#downloaded.set(wanted.sha256, identityOf(stat));
         return path;
       } catch (error) {
         if (!isKind(error, "corrupt")) throw error;

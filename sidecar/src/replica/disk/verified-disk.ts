@@ -1,13 +1,13 @@
 import type { ImagePath } from "../../formats/entry.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 
-/** The tables on a member's disk, as its current role uses them. */
+/** A member's disk, as its current role uses it. */
 export interface VerifiedDisk {
-  /** What the disk must hold. */
+  /** The files that the disk must hold. */
   readonly image: Pick<ImageState, "files">;
   /**
-   * Checks a table again and replaces it by the bucket's copy if it is damaged. Resolves when it is
-   * intact: true if it was damaged. Doesn't settle if the member changes its role first.
+   * A file differed from `image`. Finds out whether it has only changed in the meantime, and
+   * reports it to `KnownDamage` if not.
    */
-  repair(path: ImagePath): Promise<boolean>;
+  confirm(path: ImagePath, signal: AbortSignal): Promise<void>;
 }

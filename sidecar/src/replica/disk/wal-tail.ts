@@ -6,7 +6,7 @@ import {
   recordType,
   type RecordState,
 } from "../../formats/rocksdb/record-framing.ts";
-import { WalCursor } from "../../formats/rocksdb/wal-cursor.ts";
+import { WalCursor, type LastBatch } from "../../formats/rocksdb/wal-cursor.ts";
 
 /** Enough for the first records, which describe the file. */
 const HEAD_BYTES = 4096;
@@ -23,6 +23,8 @@ export interface WalTail {
   /** Offset after the last complete record. */
   readonly wholeEnd: number;
   readonly state: RecordState;
+  /** Of the part that was read. */
+  readonly last: LastBatch | undefined;
 }
 
 /**
@@ -48,12 +50,14 @@ export async function readWalTail(
           timestampSizes: [],
           lastSequence: undefined,
         });
+
   for (let offset = cursor.nextOffset; offset < size;) {
     cursor.feed(await read(file, offset, Math.min(STEP_BYTES, size - offset)));
+
     if (cursor.nextOffset <= offset) break;
     offset = cursor.nextOffset;
   }
-  return { wholeEnd: cursor.wholeEnd, state: cursor.state };
+  return { wholeEnd: cursor.wholeEnd, state: cursor.state, last: cursor.lastBatch };
 }
 
 /** The offset of the last block that begins with a new record, or 0. */

@@ -92,7 +92,7 @@ describe("a follower", () => {
     );
     await standby.catchUp();
     const claim = (await standby.claim(standby.follower!.seen, 3)).position;
-    const image = await standby.follower!.prepareForOpen(claim, 3);
+    const image = await standby.follower!.prepareForOpen(claim, 3, new AbortController().signal);
     expect(image.trims).toEqual([{ slot: position.slot, throughSlot: -1, keys }]);
     expect(image.files.has("@extra/d")).toBe(false);
     expect(image).toMatchObject({

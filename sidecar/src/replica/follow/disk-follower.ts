@@ -1,3 +1,5 @@
+import { faultOf } from "../disk/file-fault.ts";
+import { isUnreadableObject } from "../disk/unreadable-object.ts";
 import { MetaMasterError, hasCode, isKind, messageOf } from "../../base/errors.ts";
 import { MIB, type ImagePath, type Position, type ReadEntry } from "../../formats/entry.ts";
 import type { ImageState } from "../../formats/image-state.ts";
@@ -44,11 +46,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
   /** Entries that no poll has returned yet. */
   #unreported: ReadEntry[] = [];
   #image: ImageState;
-  /** Undefined: the files of the last saved state were replaced. */
-  #savedSlot: number | undefined;
+  #savedSlot: number;
   #hasDownloads = true;
-  /** Tables that seem damaged, with the callbacks for the result. */
-  readonly #suspects = new Map<ImagePath, (wasDamaged: boolean) => void>();
   /** Why this follower can't be used any more. */
   #broken: unknown;
 
@@ -79,8 +78,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
         await this.#advance(signal);
       } catch (error) {
         // A table may be deleted long before the entry that names it, if no kept snapshot needs the
-        // table.
-        if (hasCode(error, "TrimmedAway") || hasCode(error, "TableMissing"))
+        // table. And the primary stores a snapshot that doesn't need a damaged object.
+        if (hasCode(error, "TrimmedAway") || isUnreadableObject(error))
           this.#deps.onSnapshotRequired();
         // Return the entries that were read. The next call repeats what failed, and throws then.
         if (this.#unreported.length === 0 || signal.aborted) throw error;
@@ -96,14 +95,17 @@ export class DiskFollower implements Follower, VerifiedDisk {
     return this.#mutex.runExclusive(() => this.#save());
   }
 
-  /** The next poll does it. Until it has succeeded, every poll fails, so this member can't claim. */
-  repair(path: ImagePath): Promise<boolean> {
-    return new Promise((resolve) => {
-      this.#suspects.set(path, resolve);
+  confirm(path: ImagePath, signal: AbortSignal): Promise<void> {
+    return this.#mutex.runExclusive(async () => {
+      const { replica } = this.#deps;
+      const file = this.image.files.get(path);
+      if (file === undefined || this.#broken !== undefined || this.#batches.length > 0) return;
+      const fault = await faultOf(replica, [path, file], signal);
+      if (fault !== undefined) replica.damage.report({ path, fault });
     });
   }
 
-  prepareForOpen(claim: Position, epoch: number): Promise<ImageState> {
+  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState> {
     return this.#mutex.runExclusive(async () => {
       this.#check();
       if (this.#batches.length > 0) {
@@ -116,7 +118,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
           },
         );
       }
-      await this.#repairSuspects(new AbortController().signal);
+
       await this.#save();
       await this.#disk.close();
       // The disk belongs to the master now.
@@ -139,6 +141,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
         epoch,
         disk: this.#disk,
         matchesImage: true,
+        signal,
       });
       this.#image = image;
       return image;
@@ -147,8 +150,14 @@ export class DiskFollower implements Follower, VerifiedDisk {
 
   async #advance(signal: AbortSignal): Promise<void> {
     this.#check();
+    const { error } = this.#deps.replica.damage;
+    if (error !== undefined) {
+      // So that the repair need not read the entries again that this disk has.
+      await this.#save();
+      throw error;
+    }
     await this.#applyPending(signal);
-    await this.#repairSuspects(signal);
+
     let bytes = 0;
     for (let count = 0; count < POLL_ENTRIES && bytes < POLL_BYTES; count++) {
       const entry = await this.#stream.next(signal);
@@ -182,30 +191,6 @@ export class DiskFollower implements Follower, VerifiedDisk {
       this.#hasDownloads = true;
       await this.#disk.apply(batch, signal);
       this.#batches.shift();
-    }
-  }
-
-  async #repairSuspects(signal: AbortSignal): Promise<void> {
-    for (const [path, resolve] of this.#suspects) {
-      const { files } = this.image;
-      const file = files.get(path);
-      const wasDamaged =
-        file?.kind === "table" && (await this.#disk.repairTable(path, file, signal));
-      if (wasDamaged) {
-        this.#deps.replica.logger.error(
-          { path },
-          `The table ${path} was damaged on this disk and is replaced by the bucket's copy. Check the disk.`,
-        );
-        this.#savedSlot = undefined;
-        await this.#save();
-        // They may be hard links to the damaged file.
-        for (const [other, same] of files)
-          if (same.kind === "table" && same.sha256 === file.sha256 && !this.#suspects.has(other))
-            this.#suspects.set(other, () => undefined);
-      }
-      // The verifier may have reported it again in the meantime. Then the next poll checks it again.
-      if (this.#suspects.get(path) === resolve) this.#suspects.delete(path);
-      resolve(wasDamaged);
     }
   }
 

@@ -210,7 +210,7 @@ describe("a corrupt object", () => {
     }
     const standby = world.member("b");
     for (const key of keys("snapshots/")) await world.bucket.delete(key, {});
-    expect(await failure(standby.reconcile())).toMatchObject({ code: "ForeignCluster" });
+    expect(await failure(standby.reconcile())).toMatchObject({ code: "EntryCorrupt" });
   });
 });
 

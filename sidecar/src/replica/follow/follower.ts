@@ -19,8 +19,7 @@ export interface Follower {
   save(): Promise<void>;
   /**
    * Prepares the disk for the master, after this member's claim was won at `claim`. Throws
-   * `ImageIncomplete` (corrupt) if the databases are inconsistent. The follower can't be used after
-   * that.
+   * `LocalDamaged` and `ImageIncomplete` (corrupt). The follower can't be used after that.
    */
-  prepareForOpen(claim: Position, epoch: number): Promise<ImageState>;
+  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState>;
 }

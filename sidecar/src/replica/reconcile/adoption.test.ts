@@ -38,7 +38,7 @@ async function claimAndSave(): Promise<void> {
   const found = await member.reconcile();
   if (found.state !== "Adoptable") throw new Error(found.state);
   const { position } = await member.claim(found.image.position, 2);
-  await member.localReplica.prepareAhead(found.image, position, 2);
+  await member.localReplica.prepareAhead(found.image, position, 2, new AbortController().signal);
 }
 
 describe("an interrupted adoption", () => {
@@ -108,7 +108,7 @@ describe("an interrupted adoption", () => {
       claims: [0, 1],
     };
     const { position } = await other.member.claim(image.position, 3);
-    await other.member.localReplica.prepareAhead(image, position, 3);
+    await other.member.localReplica.prepareAhead(image, position, 3, new AbortController().signal);
     await member.restart();
     expect(await codeOf(member.reconcile())).toBe("NotInHistory");
     expect(rowCount(await member.disk())).toBe(14n);
@@ -125,7 +125,7 @@ describe("an interrupted adoption", () => {
 
   test("is not repaired from an empty log after a power failure", async () => {
     const { position } = await member.claim(EMPTY_IMAGE.position, 1);
-    await member.localReplica.prepareAhead(EMPTY_IMAGE, position, 1);
+    await member.localReplica.prepareAhead(EMPTY_IMAGE, position, 1, new AbortController().signal);
     await loseWal(member, database);
     expect(await codeOf(member.reconcile())).toBe("AdoptionDamaged");
     expect(await member.fs.stat(`${member.directory}/.metamaster/quarantine`)).toBeUndefined();

@@ -1,3 +1,5 @@
+import { identitiesIn } from "../disk/local-state.ts";
+import { TABLES_BEFORE_OPEN_MS, findDamage } from "../disk/damage.ts";
 import type { Position } from "../../formats/entry.ts";
 import { Image } from "../../formats/image.ts";
 import type { ImageState } from "../../formats/image-state.ts";
@@ -5,7 +7,12 @@ import { DiskImage } from "../disk/disk-image.ts";
 import { DiskFollower } from "../follow/disk-follower.ts";
 import type { Follower } from "../follow/follower.ts";
 import type { VerifiedDisk } from "../disk/verified-disk.ts";
-import { comparePosition, historyMismatch, type PositionFound } from "../disk/log-positions.ts";
+import {
+  comparePosition,
+  historyMismatch,
+  type PositionFound,
+  readUnlessDamaged,
+} from "../disk/log-positions.ts";
 import type { Reconciled } from "./reconciled.ts";
 import {
   Reconciler,
@@ -52,12 +59,13 @@ export class LocalReplica {
     const { slot, chain } = end;
     // In parallel, because a failover waits for it.
     const [slots, found, gap] = await Promise.all([
-      snapshots.list(signal),
+      snapshots.list(signal, slot),
       comparePosition(reader, end, signal),
       reader.findGap(slot + 1, signal),
     ]);
     const newest = slots.at(-1) ?? -1;
-    const isBehind = newest > slot && (await reader.read(slot + 1, signal)) === undefined;
+    const isBehind =
+      newest > slot && (await readUnlessDamaged(reader, slot + 1, signal)) === undefined;
     // The snapshot may be newer than the list.
     if (isBehind || gap === "trimmed") {
       this.#snapshotRequired = true;
@@ -83,7 +91,12 @@ export class LocalReplica {
    * Prepares an `Ahead` or `Adoptable` disk for the master, after this member's claim. What the
    * disk has beyond `image` is shipped first.
    */
-  async prepareAhead(image: ImageState, claim: Position, epoch: number): Promise<ImageState> {
+  async prepareAhead(
+    image: ImageState,
+    claim: Position,
+    epoch: number,
+    signal: AbortSignal,
+  ): Promise<ImageState> {
     const { replica, store, run } = this.#deps;
     const disk = new DiskImage(replica, new Map());
     await disk.staging.clear();
@@ -97,7 +110,29 @@ export class LocalReplica {
       epoch,
       disk,
       matchesImage: false,
+      signal,
     });
     return claimed;
+  }
+
+  /**
+   * Before the master starts again in the same epoch. `image` is what the log has, and `isShipped`
+   * is true if that is all that the master wrote. Throws `LocalDamaged` (corrupt).
+   */
+  async checkBeforeRestart(
+    image: ImageState,
+    isShipped: boolean,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { replica, store } = this.#deps;
+    const found = await store.read();
+    const state = found.found === "state" ? found.state : undefined;
+    const expectation = {
+      isAhead: true,
+      shippedThroughMs: isShipped ? Infinity : (state?.shippedThroughMs ?? 0),
+      tablesMs: TABLES_BEFORE_OPEN_MS,
+      identities: identitiesIn(image, state),
+    };
+    replica.damage.throwIfAny(await findDamage(replica, image, expectation, signal));
   }
 }

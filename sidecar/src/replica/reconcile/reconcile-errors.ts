@@ -1,15 +1,21 @@
-import { MetaMasterError, messageOf } from "../../base/errors.ts";
+import { isUnreadableObject } from "../disk/unreadable-object.ts";
+import { MetaMasterError, hasCode } from "../../base/errors.ts";
+import { startEmpty } from "../../base/only-copy.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
-export function adoptionDamaged(damage: MetaMasterError): MetaMasterError {
+/** The log doesn't go back that far, or an object can't be read. A newer snapshot may help. */
+export function isOutOfReach(error: unknown): boolean {
+  const isTrimmed = ["TrimmedAway", "LogGap", "TargetTooOld"].some((code) => hasCode(error, code));
+  return isTrimmed || isUnreadableObject(error);
+}
+
+export function adoptionDamaged(why: string): MetaMasterError {
   return new MetaMasterError(
     "AdoptionDamaged",
     "corrupt",
-    `The machine restarted before the first checkpoint of these databases was in the bucket, and they seem incomplete: ${messageOf(damage)}`,
+    `These databases are damaged or incomplete, and the bucket has no copy of them yet: ${why}`,
     {
-      cause: damage,
       hint: "MetaMaster changed nothing. Open the databases once with the master's own tools, so that RocksDB recovers them, or restore a backup. Then resume the member.",
-      details: damage.details,
     },
   );
 }
@@ -33,7 +39,7 @@ export function notInHistory({ layout }: ReplicaDeps, why: string): MetaMasterEr
     "invalid",
     `The databases on this disk can't be compared with the bucket yet (${databases}): ${why}.`,
     {
-      hint: "MetaMaster retries, and compares them after the primary's first checkpoint. To start a cluster with these databases, use an empty prefix and set `bootstrap: Adopt` on every member. Otherwise use an empty data directory.",
+      hint: `MetaMaster retries, and compares them after the primary's first checkpoint. To start a cluster with these databases, use an empty prefix and set \`bootstrap: Adopt\` on every member. ${startEmpty("To join without them")}`,
       details: { databases },
     },
   );

@@ -1,3 +1,4 @@
+import { checksumField } from "../disk/local-state.ts";
 import {
   appendFile,
   cp,
@@ -62,7 +63,7 @@ describe("with an empty log", () => {
 });
 
 describe("a bucket that has not passed its conformance check", () => {
-  test("delays only members whose disk may have data that is not in the log", async () => {
+  test("delays only members that may have to give up data", async () => {
     const { member } = await world.primary();
     expect([member.conformanceWaits, (await world.files()).size > 0]).toEqual([0, true]);
     const standby = world.member("b");
@@ -72,7 +73,7 @@ describe("a bucket that has not passed its conformance check", () => {
     expect(standby.conformanceWaits).toBe(0);
     await member.restart();
     expect(await member.reconcile()).toMatchObject({ state: "Ahead" });
-    expect(member.conformanceWaits).toBe(1);
+    expect(member.conformanceWaits).toBe(0);
     await standby.die();
     await rm(`${standby.directory}/.metamaster/state.json`);
     expect(await standby.reconcile()).toMatchObject({ how: "Repaired" });
@@ -218,21 +219,20 @@ describe("a follower's disk", () => {
     expect(rowCount(await standby.disk())).toBe(35n);
   });
 
+  async function changeState(from: string, to: string): Promise<void> {
+    const path = `${standby.directory}/.metamaster/state.json`;
+    const state = await readFile(path, "utf8");
+    const json = state.slice(0, state.lastIndexOf(',"sha256"')).replace(from, to);
+    await writeFile(path, json + checksumField(Buffer.from(json)));
+  }
+
   test("is refused if it belongs to another cluster", async () => {
-    const state = await readFile(`${standby.directory}/.metamaster/state.json`, "utf8");
-    await writeFile(
-      `${standby.directory}/.metamaster/state.json`,
-      state.replace("c0ffee", "decaf"),
-    );
+    await changeState("c0ffee", "decaf");
     expect(await codeOf(standby.reconcile())).toBe("ForeignCluster");
   });
 
   test("is refused if a newer release wrote its state", async () => {
-    const state = await readFile(`${standby.directory}/.metamaster/state.json`, "utf8");
-    await writeFile(
-      `${standby.directory}/.metamaster/state.json`,
-      state.replace('"format":1', '"format":2'),
-    );
+    await changeState('"format":1', '"format":2');
     expect(await codeOf(standby.reconcile())).toBe("StateTooNew");
   });
 });

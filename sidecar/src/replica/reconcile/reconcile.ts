@@ -1,10 +1,12 @@
+import { findDifferentFiles } from "./different-files.ts";
+import type { Damage } from "../disk/known-damage.ts";
 import { hasCode, MetaMasterError, messageOf } from "../../base/errors.ts";
+import { startEmpty } from "../../base/only-copy.ts";
 import type { ImagePath, Position } from "../../formats/entry.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../formats/image-state.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
-import { findDamage, findLostExtraFile, appendFileSizes } from "../disk/damage.ts";
-import { CompareSink } from "../restore/compare-sink.ts";
-import { adoptionDamaged, entriesLost, notInHistory } from "./reconcile-errors.ts";
+import { findDamage } from "../disk/damage.ts";
+import { adoptionDamaged, entriesLost, notInHistory, isOutOfReach } from "./reconcile-errors.ts";
 import { rollBack } from "./roll-back.ts";
 import {
   comparePosition,
@@ -18,14 +20,7 @@ import {
 import { preflight } from "./preflight.ts";
 import { Quarantine, type Diverged, type QuarantineConfig } from "./quarantine.ts";
 import type { Reconciled } from "./reconciled.ts";
-import {
-  startsWithBase,
-  replayFrom,
-  restore,
-  type Restored,
-  type RestoreDeps,
-} from "../restore/restore.ts";
-import { basesOf } from "../restore/log-replay.ts";
+import { replayFrom, restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
 import { findReplayStart, type ReplayStart } from "../restore/restore-target.ts";
 import { findSequenceGap } from "./sequence-gap.ts";
 import { RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-state.ts";
@@ -51,14 +46,8 @@ export interface ReconcileResult {
 
 type Primary = LocalState & { readonly claim: Position };
 
-/** Errors of a restore whose objects are deleted in the meantime. A newer snapshot exists then. */
-const trimErrors: ReadonlySet<string> = new Set([
-  "TrimmedAway",
-  "LogGap",
-  "TableMissing",
-  "TargetTooOld",
-]);
 const END = { kind: "end" } as const;
+const IMAGE_ONLY = { imageOnly: true };
 
 /**
  * Compares this member's disk with the log and makes them match. docs/reference/data-directory.md
@@ -81,7 +70,9 @@ export class Reconciler {
    */
   async run(signal: AbortSignal, snapshotRequired = false): Promise<ReconcileResult> {
     try {
-      return await this.#run(signal, snapshotRequired);
+      const result = await this.#run(signal, snapshotRequired);
+      if (result.reconciled.state === "Adoptable") this.#refuseDamagedAdoption();
+      return result;
     } catch (error) {
       const { bucket, reader } = this.#deps.replica;
       // If a purge deleted the cluster, report that instead.
@@ -99,8 +90,7 @@ export class Reconciler {
       replica.logger.error({ err: found.error }, messageOf(found.error));
     const state = found.found === "state" ? found.state : undefined;
     if (state !== undefined) this.#checkCluster(state);
-    if (state === undefined ? hasData : state.role === "primary")
-      await this.#deps.untilConformant(signal);
+    if (state === undefined && hasData) await this.#deps.untilConformant(signal);
     if (!(await hasEntries(replica.reader, signal)))
       return { reconciled: this.#reconcileEmptyLog(state, hasData), identities: new Map() };
     if (state === undefined)
@@ -122,7 +112,7 @@ export class Reconciler {
         "invalid",
         `${folders.root} belongs to the cluster ${state.cluster}, but the bucket belongs to ${uid}.`,
         {
-          hint: "Set `bucket.url` to this cluster's prefix, or use an empty data directory.",
+          hint: `Set \`bucket.url\` to this cluster's prefix. ${startEmpty("To join the other cluster")}`,
           details: { path: folders.root, local: state.cluster, bucket: uid },
         },
       );
@@ -142,7 +132,7 @@ export class Reconciler {
       "invalid",
       "This disk has databases, but the bucket has no log.",
       {
-        hint: "To start the cluster with these databases, set `bootstrap: Adopt`. Otherwise use an empty data directory.",
+        hint: `To start the cluster with these databases, set \`bootstrap: Adopt\`. ${startEmpty("To start without them")}`,
         details: { databases: databases.map(({ path }) => path).join(", ") },
       },
     );
@@ -165,17 +155,14 @@ export class Reconciler {
       );
       return await this.#restore("Restored", signal);
     }
-    const rolledBack = await rollBack(replica, state);
-    if ("identities" in rolledBack) {
+    const isDamaged = replica.damage.error !== undefined;
+    const identities = isDamaged ? undefined : await rollBack(replica, state, signal);
+    if (identities !== undefined) {
       return {
         reconciled: { state: "Following", image: state.image, how: "Followed" },
-        identities: rolledBack.identities,
+        identities,
       };
     }
-    replica.logger.warn(
-      { slot: position.slot },
-      `${rolledBack.damage}, repairing the files from the bucket`,
-    );
     return await this.#restore("Repaired", signal);
   }
 
@@ -185,10 +172,9 @@ export class Reconciler {
    * goes to quarantine. Without a newer epoch the disk stays as it is.
    */
   async #reconcileLost(state: LocalState, signal: AbortSignal): Promise<ReconcileResult> {
-    const { replica, snapshots, untilConformant } = this.#deps;
+    const { replica, untilConformant } = this.#deps;
     const { slot } = state.image.position;
-    const from = await findReplayStart(replica, snapshots, END, signal, true);
-    const image = await replayFrom(replica, undefined, from, END, signal);
+    const image = await this.#imageAtEnd(signal);
     if (image.epoch <= state.image.epoch)
       throw historyMismatch(slot, `the log ends at slot ${image.position.slot}`);
     await this.#checkSameDatabase(image);
@@ -208,36 +194,44 @@ export class Reconciler {
     const { replica } = this.#deps;
     const { slot } = state.claim;
     const claim = await findPosition(replica.reader, state.claim, signal);
-    const image = await this.#imageAtEnd(state, signal);
+    const image = await this.#imageAtTakeover(state, signal);
     // Claims are never trimmed. The bucket has lost it, but a newer snapshot still names it.
     if (claim === "trimmed" && !image.claims.includes(slot))
       throw historyMismatch(slot, "its claim is missing");
     replica.layout.check(image.files);
     const fork = await findFork(replica.reader, image.claims, state, signal);
+    // The other member has checked the bucket before its claim.
     if (fork !== undefined) return await this.#reconcileDiverged(state, fork, image, signal);
-    const damage =
-      (await findDamage(replica, image)) ?? (await this.#findLostBytes(state, image, signal));
-    if (damage === undefined) {
+    const found = await this.#findDamage(state, image, signal);
+    const [first] = found;
+    if (first === undefined && replica.damage.error === undefined) {
       await this.#recordRun(state);
       return { reconciled: { state: "Ahead", image }, identities: new Map() };
     }
-    // The bucket has no files yet, so it can't repair the disk. A person must decide.
-    if (image.files.size === 0 && this.#config.bootstrap === "Adopt") throw adoptionDamaged(damage);
-    replica.logger.error(
-      { err: damage },
-      `this disk lost data that is in the bucket, repairing it: ${messageOf(damage)}`,
-    );
+
+    if (first !== undefined) replica.damage.report(first, ...found.slice(1));
+    if (image.files.size === 0 && this.#config.bootstrap === "Adopt") this.#refuseDamagedAdoption();
+    await this.#deps.untilConformant(signal);
     const { position } = image;
     return await this.#quarantineAndRestore(
-      { image, forkedAt: position, state, how: "Repaired", trustTables: false },
+      { image, forkedAt: position, state, how: "Repaired", trustTables: false, isOwn: true },
       signal,
     );
+  }
+
+  /** The bucket has no files yet, so it can't repair the disk. A person must decide. */
+  #refuseDamagedAdoption(): void {
+    const { damage } = this.#deps.replica;
+    const { error } = damage;
+    if (error === undefined) return;
+    damage.clear(false);
+    throw adoptionDamaged(error.message);
   }
 
   async #reconcileDiverged(
     state: Primary,
     fork: Fork,
-    end: ImageState,
+    newer: ImageState,
     signal: AbortSignal,
   ): Promise<ReconcileResult> {
     const { logger } = this.#deps.replica;
@@ -247,9 +241,12 @@ export class Reconciler {
       { epoch: state.epoch, by, slot: forkedAt.slot },
       `member ${by} took over after epoch ${state.epoch} of this disk`,
     );
-    const shared = await this.#imageAt(forkedAt.slot, state, signal);
+    // A claim changes no file.
+    const isAtClaim = newer.position.slot === forkedAt.slot + 1;
+    const shared = isAtClaim ? newer : await this.#imageAt(forkedAt.slot, state, signal);
     // The log has none of the adopted files, so the disk is compared with the other member's.
     if (shared?.files.size === 0 && this.#config.bootstrap === "Adopt") {
+      const end = await this.#imageAtEnd(signal);
       if (end.files.size === 0)
         throw notInHistory(
           this.#deps.replica,
@@ -261,9 +258,9 @@ export class Reconciler {
         signal,
       );
     }
-    const trustTables = shared !== undefined;
+    const isOwn = shared !== undefined;
     return await this.#quarantineAndRestore(
-      { image: shared ?? end, forkedAt, state, how: "Rewound", trustTables },
+      { image: shared ?? newer, forkedAt, state, how: "Rewound", trustTables: isOwn, isOwn },
       signal,
     );
   }
@@ -277,67 +274,60 @@ export class Reconciler {
     const { replica, snapshots } = this.#deps;
     const target = { kind: "slot", slot } as const;
     try {
-      const newest = await findReplayStart(replica, snapshots, target, signal);
-      return await replayFrom(replica, undefined, newerOf(newest, state), target, signal);
+      const newest = await findReplayStart(replica, snapshots, target, signal, IMAGE_ONLY);
+      const from = await this.#newerOf(newest, state, signal);
+      return await replayFrom(replica, undefined, from, target, signal);
     } catch (error) {
-      if (!(error instanceof MetaMasterError) || !trimErrors.has(error.code)) throw error;
+      if (!isOutOfReach(error)) throw error;
       return undefined;
     }
   }
 
-  /** The image at the end of the log. */
-  async #imageAtEnd(state: Primary, signal: AbortSignal): Promise<ImageState> {
+  async #imageAtEnd(signal: AbortSignal): Promise<ImageState> {
     const { replica, snapshots } = this.#deps;
-    const newest = await findReplayStart(replica, snapshots, END, signal, true);
-    return await replayFrom(replica, undefined, newerOf(newest, state), END, signal);
+    const newest = await findReplayStart(replica, snapshots, END, signal, IMAGE_ONLY);
+    return await replayFrom(replica, undefined, newest, END, signal);
+  }
+
+  /** An image after the first claim of another member, or else the one at the end of the log. */
+  async #imageAtTakeover(state: Primary, signal: AbortSignal): Promise<ImageState> {
+    const { replica, snapshots } = this.#deps;
+    const newest = await findReplayStart(replica, snapshots, END, signal, IMAGE_ONLY);
+    if ((await findFork(replica.reader, newest.image.claims, state, signal)) !== undefined)
+      return newest.image;
+    const from = await this.#newerOf(newest, state, signal);
+    const target = { kind: "takeover", slot: state.claim.slot, runs: state.runs } as const;
+    return await replayFrom(replica, undefined, from, target, signal);
+  }
+
+  /** The saved image of a primary is usually newer than the newest snapshot. */
+  async #newerOf(
+    found: ReplayStart,
+    { image }: Primary,
+    signal: AbortSignal,
+  ): Promise<ReplayStart> {
+    const isNewer =
+      image.position.slot >= found.image.position.slot &&
+      (await comparePosition(this.#deps.replica.reader, image.position, signal)) === "in";
+    return isNewer ? { image, errorIfTrimmed: undefined } : found;
   }
 
   /**
-   * After a reboot, data that was only in the page cache may be lost or zero, even if the sizes are
-   * right.
+   * After a reboot, data that was only in the page cache may be lost. A change of an extra file may
+   * then be a lost write, and shipping it would delete acknowledged data on all members.
    */
-  async #findLostBytes(
-    state: Primary,
-    image: ImageState,
-    signal: AbortSignal,
-  ): Promise<MetaMasterError | undefined> {
-    if (state.bootId === this.#deps.run.bootId) return undefined;
-    const { replica } = this.#deps;
-    const [different] = await this.#findDifferences(image, signal);
-    const file = different ?? (await findLostExtraFile(replica, image, signal));
-    const what =
-      file === undefined ? await findSequenceGap(replica, image) : `${file} differs from the log`;
-    if (what === undefined) return undefined;
-    return new MetaMasterError("LocalDamaged", "corrupt", `${what}.`, {
-      hint: "Nothing to do: MetaMaster repairs the files from the bucket, and moves data that only this disk has to quarantine.",
-      details: { file },
-    });
-  }
-
-  /** WALs, MANIFESTs and growing extra files whose shipped bytes differ on the disk. */
-  async #findDifferences(image: ImageState, signal: AbortSignal): Promise<readonly ImagePath[]> {
-    const { replica, snapshots } = this.#deps;
-    const sizes = appendFileSizes(image);
-    const { slot } = image.position;
-    const target = slot < 0 ? END : ({ kind: "slot", slot } as const);
-    const sink = new CompareSink(replica.fs, replica.layout);
-    try {
-      const from = await findReplayStart(replica, snapshots, target, signal);
-      // Base objects are compared by digest.
-      for (const { path, base } of basesOf(from.image)) {
-        const local = replica.layout.toLocal(path);
-        if (
-          (await replica.fs.stat(local)) === undefined ||
-          (await startsWithBase(replica, local, base, signal))
-        )
-          continue;
-        sink.differs(path, base.size);
-      }
-      await replayFrom(replica, sink, from, target, signal);
-      return sink.different(sizes);
-    } finally {
-      await sink.close();
-    }
+  async #findDamage(state: Primary, image: ImageState, signal: AbortSignal): Promise<Damage[]> {
+    const { replica, run } = this.#deps;
+    const hasRebooted = state.bootId !== run.bootId;
+    const expectation = {
+      isAhead: true,
+      shippedThroughMs: hasRebooted ? Infinity : (state.shippedThroughMs ?? 0),
+      tablesMs: 0,
+    };
+    const found = await findDamage(replica, image, expectation, signal);
+    if (found.length > 0 || !hasRebooted) return found;
+    const gap = await findSequenceGap(replica, image);
+    return gap === undefined ? [] : [gap];
   }
 
   /**
@@ -352,14 +342,8 @@ export class Reconciler {
 
   /** The disk has databases, but no readable state. */
   async #reconcileUnknown(signal: AbortSignal): Promise<ReconcileResult> {
-    const { replica, snapshots } = this.#deps;
-    const image = await replayFrom(
-      replica,
-      undefined,
-      await findReplayStart(replica, snapshots, END, signal),
-      END,
-      signal,
-    );
+    const { replica } = this.#deps;
+    const image = await this.#imageAtEnd(signal);
     if (image.files.size === 0) return await this.#reconcileUnshipped(image, signal);
     await this.#checkSameDatabase(image);
     replica.logger.warn(
@@ -406,7 +390,7 @@ export class Reconciler {
         "invalid",
         `The database in ${path} is not the database ${name} in the bucket.`,
         {
-          hint: "To get the database from the bucket, use an empty data directory. To start a new cluster with the one on the disk, use another prefix.",
+          hint: `To start a new cluster with the database on the disk, use another prefix. ${startEmpty("To get the one from the bucket")}`,
           details: { path, here: textOf(here), bucket: textOf(known.bytes) },
         },
       );
@@ -420,35 +404,24 @@ export class Reconciler {
       readonly state: LocalState | undefined;
       readonly how: "Rewound" | "Repaired";
       readonly trustTables: boolean;
+      /** The image was made from this disk's files. */
+      readonly isOwn?: boolean;
     },
     signal: AbortSignal,
   ): Promise<ReconcileResult> {
-    const { image, forkedAt, state, how, trustTables } = input;
+    const { image, forkedAt, state, how, trustTables, isOwn = false } = input;
     const diverged: Diverged = {
       image,
       forkedAt,
       epoch: state?.epoch ?? image.epoch,
       run: state?.runs.at(-1) ?? "unknown",
-      different: await this.#differencesOrAll(image, signal),
+      different: await findDifferentFiles(this.#deps, image, isOwn, signal),
       trustTables,
     };
     const quarantine = await this.#quarantine.keep(diverged, signal);
     const result = await this.#restore(how, signal);
     if (quarantine === undefined || result.reconciled.state !== "Following") return result;
     return { ...result, reconciled: { ...result.reconciled, quarantine } };
-  }
-
-  /**
-   * If the log no longer goes back that far, all files count as different. It is better to save too
-   * much than too little.
-   */
-  async #differencesOrAll(image: ImageState, signal: AbortSignal): Promise<ReadonlySet<ImagePath>> {
-    try {
-      return new Set(await this.#findDifferences(image, signal));
-    } catch (error) {
-      if (!(error instanceof MetaMasterError) || !trimErrors.has(error.code)) throw error;
-      return new Set(appendFileSizes(image).keys());
-    }
   }
 
   async #restore(
@@ -478,7 +451,7 @@ export class Reconciler {
         if (restored.image.position.slot >= before) return restored;
         throw entriesLost(restored.image.position.slot, before);
       } catch (error) {
-        if (!(error instanceof MetaMasterError) || !trimErrors.has(error.code)) throw error;
+        if (!isOutOfReach(error)) throw error;
         if (attempt > 1 && (await newest()) <= before) throw error;
         replica.logger.warn(
           { err: error, attempt },
@@ -487,13 +460,6 @@ export class Reconciler {
       }
     }
   }
-}
-
-/** The saved image of a primary may be newer than the newest snapshot. */
-function newerOf(found: ReplayStart, { image }: Primary): ReplayStart {
-  return found.image.position.slot > image.position.slot
-    ? found
-    : { image, errorIfTrimmed: undefined };
 }
 
 function textOf(bytes: Uint8Array): string {

@@ -1,3 +1,4 @@
+import { MISSING, faultOf } from "../disk/file-fault.ts";
 import type { ImagePath } from "../../formats/entry.ts";
 import type { ImageFile } from "../../formats/image-state.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
@@ -7,21 +8,23 @@ import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
 /**
  * Returns a follower's disk to its saved state: truncates WALs and MANIFESTs, restores small files,
- * and removes new files. Returns `damage` if a file is missing, too short or replaced. Then only
- * the bucket can repair the disk.
+ * and removes new files. Returns the identities of the files, or undefined if one is damaged or was
+ * replaced. Then the disk must be restored.
  */
 export async function rollBack(
   replica: ReplicaDeps,
   { image, identities }: LocalState,
-): Promise<
-  { readonly damage: string } | { readonly identities: ReadonlyMap<ImagePath, FileIdentity> }
-> {
-  // The log may no longer have a file that the configuration doesn't name any more.
-  const unknown = [...image.files.keys()].find((path) => !replica.layout.isConfigured(path));
-  if (unknown !== undefined) return { damage: `${unknown} is no longer configured` };
+  signal: AbortSignal,
+): Promise<ReadonlyMap<ImagePath, FileIdentity> | undefined> {
   for (const [path, file] of image.files) {
-    const fault = await faultOf(replica, path, file, identities.get(path));
-    if (fault !== undefined) return { damage: `${path} ${fault}` };
+    // The log may no longer have a file that the configuration doesn't name any more.
+    const change = replica.layout.isConfigured(path)
+      ? await changeOf(replica, [path, file], identities.get(path), signal)
+      : "is no longer configured";
+    if (change === undefined) continue;
+    const { slot } = image.position;
+    replica.logger.warn({ slot }, `${path} ${change}, repairing the files from the bucket`);
+    return undefined;
   }
   const disk = new DiskImage(replica, image.files);
   const found = new Map(identities);
@@ -45,24 +48,23 @@ export async function rollBack(
         file.kind === "append" ? await replica.fs.stat(replica.layout.toLocal(path)) : undefined;
       if (stat !== undefined) found.set(path, fileIdentity(stat));
     }
-    return { identities: found };
+    return found;
   } finally {
     await disk.close();
   }
 }
 
-async function faultOf(
-  { fs, layout }: ReplicaDeps,
-  path: ImagePath,
-  file: ImageFile,
+async function changeOf(
+  replica: ReplicaDeps,
+  [path, file]: readonly [ImagePath, ImageFile],
   identity: FileIdentity | undefined,
+  signal: AbortSignal,
 ): Promise<string | undefined> {
   if (file.kind === "directory" || file.kind === "small") return undefined;
-  const stat = await fs.stat(layout.toLocal(path));
-  if (stat?.kind !== "file") return "is missing";
-  if (identity === undefined || stat.inode !== identity.inode) return "was replaced";
-  if (stat.size < file.size) return `has ${stat.size} bytes instead of ${file.size}`;
-  if (file.kind === "table" && (stat.size !== file.size || stat.modifiedNs !== identity.modifiedNs))
-    return "was changed";
-  return undefined;
+  const stat = await replica.fs.stat(replica.layout.toLocal(path));
+  if (stat?.kind !== "file") return MISSING;
+  if (stat.inode !== identity?.inode) return "was replaced";
+  if (file.kind === "append") return await faultOf(replica, [path, file], signal);
+  const isSame = stat.size === file.size && stat.modifiedNs === identity.modifiedNs;
+  return isSame ? undefined : "was changed";
 }

@@ -1,3 +1,4 @@
+import type { Damage } from "../disk/known-damage.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import { parseFileName, walFileName } from "../../formats/rocksdb/file-names.ts";
 import { SequenceCounter } from "../../formats/rocksdb/sequence-counter.ts";
@@ -19,11 +20,11 @@ import type { ReplicaDeps } from "../disk/replica-deps.ts";
 export async function findSequenceGap(
   { fs, layout }: Pick<ReplicaDeps, "fs" | "layout">,
   image: ImageState,
-): Promise<string | undefined> {
+): Promise<Damage | undefined> {
   for (const location of layout.layout.databases) {
     const database = await readLocalDatabase(fs, location);
     const gap = database === undefined ? undefined : await gapOf(fs, database, image);
-    if (gap !== undefined) return gap;
+    if (gap !== undefined) return { path: `${location.name}/`, fault: `lacks writes: ${gap}` };
   }
   return undefined;
 }

@@ -1,10 +1,10 @@
 import { MetaMasterError } from "../../base/errors.ts";
-import type { ImagePath, Operation, Position } from "../../formats/entry.ts";
+import type { ImagePath, Operation, Position, ReadEntry } from "../../formats/entry.ts";
 import { oldestSlotNeeded } from "../../formats/image.ts";
 import type { Base, ImageState } from "../../formats/image-state.ts";
 import { EntryStream } from "../disk/entry-stream.ts";
 import { ImageBuilder, type EffectiveEntry } from "../disk/image-builder.ts";
-import { isBeyond, isReached, type RestoreTarget } from "./restore-target.ts";
+import { isBeyond, isReached, type RestoreTarget, type ReplayStart } from "./restore-target.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
 /** Receives the bytes of append operations, in order. */
@@ -26,6 +26,7 @@ export class LogReplay {
   /** Undefined if only the image is needed. */
   readonly #sink: AppendSink | undefined;
   readonly #start: ImageState;
+  readonly #intact: ReadonlySet<ImagePath>;
   readonly #target: RestoreTarget;
   readonly #builder: ImageBuilder;
   /** How many bytes of each append file are known, from the sink or from its base object. */
@@ -37,17 +38,25 @@ export class LogReplay {
   constructor(
     replica: ReplicaDeps,
     sink: AppendSink | undefined,
-    start: ImageState,
+    { image: start, intact = new Set() }: ReplayStart,
     target: RestoreTarget,
   ) {
     this.#replica = replica;
     this.#sink = sink;
     this.#seen = start.position;
     this.#start = start;
+    this.#intact = intact;
     this.#target = target;
     this.#builder = new ImageBuilder(replica, start);
-    for (const [path, file] of start.files)
-      if (file.kind === "append") this.#covered.set(path, file.base?.size ?? 0);
+    for (const [path, { kind }] of start.files)
+      if (kind === "append") this.#covered.set(path, this.#knownSize(path));
+  }
+
+  /** The bytes at the beginning of a file that are not taken from entries. */
+  #knownSize(path: ImagePath): number {
+    const file = this.#start.files.get(path);
+    if (file?.kind !== "append") return 0;
+    return this.#intact.has(path) ? file.size : (file.base?.size ?? 0);
   }
 
   /**
@@ -77,8 +86,9 @@ export class LogReplay {
   /** Reads the slots up to the first image, for the bytes of its WALs and MANIFESTs. */
   async #replayBefore(signal: AbortSignal): Promise<void> {
     const { reader, clock, progress } = this.#replica;
-    const { position, files } = this.#start;
-    const oldest = oldestSlotNeeded(this.#start);
+    const { position } = this.#start;
+    const files = new Map([...this.#start.files].filter(([path]) => !this.#intact.has(path)));
+    const oldest = oldestSlotNeeded({ position, files });
     if (this.#sink === undefined || oldest > position.slot) return;
     const first = await reader.read(oldest, signal);
     if (first === undefined) throw gap(oldest, position.slot);
@@ -106,8 +116,9 @@ export class LogReplay {
     const { reader, clock } = this.#replica;
     const stream = new EntryStream(reader, clock, this.#start.position);
     // Stop at the target. Damage behind it may be the reason for the restore.
-    while (!isReached(this.#target, stream.position)) {
-      const entry = await stream.next(signal);
+    let entry: ReadEntry | undefined;
+    while (!isReached(this.#target, stream.position, entry?.header)) {
+      entry = await stream.next(signal);
       if (entry === undefined) return;
       if (isBeyond(this.#target, entry)) return;
       const effective = this.#builder.push(entry);
@@ -118,7 +129,7 @@ export class LogReplay {
       for (const operation of entry.operations) {
         if (operation.type !== "append") continue;
         if (open ? this.#recreates(operation) : this.#recreated.has(operation.file)) continue;
-        await this.#append(operation, baseSizeOf(this.#start, operation.file));
+        await this.#append(operation, this.#knownSize(operation.file));
       }
       if (kind === "wal" || kind === "checkpoint") await this.#appendRecreated(effective, signal);
     }
@@ -162,16 +173,16 @@ export class LogReplay {
   }
 }
 
-/** The files whose first bytes are objects of their own. */
-export function basesOf(image: ImageState): { readonly path: ImagePath; readonly base: Base }[] {
+/** The files whose first bytes must be taken from objects of their own. */
+export function basesOf({
+  image,
+  intact,
+}: ReplayStart): { readonly path: ImagePath; readonly base: Base }[] {
   return [...image.files].flatMap(([path, file]) =>
-    file.kind === "append" && file.base !== undefined ? [{ path, base: file.base }] : [],
+    file.kind === "append" && file.base !== undefined && intact?.has(path) !== true
+      ? [{ path, base: file.base }]
+      : [],
   );
-}
-
-function baseSizeOf(image: ImageState, path: ImagePath): number {
-  const file = image.files.get(path);
-  return file?.kind === "append" ? (file.base?.size ?? 0) : 0;
 }
 
 type AppendOperation = Extract<Operation, { type: "append" }>;

@@ -1,18 +1,15 @@
 import { dirname } from "node:path";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import type { Digest, ImagePath } from "../../formats/entry.ts";
-import type { ImageFile, ImageState, TableFile } from "../../formats/image-state.ts";
+import type { ImageState, TableFile } from "../../formats/image-state.ts";
 import type { DiskImage } from "../disk/disk-image.ts";
 import { fileIdentity } from "../disk/disk-image.ts";
 import type { FileDigests } from "../disk/file-digests.ts";
-import type { FileIdentity } from "../disk/local-state.ts";
+import type { FileIdentity, LocalState } from "../disk/local-state.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
-/** Tables on this disk whose digest is known from an earlier run. */
-export interface KnownTables {
-  readonly files: ReadonlyMap<ImagePath, ImageFile>;
-  readonly identities: ReadonlyMap<ImagePath, FileIdentity>;
-}
+/** Files on this disk whose content is known from an earlier run, if they have an identity. */
+export type KnownFiles = Pick<LocalState, "image" | "identities">;
 
 /**
  * Progress is saved after so many downloaded bytes. An interrupted restore continues from there.
@@ -27,7 +24,7 @@ export class TableRestore {
   readonly #replica: ReplicaDeps;
   readonly #disk: DiskImage;
   readonly #digests: FileDigests;
-  readonly #known: KnownTables;
+  readonly #known: KnownFiles;
   /** Local paths by digest. */
   readonly #sources = new Map<Digest, string>();
   readonly placed = new Map<ImagePath, FileIdentity>();
@@ -35,7 +32,7 @@ export class TableRestore {
   reusedBytes = 0;
   #savedBytes = 0;
 
-  constructor(replica: ReplicaDeps, disk: DiskImage, digests: FileDigests, known: KnownTables) {
+  constructor(replica: ReplicaDeps, disk: DiskImage, digests: FileDigests, known: KnownFiles) {
     this.#replica = replica;
     this.#disk = disk;
     this.#digests = digests;
@@ -127,7 +124,7 @@ export class TableRestore {
   /** Finds unchanged tables of the saved state, also under other names. */
   async #indexKnown(): Promise<void> {
     const { fs, layout } = this.#replica;
-    for (const [path, file] of this.#known.files) {
+    for (const [path, file] of this.#known.image.files) {
       if (file.kind !== "table") continue;
       const local = layout.toLocal(path);
       const stat = await fs.stat(local);
@@ -137,7 +134,7 @@ export class TableRestore {
   }
 
   #isKnown(path: ImagePath, sha256: Digest, found: FileIdentity): boolean {
-    const file = this.#known.files.get(path);
+    const file = this.#known.image.files.get(path);
     const identity = this.#known.identities.get(path);
     return (
       file?.kind === "table" &&

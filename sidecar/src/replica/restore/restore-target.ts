@@ -1,9 +1,11 @@
-import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
-import type { Position, ReadEntry } from "../../formats/entry.ts";
+import { readUnlessDamaged } from "../disk/log-positions.ts";
+import { MetaMasterError, messageOf } from "../../base/errors.ts";
+import type { Position, ReadEntry, EntryHeader, ImagePath } from "../../formats/entry.ts";
 import { oldestSlotNeeded } from "../../formats/image.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../formats/image-state.ts";
 import type { Snapshot } from "../../formats/snapshot.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
+import { isUnusableObject } from "../../log/strays.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
 /** A point in the log. Entries and groups are restored completely or not at all. */
@@ -15,12 +17,14 @@ export type RestoreTarget =
   /** Before the first entry with a higher sequence number of the database. */
   | { readonly kind: "sequence"; readonly database: string; readonly sequence: bigint }
   /** Before the first entry with a later time, by its writer's clock. */
-  | { readonly kind: "time"; readonly wallMs: number };
+  | { readonly kind: "time"; readonly wallMs: number }
+  /** The first claim after `slot` by none of these runs, included. Without one, the end. */
+  | { readonly kind: "takeover"; readonly slot: number; readonly runs: readonly string[] };
 
 export function isBeyond(target: RestoreTarget, { header, position }: ReadEntry): boolean {
   if (target.kind === "slot") return position.slot > target.slot;
   if (target.kind === "time") return header.wallTimeMs > target.wallMs;
-  if (target.kind === "end") return false;
+  if (target.kind !== "sequence") return false;
   const { database, sequence } = target;
   return header.sequences.some(
     (range) => range.database === database && BigInt(range.last) > sequence,
@@ -28,15 +32,16 @@ export function isBeyond(target: RestoreTarget, { header, position }: ReadEntry)
 }
 
 /** True if no later entry can be part of the target. */
-export function isReached(target: RestoreTarget, { slot }: Position): boolean {
-  return target.kind === "slot" && slot >= target.slot;
+export function isReached(target: RestoreTarget, { slot }: Position, last?: EntryHeader): boolean {
+  if (target.kind !== "takeover") return target.kind === "slot" && slot >= target.slot;
+  return last?.kind === "claim" && slot > target.slot && !target.runs.includes(last.writer.nonce);
 }
 
 function covers(target: RestoreTarget, snapshot: Snapshot): boolean {
   if (target.kind === "slot") return snapshot.position.slot <= target.slot;
   if (target.kind === "time") return snapshot.wallTimeMs <= target.wallMs;
   return (
-    target.kind === "end" ||
+    target.kind !== "sequence" ||
     BigInt(snapshot.sequences.get(target.database) ?? "0") <= target.sequence
   );
 }
@@ -45,29 +50,30 @@ export interface ReplayStart {
   readonly image: ImageState;
   /** The error to throw if the log after `image` was trimmed. */
   readonly errorIfTrimmed: MetaMasterError | undefined;
+  /** Files of `image` that the disk has. Neither their bases nor their entries are read. */
+  readonly intact?: ReadonlySet<ImagePath>;
 }
 
 /**
  * Finds the image from which to replay the log: the newest snapshot before the target, or the empty
  * image if the log is complete. Skips snapshots that are corrupt or need trimmed entries, because
  * an older one leads to the same result. With `imageOnly` no file is built, so a snapshot needs no
- * entries. Throws like `ImageLayout.check`.
+ * entries. `before`: only snapshots of earlier slots count. Throws like `ImageLayout.check`.
  */
 export async function findReplayStart(
   replica: ReplicaDeps,
   snapshots: SnapshotReader,
   target: RestoreTarget,
   signal: AbortSignal,
-  imageOnly = false,
+  { imageOnly = false, before = Infinity }: { imageOnly?: boolean; before?: number } = {},
 ): Promise<ReplayStart> {
   const slots = await snapshots.list(signal);
   let unusable: MetaMasterError | undefined;
   for (const slot of slots.toReversed()) {
-    if (target.kind === "slot" && slot > target.slot) continue;
+    if (slot >= before || (target.kind === "slot" && slot > target.slot)) continue;
     try {
       const snapshot = await snapshots.read(slot, signal);
       if (snapshot === undefined) continue;
-      checkCluster(replica, snapshot, slot);
       if (!covers(target, snapshot)) continue;
       const problem = imageOnly ? undefined : await findMissingEntry(replica, snapshot, signal);
       if (problem === undefined) {
@@ -77,7 +83,7 @@ export async function findReplayStart(
       unusable = problem;
       replica.logger.warn({ err: problem, slot }, `${messageOf(problem)} Using an older snapshot.`);
     } catch (error) {
-      if (!hasCode(error, "SnapshotCorrupt")) throw error;
+      if (!isUnusableObject(error)) throw error;
       unusable = error;
       replica.logger.warn({ err: error, slot }, `${messageOf(error)} Using an older snapshot.`);
     }
@@ -96,7 +102,8 @@ async function findMissingEntry(
 ): Promise<MetaMasterError | undefined> {
   const { slot } = snapshot.position;
   const oldest = oldestSlotNeeded(snapshot);
-  if (oldest > slot || (await reader.read(oldest, signal)) !== undefined) return undefined;
+  if (oldest > slot || (await readUnlessDamaged(reader, oldest, signal)) !== undefined)
+    return undefined;
   return new MetaMasterError(
     "LogGap",
     "corrupt",
@@ -130,19 +137,6 @@ function tooOld(oldestSlot: number | undefined): MetaMasterError {
     {
       hint: "Run `metamaster snapshot list` to see what can be restored. `retention` sets how much is kept.",
       details: { oldestSlot },
-    },
-  );
-}
-
-function checkCluster({ reader }: ReplicaDeps, snapshot: Snapshot, slot: number): void {
-  if (snapshot.cluster === reader.cluster.uid) return;
-  throw new MetaMasterError(
-    "ForeignCluster",
-    "invalid",
-    `The snapshot at slot ${slot} belongs to the cluster ${snapshot.cluster}, but the bucket belongs to ${reader.cluster.uid}.`,
-    {
-      hint: "Give every cluster a prefix of its own in the bucket.",
-      details: { slot, cluster: snapshot.cluster },
     },
   );
 }

@@ -1,11 +1,13 @@
+import { isUnreadableObject } from "../disk/unreadable-object.ts";
+import { findIntactAppends } from "../disk/file-fault.ts";
+import { findDamage, EXACT, appendFileSizes } from "../disk/damage.ts";
 import { dirname } from "node:path";
-import { MetaMasterError, hasCode } from "../../base/errors.ts";
+import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import { MIB, type ImagePath } from "../../formats/entry.ts";
 import {
   EMPTY_IMAGE,
   type Base,
-  type ImageFile,
   type ImageState,
   type StoredPart,
 } from "../../formats/image-state.ts";
@@ -19,10 +21,10 @@ import {
   type ReplayStart,
   type RestoreTarget,
 } from "./restore-target.ts";
-import { TableRestore, type KnownTables } from "./restore-tables.ts";
+import { TableRestore, type KnownFiles } from "./restore-tables.ts";
 import { adaptForMaster } from "../disk/prepare-for-open.ts";
 import { FileDigests, hashOf } from "../disk/file-digests.ts";
-import { historyMismatch } from "../disk/log-positions.ts";
+import { historyMismatch, comparePosition } from "../disk/log-positions.ts";
 import type { FileIdentity, LocalState, StateStore } from "../disk/local-state.ts";
 import { holdsSmallFile, removeUnknownFiles } from "../disk/local-files.ts";
 import type { ReplicaDeps, RunIdentity } from "../disk/replica-deps.ts";
@@ -56,15 +58,13 @@ export async function restore(
   target: RestoreTarget,
   signal: AbortSignal,
 ): Promise<Restored> {
-  const { replica, snapshots, store } = deps;
-  const known = await knownTables(replica, store);
+  const { replica, store } = deps;
+  const known = await knownFiles(replica, store);
   await writeRestoring(deps, known);
   const disk = new DiskImage(replica, new Map());
   try {
     await disk.staging.clear();
-    const base = await findReplayStart(replica, snapshots, target, signal);
-    await makeRoots(replica, disk, base.image);
-    await placeBases(replica, disk, base.image, signal);
+    const base = await placeStart(deps, disk, { target, saved: known.image }, signal);
     const sink = new DiskSink(replica, disk);
     const image = await replayFrom(replica, sink, base, target, signal);
     // The bucket was emptied a moment ago, and this disk may have the last copy.
@@ -74,7 +74,7 @@ export async function restore(
     await checkSpace(replica, image);
     const tables = new TableRestore(replica, disk, new FileDigests(replica.fs), known);
     await tables.run(image, signal, () =>
-      writeRestoring(deps, { files: tableFiles(image, tables.placed), identities: tables.placed }),
+      writeRestoring(deps, { image, identities: tables.placed }),
     );
     await placeSmall(replica, disk, image);
     for (const [path, file] of image.files)
@@ -82,15 +82,53 @@ export async function restore(
     await removeUnknown(replica, disk, image);
     await disk.sync();
     await syncExisting(replica, disk, image, tables.placed);
+    replica.damage.throwIfAny(await findDamage(replica, image, EXACT, signal));
     await checkMatchesImage(replica, image);
     const identities = await identitiesOf(replica, image);
     await store.write(stateOf(deps, { role: "follower", image, identities, epoch: image.epoch }));
+    replica.damage.clear();
     await disk.fetcher.clear();
     await disk.staging.clear();
     const { fetchedBytes, reusedBytes } = tables;
     return { image, identities, fetchedBytes, reusedBytes, logBytes: sink.writtenBytes };
   } finally {
     await disk.close();
+  }
+}
+
+/**
+ * Chooses the image from which to replay the log, and downloads its bases. That is the saved image
+ * if it is newer than all snapshots and the disk has its WALs and MANIFESTs.
+ */
+async function placeStart(
+  { replica, snapshots }: RestoreDeps,
+  disk: DiskImage,
+  { target, saved }: { readonly target: RestoreTarget; readonly saved: ImageState },
+  signal: AbortSignal,
+): Promise<ReplayStart> {
+  if (target.kind === "end" && saved.position.slot >= 0) {
+    const intact = await findIntactAppends(replica, saved, signal);
+    const isUsable =
+      intact.size === appendFileSizes(saved).size &&
+      saved.position.slot >= ((await snapshots.list(signal)).at(-1) ?? -1) &&
+      (await comparePosition(replica.reader, saved.position, signal)) === "in";
+    if (isUsable) return { image: saved, errorIfTrimmed: undefined, intact };
+  }
+  let unusable: MetaMasterError | undefined;
+  for (let before = Infinity; ;) {
+    const found = await findReplayStart(replica, snapshots, target, signal, { before });
+    const intact = await findIntactAppends(replica, found.image, signal);
+    const start = { ...found, errorIfTrimmed: unusable ?? found.errorIfTrimmed, intact };
+    await makeRoots(replica, disk, start.image);
+    try {
+      await placeBases(replica, disk, start, signal);
+      return start;
+    } catch (error) {
+      if (!isUnreadableObject(error)) throw error;
+      unusable ??= error;
+      before = start.image.position.slot;
+      replica.logger.warn({ err: error }, `${messageOf(error)} Using an older snapshot.`);
+    }
   }
 }
 
@@ -123,7 +161,7 @@ export async function replayFrom(
   signal: AbortSignal,
 ): Promise<ImageState> {
   try {
-    const image = await new LogReplay(replica, sink, base.image, target).run(signal);
+    const image = await new LogReplay(replica, sink, base, target).run(signal);
     checkNotBefore(target, image);
     return image;
   } catch (error) {
@@ -170,12 +208,12 @@ async function removeUnknown(
   replica: ReplicaDeps,
   disk: DiskImage,
   image: ImageState,
-  known?: KnownTables,
+  known?: KnownFiles,
 ): Promise<void> {
   const wanted = new Set<string>();
   for (const file of image.files.values()) if (file.kind === "table") wanted.add(file.sha256);
   const serves = (path: ImagePath): boolean => {
-    const file = known?.files.get(path);
+    const file = known?.image.files.get(path);
     return file?.kind === "table" && wanted.has(file.sha256);
   };
   const changed = await removeUnknownFiles(replica, {
@@ -198,27 +236,24 @@ function stateOf(
   };
 }
 
-/** The tables in the saved state. They stay valid as long as the files don't change. */
-async function knownTables({ layout }: ReplicaDeps, store: StateStore): Promise<KnownTables> {
+/** The saved state. Its tables stay valid as long as the files don't change. */
+async function knownFiles({ layout, damage }: ReplicaDeps, store: StateStore): Promise<KnownFiles> {
   const before = await store.read();
-  if (before.found !== "state") return { files: new Map(), identities: new Map() };
+  if (before.found !== "state") return { image: EMPTY_IMAGE, identities: new Map() };
   const { image, identities } = before.state;
+  // Several names may be hard links to one damaged file.
+  const damaged = new Set(damage.paths.map((path) => identities.get(path)?.inode));
+  const trusted = new Map([...identities].filter(([, { inode }]) => !damaged.has(inode)));
   const files = new Map([...image.files].filter(([path]) => layout.isConfigured(path)));
-  return { files, identities };
+  return {
+    image: files.size === image.files.size ? image : { ...EMPTY_IMAGE, files },
+    identities: trusted,
+  };
 }
 
-/** Marks the directory as incomplete, except for the given tables. */
-function writeRestoring(deps: RestoreDeps, { files, identities }: KnownTables): Promise<void> {
-  const tables = new Map([...files].filter(([, file]) => file.kind === "table"));
-  const image = { ...EMPTY_IMAGE, files: tables };
-  return deps.store.write(stateOf(deps, { role: "restoring", image, identities, epoch: 0 }));
-}
-
-function tableFiles(
-  image: ImageState,
-  placed: ReadonlyMap<ImagePath, FileIdentity>,
-): Map<ImagePath, ImageFile> {
-  return new Map([...image.files].filter(([path]) => placed.has(path)));
+/** Marks the directory as incomplete, except for the tables that have an identity. */
+function writeRestoring(deps: RestoreDeps, known: KnownFiles): Promise<void> {
+  return deps.store.write(stateOf(deps, { role: "restoring", ...known, epoch: 0 }));
 }
 
 /** Creates the databases' directories for this user only. They are opened once they are complete. */
@@ -238,17 +273,19 @@ async function makeRoots(
 async function placeBases(
   replica: ReplicaDeps,
   disk: DiskImage,
-  image: ImageState,
+  start: ReplayStart,
   signal: AbortSignal,
 ): Promise<void> {
   const { fs, layout } = replica;
-  for (const { path, base } of basesOf(image)) {
+  for (const { path, base } of basesOf(start)) {
     const local = layout.toLocal(path);
     let offset = 0;
     for (const part of base.parts) {
       if (!(await holdsPart(fs, local, offset, part, signal))) {
         const fetched = await disk.fetcher.fetch(part, signal);
         await disk.directories.ensure(dirname(local));
+        // The base of a newer snapshot may have been begun.
+        if (offset === 0) await disk.appends.forget(local);
         if (offset === 0) await fs.rename(fetched, local);
         else await appendPart(replica, disk, { fetched, local, offset });
         disk.directories.changed(dirname(local));

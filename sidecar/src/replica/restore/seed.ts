@@ -1,4 +1,5 @@
 import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
+import { startEmpty } from "../../base/only-copy.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { LogReader, SnapshotReader } from "../../log/log-types.ts";
@@ -142,7 +143,7 @@ async function isWanted(parts: Seeding, signal: AbortSignal): Promise<boolean> {
     "invalid",
     `This cluster starts from ${source.url} (bootstrapFrom), but ${taken} already exists. MetaMaster changed nothing.`,
     {
-      hint: "Use an empty data directory. To start the cluster with the existing data, remove `bootstrapFrom` and set `bootstrap: Adopt`.",
+      hint: `To start the cluster with the existing data, remove \`bootstrapFrom\` and set \`bootstrap: Adopt\`. ${startEmpty("To start from the other cluster")}`,
       details: { path: taken },
     },
   );

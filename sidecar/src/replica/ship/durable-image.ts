@@ -13,6 +13,11 @@ export class DurableImage {
     this.#writer = writer;
   }
 
+  /** The number of files. */
+  get files(): number {
+    return this.#image.files.size;
+  }
+
   /** A copy that later entries don't change. */
   state(): ImageState {
     return this.#image.state();

@@ -115,6 +115,22 @@ test("a change in the middle of a large file is shipped after the next checkpoin
   await expectShipped("binlog.1", `${"a".repeat(MIB)}M${"a".repeat(2 * MIB - 1)}bc`);
 });
 
+test.each(["beforeRestart", "finish"] as const)("and by `%s`", async (end) => {
+  const binlog = await open();
+  await bench.create();
+  bench.start();
+  await writeFile(binlog, "a".repeat(3 * MIB));
+  await ship();
+  await appendFile(binlog, "b");
+  await ship();
+  const handle = await openFile(binlog, "r+");
+  await handle.write("M", MIB);
+  await handle.close();
+  await appendFile(binlog, "c");
+  await bench.shipper[end](AbortSignal.timeout(60_000));
+  await expectShipped("binlog.1", `${"a".repeat(MIB)}M${"a".repeat(2 * MIB - 1)}bc`);
+});
+
 test("the next epoch ships only new bytes if the disk equals the image", async () => {
   const binlog = await open();
   await bench.create();

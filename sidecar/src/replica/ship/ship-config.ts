@@ -1,3 +1,6 @@
+import type { ImagePath } from "../../formats/entry.ts";
+import { KnownDamage } from "../disk/known-damage.ts";
+import { PrimaryState } from "../disk/primary-state.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import type { Layout } from "../disk/layout.ts";
 import type {
@@ -67,4 +70,10 @@ export interface ShipDeps extends TransferDeps {
   /** The state of the log at this epoch's claim. */
   readonly image: ImageState;
   readonly snapshots: SnapshotStore;
+  readonly state: Pick<PrimaryState, "save">;
+  readonly damage: KnownDamage;
+  /** A file differs from the image, but the master may have replaced it. */
+  readonly onDiffers: (file: ImagePath) => void;
+  /** Does a process hold RocksDB's lock on this file? */
+  readonly isLocked: (path: string) => boolean;
 }

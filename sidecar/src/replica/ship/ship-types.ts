@@ -1,3 +1,4 @@
+import type { ImageState } from "../../formats/image-state.ts";
 import type { ChangingFile } from "./source/cut.ts";
 import type { Position } from "../../formats/entry.ts";
 import type { Appended, Draft, LogWriter } from "../../log/log-types.ts";
@@ -64,6 +65,10 @@ export interface Shipper {
    * garbage.
    */
   othersDurable(draft: Draft, appended: Appended): void;
+  /** The state at the last durable entry. */
+  readonly image: ImageState;
+  /** Nothing more can be shipped in this epoch. */
+  readonly hasEnded: boolean;
   readonly status: ShipStatus;
   readonly writer: LogWriter;
 }

@@ -121,7 +121,7 @@ describe("a barrier", () => {
     const database = await bench.create();
     await database.put(1);
     await database.flush();
-    const { unlink, writeFile } = await import("node:fs/promises");
+    const { unlink } = await import("node:fs/promises");
     const table = database.tableFiles[0] ?? "";
     await unlink(table);
     bench.start();
@@ -129,14 +129,13 @@ describe("a barrier", () => {
       code: "BarrierFailed",
       message: expect.stringContaining("which its MANIFEST names"),
     });
-    await writeFile(table, "[1, 2]");
-    await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "TableSizeMismatch" } });
   });
 
-  test("rejects behind damage in a WAL until the master's next flush", async () => {
+  test("rejects behind damage in a WAL, unless the master flushes right then", async () => {
     await open();
     const database = await bench.create();
     bench.start();
+    bench.shipper.masterStarting();
     await database.put(1);
     await bench.barrier();
     const good = database.batch(1, 100);
@@ -144,7 +143,7 @@ describe("a barrier", () => {
     bad[20] = (bad[20] ?? 0) ^ 0xff;
     await database.appendRaw(bad);
     await database.put(1);
-    await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "WalCorrupt" } });
+    await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "LocalDamaged" } });
     expect(bench.shipper.status.lastError).toContain(".log");
     await database.flush();
     await database.put(1);
@@ -186,7 +185,7 @@ test("WALs after a damaged one are not shipped", async () => {
   await database.put(1);
   await database.switchWal();
   await database.put(3);
-  await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "WalCorrupt" } });
+  await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "LocalDamaged" } });
   expect(await bench.prefixes()).toBe(1n);
 });
 

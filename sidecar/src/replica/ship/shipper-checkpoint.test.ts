@@ -403,9 +403,9 @@ describe("an unusual data directory", () => {
     const database = await bench.create();
     await database.put(10);
     await database.flush();
-    await database.put(1);
     const { cp } = await import("node:fs/promises");
     await cp(`${bench.directory}/db`, `${bench.directory}/copy`, { recursive: true });
+    await database.put(1);
     const copy = database.clone();
     bench.start();
     await bench.barrier();

@@ -1,3 +1,4 @@
+import { diskDeps } from "./testing/disk-deps.ts";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -84,6 +85,7 @@ function make(writer: LogWriter, image: ImageState, snapshots: ImageState[]): Pr
       logger: silent,
       progress: { report: () => undefined },
       metrics: noMetrics,
+      ...diskDeps(silent),
       image: { ...image, position: writer.position, epoch: writer.epoch },
       snapshots: { put: async (state) => void snapshots.push(state) },
     },

@@ -49,29 +49,6 @@ describe("the master is started again", () => {
     expect(await bench.prefixes()).toBe(8n);
   });
 
-  test("a row that uses the number of a lost one is shipped, though its WAL came and went unseen", async () => {
-    const fs = new HookedFileSystem(new NodeFileSystem());
-    await open({ fs });
-    const database = await bench.create();
-    bench.start();
-    await database.put(9);
-    await database.put(1);
-    await bench.barrier();
-    await database.reopen(1);
-    await bench.barrier();
-    expect(await bench.prefixes()).toBe(9n);
-    // The shipper is blocked while the master writes the row again and flushes it.
-    const { promise, resolve } = Promise.withResolvers<void>();
-    fs.before = (call, path) => (call === "stat" && path.endsWith("/db") ? promise : undefined);
-    await database.switchWal();
-    await database.put(1);
-    await database.flush();
-    fs.before = () => undefined;
-    resolve();
-    await bench.barrier();
-    expect(await bench.prefixes()).toBe(10n);
-  });
-
   test("a checkpoint replaces a WAL that a killed master left with half a record", async () => {
     await open();
     const database = await bench.create();

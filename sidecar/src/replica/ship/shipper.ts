@@ -1,3 +1,8 @@
+import { CutShipper } from "./cut-shipper.ts";
+import { DamageFound } from "./source/damage-found.ts";
+import { Notify } from "../../base/concurrency/notify.ts";
+import { StateSaver } from "./state-saver.ts";
+import { Suspicion } from "./suspicion.ts";
 import { BufferPool } from "../../base/buffer-pool.ts";
 import {
   rejectAll,
@@ -7,16 +12,15 @@ import {
   type Served,
 } from "../../base/concurrency/shared-flush.ts";
 import { MetaMasterError, hasCode, messageWithHint } from "../../base/errors.ts";
-import type { Position } from "../../formats/entry.ts";
+import type { Position, ImagePath } from "../../formats/entry.ts";
 import type { ImageState } from "../../formats/image-state.ts";
-import type { Appended, Draft, LogWriter } from "../../log/log-types.ts";
-import type { StoredSnapshot } from "../../log/trim.ts";
+import type { Appended, Draft, LogWriter, NewestSnapshot } from "../../log/log-types.ts";
 import { FileDigests } from "../disk/file-digests.ts";
 import { Listings } from "../disk/listing.ts";
 import { AppendQueue } from "./append/append-queue.ts";
 import { EntryBatcher } from "./append/entry-batcher.ts";
-import { shipWal, type ShipWalDeps } from "./append/ship-wal.ts";
-import { Checkpoints, type FollowedCut } from "./checkpoint/checkpoints.ts";
+import { type ShipWalDeps } from "./append/ship-wal.ts";
+import { Checkpoints } from "./checkpoint/checkpoints.ts";
 import { RequiredCheckpoint } from "./checkpoint/required-checkpoint.ts";
 import { Snapshotter } from "./checkpoint/snapshotter.ts";
 import { Uploader } from "./checkpoint/uploader.ts";
@@ -26,18 +30,13 @@ import { GroupCommit } from "./group-commit.ts";
 import { Lag } from "./lag.ts";
 import { Pacer, type Outcome } from "./pacer.ts";
 import type { ShipConfig, ShipDeps } from "./ship-config.ts";
-import { barrierFailed, unsettled } from "./ship-errors.ts";
+import { barrierFailed } from "./ship-errors.ts";
 import type { Barrier, BarrierScope, CheckpointReason, Shipper, ShipStatus } from "./ship-types.ts";
-import { CutOutdated, type ChangingFile, type Cut } from "./source/cut.ts";
+import { type ChangingFile, type Cut } from "./source/cut.ts";
 import { Links } from "./source/links.ts";
 import { MasterFiles } from "./source/master-files.ts";
 import { ShippedImage } from "./source/shipped-image.ts";
 import { WalRetention } from "./wal-retention.ts";
-
-/**
- * Cuts that are taken in a row, while the master changes its files, before an error is reported.
- */
-const CUTS_MAX = 20;
 
 /** Less than this is encoded and cut in a fraction of the time that a put takes. */
 const GATHER_BYTES_MAX = 256 * 1024;
@@ -63,7 +62,7 @@ export class PrimaryShipper implements Shipper {
   readonly #files: MasterFiles;
   readonly #image: DurableImage;
   readonly #required: RequiredCheckpoint;
-  readonly #shipWalDeps: ShipWalDeps;
+  readonly #cuts: CutShipper;
   readonly #appendQueue: AppendQueue;
   readonly #uploader: Uploader;
   readonly #snapshotter: Snapshotter;
@@ -72,6 +71,8 @@ export class PrimaryShipper implements Shipper {
   readonly #groupCommit: GroupCommit;
   readonly #pacer: Pacer;
   readonly #walRetention: WalRetention;
+  readonly #suspicion: Suspicion;
+  readonly #saver: StateSaver;
   readonly #lag = new Lag();
   readonly #startedMs: number;
   #lastError: string | undefined;
@@ -84,7 +85,9 @@ export class PrimaryShipper implements Shipper {
   #restart: object | undefined;
   /** The master starts with exactly the image. */
   #startsWithImage = false;
+  #hasMasterStarted = false;
   #running: Promise<void> | undefined;
+  #saving: Promise<void> | undefined;
 
   constructor(config: ShipConfig, deps: ShipDeps) {
     this.#deps = deps;
@@ -98,6 +101,8 @@ export class PrimaryShipper implements Shipper {
     const onError = (message: string): void => void (this.#lastError = message);
     this.writer = writer;
     this.#image = new DurableImage(image, writer);
+    this.#saver = new StateSaver({ ...deps, image: this.#image });
+    this.#suspicion = new Suspicion(fs, clock, layout);
     this.#barriers = new SharedFlush(clock);
     this.#groupCommit = new GroupCommit(clock, this.#barriers);
     this.#required = new RequiredCheckpoint(logger);
@@ -114,7 +119,7 @@ export class PrimaryShipper implements Shipper {
       signal: this.#life.signal,
       onDurable: (draft, appended) => this.#durable(draft, appended),
     });
-    this.#shipWalDeps = {
+    const shipWalDeps: ShipWalDeps = {
       appendQueue: this.#appendQueue,
       bodyBytesMax,
       onShipped: (database, bytes) => {
@@ -132,13 +137,21 @@ export class PrimaryShipper implements Shipper {
     });
     this.#checkpoints = new Checkpoints(config.checkpoint, {
       ...shared,
-      ...this.#shipWalDeps,
+      ...shipWalDeps,
       databases,
       extraFiles,
       required: this.#required,
       uploader: this.#uploader,
       snapshotter: this.#snapshotter,
       onUploaded: () => this.#pacer.wake(),
+    });
+    this.#cuts = new CutShipper({
+      ...shipWalDeps,
+      files: this.#files,
+      checkpoints: this.#checkpoints,
+      required: this.#required,
+      signal: this.#life.signal,
+      isFinishing: () => this.#isFinishing,
     });
     this.#pacer = new Pacer(fs, clock, {
       maxDelayMs: wal.maxDelayMs,
@@ -173,6 +186,7 @@ export class PrimaryShipper implements Shipper {
     try {
       if (this.#lastCut !== undefined) return;
       await this.#files.prepare();
+      this.#saving = this.#saver.run(this.#life.signal);
       this.#running = this.#loop();
       await this.#running;
     } catch (error) {
@@ -190,6 +204,11 @@ export class PrimaryShipper implements Shipper {
     if (absent !== undefined && databases === "Configured") throw barrierFailed(absent);
     this.#deps.metrics.barrierServed(waitedMs);
     return { position, waitedMs };
+  }
+
+  /** Like a barrier, but for the primary's own checks: it acknowledges no write. */
+  async catchUp(signal: AbortSignal): Promise<void> {
+    await this.#shippedCut(signal);
   }
 
   async #shippedCut(signal: AbortSignal): Promise<Served<ShippedCut>> {
@@ -227,9 +246,12 @@ export class PrimaryShipper implements Shipper {
   async beforeRestart(signal: AbortSignal): Promise<void> {
     this.#restart = {};
     await this.barrier(signal);
+    if (await this.#files.extraFiles.findChangedMiddles(signal)) await this.barrier(signal);
   }
 
   masterStarting(): void {
+    this.#hasMasterStarted = true;
+    for (const database of this.#files.databases) database.masterStarting();
     this.#restart = undefined;
     if (!this.#startsWithImage)
       this.#required.require({ reason: "Reopen", message: "the master starts" });
@@ -256,6 +278,8 @@ export class PrimaryShipper implements Shipper {
         { hint: "This member accepts writes again once it is primary." },
       );
       await this.#end(error);
+      this.#saver.shippedThroughMs = Infinity;
+      await this.#saver.save();
       return this.writer.position;
     } catch (error) {
       await this.#end(error);
@@ -294,7 +318,15 @@ export class PrimaryShipper implements Shipper {
     if (draft.kind !== "wal" && draft.kind !== "checkpoint") this.#apply(draft, appended);
   }
 
-  /** The durable image, with every entry of this epoch; for the collector. */
+  get hasEnded(): boolean {
+    return this.#life.signal.aborted;
+  }
+
+  /** Does a database need this file of the image, by the last cut? False if that isn't certain. */
+  needs(file: ImagePath): boolean {
+    return this.#files.databases.some((database) => database.owns(file) && database.needs(file));
+  }
+
   get image(): ImageState {
     return this.#image.state();
   }
@@ -310,8 +342,12 @@ export class PrimaryShipper implements Shipper {
   }
 
   /** The newest snapshot of this epoch. */
-  get newestSnapshot(): StoredSnapshot | undefined {
+  get newestSnapshot(): NewestSnapshot | undefined {
     return this.#snapshotter.newest;
+  }
+
+  get snapshotStored(): Notify {
+    return this.#snapshotter.stored;
   }
 
   /** The next snapshot needs nothing that is in the bucket up to this slot, except tables. */
@@ -367,9 +403,14 @@ export class PrimaryShipper implements Shipper {
     const restart = this.#restart;
     const bytesBefore = this.#shippedBytes;
     this.#walRetention.roundBegins();
-    const onDurable = this.#durableCut.roundBegins();
+    const startedWallMs = this.#deps.clock.wallMs();
+    const remember = this.#durableCut.roundBegins();
+    const onDurable = (cut: DurableCut): void => {
+      remember(cut);
+      this.#saver.shippedThroughMs = startedWallMs;
+    };
     try {
-      const cut = await this.#ship();
+      const cut = await this.#cuts.ship();
       if (cut === undefined) {
         this.#barriers.putBack(callers);
         return "shipped";
@@ -380,15 +421,29 @@ export class PrimaryShipper implements Shipper {
       const isNew = this.#shippedBytes > bytesBefore;
       void this.#answer(callers, { cut, isNew, absent: this.#files.absent }, onDurable);
       this.#lastError = undefined;
+      this.#suspicion.roundSucceeded();
       return isNew ? "shipped" : "nothing";
     } catch (error) {
-      rejectAll(callers, barrierFailed(error));
-      this.#checkAlive();
-      if (hasCode(error, "GroupUnfinished")) throw error;
-      this.#lastError = messageWithHint(error);
-      this.#deps.logger.warn({ err: error }, "Can't ship the master's files, retrying.");
+      await this.#failed(error, "Can't ship the master's files, retrying.").finally(() =>
+        rejectAll(callers, barrierFailed(error)),
+      );
       return "failed";
     }
+  }
+
+  /** Throws if nothing more can be shipped in this epoch. */
+  async #failed(error: unknown, message: string): Promise<void> {
+    const mayChange = this.#hasMasterStarted && this.#restart === undefined && !this.#isFinishing;
+    const damage = await this.#suspicion.roundFailed(error, mayChange);
+    if (damage !== undefined) {
+      // First, so that the member finds that this shipper has ended.
+      this.#life.abort(new DamageFound(damage, true));
+      throw this.#deps.damage.report(damage);
+    }
+    this.#checkAlive();
+    if (hasCode(error, "GroupUnfinished")) throw error;
+    this.#lastError = messageWithHint(error);
+    this.#deps.logger.warn({ err: error }, message);
   }
 
   /**
@@ -412,73 +467,16 @@ export class PrimaryShipper implements Shipper {
     }
   }
 
-  /** Undefined if a checkpoint became required before everything was shipped. */
-  async #ship(): Promise<Cut | undefined> {
-    for (let cuts = 1; ; cuts++) {
-      try {
-        const followed = await this.#takeCut();
-        return (await this.#shipCut(followed)) ? followed.cut : undefined;
-      } catch (error) {
-        if (!(error instanceof CutOutdated)) throw error;
-        if (cuts >= CUTS_MAX) throw unsettled(CUTS_MAX, error);
-      }
-    }
-  }
-
-  async #shipCut(followed: FollowedCut): Promise<boolean> {
-    const { signal } = this.#life;
-    const { cut, requirement } = followed;
-    const { cause } = this.#required;
-    if (cause !== undefined) {
-      await this.#checkpoints.blocking(followed, cause.reason, signal);
-      this.#files.extraFiles.shipped(cut.extraFiles);
-      this.#throwProblem();
-      return this.#required.cause === undefined;
-    }
-    const dependent = this.#files.dependentChanges(cut);
-    const isPaused = (): boolean => this.#required.version !== requirement;
-    if (dependent !== undefined) {
-      await this.#checkpoints.dependent(followed, dependent, signal);
-      this.#files.extraFiles.shipped(cut.extraFiles);
-    } else await shipWal(this.#files.databases, cut, this.#shipWalDeps, isPaused);
-    // Something is missing in the log, for example WAL that was given up in the meantime.
-    if (isPaused()) return false;
-    this.#throwProblem();
-    if (this.#files.haveManifestsGrown) this.#checkpoints.manifestGrew();
-    if (!this.#isFinishing) await this.#checkpoints.continueInBackground(followed, signal);
-    return true;
-  }
-
-  /**
-   * Repeated until no checkpoint was required while it was taken: one of this cut satisfies all.
-   */
-  async #takeCut(): Promise<FollowedCut> {
-    const { signal } = this.#life;
-    for (let cuts = 1; cuts <= CUTS_MAX; cuts++) {
-      const requirement = this.#required.version;
-      this.#checkpoints.beginCut();
-      const cut = await this.#files.takeCut(signal);
-      // Once a group has begun nothing can be left out of it: gaps and read errors must be known
-      // before.
-      if (this.#required.cause !== undefined || this.#files.dependentChanges(cut) !== undefined)
-        await this.#files.readAhead(cut, signal);
-      if (requirement === this.#required.version) return { cut, requirement };
-    }
-    throw unsettled(CUTS_MAX, undefined);
-  }
-
-  #throwProblem(): void {
-    const problem = this.#files.problem(this.#isFinishing);
-    if (problem !== undefined) throw problem;
-  }
-
   /** The master has ended: its last whole records, then a checkpoint if anything changed. */
   async #shipTheRest(): Promise<void> {
     await this.#files.prepare();
     for (;;) {
       this.#files.masterEnded();
       const outcome = await this.#round();
-      if (outcome !== "failed" && this.#required.cause === undefined) break;
+      if (outcome !== "failed" && this.#required.cause === undefined) {
+        await this.#appendQueue.durable();
+        if (!(await this.#files.extraFiles.findChangedMiddles(this.#life.signal))) break;
+      }
       await this.#pacer.pause(outcome, this.#deps.clock.monotonicMs(), this.#life.signal);
     }
     if (this.#checkpoints.hasChanged) await this.#lastCheckpoint();
@@ -491,13 +489,10 @@ export class PrimaryShipper implements Shipper {
     const { signal } = this.#life;
     for (;;) {
       try {
-        await this.#checkpoints.blocking(await this.#takeCut(), "Stop", signal);
+        await this.#checkpoints.blocking(await this.#cuts.takeCut(), "Stop", signal);
         return;
       } catch (error) {
-        this.#checkAlive();
-        if (hasCode(error, "GroupUnfinished")) throw error;
-        this.#lastError = messageWithHint(error);
-        this.#deps.logger.warn({ err: error }, "The last checkpoint failed, retrying.");
+        await this.#failed(error, "The last checkpoint failed, retrying.");
         await this.#pacer.pause("failed", this.#deps.clock.monotonicMs(), signal);
       }
     }
@@ -508,6 +503,7 @@ export class PrimaryShipper implements Shipper {
     this.#walRetention.stop();
     rejectAll(this.#barriers.take(), barrierFailed(error));
     await this.#checkpoints.stop(error);
+    await this.#saving;
     await this.#files.close();
   }
 
@@ -520,6 +516,7 @@ export class PrimaryShipper implements Shipper {
   #apply(draft: Draft, appended: Appended): void {
     this.#image.apply(draft, appended);
     this.#snapshotter.appended(appended);
+    this.#saver.appended(draft);
   }
 
   #refuseIfOver(): void {

@@ -2,6 +2,7 @@ import { afterEach, expect, test } from "@jest/globals";
 import { createHash } from "node:crypto";
 import { readFile, rm } from "node:fs/promises";
 import type { ByteSource, CallOptions } from "../../bucket/bucket.ts";
+import { partsOf } from "../../formats/image.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";
 
@@ -108,10 +109,10 @@ test("a WAL that is recycled during the upload of its base does not end up under
   };
   await bench.checkpoint();
   expect(bucket.lost).toBeGreaterThan(0);
-  for (const [key, bytes] of bucket.entries()) {
-    if (!key.includes(".log-")) continue;
-    expect(key.endsWith(createHash("sha256").update(bytes).digest("hex"))).toBe(true);
-  }
+  const stored = new Map(bucket.entries());
+  const files = bench.snapshots.flatMap((snapshot) => [...snapshot.files.values()]);
+  for (const { key, sha256 } of files.flatMap(partsOf))
+    expect(createHash("sha256").update(stored.get(key)!).digest("hex")).toBe(sha256);
 });
 
 test("a base is not used for a file of the same name in a database that was created again", async () => {

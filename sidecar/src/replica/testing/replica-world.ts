@@ -1,3 +1,6 @@
+import { PrimaryState } from "../disk/primary-state.ts";
+import { diskDeps } from "../ship/testing/disk-deps.ts";
+import { KnownDamage } from "../disk/known-damage.ts";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createHash } from "node:crypto";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -11,19 +14,14 @@ import { SystemRandom } from "../../base/system-random.ts";
 import { ZstdCompression } from "../../base/zstd-compression.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
-import {
-  CLUSTER_KEY,
-  SNAPSHOT_PREFIX,
-  snapshotKey,
-  type Position,
-  type ReadEntry,
-} from "../../formats/entry.ts";
+import { CLUSTER_KEY, snapshotKey, type Position, type ReadEntry } from "../../formats/entry.ts";
 import { encodeCluster } from "../../log/cluster-identity.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../formats/image-state.ts";
-import { decodeSnapshot, encodeSnapshot } from "../../formats/snapshot.ts";
+import { encodeSnapshot } from "../../formats/snapshot.ts";
 import { makeClaim } from "../../log/claim.ts";
 import { BucketLogReader } from "../../log/log-reader.ts";
 import type { LogWriter, SnapshotReader } from "../../log/log-types.ts";
+import { BucketSnapshotReader } from "../../log/snapshot-reader.ts";
 import type { Layout } from "../disk/layout.ts";
 import { ImageLayout } from "../disk/image-layout.ts";
 import { LocalFolders } from "../disk/local-folders.ts";
@@ -85,18 +83,8 @@ export class World {
   }
 
   snapshotsOf(bucket: Bucket): SnapshotReader {
-    return {
-      list: async (signal) => {
-        const { objects } = await bucket.list(SNAPSHOT_PREFIX, { signal });
-        return objects.map(({ key }) => Number.parseInt(key.slice(SNAPSHOT_PREFIX.length), 10));
-      },
-      read: async (slot, signal) => {
-        const bytes = await bucket.get(snapshotKey(slot), { signal, maxBytes: 1e9 });
-        return bytes === undefined
-          ? undefined
-          : await decodeSnapshot(bytes, snapshotKey(slot), this.compression);
-      },
-    };
+    const { cluster, compression } = this;
+    return new BucketSnapshotReader({ cluster: cluster.uid, bucket, compression });
   }
 
   static async open(): Promise<World> {
@@ -195,6 +183,7 @@ export class Member {
   writer: LogWriter | undefined;
   shipper: PrimaryShipper | undefined;
   snapshots: boolean;
+  #damage: KnownDamage | undefined;
   readonly #options: MemberOptions;
   #runs = 0;
   #abort = new AbortController();
@@ -222,6 +211,10 @@ export class Member {
     this.localReplica = this.#run();
   }
 
+  get damage(): KnownDamage {
+    return (this.#damage ??= new KnownDamage(this.logged));
+  }
+
   get replica(): ReplicaDeps {
     return {
       fs: this.fs,
@@ -233,6 +226,7 @@ export class Member {
       layout: new ImageLayout(this.layout),
       folders: new LocalFolders(this.directory),
       fetch: fetchDefaults,
+      damage: this.damage,
     };
   }
 
@@ -325,8 +319,9 @@ export class Member {
               : EMPTY_IMAGE,
             position,
             epoch + 1,
+            deadline(),
           )
-        : await this.follower.prepareForOpen(position, epoch + 1);
+        : await this.follower.prepareForOpen(position, epoch + 1, deadline());
     this.#ship(image);
     if (reconciled.state === "Ahead" || reconciled.state === "Adoptable") await this.checkpoint();
   }
@@ -369,6 +364,9 @@ export class Member {
         logger: this.logged,
         progress: { report: () => undefined },
         metrics: noMetrics,
+        ...diskDeps(this.logged),
+        damage: this.damage,
+        state: new PrimaryState(this.replica, this.deps.store),
         image,
         snapshots: {
           put: async (state) => (this.snapshots ? await world.putSnapshot(state) : undefined),

@@ -1,11 +1,19 @@
-import { setTimeout as sleep } from "node:timers/promises";
+import { MetaMasterError } from "../../base/errors.ts";
+import { writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { WrappedBucket } from "../../bucket/wrapped-bucket.ts";
-import { CLUSTER_KEY, LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX } from "../../formats/entry.ts";
+import {
+  CLUSTER_KEY,
+  LOG_PREFIX,
+  SNAPSHOT_PREFIX,
+  TABLE_PREFIX,
+  logKey,
+  snapshotKey,
+} from "../../formats/entry.ts";
 import { encodeCluster } from "../../log/cluster-identity.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { differences, rowCount, World, type Member, eventually } from "../testing/replica-world.ts";
-import { BucketRepair } from "./bucket-repair.ts";
+import { BucketRepair, type BucketRepairDeps } from "./bucket-repair.ts";
 
 let world: World;
 let primary: Member;
@@ -35,8 +43,16 @@ async function lose(lost: readonly string[]): Promise<void> {
   for (const key of lost) await world.bucket.delete(key, {});
 }
 
+const differing: string[] = [];
+
+const onDiffers = (path: string): void => void differing.push(path);
+
+function depsOf({ replica, deps }: Member): BucketRepairDeps {
+  return { replica, snapshots: deps.snapshots, random: world.random, onDiffers };
+}
+
 function watch(member = primary, intervalMs = 20): BucketRepair {
-  const repair = new BucketRepair({ intervalMs }, member.replica, member.deps.snapshots);
+  const repair = new BucketRepair({ intervalMs }, depsOf(member));
   running = repair.of(member.shipper!).run(stop.signal);
   return repair;
 }
@@ -72,6 +88,22 @@ test.each([
   await expectRestorable(35n);
 });
 
+test("a stray snapshot doesn't keep the primary from repairing a loss", async () => {
+  await primary.checkpoint();
+  await database.put(1);
+  await primary.barrier();
+  const { slot } = primary.writer!.position;
+  await database.put(1);
+  await primary.checkpoint();
+  await database.put(1);
+  await primary.barrier();
+  world.bucket.poke(snapshotKey(slot), Buffer.from("hello"));
+  await lose([logKey(slot)]);
+  const repair = watch();
+  await eventually(() => repair.lastLoss?.isRepaired === true);
+  await expectRestorable(33n);
+});
+
 test("a standby that had not read the lost entries continues from the new snapshot", async () => {
   const standby = world.member("b");
   await standby.follow();
@@ -103,7 +135,7 @@ test("while objects are missing there is a problem, which names them", async () 
   const { shipper } = primary;
   const [first = ""] = keys(LOG_PREFIX).slice(-2);
   await lose(keys(LOG_PREFIX).slice(-2));
-  const repair = new BucketRepair({ intervalMs: 20 }, primary.replica, primary.deps.snapshots);
+  const repair = new BucketRepair({ intervalMs: 20 }, depsOf(primary));
   const problems: unknown[] = [];
   const task = repair.of({
     writer: shipper!.writer,
@@ -113,6 +145,7 @@ test("while objects are missing there is a problem, which names them", async () 
     get newestSnapshot() {
       return shipper!.newestSnapshot;
     },
+    snapshotStored: shipper!.snapshotStored,
     entrySize: (slot) => shipper!.entrySize(slot),
     startOver: (slot) => shipper!.startOver(slot),
     checkpoint: (reason, signal) => {
@@ -144,7 +177,7 @@ test("cluster.json is not stored again if the claim is missing too, as after a p
   await lose([CLUSTER_KEY, claim]);
   // A member that slept through a purge may write to the same slot.
   await world.member("b").claim({ slot: -1, chain: "" }, 1);
-  const repair = new BucketRepair({ intervalMs: 20 }, primary.replica, primary.deps.snapshots);
+  const repair = new BucketRepair({ intervalMs: 20 }, depsOf(primary));
   const task = repair.of(primary.shipper!);
   running = task.run(stop.signal);
   await eventually(() => task.problem !== undefined);
@@ -158,21 +191,69 @@ test("nothing is repaired or acknowledged in a prefix that belongs to another cl
   const foreign = { ...primary.replica.reader.cluster, uid: "another" };
   await lose([...keys(TABLE_PREFIX), CLUSTER_KEY]);
   world.bucket.poke(CLUSTER_KEY, encodeCluster(foreign));
-  const repair = new BucketRepair({ intervalMs: 20 }, primary.replica, primary.deps.snapshots);
+  const repair = new BucketRepair({ intervalMs: 20 }, depsOf(primary));
   await expect(repair.of(primary.shipper!).run(stop.signal)).rejects.toMatchObject({
     code: "ForeignCluster",
   });
   expect(keys(TABLE_PREFIX)).toEqual([]);
 });
 
-test("a check of a complete bucket costs two requests", async () => {
+test("a check of a complete bucket costs one listing, and reads some objects", async () => {
   const requests: string[] = [];
   primary.bucket = new WrappedBucket(world.bucket, ({ operation, key }, call, work) => {
     requests.push(`${operation} ${key}`);
     return work(call);
   });
   const repair = watch(primary, 3_600_000);
-  await sleep(50);
-  expect(requests).toEqual(["get cluster.json", "list "]);
+  await eventually(() => requests.some((each) => each.startsWith("get tables/")));
+  expect(requests.slice(0, 2)).toEqual(["get cluster.json", "list "]);
+  expect(requests.slice(2).filter((each) => !each.startsWith("get "))).toEqual([]);
   expect(repair.lastLoss).toBeUndefined();
+});
+
+function flip(key: string): void {
+  const bytes = Buffer.from(world.bucket.entries().find(([each]) => each === key)![1]);
+  bytes[bytes.length >>> 1]! ^= 1;
+  world.bucket.poke(key, bytes);
+}
+
+test.each([LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX])(
+  "an object below %s with a wrong bit counts as lost",
+  async (prefix) => {
+    const repair = watch();
+    flip(keys(prefix).at(-1)!);
+    await eventually(() => repair.lastLoss?.isRepaired === true);
+    expect(repair.damagedObjects).toEqual([]);
+    await expectRestorable(30n);
+  },
+);
+
+test("archived tables are stored again, and writes don't wait for that", async () => {
+  const archived = new Set(keys(TABLE_PREFIX));
+  const [get, put] = [world.bucket.get.bind(world.bucket), world.bucket.put.bind(world.bucket)];
+  const repair = new BucketRepair({ intervalMs: 20 }, depsOf(primary));
+  const task = repair.of(primary.shipper!);
+  const problems: unknown[] = [];
+  world.bucket.get = (key, call) =>
+    archived.has(key)
+      ? Promise.reject(new MetaMasterError("ObjectArchived", "corrupt", key))
+      : get(key, call);
+  world.bucket.put = (key, ...rest) => {
+    problems.push(task.problem);
+    archived.delete(key);
+    return put(key, ...rest);
+  };
+  running = task.run(stop.signal);
+  await eventually(() => repair.lastLoss?.isRepaired === true);
+  expect(new Set(problems)).toEqual(new Set([undefined]));
+  await expectRestorable(30n);
+});
+
+test("a table that is damaged in the bucket and on the disk is reported, not stored", async () => {
+  for (const key of keys(TABLE_PREFIX)) flip(key);
+  for (const file of database.tableFiles) await writeFile(file, "damaged");
+  const repair = watch();
+  await eventually(() => differing.length > 0);
+  expect(repair.damagedObjects).toEqual(expect.arrayContaining(keys(TABLE_PREFIX)));
+  expect(repair.lastLoss?.isRepaired).toBe(false);
 });

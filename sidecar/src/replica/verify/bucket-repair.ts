@@ -1,19 +1,22 @@
+import { faultOf } from "../disk/file-fault.ts";
+import { BucketVerifier, type NeededObject } from "./bucket-verifier.ts";
+import type { Random } from "../../base/random.ts";
+import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
+import type { DiskVerification } from "./disk-verifier.ts";
 import { exponentialBackoff } from "../../base/concurrency/backoff.ts";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { retry } from "../../base/concurrency/retry.ts";
-import { pause } from "../../base/concurrency/scope.ts";
-import { hasCode, isKind, messageOf, MetaMasterError } from "../../base/errors.ts";
+import { hasCode, isKind, messageOf, MetaMasterError, messageWithHint } from "../../base/errors.ts";
 import { putFile } from "../../bucket/put-file.ts";
-import { LOG_PREFIX, logKey, snapshotKey } from "../../formats/entry.ts";
+import { LOG_PREFIX, logKey, snapshotKey, type ImagePath } from "../../formats/entry.ts";
 import { oldestSlotNeeded } from "../../formats/image.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import { restoreIdentity } from "../../log/cluster-identity.ts";
 import { isClusterGone } from "../../log/deletion-check.ts";
-import { listObjects } from "../../log/list-objects.ts";
+import { findObjectAhead, listObjects } from "../../log/list-objects.ts";
 import { slotOfLogKey } from "../../log/log-reader.ts";
-import type { LogWriter, SnapshotReader } from "../../log/log-types.ts";
-import type { StoredSnapshot } from "../../log/trim.ts";
-import { isIntact } from "../disk/file-digests.ts";
+import type { LogWriter, SnapshotReader, NewestSnapshot } from "../../log/log-types.ts";
+import { isUnusableObject } from "../../log/strays.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
 /** The last time that the bucket lacked objects which a restore needs. */
@@ -26,12 +29,22 @@ export interface BucketLoss {
   readonly slots: { readonly from: number; readonly through: number } | undefined;
 }
 
+/** What a member knows about damage on its disk and in the bucket. */
+export interface Verification extends DiskVerification {
+  /** Keys of damaged or archived objects that are not replaced yet. */
+  readonly damagedObjects: readonly string[];
+  /** How many objects the bucket has lost or damaged since the process started. */
+  readonly lostObjects: number;
+  readonly lastLoss: BucketLoss | undefined;
+}
+
 /** The primary's shipper. */
 export interface RepairingShipper {
   readonly writer: Pick<LogWriter, "position" | "append" | "writer">;
   /** The state at the last durable entry. */
   readonly image: ImageState;
-  readonly newestSnapshot: StoredSnapshot | undefined;
+  readonly newestSnapshot: NewestSnapshot | undefined;
+  readonly snapshotStored: Notify;
   entrySize(slot: number): number | undefined;
   /** The next snapshot needs nothing that is in the bucket up to this slot, except tables. */
   startOver(lostThrough: number): void;
@@ -39,8 +52,16 @@ export interface RepairingShipper {
 }
 
 export interface BucketRepairConfig {
-  /** Time between two listings. */
+  /** The longest time between two checks. Each new snapshot is checked, too. */
   readonly intervalMs: number;
+}
+
+export interface BucketRepairDeps {
+  readonly replica: ReplicaDeps;
+  readonly snapshots: SnapshotReader;
+  readonly random: Random;
+  /** This disk's copy of a lost table differs from the image. */
+  readonly onDiffers: (file: ImagePath) => void;
 }
 
 /** The time between two checks of the bucket's owner, if `intervalMs` is longer. */
@@ -49,25 +70,35 @@ const RETRY = { minMs: 1000, maxMs: 60_000 };
 const PARALLEL_HEADS = 8;
 
 /**
- * Notices that the bucket has lost objects that a restore needs, for example in a failover to an
- * asynchronous replica. The primary has all of them on its disk: it stores the tables again, and a
- * new snapshot after the lost log entries. Until then no barrier succeeds.
+ * Notices that the bucket has lost or damaged objects that a restore needs, for example in a
+ * failover to an asynchronous replica. The primary has all of them on its disk: it stores the
+ * tables again, and a new snapshot after the lost log entries. Until then no barrier succeeds.
  * docs/decisions/0016-lost-objects.md explains why.
  */
 export class BucketRepair {
   readonly #config: BucketRepairConfig;
   readonly #replica: ReplicaDeps;
   readonly #snapshots: SnapshotReader;
+  readonly #onDiffers: BucketRepairDeps["onDiffers"];
+  readonly #verifier: BucketVerifier;
+  #isRunning = false;
   #problem: MetaMasterError | undefined;
   /** The bucket, or the log's store, doesn't hold this cluster, and this primary can't repair it. */
   #identityProblem: MetaMasterError | undefined;
   #lastLoss: BucketLoss | undefined;
   #lostObjects = 0;
 
-  constructor(config: BucketRepairConfig, replica: ReplicaDeps, snapshots: SnapshotReader) {
+  constructor(config: BucketRepairConfig, deps: BucketRepairDeps) {
     this.#config = config;
-    this.#replica = replica;
-    this.#snapshots = snapshots;
+    this.#replica = deps.replica;
+    this.#snapshots = deps.snapshots;
+    this.#onDiffers = deps.onDiffers;
+    this.#verifier = new BucketVerifier(config.intervalMs, deps);
+  }
+
+  /** Keys of damaged or archived objects, while this primary replaces them. */
+  get damagedObjects(): readonly string[] {
+    return this.#isRunning ? [...this.#verifier.problems.keys()] : [];
   }
 
   get lastLoss(): BucketLoss | undefined {
@@ -100,19 +131,27 @@ export class BucketRepair {
   async #run(shipper: RepairingShipper, signal: AbortSignal): Promise<void> {
     const { clock } = this.#replica;
     const { intervalMs } = this.#config;
+    const notify = shipper.snapshotStored;
+    let since = notify.count;
     let nextMs = -Infinity;
+    this.#isRunning = true;
     try {
-      do {
+      while (!signal.aborted) {
         await this.#attempt(signal, () => this.#checkIdentity(shipper, signal));
         if (isClusterGone(this.#identityProblem)) throw this.#identityProblem;
-        if (clock.monotonicMs() < nextMs) continue;
-        nextMs = clock.monotonicMs() + intervalMs;
-        await this.#attempt(signal, async () => {
-          const lost = await this.#findLost(shipper, signal);
-          if (lost.length > 0) await this.#handle(lost, shipper, signal);
-        });
-      } while (await pause(clock, Math.min(intervalMs, IDENTITY_INTERVAL_MS), signal));
+        if (clock.monotonicMs() >= nextMs || since !== notify.count) {
+          since = notify.count;
+          nextMs = clock.monotonicMs() + intervalMs;
+          await this.#attempt(signal, async () => {
+            const lost = await this.#findLost(shipper, signal);
+            if (lost.length > 0) await this.#handle(lost, shipper, signal);
+          });
+        }
+        const waitMs = Math.min(intervalMs, IDENTITY_INTERVAL_MS);
+        await sleepOrNotified(clock, waitMs, { notify, since }, signal);
+      }
     } finally {
+      this.#isRunning = false;
       this.#problem = undefined;
       this.#identityProblem = undefined;
     }
@@ -159,21 +198,37 @@ export class BucketRepair {
   }
 
   /**
-   * The keys of missing objects, sorted. Another object counts as missing, too: a standby that did
-   * not know of a lost entry may have claimed its slot.
+   * The keys of missing and unreadable objects, sorted. Another object counts as missing, too: a
+   * standby that did not know of a lost entry may have claimed its slot.
    */
   async #findLost(shipper: RepairingShipper, signal: AbortSignal): Promise<readonly string[]> {
     const { bucket } = this.#replica;
     const fromSlot = firstSlotNeeded(shipper);
     const needed = neededObjects(shipper, fromSlot);
     const found = await listObjects(bucket, fromSlot, signal);
+    const ahead = findObjectAhead(found.keys(), shipper.writer.position.slot);
+    if (ahead !== undefined)
+      this.#replica.logger.warn(
+        { key: ahead },
+        `${ahead} is in a slot that this primary has not written yet. Remove it: the log can't continue past it.`,
+      );
     const isThere = (key: string, size: number | undefined): boolean =>
-      size !== undefined && size === (needed.get(key) ?? size);
-    const missing = [...needed.keys()].filter((key) => !isThere(key, found.get(key)));
-    if (missing.length === 0) return missing;
+      size !== undefined && size === (needed.get(key)?.size ?? size);
+    const missing = [...needed.keys()].filter((key) => !isThere(key, found.get(key)?.size));
+    const listed = [...found.values()].filter(
+      ({ key, size }) => needed.has(key) && isThere(key, size),
+    );
+    await this.#verifier.check(
+      listed.map((object) => ({ ...needed.get(object.key), ...object })),
+      signal,
+    );
+    const unreadable = [...this.#verifier.problems.keys()];
+    if (missing.length + unreadable.length === 0) return [];
+    // Where one object is bad there are usually more.
+    this.#verifier.forgetDebt();
     // Some may not be needed any more, and be deleted for that reason.
     const stillNeeded = neededObjects(shipper, firstSlotNeeded(shipper));
-    const lost: string[] = [];
+    const lost = unreadable.filter((key) => stillNeeded.has(key));
     await eachParallel(
       missing.filter((key) => stillNeeded.has(key)),
       PARALLEL_HEADS,
@@ -194,7 +249,9 @@ export class BucketRepair {
     const isNew = !(await this.#isCovered(lost, shipper, signal));
     const slots = lost.filter(isLogKey).map((key) => slotOfLogKey(key, this.#replica.bucket.url));
     if (isNew) {
-      this.#problem = objectsLost(lost);
+      const error = this.#errorFor(lost);
+      // An archived object can be brought back, so no write is at risk.
+      this.#problem = error.code === "ObjectArchived" ? undefined : error;
       this.#lostObjects += lost.length;
       this.#lastLoss = {
         noticedWallMs: clock.wallMs(),
@@ -202,7 +259,7 @@ export class BucketRepair {
         isRepaired: false,
         slots: undefined,
       };
-      logger.error({ lost: lost.slice(0, 100) }, messageOf(this.#problem));
+      logger.error({ lost: lost.slice(0, 100) }, messageWithHint(error));
     }
     await this.#recreate(lost, shipper, signal);
     this.#problem = undefined;
@@ -220,7 +277,7 @@ export class BucketRepair {
         : ` No point in time from slot ${from} to slot ${snapshot - 1} can be restored any more.`;
     logger.error(
       { snapshot, ...this.#lastLoss },
-      `The bucket can be restored from again, beginning with the snapshot at slot ${snapshot}.${history} Find out what deleted the objects.`,
+      `The bucket can be restored from again, beginning with the snapshot at slot ${snapshot}.${history} Find out what deleted or changed the objects.`,
     );
   }
 
@@ -238,8 +295,17 @@ export class BucketRepair {
     const own = newestSnapshot?.slot ?? Infinity;
     const earlier = (await this.#snapshots.list(signal)).findLast((slot) => slot < own);
     if (earlier === undefined || earlier < last) return false;
-    const snapshot = await this.#snapshots.read(earlier, signal);
+    const snapshot = await this.#snapshots.read(earlier, signal).catch((error: unknown) => {
+      if (!isUnusableObject(error)) throw error;
+      return undefined;
+    });
     return snapshot !== undefined && oldestSlotNeeded(snapshot) > last;
+  }
+
+  #errorFor(lost: readonly string[]): MetaMasterError {
+    const { problems } = this.#verifier;
+    const isArchived = lost.every((key) => problems.get(key) === "Archived");
+    return isArchived ? objectsArchived(lost) : objectsLost(lost);
   }
 
   /** Retries until nothing is missing. */
@@ -267,7 +333,7 @@ export class BucketRepair {
       shipper.startOver(last === undefined ? -1 : slotOfLogKey(last, this.#replica.bucket.url));
       await shipper.checkpoint("Repair", signal);
       missing = await this.#findLost(shipper, signal);
-      if (missing.length > 0) throw objectsLost(missing);
+      if (missing.length > 0) throw this.#errorFor(missing);
     });
   }
 
@@ -277,12 +343,13 @@ export class BucketRepair {
     { image }: RepairingShipper,
     signal: AbortSignal,
   ): Promise<void> {
-    const { fs, layout, fetch } = this.#replica;
+    const { layout, fetch } = this.#replica;
     const stored = new Set<string>();
     await eachParallel(image.files, fetch.parallelFiles, signal, async ([path, file], inner) => {
       if (file.kind !== "table" || !lost.has(file.key) || stored.has(file.key)) return;
       const local = layout.toLocal(path);
-      if (!(await isIntact(fs, local, file, inner))) return;
+      if ((await faultOf(this.#replica, [path, file], inner)) !== undefined)
+        return this.#onDiffers(path);
       stored.add(file.key);
       try {
         await putFile(this.#replica, { key: file.key, path: local, size: file.size }, inner);
@@ -304,33 +371,47 @@ function firstSlotNeeded({ image, newestSnapshot }: RepairingShipper): number {
   );
 }
 
-/** The objects that a restore of the newest state reads, with their sizes if they are known. */
+/** The objects that a restore of the newest state reads, by key. */
 function neededObjects(
   shipper: RepairingShipper,
   fromSlot: number,
-): ReadonlyMap<string, number | undefined> {
+): ReadonlyMap<string, NeededObject> {
   const { image, newestSnapshot, writer } = shipper;
-  const sizes = new Map<string, number | undefined>();
+  const needed = new Map<string, NeededObject>();
   for (let { slot } = writer.position; slot >= fromSlot; slot--)
-    sizes.set(logKey(slot), shipper.entrySize(slot));
-  for (const file of image.files.values())
-    if (file.kind === "table") sizes.set(file.key, file.size);
-  if (newestSnapshot === undefined) return sizes;
-  sizes.set(snapshotKey(newestSnapshot.slot), undefined);
-  for (const key of newestSnapshot.bases) sizes.set(key, undefined);
-  return sizes;
+    needed.set(logKey(slot), { size: shipper.entrySize(slot) });
+  const tables = [...image.files.values()].filter((file) => file.kind === "table");
+  for (const { key, size, sha256 } of [...tables, ...(newestSnapshot?.parts ?? [])])
+    needed.set(key, { size, sha256 });
+  if (newestSnapshot !== undefined)
+    needed.set(snapshotKey(newestSnapshot.slot), { size: undefined });
+  return needed;
+}
+
+function named([first = "", ...others]: readonly string[]): string {
+  return others.length > 0 ? `${first} and ${others.length} other objects` : first;
 }
 
 function objectsLost(lost: readonly string[]): MetaMasterError {
-  const [first = ""] = lost;
-  const others = lost.length > 1 ? ` and ${lost.length - 1} other objects` : "";
   return new MetaMasterError(
     "ObjectsLost",
     "transient",
-    `The bucket has lost ${first}${others}. No write is acknowledged until this primary has re-created what a restore needs.`,
+    `The bucket has lost or damaged ${named(lost)}. No write is acknowledged until this primary has re-created what a restore needs.`,
     {
-      details: { objects: lost.length, first },
-      hint: "Nothing to do for the repair. Find out what deleted the objects: a lifecycle rule, a failover to an asynchronous replica, or a person.",
+      details: { objects: lost.length, first: lost[0] },
+      hint: "Nothing to do for the repair. Find out what deleted or changed the objects: a lifecycle rule, a failover to an asynchronous replica, a failing store, or a person.",
+    },
+  );
+}
+
+function objectsArchived(keys: readonly string[]): MetaMasterError {
+  return new MetaMasterError(
+    "ObjectArchived",
+    "corrupt",
+    `The bucket has archived ${named(keys)}, so a restore fails until this primary has stored the data again.`,
+    {
+      details: { objects: keys.length, first: keys[0] },
+      hint: "Remove the lifecycle rule that archives objects below this cluster's prefix.",
     },
   );
 }

@@ -1,62 +1,66 @@
-import { unlink } from "node:fs/promises";
-import { setTimeout as sleep } from "node:timers/promises";
+import { sha256Hex } from "../../base/sha256.ts";
+import type { ListedObject } from "../../bucket/bucket.ts";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { TABLE_PREFIX } from "../../formats/entry.ts";
-import type { ModelDatabase } from "../ship/testing/model-database.ts";
-import { World, type Member, eventually } from "../testing/replica-world.ts";
-import { BucketVerifier } from "./bucket-verifier.ts";
+import { World, deadline } from "../testing/replica-world.ts";
+import { BucketVerifier, type NeededObject } from "./bucket-verifier.ts";
 
+const MIB = 1024 * 1024;
 let world: World;
-let primary: Member;
-let database: ModelDatabase;
-let stop: AbortController;
-let running: Promise<void>;
+let verifier: BucketVerifier;
+let read: string[];
+
 beforeEach(async () => {
-  stop = new AbortController();
   world = await World.open();
-  ({ member: primary, database } = await world.primary());
+  read = [];
+  const get = world.bucket.get.bind(world.bucket);
+  world.bucket.get = (key, call) => {
+    read.push(key);
+    return get(key, call);
+  };
+  const { replica, deps } = world.member("a");
+  verifier = new BucketVerifier(300_000, { ...deps, replica, random: world.random });
 });
-afterEach(async () => {
-  stop.abort();
-  await running;
-  await world.close();
-});
+afterEach(() => world.close());
 
-function verify(intervalMs: number): BucketVerifier {
-  const verifier = new BucketVerifier({ intervalMs, bytesPerSecond: 1e12 }, primary.replica);
-  running = verifier.run(() => primary.shipper!.image, stop.signal);
-  return verifier;
+function tables(count: number, size: number): (NeededObject & ListedObject)[] {
+  const bytes = new Uint8Array(size);
+  const sha256 = sha256Hex(bytes);
+  return Array.from({ length: count }, (_, index) => {
+    const key = `${TABLE_PREFIX}1/db/${index}`;
+    world.bucket.poke(key, bytes);
+    return { key, size, sha256, modifiedMs: 1 };
+  });
 }
 
-function damage(): { key: string; intact: Uint8Array } {
-  const [key, bytes] = world.bucket.entries().find(([each]) => each.startsWith(TABLE_PREFIX))!;
-  const intact = Buffer.from(bytes);
-  const damaged = Buffer.from(bytes);
-  damaged[9]! ^= 1;
-  world.bucket.poke(key, damaged);
-  return { key, intact };
+async function check(objects: readonly (NeededObject & ListedObject)[]): Promise<string[]> {
+  read = [];
+  await verifier.check(objects, deadline());
+  return [...new Set(read)];
 }
-const stored = (key: string): Uint8Array | undefined =>
-  world.bucket.entries().find(([each]) => each === key)?.[1];
 
-test("a damaged object is replaced by the file on the primary's disk", async () => {
-  const { key, intact } = damage();
-  const verifier = verify(20);
-  await eventually(() => verifier.status.completedWallMs !== undefined);
-  expect(Buffer.from(stored(key)!).equals(intact)).toBe(true);
-  expect(verifier.status.damaged).toEqual([]);
+test("new objects are read once, and then a few at a time, the oldest read first", async () => {
+  const objects = tables(48, 100);
+  expect(await check(objects)).toHaveLength(48);
+  const again = [await check(objects), await check(objects), await check(objects)];
+  expect(again.map(({ length }) => length)).toEqual([16, 16, 16]);
+  expect(new Set(again.flat()).size).toBe(48);
 });
 
-test("an object that can't be replaced is reported", async () => {
-  const { key } = damage();
-  for (const file of database.tableFiles) await unlink(file);
-  const verifier = verify(20);
-  await eventually(() => verifier.status.completedWallMs !== undefined);
-  expect(verifier.status.damaged).toEqual([key]);
+test("the checks after a large table read nothing for a while", async () => {
+  const objects = tables(2, 20 * MIB);
+  const counts = [];
+  for (let index = 0; index < 4; index++) counts.push((await check(objects)).length);
+  expect(counts).toEqual([1, 0, 1, 0]);
 });
 
-test("the first pass comes one interval after the first term", async () => {
-  const verifier = verify(3_600_000);
-  await sleep(100);
-  expect(verifier.status.completedWallMs).toBeUndefined();
-});
+test.each([{ modifiedMs: 2 }, { isArchived: true } as const])(
+  "an object is read at once if its listing says %j",
+  async (change) => {
+    const objects = tables(200, 100);
+    await check(objects);
+    world.bucket.poke(objects[7]!.key, new Uint8Array(100).fill(1));
+    await check(objects.with(7, { ...objects[7]!, ...change }));
+    expect([...verifier.problems]).toEqual([[objects[7]!.key, "Damaged"]]);
+  },
+);

@@ -1,147 +1,151 @@
-import { pause } from "../../base/concurrency/scope.ts";
-import { hasCode, messageOf } from "../../base/errors.ts";
-import { putFile } from "../../bucket/put-file.ts";
-import { MIB, type ImagePath } from "../../formats/entry.ts";
-import type { ImageState, TableFile } from "../../formats/image-state.ts";
-import { isIntact } from "../disk/file-digests.ts";
-import type { ReplicaDeps } from "../disk/replica-deps.ts";
-import type { BucketLoss } from "./bucket-repair.ts";
-import type { DiskVerification } from "./disk-verifier.ts";
+import { hasCode, isKind } from "../../base/errors.ts";
 import { digestOfObject } from "./object-digest.ts";
+import { eachParallel } from "../../base/concurrency/each-parallel.ts";
+import type { ListedObject } from "../../bucket/bucket.ts";
+import type { Random } from "../../base/random.ts";
+import type { SnapshotReader } from "../../log/log-types.ts";
+import type { ReplicaDeps } from "../disk/replica-deps.ts";
+import { type Digest, MIB, LOG_PREFIX } from "../../formats/entry.ts";
 
-export interface BucketVerifierConfig {
-  /** From the end of one pass to the start of the next. */
-  readonly intervalMs: number;
-  readonly bytesPerSecond: number;
+/** An object that a restore reads. */
+export interface NeededObject {
+  readonly size: number | undefined;
+  /** Undefined for entries and snapshots, which have their own. */
+  readonly sha256?: Digest;
 }
-
-/** Reading is not free: 1 GiB takes 128 requests, and traffic if the store is in another region. */
-export const bucketVerifierDefaults: BucketVerifierConfig = {
-  intervalMs: 30 * 24 * 3_600_000,
-  bytesPerSecond: 16 * MIB,
-};
-
-export interface BucketVerification {
-  /** Milliseconds since 1970. */
-  readonly completedWallMs: number | undefined;
-  /** Keys of damaged objects that could not be replaced. */
-  readonly damaged: readonly string[];
-}
-
-/** What a member knows about damage on its disk and in the bucket. */
-export interface Verification extends DiskVerification {
-  /** Keys of damaged objects that could not be replaced. */
-  readonly damagedObjects: readonly string[];
-  /** How many objects the bucket has lost since the process started. */
-  readonly lostObjects: number;
-  readonly lastLoss: BucketLoss | undefined;
-}
-
-const CHECK_MS = 3_600_000;
 
 /**
- * Reads the tables of the current state from the bucket once a month, on the primary, and replaces
- * damaged ones by the files on its disk. Standbys read all other objects anyway.
+ * Reading is not free. So one check reads about this much of the log, and as much of the other
+ * objects. More only if all objects would otherwise take longer than `PASS_MS_MAX`.
+ */
+const CHECK_BYTES = 8 * MIB;
+const PASS_MS_MAX = 30 * 24 * 3_600_000;
+/** What a request counts as at least: for an object that was not read yet, and for another one. */
+const FIRST_READ_BYTES = 8 * 1024;
+const NEXT_READ_BYTES = 512 * 1024;
+const PARALLEL_READS = 4;
+
+interface Known {
+  /** As listed when it was read. */
+  readonly modifiedMs: number;
+  /** The number of the check that has read it. */
+  readonly check: number;
+  readonly problem: ObjectProblem | undefined;
+}
+
+type ObjectProblem = "Damaged" | "Archived";
+
+/**
+ * Reads the objects that a restore needs, some at each check: first those whose listing has
+ * changed, then those that it has not read yet, then those that it has read longest ago.
  */
 export class BucketVerifier {
-  readonly #config: BucketVerifierConfig;
+  readonly #intervalMs: number;
   readonly #replica: ReplicaDeps;
-  readonly #damaged = new Set<string>();
-  #completedWallMs: number | undefined;
+  readonly #snapshots: SnapshotReader;
+  readonly #random: Random;
+  readonly #known = new Map<string, Known>();
+  /** Bytes that earlier checks have read too many, because of large tables. */
+  #debt = 0;
+  #checks = 0;
 
-  constructor(config: BucketVerifierConfig, replica: ReplicaDeps) {
-    this.#config = config;
-    this.#replica = replica;
+  /** `intervalMs`: the usual time between two checks. */
+  constructor(
+    intervalMs: number,
+    deps: { replica: ReplicaDeps; snapshots: SnapshotReader; random: Random },
+  ) {
+    this.#intervalMs = intervalMs;
+    this.#replica = deps.replica;
+    this.#snapshots = deps.snapshots;
+    this.#random = deps.random;
   }
 
-  get status(): BucketVerification {
-    return { completedWallMs: this.#completedWallMs, damaged: [...this.#damaged] };
+  /** The keys of the needed objects that couldn't be read at the last check. */
+  get problems(): ReadonlyMap<string, ObjectProblem> {
+    return new Map(
+      [...this.#known].flatMap(([key, { problem }]) => (problem ? [[key, problem] as const] : [])),
+    );
   }
 
-  /** Runs while this member is primary. `image` is what the log has now. */
-  async run(image: () => Pick<ImageState, "files">, signal: AbortSignal): Promise<void> {
-    const { clock, logger } = this.#replica;
-    const checkMs = Math.min(CHECK_MS, this.#config.intervalMs);
-    while (await pause(clock, checkMs, signal)) {
-      try {
-        const sinceMs = clock.wallMs() - (await this.#lastPass());
-        // The wall clock may have been wrong at the last pass.
-        if (sinceMs >= 0 && sinceMs < this.#config.intervalMs) continue;
-        await this.#verify(image, signal);
-        await this.#save();
-      } catch (error) {
-        if (signal.aborted) return;
-        logger.warn(
-          { err: error },
-          `Can't verify the bucket, trying again in an hour: ${messageOf(error)}`,
-        );
-      }
+  /** `objects`: all needed objects that exist. Throws the bucket's errors. */
+  async check(
+    objects: readonly (NeededObject & ListedObject)[],
+    signal: AbortSignal,
+  ): Promise<void> {
+    const check = ++this.#checks;
+    const keys = new Set(objects.map(({ key }) => key));
+    for (const key of this.#known.keys()) if (!keys.has(key)) this.#known.delete(key);
+    const others = objects.filter(({ key }) => !key.startsWith(LOG_PREFIX));
+    const entries = objects.filter(({ key }) => key.startsWith(LOG_PREFIX));
+    const bytes = others.reduce((sum, { size }) => sum + size, 0);
+    const budget = Math.max(CHECK_BYTES, (bytes * this.#intervalMs) / PASS_MS_MAX) - this.#debt;
+    const chosen = this.#choose(others, budget);
+    this.#debt = Math.max(0, chosen.bytes - budget);
+    const all = new Set([
+      ...objects.filter((object) => this.#isSuspect(object)),
+      ...this.#choose(entries, CHECK_BYTES).objects,
+      ...chosen.objects,
+    ]);
+    await eachParallel(all, PARALLEL_READS, signal, async (object, inner) => {
+      const problem = await this.#read(object, inner);
+      this.#known.set(object.key, { modifiedMs: object.modifiedMs, check, problem });
+    });
+  }
+
+  /** The next check reads as much as usual. */
+  forgetDebt(): void {
+    this.#debt = 0;
+  }
+
+  #isSuspect({ key, modifiedMs, isArchived }: ListedObject): boolean {
+    const known = this.#known.get(key);
+    if (isArchived === true || known?.problem !== undefined) return true;
+    return known !== undefined && !Object.is(known.modifiedMs, modifiedMs);
+  }
+
+  /** The order is random, so that primaries with short terms don't all read the same objects. */
+  #choose<T extends ListedObject>(
+    objects: readonly T[],
+    budget: number,
+  ): { readonly objects: readonly T[]; readonly bytes: number } {
+    const order = objects
+      .map((object) => {
+        const check = this.#known.get(object.key)?.check ?? 0;
+        return { object, isNew: check === 0, rank: check + this.#random.float() };
+      })
+      .toSorted((left, right) => left.rank - right.rank);
+    const chosen: T[] = [];
+    let bytes = 0;
+    for (const { object, isNew } of order) {
+      if (bytes >= budget) break;
+      chosen.push(object);
+      bytes += Math.max(object.size, isNew ? FIRST_READ_BYTES : NEXT_READ_BYTES);
     }
+    return { objects: chosen, bytes };
   }
 
-  /** The first pass comes one interval after the member's first term. */
-  async #lastPass(): Promise<number> {
-    const { fs, folders } = this.#replica;
-    const path = folders.bucketVerified;
-    const found = await fs.stat(path);
-    if (found === undefined) await fs.writeFileAtomic(path, Buffer.from("\n"));
-    const written = found ?? (await fs.stat(path));
-    return Number((written?.modifiedNs ?? 0n) / 1_000_000n);
-  }
-
-  async #save(): Promise<void> {
-    const { fs, folders, clock } = this.#replica;
-    await fs.writeFileAtomic(folders.bucketVerified, Buffer.from("\n"));
-    this.#completedWallMs = clock.wallMs();
-  }
-
-  async #verify(image: () => Pick<ImageState, "files">, signal: AbortSignal): Promise<void> {
-    const { logger } = this.#replica;
-    this.#damaged.clear();
-    let objects = 0;
-    for (const [path, table] of image().files) {
-      if (table.kind !== "table") continue;
-      objects++;
-      if (await this.#isObjectIntact(table, signal)) continue;
-      const now = image().files.get(path);
-      // Otherwise the object may be deleted by now.
-      if (now?.kind === "table" && now.key === table.key) await this.#replace(path, table, signal);
-    }
-    logger.info({ objects }, `Verified the ${objects} tables in the bucket`);
-  }
-
-  async #isObjectIntact({ key, size, sha256 }: TableFile, signal: AbortSignal): Promise<boolean> {
-    const { bucket, clock, fetch } = this.#replica;
-    const startMs = clock.monotonicMs();
-    const found = await digestOfObject(bucket, key, size, fetch.rangeBytes, signal, () => {});
-    const leftMs = (size * 1000) / this.#config.bytesPerSecond - (clock.monotonicMs() - startMs);
-    if (leftMs > 0) await clock.sleep(leftMs, signal);
-    return found === sha256;
-  }
-
-  async #replace(path: ImagePath, table: TableFile, signal: AbortSignal): Promise<void> {
-    const { fs, layout, logger } = this.#replica;
-    const { key, size } = table;
-    const local = layout.toLocal(path);
-    if (!(await isIntact(fs, local, table, signal))) {
-      this.#damaged.add(key);
-      logger.error(
-        { key, path },
-        `The object ${key} in the bucket is damaged, and so is the file on this disk. Restore it from the bucket's versions, or switch over to a standby, which has its own copy.`,
-      );
-      return;
-    }
+  /** An object that is gone is no problem here: the next listing shows whether it was needed. */
+  async #read(
+    { key, size, sha256 }: NeededObject & ListedObject,
+    signal: AbortSignal,
+  ): Promise<ObjectProblem | undefined> {
+    const { bucket, reader, fetch } = this.#replica;
     try {
-      await putFile(this.#replica, { key, path: local, size }, signal);
+      if (sha256 === undefined) {
+        const slot = Number.parseInt(key.slice(key.indexOf("/") + 1), 10);
+        await (key.startsWith(LOG_PREFIX) ? reader : this.#snapshots).read(slot, signal);
+        return undefined;
+      }
+      // A bit may also flip on its way here.
+      for (let attempt = 1; attempt <= 2; attempt++) {
+        const found = await digestOfObject(bucket, key, size, fetch.rangeBytes, signal, () => {});
+        if (found === undefined || found === sha256) return undefined;
+      }
+      return "Damaged";
     } catch (error) {
-      // The master has deleted it, so the log needs the object no longer.
-      if (hasCode(error, "FileNotFound")) return;
-      this.#damaged.add(key);
+      if (hasCode(error, "ObjectArchived")) return "Archived";
+      if (isKind(error, "corrupt")) return "Damaged";
       throw error;
     }
-    logger.error(
-      { key, path },
-      `The object ${key} in the bucket was damaged and is replaced by the file on this disk. Check the store.`,
-    );
   }
 }

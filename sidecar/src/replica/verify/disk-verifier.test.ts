@@ -1,4 +1,5 @@
-import { chmod, open, readFile, stat, utimes } from "node:fs/promises";
+import { primaryDisk } from "./primary-disk.ts";
+import { unlink, open, readFile, stat, utimes } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { TABLE_PREFIX, type ImagePath } from "../../formats/entry.ts";
@@ -7,7 +8,6 @@ import type { VerifiedDisk } from "../disk/verified-disk.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, World, type Member, eventually } from "../testing/replica-world.ts";
 import { DiskVerifier } from "./disk-verifier.ts";
-import { MasterTables } from "./master-tables.ts";
 
 let world: World;
 let primary: Member;
@@ -37,7 +37,10 @@ async function damage(path: string): Promise<void> {
 }
 
 function verify(member: Member, disk: VerifiedDisk, passMs = 20): DiskVerifier {
-  const verifier = new DiskVerifier({ passMs, bytesPerSecondMin: 1e9 }, member.replica);
+  const verifier = new DiskVerifier(
+    { passMsMin: passMs, passMsMax: passMs, bytesPerSecond: 1e9 },
+    member.replica,
+  );
   verifier.use(disk);
   running.push(verifier.run(stop.signal));
   return verifier;
@@ -57,26 +60,34 @@ describe("on a standby", () => {
       (each): each is [ImagePath, TableFile] => each[1].kind === "table",
     )!;
 
-  test("a damaged table is repaired from the bucket by the next poll", async () => {
-    const verifier = verify(standby, disk());
-    await eventually(() => verifier.status.completedWallMs !== undefined);
-    await damage(table);
-    expect(await world.differencesFromLog(standby)).toHaveLength(1);
-    await eventually(() => verifier.status.damaged.length > 0);
-    await standby.catchUp();
-    await eventually(() => verifier.status.damaged.length === 0);
-    expect(verifier.status.repaired).toBe(1);
+  async function repair(): Promise<void> {
+    await expect(standby.catchUp()).rejects.toMatchObject({ code: "LocalDamaged" });
+    expect(await standby.reconcile()).toMatchObject({ state: "Following", how: "Repaired" });
     expect(await world.differencesFromLog(standby)).toEqual([]);
-    await standby.restart();
-    expect(await standby.reconcile()).toMatchObject({ state: "Following", how: "Followed" });
-  });
+  }
 
-  test("a table that is known to be damaged is repaired before the master opens it", async () => {
+  test.each(["table", "WAL"])(
+    "a damaged %s ends the following until it is repaired",
+    async (kind) => {
+      const verifier = verify(standby, disk());
+      await eventually(() => verifier.status.completedWallMs !== undefined);
+      await damage(kind === "table" ? table : database.walFile.replace("/a/", "/b/"));
+      expect(await world.differencesFromLog(standby)).toHaveLength(1);
+      await eventually(() => verifier.status.damaged.length > 0);
+      await repair();
+      expect(verifier.status).toMatchObject({ damaged: [], repaired: 1 });
+      await standby.restart();
+      expect(await standby.reconcile()).toMatchObject({ state: "Following", how: "Followed" });
+    },
+  );
+
+  test("a damaged table is found before the master opens it", async () => {
     await damage(table);
-    void disk().repair(firstTable()[0]);
     const { position } = await standby.claim(standby.follower!.seen, 2);
-    await standby.follower!.prepareForOpen(position, 2);
-    expect(await world.differencesFromLog(standby)).toEqual([]);
+    await expect(standby.follower!.prepareForOpen(position, 2, deadline())).rejects.toMatchObject({
+      code: "LocalDamaged",
+      message: expect.stringContaining(firstTable()[0]),
+    });
   });
 
   test("hard links of a damaged table are repaired too", async () => {
@@ -91,43 +102,21 @@ describe("on a standby", () => {
     await standby.catchUp();
     expect((await stat(table)).nlink).toBe(2);
     await damage(table);
-    const repaired = disk().repair(path);
-    await standby.catchUp();
-    expect(await repaired).toBe(true);
-    expect(await world.differencesFromLog(standby)).toEqual([]);
+    await disk().confirm(path, deadline());
+    await repair();
   });
 
-  test("a table that is reported again during its repair is checked again", async () => {
-    await damage(table);
-    const [path] = firstTable();
-    const get = world.bucket.get.bind(world.bucket);
-    let again: Promise<boolean> | undefined;
-    world.bucket.get = (key, call) => {
-      if (key.startsWith(TABLE_PREFIX)) again ??= disk().repair(path);
-      return get(key, call);
-    };
-    const repaired = disk().repair(path);
-    await standby.catchUp();
-    expect(await repaired).toBe(true);
-    await standby.catchUp();
-    expect(again).toBeDefined();
-    expect(await again).toBe(false);
-  });
-
-  test("no poll succeeds while a damaged table can't be repaired, and its bytes are kept", async () => {
+  test("the damaged bytes are kept while the bucket lacks the table", async () => {
     const [key, object] = world.bucket.entries().find(([each]) => each.startsWith(TABLE_PREFIX))!;
     await world.bucket.delete(key, {});
     await damage(table);
     const damaged = await readFile(table);
-    const [path, { sha256 }] = firstTable();
-    const repaired = disk().repair(path);
+    await disk().confirm(firstTable()[0], deadline());
     for (let attempt = 0; attempt < 2; attempt++)
-      await expect(standby.catchUp()).rejects.toMatchObject({ code: "TableMissing" });
-    const kept = `${standby.directory}/.metamaster/damaged/${sha256}`;
-    expect(await readFile(kept)).toEqual(damaged);
+      await expect(standby.reconcile()).rejects.toMatchObject({ code: "TableMissing" });
+    expect(await readFile(table)).toEqual(damaged);
     world.bucket.poke(key, object);
-    await standby.catchUp();
-    expect(await repaired).toBe(true);
+    await standby.reconcile();
     expect(await world.differencesFromLog(standby)).toEqual([]);
   });
 
@@ -145,43 +134,25 @@ describe("on a standby", () => {
   });
 });
 
+const ownDisk = (): VerifiedDisk => primaryDisk(primary.replica, primary.shipper!);
+
 describe("on a primary", () => {
-  test("a damaged table is replaced while the master runs, and the master must be replaced", async () => {
-    const repaired: ImagePath[] = [];
-    const tables = new MasterTables({
-      replica: primary.replica,
-      image: () => primary.shipper!.image,
-      onRepaired: (path) => void repaired.push(path),
-    });
-    running.push(tables.run(stop.signal));
+  test.each(["damaged", "removed"])("a live table that is %s is reported", async (how) => {
     const [table] = database.tableFiles;
-    await chmod(table!, 0o640);
-    await damage(table!);
-    const verifier = verify(primary, tables);
-    await eventually(() => verifier.status.repaired === 1);
-    expect(repaired).toEqual([`db/${table!.split("/").at(-1)!}`]);
-    expect(await world.differencesFromLog(primary)).toEqual([]);
-    expect((await stat(table!)).mode & 0o777).toBe(0o640);
-    await database.compact();
-    await primary.checkpoint();
-    expect(await world.differencesFromLog(primary)).toEqual([]);
+    await (how === "damaged" ? damage(table!) : unlink(table!));
+    const verifier = verify(primary, ownDisk());
+    await eventually(() => verifier.status.damaged.length > 0);
+    expect(verifier.status.damaged).toEqual([`db/${table!.split("/").at(-1)!}`]);
   });
 
-  test("a table that the master deleted is not brought back", async () => {
-    const image = primary.shipper!.image;
-    const tables = new MasterTables({
-      replica: primary.replica,
-      image: () => image,
-      onRepaired: () => undefined,
-    });
-    running.push(tables.run(stop.signal));
+  test("files that the master has deleted are no damage", async () => {
     const before = database.tableFiles;
     await database.put(5);
     await database.flush();
     await database.compact();
-    const gone = before.filter((path) => !database.tableFiles.includes(path));
-    expect(gone).not.toEqual([]);
-    for (const path of gone)
-      expect(await tables.repair(`db/${path.split("/").at(-1)!}`)).toBe(false);
+    expect(before.filter((path) => !database.tableFiles.includes(path))).not.toEqual([]);
+    const verifier = verify(primary, ownDisk());
+    await eventually(() => verifier.status.completedWallMs !== undefined);
+    expect(verifier.status.damaged).toEqual([]);
   });
 });

@@ -1,40 +1,29 @@
-import type { Clock } from "../../base/clock.ts";
+import { faultOf } from "../disk/file-fault.ts";
+import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
-import { pause } from "../../base/concurrency/scope.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
-import type { FileSystem } from "../../base/file-system.ts";
-import type { Logger } from "../../base/logger.ts";
 import { MIB, type ImagePath } from "../../formats/entry.ts";
-import type { TableFile } from "../../formats/image-state.ts";
-import { isIntact } from "../disk/file-digests.ts";
-import type { ImageLayout } from "../disk/image-layout.ts";
-import type { LocalFolders } from "../disk/local-folders.ts";
 import type { VerifiedDisk } from "../disk/verified-disk.ts";
 
 export interface DiskVerifierConfig {
-  /** From the start of one pass to the start of the next. */
-  readonly passMs: number;
-  /** A pass is spread over `passMs`, but reads at least this much. */
-  readonly bytesPerSecondMin: number;
+  readonly bytesPerSecond: number;
+  /** From the start of one pass to the start of the next. A large disk is read faster to keep it. */
+  readonly passMsMax: number;
+  /** The same, for a small disk. */
+  readonly passMsMin: number;
 }
 
+/** 1 GiB takes a little more than two minutes. */
 export const diskVerifierDefaults: DiskVerifierConfig = {
-  passMs: 24 * 3_600_000,
-  bytesPerSecondMin: 4 * MIB,
+  bytesPerSecond: 8 * MIB,
+  passMsMax: 24 * 3_600_000,
+  passMsMin: 60_000,
 };
 
-export interface DiskVerifierDeps {
-  readonly fs: FileSystem;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly layout: ImageLayout;
-  readonly folders: LocalFolders;
-}
-
 export interface DiskVerification {
-  /** When the last complete pass over all tables ended, in milliseconds since 1970. */
+  /** When the last complete pass over all files ended, in milliseconds since 1970. */
   readonly completedWallMs: number | undefined;
-  /** Tables that are damaged and could not be repaired yet. */
+  /** Files that are damaged and not repaired yet. */
   readonly damaged: readonly ImagePath[];
   /** Since the process started. */
   readonly repaired: number;
@@ -42,67 +31,67 @@ export interface DiskVerification {
 
 interface Pass {
   readonly startedWallMs: number;
-  /** The last table that was read, in the order of the paths. Undefined: the pass is complete. */
+  /** The last file that was read, in the order of the paths. Undefined: the pass is complete. */
   readonly through: ImagePath | undefined;
   readonly completedWallMs: number | undefined;
 }
 
 /** How often a pass is saved, so that a restart continues it. */
 const SAVE_MS = 300_000;
-const RETRY_MS = 60_000;
 
 /**
- * Reads all tables on the disk again and again and compares them with the log, to find damage
- * before the table is needed. A role change or a restart doesn't interrupt a pass.
+ * Reads all files on the disk again and again and compares them with the log, to find damage before
+ * the file is needed. A role change or a restart doesn't interrupt a pass.
  */
 export class DiskVerifier {
   readonly #config: DiskVerifierConfig;
-  readonly #deps: DiskVerifierDeps;
+  readonly #deps: ReplicaDeps;
   readonly #changed = new Notify();
-  readonly #damaged = new Set<ImagePath>();
+  readonly #suspects = new Set<ImagePath>();
   #disk: VerifiedDisk | undefined;
   #pass: Pass = { startedWallMs: 0, through: undefined, completedWallMs: undefined };
   #savedMs = -Infinity;
-  #repaired = 0;
 
-  constructor(config: DiskVerifierConfig, deps: DiskVerifierDeps) {
+  constructor(config: DiskVerifierConfig, deps: ReplicaDeps) {
     this.#config = config;
     this.#deps = deps;
   }
 
   get status(): DiskVerification {
-    const { completedWallMs } = this.#pass;
-    return { completedWallMs, damaged: [...this.#damaged], repaired: this.#repaired };
+    const { paths, repaired } = this.#deps.damage;
+    return { completedWallMs: this.#pass.completedWallMs, damaged: paths, repaired };
   }
 
-  /** Call it whenever the role changes. Undefined: the tables can't be compared at the moment. */
+  /** Call it whenever the role changes. Undefined: the files can't be compared at the moment. */
   use(disk: VerifiedDisk | undefined): void {
     this.#disk = disk;
     this.#changed.notify();
-    if (disk !== undefined) for (const path of this.#damaged) void this.#repair(disk, path);
+  }
+
+  /** Checks this file before all others. */
+  suspect(path: ImagePath): void {
+    if (this.#suspects.has(path)) return;
+    this.#suspects.add(path);
+    this.#changed.notify();
   }
 
   /** Verifies until `signal` aborts. */
   async run(signal: AbortSignal): Promise<void> {
-    const { clock, logger } = this.#deps;
+    const { clock, logger, damage } = this.#deps;
+    const { passMsMin } = this.#config;
     await this.#read();
     while (!signal.aborted) {
-      const since = this.#changed.count;
+      const changed = { notify: this.#changed, since: this.#changed.count };
+      const disk = damage.error === undefined ? this.#disk : undefined;
       try {
-        const disk = this.#disk;
-        const waitMs = this.#nextPassInMs();
+        if (disk !== undefined) await this.#confirmSuspects(disk, signal);
+        const waitMs = disk === undefined ? passMsMin : this.#nextPassInMs();
         if (disk !== undefined && waitMs <= 0) await this.#verify(disk, signal);
-        else
-          await sleepOrNotified(
-            clock,
-            disk === undefined ? this.#config.passMs : waitMs,
-            { notify: this.#changed, since },
-            signal,
-          );
+        else await sleepOrNotified(clock, waitMs, changed, signal);
       } catch (error) {
-        if (signal.aborted) return;
-        logger.warn({ err: error }, `Can't verify the tables, retrying: ${messageOf(error)}`);
-        await pause(clock, RETRY_MS, signal);
+        if (signal.aborted || this.#disk !== disk) continue;
+        logger.warn({ err: error }, `Can't verify the files, retrying: ${messageOf(error)}`);
+        await sleepOrNotified(clock, passMsMin, changed, signal);
       }
     }
   }
@@ -111,56 +100,40 @@ export class DiskVerifier {
   #nextPassInMs(): number {
     const { startedWallMs, through } = this.#pass;
     const sinceMs = this.#deps.clock.wallMs() - startedWallMs;
-    return through !== undefined || sinceMs < 0 ? 0 : this.#config.passMs - sinceMs;
+    return through !== undefined || sinceMs < 0 ? 0 : this.#config.passMsMin - sinceMs;
   }
 
-  /** Continues or starts a pass. Returns early if the member changes its role. */
+  /** Continues or starts a pass. Returns early if the member changes its role, or has to. */
   async #verify(disk: VerifiedDisk, signal: AbortSignal): Promise<void> {
-    const { clock, fs, folders, logger } = this.#deps;
+    const { clock, logger, damage } = this.#deps;
+    const { bytesPerSecond, passMsMax } = this.#config;
     const { completedWallMs } = this.#pass;
     if (this.#pass.through === undefined)
       this.#pass = { startedWallMs: clock.wallMs(), through: "", completedWallMs };
-    const tables = [...disk.image.files]
-      .filter((each): each is [ImagePath, TableFile] => each[1].kind === "table")
-      .toSorted(([left], [right]) => (left < right ? -1 : 1));
-    const bytes = tables.reduce((sum, [, { size }]) => sum + size, 0);
-    const bytesPerMs =
-      Math.max(this.#config.bytesPerSecondMin, (bytes * 1000) / this.#config.passMs) / 1000;
-    for (const [path, table] of tables) {
+    const files = [...disk.image.files].toSorted(([left], [right]) => (left < right ? -1 : 1));
+    const bytes = files.reduce((sum, [, file]) => sum + ("size" in file ? file.size : 0), 0);
+    const bytesPerMs = Math.max(bytesPerSecond / 1000, bytes / passMsMax);
+    const pace = (read: number): Promise<void> => clock.sleep(read / bytesPerMs, signal);
+    for (const [path, file] of files) {
       if (path <= (this.#pass.through ?? "")) continue;
-      await this.#check(disk, path, table, { bytesPerMs, signal });
-      if (this.#disk !== disk) return;
+      const fault = await faultOf(this.#deps, [path, file], signal, pace);
+      if (fault !== undefined) this.#suspects.add(path);
+      await this.#confirmSuspects(disk, signal);
+      if (this.#disk !== disk || damage.error !== undefined) return;
       this.#pass = { ...this.#pass, through: path };
       if (clock.monotonicMs() - this.#savedMs >= SAVE_MS) await this.#save();
     }
-    const { startedWallMs } = this.#pass;
-    this.#pass = { startedWallMs, through: undefined, completedWallMs: clock.wallMs() };
+    this.#pass = { ...this.#pass, through: undefined, completedWallMs: clock.wallMs() };
     await this.#save();
-    if (this.#damaged.size === 0) await fs.removeTree(folders.damaged);
-    logger.info({ tables: tables.length, bytes }, `Verified all ${tables.length} tables`);
+    logger.debug({ files: files.length, bytes }, `Verified all ${files.length} files`);
   }
 
-  async #check(
-    disk: VerifiedDisk,
-    path: ImagePath,
-    table: TableFile,
-    { bytesPerMs, signal }: { readonly bytesPerMs: number; readonly signal: AbortSignal },
-  ): Promise<void> {
-    const { fs, clock, layout } = this.#deps;
-    const slowDown = (bytes: number): Promise<void> => clock.sleep(bytes / bytesPerMs, signal);
-    if (await isIntact(fs, layout.toLocal(path), table, signal, slowDown)) return;
-    if (this.#disk !== disk) return;
-    const now = disk.image.files.get(path);
-    // Otherwise it was removed or replaced in the meantime.
-    if (now?.kind === "table" && now.sha256 === table.sha256) void this.#repair(disk, path);
-  }
-
-  /** Lasts until the table is intact, or forever if the role changes first. */
-  async #repair(disk: VerifiedDisk, path: ImagePath): Promise<void> {
-    this.#damaged.add(path);
-    const wasDamaged = await disk.repair(path);
-    this.#damaged.delete(path);
-    if (wasDamaged) this.#repaired += 1;
+  async #confirmSuspects(disk: VerifiedDisk, signal: AbortSignal): Promise<void> {
+    for (const path of this.#suspects) {
+      if (this.#disk !== disk) return;
+      await disk.confirm(path, signal);
+      this.#suspects.delete(path);
+    }
   }
 
   async #read(): Promise<void> {
@@ -180,7 +153,7 @@ export class DiskVerifier {
       if (hasCode(error, "FileNotFound")) return;
       logger.warn(
         { err: error },
-        `Can't read when the tables were verified, starting again: ${messageOf(error)}`,
+        `Can't read when the files were verified, starting again: ${messageOf(error)}`,
       );
     }
   }

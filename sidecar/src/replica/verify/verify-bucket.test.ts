@@ -1,3 +1,5 @@
+import { SystemClock } from "../../base/system-clock.ts";
+import { decodeState } from "../disk/local-state.ts";
 import { appendFile, readFile, unlink, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { logKey, SNAPSHOT_PREFIX, TABLE_PREFIX } from "../../formats/entry.ts";
@@ -6,7 +8,7 @@ import { encodeSnapshot } from "../../formats/snapshot.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, World, type Member } from "../testing/replica-world.ts";
 import { verifyBucket, type VerifyReport } from "./verify-bucket.ts";
-import { verifyDirectory, verifyTables } from "./verify-directory.ts";
+import { verifyDirectory } from "./verify-directory.ts";
 
 let world: World;
 let primary: Member;
@@ -162,9 +164,14 @@ describe("verifyBucket", () => {
   });
 });
 
-const check = async (member: Member): Promise<string[]> => {
+const check = async (member: Member, isRunning = false): Promise<string[]> => {
   const { replica, deps } = member;
-  return found(await verifyDirectory(replica, world.snapshots, deps.store, deadline()));
+  // A running member gets no time to catch up.
+  const hurried = {
+    ...replica,
+    clock: Object.assign(new SystemClock(), { sleep: async () => undefined }),
+  };
+  return found(await verifyDirectory({ ...deps, replica: hurried, isRunning }, deadline()));
 };
 const local = (path: string): string => path.replace("/a/", "/b/");
 
@@ -200,17 +207,21 @@ describe("verifyDirectory", () => {
     expect(await standby.disk()).toEqual(before);
   });
 
-  test("compares the tables beside a running member", async () => {
-    const beside = async (): Promise<string[]> =>
-      found(await verifyTables(primary.replica, world.snapshots, deadline()));
-    const note = `MemberRunning ${primary.directory}/.metamaster`;
+  test.each(["primary", "standby"])("compares all files beside a running %s", async (role) => {
     await database.put(3);
-    expect(await beside()).toEqual([note]);
-    const [table] = database.tableFiles;
-    const bytes = await readFile(table!);
-    bytes[3]! ^= 1;
-    await writeFile(table!, bytes);
-    expect(await beside()).toEqual([note, `FileDiffers ${table!}`]);
+    await primary.checkpoint();
+    await standby.catchUp();
+    const member = role === "primary" ? primary : standby;
+    expect(await check(member, true)).toEqual([]);
+    const files = [database.walFile, database.tableFiles[0]!].map((path) =>
+      role === "primary" ? path : local(path),
+    );
+    for (const file of files) {
+      const bytes = await readFile(file);
+      bytes[20]! ^= 1;
+      await writeFile(file, bytes);
+    }
+    expect(await check(member, true)).toEqual(files.map((file) => `FileDiffers ${file}`));
   });
 
   test("accepts a primary that is ahead of the log", async () => {
@@ -226,8 +237,8 @@ describe("verifyDirectory", () => {
 
   test("reports a directory without a state or with an interrupted restore", async () => {
     const state = `${standby.directory}/.metamaster/state.json`;
-    const text = await readFile(state, "utf8");
-    await writeFile(state, text.replace('"role":"follower"', '"role":"restoring"'));
+    const saved = decodeState(await readFile(state), state);
+    await standby.deps.store.write({ ...saved, role: "restoring" });
     expect(await check(standby)).toEqual([`RestoreUnfinished ${standby.directory}/.metamaster`]);
     await appendFile(state, "x");
     expect(await check(standby)).toEqual([`StateUnreadable ${state}`]);

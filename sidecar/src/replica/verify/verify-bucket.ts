@@ -1,7 +1,15 @@
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import { pagesOf } from "../../bucket/list-pages.ts";
-import { TABLE_PREFIX, type Digest, type Position, type ReadEntry } from "../../formats/entry.ts";
+import {
+  LOG_PREFIX,
+  TABLE_PREFIX,
+  logKey,
+  snapshotKey,
+  type Digest,
+  type Position,
+  type ReadEntry,
+} from "../../formats/entry.ts";
 import { Image, oldestSlotNeeded, partsOf } from "../../formats/image.ts";
 import { EMPTY_IMAGE, type ImageFile, type ImageState } from "../../formats/image-state.ts";
 import type { Snapshot } from "../../formats/snapshot.ts";
@@ -9,6 +17,8 @@ import { digestOfObject } from "./object-digest.ts";
 import { replayFrom } from "../restore/restore.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
+import { slotIn } from "../../log/own-objects.ts";
+import { isMisplaced, isUnusableObject } from "../../log/strays.ts";
 
 /** `error`: something can't be restored. `warning`: unusual, but harmless. `code` is stable. */
 export interface Finding {
@@ -42,6 +52,10 @@ interface Needed {
   readonly sha256: Digest;
   /** What refers to the object. Shown in messages. */
   readonly by: string;
+}
+
+export function strayFinding(key: string, why: string): Finding {
+  return { severity: "warning", code: "StrayObject", subject: key, message: why };
 }
 
 /** Continues after errors, so that one report lists all of them. */
@@ -93,11 +107,15 @@ class BucketCheck {
   async snapshots(signal: AbortSignal): Promise<void> {
     const slots = await this.#snapshotReader.list(signal);
     for (const slot of slots) {
-      const snapshot = await this.#try(`snapshots/${slot}`, () =>
-        this.#snapshotReader.read(slot, signal),
-      );
-      if (snapshot === undefined) continue;
-      this.#snapshots.set(slot, snapshot);
+      try {
+        const snapshot = await this.#snapshotReader.read(slot, signal);
+        if (snapshot !== undefined) this.#snapshots.set(slot, snapshot);
+      } catch (error) {
+        if (!isUnusableObject(error)) throw error;
+        // If it has replaced a snapshot that a restore needs, the log has a gap.
+        if (isMisplaced(error)) this.#findings.push(strayFinding(snapshotKey(slot), error.message));
+        else this.#error(error.code, `snapshots/${slot}`, error.message);
+      }
     }
     await this.#dropTrimmed(signal);
     for (const [slot, snapshot] of this.#snapshots)
@@ -136,14 +154,9 @@ class BucketCheck {
       const before = this.#findings.length;
       const entry = await this.#try(`log/${slot}`, () => this.#replica.reader.read(slot, signal));
       if (entry === undefined) {
-        const damaged = this.#findings.length > before;
-        if (!damaged && !(await this.#hasLaterEntries(slot, signal))) break;
-        if (!damaged)
-          this.#error(
-            "LogGap",
-            `log/${slot}`,
-            `the entry in slot ${slot} is missing, but the log continues after it`,
-          );
+        const last = this.#findings.length > before ? slot : await this.#skipGap(slot, signal);
+        if (last === undefined) break;
+        slot = last;
         [image, previous] = [undefined, undefined];
         continue;
       }
@@ -168,8 +181,12 @@ class BucketCheck {
   async objects({ digests }: VerifyConfig, signal: AbortSignal): Promise<void> {
     const { bucket, fetch, progress } = this.#replica;
     const sizes = new Map<string, number>();
+    const archived = new Set<string>();
     for await (const page of pagesOf(bucket, TABLE_PREFIX, signal)) {
-      for (const { key, size } of page) sizes.set(key, size);
+      for (const { key, size, isArchived } of page) {
+        sizes.set(key, size);
+        if (isArchived === true) archived.add(key);
+      }
     }
     const whole: (readonly [string, Needed])[] = [];
     for (const [key, needed] of this.#needed) {
@@ -184,6 +201,12 @@ class BucketCheck {
           "ObjectSize",
           key,
           `it has ${size} bytes, but ${needed.by} needs ${needed.size}`,
+        );
+      else if (archived.has(key))
+        this.#error(
+          "ObjectArchived",
+          key,
+          `a lifecycle rule has archived it, but ${needed.by} needs it`,
         );
       else whole.push([key, needed]);
     }
@@ -201,20 +224,20 @@ class BucketCheck {
     if (!digests) return;
     const total = whole.reduce((sum, [, { size }]) => sum + size, 0);
     let done = 0;
+    const onBytes = (bytes: number): void => progress.report("objects", (done += bytes), total);
     await eachParallel(whole, fetch.parallelFiles, signal, async ([key, needed], inner) => {
-      const sha256 = await digestOfObject(
-        bucket,
-        key,
-        needed.size,
-        fetch.rangeBytes,
-        inner,
-        (bytes) => {
-          done += bytes;
-          progress.report("objects", done, total);
-        },
-      );
-      if (sha256 !== needed.sha256)
-        this.#error("ObjectCorrupt", key, `its sha256 differs from the one in ${needed.by}`);
+      await this.#try(key, async () => {
+        const found = await digestOfObject(
+          bucket,
+          key,
+          needed.size,
+          fetch.rangeBytes,
+          inner,
+          onBytes,
+        );
+        if (found !== needed.sha256)
+          this.#error("ObjectCorrupt", key, `its sha256 differs from the one in ${needed.by}`);
+      });
     });
   }
 
@@ -266,6 +289,21 @@ class BucketCheck {
     }
   }
 
+  /** Reports the gap at an empty slot, and returns its last slot. Undefined at the end. */
+  async #skipGap(slot: number, signal: AbortSignal): Promise<number | undefined> {
+    if (!(await this.#hasLaterEntries(slot, signal))) return undefined;
+    const call = { startAfter: logKey(slot), limit: 1, signal };
+    const key = (await this.#replica.bucket.list(LOG_PREFIX, call)).objects[0]?.key ?? "";
+    const next = slotIn(key);
+    if (next === undefined) return undefined;
+    const missing =
+      next === slot + 1
+        ? `the entry in slot ${slot} is missing`
+        : `the entries in slots ${slot} to ${next - 1} are missing`;
+    this.#error("LogGap", `log/${slot}`, `${missing}, but ${key} follows`);
+    return next - 1;
+  }
+
   /** True if entries exist after this slot. */
   async #hasLaterEntries(slot: number, signal: AbortSignal): Promise<boolean> {
     try {
@@ -294,11 +332,7 @@ class BucketCheck {
 
   /** Wrong content is a finding. An error that prevents the check is thrown. */
   #report(subject: string, error: unknown): void {
-    if (
-      !(error instanceof MetaMasterError) ||
-      (error.kind !== "corrupt" && error.code !== "ForeignCluster")
-    )
-      throw error;
+    if (!(error instanceof MetaMasterError) || error.kind !== "corrupt") throw error;
     this.#error(error.code, subject, messageOf(error));
   }
 
@@ -309,7 +343,7 @@ class BucketCheck {
 
 /** Two files are equal if their descriptions are. */
 function describe(file: ImageFile): string {
-  if (file.kind === "append") return `append ${file.size}`;
+  if (file.kind === "append") return `append ${file.size} ${file.crc32c}`;
   if (file.kind === "table") return `table ${file.size} ${file.sha256} ${file.permissions}`;
   if (file.kind === "small")
     return `small ${file.permissions} ${Buffer.from(file.bytes).toString("base64")}`;

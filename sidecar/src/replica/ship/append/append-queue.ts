@@ -1,3 +1,4 @@
+import { withChecksum } from "../../../formats/image.ts";
 import type { Appended, Draft, LogWriter } from "../../../log/log-types.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
 
@@ -70,7 +71,7 @@ export class AppendQueue {
   async append(draft: Draft): Promise<void> {
     await this.ready();
     for (const operation of draft.operations) this.#shipped.apply(operation);
-    this.#inFlight.push(this.#send(draft));
+    this.#inFlight.push(this.#send({ ...draft, operations: draft.operations.map(withChecksum) }));
   }
 
   /**

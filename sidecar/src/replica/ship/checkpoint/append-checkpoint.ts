@@ -1,3 +1,4 @@
+import { SecondRead } from "../source/second-read.ts";
 import type { BufferPool } from "../../../base/buffer-pool.ts";
 import type { FileHandle, FileStat } from "../../../base/file-system.ts";
 import type { ImagePath, Operation, SequenceRange } from "../../../formats/entry.ts";
@@ -171,7 +172,10 @@ async function addManifest(
   // The numbers of the database that was here before say nothing about this one's WAL.
   const { name: database } = plan.database;
   const sequences = plan.replaced ? { database, first: "0", last: "0" } : undefined;
-  await addBytes({ file, handle, access, start, end, sequences }, batcher, deps);
+  const again = new SecondRead(file, { start, end });
+  await addBytes({ file, handle, access, start, end, sequences }, batcher, deps, (offset, bytes) =>
+    again.check(offset, bytes),
+  );
 }
 
 async function addGrowth(

@@ -1,3 +1,8 @@
+import { hasOnlyBlockBasedTables } from "../../disk/newest-options.ts";
+import { MISSING } from "../../disk/file-fault.ts";
+import { DamageFound } from "../source/damage-found.ts";
+import type { LiveFile } from "../source/manifest-tracker.ts";
+import { basename } from "node:path";
 import { sha256Hex } from "../../../base/sha256.ts";
 import { MetaMasterError, hasCode } from "../../../base/errors.ts";
 import type { FileHandle, FileStat, FileSystem } from "../../../base/file-system.ts";
@@ -40,6 +45,8 @@ export interface DatabasePlan {
   readonly tables: readonly PlannedTable[];
   /** Small files that are new or changed; CURRENT is the last. */
   readonly small: readonly Operation[];
+  /** Of the small files that were read, by name. */
+  readonly inodes: ReadonlyMap<string, bigint>;
 }
 
 export interface PlanDeps {
@@ -69,7 +76,8 @@ export async function planDatabase(
       throw new CutOutdated(`${path} is another file`);
     const live = new Set<ImagePath>([database.imagePath(manifest.name)]);
     const tables = await planTables(database, manifest, live, deps);
-    const small = await planSmall(database, live, tables, deps);
+    const inodes = new Map<string, bigint>();
+    const small = await planSmall(database, { live, tables, inodes }, deps);
     const now = await database.manifestStat();
     if (now?.name !== manifest.name) throw new CutOutdated(`${database.name} has a new MANIFEST`);
     return {
@@ -84,6 +92,7 @@ export async function planDatabase(
       live,
       tables,
       small,
+      inodes,
     };
   } catch (error) {
     await manifestHandle.close();
@@ -98,7 +107,9 @@ async function planTables(
   deps: PlanDeps,
 ): Promise<PlannedTable[]> {
   const tables: PlannedTable[] = [];
-  for (const { name, size } of database.manifest.liveFiles()) {
+  let isBlockBased: boolean | undefined;
+  for (const liveFile of database.manifest.liveFiles()) {
+    const { name, size } = liveFile;
     const file = database.imagePath(name);
     const known = deps.shipped.files.get(file);
     if (
@@ -111,15 +122,17 @@ async function planTables(
       live.add(file);
       continue;
     }
-    const { linked, stat } = await linkTable(database, name, manifest, deps);
+    const { linked, stat } = await linkTable(database, liveFile, manifest, deps);
     if (size !== undefined && size !== stat.size)
       throw wrongSize(database, linked, size, stat.size);
     const actual = database.imagePath(linked);
     live.add(actual);
     const local = deps.links.pathOf(database.name, linked);
+    isBlockBased ??= await hasOnlyBlockBasedTables(deps.fs, database.location.path);
+    const checked = { path: actual, isBlockBased };
     tables.push({
       file: actual,
-      upload: { folder: database.name, file: linked, local, stat },
+      upload: { folder: database.name, file: linked, local, stat, checked },
     });
   }
   return tables;
@@ -128,7 +141,7 @@ async function planTables(
 /** By its name, or by the one that LevelDB and RocksDB before 2.7 gave it. */
 async function linkTable(
   database: ShippedDatabase,
-  name: string,
+  { name, columnFamily }: LiveFile,
   manifest: ManifestStat,
   { fs, links }: PlanDeps,
 ): Promise<{ linked: string; stat: FileStat }> {
@@ -151,8 +164,11 @@ async function linkTable(
   // RocksDB deletes a table only after its MANIFEST says so.
   const now = await database.manifestStat();
   const unmoved = now?.inode === manifest.inode && now.size === manifest.size;
-  if (unmoved && database.manifest.wholeEnd === now.size) throw filesElsewhere(database, name);
-  throw new CutOutdated(`${database.name}/${name} is gone`);
+  if (!unmoved || database.manifest.wholeEnd !== now.size)
+    throw new CutOutdated(`${database.name}/${name} is gone`);
+  if (columnFamily !== undefined && !database.localFamilies.has(columnFamily))
+    throw filesElsewhere(database, name);
+  throw new DamageFound({ path: database.imagePath(name), fault: MISSING }, false);
 }
 
 /**
@@ -161,16 +177,21 @@ async function linkTable(
  */
 async function planSmall(
   database: ShippedDatabase,
-  live: Set<ImagePath>,
-  tables: PlannedTable[],
+  into: Omit<Parameters<typeof planOne>[2], "operations">,
   deps: PlanDeps,
 ): Promise<Operation[]> {
+  const { live } = into;
   const entries = await deps.listings.list(database.location.path);
   const identity = entries.some(({ name }) => name === "IDENTITY") ? "IDENTITY" : undefined;
-  const wanted = [newestOptions(entries), identity];
+  const [onDisk, inImage] = [entries, shippedEntries(database, deps)].map(newestOptions);
+  const isOlder =
+    inImage !== undefined && newestOptions([...entries, { name: inImage }]) !== onDisk;
+  // RocksDB never removes its newest OPTIONS. The disk's verification reports them as missing.
+  if (isOlder) live.add(database.imagePath(inImage));
+  const wanted = [isOlder ? undefined : onDisk, identity];
   const operations = await planDirectories(database, live, deps);
   for (const name of wanted) {
-    if (name !== undefined) await planOne(database, name, { live, tables, operations }, deps);
+    if (name !== undefined) await planOne(database, name, { ...into, operations }, deps);
   }
   const stat = await deps.fs.stat(`${database.location.path}/CURRENT`);
   const bytes = Buffer.from(`${database.manifest.name}\n`, "latin1");
@@ -181,6 +202,11 @@ async function planSmall(
   if (database.replaced || !sameSmall(deps.shipped, file, bytes, stat))
     operations.push({ type: "write", file, permissions, owner, bytes });
   return operations;
+}
+
+function shippedEntries(database: ShippedDatabase, { shipped }: PlanDeps): { name: string }[] {
+  const files = database.replaced ? [] : [...shipped.files.keys()];
+  return files.filter((file) => database.owns(file)).map((file) => ({ name: basename(file) }));
 }
 
 /** Who may use the database's directories. */
@@ -213,6 +239,7 @@ async function planOne(
     readonly live: Set<ImagePath>;
     readonly tables: PlannedTable[];
     readonly operations: Operation[];
+    readonly inodes: Map<string, bigint>;
   },
   deps: PlanDeps,
 ): Promise<void> {
@@ -221,6 +248,7 @@ async function planOne(
   const stat = await deps.fs.stat(path);
   if (stat === undefined) throw new CutOutdated(`${path} is gone`);
   into.live.add(file);
+  into.inodes.set(name, stat.inode);
   // RocksDB writes new OPTIONS for each new column family. They are repetitive, so in an entry,
   // which is compressed, they take a fiftieth.
   if (stat.size > WRITE_BYTES_MAX) {
@@ -237,6 +265,9 @@ async function planOne(
   const bytes = await readWhole(deps.fs, path, stat.size);
   if (name.startsWith("OPTIONS-")) checkOptions(bytes, path);
   if (!database.replaced && sameSmall(deps.shipped, file, bytes, stat)) return;
+  const known = database.smallInodes.get(name) === stat.inode && deps.shipped.files.get(file);
+  // Other bytes in the same file are damage, which the disk's verification reports.
+  if (known && known.kind === "small" && known.sha256 !== sha256Hex(bytes)) return;
   const { permissions, owner } = stat;
   into.operations.push({ type: "write", file, permissions, owner, bytes });
 }
@@ -281,13 +312,6 @@ function wrongSize(
   expected: number,
   actual: number,
 ): MetaMasterError {
-  return new MetaMasterError(
-    "TableSizeMismatch",
-    "corrupt",
-    `${database.location.path}/${name} has ${actual} bytes, its MANIFEST says ${expected}.`,
-    {
-      hint: "The table is damaged, and RocksDB can't open it either. Switch over to a standby, which has an intact copy.",
-      details: { database: database.name, file: name, expected, actual },
-    },
-  );
+  const fault = `has ${actual} bytes, but ${expected} in the MANIFEST`;
+  return new DamageFound({ path: database.imagePath(name), fault }, false);
 }

@@ -1,20 +1,20 @@
+import { hasChecksum } from "../../disk/file-fault.ts";
+import { Notify } from "../../../base/concurrency/notify.ts";
 import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { retry } from "../../../base/concurrency/retry.ts";
 import { hasCode, isKind, messageOf, MetaMasterError } from "../../../base/errors.ts";
 import type { ByteSource } from "../../../bucket/bucket.ts";
-import { TABLE_PREFIX, type ImagePath } from "../../../formats/entry.ts";
+import type { ImagePath } from "../../../formats/entry.ts";
 import { oldestSlotNeeded, partsOf } from "../../../formats/image.ts";
-import type { Base, ImageFile, ImageState, StoredPart } from "../../../formats/image-state.ts";
+import type { Base, ImageState, StoredPart, AppendFile } from "../../../formats/image-state.ts";
 import { hashOf } from "../../disk/file-digests.ts";
-import type { Appended } from "../../../log/log-types.ts";
-import type { StoredSnapshot } from "../../../log/trim.ts";
+import type { Appended, NewestSnapshot } from "../../../log/log-types.ts";
 import { LogBytes } from "./log-bytes.ts";
+import { TableKeys } from "./table-keys.ts";
 import type { SnapshotStore, TransferDeps } from "./checkpoint-types.ts";
 
 const TRIES_MAX = 5;
 const BACKOFF = { minMs: 1_000, maxMs: 8_000 };
-
-type AppendFile = Extract<ImageFile, { readonly kind: "append" }>;
 
 export interface SnapshotterConfig {
   readonly baseAfterSlots: number;
@@ -28,6 +28,8 @@ export interface SnapshotterDeps extends TransferDeps {
   /** Where a file of the image is on this disk; undefined if it is not configured. */
   readonly toLocal: (file: ImagePath) => string | undefined;
   readonly extraFiles: GrowingFileChecks;
+  /** A WAL or MANIFEST on the disk differs from the image. */
+  readonly onDiffers: (file: ImagePath) => void;
 }
 
 /** Extra files that grow. Unlike WALs, the master may change bytes that are in the image. */
@@ -52,6 +54,8 @@ const WORTH_TIMES = 4;
  * the new bytes.
  */
 export class Snapshotter {
+  /** Notified when `newest` has changed. */
+  readonly stored = new Notify();
   readonly #config: SnapshotterConfig;
   readonly #deps: SnapshotterDeps;
   readonly #bases = new Map<
@@ -61,14 +65,16 @@ export class Snapshotter {
 
   readonly #putting = new Set<string>();
   readonly #logBytes: LogBytes;
+  readonly #keys: TableKeys;
   /** The bucket has lost slots up to this one; -1: none. */
   #lostThrough = -1;
-  #newest: StoredSnapshot | undefined;
+  #newest: NewestSnapshot | undefined;
 
   constructor(config: SnapshotterConfig, deps: SnapshotterDeps) {
     this.#config = config;
     this.#deps = deps;
     this.#logBytes = new LogBytes(config.baseAfterSlots + 2);
+    this.#keys = new TableKeys(deps.writer.epoch, deps.random);
   }
 
   /** An entry of this epoch became durable. */
@@ -92,7 +98,7 @@ export class Snapshotter {
   }
 
   /** The newest snapshot of this epoch. */
-  get newest(): StoredSnapshot | undefined {
+  get newest(): NewestSnapshot | undefined {
     return this.#newest;
   }
 
@@ -131,8 +137,8 @@ export class Snapshotter {
     await this.#retry(signal, () => this.#deps.snapshots.put({ ...state, files }, signal));
     // An existing snapshot of the same slot is kept.
     if (this.#newest?.slot === slot) return;
-    const bases = [...files.values()].flatMap(partsOf).map(({ key }) => key);
-    this.#newest = { slot, oldestSlotNeeded: oldest, bases };
+    this.#newest = { slot, oldestSlotNeeded: oldest, parts: [...files.values()].flatMap(partsOf) };
+    this.stored.notify();
   }
 
   async #withBase(
@@ -157,6 +163,11 @@ export class Snapshotter {
       const offset = sizeOf(kept);
       const range = { offset, size: file.size - offset };
       const part = await this.#retry(signal, () => this.#upload(path, local, range, signal));
+      // After the upload, so that it also finds damage that came in the meantime.
+      if (!(await hasChecksum(this.#deps.fs, local, file, signal))) {
+        this.#deps.onDiffers(path);
+        return based;
+      }
       const base = { size: file.size, parts: [...kept, part] };
       this.#bases.set(path, { base, firstSlot: nextSlot, begunAt: file.firstSlot });
       this.#putting.delete(part.key);
@@ -190,7 +201,7 @@ export class Snapshotter {
     { offset: start, size }: { readonly offset: number; readonly size: number },
     signal: AbortSignal,
   ): Promise<StoredPart> {
-    const { fs, bucket, writer } = this.#deps;
+    const { fs, bucket } = this.#deps;
     const file = await fs.open(local, "read");
     try {
       // RocksDB renames a WAL before it recycles it, so bytes read under the old name are the
@@ -210,7 +221,7 @@ export class Snapshotter {
       };
       const sha256 = (await hashOf(source, { offset: 0, size }, signal)).digest("hex");
       const folder = path.slice(0, path.indexOf("/")).replace("@", "_");
-      const key = `${TABLE_PREFIX}${writer.epoch}/${folder}/${path.slice(path.lastIndexOf("/") + 1)}-${sha256}`;
+      const key = this.#keys.of({ folder, file: path.slice(path.lastIndexOf("/") + 1), sha256 });
       this.#putting.add(key);
       await bucket.put(key, { size, read }, { signal });
       return { key, size, sha256 };

@@ -1,16 +1,17 @@
+import { DamageFound } from "../source/damage-found.ts";
+import { findTableDamage } from "../../disk/table-damage.ts";
 import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { retry, type FailedAttempt } from "../../../base/concurrency/retry.ts";
 import { MetaMasterError, hasCode, isKind, messageWithHint } from "../../../base/errors.ts";
 import type { FileStat } from "../../../base/file-system.ts";
 import { putFile } from "../../../bucket/put-file.ts";
-import { TABLE_PREFIX, type Digest } from "../../../formats/entry.ts";
+import type { Digest, ImagePath } from "../../../formats/entry.ts";
 import { identityOf, readDigest, type FileDigests } from "../../disk/file-digests.ts";
 import type { TransferDeps } from "./checkpoint-types.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
+import { TableKeys } from "./table-keys.ts";
 
 const BACKOFF = { minMs: 200, maxMs: 15_000 };
-/** Characters of the file's name in its key. */
-const NAME_MAX = 80;
 
 /**
  * A file to upload. `local` is a link, so it stays until it is uploaded.
@@ -26,6 +27,8 @@ export interface Upload {
    * `stat` shows in the modification time, except that of a very slow write.
    */
   readonly mutable?: { readonly isSettled: boolean };
+  /** Set for a table or blob file, which must pass RocksDB's own checksums. */
+  readonly checked?: { readonly path: ImagePath; readonly isBlockBased: boolean };
 }
 
 export interface Uploaded {
@@ -37,13 +40,14 @@ export interface Uploaded {
 /**
  * Uploads immutable files, some in parallel, each content at most once: neither what the image
  * refers to nor what this epoch uploaded for an abandoned checkpoint is uploaded again. The key
- * contains the digest, so each file is read twice, the second time from the page cache.
+ * depends on the digest, so each file is read twice, the second time from the page cache.
  */
 export class Uploader {
   readonly #deps: TransferDeps;
   readonly #digests: FileDigests;
   readonly #shipped: ShippedImage;
   readonly #parallel: number;
+  readonly #keys: TableKeys;
   /** Uploaded by this epoch, and no entry refers to it yet. */
   readonly #fresh = new Map<Digest, string>();
   /**
@@ -55,12 +59,14 @@ export class Uploader {
   readonly #underWay = new Map<Digest, Promise<void>>();
   lastError: string | undefined;
   uploads = 0;
+  #hasWarned = false;
 
   constructor(deps: TransferDeps, digests: FileDigests, shipped: ShippedImage, parallel: number) {
     this.#deps = deps;
     this.#digests = digests;
     this.#shipped = shipped;
     this.#parallel = parallel;
+    this.#keys = new TableKeys(deps.writer.epoch, deps.random);
   }
 
   /** Objects that an entry will refer to soon: the garbage collection must not delete them. */
@@ -132,7 +138,9 @@ export class Uploader {
     }
     const key = this.#keyFor(upload, sha256);
     this.#putting.add(key);
-    const put = this.#putUntilThere({ key, sha256 }, upload, signal);
+    const put = this.#putUntilThere({ key, sha256 }, upload, signal).then(() =>
+      this.#check(upload, signal),
+    );
     this.#underWay.set(
       sha256,
       put.catch(() => undefined),
@@ -149,6 +157,21 @@ export class Uploader {
     return { sha256, size, key };
   }
 
+  /** After the upload, so that it also finds damage that came in the meantime. */
+  async #check({ file: name, local, checked }: Upload, signal: AbortSignal): Promise<void> {
+    if (checked === undefined) return;
+    const { fs, logger } = this.#deps;
+    const { path, isBlockBased } = checked;
+    const { damage, unchecked } = await findTableDamage(fs, local, { name, isBlockBased }, signal);
+    if (damage !== undefined) throw new DamageFound({ path, fault: `is damaged: ${damage}` }, true);
+    if (unchecked === undefined || this.#hasWarned) return;
+    this.#hasWarned = true;
+    logger.warn(
+      { path },
+      `Can't verify ${path} before it goes into the log: ${unchecked}. Damage of such a file before its upload stays unnoticed.`,
+    );
+  }
+
   /** A file that isn't settled is always read, because its cached digest could be outdated. */
   async #digestOf({ local, stat, mutable }: Upload, signal: AbortSignal): Promise<Digest> {
     if (mutable?.isSettled === false) return await readDigest(this.#deps.fs, local, stat, signal);
@@ -156,10 +179,8 @@ export class Uploader {
   }
 
   #keyFor({ folder, file }: Upload, sha256: Digest): string {
-    const name = file.replace(/[^A-Za-z0-9_.=-]/g, "_").slice(-NAME_MAX);
-    const stem = `${TABLE_PREFIX}${this.#deps.writer.epoch}/${folder}/${/^[A-Za-z0-9_]/.test(name) ? name : `_${name}`}`;
-    for (let again = 0; ; again++) {
-      const key = again === 0 ? `${stem}-${sha256}` : `${stem}-${again}-${sha256}`;
+    for (let copy = 0; ; copy++) {
+      const key = this.#keys.of({ folder, file, sha256 }, copy);
       if (!this.#used.has(key)) return key;
     }
   }
@@ -181,7 +202,7 @@ export class Uploader {
     await retry({ clock, signal, pauseMs, onError }, () =>
       putFile(this.#deps, { key, path: upload.local, size: upload.stat.size }, signal),
     );
-    // An extra file may be written in place. Then the object may differ from the digest in its key.
+    // An extra file may be written in place. Then the object may differ from the digest.
     const after = await fs.stat(upload.local);
     if (after === undefined || identityOf(after) !== identityOf(upload.stat))
       throw fileChanged(upload.local, undefined);

@@ -21,6 +21,8 @@ interface Shipped {
   tail: Uint8Array;
   /** Of all bytes. Undefined if another epoch shipped them and the file hasn't grown since. */
   hash: Hash | undefined;
+  /** It has grown, and only its edges were compared. */
+  isMiddleUnchecked?: boolean;
   /** The digests of the sizes that entries in flight make durable, oldest first. */
   readonly inFlight: { readonly size: number; readonly hash: Hash }[];
   /** The last digest that all bytes on the disk were compared with, when the file was settled. */
@@ -91,7 +93,10 @@ export class GrowingFiles {
     if (isSame && known.hash === undefined) return true;
     // If the file has another time and didn't grow, the change may be anywhere.
     const isAppended = hasGrown || isSame;
-    if (isAppended && known.size > COMPARED_BYTES_MAX && known.hash !== undefined) return true;
+    if (isAppended && known.size > COMPARED_BYTES_MAX && known.hash !== undefined) {
+      known.isMiddleUnchecked ||= hasGrown;
+      return true;
+    }
     const hash = await hashOf(handle, { offset: 0, size: known.size }, signal);
     if (known.hash === undefined) known.hash = hasGrown ? hash : undefined;
     else if (known.hash.copy().digest("hex") !== hash.digest("hex")) return false;
@@ -117,6 +122,13 @@ export class GrowingFiles {
     this.#attempts.set(file, { inode, size, head });
     if (head === undefined || before?.head === undefined) return false;
     return same(before.head, head.subarray(0, before.head.length));
+  }
+
+  /** The files whose middle the master may have changed while it appended to them. */
+  uncheckedMiddles(): ImagePath[] {
+    return [...this.#files].flatMap(([file, known]) =>
+      known.isMiddleUnchecked === true ? [file] : [],
+    );
   }
 
   /** All files of the last attempt are shipped. */

@@ -5,6 +5,9 @@ import { Mutex } from "../../../base/concurrency/mutex.ts";
 
 const LINKS_FOLDER = ".metamaster/links";
 
+/** The folder for `DatabaseInstance`. */
+export const INSTANCES = "@instances";
+
 export interface RetainedBytes {
   /** Links and copies of WALs that are not completely shipped. */
   readonly wals: number;
@@ -32,7 +35,7 @@ export class Links {
     this.#fs = fs;
     this.#layout = layout;
     this.#root = `${layout.dataDirectory}/${LINKS_FOLDER}`;
-    this.#folders = [...layout.databases.map(({ name }) => name), "@extra"];
+    this.#folders = [...layout.databases.map(({ name }) => name), "@extra", INSTANCES];
   }
 
   pathOf(folder: string, file: string): string {

@@ -1,3 +1,4 @@
+import { unreadableTail } from "../../../formats/rocksdb/record-reader.ts";
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
 import type { FileHandle, FileSystem } from "../../../base/file-system.ts";
 import { classify } from "../../../formats/rocksdb/classify-edit.ts";
@@ -12,6 +13,8 @@ const READ_BYTES = 1024 * 1024;
 export interface LiveFile {
   readonly name: string;
   readonly size: number | undefined;
+  /** Undefined for a blob file. */
+  readonly columnFamily?: number;
 }
 
 /** WAL up to the same cut as the MANIFEST. */
@@ -40,6 +43,13 @@ export class ManifestTracker {
   #comparedWith: ManifestState | undefined;
   #continuesFormer = false;
   #firstFreeNumber: number | undefined;
+  /** The first log number of each column family in this MANIFEST. */
+  readonly #firstLogNumbers = new Map<number, number>();
+  /** The state of the MANIFEST before this one. */
+  #former: ManifestState | undefined;
+  /** Its tables that this MANIFEST has not named. */
+  #droppedTables = new Set<number>();
+  #firstMinLogNumber = 0;
   /** Grows with every MANIFEST that is begun. */
   generation = 0;
 
@@ -51,6 +61,38 @@ export class ManifestTracker {
   /** The MANIFEST that was followed last; "" before the first. */
   get name(): string {
     return this.#name;
+  }
+
+  /** After the last whole edit. */
+  get state(): ManifestState {
+    return this.#state;
+  }
+
+  /** The oldest WAL that was not flushed when this MANIFEST was begun. */
+  get firstOldestWal(): number {
+    // An idle column family keeps the number of a WAL that is long gone.
+    return Math.max(this.#firstMinLogNumber, Math.min(...this.#firstLogNumbers.values()));
+  }
+
+  /** Does it lack a flush that the MANIFEST before it had? */
+  get beganOlder(): boolean {
+    return [...this.#firstLogNumbers].some(([id, logNumber]) => {
+      const former = this.#former?.columnFamilies.get(id);
+      return former !== undefined && logNumber < former.logNumber;
+    });
+  }
+
+  /** Does it have all sequence numbers and tables of the MANIFEST before it? */
+  get reachesFormer(): boolean {
+    return (
+      this.#droppedTables.size === 0 &&
+      this.#state.lastSequence >= (this.#former?.lastSequence ?? 0n)
+    );
+  }
+
+  /** Why the last edit can't be read although it has its full length. */
+  get unreadableTail(): string | undefined {
+    return unreadableTail(this.#cursor.state);
   }
 
   /** After the last whole edit or atomic group. */
@@ -99,6 +141,7 @@ export class ManifestTracker {
   /** Reads the next MANIFEST from its beginning, whatever its name is. */
   restart(): void {
     this.#name = "";
+    this.#former = undefined;
   }
 
   /**
@@ -126,7 +169,7 @@ export class ManifestTracker {
         // The old MANIFEST got another edit, which the image may lack.
         if (this.#expected === this.#state) this.#expected = undefined;
         if (isCompared) this.#compare(unit);
-        for (const { nextFileNumber } of unit.edits) this.#firstFreeNumber ??= nextFileNumber;
+        this.#noteFirstNumbers(unit);
       }
       const problem = this.#cursor.problem();
       if (problem !== undefined) throw problem;
@@ -144,8 +187,8 @@ export class ManifestTracker {
     // Checks what can't be replicated.
     this.#state.liveFiles();
     const files: LiveFile[] = [];
-    for (const { number, size } of this.#state.tables())
-      files.push({ name: tableFileName(number), size });
+    for (const { number, size, columnFamily } of this.#state.tables())
+      files.push({ name: tableFileName(number), size, columnFamily });
     for (const number of this.#state.blobFiles())
       files.push({ name: blobFileName(number), size: undefined });
     return files;
@@ -162,6 +205,11 @@ export class ManifestTracker {
     const path = `${this.#directory}/${stat.name}`;
     this.#handle = await this.#open(path);
     this.generation++;
+    // A MANIFEST that began older is no measure for the next one.
+    if (this.#name !== "" && !this.beganOlder) this.#former = this.#state;
+    this.#droppedTables = new Set([...(this.#former?.tables() ?? [])].map(({ number }) => number));
+    this.#firstMinLogNumber = 0;
+    this.#firstLogNumbers.clear();
     this.#name = stat.name;
     this.#inode = stat.inode;
     this.#cursor = new ManifestCursor(path);
@@ -171,6 +219,17 @@ export class ManifestTracker {
     this.#expected = undefined;
     this.#continuesFormer = false;
     this.#firstFreeNumber = undefined;
+  }
+
+  #noteFirstNumbers({ edits }: ManifestUnit): void {
+    for (const edit of edits) {
+      const { nextFileNumber, columnFamily, logNumber } = edit;
+      this.#firstFreeNumber ??= nextFileNumber;
+      for (const { number } of edit.addedTables) this.#droppedTables.delete(number);
+      if (logNumber === undefined || this.#firstLogNumbers.has(columnFamily)) continue;
+      this.#firstLogNumbers.set(columnFamily, logNumber);
+      if (columnFamily === 0) this.#firstMinLogNumber = edit.minLogNumberToKeep ?? 0;
+    }
   }
 
   /**

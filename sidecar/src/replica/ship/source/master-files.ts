@@ -13,7 +13,7 @@ import { ShippedExtraFiles } from "./shipped-extra-files.ts";
 /** With more files, one round for all callers costs less than a comparison for each. */
 const COMPARED_MAX = 8;
 
-export interface MasterFilesDeps extends ShippedDatabaseDeps {
+export interface MasterFilesDeps extends Omit<ShippedDatabaseDeps, "isAlone"> {
   readonly clock: Clock;
 }
 
@@ -38,7 +38,10 @@ export class MasterFiles {
   constructor(layout: Layout, deps: MasterFilesDeps) {
     this.#layout = layout;
     this.#deps = deps;
-    this.databases = layout.databases.map((location) => new ShippedDatabase(location, deps));
+    const isAlone = layout.databases.length === 1 && layout.extraFiles.length === 0;
+    this.databases = layout.databases.map(
+      (each) => new ShippedDatabase(each, { ...deps, isAlone }),
+    );
     this.extraFiles = new ShippedExtraFiles({ ...deps, dataDirectory: layout.dataDirectory });
     this.#busy = new BusyFiles(deps.fs);
     this.#extraFileFinder = new ExtraFileFinder(
@@ -51,6 +54,7 @@ export class MasterFiles {
 
   /** The master has not started yet. */
   async diskEqualsImage({ sequences }: ImageState, signal: AbortSignal): Promise<void> {
+    await this.prepare();
     await this.extraFiles.begin(this.#deps.shipped);
     for (const database of this.databases) {
       const last = sequences.get(database.name);
@@ -160,18 +164,9 @@ export class MasterFiles {
     return [...new Set([...own, ...this.#extraFileFinder.roots()])];
   }
 
-  /**
-   * Why a barrier can't cover everything that was on the disk. What is behind damage is shipped
-   * only once the master has flushed past it.
-   */
-  problem(hasMasterEnded: boolean): MetaMasterError | undefined {
-    for (const { wals } of this.databases) {
-      const problem = wals.problem();
-      if (problem !== undefined) return problem;
-      const tail = hasMasterEnded ? undefined : wals.unreadableTail();
-      if (tail !== undefined) return unclearTail(tail);
-    }
-    return undefined;
+  /** Why a barrier can't cover everything that was on the disk. */
+  problem(hasMasterEnded: boolean): unknown {
+    return this.databases.map((each) => each.problem(hasMasterEnded)).find(Boolean);
   }
 
   /** A configured database that was never there. */
@@ -209,15 +204,4 @@ export class MasterFiles {
   async close(): Promise<void> {
     for (const database of this.databases) await database.close();
   }
-}
-
-function unclearTail(tail: string): MetaMasterError {
-  return new MetaMasterError(
-    "WalTailUnclear",
-    "transient",
-    `${tail}; what follows it can't be shipped yet.`,
-    {
-      hint: "If this stays, the disk or the master damaged the WAL; the next flush of the master gets past it.",
-    },
-  );
 }

@@ -1,7 +1,8 @@
+import { readNewestOptions } from "../../disk/newest-options.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import type { Logger } from "../../../base/logger.ts";
-import { newestOptions, parseFileName } from "../../../formats/rocksdb/file-names.ts";
-import { allowsTwoPhaseCommit, OPTIONS_BYTES_MAX } from "../../../formats/rocksdb/options-file.ts";
+import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
+import { allowsTwoPhaseCommit } from "../../../formats/rocksdb/options-file.ts";
 import type { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
 import { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
 import type { DatabaseLocation } from "../../disk/layout.ts";
@@ -26,9 +27,8 @@ export async function findOpenTransactions(
   signal: AbortSignal,
 ): Promise<void> {
   try {
-    const options = newestOptions(await fs.list(path));
-    if (options === undefined) return;
-    if (!allowsTwoPhaseCommit(await fs.readFile(`${path}/${options}`, OPTIONS_BYTES_MAX))) return;
+    const options = await readNewestOptions(fs, path);
+    if (options === undefined || !allowsTwoPhaseCommit(options)) return;
     const wals = (await fs.list(walPath)).flatMap((entry) => {
       const parsed = parseFileName(entry.name);
       return parsed?.type === "wal" && parsed.number >= oldestWal && parsed.number <= newestWal

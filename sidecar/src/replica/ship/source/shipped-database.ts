@@ -1,6 +1,14 @@
-import { MetaMasterError } from "../../../base/errors.ts";
+import { MISSING } from "../../disk/file-fault.ts";
+import type { DirectoryEntry } from "../../../base/file-system.ts";
+import { asDamage, DamageFound, damagedBy } from "./damage-found.ts";
+import { type HistoryGuardDeps, HistoryGuard } from "./history-guard.ts";
+import { MetaMasterError, isKind } from "../../../base/errors.ts";
 import type { ImagePath } from "../../../formats/entry.ts";
-import { newestOptions, parseFileName } from "../../../formats/rocksdb/file-names.ts";
+import {
+  newestOptions,
+  parseFileName,
+  tableFileName,
+} from "../../../formats/rocksdb/file-names.ts";
 import type { DatabaseLocation } from "../../disk/layout.ts";
 import { CurrentFile } from "./current-file.ts";
 import {
@@ -25,10 +33,8 @@ export interface CheckpointCause {
   readonly isPrecaution?: true;
 }
 
-export interface ShippedDatabaseDeps extends Omit<
-  WalSetDeps,
-  "onRecords" | "onGap" | "sequenceCounter"
-> {
+export interface ShippedDatabaseDeps
+  extends Omit<WalSetDeps, "onRecords" | "onGap" | "sequenceCounter">, HistoryGuardDeps {
   readonly requireCheckpoint: (cause: CheckpointCause) => void;
   readonly metrics: { gapFound(database: string): void };
 }
@@ -50,12 +56,17 @@ export class ShippedDatabase implements CutDatabase {
   hasNewOptions = false;
   /** Counts the groups that carried this database's MANIFEST: earlier plans are out of date. */
   manifestCommits = 0;
+  /** The inodes of OPTIONS and IDENTITY when they were shipped. RocksDB never writes into them. */
+  readonly smallInodes = new Map<string, bigint>();
+  /** Column families that have had a table in the database's directory, so not in `cf_paths`. */
+  readonly localFamilies = new Set<number>();
   /** The MANIFEST for which a checkpoint was required. */
   #announced: string | undefined;
   /** Resolves when the stream knows the open transactions of the image. */
   #transactionsFound: Promise<void> | undefined;
   readonly #stream: WalStream;
   readonly #current: CurrentFile;
+  readonly #guard: HistoryGuard;
   readonly #deps: ShippedDatabaseDeps;
 
   constructor(location: DatabaseLocation, deps: ShippedDatabaseDeps) {
@@ -82,10 +93,16 @@ export class ShippedDatabase implements CutDatabase {
       ...deps,
       onGap,
       sequenceCounter: this.#stream.sequenceCounter,
-      onRecords: (file, feed) => this.#stream.onRecords(file, feed),
+      onRecords: (file, feed) => {
+        this.#stream.onRecords(file, feed);
+        if (this.#guard.read(file.cursor, feed.records)) return;
+        // It keeps these records out of the log. The next cut finds out why they went back.
+        deps.requireCheckpoint({ reason: "Reopen", message: `${location.name} went back` });
+      },
     });
     this.manifest = new ManifestTracker(deps.fs, location.path);
     this.#current = new CurrentFile(deps.fs, location.path);
+    this.#guard = new HistoryGuard(this, deps);
   }
 
   get name(): string {
@@ -103,7 +120,9 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   manifestStat(): Promise<ManifestStat | undefined> {
-    return this.#current.mark();
+    return this.#current.mark().catch(async (error: unknown) => {
+      throw isKind(error, "corrupt") ? await this.#guard.withoutCurrent(damagedBy(error)) : error;
+    });
   }
 
   walSizes(): Promise<WalSizes> {
@@ -135,9 +154,17 @@ export class ShippedDatabase implements CutDatabase {
   async diskEqualsImage(last: bigint | undefined, signal: AbortSignal): Promise<void> {
     const newestWal = await this.wals.diskEqualsImage();
     const manifest = await this.manifestStat();
-    if (last === undefined || manifest === undefined || manifest.name !== this.shippedManifest())
-      return;
+    if (manifest === undefined || manifest.name !== this.shippedManifest()) return;
     await this.manifest.follow(manifest, undefined, signal);
+    await this.#guard.diskEqualsImage();
+    for (const name of [
+      newestOptions(await this.#deps.listings.list(this.location.path)),
+      "IDENTITY",
+    ]) {
+      const stat = name && (await this.#deps.fs.stat(`${this.location.path}/${name}`));
+      if (stat) this.smallInodes.set(name, stat.inode);
+    }
+    if (last === undefined) return;
     this.manifest.expectSuccessor();
     this.#stream.continueImage(newestWal, last);
     // Until the MANIFEST names a minimum, RocksDB replays all WALs.
@@ -203,13 +230,13 @@ export class ShippedDatabase implements CutDatabase {
     const shipped = this.replaced ? undefined : this.shippedManifest();
     this.absent = undefined;
     if (manifest === undefined) {
-      if (shipped !== undefined) throw databaseGone(this.location);
+      if (shipped !== undefined) throw await this.#guard.withoutCurrent(MISSING);
       this.absent = neverThere(this.location);
       return;
     }
-    if (!this.replaced && (this.wals.replaced || this.manifest.isReplaced(manifest)))
-      return await this.#replace();
-    const options = newestOptions(await this.#deps.listings.list(this.location.path));
+    if (await this.#guard.isReplacedFile(manifest)) return await this.#replace();
+    const entries = await this.#deps.listings.list(this.location.path);
+    const options = newestOptions(entries);
     this.hasNewOptions =
       shipped !== undefined &&
       options !== undefined &&
@@ -224,9 +251,11 @@ export class ShippedDatabase implements CutDatabase {
         this.#stream.covers(oldestWal, first, last),
       readAhead: () => this.#stream.readAhead(cut.wals, signal),
     };
-    await this.manifest.follow(manifest, wal, signal);
-    if (isNew && shipped !== undefined && shipped !== manifest.name && this.#reusesNumbers())
-      return await this.#replace();
+    await this.manifest.follow(manifest, wal, signal).catch((error: unknown) => {
+      throw asDamage(this.imagePath(manifest.name), error);
+    });
+    if (await this.#guard.isAnotherDatabase()) return await this.#replace();
+    this.#findLocalFamilies(entries);
     this.#stream.setMinimum(this.minimumWal);
     if (manifest.name === shipped) {
       if (this.hasDependentEdits && cut.wals.length === 0) throw this.#walMissing();
@@ -260,7 +289,8 @@ export class ShippedDatabase implements CutDatabase {
     this.#stream.confirmGaps();
     for (const { number } of wals) {
       const error = this.wals.get(number)?.readError;
-      if (error !== undefined && number >= minimumWal) throw error;
+      if (error !== undefined && number >= minimumWal)
+        throw asDamage(this.wals.imagePath(number), error);
     }
   }
 
@@ -275,14 +305,35 @@ export class ShippedDatabase implements CutDatabase {
     );
   }
 
+  masterStarting(): void {
+    this.#guard.masterStarting();
+  }
+
+  /** Does the database need this file of the image, by the last cut? False if that isn't certain. */
+  needs(file: ImagePath): boolean {
+    const name = file.slice(file.indexOf("/") + 1);
+    const parsed = parseFileName(name);
+    const { minLogNumberToKeep } = this.manifest.state;
+    if (this.replaced) return false;
+    if (parsed?.type === "options") return !this.hasNewOptions;
+    // Before RocksDB 7.1 only two-phase commit records that number.
+    if (parsed?.type === "wal")
+      return minLogNumberToKeep > 0 && parsed.number >= minLogNumberToKeep;
+    return this.manifest.liveFiles().some((live) => live.name === name);
+  }
+
   /** What the next cut measures is final. */
   masterEnded(): void {
     this.#stream.masterEnded();
   }
 
   /** A group with this database's MANIFEST is in the log. */
-  checkpointed(plan: { readonly replaced: boolean }): void {
+  checkpointed(plan: {
+    readonly replaced: boolean;
+    readonly inodes: ReadonlyMap<string, bigint>;
+  }): void {
     this.manifestCommits++;
+    for (const [name, inode] of plan.inodes) this.smallInodes.set(name, inode);
     if (!plan.replaced) return;
     this.replaced = false;
     this.wals.restarted();
@@ -298,6 +349,8 @@ export class ShippedDatabase implements CutDatabase {
     await this.wals.restart();
     this.#stream.restart();
     this.manifest.restart();
+    this.smallInodes.clear();
+    this.localFamilies.clear();
     this.#deps.requireCheckpoint({
       reason: "Reopen",
       message: `${this.name} was replaced by another database`,
@@ -317,17 +370,25 @@ export class ShippedDatabase implements CutDatabase {
     );
   }
 
-  /**
-   * A database that is opened again gives no number a second time; one that was restored from an
-   * older copy does. (An OPTIONS file's number may not have come to the MANIFEST before a crash.)
-   */
-  #reusesNumbers(): boolean {
-    for (const file of this.#deps.shipped.files.keys()) {
-      const parsed = this.owns(file) ? parseFileName(file.slice(file.indexOf("/") + 1)) : undefined;
-      if (parsed === undefined || parsed.type === "options" || !("number" in parsed)) continue;
-      if (parsed.number >= this.manifest.firstFreeNumber) return true;
+  #findLocalFamilies(entries: readonly DirectoryEntry[]): void {
+    for (const { id, tables } of this.manifest.state.columnFamilies.values()) {
+      const [number] = tables.keys();
+      if (number === undefined || this.localFamilies.has(id)) continue;
+      if (entries.some(({ name }) => name === tableFileName(number))) this.localFamilies.add(id);
     }
-    return false;
+  }
+
+  /** Why a barrier can't cover everything of this database. */
+  problem(hasMasterEnded: boolean): unknown {
+    const file = this.wals.files.find(({ problem }) => problem !== undefined);
+    if (file !== undefined) return asDamage(file.file, file.problem);
+    if (hasMasterEnded) return undefined;
+    const { name, unreadableTail: tail } = this.manifest;
+    const damage =
+      tail === undefined
+        ? this.wals.unreadableTail()
+        : { path: this.imagePath(name), fault: `is damaged at ${tail}` };
+    return damage && new DamageFound(damage, false);
   }
 
   /** Bytes of the MANIFEST in the image. */
@@ -348,21 +409,10 @@ export class ShippedDatabase implements CutDatabase {
 
   async close(): Promise<void> {
     await this.#transactionsFound;
+    await this.#guard.close();
     await this.wals.close();
     await this.manifest.close();
   }
-}
-
-function databaseGone({ name, path }: DatabaseLocation): MetaMasterError {
-  return new MetaMasterError(
-    "DatabaseMissing",
-    "invalid",
-    `There is no database in ${path} any more (no CURRENT), but the log has one of the name ${name}.`,
-    {
-      hint: "If the disk was emptied, restart the member: it restores the database. If the path is wrong, correct it.",
-      details: { database: name, path, isInLog: true },
-    },
-  );
 }
 
 /** A barrier can't cover it: the master may write it elsewhere, because the path is wrong. */

@@ -126,6 +126,16 @@ export class ShippedExtraFiles {
   }
 
   /**
+   * Call it when the master has ended and its last cut is durable. True if the next round has more
+   * to ship.
+   */
+  async findChangedMiddles(signal: AbortSignal): Promise<boolean> {
+    for (const file of this.growing.uncheckedMiddles())
+      await this.checkOf(file, this.growing.durableBytes(file)?.size ?? 0)?.(signal);
+    return this.#different.size > 0;
+  }
+
+  /**
    * A check whether the disk still has the bytes that the durable image has of a growing file now.
    * If it doesn't, the next round ships the whole file. Undefined for other files.
    */

@@ -1,3 +1,4 @@
+import { SecondRead } from "./second-read.ts";
 import type { BufferPool, PooledBuffer } from "../../../base/buffer-pool.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
@@ -217,9 +218,11 @@ export class WalFile {
       return;
     }
     const { buffers, partBytesMax } = this.#deps;
+    const again = new SecondRead(this.file, { start, end }, this.cursor.snapshot());
     for (let offset = start; offset < end; offset += partBytesMax) {
       const { bytes, release } = buffers.take(Math.min(partBytesMax, end - offset));
       await this.#handle.readAt(bytes, offset);
+      again.check(offset, bytes);
       yield { offset, bytes, release };
     }
   }

@@ -1,3 +1,5 @@
+import { unreadableTail } from "../../../formats/rocksdb/record-reader.ts";
+import type { Damage } from "../../disk/known-damage.ts";
 import { type MetaMasterError, hasCode, messageOf } from "../../../base/errors.ts";
 import { BufferPool } from "../../../base/buffer-pool.ts";
 import { Mutex } from "../../../base/concurrency/mutex.ts";
@@ -56,10 +58,14 @@ export class WalSet {
     | undefined;
   /** WALs below it are obsolete by the MANIFEST of the image. */
   #floor = 0;
+  /** The newest WAL that had data, or that was the only one. 0: none. */
+  #newest = 0;
+  #newestAtCut = 0;
+  #presentAtCut: readonly number[] = [];
   /** The image has all of the WALs up to this number. */
   #settledThrough = 0;
-  /** A WAL that was shipped is another file now. */
-  replaced = false;
+  /** A WAL that was shipped and is another file now, or a shorter one. */
+  replaced: ImagePath | undefined;
   /** What the image has of WALs is another database's. */
   #replacing = false;
   /** Rounds and the retention of WALs work on the same files. */
@@ -127,11 +133,13 @@ export class WalSet {
   sizes(): Promise<WalSizes> {
     return this.#mutex.runExclusive(async () => {
       await this.#discover();
+      this.#presentAtCut = this.#listed?.wals.map(({ number }) => number) ?? [];
       const sizes: { number: number; size: number }[] = [];
       for (const file of this.files.toReversed()) {
         if (!file.final) await this.#measure(file);
         sizes.unshift({ number: file.number, size: file.seen });
       }
+      this.#newestAtCut = this.#newest;
       return sizes;
     });
   }
@@ -170,7 +178,8 @@ export class WalSet {
       this.#floor = 0;
       this.#settledThrough = 0;
       this.#replacing = true;
-      this.replaced = false;
+      this.replaced = undefined;
+      this.#newest = 0;
     });
   }
 
@@ -200,18 +209,24 @@ export class WalSet {
     return undefined;
   }
 
-  /**
-   * A record that has its full length but fails its checksum. The master may be writing it, so no
-   * barrier can cover it yet.
-   */
-  unreadableTail(): string | undefined {
+  /** No barrier can cover a record that can't be read yet. */
+  unreadableTail(): Damage | undefined {
     for (const { file, cursor, final } of this.files) {
-      const { state } = cursor;
-      if (!final && state.kind === "torn" && state.cause !== "partial" && state.cause !== "zeros") {
-        return `${file}, offset ${state.offset}: ${state.reason}`;
-      }
+      const tail = final ? undefined : unreadableTail(cursor.state);
+      if (tail !== undefined) return { path: file, fault: `is damaged at ${tail}` };
     }
     return undefined;
+  }
+
+  /**
+   * A WAL that another program had removed at the last cut. RocksDB deletes none that is `needed`,
+   * and none before it has begun a later one. The master may still write to it.
+   */
+  findRemoved(needed: number | undefined): number | undefined {
+    const present = this.#presentAtCut;
+    const newest = this.#newestAtCut;
+    if (newest > 0 && present.every((number) => number < newest)) return newest;
+    return needed === undefined || present.includes(needed) ? undefined : needed;
   }
 
   /** The MANIFEST of the image needs no WAL below `floor`. */
@@ -263,8 +278,14 @@ export class WalSet {
       if (known === undefined) await this.#add(number, name);
       else if (!this.#isRetained(known) && !known.done) await this.#retain(known);
     }
+    // RocksDB may create the next WAL in advance, and delete it unused.
+    if (present.size === 1) this.#newest = Math.max(this.#newest, ...present);
     for (const file of this.files) {
       if (present.has(file.number) || file.gone) continue;
+      const isLinked = this.#deps.links.has(this.#database.name, walFileName(file.number));
+      const isLast = isLinked && Math.max(...present) < file.number;
+      // The master may still write to it, and the link shows that.
+      if (isLast) continue;
       file.gone = true;
       await this.#gone(file);
     }
@@ -354,7 +375,7 @@ export class WalSet {
     const original = await fs.stat(`${this.directory}/${walFileName(file.number)}`);
     const copy = this.#copies.get(file.number);
     if (original !== undefined && original.inode !== file.inode) {
-      this.replaced = true;
+      this.replaced = file.file;
       return;
     }
     if (original !== undefined)
@@ -371,10 +392,11 @@ export class WalSet {
   }
 
   #see(file: WalFile, size: number): void {
-    if (size < file.shipped) this.replaced = true;
+    if (size < file.shipped) this.replaced = file.file;
     if (size <= file.seen) return;
     this.#deps.onSeen(size - file.seen);
     file.seen = size;
+    this.#newest = Math.max(this.#newest, file.number);
   }
 
   /**

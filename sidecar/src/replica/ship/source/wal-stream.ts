@@ -5,7 +5,7 @@ import type { WalRecords } from "../../../formats/rocksdb/wal-records.ts";
 import type { WalSizes } from "./cut.ts";
 import type { WalChunk, WalFile } from "./wal-file.ts";
 
-interface LastBatch {
+interface LastRead {
   readonly file: WalFile;
   readonly sequence: bigint;
   readonly upTo: bigint;
@@ -33,7 +33,7 @@ export class WalStream {
   readonly #deps: WalStreamDeps;
   readonly #coverage = new SequenceCoverage();
   /** The last batch that was read: its first and its last sequence number. */
-  #last: LastBatch | undefined;
+  #last: LastRead | undefined;
   readonly #suspectedGaps: { readonly after: number; readonly report: () => void }[] = [];
   /** The smallest WAL that the MANIFEST of the cut needs. */
   #minimum = 0;

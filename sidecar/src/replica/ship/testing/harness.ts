@@ -1,3 +1,5 @@
+import { diskDeps } from "./disk-deps.ts";
+import { KnownDamage } from "../../disk/known-damage.ts";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -35,6 +37,10 @@ export interface BenchOptions {
  * the other.
  */
 export class Bench {
+  readonly damage = new KnownDamage(silent);
+  readonly differing: string[] = [];
+  /** The master has a database open whose directory was removed. */
+  isLocked = false;
   readonly directory: string;
   readonly fs: FileSystem;
   readonly bucket: Bucket;
@@ -186,6 +192,10 @@ export class Bench {
       },
     };
     const deps: ShipDeps = {
+      ...diskDeps(silent),
+      damage: this.damage,
+      onDiffers: (file) => void this.differing.push(file),
+      isLocked: () => this.isLocked,
       fs: this.fs,
       clock: new SystemClock(),
       random: new SystemRandom(),

@@ -306,6 +306,23 @@ export class ModelDatabase {
     if (!keepWals) await this.deleteOldWals();
   }
 
+  /** Like `RepairDB`, which drops the `lost` oldest tables. */
+  async repair(lost: number): Promise<void> {
+    const old = this.manifestFile;
+    this.#tables.splice(0, lost);
+    this.#tables.push(await this.#writeTable(this.#unflushed));
+    this.#unflushed = [];
+    await this.switchWal();
+    this.#manifestNumber = this.#nextFile++;
+    this.#manifest = new RecordWriter(this.#manifestNumber, false);
+    await this.#edit({});
+    await this.#edit({ logNumber: 0, added: this.#tables });
+    await this.#edit({ logNumber: this.#wal.fileNumber });
+    await this.#fs.writeFileAtomic(`${this.path}/CURRENT`, formatCurrent(this.#manifestNumber));
+    await this.#fs.unlink(old);
+    await this.deleteOldWals();
+  }
+
   #take(count: number): bigint[] {
     const rows = Array.from({ length: count }, () => ++this.#sequence);
     this.#unflushed.push(...rows);

@@ -1,0 +1,77 @@
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { closeSync, constants, openSync } from "node:fs";
+import { createServer } from "node:net";
+import { join } from "node:path";
+import { expect, jest, test } from "@jest/globals";
+import { listenLocally } from "../tools/local-server.ts";
+import { until } from "../tools/wait.ts";
+import { tryPut } from "./key-value.ts";
+import { KV_MASTER, METAMASTER } from "./member-process.ts";
+import { TestCluster } from "./test-cluster.ts";
+
+jest.setTimeout(120_000);
+
+const cluster = new TestCluster();
+
+function pipe(): { readonly reader: number; readonly writer: number } {
+  const path = join(cluster.root, "pipe");
+  execFileSync("mkfifo", [path]);
+  const reader = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK);
+  return { reader, writer: openSync(path, "w") };
+}
+
+/** Standard output and standard error of the member. */
+const outputs: Record<string, () => number | "pipe"> = {
+  "a pipe that is not read": () => {
+    const { reader, writer } = pipe();
+    cluster.endsWithTest({ end: async () => closeSync(reader) });
+    return writer;
+  },
+  "a pipe whose reader has exited": () => {
+    const { reader, writer } = pipe();
+    closeSync(reader);
+    return writer;
+  },
+  "a socket that is not read": () => "pipe",
+  "a full disk": () => openSync("/dev/full", "w"),
+};
+
+/** Writes 2.7 MB to each stream before it serves, and opens them by name as some masters do. */
+const NOISY = 'seq 400000 >/dev/stdout && seq 400000 >/dev/stderr && exec "$@"';
+
+test.each(Object.entries(outputs))(
+  "a member whose output is %s serves and stops",
+  async (_, open) => {
+    const member = cluster.member("alpha", { lease: "15s" });
+    const free = createServer();
+    const address = await listenLocally(free);
+    free.close();
+    const master = [
+      process.execPath,
+      KV_MASTER,
+      "--db",
+      member.database,
+      "--port",
+      address.split(":")[1] ?? "",
+    ];
+    const output = open();
+    const child = spawn(
+      process.execPath,
+      [METAMASTER, "run", "--config", member.config, "--", "sh", "-c", NOISY, "noisy", ...master],
+      { stdio: ["ignore", output, output] },
+    );
+    if (output !== "pipe") closeSync(output);
+    const exited = once(child, "exit");
+    cluster.endsWithTest({ end: async () => void (child.kill("SIGKILL"), await exited) });
+    await until("a write", async () => (await tryPut(`http://${address}`, "a", "1", 5000)) === 200);
+    const metrics = await (await fetch(`${member.url}/metrics`)).text();
+    const dropped = /^metamaster_output_dropped_lines_total\{source="master"\} (\d+)/m.exec(
+      metrics,
+    );
+    expect(Number(dropped?.[1])).toBeGreaterThan(100_000);
+    expect(await member.status()).toMatchObject({ role: "Primary", epoch: 1, masterRestarts: 0 });
+    child.kill("SIGTERM");
+    expect(await exited).toEqual([0, null]);
+  },
+);

@@ -1,0 +1,36 @@
+import type { FileSystem } from "../base/file-system.ts";
+import { approximateSize } from "../config/units.ts";
+import { parseFileName } from "../formats/rocksdb/file-names.ts";
+import { WalCursor } from "../formats/rocksdb/wal-cursor.ts";
+import { directoriesOf, type DatabaseLocation, type Layout } from "../replica/disk/layout.ts";
+import { readLocalDatabase } from "../replica/disk/local-database.ts";
+import { readWal } from "../replica/disk/read-wal.ts";
+
+/** A sentence with the size and the last sequence number of each database. Never rejects. */
+export async function describeData(fs: FileSystem, { databases }: Layout): Promise<string> {
+  const parts: string[] = [];
+  for (const location of databases) {
+    const figures = await measure(fs, location).catch(() => "of unknown size");
+    parts.push(`${location.name} (${figures})`);
+  }
+  return `This disk has ${parts.join(", ")}.`;
+}
+
+async function measure(fs: FileSystem, location: DatabaseLocation): Promise<string> {
+  let bytes = 0;
+  let last = (await readLocalDatabase(fs, location))?.state.lastSequence ?? 0n;
+  for (const directory of directoriesOf([location])) {
+    if ((await fs.stat(directory)) === undefined) continue;
+    for (const { name, kind } of await fs.list(directory)) {
+      if (kind !== "file") continue;
+      const [file, parsed] = [`${directory}/${name}`, parseFileName(name)];
+      bytes += (await fs.stat(file))?.size ?? 0;
+      if (parsed?.type !== "wal") continue;
+      for await (const records of readWal(fs, new WalCursor({ fileNumber: parsed.number, file }))) {
+        const sequence = records.length === 0 ? 0n : records.lastSequence(records.length - 1);
+        if (sequence > last) last = sequence;
+      }
+    }
+  }
+  return `${approximateSize(bytes)}, writes up to sequence number ${last}`;
+}

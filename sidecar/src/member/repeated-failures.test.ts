@@ -1,0 +1,152 @@
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { MetaMasterError, type ErrorKind } from "../base/errors.ts";
+import type { MemberDeps } from "./member-context.ts";
+import { World, type Machine } from "./testing/member-world.ts";
+import { memoryReader } from "./testing/memory-log.ts";
+import { ModelFollower, ModelShipper } from "./testing/model-replica.ts";
+
+let world: World;
+let a: Machine;
+
+beforeEach(() => {
+  world = new World();
+  a = world.machine("a");
+});
+
+afterEach(() => {
+  world.close();
+  expect(a.failure).toBeUndefined();
+});
+
+/** Throws while the failure lasts. */
+type Fail = () => void;
+
+function followerWith(change: (follower: ModelFollower) => object): Partial<MemberDeps> {
+  return {
+    makeFollower: () => {
+      const follower = new ModelFollower(a.disk, memoryReader(world.log, "a", a.clock));
+      return Object.assign(follower, change(follower));
+    },
+  };
+}
+
+function shipperOf({ image, writer }: Parameters<MemberDeps["makeShipper"]>[0]): ModelShipper {
+  return new ModelShipper(a.disk, image.files.size, writer, a.clock);
+}
+
+/** The steps of a member's way from Syncing to Primary (docs/decisions/0027). */
+const steps: Readonly<Record<string, (fail: Fail) => Partial<MemberDeps>>> = {
+  "comparing the disk": (fail) => ({
+    reconcile: async () => {
+      fail();
+      return { state: "Following", image: a.disk.image, how: "Followed" };
+    },
+  }),
+  following: (fail) =>
+    followerWith((follower) => {
+      const poll = follower.poll.bind(follower);
+      return { poll: async (signal: AbortSignal) => (fail(), await poll(signal)) };
+    }),
+  "checking the end of the log": (fail) => ({ findEnd: async () => (fail(), "in") }),
+  "confirming the claim": (fail) => ({
+    findEnd: async ({ slot }) => {
+      if (world.log.entries.length > slot + 1) fail();
+      return "in";
+    },
+  }),
+  "opening the epoch": (fail) => ({ makeShipper: (input) => (fail(), shipperOf(input)) }),
+  serving: (fail) => ({
+    makeShipper: (input) => {
+      const shipper = shipperOf(input);
+      const run = shipper.run.bind(shipper);
+      shipper.run = async (signal) => {
+        await a.clock.sleep(500, signal);
+        fail();
+        await run(signal);
+      };
+      return shipper;
+    },
+  }),
+};
+
+const kinds: readonly ErrorKind[] = ["transient", "conflict", "fenced", "corrupt", "invalid"];
+
+/** Each gives the error for the n-th attempt. */
+const failures: Readonly<Record<string, (attempt: number) => Error>> = {
+  ...Object.fromEntries(
+    kinds.map((kind) => {
+      const error = new MetaMasterError("Some", kind, "it is broken");
+      return [`an error of the kind ${kind}`, () => error];
+    }),
+  ),
+  "a defect": (() => {
+    const error = new TypeError("it is broken");
+    return () => error;
+  })(),
+  "an error whose message changes": (attempt) =>
+    new MetaMasterError("Some", "fenced", `it is broken in attempt ${attempt}`),
+  "two errors that take turns": (attempt) =>
+    new MetaMasterError(attempt % 2 === 0 ? "One" : "Other", "fenced", "it is broken"),
+};
+
+const cells = Object.keys(steps).flatMap((step) =>
+  Object.keys(failures).map((failure) => [failure, step] as const),
+);
+
+test.each(cells)("%s while %s leads to a halt or to growing pauses", async (failure, step) => {
+  let [attempts, isBroken] = [0, true];
+  const fail = (): void => {
+    if (isBroken) throw failures[failure]!(++attempts);
+  };
+  a.start({}, steps[step]!(fail));
+  await world.pass(240_000);
+  const before = a.member.roles.state.version;
+  await world.pass(240_000);
+  // At most one attempt a minute, with seven changes of the role.
+  expect(a.member.roles.state.version - before).toBeLessThanOrEqual(5 * 7);
+  const shown = (): string => a.member.status.halt?.message ?? a.member.status.lastError ?? "";
+  await world.until(() => shown().includes("it is broken"), 2000);
+
+  isBroken = false;
+  const { halt } = a.member.status;
+  if (halt !== undefined) a.member.resume(halt.reason);
+  await world.until(() => a.role === "Primary", 120_000);
+  await world.pass(1000);
+  expect(a.member.status.lastError).toBeUndefined();
+});
+
+test("a member that fails twice to open its epoch releases it, and a standby takes over", async () => {
+  const b = world.machine("b");
+  const broken = new MetaMasterError("Some", "conflict", "it is broken");
+  a.start({}, { makeShipper: () => Promise.reject(broken) });
+  await world.until(() => world.log.entries.length > 0);
+  b.start();
+  await world.until(() => b.role === "Primary", world.leaseMs);
+  expect(b.member.status.primary?.epoch).toBe(3);
+  expect(a.member.status.lastError).toContain("it is broken");
+  await world.pass(6 * world.leaseMs);
+  expect(a.member.status).toMatchObject({ role: { role: "Standby" }, lastError: undefined });
+});
+
+test("a member whose log ends before a snapshot halts at the second attempt to claim", async () => {
+  a.start({}, { findEnd: async () => "trimmed" });
+  await world.until(() => a.role === "Halted", 1000);
+  expect(a.member.status.halt).toMatchObject({ reason: "LogGap" });
+  expect(a.roles.filter((role) => role === "Promoting")).toHaveLength(2);
+});
+
+test("switchovers back and forth are no failures", async () => {
+  const b = world.machine("b");
+  await world.startPair(a, b);
+  for (const [from, to] of [
+    [a, b],
+    [b, a],
+    [a, b],
+    [b, a],
+    [a, b],
+  ] as const) {
+    await world.settle(from.member.switchover({ to: to.name }, new AbortController().signal));
+    await world.until(() => from.role === "Standby" && to.role === "Primary", 900);
+    expect(from.member.status.lastError).toBeUndefined();
+  }
+});

@@ -1,0 +1,117 @@
+import type { Clock } from "../base/clock.ts";
+import { Backoff, exponentialBackoff } from "../base/concurrency/backoff.ts";
+import { MetaMasterError } from "../base/errors.ts";
+import type { FailedTerms } from "./failed-terms.ts";
+import type { HaltReason } from "./halt-reasons.ts";
+import type { MemberConfig } from "./member-config.ts";
+import type { Role } from "./roles.ts";
+
+/** Why a member goes back to Syncing. */
+export interface Resync {
+  readonly reason: string;
+  /** The error, if there is one. */
+  readonly cause?: unknown;
+  /** Only a person can help if a resync doesn't. */
+  readonly haltIfRepeated?: HaltReason | undefined;
+}
+
+export type AfterFailure =
+  /** `pauseMs` is 0 the first time. */
+  | { readonly action: "Resync"; readonly pauseMs: number }
+  | { readonly action: "Halt"; readonly reason: HaltReason };
+
+interface Failure {
+  readonly times: number;
+  readonly reason: string;
+}
+
+/**
+ * Keeps a member from looping (docs/decisions/0027). The first failure of a kind leads to a resync,
+ * which repairs the disk. Each further one leads to a longer pause, or to a halt. Failures are
+ * forgotten once the member has been standby or primary for a while: progress of the log proves
+ * nothing, because a loop writes claims.
+ */
+export class RepeatedFailures {
+  readonly #config: MemberConfig["repeatedFailures"];
+  readonly #clock: Clock;
+  readonly #failedTerms: FailedTerms;
+  readonly #haltRetry: Backoff;
+  /** By kind, so that two failures that take turns count too. */
+  readonly #failures = new Map<string, Failure>();
+  #repeated: Failure | undefined;
+  /** Time as standby or primary since the last failure, up to `#countedMs`. */
+  #workedMs = 0;
+  #countedMs = 0;
+  #isWorking = false;
+
+  constructor(config: MemberConfig, clock: Clock, failedTerms: FailedTerms) {
+    this.#config = config.repeatedFailures;
+    this.#clock = clock;
+    this.#failedTerms = failedTerms;
+    this.#haltRetry = new Backoff(config.haltRetry);
+  }
+
+  entered(role: Role): void {
+    this.#forgetIfOver();
+    this.#isWorking = role === "Standby" || role === "Primary";
+    // After the halt a resync gets a new chance.
+    if (role === "Halted") this.#forget();
+  }
+
+  /** Whether `add` would count this as a repetition. */
+  has(resync: Resync): boolean {
+    this.#forgetIfOver();
+    return this.#failures.has(kindOf(resync));
+  }
+
+  add(resync: Resync): AfterFailure {
+    const { reason, haltIfRepeated } = resync;
+    this.#forgetIfOver();
+    this.#workedMs = 0;
+    const before = this.#failures.get(kindOf(resync));
+    const failure = { times: (before?.times ?? 0) + 1, reason };
+    this.#failures.set(kindOf(resync), failure);
+    if (before === undefined) return { action: "Resync", pauseMs: 0 };
+    // The reason names the slot or the file. With another one, the last resync has helped.
+    if (haltIfRepeated !== undefined && reason === before.reason)
+      return { action: "Halt", reason: haltIfRepeated };
+    this.#repeated = failure;
+    return { action: "Resync", pauseMs: exponentialBackoff(this.#config)(before.times) };
+  }
+
+  /** How long a halt that may end by itself lasts. Each one is longer than the last. */
+  nextHaltMs(): number {
+    return this.#haltRetry.nextMs();
+  }
+
+  /** For the status. */
+  get lastError(): string | undefined {
+    this.#forgetIfOver();
+    const failure = this.#repeated;
+    return (
+      failure &&
+      `This member has failed ${failure.times} times in the same way, and waits longer each time: ${failure.reason}`
+    );
+  }
+
+  #forgetIfOver(): void {
+    const nowMs = this.#clock.monotonicMs();
+    // The wait after a released epoch is part of the loop.
+    const fromMs = this.#countedMs + this.#failedTerms.pauseMs(this.#countedMs);
+    if (this.#isWorking) this.#workedMs += Math.max(0, nowMs - fromMs);
+    this.#countedMs = nowMs;
+    if (this.#workedMs < this.#config.forgetAfterMs) return;
+    this.#forget();
+    this.#haltRetry.reset();
+  }
+
+  #forget(): void {
+    this.#failures.clear();
+    this.#repeated = undefined;
+    this.#workedMs = 0;
+  }
+}
+
+function kindOf({ reason, cause }: Resync): string {
+  return cause instanceof MetaMasterError ? cause.code : (reason.split(": ", 1)[0] ?? "");
+}

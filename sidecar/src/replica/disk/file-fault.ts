@@ -1,0 +1,105 @@
+import { separateWalPath } from "./layout.ts";
+import { rewriteOptions } from "../../formats/rocksdb/options-file.ts";
+import { ImageLayout } from "./image-layout.ts";
+import { extendCrc } from "../../formats/rocksdb/crc32c.ts";
+import { slicesOf } from "./file-digests.ts";
+import { createHash } from "node:crypto";
+import type { FileSystem } from "../../base/file-system.ts";
+import { hasCode } from "../../base/errors.ts";
+import { holdsBytes } from "./local-files.ts";
+import type { ImageFile, AppendFile, TableFile, ImageState } from "../../formats/image-state.ts";
+import type { ImagePath } from "../../formats/entry.ts";
+import type { ReplicaDeps } from "./replica-deps.ts";
+
+/** Called after each piece that was read, with its size in bytes. It may wait, or throw. */
+export type Pace = (bytes: number) => Promise<void>;
+
+export const MISSING = "is missing";
+
+/**
+ * Reads a file and compares it with the image. Returns the end of a sentence that says what is
+ * wrong, or undefined. A file that grows may have more bytes than the image.
+ */
+export async function faultOf(
+  replica: Pick<ReplicaDeps, "fs" | "layout">,
+  [path, file]: readonly [ImagePath, ImageFile],
+  signal: AbortSignal,
+  pace?: Pace,
+): Promise<string | undefined> {
+  const { fs, layout } = replica;
+  const local = layout.toLocal(path);
+  const stat = await fs.stat(local);
+  if (stat === undefined) return MISSING;
+  const kind = file.kind === "directory" ? "directory" : "file";
+  if (stat.kind !== kind) return `is not a ${kind}`;
+  if (file.kind === "directory") return undefined;
+  try {
+    if (file.kind === "small") {
+      const holds = async (bytes: Uint8Array): Promise<boolean> =>
+        await holdsBytes(replica, { local, size: stat.size }, { bytes });
+      const isSame = (await holds(file.bytes)) || (await holds(adapted(layout, path, file.bytes)));
+      return isSame ? undefined : DIFFERS;
+    }
+    // The copy of another member's large OPTIONS names this member's directories.
+    if (file.kind === "table" && isOptions(layout, path)) return undefined;
+    if (stat.size < file.size || (file.kind === "table" && stat.size > file.size))
+      return `has ${stat.size} bytes, but ${file.size} in the log`;
+    return (await hasChecksum(fs, local, file, signal, pace)) ? undefined : DIFFERS;
+  } catch (error) {
+    if (hasCode(error, "FileNotFound")) return MISSING;
+    if (hasCode(error, "FileTooLarge")) return DIFFERS;
+    if (hasCode(error, "FileSystemFailure") && error.details["errno"] === "EIO")
+      return "can't be read from the disk";
+    throw error;
+  }
+}
+
+const DIFFERS = "has other bytes than in the log";
+
+/** Does the file begin with the bytes that the image has? Throws the errors of the file system. */
+export async function hasChecksum(
+  fs: FileSystem,
+  local: string,
+  file: AppendFile | TableFile,
+  signal: AbortSignal,
+  pace?: Pace,
+): Promise<boolean> {
+  const handle = await fs.open(local, "read");
+  try {
+    const hash = createHash("sha256");
+    let crc = 0;
+    for await (const slice of slicesOf(handle, { offset: 0, size: file.size }, signal)) {
+      if (file.kind === "table") hash.update(slice);
+      else crc = extendCrc(crc, slice);
+      await pace?.(slice.length);
+    }
+    return file.kind === "table" ? hash.digest("hex") === file.sha256 : crc === file.crc32c;
+  } finally {
+    await handle.close();
+  }
+}
+
+function isOptions(layout: ImageLayout, path: ImagePath): boolean {
+  return layout.nameOf(path)?.type === "options";
+}
+
+/** The bytes after `adaptForMaster`. */
+function adapted(layout: ImageLayout, path: ImagePath, bytes: Uint8Array): Uint8Array {
+  const database = layout.rootOf(path)?.database;
+  return database !== undefined && isOptions(layout, path)
+    ? rewriteOptions(bytes, separateWalPath(database)).bytes
+    : bytes;
+}
+
+/** The WALs, MANIFESTs and growing extra files that this disk has up to their size in the image. */
+export async function findIntactAppends(
+  replica: Pick<ReplicaDeps, "fs" | "layout">,
+  { files }: Pick<ImageState, "files">,
+  signal: AbortSignal,
+): Promise<Set<ImagePath>> {
+  const intact = new Set<ImagePath>();
+  for (const [path, file] of files)
+    if (file.kind === "append" && (await faultOf(replica, [path, file], signal)) === undefined)
+      intact.add(path);
+  return intact;
+}

@@ -1,0 +1,29 @@
+import { walFileName } from "../../formats/rocksdb/file-names.ts";
+import type { ImageState } from "../../formats/image-state.ts";
+import type { LocalDatabase } from "./local-database.ts";
+import type { ReplicaDeps } from "./replica-deps.ts";
+
+/**
+ * Finds out whether a master has opened a database without writes that the image has, and has then
+ * deleted their WAL. The database is consistent in that case. Returns what shows it.
+ *
+ * In rare cases RocksDB uses sequence numbers again without a loss (`SequenceFloor` lists them).
+ * The disk is then repaired although it was intact, which is safe.
+ */
+export async function findLostWrites(
+  { fs, layout }: Pick<ReplicaDeps, "fs" | "layout">,
+  { location, state }: LocalDatabase,
+  { files, sequences }: ImageState,
+): Promise<string | undefined> {
+  const shipped = [...files.keys()].flatMap((path) => {
+    const name = layout.rootOf(path)?.database === location ? layout.nameOf(path) : undefined;
+    return name?.type === "wal" ? [name.number] : [];
+  });
+  const newest = Math.max(...shipped);
+  const directory = location.walPath ?? location.path;
+  if (shipped.length === 0 || (await fs.stat(`${directory}/${walFileName(newest)}`)) !== undefined)
+    return undefined;
+  const last = BigInt(sequences.get(location.name) ?? 0);
+  if (state.lastSequence >= last) return undefined;
+  return `ends with sequence number ${state.lastSequence} without WAL ${newest}, and the log with ${last}`;
+}

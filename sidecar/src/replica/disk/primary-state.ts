@@ -1,0 +1,40 @@
+import { fileIdentity } from "./disk-image.ts";
+import type { ImageState } from "../../formats/image-state.ts";
+import { StateStore, type LocalState, identitiesIn } from "./local-state.ts";
+import type { ReplicaDeps } from "./replica-deps.ts";
+
+/**
+ * Saves a newer image in the state of a primary, which `prepareForOpen` has written. The next start
+ * then compares the disk with the log from there on, and reads only the entries after it.
+ */
+export class PrimaryState {
+  readonly #replica: Pick<ReplicaDeps, "fs" | "layout">;
+  readonly #store: StateStore;
+  #saved: LocalState | undefined;
+
+  constructor(replica: Pick<ReplicaDeps, "fs" | "layout">, store: StateStore) {
+    this.#replica = replica;
+    this.#store = store;
+  }
+
+  /** Throws the errors of the file system. One call at a time. */
+  async save(image: ImageState, shippedThroughMs: number): Promise<void> {
+    const { fs, layout } = this.#replica;
+    if (this.#saved === undefined) {
+      const found = await this.#store.read();
+      // Without a state, the next start compares all files with the log.
+      if (found.found !== "state" || found.state.role !== "primary") return;
+      this.#saved = found.state;
+    }
+    const identities = identitiesIn(image, this.#saved);
+    for (const [path, file] of image.files) {
+      // The master may change extra files at any time.
+      if (file.kind !== "table" || identities.has(path) || layout.rootOf(path) === undefined)
+        continue;
+      const stat = await fs.stat(layout.toLocal(path));
+      if (stat?.size === file.size) identities.set(path, fileIdentity(stat));
+    }
+    this.#saved = { ...this.#saved, image, identities, shippedThroughMs };
+    await this.#store.write(this.#saved);
+  }
+}

@@ -1,0 +1,88 @@
+import { MetaMasterError, hasCode } from "../../base/errors.ts";
+import type { FileStat, FileSystem } from "../../base/file-system.ts";
+import { parseFileName } from "../../formats/rocksdb/file-names.ts";
+import { checkBlobFile } from "../../formats/rocksdb/table/check-blob-file.ts";
+import { checkTable } from "../../formats/rocksdb/table/check-table.ts";
+import { READ_BYTES_MAX, type TableCheck } from "../../formats/rocksdb/table/table-check.ts";
+import { identityOf } from "./file-digests.ts";
+
+export interface CheckedTable {
+  /** RocksDB's name of the file, such as `000012.sst` or `000013.blob`. */
+  readonly name: string;
+  /** See `usesOnlyBlockBasedTables`. If true, a file without a known magic number is damaged. */
+  readonly isBlockBased: boolean;
+}
+
+/** Empty for an intact file. Each reason is a clause: "the footer fails its checksum". */
+export interface TableDamage {
+  readonly damage?: string;
+  /** Why a part of the file could not be verified. */
+  readonly unchecked?: string;
+}
+
+/**
+ * Verifies a table or blob file against RocksDB's own checksums. A MANIFEST must name the file:
+ * before that it may be unfinished. EIO counts as damage. Throws `FileNotFound` if the file is
+ * gone, and `FileChanged` (transient) if it changes during the check.
+ */
+export async function findTableDamage(
+  fs: FileSystem,
+  path: string,
+  { name, isBlockBased }: CheckedTable,
+  signal: AbortSignal,
+): Promise<TableDamage> {
+  let check: TableCheck;
+  try {
+    check = await checkFile(fs, path, name, signal);
+  } catch (error) {
+    if (hasCode(error, "FileSystemFailure") && error.details["errno"] === "EIO")
+      return { damage: "the disk can't read the file (EIO)" };
+    throw error;
+  }
+  if (check.kind === "intact") return {};
+  if (check.kind === "damaged") return { damage: check.reason };
+  if (check.kind === "unchecked") return { unchecked: check.reason };
+  const reason = "the file doesn't end with a magic number of RocksDB";
+  return isBlockBased ? { damage: reason } : { unchecked: reason };
+}
+
+async function checkFile(
+  fs: FileSystem,
+  path: string,
+  name: string,
+  signal: AbortSignal,
+): Promise<TableCheck> {
+  const file = await fs.open(path, "read");
+  try {
+    const stat = await file.stat();
+    const buffer = new Uint8Array(Math.min(READ_BYTES_MAX, stat.size));
+    const read = async (offset: number, length: number): Promise<Uint8Array> => {
+      const bytes = buffer.subarray(0, length);
+      if ((await file.read(bytes, offset)) < length) throw changed(path, await fs.stat(path));
+      return bytes;
+    };
+    const verify = parseFileName(name)?.type === "blob" ? checkBlobFile : checkTable;
+    const check = await verify({ size: stat.size, read }, signal);
+    // To delete a file slowly, RocksDB renames and then truncates it (file/delete_scheduler.cc).
+    const now = await fs.stat(path);
+    if (now === undefined || identityOf(now) !== identityOf(stat)) throw changed(path, now);
+    return check;
+  } finally {
+    await file.close();
+  }
+}
+
+function changed(path: string, now: FileStat | undefined): MetaMasterError {
+  const details = { path };
+  if (now === undefined)
+    return new MetaMasterError(
+      "FileNotFound",
+      "invalid",
+      `${path} was deleted while it was read.`,
+      { details },
+    );
+  return new MetaMasterError("FileChanged", "transient", `${path} changed while it was read.`, {
+    hint: "MetaMaster retries. If this persists, a program other than the master writes to the directory.",
+    details,
+  });
+}

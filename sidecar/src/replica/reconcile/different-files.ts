@@ -1,0 +1,49 @@
+import { isOutOfReach } from "./reconcile-errors.ts";
+import { basesOf } from "../restore/log-replay.ts";
+import { findReplayStart } from "../restore/restore-target.ts";
+import { CompareSink } from "../restore/compare-sink.ts";
+import { appendFileSizes } from "../disk/damage.ts";
+import { findIntactAppends } from "../disk/file-fault.ts";
+import type { ImagePath } from "../../formats/entry.ts";
+import type { ImageState } from "../../formats/image-state.ts";
+import { type RestoreDeps, startsWithBase, replayFrom } from "../restore/restore.ts";
+
+/**
+ * The WALs, MANIFESTs and growing extra files on the disk that have other bytes than the image.
+ * Checksums decide, except for a file that is shorter than in the image. If the image was made from
+ * this disk (`isOwn`), such a file has only lost its end. Otherwise it is compared with the
+ * entries.
+ */
+export async function findDifferentFiles(
+  { replica, snapshots }: Pick<RestoreDeps, "replica" | "snapshots">,
+  image: ImageState,
+  isOwn: boolean,
+  signal: AbortSignal,
+): Promise<ReadonlySet<ImagePath>> {
+  const intact = await findIntactAppends(replica, image, signal);
+  const different = new Set<ImagePath>();
+  const shorter = new Map<ImagePath, number>();
+  for (const [path, size] of appendFileSizes(image)) {
+    const stat = intact.has(path) ? undefined : await replica.fs.stat(replica.layout.toLocal(path));
+    if (stat === undefined) continue;
+    if (stat.size >= size) different.add(path);
+    else if (!isOwn) shorter.set(path, size);
+  }
+  if (shorter.size === 0) return different;
+  const sink = new CompareSink(replica.fs, replica.layout);
+  try {
+    const target = { kind: "slot", slot: image.position.slot } as const;
+    const from = await findReplayStart(replica, snapshots, target, signal);
+    for (const { path, base } of basesOf(from))
+      if (!(await startsWithBase(replica, replica.layout.toLocal(path), base, signal)))
+        sink.differs(path, base.size);
+    await replayFrom(replica, sink, from, target, signal);
+    return new Set([...different, ...sink.different(shorter)]);
+  } catch (error) {
+    if (!isOutOfReach(error)) throw error;
+    // It is better to save too much than too little.
+    return new Set([...different, ...shorter.keys()]);
+  } finally {
+    await sink.close();
+  }
+}

@@ -1,0 +1,48 @@
+import { createHmac } from "node:crypto";
+import type { Random } from "../../../base/random.ts";
+import { TABLE_PREFIX, type Digest } from "../../../formats/entry.ts";
+
+/** The folder of extra files in keys. */
+const EXTRA_FOLDER = "_extra";
+/** Characters of the file's name in its key. */
+const NAME_MAX = 80;
+
+export interface StoredFile {
+  /** The database's name, or `_extra`. */
+  readonly folder: string;
+  readonly file: string;
+  readonly sha256: Digest;
+}
+
+/**
+ * Names the objects that one epoch uploads. A listing is not encrypted, so a key must not depend on
+ * the content in a way that others can compute (docs/decisions/0022). The secret is never stored:
+ * readers take keys from entries and snapshots.
+ */
+export class TableKeys {
+  readonly #epoch: number;
+  readonly #secret: Uint8Array;
+
+  constructor(epoch: number, random: Random) {
+    this.#epoch = epoch;
+    this.#secret = random.bytes(32);
+  }
+
+  /**
+   * The same arguments give the same key, so a repeated upload leaves no second object. `copy`
+   * gives the same content another key.
+   */
+  of({ folder, file, sha256 }: StoredFile, copy = 0): string {
+    const id = createHmac("sha256", this.#secret)
+      .update(`${sha256} ${copy} ${folder}/${file}`)
+      .digest("hex");
+    // RocksDB numbers its files, but a master may name an extra file after its content.
+    const name = folder === EXTRA_FOLDER ? "file" : safeName(file);
+    return `${TABLE_PREFIX}${this.#epoch}/${folder}/${name}-${id}`;
+  }
+}
+
+function safeName(file: string): string {
+  const name = file.replace(/[^A-Za-z0-9_.=-]/g, "_").slice(-NAME_MAX);
+  return /^[A-Za-z0-9_]/.test(name) ? name : `_${name}`;
+}

@@ -1,0 +1,146 @@
+import { ModelDatabase } from "../testing/model-database.ts";
+import { Bench, type BenchOptions } from "../testing/harness.ts";
+import { cp, open, readFile, rename, rm, truncate, unlink, writeFile } from "node:fs/promises";
+import { afterEach, describe, expect, test } from "@jest/globals";
+
+let bench: Bench;
+let database: ModelDatabase;
+afterEach(() => bench.close());
+
+/** Rows 1 to 5 are in a table, 6 to 10 in the WAL, and all are durable. */
+async function start(options: BenchOptions = {}): Promise<void> {
+  bench = await Bench.open(options);
+  database = await bench.create();
+  await writeFile(`${database.path}/LOCK`, "");
+  bench.start();
+  bench.shipper.masterStarting();
+  await database.put(5);
+  await database.flush();
+  await bench.checkpoint();
+  for (let row = 0; row < 5; row++) await database.put(1);
+  await bench.barrier();
+}
+
+async function flip(path: string, fromEnd: number): Promise<void> {
+  const bytes = await readFile(path);
+  const file = await open(path, "r+");
+  await file.write(Buffer.from([bytes.at(-fromEnd)! ^ 1]), 0, 1, bytes.length - fromEnd);
+  await file.close();
+}
+
+async function swapForCopy(): Promise<void> {
+  await cp(database.path, `${database.path}.copy`, { recursive: true });
+  await database.put(1);
+  await bench.barrier();
+  await rename(database.path, `${database.path}.old`);
+  await rename(`${database.path}.copy`, database.path);
+}
+
+const goingBack: readonly (readonly [string, () => Promise<unknown>, RegExp])[] = [
+  [
+    "the master opens without the last row",
+    () => database.reopen(1),
+    /without writes that the log has/,
+  ],
+  [
+    "the master opens without any row of the WAL",
+    () => database.reopen(5),
+    /without writes that the log has/,
+  ],
+  [
+    "the WAL is removed, and the master continues to write",
+    async () => {
+      const file = await open(database.walFile, "a");
+      await unlink(database.walFile);
+      await file.write(database.batch());
+      await file.close();
+    },
+    /\.log is missing/,
+  ],
+  ...[["IDENTITY"], ["LOCK"], ["IDENTITY", "LOCK"]].flatMap((others) => [
+    [
+      `the WAL is removed with ${others.join(" and ")}`,
+      async () => {
+        for (const name of others) await unlink(`${database.path}/${name}`);
+        await unlink(database.walFile);
+      },
+      /\.log is missing/,
+    ] as const,
+  ]),
+  ["RepairDB drops a table", () => database.repair(1), /is older than the one before it/],
+  ["the WAL is cut short", () => truncate(database.walFile, 10), /\.log was replaced or cut short/],
+  [
+    "the MANIFEST is cut short",
+    () => truncate(database.manifestFile, 10),
+    /MANIFEST-\d+ was replaced/,
+  ],
+  ["CURRENT is removed", () => unlink(`${database.path}/CURRENT`), /CURRENT is missing/],
+  ["CURRENT has a wrong bit", () => flip(`${database.path}/CURRENT`, 1), /CURRENT is damaged/],
+  [
+    "a copy is put in the place of the open database",
+    async () => {
+      bench.isLocked = true;
+      await swapForCopy();
+    },
+    /was replaced or cut short/,
+  ],
+];
+
+describe("nothing is acknowledged or shipped, and the damage is reported, if", () => {
+  test.each(goingBack)("%s", async (_, damage, message) => {
+    await start();
+    await damage();
+    await expect(bench.barrier()).rejects.toMatchObject({ code: "BarrierFailed" });
+    await bench.ended();
+    expect(bench.damage.error?.message).toMatch(message);
+    expect(await bench.prefixes()).toBeGreaterThanOrEqual(10n);
+  });
+});
+
+test("a master that has removed its database may put another one in its place", async () => {
+  await start();
+  await swapForCopy();
+  await rm(`${database.path}.old`, { recursive: true });
+  await bench.barrier();
+  expect(bench.damage.error).toBeUndefined();
+  expect(await bench.rows()).toHaveProperty("size", 10);
+});
+
+test("a master may call RepairDB if that keeps all tables", async () => {
+  await start();
+  await database.repair(0);
+  await bench.barrier();
+  expect(await bench.rows()).toHaveProperty("size", 10);
+});
+
+test("no other database may be there when the master starts, unless other files can have the rows", async () => {
+  await start();
+  await cp(database.path, `${database.path}.copy`, { recursive: true });
+  bench.shipper.masterStarting();
+  await rename(database.path, `${database.path}.old`);
+  await rename(`${database.path}.copy`, database.path);
+  await bench.ended();
+  expect(bench.damage.error?.message).toMatch(/was replaced when the master started/);
+});
+
+test("MANIFEST edits that are damaged after their check stay out of the log", async () => {
+  await start();
+  await database.flush({ walFirst: true });
+  await bench.checkpoint();
+  await database.compact();
+  await bench.barrier();
+  await flip(database.manifestFile, 3);
+  await expect(bench.checkpoint()).rejects.toBeDefined();
+  await bench.ended();
+  expect(bench.damage.error?.message).toMatch(/MANIFEST-\d+ has changed/);
+  expect(await bench.prefixes()).toBe(10n);
+});
+
+test("a damaged WAL doesn't become a base", async () => {
+  await start({ config: { baseAfterSlots: 0 } });
+  await flip(database.walFile, 3);
+  await bench.checkpoint();
+  const wal = `db/${database.walFile.split("/").at(-1)!}`;
+  expect(bench.differing).toEqual([wal]);
+  expect(bench.snapshots.at(-1)?.files.get(wal)).not.toHaveProperty("base");
+});

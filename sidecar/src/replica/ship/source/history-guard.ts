@@ -1,0 +1,231 @@
+import { updatesInPlace } from "../../../formats/rocksdb/options-file.ts";
+import { readNewestOptions } from "../../disk/newest-options.ts";
+import type { Damage } from "../../disk/known-damage.ts";
+import type { ManifestStat } from "./cut.ts";
+import { MISSING } from "../../disk/file-fault.ts";
+import { DamageFound } from "./damage-found.ts";
+import { MetaMasterError } from "../../../base/errors.ts";
+import { WalRecords } from "../../../formats/rocksdb/wal-records.ts";
+import { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
+import { readWalTail } from "../../disk/wal-tail.ts";
+import { walFileName, type FileName, parseFileName } from "../../../formats/rocksdb/file-names.ts";
+import { SequenceFloor } from "./sequence-floor.ts";
+import { ShippedImage } from "./shipped-image.ts";
+import type { Logger } from "../../../base/logger.ts";
+import { type DatabaseInstanceDeps, DatabaseInstance } from "./database-instance.ts";
+import type { ImagePath } from "../../../formats/entry.ts";
+import { ManifestTracker } from "./manifest-tracker.ts";
+import { WalSet } from "./wal-set.ts";
+import type { DatabaseLocation } from "../../disk/layout.ts";
+
+/** What the guard reads of a `ShippedDatabase`. */
+interface Guarded {
+  readonly location: DatabaseLocation;
+  readonly wals: WalSet;
+  readonly manifest: ManifestTracker;
+  /** The checkpoint that replaces the image's files is not in the log yet. */
+  readonly replaced: boolean;
+  owns(file: ImagePath): boolean;
+  shippedManifest(): string | undefined;
+}
+
+export interface HistoryGuardDeps extends DatabaseInstanceDeps {
+  readonly logger: Logger;
+  readonly shipped: ShippedImage;
+  /** The log has no other database and no extra files, from which a master could rebuild this one. */
+  readonly isAlone: boolean;
+}
+
+/**
+ * Keeps a database that has gone back out of the log: one that lacks what was read from it before.
+ * The only exception is a database that the master itself has removed and created again. Every cut
+ * passes here before anything of it is shipped or acknowledged. See docs/decisions/0026.
+ */
+export class HistoryGuard {
+  readonly #database: Guarded;
+  readonly #deps: HistoryGuardDeps;
+  readonly #floor = new SequenceFloor();
+  readonly #instance: DatabaseInstance;
+  /** The last MANIFEST that has passed the checks. */
+  #generation = 0;
+  /** No batch was read since that MANIFEST began. */
+  #awaitsBatch = false;
+  #isInstanceOld = false;
+  /** The master has not opened the database since it was started. */
+  #isStarting = false;
+
+  constructor(database: Guarded, deps: HistoryGuardDeps) {
+    this.#database = database;
+    this.#deps = deps;
+    this.#instance = new DatabaseInstance(database.location, deps);
+  }
+
+  /** The master has not started yet, and the MANIFEST was read. */
+  async diskEqualsImage(): Promise<void> {
+    const { wals, manifest } = this.#database;
+    this.#generation = manifest.generation;
+    await this.#instance.remember();
+    const numbers = this.#shippedNames().flatMap((name) =>
+      name.type === "wal" ? [name.number] : [],
+    );
+    for (const number of numbers.toSorted((left, right) => right - left)) {
+      const path = `${wals.directory}/${walFileName(number)}`;
+      const file = await this.#deps.fs.open(path, "read");
+      try {
+        const { last } = await readWalTail(file, path, number, (await file.stat()).size);
+        if (last !== undefined) return this.#floor.restart(last);
+      } finally {
+        await file.close();
+      }
+    }
+  }
+
+  masterStarting(): void {
+    this.#isStarting = true;
+  }
+
+  /** For all records of the WALs. False if they must not be shipped. */
+  read(cursor: WalCursor, records: WalRecords): boolean {
+    if (records.length === 0) return true;
+    if (!this.#floor.read(cursor, records.sequence(0), this.#database.manifest.firstOldestWal))
+      return false;
+    if (this.#awaitsBatch && cursor.batches === records.length) {
+      this.#awaitsBatch = false;
+      this.#isInstanceOld = true;
+    }
+    return true;
+  }
+
+  /** The error for a database whose CURRENT is missing or names no MANIFEST. */
+  async withoutCurrent(fault: string): Promise<MetaMasterError> {
+    const { location } = this.#database;
+    if ((await this.#instance.wasRemoved()) ?? true) return databaseGone(location);
+    return new DamageFound({ path: `${location.name}/CURRENT`, fault }, false);
+  }
+
+  /**
+   * Before the MANIFEST is read: true if the master has put another database in this place, with
+   * the same file names. Throws `DamageFound`.
+   */
+  async isReplacedFile(stat: ManifestStat): Promise<boolean> {
+    const { wals, manifest, location, replaced } = this.#database;
+    const path = manifest.isReplaced(stat) ? `${location.name}/${stat.name}` : wals.replaced;
+    if (path === undefined || replaced) return false;
+    const damage = { path, fault: "was replaced or cut short" };
+    if (!manifest.isNew(stat) && !manifest.isReplaced(stat)) throw new DamageFound(damage, false);
+    return await this.#wentBack(damage, false);
+  }
+
+  /** Like `isReplacedFile`, after the MANIFEST was read. */
+  async isAnotherDatabase(): Promise<boolean> {
+    const { wals, manifest, replaced } = this.#database;
+    const isNew = manifest.generation !== this.#generation;
+    const isShipped = !replaced && this.#database.shippedManifest() !== undefined;
+    if (this.#floor.fault !== undefined) return await this.#openedWithLess(this.#floor.fault, true);
+    if (isNew && isShipped && (manifest.beganOlder || this.#reusesNumbers())) {
+      // `RepairDB` numbers the files again. It keeps all rows, unless it drops a damaged table.
+      if (manifest.reachesFormer && this.#floor.isReachedBy(manifest.state) && this.#isRebuilt())
+        return await this.#accept();
+      return await this.#openedWithLess(
+        `${manifest.name} is older than the one before it`,
+        !this.#isRebuilt(),
+      );
+    }
+    // A master that keeps the WALs when it opens the database may flush them much later.
+    const lost = isNew || this.#awaitsBatch ? this.#floor.lostInFlush(manifest.state) : undefined;
+    if (lost !== undefined && !(await this.#updatesInPlace()))
+      return await this.#openedWithLess(lost, true);
+    const needed = this.#floor.neededWal(manifest.state);
+    const removed = wals.findRemoved(needed);
+    if (removed !== undefined) {
+      const damage = { path: wals.imagePath(removed), fault: MISSING };
+      // Another database has another MANIFEST.
+      if (!isNew && !replaced) throw new DamageFound(damage, false);
+      return await this.#wentBack(damage, manifest.continuesFormer && isNew && removed === needed);
+    }
+    if (isNew) {
+      this.#generation = manifest.generation;
+      this.#isStarting = false;
+      this.#awaitsBatch = true;
+    }
+    // The files that this run of the master uses are known once its first batch has passed.
+    if (this.#isInstanceOld) await this.#instance.forget();
+    this.#isInstanceOld = false;
+    await this.#instance.remember();
+    return false;
+  }
+
+  close(): Promise<void> {
+    return this.#instance.forget();
+  }
+
+  #openedWithLess(evidence: string, isCertain: boolean): Promise<boolean> {
+    const fault = `was opened by the master without writes that the log has: ${evidence}`;
+    return this.#wentBack({ path: `${this.#database.location.name}/`, fault }, isCertain);
+  }
+
+  /** Resolves with true if the master has done it on purpose. */
+  async #wentBack(damage: Damage, isCertain: boolean): Promise<boolean> {
+    const { location, replaced } = this.#database;
+    const isShipped = !replaced && this.#database.shippedManifest() !== undefined;
+    const wasRemoved = (await this.#instance.wasRemoved()) ?? !isShipped;
+    if (!wasRemoved) throw new DamageFound(damage, isCertain);
+    if (!isShipped || !this.#deps.isAlone || !this.#isStarting) return await this.#accept();
+    const fault = "was replaced when the master started, and no other file has its rows";
+    throw new DamageFound({ path: `${location.name}/`, fault }, true);
+  }
+
+  async #accept(): Promise<true> {
+    const { name } = this.#database.location;
+    this.#deps.logger.warn(
+      { database: name },
+      `The master has replaced the database ${name} by another one, which now replaces it in the log. \`metamaster restore --time\` has the old one.`,
+    );
+    this.#floor.restart();
+    await this.#instance.forget();
+    return true;
+  }
+
+  /** The MANIFEST began without a flush, so it is no copy of an older one. */
+  #isRebuilt(): boolean {
+    return this.#database.manifest.firstOldestWal === 0;
+  }
+
+  async #updatesInPlace(): Promise<boolean> {
+    const options = await readNewestOptions(this.#deps.fs, this.#database.location.path);
+    return options !== undefined && updatesInPlace(options);
+  }
+
+  /**
+   * A database that is opened again gives no number a second time; one that was restored from an
+   * older copy does. WALs and OPTIONS files get their numbers before the MANIFEST records them.
+   */
+  #reusesNumbers(): boolean {
+    const { name, firstFreeNumber } = this.#database.manifest;
+    if (name === this.#database.shippedManifest()) return false;
+    return this.#shippedNames().some(
+      (each) =>
+        !["options", "wal"].includes(each.type) &&
+        "number" in each &&
+        each.number >= firstFreeNumber,
+    );
+  }
+
+  #shippedNames(): FileName[] {
+    return [...this.#deps.shipped.files.keys()].flatMap((file) =>
+      this.#database.owns(file) ? (parseFileName(file.slice(file.indexOf("/") + 1)) ?? []) : [],
+    );
+  }
+}
+
+function databaseGone({ name, path }: DatabaseLocation): MetaMasterError {
+  return new MetaMasterError(
+    "DatabaseMissing",
+    "invalid",
+    `There is no database in ${path} any more (no CURRENT), but the log has one of the name ${name}.`,
+    {
+      hint: "If the disk was emptied, restart the member: it restores the database. If the path is wrong, correct it.",
+      details: { database: name, path, isInLog: true },
+    },
+  );
+}

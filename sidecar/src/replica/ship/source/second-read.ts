@@ -1,0 +1,33 @@
+import { DamageFound } from "./damage-found.ts";
+import type { WalCursorSnapshot } from "../../../formats/rocksdb/wal-cursor.ts";
+import { RecordReader } from "../../../formats/rocksdb/record-reader.ts";
+import type { ImagePath } from "../../../formats/entry.ts";
+
+/** Reads records a second time, which is long after their first check. */
+export class SecondRead {
+  readonly #path: ImagePath;
+  readonly #end: number;
+  readonly #reader: RecordReader;
+
+  /** `start` and `end`: the offsets of whole records. `wal`: undefined for a MANIFEST. */
+  constructor(
+    path: ImagePath,
+    { start, end }: { readonly start: number; readonly end: number },
+    wal?: WalCursorSnapshot,
+  ) {
+    this.#path = path;
+    this.#end = end;
+    const from = { offset: start, recycled: wal?.recycled ?? false, legacy: wal?.legacy ?? true };
+    const ignore = { data: () => undefined, special: () => undefined };
+    this.#reader = new RecordReader(ignore, wal?.fileNumber, start === 0 ? undefined : from);
+  }
+
+  /** Throws `DamageFound`, at the latest for the last bytes. */
+  check(offset: number, bytes: Uint8Array): void {
+    const end = offset + bytes.length;
+    if (this.#reader.nextOffset === offset) this.#reader.feed(bytes);
+    if (end < this.#end || this.#reader.wholeEnd === end) return;
+    const fault = `has changed behind offset ${this.#reader.wholeEnd} since it was checked`;
+    throw new DamageFound({ path: this.#path, fault }, true);
+  }
+}

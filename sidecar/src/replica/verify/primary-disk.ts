@@ -1,0 +1,44 @@
+import { faultOf, MISSING } from "../disk/file-fault.ts";
+import type { VerifiedDisk } from "../disk/verified-disk.ts";
+import type { ReplicaDeps } from "../disk/replica-deps.ts";
+import type { ImagePath } from "../../formats/entry.ts";
+import type { ImageState } from "../../formats/image-state.ts";
+
+/** The primary's shipper. */
+interface Shipping {
+  readonly image: ImageState;
+  needs(file: ImagePath): boolean;
+  catchUp(signal: AbortSignal): Promise<void>;
+  checkpoint(reason: "Repair", signal: AbortSignal): Promise<unknown>;
+}
+
+/**
+ * The disk of a primary, whose master changes it all the time. A file that differs from the image
+ * is damaged only if it still does after the image has caught up.
+ */
+export function primaryDisk(replica: ReplicaDeps, shipper: Shipping): VerifiedDisk {
+  const { layout, damage } = replica;
+  // The master may change extra files at any time, and the shipper reads CURRENT in every round.
+  const isVerified = (path: ImagePath): boolean =>
+    layout.rootOf(path) !== undefined && layout.nameOf(path)?.type !== "current";
+  const findFault = async (path: ImagePath, signal: AbortSignal): Promise<string | undefined> => {
+    const file = shipper.image.files.get(path);
+    const fault = file && (await faultOf(replica, [path, file], signal));
+    if (fault === undefined) return undefined;
+    await shipper.catchUp(signal);
+    return fault !== MISSING || shipper.needs(path) ? fault : undefined;
+  };
+  return {
+    get image() {
+      return { files: new Map([...shipper.image.files].filter(([path]) => isVerified(path))) };
+    },
+    confirm: async (path, signal) => {
+      if (!isVerified(path) || (await findFault(path, signal)) === undefined) return;
+      // A barrier ships no new version of these.
+      if (shipper.image.files.get(path)?.kind === "small")
+        await shipper.checkpoint("Repair", signal);
+      const fault = await findFault(path, signal);
+      if (fault !== undefined) damage.report({ path, fault });
+    },
+  };
+}
