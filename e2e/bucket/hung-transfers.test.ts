@@ -2,7 +2,7 @@ import { randomBytes } from "node:crypto";
 import { afterAll, beforeAll, expect, jest, test } from "@jest/globals";
 import type { Timer } from "../../sidecar/src/base/clock.ts";
 import { messageOf } from "../../sidecar/src/base/errors.ts";
-import { SystemClock } from "../../sidecar/src/base/system-clock.ts";
+import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import type { Bucket } from "../../sidecar/src/bucket/bucket.ts";
 import { bytesSource } from "../../sidecar/src/bucket/byte-source.ts";
 import { openBucket, type BucketConfig } from "../../sidecar/src/bucket/open.ts";

@@ -3,7 +3,7 @@ import { KubeConfig } from "@kubernetes/client-node";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Operator } from "../../operator/src/operator.ts";
-import { SystemClock } from "../../sidecar/src/base/system-clock.ts";
+import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { startApiServer, type ApiServer } from "../cluster/api-server.ts";
 import { untilEstablished } from "../cluster/established.ts";
 import { until } from "../tools/wait.ts";

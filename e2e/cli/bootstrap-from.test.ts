@@ -71,7 +71,7 @@ test("a bootstrap that is killed several times still copies every row", async ()
   beta.startKeyValueMaster();
   await beta.untilRole("Primary");
   expect(await keysOf(beta)).toEqual(rows);
-  expect(existsSync(join(beta.data, ".metamaster/seed"))).toBe(false);
+  expect(existsSync(join(beta.data, ".metamaster/clone"))).toBe(false);
 });
 
 test("a member waits for a source that is still empty", async () => {
@@ -98,13 +98,13 @@ test("a member that lost the copied state copies it again only when an operator 
   rmSync(beta.database, { recursive: true });
   const own = join(beta.data, ".metamaster");
   for (const name of readdirSync(own))
-    if (name !== "seeded.json") rmSync(join(own, name), { recursive: true });
+    if (name !== "cloned.json") rmSync(join(own, name), { recursive: true });
   beta.startKeyValueMaster();
   await beta.untilStatusShows(
     /held the restored state of file:.*databases are gone.*remove .*seeded\.json/s,
   );
   expect(await beta.status()).toMatchObject({ role: "Syncing", masterRunning: false, epoch: 0 });
-  rmSync(join(own, "seeded.json"));
+  rmSync(join(own, "cloned.json"));
   await beta.untilRole("Primary");
   expect(await keysOf(beta)).toEqual(rows);
 });

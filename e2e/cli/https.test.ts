@@ -10,7 +10,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/globals";
 import { StatusClient } from "../../operator/src/members/status-client.ts";
 import type { Timer } from "../../sidecar/src/base/clock.ts";
-import { SystemClock } from "../../sidecar/src/base/system-clock.ts";
+import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { CertificateFiles } from "../../sidecar/src/http/certificate-files.ts";
 import { MemberHttp } from "../../sidecar/src/http/server.ts";

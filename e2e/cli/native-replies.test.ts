@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
-import { SystemClock } from "../../sidecar/src/base/system-clock.ts";
+import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { canRun, NativeReplies } from "../../sidecar/src/durability/native-replies.ts";
 import { replyContract } from "../../sidecar/src/durability/testing/reply-contract.ts";

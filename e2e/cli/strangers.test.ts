@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, jest, test } from "@jest/globals";
 import { OperatorMetrics } from "../../operator/src/metrics/operator-metrics.ts";
 import { serveHttp } from "../../operator/src/metrics/serve-http.ts";
-import { SystemClock } from "../../sidecar/src/base/system-clock.ts";
+import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import {
   get,
   misbehave,

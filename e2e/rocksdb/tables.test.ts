@@ -3,7 +3,7 @@ import { mkdtemp, readFile, readdir, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "@jest/globals";
-import { NodeFileSystem } from "../../sidecar/src/base/node-file-system.ts";
+import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
 import { usesOnlyBlockBasedTables } from "../../sidecar/src/formats/rocksdb/options-file.ts";
 import { Seeded } from "../../sidecar/src/formats/rocksdb/testing/seeded.ts";
 import { flipped, isNoticed } from "../../sidecar/src/formats/rocksdb/testing/table-source.ts";

@@ -1,7 +1,7 @@
 import { randomBytes } from "node:crypto";
 import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
-import { SystemClock } from "../../sidecar/src/base/system-clock.ts";
-import { SystemRandom } from "../../sidecar/src/base/system-random.ts";
+import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
+import { SystemRandom } from "../../sidecar/src/base/system/system-random.ts";
 import type { Bucket } from "../../sidecar/src/bucket/bucket.ts";
 import { openBucket, type BucketConfig, type OpenDeps } from "../../sidecar/src/bucket/open.ts";
 import { accessKey, secretKey, type StoreServer } from "./server.ts";

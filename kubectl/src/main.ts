@@ -1,5 +1,5 @@
 import { CommanderError } from "commander";
-import { SystemClock } from "../../sidecar/src/base/system-clock.ts";
+import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import manifest from "../package.json" with { type: "json" };
 import { CommandContext, type Terminal } from "./command-context.ts";
 import { exitCodes } from "./exit-codes.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { SystemClock } from "../../sidecar/src/base/system-clock.ts";
+import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { Failure } from "./failure.ts";
 import { ApiError } from "./kube-api.ts";
 import { MemberReader } from "./member-reader.ts";

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { hostname } from "node:os";
 import { pino } from "pino";
 import { standardOutput } from "../../sidecar/src/base/output.ts";
-import { SystemClock } from "../../sidecar/src/base/system-clock.ts";
+import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { CertificateFiles } from "../../sidecar/src/http/certificate-files.ts";
 import { withSharedConnections } from "./kube/connections.ts";
 import { LeaderElection } from "./kube/leader-election.ts";

@@ -1,6 +1,6 @@
 import { CLUSTER_KEY } from "../src/formats/entry.ts";
-import { SeedFolders } from "../src/replica/restore/seed.ts";
-import { LocalFolders } from "../src/replica/disk/local-folders.ts";
+import { CloneFolders } from "../src/replica/restore/clone.ts";
+import { LocalFolders } from "../src/replica/disk/files/local-folders.ts";
 import type { Cluster } from "./cluster/cluster.ts";
 import { Disk } from "./environment/disk.ts";
 import { localPath } from "./checks/disk-checker.ts";
@@ -104,7 +104,7 @@ class BootstrapRun {
       },
       store: this.#source.store,
       routes: this.#routes,
-      onSeeded: (machine) => this.#seeded(machine),
+      onCloned: (machine) => this.#cloned(machine),
     });
     this.#cluster = cluster;
     cluster.rowChecker.startsWithData = true;
@@ -237,12 +237,12 @@ class BootstrapRun {
   }
 
   /** Checks the state that a machine copied from the source, in this run or in one that crashed. */
-  #seeded(machine: Machine): void {
+  #cloned(machine: Machine): void {
     const bad = (what: string): Violation =>
       new Violation("BootstrapMatchesSource", `${machine.name}: ${what}`);
     const { report, trace } = this.#context.environment;
-    const { seeded } = new SeedFolders(new LocalFolders(dataDirectory));
-    const { slot } = JSON.parse(Buffer.from(machine.disk.file(seeded).data.view()).toString()) as {
+    const { cloned } = new CloneFolders(new LocalFolders(dataDirectory));
+    const { slot } = JSON.parse(Buffer.from(machine.disk.file(cloned).data.view()).toString()) as {
       slot: number;
     };
     const copy = `${machine.name} at ${slot}`;

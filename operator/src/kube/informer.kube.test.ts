@@ -1,7 +1,7 @@
 import { CoreV1Api, KubeConfig } from "@kubernetes/client-node";
 import { afterAll, beforeAll, expect, test } from "@jest/globals";
 import { startApiServer, type ApiServer } from "../../../e2e/cluster/api-server.ts";
-import { SystemClock } from "../../../sidecar/src/base/system-clock.ts";
+import { SystemClock } from "../../../sidecar/src/base/system/system-clock.ts";
 import { silent } from "../../../sidecar/src/base/testing/silent-logger.ts";
 import { withSharedConnections } from "./connections.ts";
 import { BookmarkedWatch, Informer } from "./informer.ts";

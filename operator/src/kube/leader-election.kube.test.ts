@@ -2,7 +2,7 @@ import { KubeConfig } from "@kubernetes/client-node";
 import { afterAll, beforeAll, beforeEach, expect, test } from "@jest/globals";
 import { setTimeout as sleep } from "node:timers/promises";
 import { startApiServer, type ApiServer } from "../../../e2e/cluster/api-server.ts";
-import { SystemClock } from "../../../sidecar/src/base/system-clock.ts";
+import { SystemClock } from "../../../sidecar/src/base/system/system-clock.ts";
 import { withSharedConnections } from "./connections.ts";
 import { LeaderElection } from "./leader-election.ts";
 import { silent } from "../../../sidecar/src/base/testing/silent-logger.ts";

@@ -8,7 +8,7 @@ import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Json, Kind } from "../../../e2e/cluster/api-reader.ts";
 import { startApiServer, type ApiServer } from "../../../e2e/cluster/api-server.ts";
 import { untilEstablished } from "../../../e2e/cluster/established.ts";
-import { SystemClock } from "../../../sidecar/src/base/system-clock.ts";
+import { SystemClock } from "../../../sidecar/src/base/system/system-clock.ts";
 import { withSharedConnections } from "../kube/connections.ts";
 import { Operator } from "../operator.ts";
 import { FakePods } from "./fake-pods.ts";

@@ -1,11 +1,13 @@
 import { hasCode } from "../../src/base/errors.ts";
 import type { FileSystem } from "../../src/base/file-system.ts";
-import type { SeedDeps } from "../../src/replica/restore/seed.ts";
+import type { CloneDeps } from "../../src/replica/restore/clone.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 import { overriding } from "./patching.ts";
 import type { Profile, BootstrapPlan } from "../profile.ts";
 
-function changed(change: (deps: SeedDeps) => SeedDeps): Pick<PlantedBug, "scenario" | "copyState"> {
+function changed(
+  change: (deps: CloneDeps) => CloneDeps,
+): Pick<PlantedBug, "scenario" | "copyState"> {
   return { scenario: "Bootstrap", copyState: (run) => (deps, signal) => run(change(deps), signal) };
 }
 
@@ -17,7 +19,7 @@ export function bootstrapEveryMember(): PlantedBug {
       source: deps.source && { ...deps.source, member: deps.member },
     })),
     adjust: (profile) => ({
-      ...seeding(profile, { delayMs: profile.leaseMs, outage: "None" }),
+      ...cloning(profile, { delayMs: profile.leaseMs, outage: "None" }),
       members: 3,
     }),
   };
@@ -27,7 +29,7 @@ export function bootstrapEveryMember(): PlantedBug {
 export function bootstrapIgnoresSlot(): PlantedBug {
   return {
     ...changed((deps) => ({ ...deps, source: deps.source && { ...deps.source, slot: undefined } })),
-    adjust: (profile) => seeding(profile, { slotShare: 0.5, outage: "None", source: "Running" }),
+    adjust: (profile) => cloning(profile, { slotShare: 0.5, outage: "None", source: "Running" }),
   };
 }
 
@@ -35,7 +37,7 @@ export function bootstrapIgnoresSlot(): PlantedBug {
 export function bootstrapOrStartEmpty(): PlantedBug {
   return {
     scenario: "Bootstrap",
-    adjust: (profile) => seeding(profile, { outage: "Away", outageMs: 0, source: "Running" }),
+    adjust: (profile) => cloning(profile, { outage: "Away", outageMs: 0, source: "Running" }),
     config: (config) => ({ ...config, bootstrap: "New" }),
     copyState: (run) => async (deps, signal) => {
       try {
@@ -58,7 +60,7 @@ export function bootstrapWritesToSource(): PlantedBug {
         return opened;
       },
     })),
-    adjust: (profile) => seeding(profile, { outage: "None" }),
+    adjust: (profile) => cloning(profile, { outage: "None" }),
   };
 }
 
@@ -74,7 +76,7 @@ export function bootstrapKeepsSourceState(): PlantedBug {
       ),
     ),
     adjust: (profile) =>
-      seeding(profile, { outage: "None", slotShare: undefined, source: "Stopped" }),
+      cloning(profile, { outage: "None", slotShare: undefined, source: "Stopped" }),
   };
 }
 
@@ -99,15 +101,15 @@ export function bootstrapTrustsPartialRestore(): PlantedBug {
 }
 
 function isWhole(path: string): boolean {
-  return path.endsWith("/seed/whole.json");
+  return path.endsWith("/clone/whole.json");
 }
 
-function withFiles(change: (fs: FileSystem) => FileSystem): (deps: SeedDeps) => SeedDeps {
+function withFiles(change: (fs: FileSystem) => FileSystem): (deps: CloneDeps) => CloneDeps {
   return (deps) => ({ ...deps, replica: { ...deps.replica, fs: change(deps.replica.fs) } });
 }
 
 function dying(profile: Profile, change: Partial<BootstrapPlan>): Profile {
-  return seeding(profile, {
+  return cloning(profile, {
     outage: "None",
     slotShare: undefined,
     source: "Running",
@@ -117,7 +119,7 @@ function dying(profile: Profile, change: Partial<BootstrapPlan>): Profile {
   });
 }
 
-function seeding(profile: Profile, change: Partial<BootstrapPlan>): Profile {
+function cloning(profile: Profile, change: Partial<BootstrapPlan>): Profile {
   const { bootstrap } = profile;
   return bootstrap === undefined ? profile : { ...profile, bootstrap: { ...bootstrap, ...change } };
 }

@@ -1,8 +1,8 @@
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
 import { overriding, patched, patchedGetter } from "./patching.ts";
 import { withControlPlanes, type Profile } from "../profile.ts";
-import { ForeignPrimary } from "../../src/member/election/foreign-primary.ts";
-import { LeaseClient } from "../../src/member/election/lease-client.ts";
+import { ForeignPrimary } from "../../src/election/foreign-primary.ts";
+import { LeaseClient } from "../../src/election/lease-client.ts";
 import { noFaults } from "../environment/network.ts";
 import { CLUSTER_KEY } from "../../src/formats/entry.ts";
 import type { FaultWeights } from "../cluster/fault-kinds.ts";

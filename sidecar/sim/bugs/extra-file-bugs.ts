@@ -3,7 +3,7 @@ import {
   EXTRA_FILES,
   ExtraFileFinder,
   type ExtraFileListing,
-} from "../../src/replica/disk/extra-files.ts";
+} from "../../src/replica/disk/files/extra-files.ts";
 import { BusyFiles } from "../../src/replica/ship/source/busy-files.ts";
 import { GrowingFiles } from "../../src/replica/ship/source/growing-files.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";

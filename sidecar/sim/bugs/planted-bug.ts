@@ -8,11 +8,11 @@ import type { Claim, ClusterIdentity, LogReader, LogWriter } from "../../src/log
 import type { PurgeDeps, PurgeConfig } from "../../src/log/purge/purge-cluster.ts";
 import type { DeletionCheck, DeletionCheckDeps } from "../../src/log/deletion-check.ts";
 import type { MemberDeps } from "../../src/member/member-context.ts";
-import type { HolderCheck } from "../../src/member/election/lease-candidate.ts";
-import type { Election } from "../../src/member/election/election.ts";
-import type { Master } from "../../src/member/master/master.ts";
+import type { HolderCheck } from "../../src/election/lease-candidate.ts";
+import type { Election } from "../../src/election/election.ts";
+import type { Master } from "../../src/master/master.ts";
 import type { MemberConfig } from "../../src/member/member-config.ts";
-import type { seed } from "../../src/replica/restore/seed.ts";
+import type { clone } from "../../src/replica/restore/clone.ts";
 import type { Follower } from "../../src/replica/follow/follower.ts";
 import type { Shipper } from "../../src/replica/ship/ship-types.ts";
 import type { BackingStore } from "../environment/object-store.ts";
@@ -27,7 +27,7 @@ export interface PlantedBugDeps {
   readonly random: SeededRandom;
 }
 
-type CopyState = typeof seed;
+type CopyState = typeof clone;
 
 /** A planted bug replaces or wraps parts of the real code. The simulator must find it. */
 export interface PlantedBug {

@@ -1,5 +1,5 @@
 import { parseFileName } from "../../src/formats/rocksdb/file-names.ts";
-import type { Layout } from "../../src/replica/disk/layout.ts";
+import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import type { Disk } from "../environment/disk.ts";
 import { bytesOf, type ImageFiles } from "./reference-image.ts";
 import { Violation } from "./violation.ts";

@@ -14,7 +14,7 @@ import { ObjectStore, type BackingStore, type StoreChange } from "../environment
 import { affectedStores, storeOf } from "./stores.ts";
 import { addStray } from "./stray-objects.ts";
 import { checkUnchanged } from "./existing-data.ts";
-import { LocalFolders } from "../../src/replica/disk/local-folders.ts";
+import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
 import { dataDirectory, type Profile } from "../profile.ts";
 import { isPurge } from "../checks/purge-checker.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";

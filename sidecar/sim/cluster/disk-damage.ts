@@ -1,6 +1,6 @@
 import type { Member } from "../../src/member/member.ts";
 import { LogChecker } from "../checks/log-checker.ts";
-import type { Layout } from "../../src/replica/disk/layout.ts";
+import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import { localPath, checkDisk } from "../checks/disk-checker.ts";
 import { bytesOf, type ImageFiles } from "../checks/reference-image.ts";
 import type { Disk, FileNode } from "../environment/disk.ts";

@@ -1,11 +1,11 @@
-import type { Holder } from "../../src/member/election/lease-record.ts";
+import type { Holder } from "../../src/election/lease-record.ts";
 import type { LeaseServer } from "../environment/lease-server.ts";
 import type { StoreRoutes } from "./stores.ts";
 import type { RowChecker } from "../checks/row-checker.ts";
 import type { LogChecker } from "../checks/log-checker.ts";
 import type { PlantedBug } from "../bugs/planted-bug.ts";
 import type { ObjectStore } from "../environment/object-store.ts";
-import type { SeedSource } from "../../src/replica/restore/seed.ts";
+import type { CloneSource } from "../../src/replica/restore/clone.ts";
 import type { Profile } from "../profile.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import type { Scheduler } from "../environment/scheduler.ts";
@@ -14,11 +14,11 @@ import type { Machine } from "./machine.ts";
 
 /** The cluster that a new one copies its state from. */
 export interface BootstrapSource {
-  readonly source: SeedSource;
+  readonly source: CloneSource;
   readonly store: ObjectStore;
   /** Shared by all machines. */
   readonly routes: StoreRoutes;
-  readonly onSeeded: (machine: Machine) => void;
+  readonly onCloned: (machine: Machine) => void;
 }
 
 /** Shared by all machines of a cluster. */

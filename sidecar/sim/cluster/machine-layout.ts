@@ -1,4 +1,4 @@
-import type { Layout } from "../../src/replica/disk/layout.ts";
+import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import { BINLOG, type WorkloadConfig } from "../master/workload.ts";
 
 /** The files of the master that its sidecar replicates. */

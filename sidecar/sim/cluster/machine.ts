@@ -4,9 +4,9 @@ import { messageOf, MetaMasterError } from "../../src/base/errors.ts";
 import type { Logger } from "../../src/base/logger.ts";
 import type { Bucket } from "../../src/bucket/bucket.ts";
 import type { Member } from "../../src/member/member.ts";
-import type { Layout } from "../../src/replica/disk/layout.ts";
+import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import { assemble, type Assembled } from "./member-assembly.ts";
-import type { Holder } from "../../src/member/election/lease-record.ts";
+import type { Holder } from "../../src/election/lease-record.ts";
 import { SimulatedLeases } from "../environment/lease-server.ts";
 import { callOver, type NetworkEnd, type Route } from "../environment/network.ts";
 import { MachineClock, processClock, wallOffsetMs } from "../environment/sim-clock.ts";
@@ -49,7 +49,7 @@ interface Sidecar {
  * After a thaw the watchdog and the master wake in any order. For this long a master may still run.
  */
 const wakeMs = 50;
-/** The sidecar notices a suspension within 250 ms (src/base/boot-time-clock.ts). */
+/** The sidecar notices a suspension within 250 ms (src/base/system/boot-time-clock.ts). */
 const wakeFromSuspensionMs = 300;
 
 /**
@@ -374,8 +374,8 @@ export class Machine {
         source: bootstrapFrom.source,
         bucket: bucketOf(bootstrapFrom.store, "source", bootstrapFrom.routes),
       },
-      onSeeded: () => {
-        if (process.alive) bootstrapFrom?.onSeeded(this);
+      onCloned: () => {
+        if (process.alive) bootstrapFrom?.onCloned(this);
       },
       onIdle: ({ slot, chain }) => {
         if (!process.alive || !random.chance(0.3) || (this.wasDamaged && profile.cell)) return;

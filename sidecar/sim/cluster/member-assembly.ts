@@ -18,31 +18,31 @@ import { putDefaults, type PutConfig } from "../../src/log/slot-put.ts";
 import { DeletionCheck } from "../../src/log/deletion-check.ts";
 import { Snapshots } from "../../src/log/snapshots.ts";
 import { FileRecords } from "../../src/member/file-records.ts";
-import type { Election } from "../../src/member/election/election.ts";
-import type { HolderCheck } from "../../src/member/election/lease-candidate.ts";
-import { LeaseElection } from "../../src/member/election/lease-election.ts";
-import { LogElection } from "../../src/member/election/log-election.ts";
-import type { Master } from "../../src/member/master/master.ts";
+import type { Election } from "../../src/election/election.ts";
+import type { HolderCheck } from "../../src/election/lease-candidate.ts";
+import { LeaseElection } from "../../src/election/lease-election.ts";
+import { LogElection } from "../../src/election/log-election.ts";
+import type { Master } from "../../src/master/master.ts";
 import { Member } from "../../src/member/member.ts";
 import { untilConformant } from "../../src/member/conformance.ts";
 import type { MemberDeps, ShipperInput } from "../../src/member/member-context.ts";
 import type { MemberEnd } from "../../src/member/member-context.ts";
 import { defaultMemberConfig, type MemberConfig } from "../../src/member/member-config.ts";
 import { DirectoryLock } from "../../src/replica/disk/directory-lock.ts";
-import { ImageLayout } from "../../src/replica/disk/image-layout.ts";
-import type { Layout } from "../../src/replica/disk/layout.ts";
-import { LocalFolders } from "../../src/replica/disk/local-folders.ts";
+import { ImageLayout } from "../../src/replica/disk/files/image-layout.ts";
+import type { Layout } from "../../src/replica/disk/files/layout.ts";
+import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
 import { LocalReplica } from "../../src/replica/reconcile/local-replica.ts";
 import { quarantineDefaults } from "../../src/replica/reconcile/quarantine.ts";
 import type { Follower } from "../../src/replica/follow/follower.ts";
 import { noMetrics, type ShipDeps } from "../../src/replica/ship/ship-config.ts";
 import type { SnapshotReader } from "../../src/log/log-types.ts";
 import {
-  seed as seedDirectory,
-  SeedFolders,
-  type SeedDeps,
-  type SeedSource,
-} from "../../src/replica/restore/seed.ts";
+  clone as seedDirectory,
+  CloneFolders,
+  type CloneDeps,
+  type CloneSource,
+} from "../../src/replica/restore/clone.ts";
 import { StateStore } from "../../src/replica/disk/local-state.ts";
 import type { ReplicaDeps } from "../../src/replica/disk/replica-deps.ts";
 import { BucketRepair } from "../../src/replica/verify/bucket-repair.ts";
@@ -79,9 +79,9 @@ export interface AssemblyDeps {
   readonly bug: PlantedBug;
   readonly signal: AbortSignal;
   /** The cluster to copy the state from. */
-  readonly bootstrapFrom: { readonly source: SeedSource; readonly bucket: Bucket } | undefined;
+  readonly bootstrapFrom: { readonly source: CloneSource; readonly bucket: Bucket } | undefined;
   /** Called once the directory has the copied state. */
-  readonly onSeeded: () => void;
+  readonly onCloned: () => void;
   /** Called when the follower is at the end of the log: the disk equals the image at `position`. */
   readonly onIdle: (position: Position) => void;
   /**
@@ -171,7 +171,7 @@ async function copySourceState(
   if (bootstrapFrom === undefined) return;
   const { source } = bootstrapFrom;
   const bucket = retriedBucket(bootstrapFrom.bucket, clock, deps);
-  const plain: SeedDeps = {
+  const plain: CloneDeps = {
     member: name,
     logger,
     replica,
@@ -195,12 +195,12 @@ async function copySourceState(
       };
     },
   };
-  const { seeded } = new SeedFolders(replica.folders);
+  const { cloned } = new CloneFolders(replica.folders);
   const run = bug.copyState?.(seedDirectory) ?? seedDirectory;
   for (;;) {
     try {
       await run(plain, signal);
-      if ((await replica.fs.stat(seeded)) !== undefined) deps.onSeeded();
+      if ((await replica.fs.stat(cloned)) !== undefined) deps.onCloned();
       return;
     } catch (error) {
       signal.throwIfAborted();

@@ -4,7 +4,7 @@ import { hedged } from "../../src/bucket/hedged-bucket.ts";
 import { retrying } from "../../src/bucket/retrying-bucket.ts";
 import { OwnObjects } from "../../src/log/own-objects.ts";
 import { Strays } from "../../src/log/strays.ts";
-import { repeatAfterMs } from "../../src/member/election/lease-times.ts";
+import { repeatAfterMs } from "../../src/election/lease-times.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import type { Profile } from "../profile.ts";
 

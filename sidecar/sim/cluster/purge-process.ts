@@ -3,7 +3,7 @@ import { retrying } from "../../src/bucket/retrying-bucket.ts";
 import type { Liveness } from "../../src/log/purge/fence.ts";
 import { purge, type PurgeDeps, type PurgeConfig } from "../../src/log/purge/purge-cluster.ts";
 import { surveyPrefix } from "../../src/log/purge/survey.ts";
-import { leaseLife } from "../../src/member/election/lease-life.ts";
+import { leaseLife } from "../../src/election/lease-life.ts";
 import { simulatedBucket, storeRoutes, type StoreRoutes } from "./stores.ts";
 import { MachineClock, SimulatedClock } from "../environment/sim-clock.ts";
 import type { Cluster, Environment } from "./cluster.ts";

@@ -1,6 +1,6 @@
-import { BootTimeClock } from "../../src/base/boot-time-clock.ts";
+import { BootTimeClock } from "../../src/base/system/boot-time-clock.ts";
 import type { Clock, Timer } from "../../src/base/clock.ts";
-import { TimerClock } from "../../src/base/timer-clock.ts";
+import { TimerClock } from "../../src/base/system/timer-clock.ts";
 import { never, type SimulatedProcess } from "./sim-process.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 import type { Scheduler } from "./scheduler.ts";

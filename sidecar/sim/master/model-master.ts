@@ -1,5 +1,5 @@
 import { MetaMasterError } from "../../src/base/errors.ts";
-import type { Master, MasterExit } from "../../src/member/master/master.ts";
+import type { Master, MasterExit } from "../../src/master/master.ts";
 import { roundingMs, type MachineClock } from "../environment/sim-clock.ts";
 import { never, type SimulatedProcess } from "../environment/sim-process.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
@@ -120,8 +120,7 @@ export class ModelMaster implements Master {
   }
 
   /**
-   * Like `timeout` in member/master/child-watchdog-script.ts, the timer stands still during a
-   * suspension.
+   * Like `timeout` in master/child-watchdog-script.ts, the timer stands still during a suspension.
    */
   #arm(): void {
     this.#timer?.cancel();

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { SystemClock } from "../base/system-clock.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
 import { GatedBucket } from "../replica/ship/testing/gated-bucket.ts";
 import { Bench } from "../replica/ship/testing/harness.ts";
 import { Adoption } from "./adoption.ts";

@@ -15,15 +15,15 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { selfSigned } from "../base/self-signed.ts";
 import { ManualClock } from "../base/testing/test-clock.ts";
-import { CaFile } from "../bucket/ca-file.ts";
+import { CaFile } from "../bucket/credentials/ca-file.ts";
 import {
   gcsCredentialsOf,
   S3_CREDENTIAL_FILES,
   s3CredentialsOf,
-} from "../bucket/credential-files.ts";
-import { CredentialsDirectory } from "../bucket/credentials-directory.ts";
-import { EncryptionKeys } from "../bucket/encryption-keys.ts";
-import { FileCredentials } from "../bucket/file-credentials.ts";
+} from "../bucket/credentials/credential-files.ts";
+import { CredentialsDirectory } from "../bucket/credentials/credentials-directory.ts";
+import { EncryptionKeys } from "../bucket/encryption/encryption-keys.ts";
+import { FileCredentials } from "../bucket/credentials/file-credentials.ts";
 import { inClusterAccess } from "../kube/kube-access.ts";
 
 // Every file that a member reads again x every way to break it (docs/decisions/0028).

@@ -1,7 +1,7 @@
 import { setImmediate } from "node:timers/promises";
 import { beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import { SystemRandom } from "../base/system-random.ts";
+import { SystemRandom } from "../base/system/system-random.ts";
 import { BucketUnsafe } from "../bucket/probe.ts";
 import type { CallOptions } from "../bucket/bucket.ts";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";

@@ -3,10 +3,10 @@ import { retry } from "../base/concurrency/retry.ts";
 import type { Logger } from "../base/logger.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { openCluster } from "../log/cluster-identity.ts";
-import { logHalt } from "../member/halted.ts";
+import { logHalt } from "../member/roles/halted.ts";
 import { haltFor, haltReasonFor, withDataAtRisk } from "../member/halt-reasons.ts";
 import type { MemberMetrics } from "../metrics/member-metrics.ts";
-import type { LocalFolders } from "../replica/disk/local-folders.ts";
+import type { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import { StateStore } from "../replica/disk/local-state.ts";
 import type { Progress } from "../replica/disk/progress.ts";
 import { ConformanceCheck } from "./conformance-check.ts";
@@ -14,7 +14,7 @@ import { describeData } from "./describe-data.ts";
 import { layoutOf, locationOf } from "./layer-config.ts";
 import { historyOf, type History } from "./open-history.ts";
 import type { RunningMember } from "./running-member.ts";
-import { seedMember } from "./seed-member.ts";
+import { cloneMember } from "./clone-member.ts";
 import { isRetryable, openStore, storeBackoff } from "./store.ts";
 import type { System } from "./system.ts";
 
@@ -92,7 +92,7 @@ async function connect(deps: ConnectBucketDeps, signal: AbortSignal): Promise<Co
       signal,
     );
     const history = historyOf(store, cluster, system, logger);
-    await seedMember(deps, history, signal);
+    await cloneMember(deps, history, signal);
     return { history, conformance };
   } catch (error) {
     await store.single.close();

@@ -2,9 +2,9 @@ import type { FileSystem } from "../base/file-system.ts";
 import { approximateSize } from "../config/units.ts";
 import { parseFileName } from "../formats/rocksdb/file-names.ts";
 import { WalCursor } from "../formats/rocksdb/wal-cursor.ts";
-import { directoriesOf, type DatabaseLocation, type Layout } from "../replica/disk/layout.ts";
-import { readLocalDatabase } from "../replica/disk/local-database.ts";
-import { readWal } from "../replica/disk/read-wal.ts";
+import { directoriesOf, type DatabaseLocation, type Layout } from "../replica/disk/files/layout.ts";
+import { readLocalDatabase } from "../replica/disk/database/local-database.ts";
+import { readWal } from "../replica/disk/database/read-wal.ts";
 
 /** A sentence with the size and the last sequence number of each database. Never rejects. */
 export async function describeData(fs: FileSystem, { databases }: Layout): Promise<string> {

@@ -1,8 +1,8 @@
 import type { Clock } from "../base/clock.ts";
 import { LibraryServer } from "../durability/library-server.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
-import { healthProbe } from "../member/master/health-probes.ts";
-import type { RoleBoard } from "../member/roles.ts";
+import { healthProbe } from "../master/health-probes.ts";
+import type { RoleBoard } from "../member/role-board.ts";
 import type { Gate } from "../pod/gate.ts";
 import { MasterProbes, probeTypes } from "../pod/master-probes.ts";
 import type { ProcessHold } from "../pod/process-hold.ts";

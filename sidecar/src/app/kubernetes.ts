@@ -4,8 +4,8 @@ import { KubeClient } from "../kube/kube-client.ts";
 import { KubeLeaseStore } from "../kube/kube-lease-store.ts";
 import { OwnPod } from "../pod/own-pod.ts";
 import { PodEvidence } from "../pod/pod-evidence.ts";
-import type { HolderCheck } from "../member/election/lease-candidate.ts";
-import { lockHolders } from "../member/master/lock-holders.ts";
+import type { HolderCheck } from "../election/lease-candidate.ts";
+import { lockHolders } from "../master/lock-holders.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { productVersion, type System } from "./system.ts";
 

@@ -10,9 +10,9 @@ import {
   type SyncPaths,
 } from "../durability/preload.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
-import { ChildMaster } from "../member/master/child-master.ts";
-import { healthProbe } from "../member/master/health-probes.ts";
-import type { Master } from "../member/master/master.ts";
+import { ChildMaster } from "../master/child-master.ts";
+import { healthProbe } from "../master/health-probes.ts";
+import type { Master } from "../master/master.ts";
 import { ContainerMaster } from "../pod/container-master.ts";
 import { LinuxProcessTable } from "../pod/container-processes.ts";
 import { DatabaseLockout } from "../pod/database-lockout.ts";
@@ -20,8 +20,8 @@ import { Gate } from "../pod/gate.ts";
 import { ProcessHold } from "../pod/process-hold.ts";
 import { WatchdogClient } from "../pod/watchdog-client.ts";
 import { childProcessConnector, socketConnector } from "../pod/watchdog-connection.ts";
-import { directoriesOf } from "../replica/disk/layout.ts";
-import { LocalFolders } from "../replica/disk/local-folders.ts";
+import { directoriesOf } from "../replica/disk/files/layout.ts";
+import { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import { healthCheck } from "./layer-config.ts";
 import type { System } from "./system.ts";
 

@@ -1,7 +1,7 @@
 import { rm, writeFile } from "node:fs/promises";
 import type { Clock } from "../base/clock.ts";
 import type { Logger } from "../base/logger.ts";
-import { fileError } from "../base/node-file-errors.ts";
+import { fileError } from "../base/system/node-file-errors.ts";
 import type { Random } from "../base/random.ts";
 import { formatAddress } from "../config/address.ts";
 import type { Config } from "../config/config-schema.ts";

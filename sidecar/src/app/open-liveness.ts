@@ -3,7 +3,7 @@ import { inClusterAccess } from "../kube/kube-access.ts";
 import { KubeClient } from "../kube/kube-client.ts";
 import { KubeLeaseStore } from "../kube/kube-lease-store.ts";
 import type { Liveness } from "../log/purge/fence.ts";
-import { leaseLife } from "../member/election/lease-life.ts";
+import { leaseLife } from "../election/lease-life.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { productVersion, type System } from "./system.ts";
 

@@ -1,8 +1,8 @@
 import { Scope } from "../base/concurrency/scope.ts";
 import { MetaMasterError } from "../base/errors.ts";
-import { LinuxProcesses } from "../base/linux-processes.ts";
+import { LinuxProcesses } from "../base/system/linux-processes.ts";
 import type { Logger } from "../base/logger.ts";
-import { returnFreeMemory } from "../base/return-free-memory.ts";
+import { returnFreeMemory } from "../base/system/return-free-memory.ts";
 import { hasManualWalFlush } from "../durability/manual-wal-flush.ts";
 import { canRun, NativeReplies, REPLY_PROGRAM } from "../durability/native-replies.ts";
 import { NodeReplies } from "../durability/node-replies.ts";
@@ -10,7 +10,7 @@ import type { ReplyHolder, ReplyHolderDeps } from "../durability/reply-holder.ts
 import { ReplyProxy } from "../durability/reply-proxy.ts";
 import { SyncServer } from "../durability/sync-server.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
-import type { Master } from "../member/master/master.ts";
+import type { Master } from "../master/master.ts";
 import type { MemberEnd } from "../member/member-context.ts";
 import type { Member } from "../member/member.ts";
 import type { MemberConfig } from "../member/member-config.ts";
@@ -21,14 +21,14 @@ import { PodWatch } from "../pod/pod-watch.ts";
 import { keepRoleLabel } from "../pod/role-label.ts";
 import { stopLeftMaster } from "../pod/stop-left-master.ts";
 import { DirectoryLock } from "../replica/disk/directory-lock.ts";
-import { parseGlob } from "../replica/disk/glob.ts";
-import { directoriesOf } from "../replica/disk/layout.ts";
-import { LocalFolders } from "../replica/disk/local-folders.ts";
+import { parseGlob } from "../replica/disk/files/glob.ts";
+import { directoriesOf } from "../replica/disk/files/layout.ts";
+import { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import type { Progress } from "../replica/disk/progress.ts";
 import type { RunIdentity } from "../replica/disk/replica-deps.ts";
 import type { Standstill } from "../member/standstill.ts";
 import { CurrentFile } from "../replica/ship/source/current-file.ts";
-import { claimDirectory } from "./claim-directory.ts";
+import { lockDirectory } from "./lock-directory.ts";
 import type { ConformanceCheck } from "./conformance-check.ts";
 import { connectBucket } from "./connect-bucket.ts";
 import { reportFilesWarning } from "./files-warning.ts";
@@ -66,7 +66,7 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
   const processes = await LinuxProcesses.open(system.fs, process.pid);
   const waitsForOthers = master.container !== undefined;
   const claimed = await unlessAborted(signal, () =>
-    claimDirectory({ system, logger, folders, nonce, waitsForOthers }, signal),
+    lockDirectory({ system, logger, folders, nonce, waitsForOthers }, signal),
   );
   if (claimed === undefined) return stoppedEarly;
   const scope = new Scope(signal);

@@ -13,10 +13,10 @@ import {
   type ProcessFacts,
   type StatusDocument,
 } from "../http/status-document.ts";
-import { Resumption, resumeRefusal } from "../member/halted.ts";
+import { Resumption, resumeRefusal } from "../member/roles/halted.ts";
 import { haltReasons, mayEndByItself, type Halt } from "../member/halt-reasons.ts";
 import type { Member, MemberStatus } from "../member/member.ts";
-import { RoleBoard } from "../member/roles.ts";
+import { RoleBoard } from "../member/role-board.ts";
 import type { MemberMetrics } from "../metrics/member-metrics.ts";
 import type { Gate } from "../pod/gate.ts";
 import type { MasterProbes } from "../pod/master-probes.ts";

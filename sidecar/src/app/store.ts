@@ -9,7 +9,7 @@ import { openBucket, type OpenDeps } from "../bucket/open.ts";
 import { retrying, type Retry } from "../bucket/retrying-bucket.ts";
 import type { CallInfo } from "../bucket/wrapped-bucket.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
-import { repeatAfterMs } from "../member/election/lease-times.ts";
+import { repeatAfterMs } from "../election/lease-times.ts";
 import { bucketConfigOf } from "./layer-config.ts";
 import type { System } from "./system.ts";
 

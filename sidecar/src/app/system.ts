@@ -1,8 +1,8 @@
 import { readFileSync } from "node:fs";
-import { NodeFileSystem } from "../base/node-file-system.ts";
-import { SystemClock } from "../base/system-clock.ts";
-import { SystemRandom } from "../base/system-random.ts";
-import { ZstdCompression } from "../base/zstd-compression.ts";
+import { NodeFileSystem } from "../base/system/node-file-system.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
+import { SystemRandom } from "../base/system/system-random.ts";
+import { ZstdCompression } from "../base/system/zstd-compression.ts";
 
 /** The real implementations that the simulator replaces. */
 export interface System {

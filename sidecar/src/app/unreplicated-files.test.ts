@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { silent } from "../base/testing/silent-logger.ts";
 import { ManualClock } from "../base/testing/test-clock.ts";
-import { RoleBoard } from "../member/roles.ts";
+import { RoleBoard } from "../member/role-board.ts";
 import { warnOfUnreplicatedFiles } from "./unreplicated-files.ts";
 
 const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));

@@ -5,9 +5,9 @@ import { messageOf } from "../base/errors.ts";
 import type { FileSystem } from "../base/file-system.ts";
 import type { Logger } from "../base/logger.ts";
 import { parseFileName } from "../formats/rocksdb/file-names.ts";
-import type { RoleBoard } from "../member/roles.ts";
-import { parseGlob } from "../replica/disk/glob.ts";
-import { directoriesOf, type Layout } from "../replica/disk/layout.ts";
+import type { RoleBoard } from "../member/role-board.ts";
+import { parseGlob } from "../replica/disk/files/glob.ts";
+import { directoriesOf, type Layout } from "../replica/disk/files/layout.ts";
 
 const CHECK_MS = 10_000;
 const SHOWN_MAX = 10;

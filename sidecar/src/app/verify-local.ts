@@ -1,5 +1,5 @@
-import { LinuxProcesses } from "../base/linux-processes.ts";
-import { isLocked } from "../base/instance-lock.ts";
+import { LinuxProcesses } from "../base/system/linux-processes.ts";
+import { isLocked } from "../base/system/instance-lock.ts";
 import type { Logger } from "../base/logger.ts";
 import { DirectoryLock } from "../replica/disk/directory-lock.ts";
 import { StateStore } from "../replica/disk/local-state.ts";

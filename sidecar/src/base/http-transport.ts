@@ -1,6 +1,6 @@
 import type { Agent, IncomingMessage } from "node:http";
 import { Agent as HttpsAgent, request as httpsRequest } from "node:https";
-import { http } from "./node-http.ts";
+import { http } from "./system/node-http.ts";
 import { SLICE_BYTES, slicedBody } from "./sliced-body.ts";
 
 export interface HttpRequest {

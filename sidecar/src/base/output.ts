@@ -1,6 +1,6 @@
 import { constants, fstatSync, openSync, write } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { errnoOf } from "./node-file-errors.ts";
+import { errnoOf } from "./system/node-file-errors.ts";
 
 /** For a reader that pauses. The master may fill only half of it, so that our own lines still fit. */
 const BUFFERED_BYTES_MAX = { sidecar: 2 << 20, master: 1 << 20 } as const;

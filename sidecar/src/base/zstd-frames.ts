@@ -1,6 +1,6 @@
 import { constants, createZstdCompress, type ZstdCompress, type ZstdOptions } from "node:zlib";
 import { Mutex } from "./concurrency/mutex.ts";
-import { freeMemory } from "./free-memory.ts";
+import { freeMemory } from "./system/free-memory.ts";
 
 /**
  * zlib's output chunk. Each one is a round trip to the thread pool, but the C library maps and

@@ -1,6 +1,6 @@
 import type { ByteSource } from "./bucket.ts";
 import { MetaMasterError } from "../base/errors.ts";
-import { freeMemory } from "../base/free-memory.ts";
+import { freeMemory } from "../base/system/free-memory.ts";
 
 /** Bytes in memory. `read` returns views, so the bytes must not change during a put. */
 export function bytesSource(bytes: Uint8Array): ByteSource {

@@ -1,7 +1,7 @@
 import { finished, type Readable } from "node:stream";
 import type { Clock } from "../base/clock.ts";
-import { freeMemory } from "../base/free-memory.ts";
-import { countReceivedBytes } from "../base/young-generation.ts";
+import { freeMemory } from "../base/system/free-memory.ts";
+import { countReceivedBytes } from "../base/system/young-generation.ts";
 import type { GetOptions } from "./bucket.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
 import {

@@ -6,8 +6,8 @@ import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
 import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import { SystemClock } from "../base/system-clock.ts";
-import { SystemRandom } from "../base/system-random.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
+import { SystemRandom } from "../base/system/system-random.ts";
 import { openBucket, type BucketConfig } from "./open.ts";
 
 const components = {
@@ -102,20 +102,15 @@ describe("openBucket", () => {
   test("only the bucket that needs a cloud SDK loads it", async () => {
     const folder = join(import.meta.dirname);
     const found: string[] = [];
-    for (const name of await readdir(folder)) {
+    for (const name of await readdir(folder, { recursive: true })) {
       if (!name.endsWith(".ts") || name.endsWith(".test.ts")) continue;
       const source = await readFile(join(folder, name), "utf8");
       // `import type` and `typeof import(...)` vanish. Any other import would load the SDK for every
       // bucket.
-      if (
-        /^import (?!type )[^;]*from "(@aws-sdk|@google-cloud|\.\/s3-|\.\/gcs-|\.\/http-)/m.test(
-          source,
-        )
-      )
+      if (/^import (?!type )[^;]*from "(@aws-sdk|@google-cloud|\.\/s3\/|\.\/gcs\/)/m.test(source))
         found.push(name);
     }
-    // These are loaded with their store only.
-    expect(found.toSorted()).toEqual(["gcs-bucket.ts", "s3-repeated-puts.ts", "s3-sdk.ts"]);
+    expect(found).toEqual([]);
   });
 });
 

@@ -3,21 +3,21 @@ import type { Clock } from "../base/clock.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "./bucket.ts";
-import { CaFile } from "./ca-file.ts";
-import { CredentialsDirectory, type CredentialFiles } from "./credentials-directory.ts";
+import { CaFile } from "./credentials/ca-file.ts";
+import { CredentialsDirectory, type CredentialFiles } from "./credentials/credentials-directory.ts";
 import {
   GCS_CREDENTIAL_FILES,
   gcsCredentialsOf,
   S3_CREDENTIAL_FILES,
   s3CredentialsOf,
-} from "./credential-files.ts";
-import { FileCredentials } from "./file-credentials.ts";
-import { withReload, type Reloadable } from "./reload.ts";
-import { RenewingCredentials } from "./renewing-credentials.ts";
+} from "./credentials/credential-files.ts";
+import { FileCredentials } from "./credentials/file-credentials.ts";
+import { withReload, type Reloadable } from "./credentials/reload.ts";
+import { RenewingCredentials } from "./credentials/renewing-credentials.ts";
 import { isDirectoryBucket, parseBucketUrl, redactedUrl } from "./bucket-url.ts";
-import { EncryptedBucket, type EncryptedBucketDeps } from "./encrypted-bucket.ts";
-import { EncryptionKeys } from "./encryption-keys.ts";
-import { FileBucket } from "./file-bucket.ts";
+import { EncryptedBucket, type EncryptedBucketDeps } from "./encryption/encrypted-bucket.ts";
+import { EncryptionKeys } from "./encryption/encryption-keys.ts";
+import { FileBucket } from "./file/file-bucket.ts";
 import { normalizePrefix } from "./keys.ts";
 import type { RetryDeps } from "./retrying-bucket.ts";
 import { SplitBucket } from "./split-bucket.ts";
@@ -108,9 +108,9 @@ async function openS3(config: BucketConfig, url: URL, deps: OpenDeps): Promise<B
   const { bucket, prefix } = storePlace(config, url);
   const endpoint = checkedEndpoint(config);
   const [{ openS3Sdk }, { S3Bucket }, { withFolders }] = await Promise.all([
-    import("./s3-sdk.ts"),
-    import("./s3-bucket.ts"),
-    import("./s3-folders.ts"),
+    import("./s3/s3-sdk.ts"),
+    import("./s3/s3-bucket.ts"),
+    import("./s3/s3-folders.ts"),
   ]);
   const credentials = credentialsOf(config, S3_CREDENTIAL_FILES, s3CredentialsOf, deps);
   const ca = await caOf(config, deps);
@@ -135,9 +135,9 @@ async function openGcs(config: BucketConfig, url: URL, deps: OpenDeps): Promise<
   const { bucket, prefix } = storePlace(config, url);
   const endpoint = checkedEndpoint(config);
   const [{ openGcsAuth }, { GcsApi }, { GcsBucket }, { HttpTransport }] = await Promise.all([
-    import("./gcs-auth.ts"),
-    import("./gcs-api.ts"),
-    import("./gcs-bucket.ts"),
+    import("./gcs/gcs-auth.ts"),
+    import("./gcs/gcs-api.ts"),
+    import("./gcs/gcs-bucket.ts"),
     import("../base/http-transport.ts"),
   ]);
   const credentials = credentialsOf(config, GCS_CREDENTIAL_FILES, gcsCredentialsOf, deps);

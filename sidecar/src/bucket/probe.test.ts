@@ -1,7 +1,7 @@
 import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError, hasCode } from "../base/errors.ts";
-import { SystemClock } from "../base/system-clock.ts";
-import { SystemRandom } from "../base/system-random.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
+import { SystemRandom } from "../base/system/system-random.ts";
 import type {
   Bucket,
   ByteSource,

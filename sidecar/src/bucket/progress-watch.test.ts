@@ -3,9 +3,9 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { beforeEach, expect, test } from "@jest/globals";
-import { SystemRandom } from "../base/system-random.ts";
+import { SystemRandom } from "../base/system/system-random.ts";
 import { ManualClock } from "../base/testing/test-clock.ts";
-import { FileBucket } from "./file-bucket.ts";
+import { FileBucket } from "./file/file-bucket.ts";
 import { ProgressWatch } from "./progress-watch.ts";
 import { transferDefaults } from "./transfer.ts";
 

@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { JumpingClock } from "../base/testing/test-clock.ts";
-import { SystemRandom } from "../base/system-random.ts";
+import { SystemRandom } from "../base/system/system-random.ts";
 import { bytesSource } from "./byte-source.ts";
 import type { ListedObject } from "./bucket.ts";
 import { probeBucket } from "./probe.ts";

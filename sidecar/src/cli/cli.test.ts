@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import type { Timer } from "../base/clock.ts";
-import { SystemClock } from "../base/system-clock.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
 import { encodeEnd } from "../formats/end-entry.ts";
 import { encodeCluster } from "../log/cluster-identity.ts";
 import { openSystem } from "../app/system.ts";

@@ -1,7 +1,7 @@
 import { openSystem } from "../app/system.ts";
 import { runCli } from "./cli.ts";
 import { MetaMasterError } from "../base/errors.ts";
-import { SystemClock } from "../base/system-clock.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
 import { exitCodes } from "./exit-codes.ts";
 import type { RunSignals } from "./commands/run-command.ts";
 

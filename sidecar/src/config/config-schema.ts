@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { leaseMsMax } from "../member/election/lease-times.ts";
+import { leaseMsMax } from "../election/lease-times.ts";
 import { parseAddress, parseListenAddress, type Address } from "./address.ts";
 import {
   advanced,

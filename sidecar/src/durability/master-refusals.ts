@@ -2,7 +2,7 @@ import type { Clock } from "../base/clock.ts";
 import { pause, Scope } from "../base/concurrency/scope.ts";
 import type { Logger } from "../base/logger.ts";
 import { formatAddress, type Address } from "../config/address.ts";
-import { healthProbe } from "../member/master/health-probes.ts";
+import { healthProbe } from "../master/health-probes.ts";
 
 const CHECK_MS = 1000;
 

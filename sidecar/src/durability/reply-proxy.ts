@@ -5,7 +5,7 @@ import { messageOf, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Address } from "../config/address.ts";
 import { listen } from "../config/listen.ts";
-import type { RoleBoard } from "../member/roles.ts";
+import type { RoleBoard } from "../member/role-board.ts";
 import type { Standstill } from "../member/standstill.ts";
 import { BarrierRetry } from "./barrier-retry.ts";
 import { MasterRefusals } from "./master-refusals.ts";

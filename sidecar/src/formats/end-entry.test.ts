@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { sha256Hex } from "../base/sha256.ts";
-import { ZstdCompression } from "../base/zstd-compression.ts";
+import { ZstdCompression } from "../base/system/zstd-compression.ts";
 import { encodeEnd } from "./end-entry.ts";
 import { decodeEntry, decodeEntryHeader } from "./entry-codec.ts";
 import { digestsOf } from "./entry-frame.ts";

@@ -1,7 +1,7 @@
 import { sha256Hex } from "../base/sha256.ts";
 import { createHash } from "node:crypto";
 import { describe, expect, test } from "@jest/globals";
-import { ZstdCompression } from "../base/zstd-compression.ts";
+import { ZstdCompression } from "../base/system/zstd-compression.ts";
 import {
   ENTRY_OBJECT_BYTES_MAX,
   decodeEntry,

@@ -2,7 +2,7 @@ import { WRITE_BYTES_MAX } from "./entry.ts";
 import { createHash } from "node:crypto";
 import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import { ZstdCompression } from "../base/zstd-compression.ts";
+import { ZstdCompression } from "../base/system/zstd-compression.ts";
 import { EMPTY_IMAGE, type ImageFile } from "./image-state.ts";
 import {
   decodeSnapshot,

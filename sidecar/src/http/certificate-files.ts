@@ -5,7 +5,10 @@ import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { LastGood } from "../base/last-good.ts";
 import { checkCertificates } from "../base/pem.ts";
-import { CredentialsDirectory, type CredentialFiles } from "../bucket/credentials-directory.ts";
+import {
+  CredentialsDirectory,
+  type CredentialFiles,
+} from "../bucket/credentials/credentials-directory.ts";
 
 /** The keys of a Secret of the type `kubernetes.io/tls`, as cert-manager writes it. */
 const NAMES = ["tls.crt", "tls.key", "ca.crt"];

@@ -5,7 +5,7 @@ import { connect } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
 import { afterEach, beforeEach, expect, jest, test } from "@jest/globals";
-import { SystemClock } from "../base/system-clock.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
 import { silent } from "../base/testing/silent-logger.ts";
 import { Gate } from "../pod/gate.ts";
 import { RemoteListener, type RemoteListenerDeps } from "./remote-listener.ts";

@@ -1,7 +1,7 @@
 import { parentPort, workerData } from "node:worker_threads";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
-import { SystemClock } from "../base/system-clock.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
 import { MemberView } from "./member-view.ts";
 import { MemberHttp } from "./server.ts";
 import type { ThreadConfig, ToMember, ToThread } from "./thread-messages.ts";

@@ -1,5 +1,5 @@
 import type { Member } from "../member/member.ts";
-import type { RoleBoard } from "../member/roles.ts";
+import type { RoleBoard } from "../member/role-board.ts";
 import type { Gate } from "../pod/gate.ts";
 import type { MasterProbes } from "../pod/master-probes.ts";
 import type { StatusDocument } from "./status-document.ts";

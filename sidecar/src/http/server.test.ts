@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import { SystemClock } from "../base/system-clock.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
 import type { Position } from "../formats/entry.ts";
 import { Gate } from "../pod/gate.ts";
 import { TestServer, untilAborted } from "./testing/test-server.ts";

@@ -3,7 +3,7 @@ import type { Clock } from "../base/clock.ts";
 import { Scope } from "../base/concurrency/scope.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
-import { http } from "../base/node-http.ts";
+import { http } from "../base/system/node-http.ts";
 import type { Address } from "../config/address.ts";
 import { listen, type ListenTexts } from "../config/listen.ts";
 import { guardConnections, SERVER_OPTIONS } from "../base/serving/guarded-connections.ts";

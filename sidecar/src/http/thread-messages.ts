@@ -1,7 +1,7 @@
 import type { Logger } from "../base/logger.ts";
 import type { Address } from "../config/address.ts";
-import type { Health } from "../member/master/health.ts";
-import type { RoleState } from "../member/roles.ts";
+import type { Health } from "../master/health.ts";
+import type { RoleState } from "../member/role-board.ts";
 import type { ProbeType } from "../pod/master-probes.ts";
 import type { TlsIdentity } from "./certificate-files.ts";
 import type { ServedMember } from "./served-member.ts";

@@ -2,7 +2,7 @@ import type { Clock } from "../base/clock.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
 import { LastGood, readSmallFile } from "../base/last-good.ts";
 import { checkCertificates } from "../base/pem.ts";
-import { SystemClock } from "../base/system-clock.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
 
 /** The address of the API server and the credentials for it. */
 export interface KubeAccess {

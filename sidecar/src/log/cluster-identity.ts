@@ -5,7 +5,7 @@ import { startEmpty } from "../base/only-copy.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
-import { keyIdOf } from "../bucket/object-cipher.ts";
+import { keyIdOf } from "../bucket/encryption/object-cipher.ts";
 import { clusterDeleted, clusterGone } from "../formats/end-entry.ts";
 import {
   CLUSTER_KEY,

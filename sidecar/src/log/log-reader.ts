@@ -1,7 +1,7 @@
 import type { Compression } from "../base/compression.ts";
 import { eachParallel } from "../base/concurrency/each-parallel.ts";
 import { MetaMasterError, isKind } from "../base/errors.ts";
-import { freeMemory } from "../base/free-memory.ts";
+import { freeMemory } from "../base/system/free-memory.ts";
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { ENTRY_OBJECT_BYTES_MAX, decodeEntry } from "../formats/entry-codec.ts";
 import { clusterGone } from "../formats/end-entry.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { SystemClock } from "../base/system-clock.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
 import { DuplicateIdentityDetector } from "./duplicate-identity.ts";
 import { MemoryLog } from "./testing/memory-log.ts";
 

@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { SystemClock } from "../base/system-clock.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
 import { EpochWriter } from "./epoch-writer.ts";
 import { memoryClaim, MemoryLog } from "./testing/memory-log.ts";
 

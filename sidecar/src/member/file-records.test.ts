@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import type { Logger } from "../base/logger.ts";
-import { NodeFileSystem } from "../base/node-file-system.ts";
+import { NodeFileSystem } from "../base/system/node-file-system.ts";
 import type { FailoverRecord } from "./failover-record.ts";
 import { FileRecords } from "./file-records.ts";
 import type { Halt } from "./halt-reasons.ts";

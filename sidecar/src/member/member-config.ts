@@ -1,5 +1,5 @@
 import type { PrimarySettings } from "../formats/entry.ts";
-import { idleHeartbeatLeases } from "./election/foreign-primary.ts";
+import { idleHeartbeatLeases } from "../election/foreign-primary.ts";
 
 /** All times in milliseconds. */
 export interface MemberConfig {

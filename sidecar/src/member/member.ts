@@ -14,21 +14,21 @@ import {
   type Next,
 } from "./member-context.ts";
 import { switchoverRefusal } from "./decisions.ts";
-import { killMaster, runFencing } from "./fencing.ts";
-import { Resumption, resumeRefusal, runHalted } from "./halted.ts";
+import { killMaster, runFencing } from "./roles/fencing.ts";
+import { Resumption, resumeRefusal, runHalted } from "./roles/halted.ts";
 import { FailedTerms } from "./failed-terms.ts";
 import type { FailoverRecord } from "./failover-record.ts";
 import { isClearedByRestart, haltFor, haltReasons, type Halt } from "./halt-reasons.ts";
 import { DuplicateIdentityDetector } from "./duplicate-identity.ts";
-import { runPromoting } from "./promoting.ts";
-import { runPrimary } from "./primary.ts";
+import { runPromoting } from "./roles/promoting.ts";
+import { runPrimary } from "./roles/primary.ts";
 import { RepeatedFailures } from "./repeated-failures.ts";
-import { RoleBoard, roleText, type RoleState } from "./roles.ts";
+import { RoleBoard, roleText, type RoleState } from "./role-board.ts";
 import { pause, untilAborted } from "../base/concurrency/scope.ts";
 import type { MemberConfig } from "./member-config.ts";
-import { runStandby } from "./standby.ts";
+import { runStandby } from "./roles/standby.ts";
 import { Switchovers, type SwitchoverRequest, type SwitchoverResult } from "./switchover.ts";
-import { runSyncing } from "./syncing.ts";
+import { runSyncing } from "./roles/syncing.ts";
 import { Term } from "./term.ts";
 
 export interface MemberStatus {

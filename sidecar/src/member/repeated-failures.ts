@@ -4,7 +4,7 @@ import { MetaMasterError } from "../base/errors.ts";
 import type { FailedTerms } from "./failed-terms.ts";
 import type { HaltReason } from "./halt-reasons.ts";
 import type { MemberConfig } from "./member-config.ts";
-import type { Role } from "./roles.ts";
+import type { Role } from "./role-board.ts";
 
 /** Why a member goes back to Syncing. */
 export interface Resync {

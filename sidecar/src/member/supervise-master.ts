@@ -2,7 +2,7 @@ import { messageOf } from "../base/errors.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import type { MemberContext } from "./member-context.ts";
 import { afterMasterFailure, isDatabaseGone } from "./decisions.ts";
-import type { MasterExit } from "./master/master.ts";
+import type { MasterExit } from "../master/master.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
 import { pause, Scope } from "../base/concurrency/scope.ts";
 import type { Term } from "./term.ts";

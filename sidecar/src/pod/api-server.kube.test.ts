@@ -1,7 +1,7 @@
 import { readFile } from "node:fs/promises";
 import { afterAll, beforeAll, expect, test } from "@jest/globals";
 import { startApiServer, type ApiServer } from "../../../e2e/cluster/api-server.ts";
-import { SystemClock } from "../base/system-clock.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
 import { KubeClient } from "../kube/kube-client.ts";
 import { field } from "../kube/json.ts";
 import { KubeLeaseStore } from "../kube/kube-lease-store.ts";

@@ -10,11 +10,11 @@ import {
   type ProcessTable,
 } from "./container-processes.ts";
 import type { Gate } from "./gate.ts";
-import type { Health, HealthProbe } from "../member/master/health.ts";
+import type { Health, HealthProbe } from "../master/health.ts";
 import type { DatabaseLockout } from "./database-lockout.ts";
-import type { LockHolder } from "../member/master/lock-holders.ts";
-import { heldElsewhere } from "../member/master/lock-probe.ts";
-import type { Master, MasterExit } from "../member/master/master.ts";
+import type { LockHolder } from "../master/lock-holders.ts";
+import { heldElsewhere } from "../master/lock-probe.ts";
+import type { Master, MasterExit } from "../master/master.ts";
 import type { ProcessHold } from "./process-hold.ts";
 import { pause } from "../base/concurrency/scope.ts";
 

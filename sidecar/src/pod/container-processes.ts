@@ -1,6 +1,6 @@
 import { readdirSync, statSync } from "node:fs";
-import { readProcFile } from "../base/proc-file.ts";
-import { isLiving, isSystemError } from "../member/master/process-group.ts";
+import { readProcFile } from "../base/system/proc-file.ts";
+import { isLiving, isSystemError } from "../master/process-group.ts";
 
 /** The processes of a pod's containers, from /proc in a shared process namespace. */
 export interface ProcessTable {

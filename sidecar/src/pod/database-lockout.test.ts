@@ -15,7 +15,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { spawn, type ChildProcess } from "node:child_process";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { SystemClock } from "../base/system-clock.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
 import { ContainerMaster } from "./container-master.ts";
 import { containerProcesses, LinuxProcessTable, rootProcesses } from "./container-processes.ts";
 import { lockOutAndKill, masterProcesses } from "./container-kill.ts";

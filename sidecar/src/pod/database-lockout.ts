@@ -12,9 +12,9 @@ import {
 } from "node:fs";
 import { basename, join } from "node:path";
 import { MetaMasterError } from "../base/errors.ts";
-import { holdersOf, type LockHolder } from "../member/master/lock-holders.ts";
-import { lockedByAnyProcess } from "../member/master/lock-probe.ts";
-import { isSystemError } from "../member/master/process-group.ts";
+import { holdersOf, type LockHolder } from "../master/lock-holders.ts";
+import { lockedByAnyProcess } from "../master/lock-probe.ts";
+import { isSystemError } from "../master/process-group.ts";
 
 export interface DatabaseDirectory {
   readonly name: string;

@@ -1,6 +1,6 @@
 import { beforeEach, expect, test } from "@jest/globals";
-import { SystemClock } from "../base/system-clock.ts";
-import type { HealthCheck } from "../member/master/health.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
+import type { HealthCheck } from "../master/health.ts";
 import { MasterProbes, type MasterProbe, type ProbeType } from "./master-probes.ts";
 
 const { signal } = new AbortController();

@@ -1,5 +1,5 @@
 import type { Clock } from "../base/clock.ts";
-import type { Health, HealthCheck, HealthProbe } from "../member/master/health.ts";
+import type { Health, HealthCheck, HealthProbe } from "../master/health.ts";
 
 export const probeTypes = ["startup", "liveness", "readiness"] as const;
 export type ProbeType = (typeof probeTypes)[number];

@@ -2,7 +2,7 @@ import { setImmediate } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { silent } from "../base/testing/silent-logger.ts";
 import { ManualClock } from "../base/testing/test-clock.ts";
-import { RoleBoard } from "../member/roles.ts";
+import { RoleBoard } from "../member/role-board.ts";
 import { Gate } from "./gate.ts";
 import { maintainPod } from "./pod-maintenance.ts";
 

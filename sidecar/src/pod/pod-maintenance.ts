@@ -7,7 +7,7 @@ import type { OwnPod } from "./own-pod.ts";
 import type { Gate } from "./gate.ts";
 import type { Member } from "../member/member.ts";
 import type { MemberConfig } from "../member/member-config.ts";
-import type { Role } from "../member/roles.ts";
+import type { Role } from "../member/role-board.ts";
 import type { PodWatch } from "./pod-watch.ts";
 import { obeyAnnotation, requestedPrimary } from "./switchover-annotation.ts";
 

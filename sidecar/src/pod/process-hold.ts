@@ -1,6 +1,6 @@
 import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import { MetaMasterError } from "../base/errors.ts";
-import { isSystemError } from "../member/master/process-group.ts";
+import { isSystemError } from "../master/process-group.ts";
 import { stillRunning } from "./container-kill.ts";
 import { rootProcesses, type ProcessInfo, type ProcessTable } from "./container-processes.ts";
 import type { Gate } from "./gate.ts";

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { ManualClock } from "../base/testing/test-clock.ts";
 import type { PodView } from "./own-pod.ts";
 import { Notify } from "../base/concurrency/notify.ts";
-import { RoleBoard } from "../member/roles.ts";
+import { RoleBoard } from "../member/role-board.ts";
 import { silent } from "../base/testing/silent-logger.ts";
 import { keepRoleLabel, ROLE_LABEL } from "./role-label.ts";
 

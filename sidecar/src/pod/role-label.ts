@@ -5,7 +5,7 @@ import { Notify, sleepOrNotified } from "../base/concurrency/notify.ts";
 import { pause } from "../base/concurrency/scope.ts";
 import { messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
-import type { Role, RoleBoard } from "../member/roles.ts";
+import type { Role, RoleBoard } from "../member/role-board.ts";
 import type { OwnPod, PodView } from "./own-pod.ts";
 import type { PodWatch } from "./pod-watch.ts";
 

@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { JumpingClock } from "../base/testing/test-clock.ts";
 import { MetaMasterError } from "../base/errors.ts";
-import type { Master } from "../member/master/master.ts";
+import type { Master } from "../master/master.ts";
 import { stopLeftMaster } from "./stop-left-master.ts";
 import { silent } from "../base/testing/silent-logger.ts";
 

@@ -2,7 +2,7 @@ import type { Clock } from "../base/clock.ts";
 import { retry } from "../base/concurrency/retry.ts";
 import { hasCode, messageWithHint } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
-import type { Master } from "../member/master/master.ts";
+import type { Master } from "../master/master.ts";
 
 const KILL_MS = 10_000;
 const PAUSE_MS = 1000;

@@ -7,7 +7,7 @@ import { Notify, sleepOrNotified } from "../base/concurrency/notify.ts";
 import { pause } from "../base/concurrency/scope.ts";
 import type { WatchdogConnector } from "./watchdog-connection.ts";
 import { readLines } from "./socket-lines.ts";
-import { uptimeHundredths } from "../base/uptime.ts";
+import { uptimeHundredths } from "../base/system/uptime.ts";
 
 /** Between attempts to connect. A restarted watchdog waits one second for its sidecar. */
 const reconnectMs = 100;

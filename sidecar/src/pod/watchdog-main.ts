@@ -7,8 +7,8 @@ import { DatabaseLockout } from "./database-lockout.ts";
 import { Watchdog } from "./watchdog.ts";
 import { ConnectionLimit } from "../base/serving/connection-limit.ts";
 import { standardError } from "../base/output.ts";
-import { returnFreeMemory } from "../base/return-free-memory.ts";
-import { uptimeHundredths } from "../base/uptime.ts";
+import { returnFreeMemory } from "../base/system/return-free-memory.ts";
+import { uptimeHundredths } from "../base/system/uptime.ts";
 
 /**
  * The watchdog's process: `metamaster watchdog` in its own container, or a child of the sidecar. It

@@ -20,7 +20,7 @@ const strangerLinesMax = 16;
 export interface WatchdogDeps {
   readonly lockout: DatabaseLockout;
   readonly table: ProcessTable;
-  /** Hundredths of a second since boot; see base/uptime.ts. */
+  /** Hundredths of a second since boot; see base/system/uptime.ts. */
   readonly uptime: () => number;
   readonly logError: (message: string, error: unknown) => void;
   /** Called after `exitWhenIdle`, once nothing is left to do. */

@@ -31,7 +31,7 @@ export const replicaErrorCodes: ErrorCodes = {
     meaning:
       "This cluster starts from another one (`bootstrapFrom`), but the restored databases are gone from this member's disk.",
     remedy:
-      "Put the databases back, or remove `.metamaster/seeded.json` to restore them again. No other member can start the cluster.",
+      "Put the databases back, or remove `.metamaster/cloned.json` to restore them again. No other member can start the cluster.",
   },
   BootstrapSourceUnusable: {
     kind: "transient",

@@ -1,5 +1,5 @@
 import type { Server, Socket } from "node:net";
-import { readProcFile } from "../proc-file.ts";
+import { readProcFile } from "../system/proc-file.ts";
 
 /** The limits of all sockets of a member add up to less than half of this. */
 const OPEN_FILES_NEEDED = 8192;

@@ -1,6 +1,6 @@
 import type { Clock, Timer } from "../clock.ts";
 import { pause } from "../concurrency/scope.ts";
-import { TimerClock } from "../timer-clock.ts";
+import { TimerClock } from "../system/timer-clock.ts";
 
 /** A clock that only moves with `advance`. */
 export class ManualClock extends TimerClock {

@@ -4,8 +4,8 @@ import { pathToFileURL } from "node:url";
 
 const [root, number, count, dieAt] = process.argv.slice(2);
 const { openBucket } = await import("../open.ts");
-const { SystemClock } = await import("../../base/system-clock.ts");
-const { SystemRandom } = await import("../../base/system-random.ts");
+const { SystemClock } = await import("../../base/system/system-clock.ts");
+const { SystemRandom } = await import("../../base/system/system-random.ts");
 const components = {
   clock: new SystemClock(),
   random: new SystemRandom(),

@@ -3,7 +3,7 @@ import { describeEntry } from "../../log/purge/fence.ts";
 import { purge, type Purged } from "../../log/purge/purge-cluster.ts";
 import { SETTLE_MS_MIN } from "../../log/deletion-check.ts";
 import { noCluster, surveyPrefix, type Survey } from "../../log/purge/survey.ts";
-import { LocalFolders } from "../../replica/disk/local-folders.ts";
+import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
 import { openLiveness } from "../../app/open-liveness.ts";
 import { openStore } from "../../app/store.ts";

@@ -1,11 +1,11 @@
 import { resolve } from "node:path";
 import { MetaMasterError } from "../../base/errors.ts";
-import { LocalFolders } from "../../replica/disk/local-folders.ts";
+import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { restoreForMaster } from "../../replica/restore/restore.ts";
 import type { RestoreTarget } from "../../replica/restore/restore-target.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
 import { openHistory, replicaDeps } from "../../app/open-history.ts";
-import { layoutBelow } from "../../replica/disk/layout.ts";
+import { layoutBelow } from "../../replica/disk/files/layout.ts";
 import type { System } from "../../app/system.ts";
 import { approximateDuration, approximateSize } from "../../config/units.ts";
 import type { CommandContext } from "../command-context.ts";

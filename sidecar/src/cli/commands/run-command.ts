@@ -2,7 +2,7 @@ import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import { standardError, standardOutput } from "../../base/output.ts";
 import type { MemberEnd } from "../../member/member-context.ts";
-import type { Master } from "../../member/master/master.ts";
+import type { Master } from "../../master/master.ts";
 import type { Member } from "../../member/member.ts";
 import {
   childMaster,

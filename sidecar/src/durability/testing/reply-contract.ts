@@ -5,10 +5,10 @@ import { connect, createServer, type AddressInfo, type Server, type Socket } fro
 import tls from "node:tls";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
-import { SystemClock } from "../../base/system-clock.ts";
+import { SystemClock } from "../../base/system/system-clock.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { selfSigned } from "../../base/self-signed.ts";
-import { RoleBoard } from "../../member/roles.ts";
+import { RoleBoard } from "../../member/role-board.ts";
 import type { Standstill } from "../../member/standstill.ts";
 import type { ReplyHolder, ReplyHolderDeps } from "../reply-holder.ts";
 import { ReplyProxy } from "../reply-proxy.ts";

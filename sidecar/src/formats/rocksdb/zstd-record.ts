@@ -1,6 +1,6 @@
 import { zstdDecompressSync } from "node:zlib";
 import { MetaMasterError, messageOf } from "../../base/errors.ts";
-import { errnoOf } from "../../base/node-file-errors.ts";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { readUint32 } from "./byte-reader.ts";
 
 /** The largest zstd block, compressed and decompressed. */

@@ -1,8 +1,8 @@
 import { request as httpRequest } from "node:http";
 import { MetaMasterError } from "../../base/errors.ts";
-import { SystemClock } from "../../base/system-clock.ts";
+import { SystemClock } from "../../base/system/system-clock.ts";
 import type { Position } from "../../formats/entry.ts";
-import { RoleBoard } from "../../member/roles.ts";
+import { RoleBoard } from "../../member/role-board.ts";
 import type { SwitchoverRequest, SwitchoverResult } from "../../member/switchover.ts";
 import type { Gate } from "../../pod/gate.ts";
 import type { Barrier } from "../../replica/ship/ship-types.ts";

@@ -1,6 +1,6 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Random } from "../../base/random.ts";
-import { ZstdCompression } from "../../base/zstd-compression.ts";
+import { ZstdCompression } from "../../base/system/zstd-compression.ts";
 import type {
   Bucket,
   ByteSource,

@@ -1,5 +1,5 @@
 import { KnownDamage } from "../../replica/disk/known-damage.ts";
-import { findPosition } from "../../replica/disk/log-positions.ts";
+import { findPosition } from "../../log/log-positions.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { WriterId } from "../../formats/entry.ts";
@@ -10,7 +10,7 @@ import { Scheduler } from "../../../sim/environment/scheduler.ts";
 import type { MemberDeps, MemberEnd } from "../member-context.ts";
 import type { FailoverRecord } from "../failover-record.ts";
 import type { Halt } from "../halt-reasons.ts";
-import { LogElection } from "../election/log-election.ts";
+import { LogElection } from "../../election/log-election.ts";
 import { Member } from "../member.ts";
 import type { MemberRecords } from "../records.ts";
 import { defaultMemberConfig, type MemberConfig } from "../member-config.ts";

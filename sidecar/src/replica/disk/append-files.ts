@@ -1,8 +1,8 @@
 import { dirname } from "node:path";
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
 import { MIB } from "../../formats/entry.ts";
-import type { Directories } from "./directories.ts";
-import { PRIVATE_FILE, type FileAccess } from "./file-access.ts";
+import type { Directories } from "./files/directories.ts";
+import { PRIVATE_FILE, type FileAccess } from "./files/file-access.ts";
 import type { Staging } from "./staging.ts";
 
 const OPEN_MAX = 64;

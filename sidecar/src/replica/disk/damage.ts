@@ -1,5 +1,5 @@
 import { findTableDamage } from "./table-damage.ts";
-import { hasOnlyBlockBasedTables } from "./newest-options.ts";
+import { hasOnlyBlockBasedTables } from "./database/newest-options.ts";
 import { faultOf, MISSING } from "./file-fault.ts";
 import {
   parseCurrent,
@@ -7,10 +7,10 @@ import {
   newestOptions,
   type FileName,
 } from "../../formats/rocksdb/file-names.ts";
-import { settledAfterMs } from "./listing.ts";
+import { settledAfterMs } from "./files/listing.ts";
 import { hasCode } from "../../base/errors.ts";
-import { checkDatabase } from "./consistency.ts";
-import type { LocalDatabase } from "./local-database.ts";
+import { checkDatabase } from "./database/consistency.ts";
+import type { LocalDatabase } from "./database/local-database.ts";
 import { findLostWrites } from "./lost-writes.ts";
 import type { Damage } from "./known-damage.ts";
 import type { ImageState, ImageFile } from "../../formats/image-state.ts";

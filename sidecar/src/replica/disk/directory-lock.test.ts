@@ -2,11 +2,11 @@ import { mkdtemp, readdir, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
-import { LinuxProcesses } from "../../base/linux-processes.ts";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { LinuxProcesses } from "../../base/system/linux-processes.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { Processes } from "../../base/processes.ts";
 import { DirectoryLock } from "./directory-lock.ts";
-import { LocalFolders } from "./local-folders.ts";
+import { LocalFolders } from "./files/local-folders.ts";
 import { RecordingLogger } from "../testing/replica-world.ts";
 
 let root: string;

@@ -2,7 +2,7 @@ import { MetaMasterError, hasCode } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { ProcessIdentity, Processes } from "../../base/processes.ts";
-import type { LocalFolders } from "./local-folders.ts";
+import type { LocalFolders } from "./files/local-folders.ts";
 
 const LOCK_BYTES_MAX = 4096;
 /** Enough for several processes that start at once and find a stale lock. */

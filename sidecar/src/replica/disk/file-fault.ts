@@ -1,6 +1,6 @@
-import { separateWalPath } from "./layout.ts";
+import { separateWalPath } from "./files/layout.ts";
 import { rewriteOptions } from "../../formats/rocksdb/options-file.ts";
-import { ImageLayout } from "./image-layout.ts";
+import { ImageLayout } from "./files/image-layout.ts";
 import { extendCrc } from "../../formats/rocksdb/crc32c.ts";
 import { slicesOf } from "./file-digests.ts";
 import { createHash } from "node:crypto";

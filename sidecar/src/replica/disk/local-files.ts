@@ -2,9 +2,9 @@ import { dirname } from "node:path";
 import { parseFileName } from "../../formats/rocksdb/file-names.ts";
 import type { ImagePath } from "../../formats/entry.ts";
 import type { ImageFile } from "../../formats/image-state.ts";
-import { databaseFileKind } from "./image-layout.ts";
-import { EXTRA_FILES, ExtraFileFinder } from "./extra-files.ts";
-import { Listings } from "./listing.ts";
+import { databaseFileKind } from "./files/image-layout.ts";
+import { EXTRA_FILES, ExtraFileFinder } from "./files/extra-files.ts";
+import { Listings } from "./files/listing.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 /** A file or directory that may be part of an image. */

@@ -7,8 +7,8 @@ import type { FileSystem } from "../../base/file-system.ts";
 import type { ImagePath, Position } from "../../formats/entry.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import { imageFromJson, imageToJson } from "../../formats/snapshot.ts";
-import { PRIVATE_FILE } from "./file-access.ts";
-import type { LocalFolders } from "./local-folders.ts";
+import { PRIVATE_FILE } from "./files/file-access.ts";
+import type { LocalFolders } from "./files/local-folders.ts";
 
 const STATE_FORMAT = 1;
 /** About two million files. */

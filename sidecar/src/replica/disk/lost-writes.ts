@@ -1,6 +1,6 @@
 import { walFileName } from "../../formats/rocksdb/file-names.ts";
 import type { ImageState } from "../../formats/image-state.ts";
-import type { LocalDatabase } from "./local-database.ts";
+import type { LocalDatabase } from "./database/local-database.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 /**

@@ -1,4 +1,4 @@
-import { separateWalPath } from "./layout.ts";
+import { separateWalPath } from "./files/layout.ts";
 import { EXACT, TABLES_BEFORE_OPEN_MS, findDamage } from "./damage.ts";
 import type { Position } from "../../formats/entry.ts";
 import type { Image } from "../../formats/image.ts";
@@ -6,7 +6,7 @@ import type { ImageState } from "../../formats/image-state.ts";
 import { parseFileName } from "../../formats/rocksdb/file-names.ts";
 import { OPTIONS_BYTES_MAX, rewriteOptions } from "../../formats/rocksdb/options-file.ts";
 import { breakLink } from "./append-files.ts";
-import { checkMatchesImage } from "./consistency.ts";
+import { checkMatchesImage } from "./database/consistency.ts";
 import { DiskImage } from "./disk-image.ts";
 import { RUNS_MAX, type StateStore, identitiesIn } from "./local-state.ts";
 import type { ReplicaDeps, RunIdentity } from "./replica-deps.ts";

@@ -4,8 +4,8 @@ import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import type { LogReader } from "../../log/log-types.ts";
-import type { ImageLayout } from "./image-layout.ts";
-import type { LocalFolders } from "./local-folders.ts";
+import type { ImageLayout } from "./files/image-layout.ts";
+import type { LocalFolders } from "./files/local-folders.ts";
 import type { Progress } from "./progress.ts";
 import type { FetchConfig } from "./table-fetch.ts";
 

@@ -1,9 +1,9 @@
 import { dirname } from "node:path";
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
 import type { Access } from "../../formats/entry.ts";
-import type { Directories } from "./directories.ts";
-import { PRIVATE_FILE, type FileAccess } from "./file-access.ts";
-import type { LocalFolders } from "./local-folders.ts";
+import type { Directories } from "./files/directories.ts";
+import { PRIVATE_FILE, type FileAccess } from "./files/file-access.ts";
+import type { LocalFolders } from "./files/local-folders.ts";
 
 /**
  * Keeps new files until they are renamed into place, and displaced files until the next state is

@@ -15,10 +15,10 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { codeOf } from "../../base/testing/error-code.ts";
 import { MetaMasterError } from "../../base/errors.ts";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { Bucket, GetOptions } from "../../bucket/bucket.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
-import { LocalFolders } from "./local-folders.ts";
+import { LocalFolders } from "./files/local-folders.ts";
 import { TableFetcher, type FetchConfig, type FetchRequest } from "./table-fetch.ts";
 import { deadline, RecordingLogger } from "../testing/replica-world.ts";
 

@@ -3,12 +3,12 @@ import { createHash, type Hash } from "node:crypto";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError, hasCode, isKind, messageOf } from "../../base/errors.ts";
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
-import { freeMemory } from "../../base/free-memory.ts";
+import { freeMemory } from "../../base/system/free-memory.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { MIB, type Digest } from "../../formats/entry.ts";
-import { PRIVATE_FILE } from "./file-access.ts";
-import type { LocalFolders } from "./local-folders.ts";
+import { PRIVATE_FILE } from "./files/file-access.ts";
+import type { LocalFolders } from "./files/local-folders.ts";
 import { RangePool } from "./range-pool.ts";
 
 export interface FetchConfig {

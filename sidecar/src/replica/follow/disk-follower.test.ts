@@ -1,6 +1,6 @@
 import { readFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { Operation } from "../../formats/entry.ts";
 import { differences, rowCount, World } from "../testing/replica-world.ts";
 

@@ -4,7 +4,7 @@ import { MetaMasterError, hasCode, isKind, messageOf } from "../../base/errors.t
 import { MIB, type ImagePath, type Position, type ReadEntry } from "../../formats/entry.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import { DiskImage } from "../disk/disk-image.ts";
-import { EntryStream } from "../disk/entry-stream.ts";
+import { EntryStream } from "../../log/entry-stream.ts";
 import { ImageBuilder, type EffectiveEntry } from "../disk/image-builder.ts";
 import type { Follower } from "./follower.ts";
 import { claimedImage, prepareForOpen } from "../disk/prepare-for-open.ts";

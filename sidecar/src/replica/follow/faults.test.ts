@@ -2,7 +2,7 @@ import { link, mkdir, readFile, readdir, stat } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { Bucket, GetOptions } from "../../bucket/bucket.ts";
 import { LOG_PREFIX, logKey, TABLE_PREFIX } from "../../formats/entry.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";

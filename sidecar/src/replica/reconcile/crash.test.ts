@@ -6,7 +6,7 @@ import { SimulatedProcess } from "../../../sim/environment/sim-process.ts";
 import { SeededRandom } from "../../../sim/environment/seeded-random.ts";
 import { Scheduler } from "../../../sim/environment/scheduler.ts";
 import type { FileSystem } from "../../base/file-system.ts";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { LOG_PREFIX, logKey, SNAPSHOT_PREFIX } from "../../formats/entry.ts";
 import { StateStore } from "../disk/local-state.ts";

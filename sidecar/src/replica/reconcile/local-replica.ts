@@ -12,7 +12,7 @@ import {
   historyMismatch,
   type PositionFound,
   readUnlessDamaged,
-} from "../disk/log-positions.ts";
+} from "../../log/log-positions.ts";
 import type { Reconciled } from "./reconciled.ts";
 import {
   Reconciler,

@@ -2,7 +2,7 @@ import { hasCode } from "../../base/errors.ts";
 import { parseFileName, type FileName } from "../../formats/rocksdb/file-names.ts";
 import type { ImagePath } from "../../formats/entry.ts";
 import type { ImageState } from "../../formats/image-state.ts";
-import { readLocalDatabase, type LocalDatabase } from "../disk/local-database.ts";
+import { readLocalDatabase, type LocalDatabase } from "../disk/database/local-database.ts";
 import type { LocalFile } from "../disk/local-files.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 

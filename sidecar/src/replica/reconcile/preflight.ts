@@ -1,7 +1,7 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import { parseFileName } from "../../formats/rocksdb/file-names.ts";
-import type { ImageLayout } from "../disk/image-layout.ts";
-import { parseGlob } from "../disk/glob.ts";
+import type { ImageLayout } from "../disk/files/image-layout.ts";
+import { parseGlob } from "../disk/files/glob.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
 /** Names that file systems and MetaMaster create. They don't count as data. */

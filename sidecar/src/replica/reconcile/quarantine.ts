@@ -6,13 +6,13 @@ import type { ImageState } from "../../formats/image-state.ts";
 import { parseFileName } from "../../formats/rocksdb/file-names.ts";
 import { WalCursor } from "../../formats/rocksdb/wal-cursor.ts";
 import { findObsoleteFiles } from "./obsolete-files.ts";
-import { EXTRA_FILES } from "../disk/extra-files.ts";
-import { databaseFileKind } from "../disk/image-layout.ts";
+import { EXTRA_FILES } from "../disk/files/extra-files.ts";
+import { databaseFileKind } from "../disk/files/image-layout.ts";
 import type { QuarantineReport } from "./reconciled.ts";
 import { FileDigests } from "../disk/file-digests.ts";
 import { holdsBytes, listLocalFiles, type LocalFile } from "../disk/local-files.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
-import { readWal } from "../disk/read-wal.ts";
+import { readWal } from "../disk/database/read-wal.ts";
 
 export interface QuarantineConfig {
   /** Above `maxCount` quarantines or `maxBytes`, every start logs an error. */

@@ -16,7 +16,7 @@ import {
   hasEntries,
   historyMismatch,
   type Fork,
-} from "../disk/log-positions.ts";
+} from "../../log/log-positions.ts";
 import { preflight } from "./preflight.ts";
 import { Quarantine, type Diverged, type QuarantineConfig } from "./quarantine.ts";
 import type { Reconciled } from "./reconciled.ts";

@@ -4,8 +4,8 @@ import { parseFileName, walFileName } from "../../formats/rocksdb/file-names.ts"
 import { SequenceCounter } from "../../formats/rocksdb/sequence-counter.ts";
 import { WalCursor } from "../../formats/rocksdb/wal-cursor.ts";
 import type { ImageState } from "../../formats/image-state.ts";
-import { readLocalDatabase, type LocalDatabase } from "../disk/local-database.ts";
-import { readWal } from "../disk/read-wal.ts";
+import { readLocalDatabase, type LocalDatabase } from "../disk/database/local-database.ts";
+import { readWal } from "../disk/database/read-wal.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
 /**

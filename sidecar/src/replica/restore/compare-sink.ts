@@ -1,6 +1,6 @@
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
 import type { ImagePath } from "../../formats/entry.ts";
-import type { ImageLayout } from "../disk/image-layout.ts";
+import type { ImageLayout } from "../disk/files/image-layout.ts";
 import type { AppendSink } from "./log-replay.ts";
 
 /**

@@ -1,4 +1,4 @@
-import { readUnlessDamaged } from "../disk/log-positions.ts";
+import { readUnlessDamaged } from "../../log/log-positions.ts";
 import { MetaMasterError, messageOf } from "../../base/errors.ts";
 import type { Position, ReadEntry, EntryHeader, ImagePath } from "../../formats/entry.ts";
 import { oldestSlotNeeded } from "../../formats/image.ts";

@@ -11,9 +11,9 @@ import {
   type ImageState,
   type StoredPart,
 } from "../../formats/image-state.ts";
-import { checkMatchesImage } from "../disk/consistency.ts";
+import { checkMatchesImage } from "../disk/database/consistency.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
-import { PRIVATE_DIRECTORY } from "../disk/file-access.ts";
+import { PRIVATE_DIRECTORY } from "../disk/files/file-access.ts";
 import { basesOf, LogReplay, type AppendSink } from "./log-replay.ts";
 import {
   checkNotBefore,
@@ -24,7 +24,7 @@ import {
 import { TableRestore, type KnownFiles } from "./restore-tables.ts";
 import { adaptForMaster } from "../disk/prepare-for-open.ts";
 import { FileDigests, hashOf } from "../disk/file-digests.ts";
-import { historyMismatch, comparePosition } from "../disk/log-positions.ts";
+import { historyMismatch, comparePosition } from "../../log/log-positions.ts";
 import type { FileIdentity, LocalState, StateStore } from "../disk/local-state.ts";
 import { holdsSmallFile, removeUnknownFiles } from "../disk/local-files.ts";
 import type { ReplicaDeps, RunIdentity } from "../disk/replica-deps.ts";

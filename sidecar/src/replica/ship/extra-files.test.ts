@@ -1,6 +1,6 @@
 import { mkdir, rename, rm, writeFile } from "node:fs/promises";
 import { afterEach, describe, expect, test } from "@jest/globals";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";
 import { rowsOf } from "./testing/recover.ts";
 

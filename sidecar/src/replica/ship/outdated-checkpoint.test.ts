@@ -1,6 +1,6 @@
 import { readdir } from "node:fs/promises";
 import { afterEach, expect, test } from "@jest/globals";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { ByteSource, CallOptions } from "../../bucket/bucket.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";

@@ -2,7 +2,7 @@ import { appendFileSync } from "node:fs";
 import { setImmediate } from "node:timers/promises";
 import { afterEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 

@@ -1,7 +1,7 @@
 import { appendFile, link, mkdir, readdir, rm, stat } from "node:fs/promises";
 import { afterEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { ByteSource, CallOptions } from "../../bucket/bucket.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";

@@ -2,7 +2,7 @@ import { statSync } from "node:fs";
 import { appendFile, mkdir, rename, rm, utimes, writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, expect, test } from "@jest/globals";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { Bench } from "./testing/harness.ts";
 import { HookedFileSystem, type FileCall } from "./testing/hooked-file-system.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";

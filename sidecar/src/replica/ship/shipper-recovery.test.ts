@@ -2,7 +2,7 @@ import { walFileName } from "../../formats/rocksdb/file-names.ts";
 import { afterEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 

@@ -1,7 +1,7 @@
 import { appendFile, writeFile } from "node:fs/promises";
 import { afterEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 import { rowsOf } from "./testing/recover.ts";

@@ -4,19 +4,14 @@ import { Notify } from "../../base/concurrency/notify.ts";
 import { StateSaver } from "./state-saver.ts";
 import { Suspicion } from "./suspicion.ts";
 import { BufferPool } from "../../base/buffer-pool.ts";
-import {
-  rejectAll,
-  resolveAll,
-  SharedFlush,
-  type Batch,
-  type Served,
-} from "../../base/concurrency/shared-flush.ts";
+import { rejectAll, resolveAll, SharedFlush } from "../../base/concurrency/shared-flush.ts";
+import type { Batch, Served } from "../../base/concurrency/shared-flush.ts";
 import { MetaMasterError, hasCode, messageWithHint } from "../../base/errors.ts";
 import type { Position, ImagePath } from "../../formats/entry.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import type { Appended, Draft, LogWriter, NewestSnapshot } from "../../log/log-types.ts";
 import { FileDigests } from "../disk/file-digests.ts";
-import { Listings } from "../disk/listing.ts";
+import { Listings } from "../disk/files/listing.ts";
 import { AppendQueue } from "./append/append-queue.ts";
 import { EntryBatcher } from "./append/entry-batcher.ts";
 import { type ShipWalDeps } from "./append/ship-wal.ts";

@@ -1,7 +1,7 @@
 import { DamageFound } from "./source/damage-found.ts";
 import { hasCode } from "../../base/errors.ts";
 import type { Damage } from "../disk/known-damage.ts";
-import { type Layout, directoriesOf } from "../disk/layout.ts";
+import { type Layout, directoriesOf } from "../disk/files/layout.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 

@@ -1,7 +1,7 @@
 import { appendFile, open, writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, expect, test } from "@jest/globals";
-import { NodeFileSystem } from "../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { shipDefaults } from "./ship-config.ts";
 import { CoarseFileSystem } from "./testing/coarse-file-system.ts";
 import { Bench } from "./testing/harness.ts";

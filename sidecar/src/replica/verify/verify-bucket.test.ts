@@ -1,4 +1,4 @@
-import { SystemClock } from "../../base/system-clock.ts";
+import { SystemClock } from "../../base/system/system-clock.ts";
 import { decodeState } from "../disk/local-state.ts";
 import { appendFile, readFile, unlink, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";

@@ -1,10 +1,10 @@
-import { sizeOf } from "../disk/consistency.ts";
+import { sizeOf } from "../disk/database/consistency.ts";
 import { MISSING } from "../disk/file-fault.ts";
 import { isKind, hasCode } from "../../base/errors.ts";
 import { isDeepStrictEqual } from "node:util";
 import type { ImageState, ImageFile } from "../../formats/image-state.ts";
 import { MAY_BE_FLUSHED, findDamage } from "../disk/damage.ts";
-import { findPosition } from "../disk/log-positions.ts";
+import { findPosition } from "../../log/log-positions.ts";
 import { replayFrom } from "../restore/restore.ts";
 import { findReplayStart, type RestoreTarget } from "../restore/restore-target.ts";
 import type { LocalState, StateStore } from "../disk/local-state.ts";

@@ -1,6 +1,6 @@
 import { hasCode } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
-import type { Listings } from "../../disk/listing.ts";
+import type { Listings } from "../../disk/files/listing.ts";
 import { CutOutdated, type Cut } from "../source/cut.ts";
 import type { Links } from "../source/links.ts";
 import type { ShippedDatabase } from "../source/shipped-database.ts";

@@ -1,4 +1,4 @@
-import { hasOnlyBlockBasedTables } from "../../disk/newest-options.ts";
+import { hasOnlyBlockBasedTables } from "../../disk/database/newest-options.ts";
 import { MISSING } from "../../disk/file-fault.ts";
 import { DamageFound } from "../source/damage-found.ts";
 import type { LiveFile } from "../source/manifest-tracker.ts";
@@ -15,7 +15,7 @@ import {
 import { OPTIONS_BYTES_MAX, checkOptions } from "../../../formats/rocksdb/options-file.ts";
 import { CutOutdated, type Cut, type ManifestStat } from "../source/cut.ts";
 import type { ShippedDatabase } from "../source/shipped-database.ts";
-import type { Listings } from "../../disk/listing.ts";
+import type { Listings } from "../../disk/files/listing.ts";
 import type { PlanLinks } from "./plan-links.ts";
 import { hasAccess, type ShippedImage } from "../source/shipped-image.ts";
 import type { Upload } from "./uploader.ts";

@@ -6,7 +6,7 @@ import {
   mayHaveGrown,
   type ExtraFile,
   type ExtraFileListing,
-} from "../../disk/extra-files.ts";
+} from "../../disk/files/extra-files.ts";
 import { hashOf } from "../../disk/file-digests.ts";
 import { CutOutdated } from "../source/cut.ts";
 import type { ShippedExtraFiles } from "../source/shipped-extra-files.ts";

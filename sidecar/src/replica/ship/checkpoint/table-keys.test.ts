@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { sha256Hex } from "../../../base/sha256.ts";
-import { SystemRandom } from "../../../base/system-random.ts";
+import { SystemRandom } from "../../../base/system/system-random.ts";
 import { isOurs } from "../../../log/own-objects.ts";
 import { TableKeys } from "./table-keys.ts";
 

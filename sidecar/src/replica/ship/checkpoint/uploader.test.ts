@@ -1,9 +1,9 @@
 import { mkdtemp, rm, utimes, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { expect, test } from "@jest/globals";
-import { NodeFileSystem } from "../../../base/node-file-system.ts";
-import { SystemClock } from "../../../base/system-clock.ts";
-import { SystemRandom } from "../../../base/system-random.ts";
+import { NodeFileSystem } from "../../../base/system/node-file-system.ts";
+import { SystemClock } from "../../../base/system/system-clock.ts";
+import { SystemRandom } from "../../../base/system/system-random.ts";
 import { MemoryBucket } from "../../../bucket/testing/memory-bucket.ts";
 import { EMPTY_IMAGE } from "../../../formats/image-state.ts";
 import { FileDigests } from "../../disk/file-digests.ts";

@@ -4,7 +4,7 @@ import {
   sameFile,
   type ExtraFile,
   type ExtraFileListing,
-} from "../../disk/extra-files.ts";
+} from "../../disk/files/extra-files.ts";
 
 /** The master appends to a few files at a time. Those that it has finished are forgotten. */
 const FILES_MAX = 16;

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "@jest/globals";
 import { JumpingClock } from "../../../base/testing/test-clock.ts";
-import type { ExtraFileListing } from "../../disk/extra-files.ts";
+import type { ExtraFileListing } from "../../disk/files/extra-files.ts";
 import type { FileStat } from "../../../base/file-system.ts";
 import { BusyFiles } from "./busy-files.ts";
 import { takeCut, type CutDatabase, type ManifestStat, type WalSizes } from "./cut.ts";

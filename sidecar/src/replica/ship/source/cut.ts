@@ -1,7 +1,7 @@
 import type { Clock } from "../../../base/clock.ts";
 import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
-import type { ExtraFileListing } from "../../disk/extra-files.ts";
+import type { ExtraFileListing } from "../../disk/files/extra-files.ts";
 import type { BusyFiles } from "./busy-files.ts";
 
 /** CURRENT and the MANIFEST it names, at one moment. */

@@ -1,5 +1,5 @@
 import { MetaMasterError } from "../../../base/errors.ts";
-import type { DatabaseLocation } from "../../disk/layout.ts";
+import type { DatabaseLocation } from "../../disk/files/layout.ts";
 import { Links, INSTANCES } from "./links.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 

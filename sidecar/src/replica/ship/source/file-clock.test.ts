@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { NodeFileSystem } from "../../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../../base/system/node-file-system.ts";
 import { FileClock, isSettledAt } from "./file-clock.ts";
 
 test("a disk that can't be written doesn't keep the last writes from the bucket", async () => {

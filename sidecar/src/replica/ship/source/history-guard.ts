@@ -1,5 +1,5 @@
 import { updatesInPlace } from "../../../formats/rocksdb/options-file.ts";
-import { readNewestOptions } from "../../disk/newest-options.ts";
+import { readNewestOptions } from "../../disk/database/newest-options.ts";
 import type { Damage } from "../../disk/known-damage.ts";
 import type { ManifestStat } from "./cut.ts";
 import { MISSING } from "../../disk/file-fault.ts";
@@ -7,7 +7,7 @@ import { DamageFound } from "./damage-found.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import { WalRecords } from "../../../formats/rocksdb/wal-records.ts";
 import { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
-import { readWalTail } from "../../disk/wal-tail.ts";
+import { readWalTail } from "../../disk/database/wal-tail.ts";
 import { walFileName, type FileName, parseFileName } from "../../../formats/rocksdb/file-names.ts";
 import { SequenceFloor } from "./sequence-floor.ts";
 import { ShippedImage } from "./shipped-image.ts";
@@ -16,7 +16,7 @@ import { type DatabaseInstanceDeps, DatabaseInstance } from "./database-instance
 import type { ImagePath } from "../../../formats/entry.ts";
 import { ManifestTracker } from "./manifest-tracker.ts";
 import { WalSet } from "./wal-set.ts";
-import type { DatabaseLocation } from "../../disk/layout.ts";
+import type { DatabaseLocation } from "../../disk/files/layout.ts";
 
 /** What the guard reads of a `ShippedDatabase`. */
 interface Guarded {

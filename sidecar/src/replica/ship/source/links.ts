@@ -1,6 +1,6 @@
 import { MetaMasterError, hasCode } from "../../../base/errors.ts";
 import type { FileStat, FileSystem } from "../../../base/file-system.ts";
-import { directoriesOf, type Layout } from "../../disk/layout.ts";
+import { directoriesOf, type Layout } from "../../disk/files/layout.ts";
 import { Mutex } from "../../../base/concurrency/mutex.ts";
 
 const LINKS_FOLDER = ".metamaster/links";

@@ -3,8 +3,12 @@ import { MetaMasterError } from "../../../base/errors.ts";
 import type { ImagePath, Operation } from "../../../formats/entry.ts";
 import type { ImageState } from "../../../formats/image-state.ts";
 import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
-import { ExtraFileFinder, sameListing, type ExtraFileListing } from "../../disk/extra-files.ts";
-import { directoriesOf, type Layout } from "../../disk/layout.ts";
+import {
+  ExtraFileFinder,
+  sameListing,
+  type ExtraFileListing,
+} from "../../disk/files/extra-files.ts";
+import { directoriesOf, type Layout } from "../../disk/files/layout.ts";
 import { BusyFiles } from "./busy-files.ts";
 import { takeCut, type ChangingFile, type Cut } from "./cut.ts";
 import { ShippedDatabase, type ShippedDatabaseDeps } from "./shipped-database.ts";

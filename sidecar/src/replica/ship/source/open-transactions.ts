@@ -1,12 +1,12 @@
-import { readNewestOptions } from "../../disk/newest-options.ts";
+import { readNewestOptions } from "../../disk/database/newest-options.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import type { Logger } from "../../../base/logger.ts";
 import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
 import { allowsTwoPhaseCommit } from "../../../formats/rocksdb/options-file.ts";
 import type { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
 import { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
-import type { DatabaseLocation } from "../../disk/layout.ts";
-import { readWal } from "../../disk/read-wal.ts";
+import type { DatabaseLocation } from "../../disk/files/layout.ts";
+import { readWal } from "../../disk/database/read-wal.ts";
 
 export interface OpenTransactionsDeps {
   readonly fs: FileSystem;

@@ -9,7 +9,7 @@ import {
   parseFileName,
   tableFileName,
 } from "../../../formats/rocksdb/file-names.ts";
-import type { DatabaseLocation } from "../../disk/layout.ts";
+import type { DatabaseLocation } from "../../disk/files/layout.ts";
 import { CurrentFile } from "./current-file.ts";
 import {
   sameManifest,

@@ -7,8 +7,8 @@ import {
   sameListing,
   type ExtraFile,
   type ExtraFileListing,
-} from "../../disk/extra-files.ts";
-import { settledAfterMs } from "../../disk/listing.ts";
+} from "../../disk/files/extra-files.ts";
+import { settledAfterMs } from "../../disk/files/listing.ts";
 import { FileClock, isSettledAt } from "./file-clock.ts";
 import { GrowingFiles } from "./growing-files.ts";
 import type { Links } from "./links.ts";

@@ -3,7 +3,7 @@ import type { Owner } from "../../../base/file-system.ts";
 import type { Access, Digest, ImagePath, Operation } from "../../../formats/entry.ts";
 import { accessOf } from "../../../formats/image.ts";
 import type { ImageState } from "../../../formats/image-state.ts";
-import { sameOwner } from "../../disk/file-access.ts";
+import { sameOwner } from "../../disk/files/file-access.ts";
 
 export type ShippedFile = { readonly access: Access } & (
   | { readonly kind: "append"; readonly size: number }

@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../../base/errors.ts";
-import { NodeFileSystem } from "../../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../../base/system/node-file-system.ts";
 import { recordType } from "../../../formats/rocksdb/record-framing.ts";
 import { buildBatch } from "../../../formats/rocksdb/testing/batch-builder.ts";
 import { WalWriter } from "../../../formats/rocksdb/testing/wal-writer.ts";

@@ -5,7 +5,7 @@ import {
   isRecyclableType,
   recordType,
 } from "../../../formats/rocksdb/record-framing.ts";
-import { PRIVATE_FILE } from "../../disk/file-access.ts";
+import { PRIVATE_FILE } from "../../disk/files/file-access.ts";
 import { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
 
 /** Reaches the type of the first record behind a compression record (7 + 4 bytes). */

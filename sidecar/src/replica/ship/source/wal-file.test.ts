@@ -5,7 +5,7 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { BufferPool } from "../../../base/buffer-pool.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
-import { NodeFileSystem } from "../../../base/node-file-system.ts";
+import { NodeFileSystem } from "../../../base/system/node-file-system.ts";
 import { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
 import { buildBatch } from "../../../formats/rocksdb/testing/batch-builder.ts";
 import { WalWriter } from "../../../formats/rocksdb/testing/wal-writer.ts";

@@ -1,0 +1,286 @@
+import { constants, lstatSync } from "node:fs";
+import * as native from "node:fs/promises";
+import { basename, dirname, join, resolve } from "node:path";
+import { hasCode, MetaMasterError } from "../errors.ts";
+import type {
+  DirectoryEntry,
+  FileHandle,
+  FileStat,
+  FileSystem,
+  Owner,
+  Watch,
+} from "../file-system.ts";
+import { errnoOf, fileError, fileTooLarge, notAFile } from "./node-file-errors.ts";
+import { NodeFileHandle, toStat } from "./node-file-handle.ts";
+import { NodeWatch } from "./node-watch.ts";
+
+/** Opening a pipe without a writer would block forever, and a link could lead anywhere. */
+const SAFE = constants.O_NOFOLLOW | constants.O_NONBLOCK;
+const READ_STEP_BYTES = 64 * 1024;
+
+/** The operating system's file system (POSIX). */
+export class NodeFileSystem implements FileSystem {
+  #temporaries = 0;
+
+  /**
+   * Runs in the main thread. The kernel answers from memory within microseconds, and a round trip
+   * to the thread pool takes 0.1 to 0.3 ms. A cut needs ten calls while the master waits for its
+   * barrier.
+   */
+  async stat(path: string): Promise<FileStat | undefined> {
+    try {
+      const found = lstatSync(path, { bigint: true, throwIfNoEntry: false });
+      return found === undefined ? undefined : toStat(found);
+    } catch (error) {
+      if (isAbsent(error)) return undefined;
+      throw fileError(error, "stat", path);
+    }
+  }
+
+  async list(path: string): Promise<DirectoryEntry[]> {
+    const entries = await attempt("list", path, () =>
+      native.readdir(path, { withFileTypes: true }),
+    );
+    return entries
+      .map((entry): DirectoryEntry => ({
+        name: entry.name,
+        kind: entry.isFile() ? "file" : entry.isDirectory() ? "directory" : "other",
+      }))
+      .toSorted((left, right) => (left.name < right.name ? -1 : 1));
+  }
+
+  async open(
+    path: string,
+    mode: "read" | "readWrite" | "createExclusive",
+    permissions?: number,
+  ): Promise<FileHandle> {
+    const doing = mode === "read" ? "open" : "open for writing";
+    if (mode === "createExclusive")
+      return new NodeFileHandle(await create(path, permissions), path);
+    const access = mode === "read" ? constants.O_RDONLY : constants.O_RDWR;
+    for (;;) {
+      try {
+        const file = await native.open(path, access | SAFE);
+        return new NodeFileHandle(await checkRegular(file, path, doing), path);
+      } catch (error) {
+        if (mode === "read" || errnoOf(error) !== "ENOENT") throw fileError(error, doing, path);
+      }
+      try {
+        return new NodeFileHandle(await create(path, permissions), path);
+      } catch (error) {
+        // Another process created it in between, or it is a dangling link. The next round finds out.
+        if (!hasCode(error, "FileExists")) throw error;
+      }
+    }
+  }
+
+  async readFile(path: string, maxBytes: number): Promise<Uint8Array> {
+    const file = await this.open(path, "read");
+    try {
+      const { size } = await file.stat();
+      if (size > maxBytes) throw fileTooLarge(path, maxBytes);
+      return await readAll(file, path, size, maxBytes);
+    } finally {
+      await file.close();
+    }
+  }
+
+  async writeFileAtomic(path: string, bytes: Uint8Array, permissions?: number): Promise<void> {
+    const directory = dirname(path);
+    const temporary = join(
+      directory,
+      `${basename(path)}.${process.pid}-${this.#temporaries++}.tmp`,
+    );
+    try {
+      // A process with the same pid may have crashed here.
+      await this.unlink(temporary);
+      const file = await create(temporary, permissions);
+      const handle = new NodeFileHandle(file, path);
+      try {
+        await handle.write(bytes, 0);
+        await handle.sync();
+      } finally {
+        await handle.close();
+      }
+      await this.rename(temporary, path);
+    } catch (error) {
+      await native.rm(temporary, { force: true }).catch(() => undefined);
+      throw error;
+    }
+    await this.syncDirectory(directory);
+  }
+
+  link(existing: string, created: string): Promise<void> {
+    return attempt(`link ${existing} to`, created, () => native.link(existing, created));
+  }
+
+  rename(from: string, to: string): Promise<void> {
+    return attempt(`rename ${from} to`, to, () => native.rename(from, to));
+  }
+
+  async unlink(path: string): Promise<void> {
+    try {
+      await native.unlink(path);
+    } catch (error) {
+      if (!isAbsent(error)) throw fileError(error, "remove", path);
+    }
+  }
+
+  async makeDirectory(path: string, permissions = 0o755): Promise<void> {
+    await attempt("create the directory", path, () => makeDirectories(resolve(path), permissions));
+  }
+
+  async setAccess(path: string, permissions: number, owner?: Owner): Promise<void> {
+    // Through a handle, because chmod(2) follows links.
+    const file = await attempt("open", path, () => native.open(path, constants.O_RDONLY | SAFE));
+    try {
+      const special = (await file.stat()).mode & 0o7000;
+      if (owner !== undefined) {
+        await attempt("set the owner of", path, async () => {
+          // The new group must not get what only the old one may have, and the other way round.
+          await file.chmod(special | (permissions & 0o700));
+          await file.chown(owner.uid, owner.gid);
+        });
+      }
+      await attempt("set the permissions of", path, () =>
+        file.chmod(special | (permissions & 0o777)),
+      );
+    } finally {
+      await file.close();
+    }
+  }
+
+  async removeTree(path: string): Promise<void> {
+    await attempt("remove", path, () => native.rm(path, { recursive: true, force: true }));
+  }
+
+  async syncDirectory(path: string): Promise<void> {
+    const flags = constants.O_RDONLY | constants.O_DIRECTORY;
+    const directory = await attempt("open the directory", path, () => native.open(path, flags));
+    try {
+      await attempt("sync the directory", path, () => directory.sync());
+    } finally {
+      await directory.close();
+    }
+  }
+
+  async freeBytes(path: string): Promise<number> {
+    const { bavail, bsize } = await attempt("get the free space of", path, () =>
+      native.statfs(path),
+    );
+    return bavail * bsize;
+  }
+
+  watch(directories: readonly string[], onChange: () => void): Watch {
+    return new NodeWatch(directories, onChange);
+  }
+}
+
+async function attempt<T>(doing: string, path: string, act: () => Promise<T>): Promise<T> {
+  try {
+    return await act();
+  } catch (error) {
+    throw fileError(error, doing, path);
+  }
+}
+
+/** Node's recursive `mkdir` loops forever in a directory that allows no new ones (`/proc`). */
+async function makeDirectories(path: string, permissions: number): Promise<void> {
+  const made = await makeOne(path, permissions);
+  if (made === undefined) return;
+  const parent = dirname(path);
+  if (errnoOf(made) !== "ENOENT" || parent === path) throw made;
+  await makeDirectories(parent, permissions);
+  const again = await makeOne(path, permissions);
+  if (again !== undefined) throw errnoOf(again) === "ENOENT" ? takesNone(path, again) : again;
+}
+
+/** Returns the error, or undefined if the directory exists now. */
+async function makeOne(path: string, permissions: number): Promise<unknown> {
+  try {
+    await native.mkdir(path, permissions);
+    return undefined;
+  } catch (error) {
+    return (await isDirectory(path)) ? undefined : error;
+  }
+}
+
+function takesNone(path: string, cause: unknown): MetaMasterError {
+  return new MetaMasterError(
+    "FileDenied",
+    "invalid",
+    `Could not create ${path}: the file system allows no directory there.`,
+    {
+      cause,
+      hint: "Configure a path on a file system that stores files.",
+      details: { path },
+    },
+  );
+}
+
+async function isDirectory(path: string): Promise<boolean> {
+  try {
+    return (await native.stat(path)).isDirectory();
+  } catch (error) {
+    if (isAbsent(error)) return false;
+    throw error;
+  }
+}
+
+function isAbsent(error: unknown): boolean {
+  const errno = errnoOf(error);
+  return errno === "ENOENT" || errno === "ENOTDIR";
+}
+
+async function create(path: string, permissions: number | undefined): Promise<native.FileHandle> {
+  const flags = constants.O_RDWR | constants.O_CREAT | constants.O_EXCL | SAFE;
+  const file = await attempt("create", path, () => native.open(path, flags, permissions ?? 0o644));
+  if (permissions === undefined) return file;
+  try {
+    // The umask removed some bits.
+    await attempt("set the permissions of", path, () => file.chmod(permissions));
+    return file;
+  } catch (error) {
+    await file.close();
+    throw error;
+  }
+}
+
+async function checkRegular(
+  file: native.FileHandle,
+  path: string,
+  doing: string,
+): Promise<native.FileHandle> {
+  let regular = false;
+  try {
+    regular = (await file.stat()).isFile();
+  } finally {
+    if (!regular) await file.close();
+  }
+  if (!regular) throw notAFile(path, doing);
+  return file;
+}
+
+/** `expected` is only a hint: files in /proc report 0, and a file may grow while it is read. */
+async function readAll(
+  file: FileHandle,
+  path: string,
+  expected: number,
+  maxBytes: number,
+): Promise<Uint8Array> {
+  const parts: Uint8Array[] = [];
+  let total = 0;
+  for (let want = expected + 1; ; want = READ_STEP_BYTES) {
+    const part = new Uint8Array(Math.min(want, maxBytes - total + 1));
+    const got = await file.read(part, total);
+    total += got;
+    if (total > maxBytes) throw fileTooLarge(path, maxBytes);
+    parts.push(part.subarray(0, got));
+    if (got < part.length) return concat(parts, total);
+  }
+}
+
+function concat(parts: readonly Uint8Array[], total: number): Uint8Array {
+  const [first] = parts;
+  return first !== undefined && first.length === total ? first : Buffer.concat(parts);
+}

@@ -1,0 +1,90 @@
+import type { Clock } from "../../base/clock.ts";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { LastGood, readSmallFile } from "../../base/last-good.ts";
+import { checkCertificates } from "../../base/pem.ts";
+import type { Reloadable } from "./reload.ts";
+
+const fileBytesMax = 1024 * 1024;
+/**
+ * How long the old CA stays trusted after a change. A new one is read at once when the store's
+ * certificate is rejected.
+ */
+const maxAgeMs = 10_000;
+
+/** The PEM file of the store's CA. It is reloaded when it changes, so a rotation needs no restart. */
+export class CaFile implements Reloadable<string> {
+  readonly codes = ["BucketTlsInvalid"];
+  readonly #path: string;
+  readonly #file: LastGood<string>;
+  readonly #listeners: ((pem: string) => void)[] = [];
+  #pem = "";
+
+  private constructor(path: string, clock: Clock) {
+    this.#path = path;
+    const read = (previous: string | undefined): Promise<string> => readCa(path, previous);
+    this.#file = new LastGood({ clock, maxAgeMs, what: "The store's CA", read });
+  }
+
+  /** Throws `BucketTlsInvalid` (invalid) if the file has no certificate. */
+  static async open(path: string, clock: Clock): Promise<CaFile> {
+    const file = new CaFile(path, clock);
+    await file.current();
+    return file;
+  }
+
+  get pem(): string {
+    return this.#pem;
+  }
+
+  get warning(): string | undefined {
+    return this.#file.warning;
+  }
+
+  /** Calls `listener` with the certificates, now and after every change. */
+  attach(listener: (pem: string) => void): void {
+    this.#listeners.push(listener);
+    listener(this.#pem);
+  }
+
+  async current(): Promise<string> {
+    return this.#use(await this.#file.current());
+  }
+
+  async rejected(pem: string): Promise<boolean> {
+    return this.#use(await this.#file.reload()) !== pem;
+  }
+
+  explain({ code, kind, message, hint = "", details, cause }: MetaMasterError): MetaMasterError {
+    const source = `The CA comes from ${this.#path}; MetaMaster reloads the file when it changes.`;
+    return new MetaMasterError(code, kind, message, {
+      cause,
+      hint: `${hint} ${source} ${this.warning ?? ""}`.trim(),
+      details,
+    });
+  }
+
+  #use(pem: string): string {
+    if (pem !== this.#pem) for (const listener of this.#listeners) listener(pem);
+    this.#pem = pem;
+    return pem;
+  }
+}
+
+async function readCa(path: string, previous: string | undefined): Promise<string> {
+  try {
+    const pem = await readSmallFile(path, fileBytesMax);
+    if (pem !== previous) checkCertificates(pem);
+    return pem;
+  } catch (cause) {
+    throw new MetaMasterError(
+      "BucketTlsInvalid",
+      "invalid",
+      `The CA file ${path} can't be used: ${messageOf(cause)}.`,
+      {
+        cause,
+        hint: "Set `bucket.caFile` to the PEM file of the CA that signed the store's certificate.",
+        details: { path },
+      },
+    );
+  }
+}

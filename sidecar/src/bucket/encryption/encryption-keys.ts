@@ -1,0 +1,124 @@
+import { createHash, createSecretKey } from "node:crypto";
+import { readdir } from "node:fs/promises";
+import { join } from "node:path";
+import type { Clock } from "../../base/clock.ts";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { LastGood, readSmallFile } from "../../base/last-good.ts";
+import { SystemClock } from "../../base/system/system-clock.ts";
+import type { EncryptionKey } from "./object-cipher.ts";
+
+const FILE_BYTES_MAX = 1024;
+const SECRET_BYTES = 32;
+const CHECK_MS = 1000;
+
+/**
+ * The keys in a directory, such as a mounted Secret: one per file, as `openssl rand -base64 32`
+ * writes them. Objects are written with the one whose file name sorts last, and read with all. A
+ * key that is added later is found when an object needs it, and no key is ever forgotten.
+ */
+export class EncryptionKeys {
+  readonly #directory: string;
+  readonly newest: EncryptionKey;
+  #all: readonly EncryptionKey[];
+  /** Finds out whether this member would have its keys after a restart. */
+  readonly #check: LastGood<true>;
+
+  private constructor(
+    directory: string,
+    newest: EncryptionKey,
+    all: readonly EncryptionKey[],
+    clock: Clock,
+  ) {
+    this.#directory = directory;
+    this.newest = newest;
+    this.#all = all;
+    const read = async (previous: true | undefined): Promise<true> => {
+      if (previous === undefined) return true;
+      const found = await readKeys(directory);
+      const lost = this.#all.find((key) => !has(found, key));
+      if (lost === undefined) return true;
+      throw new Error(`the key ${Buffer.from(lost.id).toString("hex")} is gone from ${directory}`);
+    };
+    this.#check = new LastGood({ clock, maxAgeMs: CHECK_MS, what: "The encryption keys", read });
+  }
+
+  /** Throws `BucketEncryptionKeyInvalid`. */
+  static async open(directory: string, clock: Clock = new SystemClock()): Promise<EncryptionKeys> {
+    const all = await readKeys(directory);
+    const newest = all.at(-1);
+    if (newest === undefined) throw invalid(directory, "it has no files");
+    return new EncryptionKeys(directory, newest, all, clock);
+  }
+
+  /** The result of the last check of the files. Starts the next one if it is due. */
+  get warning(): string | undefined {
+    void this.#check.current();
+    return this.#check.warning;
+  }
+
+  /**
+   * Throws `BucketEncryptionKeyMissing`, and `BucketEncryptionKeyInvalid` if a file was added that
+   * has no key. `object`: what needs the key.
+   */
+  async find(id: Uint8Array, object: string): Promise<EncryptionKey> {
+    const find = (): EncryptionKey | undefined =>
+      this.#all.find((key) => Buffer.compare(key.id, id) === 0);
+    const known = find();
+    if (known !== undefined) return known;
+    const found = await readKeys(this.#directory);
+    this.#all = [...this.#all, ...found.filter((key) => !has(this.#all, key))];
+    const added = find();
+    if (added !== undefined) return added;
+    const hex = Buffer.from(id).toString("hex");
+    throw new MetaMasterError(
+      "BucketEncryptionKeyMissing",
+      "invalid",
+      `${object} is encrypted with the key ${hex}, which is not in ${this.#directory}.`,
+      {
+        hint: "Add the file of that key. Never remove an old key: some objects never change.",
+        details: { key: hex, directory: this.#directory },
+      },
+    );
+  }
+}
+
+function has(keys: readonly EncryptionKey[], { id }: EncryptionKey): boolean {
+  return keys.some((key) => Buffer.compare(key.id, id) === 0);
+}
+
+async function readKeys(directory: string): Promise<readonly EncryptionKey[]> {
+  try {
+    // A mounted Secret also has `..data` and other links to directories.
+    const names = (await readdir(directory)).filter((name) => !name.startsWith(".")).toSorted();
+    const keys: EncryptionKey[] = [];
+    // One after the other, because a read that hangs blocks a thread.
+    for (const name of names)
+      keys.push(keyOf(await readSmallFile(join(directory, name), FILE_BYTES_MAX), name));
+    return keys;
+  } catch (error) {
+    throw invalid(directory, messageOf(error), error);
+  }
+}
+
+function keyOf(text: string, name: string): EncryptionKey {
+  const secret = Buffer.from(text.trim(), "base64");
+  if (secret.length !== SECRET_BYTES)
+    throw new Error(`${name} has ${secret.length} bytes after decoding, not ${SECRET_BYTES}`);
+  return {
+    id: createHash("sha256").update("metamaster key id").update(secret).digest().subarray(0, 8),
+    secret: createSecretKey(secret),
+  };
+}
+
+function invalid(directory: string, why: string, cause?: unknown): MetaMasterError {
+  return new MetaMasterError(
+    "BucketEncryptionKeyInvalid",
+    "invalid",
+    `The encryption keys in ${directory} can't be used: ${why}.`,
+    {
+      cause,
+      hint: "For a new cluster, create a key with `openssl rand -base64 32`, one per file. Otherwise correct the name of the directory or Secret, or restore the keys from your copy.",
+      details: { directory },
+    },
+  );
+}

@@ -1,0 +1,230 @@
+import {
+  createCipheriv,
+  createDecipheriv,
+  createHash,
+  createSecretKey,
+  hkdfSync,
+  randomBytes,
+  type CipherGCM,
+  type DecipherGCM,
+  type KeyObject,
+} from "node:crypto";
+import { MetaMasterError } from "../../base/errors.ts";
+import { freeMemory } from "../../base/system/free-memory.ts";
+import type { ByteSource } from "../bucket.ts";
+import { readExactly } from "../byte-source.ts";
+
+// The format of an encrypted object: a header, then the content in chunks, each with its own tag.
+//
+//   "MMC1" | id of the key (8 bytes) | its checksum (4) | salt (20) | chunk 0 | chunk 1 | ...
+//
+// Each object has a key of its own, derived from the salt and the object's name. So a copy under
+// another name can't be decrypted, and the number of the chunk is a safe nonce. The last chunk has
+// another nonce, so that a truncated object is not taken for a whole one.
+
+const MAGIC = Buffer.from("MMC1");
+const KEY_ID_BYTES = 8;
+const CHECKSUM_BYTES = 4;
+const SALT_BYTES = 20;
+const TAG_BYTES = 16;
+const CHUNK_BYTES = 256 * 1024;
+const PIECE_BYTES = 32 * 1024;
+const SEALED_CHUNK_BYTES = CHUNK_BYTES + TAG_BYTES;
+export const HEADER_BYTES = MAGIC.length + KEY_ID_BYTES + CHECKSUM_BYTES + SALT_BYTES;
+const ALGORITHM = "aes-256-gcm";
+const TAG = { authTagLength: TAG_BYTES };
+
+export interface EncryptionKey {
+  /** 8 bytes. */
+  readonly id: Uint8Array;
+  /** 32 random bytes. A `KeyObject` is not printed, and five times faster than bytes. */
+  readonly secret: KeyObject;
+}
+
+/** Bytes of the object for `size` bytes of content. An empty one has one empty chunk. */
+export function sealedSize(size: number): number {
+  return HEADER_BYTES + size + TAG_BYTES * Math.max(1, Math.ceil(size / CHUNK_BYTES));
+}
+
+/** The reverse of `sealedSize`; 0 for objects that are too small. */
+export function openedSize(size: number): number {
+  const chunks = Math.ceil((size - HEADER_BYTES) / SEALED_CHUNK_BYTES);
+  return Math.max(0, size - HEADER_BYTES - TAG_BYTES * chunks);
+}
+
+/**
+ * The id of the key in a header. Undefined: the object is not encrypted, or the id is damaged,
+ * which must not look like a missing key.
+ */
+export function keyIdOf(header: Uint8Array): Uint8Array | undefined {
+  if (header.length < HEADER_BYTES) return undefined;
+  const id = header.subarray(MAGIC.length, MAGIC.length + KEY_ID_BYTES);
+  return headerStart(id).equals(header.subarray(0, HEADER_BYTES - SALT_BYTES)) ? id : undefined;
+}
+
+/** The header without the salt. */
+function headerStart(id: Uint8Array): Buffer {
+  const checksum = createHash("sha256").update(id).digest().subarray(0, CHECKSUM_BYTES);
+  return Buffer.concat([MAGIC, id, checksum]);
+}
+
+/** A part of the object, in bytes. */
+interface Range {
+  readonly offset: number;
+  readonly length: number;
+}
+
+/** Encrypts or decrypts one object. */
+export class ObjectCipher {
+  readonly header: Uint8Array;
+  readonly #key: KeyObject;
+  /** Of the chunks that were encrypted, by number. */
+  readonly #tags = new Map<number, string>();
+
+  private constructor(header: Uint8Array, { secret }: EncryptionKey, name: string) {
+    this.header = header;
+    const salt = header.subarray(HEADER_BYTES - SALT_BYTES, HEADER_BYTES);
+    const info = createHash("sha256").update(`metamaster ${name}`).digest();
+    this.#key = createSecretKey(new Uint8Array(hkdfSync("sha256", secret, salt, info, 32)));
+  }
+
+  /** For a new object. Two ciphers of the same object have different keys. */
+  static create(key: EncryptionKey, name: string): ObjectCipher {
+    const header = Buffer.concat([headerStart(key.id), randomBytes(SALT_BYTES)]);
+    return new ObjectCipher(header, key, name);
+  }
+
+  static of(header: Uint8Array, key: EncryptionKey, name: string): ObjectCipher {
+    return new ObjectCipher(Uint8Array.prototype.slice.call(header, 0, HEADER_BYTES), key, name);
+  }
+
+  /**
+   * A range of the object with the content of `source`. The same content gives the same bytes each
+   * time, so that a part can be sent again. `sealed`: where to put them. Throws `SourceChanged`
+   * (invalid) if a chunk has other content than before.
+   */
+  async seal(
+    { offset, length }: Range,
+    source: ByteSource,
+    sealed: Uint8Array = new Uint8Array(
+      Math.max(0, Math.min(length, sealedSize(source.size) - offset)),
+    ),
+  ): Promise<Uint8Array> {
+    const { size } = source;
+    const buffer = new Uint8Array(Math.min(CHUNK_BYTES, size));
+    const end = offset + sealed.length;
+    const add = (piece: Uint8Array, start: number): void => {
+      if (start >= end || start + piece.length <= offset) return;
+      const skipped = Math.max(0, offset - start);
+      sealed.set(piece.subarray(skipped, end - start), start + skipped - offset);
+    };
+    add(this.header, 0);
+    let index = Math.max(0, Math.floor((offset - HEADER_BYTES) / SEALED_CHUNK_BYTES));
+    for (let start = startOf(index); start < end; start = startOf(++index)) {
+      const from = index * CHUNK_BYTES;
+      const content = await readExactly(source, from, Math.min(CHUNK_BYTES, size - from), buffer);
+      const cipher = this.#cipher(index, from + content.length >= size);
+      transform(cipher, content, (piece, at) => add(piece, start + at));
+      cipher.final();
+      add(this.#checkedTag(index, cipher.getAuthTag()), start + content.length);
+    }
+    return sealed;
+  }
+
+  /** Two contents under one nonce would reveal both, so the second one must never be sent. */
+  #checkedTag(index: number, tag: Buffer): Buffer {
+    const text = tag.toString("latin1");
+    if ((this.#tags.get(index) ?? text) !== text) {
+      throw new MetaMasterError(
+        "SourceChanged",
+        "invalid",
+        `The source of an upload changed near offset ${index * CHUNK_BYTES}.`,
+        { hint: "MetaMaster retries with the file as it is now." },
+      );
+    }
+    this.#tags.set(index, text);
+    return tag;
+  }
+
+  /** The content of a whole object. Undefined: it was changed, or written under another name. */
+  open(object: Uint8Array): Uint8Array | undefined {
+    return this.#open(object.subarray(HEADER_BYTES), 0, true);
+  }
+
+  /** What to read for a range of the content: whole chunks, and a byte if more of them follow. */
+  static sealedRange({ offset, length }: Range): Range {
+    const first = Math.floor(offset / CHUNK_BYTES);
+    const end = Math.max(first + 1, Math.ceil((offset + length) / CHUNK_BYTES));
+    return { offset: startOf(first), length: (end - first) * SEALED_CHUNK_BYTES + 1 };
+  }
+
+  /** Like `open`, for a range of the content. `sealed`: what the store has of its `sealedRange`. */
+  openRange(sealed: Uint8Array, range: Range): Uint8Array | undefined {
+    const first = Math.floor(range.offset / CHUNK_BYTES);
+    // The range is behind the end.
+    if (sealed.length === 0 && first > 0) return sealed;
+    const chunksEnd = ObjectCipher.sealedRange(range).length - 1;
+    const content = this.#open(sealed.subarray(0, chunksEnd), first, sealed.length <= chunksEnd);
+    const skipped = range.offset - first * CHUNK_BYTES;
+    return content?.subarray(skipped, skipped + range.length);
+  }
+
+  /** `toEnd`: the last of these chunks is the last one of the object. */
+  #open(sealed: Uint8Array, first: number, toEnd: boolean): Uint8Array | undefined {
+    const count = Math.ceil(sealed.length / SEALED_CHUNK_BYTES);
+    const size = sealed.length - count * TAG_BYTES;
+    if (count === 0 || size < (count - 1) * CHUNK_BYTES) return undefined;
+    const content = new Uint8Array(size);
+    for (let at = 0; at < count; at++) {
+      const chunk = sealed.subarray(at * SEALED_CHUNK_BYTES, (at + 1) * SEALED_CHUNK_BYTES);
+      const isLast = toEnd && at === count - 1;
+      if (!this.#openChunk(first + at, chunk, isLast, content.subarray(at * CHUNK_BYTES)))
+        return undefined;
+    }
+    return content;
+  }
+
+  /** Decrypts into `content`. False: the chunk was changed, and the content is arbitrary. */
+  #openChunk(index: number, chunk: Uint8Array, isLast: boolean, content: Uint8Array): boolean {
+    const decipher = createDecipheriv(ALGORITHM, this.#key, nonceOf(index, isLast), TAG);
+    decipher.setAuthTag(chunk.subarray(-TAG_BYTES));
+    transform(decipher, chunk.subarray(0, -TAG_BYTES), (piece, at) => content.set(piece, at));
+    try {
+      decipher.final();
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
+  #cipher(index: number, isLast: boolean): CipherGCM {
+    return createCipheriv(ALGORITHM, this.#key, nonceOf(index, isLast), TAG);
+  }
+}
+
+/**
+ * Encrypts or decrypts in small pieces. They reuse memory of the heap, while the kernel has to
+ * clear every page of a large piece, which takes as long as the encryption.
+ */
+function transform(
+  cipher: CipherGCM | DecipherGCM,
+  bytes: Uint8Array,
+  use: (piece: Uint8Array, at: number) => void,
+): void {
+  for (let at = 0; at < bytes.length; at += PIECE_BYTES) {
+    const piece = cipher.update(bytes.subarray(at, at + PIECE_BYTES));
+    use(piece, at);
+    freeMemory(piece);
+  }
+}
+
+function startOf(index: number): number {
+  return HEADER_BYTES + index * SEALED_CHUNK_BYTES;
+}
+
+function nonceOf(index: number, isLast: boolean): Uint8Array {
+  const nonce = Buffer.alloc(12);
+  nonce.writeUInt8(isLast ? 1 : 0);
+  nonce.writeUInt32BE(index, 8);
+  return nonce;
+}

@@ -1,0 +1,47 @@
+import { constants } from "node:fs";
+import { mkdir, open } from "node:fs/promises";
+import { dirname } from "node:path";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
+
+/** Makes the names in `directory` survive a power failure. */
+export async function syncDirectory(directory: string): Promise<void> {
+  const handle = await open(directory, constants.O_RDONLY | constants.O_DIRECTORY);
+  try {
+    await handle.sync();
+  } finally {
+    await handle.close();
+  }
+}
+
+/**
+ * Creates folders below an existing root so that they survive a power failure. A folder that
+ * another process created may not be on the disk yet, so every process syncs each parent once.
+ */
+export class DurableDirectories {
+  readonly #root: string;
+  readonly #known = new Set<string>();
+
+  constructor(root: string) {
+    this.#root = root;
+    this.#known.add(root);
+  }
+
+  async ensure(directory: string): Promise<void> {
+    if (this.#known.has(directory)) return;
+    const parent = dirname(directory);
+    await this.ensure(parent);
+    try {
+      await mkdir(directory);
+    } catch (error) {
+      if (errnoOf(error) !== "EEXIST") throw error;
+    }
+    await syncDirectory(parent);
+    this.#known.add(directory);
+  }
+
+  /** Call it after ENOENT: another program has removed a folder. */
+  forget(): void {
+    this.#known.clear();
+    this.#known.add(this.#root);
+  }
+}

@@ -1,0 +1,41 @@
+import { MetaMasterError, messageOf } from "../../base/errors.ts";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
+import { bucketError, keysNest, type ErrorContext } from "../bucket-errors.ts";
+
+/** Converts an error of node:fs. A MetaMasterError passes unchanged. */
+export function fileBucketError(error: unknown, context: ErrorContext): MetaMasterError {
+  if (error instanceof MetaMasterError) return error;
+  const errno = errnoOf(error);
+  const why = `${messageOf(error)}.`;
+  const options = { cause: error, details: { errno } };
+  switch (errno) {
+    case "ENOSPC":
+    case "EDQUOT":
+      return bucketError("BucketFull", "transient", context, why, {
+        ...options,
+        hint: "Free some space on the file system of the bucket, or raise its quota. MetaMaster retries.",
+      });
+    case "EACCES":
+    case "EPERM":
+    case "EROFS":
+      return bucketError("BucketAccessDenied", "invalid", context, why, {
+        ...options,
+        hint: "MetaMaster needs to read and write the bucket's folder, on a file system with hard links. Check its owner and permissions.",
+      });
+    case "EISDIR":
+    case "ENOTDIR":
+    case "ENOTEMPTY":
+      return keysNest(context.url, context.key ?? "", error);
+    case "EXDEV":
+      return bucketError("BucketRequestInvalid", "invalid", context, why, {
+        ...options,
+        hint: "The whole bucket folder must be on one file system, without mount points below it.",
+      });
+    case undefined:
+    default:
+      return bucketError("BucketUnavailable", "transient", context, why, {
+        ...options,
+        hint: "MetaMaster retries. If this persists, check the disk or the mount of the bucket.",
+      });
+  }
+}

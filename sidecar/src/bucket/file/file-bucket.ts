@@ -1,0 +1,419 @@
+import { constants } from "node:fs";
+import { link, open, readdir, rename, stat, unlink, type FileHandle } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { pathToFileURL } from "node:url";
+import type { Clock } from "../../base/clock.ts";
+import { MetaMasterError } from "../../base/errors.ts";
+import type { Random } from "../../base/random.ts";
+import type {
+  Bucket,
+  ByteSource,
+  CallOptions,
+  GetOptions,
+  ListOptions,
+  ListPage,
+} from "../bucket.ts";
+import { bytesSource, readExactly } from "../byte-source.ts";
+import { withDeadline } from "../../base/concurrency/deadline.ts";
+import { DurableDirectories, syncDirectory } from "./durable-directories.ts";
+import {
+  bucketClosed,
+  bucketTimeout,
+  objectTooLarge,
+  type ErrorContext,
+} from "../bucket-errors.ts";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
+import { fileBucketError } from "./file-bucket-errors.ts";
+import { FileListing } from "./file-listing.ts";
+import { checkKeyPrefix, fullKey } from "../keys.ts";
+import { checkGet, listLimit } from "../limits.ts";
+import { ProgressWatch, type Transfer } from "../progress-watch.ts";
+import { storeWorkMs, transferMs, type TransferConfig } from "../transfer.ts";
+
+export interface FileBucketConfig extends TransferConfig {
+  /** The absolute path of an existing folder that contains only this bucket. */
+  readonly root: string;
+  /** A folder below the root, with a slash at its end, or "". */
+  readonly prefix: string;
+  /** The bucket removes temporary files that no process has written to for this time. */
+  readonly temporaryMaxAgeMs: number;
+}
+
+export interface FileBucketDeps {
+  readonly clock: Clock;
+  readonly random: Random;
+}
+
+/** Keys never contain `~`, so listings skip this folder. */
+const temporaryFolder = "~tmp";
+const copyBytes = 1 << 20;
+/** Otherwise a FIFO with the name of an object would block a thread forever. */
+const READ = constants.O_RDONLY | constants.O_NONBLOCK;
+
+/**
+ * A folder as a bucket, for several processes on one machine, or on several with a shared POSIX
+ * file system (NFS).
+ *
+ * An object appears whole and synced, or not at all: the bucket writes a temporary file, syncs it,
+ * links it (create) or renames it (replace) to the key's path, and syncs the folder. Then it
+ * removes the temporary name. So a file with two names may not survive a power failure yet, and
+ * readers sync its folder first.
+ */
+export class FileBucket implements Bucket {
+  readonly url: string;
+  readonly #config: FileBucketConfig;
+  readonly #clock: Clock;
+  readonly #random: Random;
+  readonly #directories: DurableDirectories;
+  readonly #listing: FileListing;
+  readonly #watch: ProgressWatch;
+  /** A different inode means that the file system was unmounted, or the folder replaced. */
+  readonly #rootInode: bigint;
+  #sweptMs: number | undefined;
+  #closed = false;
+
+  private constructor(config: FileBucketConfig, deps: FileBucketDeps, rootInode: bigint) {
+    this.url = pathToFileURL(join(config.root, config.prefix)).href;
+    this.#config = config;
+    this.#clock = deps.clock;
+    this.#random = deps.random;
+    this.#watch = new ProgressWatch(deps.clock);
+    this.#directories = new DurableDirectories(config.root);
+    this.#rootInode = rootInode;
+    this.#listing = new FileListing(config.root);
+  }
+
+  /**
+   * Throws `BucketNotFound` (invalid) if the folder does not exist. Creating it would make an
+   * unmounted bucket look like an empty one.
+   */
+  static async open(config: FileBucketConfig, deps: FileBucketDeps): Promise<FileBucket> {
+    const found = await stat(config.root, { bigint: true }).catch((error: unknown) => {
+      if (errnoOf(error) === "ENOENT") return undefined;
+      throw fileBucketError(error, { url: pathToFileURL(config.root).href, operation: "list" });
+    });
+    if (found?.isDirectory() !== true) throw rootMissing(config.root, found === undefined);
+    return new FileBucket(config, deps, found.ino);
+  }
+
+  async putIfAbsent(
+    key: string,
+    body: Uint8Array,
+    call: CallOptions,
+  ): Promise<"created" | "exists"> {
+    return this.#write("putIfAbsent", key, bytesSource(body), call, async (temporary, path) => {
+      const won = await linkedByUs(temporary, path);
+      // Also for "exists": the caller relies on a name that must survive a power failure.
+      await syncDirectory(dirname(path));
+      return won ? "created" : "exists";
+    });
+  }
+
+  async put(key: string, source: ByteSource, call: CallOptions): Promise<void> {
+    await this.#write("put", key, source, call, async (temporary, path) => {
+      await rename(temporary, path);
+      await syncDirectory(dirname(path));
+    });
+  }
+
+  async get(key: string, call: GetOptions): Promise<Uint8Array | undefined> {
+    const path = this.#path(key);
+    checkGet(call);
+    const { maxBytes, range } = call;
+    const ms = transferMs(this.#config, range?.length ?? maxBytes);
+    const context: ErrorContext = { url: this.url, operation: "get", key };
+    return this.#transfer(
+      { context, part: range?.offset ?? "" },
+      call,
+      ms,
+      async (_, onProgress) => {
+        const handle = await this.#unlessMissing(open(path, READ));
+        if (handle === undefined) return undefined;
+        try {
+          const { size, nlink, isFile } = await statOf(handle);
+          if (!isFile) return undefined;
+          if (nlink > 1) await syncDirectory(dirname(path));
+          const offset = range?.offset ?? 0;
+          const length = Math.max(0, Math.min(range?.length ?? size, size - offset));
+          if (length > maxBytes) throw objectTooLarge(this.url, key, length, maxBytes);
+          return await readFully(handle, offset, length, onProgress);
+        } finally {
+          await handle.close();
+        }
+      },
+    );
+  }
+
+  async head(key: string, call: CallOptions): Promise<number | undefined> {
+    const path = this.#path(key);
+    return this.#run(
+      { url: this.url, operation: "head", key },
+      call,
+      this.#config.callMs,
+      async () => {
+        const found = await this.#unlessMissing(stat(path));
+        if (found?.isFile() !== true) return undefined;
+        if (found.nlink > 1) await syncDirectory(dirname(path));
+        return found.size;
+      },
+    );
+  }
+
+  async list(prefix: string, call: ListOptions): Promise<ListPage> {
+    checkKeyPrefix(prefix);
+    const own = this.#config.prefix;
+    const startAfter = call.startAfter === undefined ? undefined : own + call.startAfter;
+    const query = { prefix: own + prefix, startAfter, limit: listLimit(call) };
+    return this.#run(
+      { url: this.url, operation: "list", key: prefix },
+      call,
+      this.#config.callMs,
+      async (signal) => {
+        await this.#checkRoot();
+        const { objects, more } = await this.#listing.page(query, signal);
+        // A bucket that was unmounted in the meantime seems to lack objects.
+        await this.#checkRoot();
+        return {
+          objects: objects.map((object) => ({ ...object, key: object.key.slice(own.length) })),
+          more,
+        };
+      },
+    );
+  }
+
+  async delete(key: string, call: CallOptions): Promise<void> {
+    const path = this.#path(key);
+    await this.#run(
+      { url: this.url, operation: "delete", key },
+      call,
+      this.#config.callMs,
+      async () => {
+        const removed = await this.#unlessMissing(unlink(path).then(() => true));
+        if (removed === true) await syncDirectory(dirname(path));
+      },
+    );
+  }
+
+  async close(): Promise<void> {
+    this.#closed = true;
+  }
+
+  #path(key: string): string {
+    return join(this.#config.root, fullKey(this.#config.prefix, key));
+  }
+
+  async #run<T>(
+    context: ErrorContext,
+    call: CallOptions,
+    defaultMs: number,
+    work: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    if (this.#closed) throw bucketClosed(this.url);
+    const ms = call.deadlineMs ?? defaultMs;
+    const timeoutError = (): Error => bucketTimeout(context, ms);
+    const deadline = { clock: this.#clock, signal: call.signal, ms, timeoutError };
+    return withDeadline(deadline, async (signal) => {
+      try {
+        return await work(signal);
+      } catch (error) {
+        signal.throwIfAborted();
+        throw fileBucketError(error, context);
+      }
+    });
+  }
+
+  #transfer<T>(
+    transfer: Omit<Transfer, "signal">,
+    call: CallOptions,
+    defaultMs: number,
+    work: (signal: AbortSignal, onProgress: () => void) => Promise<T>,
+  ): Promise<T> {
+    return this.#run(transfer.context, call, defaultMs, (signal) =>
+      this.#watch.run({ ...transfer, signal }, work),
+    );
+  }
+
+  /** Writes a temporary file, moves it with `place`, and always removes the temporary name. */
+  async #write<T>(
+    operation: "put" | "putIfAbsent",
+    key: string,
+    source: ByteSource,
+    call: CallOptions,
+    place: (temporary: string, path: string) => Promise<T>,
+  ): Promise<T> {
+    const path = this.#path(key);
+    const ms = transferMs(this.#config, source.size);
+    // A small write shows no progress, and has a short deadline.
+    const workMs = source.size > copyBytes ? storeWorkMs(source.size) : Infinity;
+    const transfer = { context: { url: this.url, operation, key }, workMs };
+    return this.#transfer(transfer, call, ms, async (signal, onProgress) => {
+      const [temporary, handle] = await this.#createTemporary();
+      try {
+        try {
+          await copyTo(handle, source, signal, onProgress);
+          await handle.sync();
+          onProgress();
+        } finally {
+          await handle.close();
+        }
+        signal.throwIfAborted();
+        // The folder could be another one by now: a restored copy, or the empty mount point.
+        await this.#checkRoot();
+        return await this.#inFolder(dirname(path), () => place(temporary, path));
+      } finally {
+        await unlink(temporary).catch((error: unknown) => {
+          // It was renamed, or swept because this process was suspended for very long.
+          if (errnoOf(error) !== "ENOENT") throw error;
+        });
+      }
+    });
+  }
+
+  async #createTemporary(): Promise<[string, FileHandle]> {
+    const folder = join(this.#config.root, temporaryFolder);
+    const path = join(folder, Buffer.from(this.#random.bytes(16)).toString("hex"));
+    const handle = await this.#inFolder(folder, () => open(path, "wx", 0o666));
+    await this.#sweep(folder, handle);
+    return [path, handle];
+  }
+
+  /** Creates the folder if necessary, and retries once if another program has removed it. */
+  async #inFolder<T>(folder: string, work: () => Promise<T>): Promise<T> {
+    try {
+      await this.#directories.ensure(folder);
+      return await work();
+    } catch (error) {
+      if (errnoOf(error) !== "ENOENT") throw error;
+    }
+    await this.#checkRoot();
+    this.#directories.forget();
+    await this.#directories.ensure(folder);
+    return work();
+  }
+
+  /**
+   * Removes the files of crashed processes. Their age is relative to `fresh`, a new file, because
+   * the file system may have another clock.
+   */
+  async #sweep(folder: string, fresh: FileHandle): Promise<void> {
+    const { temporaryMaxAgeMs } = this.#config;
+    const nowMs = this.#clock.monotonicMs();
+    if (this.#sweptMs !== undefined && nowMs - this.#sweptMs < temporaryMaxAgeMs) return;
+    this.#sweptMs = nowMs;
+    const { mtimeMs: now } = await fresh.stat();
+    for (const name of await readdir(folder)) {
+      const path = join(folder, name);
+      const found = await this.#unlessMissing(stat(path));
+      if (found !== undefined && now - found.mtimeMs > temporaryMaxAgeMs)
+        await this.#unlessMissing(unlink(path));
+    }
+  }
+
+  /** Returns undefined for a missing file, but throws if the whole bucket is missing (unmounted). */
+  async #unlessMissing<T>(answer: Promise<T>): Promise<T | undefined> {
+    try {
+      return await answer;
+    } catch (error) {
+      const errno = errnoOf(error);
+      if (errno !== "ENOENT" && errno !== "ENOTDIR") throw error;
+      await this.#checkRoot();
+      return undefined;
+    }
+  }
+
+  async #checkRoot(): Promise<void> {
+    const { root } = this.#config;
+    const found = await stat(root, { bigint: true }).catch((error: unknown) => {
+      if (errnoOf(error) === "ENOENT") return undefined;
+      throw error;
+    });
+    if (found === undefined) throw rootMissing(root, true);
+    if (found.ino !== this.#rootInode) throw rootReplaced(this.url, root);
+  }
+}
+
+function rootMissing(root: string, absent: boolean): MetaMasterError {
+  const what = absent ? "does not exist" : "is not a directory";
+  return new MetaMasterError("BucketNotFound", "invalid", `The bucket folder ${root} ${what}.`, {
+    hint: `Check that its file system is mounted. To start a new bucket, run: mkdir -p ${root}`,
+    details: { path: root },
+  });
+}
+
+function rootReplaced(url: string, root: string): MetaMasterError {
+  return new MetaMasterError(
+    "BucketUnavailable",
+    "transient",
+    `The folder of the bucket ${url} was replaced or unmounted while MetaMaster was running.`,
+    {
+      hint: `Mount its file system at ${root} again. If you replaced the folder on purpose, restart MetaMaster.`,
+    },
+  );
+}
+
+/**
+ * Returns whether `path` is now a link to our temporary file. Over NFS, link(2) may report EEXIST
+ * although it succeeded, because the request was sent twice. The link count is reliable (see O_EXCL
+ * in open(2)).
+ */
+async function linkedByUs(temporary: string, path: string): Promise<boolean> {
+  try {
+    await link(temporary, path);
+    return true;
+  } catch (error) {
+    const { nlink } = await stat(temporary);
+    if (nlink > 1) return true;
+    if (errnoOf(error) !== "EEXIST") throw error;
+    if (!(await stat(path)).isFile())
+      throw Object.assign(new Error(`${path} is a directory`), { code: "EISDIR" });
+    return false;
+  }
+}
+
+async function statOf(
+  handle: FileHandle,
+): Promise<{ size: number; nlink: number; isFile: boolean }> {
+  const found = await handle.stat();
+  return { size: found.size, nlink: found.nlink, isFile: found.isFile() };
+}
+
+async function copyTo(
+  handle: FileHandle,
+  source: ByteSource,
+  signal: AbortSignal,
+  onProgress?: () => void,
+): Promise<void> {
+  const buffer = new Uint8Array(Math.min(copyBytes, source.size));
+  for (let offset = 0; offset < source.size; offset += copyBytes) {
+    signal.throwIfAborted();
+    const length = Math.min(copyBytes, source.size - offset);
+    const bytes = await readExactly(source, offset, length, buffer);
+    for (let written = 0; written < bytes.length;) {
+      const answer = await handle.write(bytes, written, bytes.length - written, offset + written);
+      written += answer.bytesWritten;
+      onProgress?.();
+    }
+  }
+}
+
+async function readFully(
+  handle: FileHandle,
+  offset: number,
+  length: number,
+  onProgress?: () => void,
+): Promise<Uint8Array> {
+  const bytes = new Uint8Array(length);
+  for (let got = 0; got < length;) {
+    const { bytesRead } = await handle.read(
+      bytes,
+      got,
+      Math.min(copyBytes, length - got),
+      offset + got,
+    );
+    onProgress?.();
+    // Another program has truncated the object. The caller's digest check finds out.
+    if (bytesRead === 0) return bytes.subarray(0, got);
+    got += bytesRead;
+  }
+  return bytes;
+}

@@ -1,0 +1,309 @@
+import { createHash, randomUUID } from "node:crypto";
+import type { IncomingMessage } from "node:http";
+import type { ListPage } from "../bucket.ts";
+import type { Download } from "../download.ts";
+import type { GcsAuth } from "./gcs-auth.ts";
+import type { HttpRequest, HttpTransport } from "../../base/http-transport.ts";
+import { UnexpectedResponse, type StoreFailure } from "../store-errors.ts";
+
+/** An error response of GCS. gcs-bucket.ts converts it into a MetaMasterError. */
+export class GcsFailure extends Error {
+  readonly failure: StoreFailure;
+
+  constructor(failure: StoreFailure) {
+    super(failure.message);
+    this.name = "GcsFailure";
+    this.failure = failure;
+  }
+}
+
+const answerBytesMax = 4 << 20;
+const errorBytesMax = 64 << 10;
+
+/**
+ * The calls of the GCS JSON API that MetaMaster needs (cloud.google.com/storage/docs/json_api/v1).
+ * Makes one attempt per call. Keys include the prefix.
+ */
+export class GcsApi {
+  readonly #bucket: string;
+  readonly #auth: GcsAuth;
+  readonly #transport: HttpTransport;
+
+  constructor(bucket: string, auth: GcsAuth, transport: HttpTransport) {
+    this.#bucket = bucket;
+    this.#auth = auth;
+    this.#transport = transport;
+  }
+
+  /** Uploads in one request. The store checks the md5 before the object appears. */
+  async insert(
+    key: string,
+    body: Uint8Array,
+    ifAbsent: boolean,
+    signal: AbortSignal,
+    onProgress?: () => void,
+  ): Promise<void> {
+    const url = this.#uploadUrl("multipart", key, ifAbsent);
+    const boundary = randomUUID();
+    const md5Hash = createHash("md5").update(body).digest("base64");
+    const metadata = JSON.stringify({
+      name: key,
+      contentType: "application/octet-stream",
+      md5Hash,
+    });
+    const head =
+      `--${boundary}\r\ncontent-type: application/json\r\n\r\n${metadata}\r\n` +
+      `--${boundary}\r\ncontent-type: application/octet-stream\r\n\r\n`;
+    const parts = [Buffer.from(head), body, Buffer.from(`\r\n--${boundary}--\r\n`)];
+    const headers = { "content-type": `multipart/related; boundary=${boundary}` };
+    const created = await this.#json({
+      method: "POST",
+      url,
+      headers,
+      body: parts,
+      signal,
+      onProgress,
+    });
+    if (at(created, "name") !== key) throw new UnexpectedResponse("doesn't name the object");
+  }
+
+  /** Starts a resumable upload and returns the URL of its session. */
+  async startUpload(key: string, size: number, signal: AbortSignal): Promise<URL> {
+    const url = this.#uploadUrl("resumable", key, false);
+    const headers = {
+      "content-type": "application/json",
+      "x-upload-content-type": "application/octet-stream",
+      "x-upload-content-length": String(size),
+    };
+    const body = [Buffer.from(JSON.stringify({ name: key }))];
+    const answer = await this.#send({ method: "POST", url, headers, body, signal });
+    answer.resume();
+    const { location } = answer.headers;
+    if (location === undefined)
+      throw new GcsFailure(unexpectedAnswer("a session without a location"));
+    return new URL(location);
+  }
+
+  /** Returns how many bytes the store has afterwards: `size` when the object is complete. */
+  async sendChunk(
+    session: URL,
+    chunk: Uint8Array,
+    offset: number,
+    size: number,
+    signal: AbortSignal,
+    onProgress: () => void,
+  ): Promise<number> {
+    const headers = { "content-range": `bytes ${offset}-${offset + chunk.length - 1}/${size}` };
+    return this.#sessionAnswer(
+      { method: "PUT", url: session, headers, body: [chunk], signal, onProgress },
+      size,
+    );
+  }
+
+  /** How many bytes of the upload the store has. */
+  async uploadedBytes(session: URL, size: number, signal: AbortSignal): Promise<number> {
+    return this.#sessionAnswer(
+      { method: "PUT", url: session, headers: { "content-range": `bytes */${size}` }, signal },
+      size,
+    );
+  }
+
+  async abortUpload(session: URL, signal: AbortSignal): Promise<void> {
+    const answer = await this.#transport.send({
+      method: "DELETE",
+      url: session,
+      headers: {},
+      signal,
+    });
+    answer.resume();
+  }
+
+  async get(
+    key: string,
+    range: string | undefined,
+    signal: AbortSignal,
+  ): Promise<Download & { ranged: boolean }> {
+    const url = this.#objectUrl(key);
+    url.searchParams.set("alt", "media");
+    const answer = await this.#send({
+      method: "GET",
+      url,
+      headers: range === undefined ? {} : { range },
+      signal,
+    });
+    const length = answer.headers["content-length"];
+    return {
+      body: answer,
+      length: length === undefined ? undefined : Number(length),
+      ranged: answer.statusCode === 206,
+    };
+  }
+
+  async size(key: string, signal: AbortSignal): Promise<number> {
+    const url = this.#objectUrl(key);
+    url.searchParams.set("fields", "size");
+    const size = Number(at(await this.#json({ method: "GET", url, headers: {}, signal }), "size"));
+    if (!Number.isSafeInteger(size))
+      throw new GcsFailure(unexpectedAnswer("an object without a size"));
+    return size;
+  }
+
+  /** `startOffset` is inclusive. */
+  async list(
+    prefix: string,
+    startOffset: string | undefined,
+    limit: number,
+    signal: AbortSignal,
+  ): Promise<ListPage> {
+    const url = new URL(`${this.#auth.endpoint}/storage/v1/b/${this.#bucket}/o`);
+    url.searchParams.set("prefix", prefix);
+    url.searchParams.set("maxResults", String(limit));
+    url.searchParams.set("fields", "kind,items(name,size,timeCreated),nextPageToken");
+    if (startOffset !== undefined) url.searchParams.set("startOffset", startOffset);
+    const answer = await this.#json({ method: "GET", url, headers: {}, signal });
+    if (at(answer, "kind") !== "storage#objects") throw new UnexpectedResponse("is not a listing");
+    const items: unknown = at(answer, "items") ?? [];
+    if (!Array.isArray(items)) throw new GcsFailure(unexpectedAnswer("a listing without items"));
+    const objects = items.map((item: unknown) => ({
+      key: String(at(item, "name")),
+      size: Number(at(item, "size") ?? 0),
+      modifiedMs: Date.parse(String(at(item, "timeCreated"))),
+    }));
+    return { objects, more: typeof at(answer, "nextPageToken") === "string" };
+  }
+
+  async delete(key: string, signal: AbortSignal): Promise<void> {
+    const answer = await this.#send({
+      method: "DELETE",
+      url: this.#objectUrl(key),
+      headers: {},
+      signal,
+    });
+    answer.resume();
+  }
+
+  close(): void {
+    this.#transport.close();
+  }
+
+  #objectUrl(key: string): URL {
+    return new URL(
+      `${this.#auth.endpoint}/storage/v1/b/${this.#bucket}/o/${encodeURIComponent(key)}`,
+    );
+  }
+
+  #uploadUrl(type: "multipart" | "resumable", key: string, ifAbsent: boolean): URL {
+    const url = new URL(`${this.#auth.endpoint}/upload/storage/v1/b/${this.#bucket}/o`);
+    url.searchParams.set("uploadType", type);
+    url.searchParams.set("name", key);
+    if (ifAbsent) url.searchParams.set("ifGenerationMatch", "0");
+    return url;
+  }
+
+  async #sessionAnswer(request: HttpRequest, size: number): Promise<number> {
+    const answer = await this.#send(request, 308).catch((error: unknown) => {
+      const status = error instanceof GcsFailure ? error.failure.status : undefined;
+      throw status === 404 || status === 410
+        ? new GcsFailure(lostUpload(status, "the upload session no longer exists"))
+        : error;
+    });
+    if (answer.statusCode !== 308) {
+      // fake-gcs-server mistakes this status request for the end of the upload, and creates the
+      // object from the bytes it has.
+      const made = Number(at(parseJson(await readAnswer(answer, answerBytesMax)), "size"));
+      if (made !== size)
+        throw new GcsFailure(
+          lostUpload(410, `the store completed it after ${made} of ${size} bytes`),
+        );
+      return size;
+    }
+    answer.resume();
+    // `bytes=0-1234` names the last byte that the store has. Without the header it has none.
+    const last = /^bytes=0-(\d+)$/.exec(answer.headers.range ?? "")?.[1];
+    return last === undefined ? 0 : Number(last) + 1;
+  }
+
+  async #json(request: HttpRequest): Promise<unknown> {
+    return parseJson(await readAnswer(await this.#send(request), answerBytesMax));
+  }
+
+  /** Throws GcsFailure unless the status is 2xx or `also`. */
+  async #send(request: HttpRequest, also?: number): Promise<IncomingMessage> {
+    const authorization = await this.#auth.headers().catch((error: unknown) => {
+      throw authFailure(error);
+    });
+    const answer = await this.#transport.send({
+      ...request,
+      headers: { ...request.headers, ...authorization },
+    });
+    const status = answer.statusCode ?? 0;
+    if ((status >= 200 && status < 300) || status === also) return answer;
+    const text = await readAnswer(answer, errorBytesMax);
+    throw new GcsFailure(failureFrom(status, text, answer.headers["x-guploader-uploadid"]));
+  }
+}
+
+/** The code is the AWS SDK's, which store-errors.ts recognizes as missing credentials. */
+function authFailure(error: unknown): unknown {
+  const message = error instanceof Error ? error.message : String(error);
+  if (/credentials|authenticat|invalid_grant/i.test(message)) {
+    return new GcsFailure({ status: undefined, code: "CredentialsProviderError", message });
+  }
+  return error;
+}
+
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    throw new UnexpectedResponse(`is not JSON: ${text.slice(0, 80)}`);
+  }
+}
+
+/** The code is that of S3, which store-errors.ts recognizes. */
+function lostUpload(status: number, message: string): StoreFailure {
+  return { status, code: "NoSuchUpload", message };
+}
+
+function unexpectedAnswer(what: string): StoreFailure {
+  return { status: 400, code: "UnexpectedAnswer", message: `The store answered with ${what}.` };
+}
+
+function failureFrom(
+  status: number,
+  text: string,
+  id: string | string[] | undefined,
+): StoreFailure {
+  const requestId = typeof id === "string" ? { requestId: id.slice(0, 60) } : {};
+  let error: unknown;
+  try {
+    error = at(JSON.parse(text), "error");
+  } catch {
+    error = undefined;
+  }
+  const errors = at(error, "errors");
+  const reason = at(Array.isArray(errors) ? errors[0] : undefined, "reason");
+  const message = at(error, "message");
+  return {
+    status,
+    code: typeof reason === "string" ? reason : "HttpError",
+    message: typeof message === "string" ? message : text.slice(0, 200),
+    ...requestId,
+  };
+}
+
+function at(object: unknown, key: string): unknown {
+  return typeof object === "object" && object !== null ? Reflect.get(object, key) : undefined;
+}
+
+async function readAnswer(answer: IncomingMessage, maxBytes: number): Promise<string> {
+  const chunks: Buffer[] = [];
+  let size = 0;
+  const source: AsyncIterable<Buffer> = answer;
+  for await (const chunk of source) {
+    size += chunk.length;
+    if (size > maxBytes) throw new GcsFailure(unexpectedAnswer(`more than ${maxBytes} bytes`));
+    chunks.push(chunk);
+  }
+  return Buffer.concat(chunks).toString();
+}

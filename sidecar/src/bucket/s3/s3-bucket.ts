@@ -1,0 +1,403 @@
+import type { Clock } from "../../base/clock.ts";
+import { MetaMasterError, hasCode } from "../../base/errors.ts";
+import type { Random } from "../../base/random.ts";
+import type {
+  Bucket,
+  ByteSource,
+  CallOptions,
+  GetOptions,
+  ListOptions,
+  ListPage,
+  PutOptions,
+} from "../bucket.ts";
+import { readPart, type Part } from "../byte-source.ts";
+import { withDeadline } from "../../base/concurrency/deadline.ts";
+import { SLICE_BYTES } from "../../base/sliced-body.ts";
+import { download } from "../download.ts";
+import { bucketClosed, bucketError, bucketTimeout, type ErrorContext } from "../bucket-errors.ts";
+import { checkKeyPrefix, fullKey } from "../keys.ts";
+import { checkGet, listLimit } from "../limits.ts";
+import { ProgressWatch, type Transfer } from "../progress-watch.ts";
+import { retryCall, type RetryDeps } from "../retrying-bucket.ts";
+import type { S3Api, S3Upload } from "./s3-api.ts";
+import { Semaphore } from "../../base/concurrency/semaphore.ts";
+import { failureOf, isUploadLost, storeError, type StoreFailure } from "../store-errors.ts";
+import { storeWorkMs, transferMs, type TransferConfig } from "../transfer.ts";
+
+export interface S3BucketConfig extends TransferConfig {
+  /** `s3://bucket/prefix` */
+  readonly url: string;
+  /** "" or ending in a slash. */
+  readonly prefix: string;
+  /** Larger objects are uploaded in parts of this size; at least 5 MiB. */
+  readonly partBytes: number;
+  /** Parts in flight, and in memory, of all puts together. */
+  readonly parallelParts: number;
+}
+
+export interface S3BucketDeps {
+  readonly clock: Clock;
+  readonly random: Random;
+  /** Called when a part is retried. A failed part must not restart an upload of 256 MiB. */
+  readonly onRetry: RetryDeps["onRetry"];
+}
+
+/** S3 allows 10,000. */
+const partsMax = 9_000;
+const partTriesMs = 60_000;
+const abortUploadMs = 10_000;
+const COMPLETION_MS = 60_000;
+
+/** Implements the rules of S3 on top of S3Api, without knowing the SDK. */
+export class S3Bucket implements Bucket {
+  readonly url: string;
+  readonly #config: S3BucketConfig;
+  readonly #deps: S3BucketDeps;
+  readonly #api: S3Api;
+  readonly #parts: Semaphore;
+  readonly #watch: ProgressWatch;
+  /** Aborts of unfinished uploads. They continue after their put has failed. */
+  readonly #cleanups = new Set<Promise<void>>();
+  /**
+   * Missing credentials are a configuration error only before the first response. Later their
+   * provider (the instance metadata service) is unavailable.
+   */
+  #everAnswered = false;
+  #closed = false;
+
+  constructor(config: S3BucketConfig, deps: S3BucketDeps, api: S3Api) {
+    this.url = config.url;
+    this.#config = config;
+    this.#deps = deps;
+    this.#api = api;
+    this.#watch = new ProgressWatch(deps.clock);
+    this.#parts = new Semaphore(config.parallelParts);
+  }
+
+  async putIfAbsent(
+    key: string,
+    body: Uint8Array,
+    call: PutOptions,
+  ): Promise<"created" | "exists"> {
+    const full = this.#fullKey(key);
+    const context: ErrorContext = { url: this.url, operation: "putIfAbsent", key };
+    return this.#run(context, call, transferMs(this.#config, body.length), async (signal) => {
+      try {
+        const { sha256 } = call;
+        const put = (inner: AbortSignal, onProgress?: () => void): Promise<void> =>
+          this.#api.putObject({
+            key: full,
+            body,
+            sha256,
+            ifAbsent: true,
+            signal: inner,
+            onProgress,
+          });
+        // A small entry has no progress to show, and `hedged` repeats it sooner.
+        if (body.length > SLICE_BYTES) await this.#transfer({ context, signal }, put);
+        else await this.#request(context, () => put(signal));
+        return "created";
+      } catch (error) {
+        if (statusOf(error) === 412) return "exists";
+        // Some stores close the connection while a large body is still sent, and their 412 is lost.
+        const isBroken = hasCode(error, "BucketUnavailable") && statusOf(error) === undefined;
+        if (
+          isBroken &&
+          body.length > SLICE_BYTES &&
+          (await this.head(key, { signal })) !== undefined
+        )
+          return "exists";
+        throw error;
+      }
+    });
+  }
+
+  async put(key: string, source: ByteSource, call: CallOptions): Promise<void> {
+    const full = this.#fullKey(key);
+    const context: ErrorContext = { url: this.url, operation: "put", key };
+    await this.#run(context, call, transferMs(this.#config, source.size), async (signal) => {
+      if (source.size > this.#config.partBytes)
+        return this.#putInParts(context, full, source, signal);
+      return this.#parts.use(signal, async () => {
+        const { bytes: body, free } = await readPart(source, 0, source.size);
+        await this.#transfer({ context, signal }, (inner, onProgress) =>
+          this.#api.putObject({ key: full, body, ifAbsent: false, signal: inner, onProgress }),
+        );
+        free();
+      });
+    });
+  }
+
+  async get(key: string, call: GetOptions): Promise<Uint8Array | undefined> {
+    const full = this.#fullKey(key);
+    checkGet(call);
+    const { range } = call;
+    const context = { url: this.url, operation: "get" as const, key };
+    const header =
+      range === undefined ? undefined : `bytes=${range.offset}-${range.offset + range.length - 1}`;
+    let beyondEnd = false;
+    const got = await download(
+      { clock: this.#deps.clock, transfer: this.#config, watch: this.#watch },
+      context,
+      call,
+      async (signal) => {
+        try {
+          const answer = await this.#request(context, () =>
+            this.#api.getObject({ key: full, range: header, signal }),
+          );
+          if (header === undefined || answer.ranged) return answer;
+          answer.body.destroy();
+          throw bucketError(
+            "BucketRequestInvalid",
+            "invalid",
+            context,
+            "the store ignores range requests.",
+            {
+              hint: "Use another store: this one lacks a feature that MetaMaster needs.",
+            },
+          );
+        } catch (error) {
+          beyondEnd = statusOf(error) === 416;
+          if (beyondEnd || (await this.#isAbsent(error, context, signal))) return undefined;
+          throw error;
+        }
+      },
+    );
+    return beyondEnd ? new Uint8Array() : got;
+  }
+
+  async head(key: string, call: CallOptions): Promise<number | undefined> {
+    const full = this.#fullKey(key);
+    const context: ErrorContext = { url: this.url, operation: "head", key };
+    return this.#run(context, call, this.#config.callMs, async (signal) => {
+      try {
+        return await this.#request(context, () => this.#api.headObject(full, signal));
+      } catch (error) {
+        if (statusOf(error) !== 404 && statusOf(error) !== 400) throw error;
+      }
+      // The response to a HEAD has no body, so a missing key looks like a missing bucket, and an
+      // expired token like an invalid request. A GET shows the difference.
+      return this.#sizeByGet(context, full, signal);
+    });
+  }
+
+  async list(prefix: string, call: ListOptions): Promise<ListPage> {
+    this.#checkOpen();
+    checkKeyPrefix(prefix);
+    const own = this.#config.prefix;
+    const startAfter = call.startAfter === undefined ? undefined : own + call.startAfter;
+    const limit = listLimit(call);
+    const context: ErrorContext = { url: this.url, operation: "list", key: prefix };
+    return this.#run(context, call, this.#config.callMs, async (signal) => {
+      const request = { prefix: own + prefix, startAfter, limit, signal };
+      const { objects, more } = await this.#request(context, () => this.#api.listObjects(request));
+      return {
+        objects: objects.map((object) => ({ ...object, key: object.key.slice(own.length) })),
+        more,
+      };
+    });
+  }
+
+  async delete(key: string, call: CallOptions): Promise<void> {
+    const full = this.#fullKey(key);
+    const context: ErrorContext = { url: this.url, operation: "delete", key };
+    await this.#run(context, call, this.#config.callMs, async (signal) => {
+      await this.#request(context, () => this.#api.deleteObject(full, signal)).catch(
+        async (error: unknown) => {
+          if (!(await this.#isAbsent(error, context, signal))) throw error;
+        },
+      );
+    });
+  }
+
+  async close(): Promise<void> {
+    this.#closed = true;
+    await Promise.all(this.#cleanups);
+    this.#api.close();
+  }
+
+  #checkOpen(): void {
+    if (this.#closed) throw bucketClosed(this.url);
+  }
+
+  #fullKey(key: string): string {
+    this.#checkOpen();
+    return fullKey(this.#config.prefix, key);
+  }
+
+  async #run<T>(
+    context: ErrorContext,
+    call: CallOptions,
+    defaultMs: number,
+    work: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    const ms = call.deadlineMs ?? defaultMs;
+    const timeoutError = (): Error => bucketTimeout(context, ms);
+    return withDeadline({ clock: this.#deps.clock, signal: call.signal, ms, timeoutError }, work);
+  }
+
+  /** A request of an upload. */
+  #transfer<T>(
+    transfer: Transfer,
+    send: (signal: AbortSignal, onProgress: () => void) => Promise<T>,
+  ): Promise<T> {
+    return this.#watch.run(transfer, (signal, onProgress) =>
+      this.#request(transfer.context, () => send(signal, onProgress)),
+    );
+  }
+
+  /** Converts the errors of the client into MetaMasterErrors. */
+  async #request<T>(context: ErrorContext, send: () => Promise<T>): Promise<T> {
+    try {
+      const answer = await send();
+      this.#everAnswered = true;
+      return answer;
+    } catch (error) {
+      if (error instanceof MetaMasterError) throw error;
+      const failure = failureOf(error);
+      throw storeError(this.#everAnswered ? laterFailure(failure) : failure, context);
+    }
+  }
+
+  async #sizeByGet(
+    context: ErrorContext,
+    full: string,
+    signal: AbortSignal,
+  ): Promise<number | undefined> {
+    try {
+      const request = { key: full, range: "bytes=0-0", signal };
+      const { body, total, length } = await this.#request(context, () =>
+        this.#api.getObject(request),
+      );
+      body.destroy();
+      return total ?? length;
+    } catch (error) {
+      if (statusOf(error) === 416) return 0;
+      if (await this.#isAbsent(error, context, signal)) return undefined;
+      throw error;
+    }
+  }
+
+  /**
+   * Is the object missing, but not the bucket? A reverse proxy may answer 404 to everything. So if
+   * the code doesn't say it, a listing must work.
+   */
+  async #isAbsent(error: unknown, context: ErrorContext, signal: AbortSignal): Promise<boolean> {
+    if (statusOf(error) !== 404 || !hasCode(error, "BucketNotFound")) return false;
+    const code = error.details["storeCode"];
+    if (code === "NoSuchBucket") return false;
+    const probe = { prefix: this.#config.prefix, startAfter: undefined, limit: 1, signal };
+    if (code !== "NoSuchKey") await this.#request(context, () => this.#api.listObjects(probe));
+    return true;
+  }
+
+  async #putInParts(
+    context: ErrorContext,
+    full: string,
+    source: ByteSource,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { callMs } = this.#config;
+    const id = await this.#run(context, { signal }, callMs, (limited) =>
+      this.#transfer({ context, part: "start", signal: limited }, (inner) =>
+        this.#api.createUpload(full, inner),
+      ),
+    );
+    const upload: S3Upload = { key: full, id };
+    try {
+      const etags = await this.#sendParts(context, upload, source, signal);
+      const workMs = storeWorkMs(source.size);
+      await this.#run(context, { signal }, COMPLETION_MS + workMs, (limited) =>
+        this.#transfer({ context, part: "end", signal: limited, workMs }, (inner) =>
+          this.#api.completeUpload(upload, etags, inner),
+        ),
+      );
+    } catch (error) {
+      this.#abandon(context, upload);
+      throw error;
+    }
+  }
+
+  async #sendParts(
+    context: ErrorContext,
+    upload: S3Upload,
+    source: ByteSource,
+    signal: AbortSignal,
+  ): Promise<string[]> {
+    const size = Math.max(this.#config.partBytes, Math.ceil(source.size / partsMax));
+    const count = Math.ceil(source.size / size);
+    // Aborts the other parts when one fails for good.
+    const stop = new AbortController();
+    const either = AbortSignal.any([signal, stop.signal]);
+    const etags: string[] = [];
+    let next = 0;
+    const worker = async (): Promise<void> => {
+      while (next < count) {
+        const index = next++;
+        const offset = index * size;
+        etags[index] = await this.#parts.use(either, async () => {
+          const part = await readPart(source, offset, Math.min(size, source.size - offset));
+          return this.#sendPart(context, upload, index + 1, part, either);
+        });
+      }
+    };
+    const workers = Array.from({ length: Math.min(count, this.#config.parallelParts) }, worker);
+    try {
+      await Promise.all(workers);
+      return etags;
+    } catch (error) {
+      stop.abort(error);
+      await Promise.allSettled(workers);
+      throw error;
+    }
+  }
+
+  async #sendPart(
+    context: ErrorContext,
+    upload: S3Upload,
+    number: number,
+    { bytes: body, free }: Part,
+    signal: AbortSignal,
+  ): Promise<string> {
+    const info = {
+      operation: "put" as const,
+      key: `${context.key ?? ""} (part ${number})`,
+      bytes: body.length,
+      url: this.url,
+    };
+    const attemptMs = transferMs(this.#config, body.length);
+    const limits = { signal, attemptMs, totalMs: attemptMs + partTriesMs, isFinal: isUploadLost };
+    return retryCall(info, limits, this.#deps, async (ms, attempt) => {
+      const etag = await this.#run(context, { signal, deadlineMs: ms }, ms, (limited) =>
+        this.#transfer({ context, part: number, signal: limited }, (inner, onProgress) =>
+          this.#api.uploadPart(upload, number, body, inner, onProgress),
+        ),
+      );
+      // An earlier attempt may still be reading the bytes.
+      if (attempt === 1) free();
+      return etag;
+    });
+  }
+
+  /** Runs in the background. The parts of an unfinished upload cost money until it is aborted. */
+  #abandon(context: ErrorContext, upload: S3Upload): void {
+    const cleanup: Promise<void> = this.#run(context, {}, abortUploadMs, (signal) =>
+      this.#request(context, () => this.#api.abortUpload(upload, signal)),
+    )
+      // A lifecycle rule of the bucket removes the rest (docs: AbortIncompleteMultipartUpload).
+      .catch(() => undefined)
+      .finally(() => this.#cleanups.delete(cleanup));
+    this.#cleanups.add(cleanup);
+  }
+}
+
+function statusOf(error: unknown): number | undefined {
+  const status = error instanceof MetaMasterError ? error.details["status"] : undefined;
+  return typeof status === "number" ? status : undefined;
+}
+
+function laterFailure(failure: StoreFailure): StoreFailure {
+  return failure.code === "CredentialsProviderError"
+    ? { ...failure, code: "CredentialsUnavailable" }
+    : failure;
+}

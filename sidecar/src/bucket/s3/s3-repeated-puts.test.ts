@@ -1,0 +1,181 @@
+import { createHash } from "node:crypto";
+import type { IncomingHttpHeaders } from "node:http";
+import type { AddressInfo } from "node:net";
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { http } from "../../base/system/node-http.ts";
+import type { S3Api } from "./s3-api.ts";
+import { SystemClock } from "../../base/system/system-clock.ts";
+import { openS3Sdk } from "./s3-sdk.ts";
+
+interface Received {
+  readonly path: string;
+  readonly headers: IncomingHttpHeaders;
+  readonly body: string;
+  readonly clientPort: number | undefined;
+}
+
+const never = new AbortController().signal;
+let received: Received[];
+let accessKeyId: string;
+/** The next answers; 200 without one, and none at all for 0. */
+let statuses: number[];
+let responseBody: string;
+let storeAheadMs: number;
+let onRequest: () => void;
+let hasCredentials: boolean;
+let api: S3Api;
+
+const server = http.createServer((request, response) => {
+  let body = "";
+  request.on("data", (chunk: Buffer) => (body += chunk.toString()));
+  request.on("end", () => {
+    received.push({
+      path: request.url ?? "",
+      headers: request.headers,
+      body,
+      clientPort: request.socket.remotePort,
+    });
+    onRequest();
+    const status = statuses.shift() ?? 200;
+    const date = new Date(new SystemClock().wallMs() + storeAheadMs).toUTCString();
+    if (status !== 0)
+      response
+        .writeHead(status, { date, etag: "1", "content-length": responseBody.length })
+        .end(responseBody);
+  });
+});
+
+beforeEach(async () => {
+  [received, statuses, accessKeyId, responseBody, storeAheadMs] = [[], [], "first", "", 0];
+  onRequest = () => undefined;
+  hasCredentials = true;
+  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+  api = await openS3Sdk({
+    bucket: "bucket",
+    region: "eu-north-1",
+    endpoint: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    forcePathStyle: true,
+    ca: undefined,
+    maxSockets: 4,
+    connectMs: 5000,
+    credentials: async () => {
+      if (!hasCredentials) throw new Error("no credentials");
+      return { accessKeyId, secretAccessKey: "secret" };
+    },
+  });
+});
+
+afterEach(async () => {
+  api.close();
+  server.closeAllConnections();
+  await new Promise((resolve) => server.close(resolve));
+});
+
+function put(key: string, text: string, signal = never): Promise<void> {
+  const body = Buffer.from(text);
+  const sha256 = createHash("sha256").update(body).digest("hex");
+  return api.putObject({ key, body, sha256, ifAbsent: true, signal });
+}
+
+test("a later put sends its own key, body, hash and credentials", async () => {
+  await put("log/1", "one");
+  accessKeyId = "second";
+  await put("log/2", "three");
+  await put("log/with space", "four");
+  expect(received.map(({ path, body }) => [path.replace(/\?.*/, ""), body])).toEqual([
+    ["/bucket/log/1", "one"],
+    ["/bucket/log/2", "three"],
+    ["/bucket/log/with%20space", "four"],
+  ]);
+  const [first, second] = received.map(({ headers }) => headers);
+  expect(second).toMatchObject({
+    "if-none-match": "*",
+    "content-length": "5",
+    "x-amz-content-sha256": createHash("sha256").update("three").digest("hex"),
+    authorization: expect.stringMatching(/Credential=second\/\d{8}\/eu-north-1\/s3\//),
+  });
+  // They show that the second request was not built from scratch.
+  const { "amz-sdk-invocation-id": id, "amz-sdk-request": attempt, ...others } = first ?? {};
+  expect([id, attempt]).toEqual([expect.any(String), expect.any(String)]);
+  expect(Object.keys(second ?? {}).toSorted()).toEqual(Object.keys(others).toSorted());
+});
+
+test("the store gets the caller's hash", async () => {
+  const sha256 = "ab".repeat(32);
+  for (const key of ["log/1", "log/2"])
+    await api.putObject({ key, body: Buffer.from("one"), sha256, ifAbsent: true, signal: never });
+  expect(received.map(({ headers }) => headers["x-amz-content-sha256"])).toEqual([sha256, sha256]);
+});
+
+test("a repeated put reports the store's refusal", async () => {
+  await put("log/1", "one");
+  for (const status of [412, 503, 403]) {
+    statuses = [status];
+    await expect(put("log/2", "two")).rejects.toMatchObject({
+      $metadata: { httpStatusCode: status },
+    });
+    await put("log/3", "three");
+  }
+  expect(received).toHaveLength(7);
+});
+
+test("reading a refusal needs no credentials", async () => {
+  await put("log/1", "one");
+  statuses = [412];
+  onRequest = () => void (hasCredentials = false);
+  await expect(put("log/1", "two")).rejects.toMatchObject({ $metadata: { httpStatusCode: 412 } });
+});
+
+test("an error in a response with status 200 is an error", async () => {
+  await put("log/1", "one");
+  responseBody = "<Error><Code>InternalError</Code></Error>\n";
+  // The first one is repeated, and the second one takes all steps of the SDK.
+  for (let attempt = 0; attempt < 2; attempt++)
+    await expect(put("log/2", "two")).rejects.toThrow("InternalError");
+  expect(received).toHaveLength(3);
+});
+
+test("an upload in parts fails if an error follows status 200", async () => {
+  responseBody = "<Error><Code>InternalError</Code></Error>\n";
+  await expect(api.completeUpload({ key: "a", id: "1" }, ["1"], never)).rejects.toThrow("no ETag");
+});
+
+test("puts in a row use one connection, until the store refuses one", async () => {
+  statuses = [200, 200, 200, 412];
+  for (const slot of [1, 2, 3]) await put(`log/${slot}`, "one");
+  await expect(put("log/3", "two")).rejects.toMatchObject({ $metadata: { httpStatusCode: 412 } });
+  await put("log/4", "two");
+  const ports = received.map(({ clientPort }) => clientPort);
+  expect(ports.map((port) => port === ports[0])).toEqual([true, true, true, true, false]);
+});
+
+test("a refusal corrects the time with which later puts are signed", async () => {
+  await put("log/1", "one");
+  storeAheadMs = 3_600_000;
+  statuses = [403];
+  await expect(put("log/2", "two")).rejects.toMatchObject({ $metadata: { httpStatusCode: 403 } });
+  for (const slot of [2, 3]) await put(`log/${slot}`, "two");
+  const hoursAhead = received.map(({ headers }) => {
+    const time = String(headers["x-amz-date"]).replace(/(....)(..)(..T..)(..)/, "$1-$2-$3:$4:");
+    return Math.round(Math.abs(Date.parse(time) - new SystemClock().wallMs()) / storeAheadMs);
+  });
+  expect(hoursAhead).toEqual([0, 0, 1, 1]);
+});
+
+test("each of two puts of the same bytes ends with its own signal", async () => {
+  await put("log/1", "one");
+  statuses = [0, 0];
+  const body = Buffer.from("two");
+  const callers = [new AbortController(), new AbortController()];
+  const puts = callers.map(({ signal }) =>
+    api.putObject({ key: "log/2", body, ifAbsent: true, signal }),
+  );
+  const settled = Promise.allSettled(puts);
+  while (received.length < 3) await new Promise((resolve) => setTimeout(resolve, 5));
+  callers[1]?.abort();
+  await expect(puts[1]).rejects.toMatchObject({ name: "AbortError" });
+  const pending = Symbol("pending");
+  expect(await Promise.race([puts[0], Promise.resolve(pending)])).toBe(pending);
+  callers[0]?.abort();
+  expect((await settled).map(({ status }) => status)).toEqual(["rejected", "rejected"]);
+});

@@ -1,0 +1,358 @@
+import { Agent as HttpsAgent } from "node:https";
+import { Readable } from "node:stream";
+import type { ListObjectsV2CommandOutput, S3Client } from "@aws-sdk/client-s3";
+import { connectionOptions } from "../../base/http-transport.ts";
+import { http } from "../../base/system/node-http.ts";
+import { SLICE_BYTES, slicedBody } from "../../base/sliced-body.ts";
+import type { ListedObject } from "../bucket.ts";
+import { isDirectoryBucket } from "../bucket-url.ts";
+import type { CaFile } from "../credentials/ca-file.ts";
+import type { S3Credentials } from "../credentials/credential-files.ts";
+import { RenewingCredentials } from "../credentials/renewing-credentials.ts";
+import type { S3Api, S3Upload } from "./s3-api.ts";
+import { RepeatedPuts } from "./s3-repeated-puts.ts";
+import { isHttpRequest, setPayloadHash } from "./s3-request.ts";
+import { confirmPut, isHttpResponse } from "./s3-response.ts";
+import { S3Sha256 } from "./s3-sha256.ts";
+import { UnexpectedResponse } from "../store-errors.ts";
+
+export interface S3SdkOptions {
+  readonly bucket: string;
+  /** Undefined: the SDK uses AWS_REGION or the profile. */
+  readonly region: string | undefined;
+  readonly endpoint: string | undefined;
+  readonly forcePathStyle: boolean;
+  /** Replaces the system's CAs. */
+  readonly ca: CaFile | undefined;
+  readonly maxSockets: number;
+  readonly connectMs: number;
+  /** A function that is called before every request, or the SDK's default chain. */
+  readonly credentials: (() => Promise<S3Credentials>) | RenewingCredentials;
+}
+
+/** Twice a listing of 1,000 keys of the largest length. */
+const DOCUMENT_BYTES_MAX = 4 << 20;
+
+const silent = (): void => undefined;
+/** Without a logger the SDK writes to the console. Our errors contain the same information. */
+const noLog = { trace: silent, debug: silent, info: silent, warn: silent, error: silent };
+
+type Sdk = typeof import("@aws-sdk/client-s3");
+
+/** Implements S3Api with the AWS SDK. Only S3 buckets load the SDK. */
+export async function openS3Sdk(settings: S3SdkOptions): Promise<S3Api> {
+  const sdk = await import("@aws-sdk/client-s3");
+  const { defaultProvider } = await import("@aws-sdk/credential-provider-node");
+  const { region, endpoint, ca, maxSockets, credentials } = settings;
+  const agent = connectionOptions(maxSockets);
+  const httpsAgent = new HttpsAgent(agent);
+  // For new connections. Node does not reuse a connection that was made with another CA.
+  ca?.attach((pem) => {
+    httpsAgent.options.ca = pem;
+  });
+  const client = new sdk.S3Client({
+    ...(region === undefined ? {} : { region }),
+    ...(endpoint === undefined ? {} : { endpoint }),
+    ...(credentials instanceof RenewingCredentials
+      ? {
+          // Otherwise the SDK reads the shared credentials file only once in a process.
+          credentialDefaultProvider: (input: object) =>
+            credentials.from(() => defaultProvider({ ...input, ignoreCache: true })),
+        }
+      : // The SDK asks for expired credentials before every request, and ours are cached.
+        { credentials: async () => ({ ...(await credentials()), expiration: new Date(0) }) }),
+    forcePathStyle: settings.forcePathStyle,
+    // Some stores reject the checksums that the SDK would add.
+    requestChecksumCalculation: "WHEN_REQUIRED",
+    responseChecksumValidation: "WHEN_REQUIRED",
+    // `retrying` and, for log entries, `putIntoSlot` make the retries.
+    maxAttempts: 1,
+    // Waiting for "100 Continue" would cost a round trip and a new connection for every small body.
+    expectContinueHeader: false,
+    sha256: S3Sha256,
+    logger: noLog,
+    requestHandler: {
+      httpAgent: new http.Agent(agent),
+      httpsAgent,
+      connectionTimeout: settings.connectMs,
+      // We abort late requests ourselves. This timeout would only log a warning.
+      requestTimeout: 0,
+      logger: noLog,
+    },
+  });
+  client.middlewareStack.add(hashPayload(undefined), { step: "build" });
+  limitDocuments(client);
+  endRefusedConnections(client);
+  confirmPuts(client);
+  return new S3SdkApi(sdk, client, settings.bucket);
+}
+
+/** A step of the SDK. `sha256`: see `setPayloadHash`. */
+function hashPayload(sha256: string | undefined) {
+  return <Step extends { readonly request: unknown }, Result>(next: (step: Step) => Result) =>
+    (step: Step): Result => {
+      if (isHttpRequest(step.request)) setPayloadHash(step.request, sha256);
+      return next(step);
+    };
+}
+
+/** After the request is signed, and before the response is read. */
+const LAST_STEP = { step: "deserialize", priority: "low" } as const;
+
+/** A step of the SDK. Given a stream from the start, the SDK would not sign the body. */
+function inSlices(body: Uint8Array, onProgress: () => void) {
+  return <Step extends { readonly request: unknown }, Result>(next: (step: Step) => Result) =>
+    (step: Step): Result => {
+      if (!isHttpRequest(step.request)) return next(step);
+      return next({ ...step, request: { ...step.request, body: slicedBody([body], onProgress) } });
+    };
+}
+
+/** The SDK reads every response but an object into memory, however long it is. */
+function limitDocuments(client: S3Client): void {
+  client.middlewareStack.add(
+    (next, { commandName }) =>
+      async (args) => {
+        const result = await next(args);
+        const { response } = result;
+        if (!isHttpResponse(response)) return result;
+        if (commandName === "GetObjectCommand" && response.statusCode < 300) return result;
+        const body = Readable.from(limited(response.body), { objectMode: false });
+        return { ...result, response: { ...response, body } };
+      },
+    LAST_STEP,
+  );
+}
+
+async function* limited(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  let size = 0;
+  for await (const chunk of body) {
+    size += chunk.length;
+    if (size > DOCUMENT_BYTES_MAX) throw new Error(`The response has more than ${size} bytes.`);
+    yield chunk;
+  }
+}
+
+/**
+ * Some releases of MinIO close the connection after they have refused a request with a body, for
+ * example with 412, and don't announce it. The next request on this connection would fail.
+ */
+function endRefusedConnections(client: S3Client): void {
+  client.middlewareStack.add(
+    (next) => async (args) => {
+      const result = await next(args);
+      const { request } = args;
+      if (
+        isHttpResponse(result.response) &&
+        result.response.statusCode >= 400 &&
+        isHttpRequest(request) &&
+        request.body instanceof Uint8Array
+      ) {
+        const { body } = result.response;
+        const { socket } = body;
+        body.once("end", () => socket.destroy());
+      }
+      return result;
+    },
+    LAST_STEP,
+  );
+}
+
+function confirmPuts(client: S3Client): void {
+  client.middlewareStack.add(
+    (next) => async (args) => {
+      const result = await next(args);
+      const { response } = result;
+      const isPut = isHttpRequest(args.request) && args.request.method === "PUT";
+      if (!isPut || !isHttpResponse(response) || response.statusCode >= 300) return result;
+      await confirmPut(response);
+      return { ...result, response: { ...response, body: Readable.from([]) } };
+    },
+    LAST_STEP,
+  );
+}
+
+function objectsOf(listing: ListObjectsV2CommandOutput): ListedObject[] {
+  const { Contents: contents = [], IsTruncated: more, Name: bucket } = listing;
+  // To the SDK, any other document is an empty listing.
+  if (more === undefined && bucket === undefined) throw new UnexpectedResponse("is not a listing");
+  return contents.map(({ Key = "", Size = 0, LastModified: modified, StorageClass: tier }) => ({
+    key: Key,
+    size: Size,
+    modifiedMs: modified?.getTime() ?? Number.NaN,
+    ...(tier === "GLACIER" || tier === "DEEP_ARCHIVE" ? { isArchived: true as const } : {}),
+  }));
+}
+
+class S3SdkApi implements S3Api {
+  readonly #sdk: Sdk;
+  readonly #client: S3Client;
+  readonly #bucket: string;
+  readonly #repeated: RepeatedPuts | undefined;
+
+  constructor(sdk: Sdk, client: S3Client, bucket: string) {
+    this.#sdk = sdk;
+    this.#client = client;
+    this.#bucket = bucket;
+    // The requests of directory buckets depend on a session that lasts for minutes.
+    this.#repeated = isDirectoryBucket(bucket) ? undefined : new RepeatedPuts(client);
+  }
+
+  async putObject({
+    key,
+    body,
+    sha256,
+    ifAbsent,
+    signal,
+    onProgress,
+  }: Parameters<S3Api["putObject"]>[0]): Promise<void> {
+    const isSliced = onProgress !== undefined && body.length > SLICE_BYTES;
+    const repeated = ifAbsent && !isSliced ? this.#repeated : undefined;
+    if ((await repeated?.put({ key, body, sha256, signal })) === true) return;
+    const command = new this.#sdk.PutObjectCommand({
+      Bucket: this.#bucket,
+      Key: key,
+      Body: body,
+      ContentLength: body.length,
+      ContentType: "application/octet-stream",
+      ...(ifAbsent ? { IfNoneMatch: "*" } : {}),
+    });
+    // With a low priority, this comes after the client's own step.
+    if (sha256 !== undefined)
+      command.middlewareStack.add(hashPayload(sha256), { step: "build", priority: "low" });
+    if (isSliced) command.middlewareStack.add(inSlices(body, onProgress), LAST_STEP);
+    repeated?.learn(command, key);
+    await this.#client.send(command, { abortSignal: signal });
+  }
+
+  async getObject({
+    key,
+    range,
+    signal,
+  }: Parameters<S3Api["getObject"]>[0]): ReturnType<S3Api["getObject"]> {
+    const command = new this.#sdk.GetObjectCommand({
+      Bucket: this.#bucket,
+      Key: key,
+      ...(range === undefined ? {} : { Range: range }),
+    });
+    const answer = await this.#client.send(command, { abortSignal: signal });
+    const { ContentLength: length, ContentRange: contentRange } = answer;
+    const body: unknown = answer.Body;
+    if (!(body instanceof Readable)) throw new TypeError("The response has no readable body.");
+    const total = /\/(\d+)$/.exec(contentRange ?? "")?.[1];
+    return {
+      body,
+      length,
+      ranged: contentRange !== undefined,
+      total: total === undefined ? undefined : Number(total),
+    };
+  }
+
+  async headObject(key: string, signal: AbortSignal): Promise<number> {
+    const command = new this.#sdk.HeadObjectCommand({ Bucket: this.#bucket, Key: key });
+    const { ContentLength: size } = await this.#client.send(command, { abortSignal: signal });
+    if (size === undefined) throw new TypeError("The response has no Content-Length.");
+    return size;
+  }
+
+  async listObjects(
+    request: Parameters<S3Api["listObjects"]>[0],
+  ): ReturnType<S3Api["listObjects"]> {
+    const { prefix, startAfter, limit, signal } = request;
+    const command = new this.#sdk.ListObjectsV2Command({
+      Bucket: this.#bucket,
+      Prefix: prefix,
+      MaxKeys: limit,
+      ...(startAfter === undefined ? {} : { StartAfter: startAfter }),
+    });
+    const answer = await this.#client.send(command, { abortSignal: signal });
+    return { objects: objectsOf(answer), more: answer.IsTruncated === true };
+  }
+
+  async listFolder({
+    folder,
+    token,
+    signal,
+  }: Parameters<S3Api["listFolder"]>[0]): ReturnType<S3Api["listFolder"]> {
+    const command = new this.#sdk.ListObjectsV2Command({
+      Bucket: this.#bucket,
+      Prefix: folder,
+      Delimiter: "/",
+      ...(token === undefined ? {} : { ContinuationToken: token }),
+    });
+    const answer = await this.#client.send(command, { abortSignal: signal });
+    const { CommonPrefixes: folders = [], IsTruncated: more, NextContinuationToken: next } = answer;
+    return {
+      objects: objectsOf(answer),
+      folders: folders.map(({ Prefix = "" }) => Prefix),
+      next: more === true ? next : undefined,
+    };
+  }
+
+  async deleteObject(key: string, signal: AbortSignal): Promise<void> {
+    const command = new this.#sdk.DeleteObjectCommand({ Bucket: this.#bucket, Key: key });
+    await this.#client.send(command, { abortSignal: signal });
+  }
+
+  async createUpload(key: string, signal: AbortSignal): Promise<string> {
+    const command = new this.#sdk.CreateMultipartUploadCommand({
+      Bucket: this.#bucket,
+      Key: key,
+      ContentType: "application/octet-stream",
+    });
+    const { UploadId: id } = await this.#client.send(command, { abortSignal: signal });
+    if (id === undefined) throw new TypeError("The response has no upload id.");
+    return id;
+  }
+
+  async uploadPart(
+    { key, id }: S3Upload,
+    part: number,
+    body: Uint8Array,
+    signal: AbortSignal,
+    onProgress?: () => void,
+  ): Promise<string> {
+    const command = new this.#sdk.UploadPartCommand({
+      Bucket: this.#bucket,
+      Key: key,
+      UploadId: id,
+      PartNumber: part,
+      Body: body,
+      ContentLength: body.length,
+    });
+    if (onProgress !== undefined)
+      command.middlewareStack.add(inSlices(body, onProgress), LAST_STEP);
+    const { ETag: etag } = await this.#client.send(command, { abortSignal: signal });
+    if (etag === undefined) throw new TypeError("The response has no etag.");
+    return etag;
+  }
+
+  async completeUpload(
+    { key, id }: S3Upload,
+    etags: readonly string[],
+    signal: AbortSignal,
+  ): Promise<void> {
+    const command = new this.#sdk.CompleteMultipartUploadCommand({
+      Bucket: this.#bucket,
+      Key: key,
+      UploadId: id,
+      MultipartUpload: { Parts: etags.map((etag, i) => ({ ETag: etag, PartNumber: i + 1 })) },
+    });
+    // S3 sends status 200 before it joins the parts, and an error later in the body.
+    const { ETag: etag } = await this.#client.send(command, { abortSignal: signal });
+    if (etag === undefined) throw new UnexpectedResponse("has no ETag");
+  }
+
+  async abortUpload({ key, id }: S3Upload, signal: AbortSignal): Promise<void> {
+    const command = new this.#sdk.AbortMultipartUploadCommand({
+      Bucket: this.#bucket,
+      Key: key,
+      UploadId: id,
+    });
+    await this.#client.send(command, { abortSignal: signal });
+  }
+
+  close(): void {
+    this.#client.destroy();
+  }
+}

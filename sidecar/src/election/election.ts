@@ -1,0 +1,100 @@
+import type { ReadEntry, WriterId } from "../formats/entry.ts";
+import type { Appended, Draft, LogWriter } from "../log/log-types.ts";
+import type { Notify } from "../base/concurrency/notify.ts";
+
+/** Why this member may claim, and how long the parts of the failover before the claim took. */
+export interface Candidacy {
+  readonly reason: "EmptyHistory" | "LeaseExpired" | "Released" | "OwnEpoch" | "Evidence";
+  /**
+   * Milliseconds from the old primary's last sign of life until its absence was noticed, and from
+   * then until this member may claim.
+   */
+  readonly detectMs: number;
+  readonly leaseMs: number;
+}
+
+/** Only shows that its writer is alive. */
+export const heartbeat: Draft = {
+  kind: "heartbeat",
+  operations: [],
+  sequences: [],
+  more: false,
+};
+
+/** What is known when a member becomes a standby. */
+export interface StandbyStart {
+  /** The last slot of the log; -1: there is no history yet. */
+  readonly slot: number;
+  /** The entry in that slot, if it still exists. */
+  readonly last: ReadEntry | undefined;
+  /**
+   * The last claim came from an earlier run in this data directory, which has ended. So there is no
+   * primary to wait for.
+   */
+  readonly ownEpoch: boolean;
+  /** Monotonic ms. */
+  readonly atMs: number;
+}
+
+/**
+ * Decides which member should try to become primary. Safety does not depend on it: the claim in the
+ * log fences. There are two implementations: log-election.ts uses only the log, and
+ * lease-election.ts a Kubernetes Lease. A standby reports what it reads from the log, and a primary
+ * what it makes durable. All times are monotonic milliseconds of this process.
+ */
+export interface Election {
+  /** Forgets all earlier observations. */
+  startStandby(start: StandbyStart): void;
+  /**
+   * The standby did not get to `lead`, so a lease that it has won is given back. Does not take long
+   * and never rejects. Does nothing without `startStandby`.
+   */
+  endStandby(): Promise<void>;
+  /** For the status. */
+  readonly lastError: unknown;
+  /** Why a standby leaves the cluster to another primary, whatever the lease says. */
+  readonly ineligibleReason: Error | undefined;
+  /** False: this run does not belong to the members that take part in this election. */
+  isElectedHere(writer: WriterId): boolean;
+  /** Notified when `candidacy` may have changed without a new observation. */
+  readonly changed: Notify;
+  /** A standby has read this entry; entries come in order. `atMs`: after the read. */
+  observed(entry: ReadEntry, atMs: number): void;
+  /** A standby has found no new entry. `atMs`: before the read was sent. */
+  observedEnd(atMs: number): void;
+  /** Undefined: this member may not claim yet. */
+  candidacy(nowMs: number): Candidacy | undefined;
+  /**
+   * When to poll the log next, in ms from now: soon if a handover is announced, otherwise after a
+   * fraction of the lease.
+   */
+  pollDelayMs(nowMs: number): number;
+  /** An entry of this primary is durable. */
+  durable(appended: Appended): void;
+  /**
+   * The release is durable: the master has ended and its last writes are in the bucket. Call it
+   * before `lead`'s signal aborts.
+   */
+  released(): void;
+  /**
+   * Keeps leadership while `mayRenew()` is true. Resolves when it is lost or when `signal` aborts;
+   * after `released`, only once the lease is given up. Never rejects.
+   */
+  lead(term: LeadershipTerm, signal: AbortSignal): Promise<LeadershipEnd>;
+}
+
+export interface LeadershipTerm {
+  readonly writer: LogWriter;
+  /** The master is healthy, or is being opened or restarted within its time limit. */
+  readonly mayRenew: () => boolean;
+  /**
+   * Leadership was renewed until `untilMs`; then `lead` resolves. The master must be dead by
+   * `deadMs`, before another member may start one. The watchdog counts from `fromMs`.
+   */
+  readonly extended: (fromMs: number, untilMs: number, deadMs: number) => void;
+}
+
+export type LeadershipEnd = {
+  readonly reason: "Fenced" | "LeaseLost" | "Stopped";
+  readonly cause?: unknown;
+};

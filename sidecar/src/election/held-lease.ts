@@ -1,0 +1,201 @@
+import { hasCode, isKind, messageOf, MetaMasterError } from "../base/errors.ts";
+import type { StoredLease } from "../kube/lease-store.ts";
+import type { LeaseClient } from "./lease-client.ts";
+import { holderText, released, renewed } from "./lease-record.ts";
+import { retryDelayMs, callTimeoutMs, deadAfterMs } from "./lease-times.ts";
+import { Scope } from "../base/concurrency/scope.ts";
+
+/**
+ * The longest pause that the API server can ask for (Retry-After), as a part of the renew deadline.
+ */
+const retryAfterOfDeadline = 1 / 5;
+
+/**
+ * A Lease that this run has won. A renewal counts from the moment its request was SENT, once an
+ * answer or a later read confirms it.
+ */
+export class HeldLease {
+  readonly #client: LeaseClient;
+  readonly #onChange: () => void;
+  readonly #scope = new Scope();
+  #stored: StoredLease | undefined;
+  #record: StoredLease["record"];
+  #renewedMs: number;
+  #sinceMs: number;
+  #notBeforeMs = -Infinity;
+  /** A write failed without an answer, so the stored Lease is unknown. */
+  #isUncertain = false;
+  #renewal: Promise<void> | undefined;
+  #lost: MetaMasterError | undefined;
+  lastError: unknown;
+
+  /** `sentMs`: before the request that won the Lease. `onChange`: called after each renewal. */
+  constructor(client: LeaseClient, stored: StoredLease, sentMs: number, onChange: () => void) {
+    this.#client = client;
+    this.#stored = stored;
+    this.#record = stored.record;
+    this.#renewedMs = sentMs;
+    this.#sinceMs = client.clock.monotonicMs();
+    this.#onChange = onChange;
+  }
+
+  /** When the last confirmed renewal was sent. */
+  get renewedMs(): number {
+    return this.#renewedMs;
+  }
+
+  get untilMs(): number {
+    return this.#renewedMs + this.#client.times.renewDeadlineMs;
+  }
+
+  get deadMs(): number {
+    return this.#renewedMs + deadAfterMs(this.#client.times);
+  }
+
+  /** Since when this run has held the Lease without a gap. */
+  get sinceMs(): number {
+    return this.#sinceMs;
+  }
+
+  /** Set once it is certain that another holder, or none, is in the Lease. */
+  get lost(): MetaMasterError | undefined {
+    return this.#lost;
+  }
+
+  /** When to renew next; Infinity during a renewal. */
+  get dueMs(): number {
+    if (this.#renewal !== undefined || this.#lost !== undefined) return Infinity;
+    return Math.max(this.#renewedMs + this.#client.times.retryPeriodMs, this.#notBeforeMs);
+  }
+
+  /** Starts a renewal unless one is running. */
+  renew(): void {
+    if (this.#renewal !== undefined || this.#lost !== undefined || this.#scope.signal.aborted)
+      return;
+    this.#notBeforeMs = this.#client.clock.monotonicMs() + retryDelayMs(this.#client.times);
+    this.#renewal = this.#renewOnce().finally(() => {
+      this.#renewal = undefined;
+      this.#onChange();
+    });
+  }
+
+  /** Stops renewing. A renewal in flight may still take effect. */
+  close(): void {
+    this.#scope.abort(
+      new MetaMasterError("TermEnded", "fenced", "This member no longer renews its Lease."),
+    );
+  }
+
+  /**
+   * Stops renewing and clears the holder, so that another member can take the Lease at once. False:
+   * it failed within the time of two calls, and the Lease expires by itself.
+   */
+  async release(): Promise<boolean> {
+    this.close();
+    await this.#renewal;
+    const { clock, logger, times } = this.#client;
+    const { signal } = new AbortController();
+    const endMs = clock.monotonicMs() + 2 * callTimeoutMs(times);
+    let last: unknown = this.#lost;
+    while (this.#lost === undefined && clock.monotonicMs() < endMs) {
+      try {
+        if (this.#isUncertain) await this.#reload(signal);
+        if (this.#lost !== undefined || this.#stored === undefined) return true;
+        await this.#write(released(this.#record, this.#client.attempt().stamp), signal);
+        return true;
+      } catch (error) {
+        last = error;
+        await clock.sleep(retryDelayMs(times) / 2);
+      }
+    }
+    if (this.#lost !== undefined) return true;
+    logger.warn(
+      { err: last },
+      `Can't give the Lease back, it expires by itself: ${messageOf(last)}`,
+    );
+    return false;
+  }
+
+  /** Never rejects. */
+  async #renewOnce(): Promise<void> {
+    const { signal } = this.#scope;
+    const { logger, clock, times } = this.#client;
+    try {
+      if (this.#isUncertain) await this.#reload(signal);
+      if (this.#lost === undefined) await this.#renew(signal);
+      this.lastError = undefined;
+    } catch (error) {
+      if (signal.aborted) return;
+      this.lastError = error;
+      const askedMs =
+        error instanceof MetaMasterError ? Number(error.details["retryAfterMs"] ?? 0) : 0;
+      const retryAfterMs = Math.min(askedMs, times.renewDeadlineMs * retryAfterOfDeadline);
+      this.#notBeforeMs = Math.max(this.#notBeforeMs, clock.monotonicMs() + retryAfterMs);
+      logger.warn({ err: error }, `Can't renew the Lease, retrying: ${messageOf(error)}`);
+    }
+  }
+
+  async #renew(signal: AbortSignal): Promise<void> {
+    for (let tries = 1; tries <= 2; tries++) {
+      const attempt = this.#client.attempt();
+      try {
+        const stored = await this.#write(
+          renewed(this.#record, this.#client.times.leaseMs, attempt.stamp),
+          signal,
+        );
+        this.#confirm(stored, attempt.sentMs);
+        return;
+      } catch (error) {
+        if (!isKind(error, "conflict")) throw error;
+        const before = this.#renewedMs;
+        await this.#reload(signal);
+        // Another member holds it, or an earlier renewal had succeeded after all. Otherwise a
+        // person changed the Lease in some other way: try once more.
+        if (this.#lost !== undefined || this.#renewedMs > before) return;
+      }
+    }
+  }
+
+  async #write(record: StoredLease["record"], signal: AbortSignal): Promise<StoredLease> {
+    const { store } = this.#client;
+    const from = this.#stored;
+    // The stored Lease is unknown until there is an answer.
+    this.#isUncertain = true;
+    try {
+      const stored = await this.#client.call("writing the Lease", signal, (inner) =>
+        from === undefined ? store.create(record, inner) : store.update(from, record, inner),
+      );
+      this.#isUncertain = false;
+      return stored;
+    } catch (error) {
+      if (!hasCode(error, "KubeNotFound") || from === undefined) throw error;
+      // A person deleted the Lease. Create it again: the others still wait for a whole lease.
+      this.#stored = undefined;
+      return await this.#write(record, signal);
+    }
+  }
+
+  /** Reads the Lease and finds out whether this run still holds it. */
+  async #reload(signal: AbortSignal): Promise<void> {
+    const stored = await this.#client.call("reading the Lease", signal, (inner) =>
+      this.#client.store.read(inner),
+    );
+    this.#isUncertain = false;
+    if (stored !== undefined && stored.record.holder !== holderText(this.#client.self)) {
+      const now = stored.record.holder === "" ? "no member" : stored.record.holder;
+      this.#lost = new MetaMasterError("LeaseTaken", "fenced", `The Lease is held by ${now}.`);
+      return;
+    }
+    const sentMs = stored === undefined ? undefined : this.#client.sentMs(stored.record.renewTime);
+    if (stored !== undefined && sentMs !== undefined) this.#confirm(stored, sentMs);
+    else this.#stored = stored;
+  }
+
+  #confirm(stored: StoredLease, sentMs: number): void {
+    const nowMs = this.#client.clock.monotonicMs();
+    if (nowMs >= this.untilMs) this.#sinceMs = nowMs;
+    this.#stored = stored;
+    this.#record = stored.record;
+    this.#renewedMs = Math.max(this.#renewedMs, sentMs);
+  }
+}

@@ -1,0 +1,75 @@
+import type { Clock } from "../base/clock.ts";
+import type { Logger } from "../base/logger.ts";
+import type { LeaseStore } from "../kube/lease-store.ts";
+import { callTimeoutMs, type LeaseTimes } from "./lease-times.ts";
+import { uniqueTime, type Holder } from "./lease-record.ts";
+import { withDeadline } from "../base/concurrency/deadline.ts";
+import { hedge } from "../base/concurrency/hedge.ts";
+
+/** A write whose outcome is not known yet: it may have happened, or still happen. */
+export interface LeaseWrite {
+  readonly stamp: string;
+  /** Monotonic ms. */
+  readonly sentMs: number;
+}
+
+/** More than can be in flight. A forgotten write can't be confirmed later. */
+const writesMax = 32;
+
+/**
+ * Access to the Lease of one run, with a deadline for each call. It remembers recent writes by
+ * their timestamp, to recognize them when an answer was lost.
+ */
+export class LeaseClient {
+  readonly store: LeaseStore;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly self: Holder;
+  readonly times: LeaseTimes;
+  #writeCount = 0;
+  #writes: LeaseWrite[] = [];
+
+  constructor(
+    self: Holder,
+    times: LeaseTimes,
+    components: { readonly store: LeaseStore; readonly clock: Clock; readonly logger: Logger },
+  ) {
+    this.self = self;
+    this.times = times;
+    this.store = components.store;
+    this.clock = components.clock;
+    this.logger = components.logger;
+  }
+
+  /** Call it just before a write is sent. */
+  attempt(): LeaseWrite {
+    const attempt = {
+      stamp: uniqueTime(this.clock.wallMs(), this.#writeCount++),
+      sentMs: this.clock.monotonicMs(),
+    };
+    this.#writes = [...this.#writes.slice(1 - writesMax), attempt];
+    return attempt;
+  }
+
+  /** When the write with this timestamp was sent, if this run sent it. */
+  sentMs(stamp: string): number | undefined {
+    return this.#writes.find((attempt) => attempt.stamp === stamp)?.sentMs;
+  }
+
+  /**
+   * Repeats a slow call while it still runs. Only one of several equal writes succeeds, because
+   * each names the version that it replaces. The conflict of another one may come first: the caller
+   * reads the Lease then, and finds its own timestamp.
+   */
+  async call<T>(
+    what: string,
+    signal: AbortSignal,
+    work: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    const { clock } = this;
+    const ms = callTimeoutMs(this.times);
+    return await withDeadline({ clock, ms, signal, what }, (inner) =>
+      hedge({ clock, signal: inner, delayMs: () => ms / 3 }, work),
+    );
+  }
+}

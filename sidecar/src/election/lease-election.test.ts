@@ -1,0 +1,349 @@
+import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
+import { LeaseServer, SimulatedLeases } from "../../sim/environment/lease-server.ts";
+import { noFaults, type NetworkFaults, type Route } from "../../sim/environment/network.ts";
+import type { LeaseStore } from "../kube/lease-store.ts";
+import { LeaseElection } from "./lease-election.ts";
+import { electionContract } from "./testing/election-contract.ts";
+import { SimulatedContender, SimulatedElections } from "./testing/contender.ts";
+import { silent } from "../base/testing/silent-logger.ts";
+
+class LeaseWorld extends SimulatedElections {
+  readonly server = new LeaseServer();
+  readonly routes = new Map<string, Route>();
+  readonly faults: NetworkFaults;
+  readonly dead = new Set<string>();
+  /** How often the holder was checked. */
+  asked = 0;
+
+  constructor(faults: NetworkFaults = { ...noFaults, deadlineMs: 300 }) {
+    super();
+    this.faults = faults;
+  }
+
+  override contender(name: string): SimulatedContender {
+    const place = this.place(name);
+    const route: Route = { faults: this.faults, state: "open" };
+    this.routes.set(name, route);
+    const random = this.random.stream(name);
+    const store: LeaseStore = new SimulatedLeases(this.server, {
+      ...place,
+      scheduler: this.scheduler,
+      random,
+      route,
+    });
+    const election = new LeaseElection(
+      {
+        member: name,
+        self: { uid: `uid-${name}`, nonce: name },
+        leaseMs: this.leaseMs,
+        renewDeadlineMs: (this.leaseMs * 2) / 3,
+        retryPeriodMs: (this.leaseMs * 2) / 15,
+      },
+      {
+        clock: place.clock,
+        random,
+        logger: silent,
+        store,
+        holderCheck: {
+          ownMasterEnded: async () => true,
+          hasEnded: async ({ nonce }) => {
+            this.asked += 1;
+            return this.dead.has(nonce);
+          },
+        },
+      },
+    );
+    return this.keep(new SimulatedContender(this, name, place, election));
+  }
+
+  override cutOff(name: string, cut: boolean): void {
+    super.cutOff(name, cut);
+    this.cutOffApi(name, cut);
+  }
+
+  cutOffApi(name: string, cut: boolean): void {
+    const route = this.routes.get(name);
+    if (route !== undefined) route.state = cut ? "cut" : "open";
+  }
+}
+
+electionContract("through a lease", () => new LeaseWorld());
+
+const awful: NetworkFaults = {
+  delayMsMax: 20,
+  listDelayMsMax: 20,
+  failedShare: 0.1,
+  lostResponseShare: 0.15,
+  lateShare: 0.05,
+  lateMsMax: 4000,
+  swallowedShare: 0,
+  duplicatedShare: 0.15,
+  flippedShare: 0,
+  deadlineMs: 200,
+};
+
+electionContract(
+  "through a lease, over a network that loses, delays and repeats",
+  () => new LeaseWorld(awful),
+);
+
+async function led(): Promise<{ world: LeaseWorld; a: SimulatedContender; b: SimulatedContender }> {
+  const world = new LeaseWorld();
+  const [a, b] = [world.contender("a"), world.contender("b")];
+  a.stand();
+  await world.until(() => a.leads);
+  b.stand();
+  await world.pass(world.leaseMs / 2);
+  return { world, a, b };
+}
+
+describe("the Lease", () => {
+  test("is not taken before the log is read, because only the log names the successor", async () => {
+    const won: string[] = [];
+    for (let offset = 0; offset < 40; offset++) {
+      const world = new LeaseWorld();
+      const [a, b, c] = [world.contender("a"), world.contender("b"), world.contender("c")];
+      a.stand();
+      await world.until(() => a.leads);
+      for (const other of [b, c]) other.stand();
+      await world.pass(world.leaseMs / 2 + 13 * offset);
+      await a.release("c");
+      await world.until(() => b.leads || c.leads, world.leaseMs / 2);
+      won.push(b.leads ? "b" : "c");
+      world.close();
+    }
+    expect(new Set(won)).toEqual(new Set(["c"]));
+  });
+
+  test("keeps the leader while the bucket is away", async () => {
+    const { world, a, b } = await led();
+    for (const name of ["a", "b"]) world.log.cutOff.add(name);
+    await world.pass(10 * world.leaseMs);
+    expect([a.leads, b.leads]).toEqual([true, false]);
+    expect(a.provenUntilMs).toBeGreaterThan(world.nowMs);
+    world.close();
+  });
+
+  test("survives a short outage of the API server", async () => {
+    const { world, a } = await led();
+    for (let outages = 0; outages < 5; outages++) {
+      for (const name of ["a", "b"]) world.cutOffApi(name, true);
+      await world.pass(world.leaseMs / 3);
+      for (const name of ["a", "b"]) world.cutOffApi(name, false);
+      await world.pass(world.leaseMs / 3);
+    }
+    expect(a.leads).toBe(true);
+    expect(a.wins).toBe(1);
+    world.close();
+  });
+
+  test("is needed for a claim, whatever the log shows", async () => {
+    const { world, b } = await led();
+    world.cutOffApi("b", true);
+    await world.pass(10 * world.leaseMs);
+    expect(b.leads).toBe(false);
+    world.close();
+  });
+
+  test("is renewed from when the request was sent, however late the answer", async () => {
+    const { world, a } = await led();
+    const route = world.routes.get("a");
+    if (route === undefined) throw new Error("no way");
+    route.faults = { ...noFaults, delayMsMax: 300, deadlineMs: 1000 };
+    for (let renewals = 0; renewals < 20; renewals++) {
+      const before = world.server.stored?.resourceVersion;
+      const until = a.provenUntilMs;
+      await world.until(() => world.server.stored?.resourceVersion !== before);
+      const landedMs = world.nowMs;
+      await world.until(() => a.provenUntilMs !== until);
+      expect(a.provenUntilMs).toBeLessThanOrEqual(landedMs + (world.leaseMs * 2) / 3);
+      expect(a.deadMs).toBeLessThanOrEqual(landedMs + (world.leaseMs * 5) / 6);
+    }
+    world.close();
+  });
+
+  test("is reported if another program holds it, and taken once that stops renewing", async () => {
+    const world = new LeaseWorld();
+    const stranger = {
+      holder: "controller-7f_0b1c-uuid",
+      durationMs: 5000,
+      acquireTime: "",
+      transitions: 0,
+      heldBy: [],
+    };
+    const a = world.contender("a");
+    a.stand();
+    for (let renewals = 0; renewals < 20; renewals++) {
+      world.server.overwrite({ ...stranger, renewTime: String(renewals) });
+      await world.pass(world.leaseMs / 2);
+      expect(a.election.lastError).toMatchObject({
+        code: "LeaseForeign",
+        message: expect.stringContaining("held by controller-7f_0b1c-uuid"),
+      });
+      expect(a.leads).toBe(false);
+    }
+    await world.until(() => a.leads);
+    expect(a.election.lastError).toBeUndefined();
+    world.close();
+  });
+
+  test("is not checked in Kubernetes while its holder renews it", async () => {
+    const { world } = await led();
+    await world.pass(20 * world.leaseMs);
+    expect(world.asked).toBe(0);
+    world.close();
+  });
+
+  test("is still renewed after a person has labelled it", async () => {
+    const { world, a } = await led();
+    for (let labels = 0; labels < 50; labels++) {
+      const { stored } = world.server;
+      if (stored === undefined) throw new Error("no lease");
+      world.server.overwrite(stored.record);
+      await world.pass(world.leaseMs / 20);
+    }
+    expect([a.leads, a.wins]).toEqual([true, 1]);
+    expect(a.provenUntilMs).toBeGreaterThan(world.nowMs + world.leaseMs / 3);
+    world.close();
+  });
+
+  test("is taken early if its holder has ended", async () => {
+    const { world, a, b } = await led();
+    a.crash();
+    world.dead.add("a");
+    const startMs = world.nowMs;
+    await world.until(() => b.leads, world.leaseMs / 2);
+    expect(world.nowMs - startMs).toBeLessThan(world.leaseMs / 2);
+    world.close();
+  });
+
+  test("is created again by its holder if a person deletes it, and not taken by others", async () => {
+    const { world, a, b } = await led();
+    world.server.remove();
+    await world.pass(3 * world.leaseMs);
+    expect([a.leads, b.leads]).toEqual([true, false]);
+    expect(world.server.stored?.record.holder).toBe("uid-a_a");
+    world.close();
+  });
+
+  test("ends leadership at the next renewal if a person gives it to another member", async () => {
+    const { world, a } = await led();
+    const { stored } = world.server;
+    if (stored === undefined) throw new Error("no lease");
+    world.server.overwrite({ ...stored.record, holder: "another_holder" });
+    await world.until(() => !a.leads, world.leaseMs / 4);
+    expect(a.ended?.reason).toBe("LeaseLost");
+    world.close();
+  });
+
+  test("counts as held after a person has cleared it, until its holder's master is dead", async () => {
+    for (let round = 0; round < 20; round++) {
+      const { world, a, b } = await led();
+      await world.pass((round * world.leaseMs) / 100);
+      const { stored } = world.server;
+      if (stored === undefined) throw new Error("no lease");
+      world.server.overwrite({ ...stored.record, holder: "" });
+      await world.until(() => b.leads || a.wins > 1);
+      if (a.wins === 1) expect(world.nowMs).toBeGreaterThanOrEqual(a.deadMs ?? Infinity);
+      world.close();
+    }
+  });
+
+  test("has no holder after a release, but keeps it after a stop without one", async () => {
+    const { world, a, b } = await led();
+    await a.release("");
+    await world.until(() => b.leads, world.leaseMs / 2);
+    expect(world.server.stored?.record).toMatchObject({ holder: "uid-b_b", transitions: 1 });
+    b.stop();
+    await world.until(() => !b.leads);
+    expect(world.server.stored?.record.holder).toBe("uid-b_b");
+    await world.pass(world.leaseMs);
+    world.close();
+  });
+
+  test("is given back if the standby does not become primary", async () => {
+    const world = new LeaseWorld();
+    const a = world.contender("a");
+    a.election.startStandby({ slot: -1, last: undefined, ownEpoch: false, atMs: 0 });
+    await world.pass(50);
+    a.election.observedEnd(97_000 + world.nowMs);
+    for (let asked = 0; asked < 20 && world.server.stored === undefined; asked++) {
+      a.election.candidacy(97_000 + world.nowMs);
+      await world.pass(20);
+      a.election.observedEnd(97_000 + world.nowMs);
+    }
+    expect(world.server.stored?.record.holder).toBe("uid-a_a");
+    void a.election.endStandby();
+    await world.until(() => world.server.stored?.record.holder === "", 1000);
+    world.close();
+  });
+});
+
+describe("a primary that another Kubernetes cluster has elected", () => {
+  const foreign = { member: "a", nonce: "elsewhere" };
+  let world: LeaseWorld;
+  let a: SimulatedContender;
+
+  beforeEach(() => {
+    world = new LeaseWorld();
+    world.log.write("claim", foreign, 1);
+    a = world.contender("a");
+  });
+
+  afterEach(() => world.close());
+
+  /** Without an event the world's time stands still. */
+  async function becomeOld(): Promise<void> {
+    world.scheduler.after(10 * world.leaseMs, () => {});
+    await world.pass(10 * world.leaseMs);
+  }
+
+  async function takeoverLeases(): Promise<number> {
+    const startMs = world.nowMs;
+    await world.until(() => a.leads);
+    return (world.nowMs - startMs) / world.leaseMs;
+  }
+
+  test("is not replaced while it writes heartbeats, and the status names it", async () => {
+    a.stand();
+    for (let heartbeats = 0; heartbeats < 10; heartbeats++) {
+      await world.pass(4.4 * world.leaseMs);
+      expect(a.leads).toBe(false);
+      expect(a.election.ineligibleReason).toMatchObject({
+        code: "LedElsewhere",
+        message: expect.stringContaining("by a in epoch 1"),
+      });
+      world.log.write("heartbeat", foreign, 1);
+    }
+    expect(world.server.stored).toBeUndefined();
+    const leases = await takeoverLeases();
+    expect(leases).toBeGreaterThan(9.5);
+    expect(leases).toBeLessThan(11);
+    expect(a.election.ineligibleReason).toBeUndefined();
+  });
+
+  test("leaves two leases to the members of its own cluster when it stops", async () => {
+    a.stand();
+    await world.pass(world.leaseMs);
+    world.log.write("release", foreign, 1, [{ type: "handover", to: "", untilMs: 1000 }]);
+    const leases = await takeoverLeases();
+    expect(leases).toBeGreaterThan(1.9);
+    expect(leases).toBeLessThan(3);
+  });
+
+  test("is not waited for if its last entry is old", async () => {
+    await becomeOld();
+    a.stand();
+    expect(await takeoverLeases()).toBeLessThan(2);
+  });
+
+  test("gets the cluster back if it claims while a member here holds the Lease", async () => {
+    await becomeOld();
+    a.stand();
+    await world.until(() => world.server.stored !== undefined);
+    world.log.write("claim", { member: "b", nonce: "elsewhere-too" }, 2);
+    await world.pass(5 * world.leaseMs);
+    expect(a.leads).toBe(false);
+    expect(a.election.ineligibleReason).toMatchObject({ code: "LedElsewhere" });
+  });
+});

@@ -1,0 +1,168 @@
+import type { Clock } from "../base/clock.ts";
+import type { Logger } from "../base/logger.ts";
+import type { Random } from "../base/random.ts";
+import type { ReadEntry, WriterId } from "../formats/entry.ts";
+import type { LeaseStore } from "../kube/lease-store.ts";
+import type { Appended } from "../log/log-types.ts";
+import { Notify, sleepOrNotified } from "../base/concurrency/notify.ts";
+import type {
+  Candidacy,
+  Election,
+  LeadershipEnd,
+  LeadershipTerm,
+  StandbyStart,
+} from "./election.ts";
+import { ForeignPrimary } from "./foreign-primary.ts";
+import { LeaseCandidate, type HolderCheck } from "./lease-candidate.ts";
+import type { HeldLease } from "./held-lease.ts";
+import { LeaseClient } from "./lease-client.ts";
+import type { Holder } from "./lease-record.ts";
+import { retryDelayMs, type LeaseTimes } from "./lease-times.ts";
+
+export interface LeaseElectionConfig extends LeaseTimes {
+  readonly member: string;
+  /** Identifies this run. */
+  readonly self: Holder;
+}
+
+export interface LeaseElectionDeps {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly store: LeaseStore;
+  readonly holderCheck: HolderCheck;
+}
+
+/**
+ * Election through a Kubernetes Lease (docs/decisions/0011). The Lease only says which member
+ * should try; after winning it, the member must still find the end of the log and claim. A primary
+ * without a bucket keeps its Lease; its barriers just fail.
+ */
+export class LeaseElection implements Election {
+  readonly changed = new Notify();
+  readonly #config: LeaseElectionConfig;
+  readonly #deps: LeaseElectionDeps;
+  readonly #client: LeaseClient;
+  readonly #wake = new Notify();
+  readonly #foreignPrimary: ForeignPrimary;
+  #candidate: LeaseCandidate | undefined;
+  #hold: HeldLease | undefined;
+  #releasing: Promise<boolean> | undefined;
+
+  constructor(config: LeaseElectionConfig, deps: LeaseElectionDeps) {
+    this.#config = config;
+    this.#deps = deps;
+    this.#client = new LeaseClient(config.self, config, deps);
+    this.#foreignPrimary = new ForeignPrimary(config.leaseMs, "Lease");
+  }
+
+  get lastError(): unknown {
+    return this.#hold?.lastError ?? this.#candidate?.lastError;
+  }
+
+  get ineligibleReason(): Error | undefined {
+    return this.#candidate?.ineligibleReason;
+  }
+
+  isElectedHere(writer: WriterId): boolean {
+    return this.#foreignPrimary.isElectedHere(writer);
+  }
+
+  startStandby(start: StandbyStart): void {
+    const { random, holderCheck } = this.#deps;
+    const { member } = this.#config;
+    // After a failed promotion the old candidate is still there and may hold the Lease.
+    const before = this.#candidate?.transfer();
+    const deps = {
+      client: this.#client,
+      random,
+      member,
+      holderCheck,
+      changed: this.changed,
+      wake: this.#wake,
+      foreignPrimary: this.#foreignPrimary,
+    };
+    this.#candidate = new LeaseCandidate(deps, start, before);
+  }
+
+  async endStandby(): Promise<void> {
+    const candidate = this.#candidate;
+    this.#candidate = undefined;
+    await candidate?.end();
+  }
+
+  observed(entry: ReadEntry, atMs: number): void {
+    this.#candidate?.observed(entry, atMs);
+  }
+
+  observedEnd(atMs: number): void {
+    this.#candidate?.observedEnd(atMs);
+  }
+
+  candidacy(nowMs: number): Candidacy | undefined {
+    return this.#candidate?.candidacy(nowMs);
+  }
+
+  pollDelayMs(nowMs: number): number {
+    return this.#candidate?.pollDelayMs(nowMs) ?? this.#config.retryPeriodMs;
+  }
+
+  durable(_appended: Appended): void {
+    this.#wake.notify();
+  }
+
+  released(): void {
+    if (this.#hold !== undefined) this.#releasing ??= this.#hold.release();
+  }
+
+  async lead(term: LeadershipTerm, signal: AbortSignal): Promise<LeadershipEnd> {
+    const hold = this.#candidate?.transfer()?.hold;
+    this.#candidate = undefined;
+    this.#hold = hold;
+    this.#releasing = undefined;
+    try {
+      return hold === undefined ? { reason: "LeaseLost" } : await this.#lead(term, hold, signal);
+    } finally {
+      this.#hold = undefined;
+      hold?.close();
+      await this.#releaseSettled();
+    }
+  }
+
+  /** Waits until the Lease is given up, or for the attempt to fail. */
+  async #releaseSettled(): Promise<void> {
+    await this.#releasing;
+  }
+
+  async #lead(term: LeadershipTerm, hold: HeldLease, signal: AbortSignal): Promise<LeadershipEnd> {
+    const { clock } = this.#deps;
+    for (;;) {
+      const since = this.#wake.count;
+      if (signal.aborted) return { reason: "Stopped" };
+      if (term.writer.fenced !== undefined) return { reason: "Fenced", cause: term.writer.fenced };
+      if (hold.lost !== undefined) return { reason: "LeaseLost", cause: hold.lost };
+      const nowMs = clock.monotonicMs();
+      if (nowMs >= hold.untilMs) return { reason: "LeaseLost", cause: hold.lastError };
+      term.extended(hold.renewedMs, hold.untilMs, hold.deadMs);
+      const may = this.#releasing === undefined && term.mayRenew();
+      if (may && nowMs >= hold.dueMs) hold.renew();
+      await sleepOrNotified(
+        clock,
+        this.#waitMs(hold, nowMs),
+        { notify: this.#wake, since },
+        signal,
+      );
+    }
+  }
+
+  /**
+   * Until the next renewal is due; during a renewal, or while none is allowed, a part of the retry
+   * period.
+   */
+  #waitMs(hold: HeldLease, nowMs: number): number {
+    const { dueMs } = hold;
+    const often = retryDelayMs(this.#config) / 2;
+    const nextMs = dueMs > nowMs && dueMs < hold.untilMs ? dueMs : nowMs + often;
+    return Math.max(1, Math.min(nextMs, hold.untilMs) - nowMs);
+  }
+}

@@ -1,0 +1,76 @@
+import type { LeaseRecord, StoredLease } from "../kube/lease-store.ts";
+
+/** One run of one pod's sidecar. */
+export interface Holder {
+  readonly uid: string;
+  /** The same as in the log's entries. */
+  readonly nonce: string;
+}
+
+export function holderText({ uid, nonce }: Holder): string {
+  return `${uid}_${nonce}`;
+}
+
+/** Undefined: no holder, or another program. */
+export function parseHolder(text: string): Holder | undefined {
+  const at = text.lastIndexOf("_");
+  return at < 1 || at === text.length - 1
+    ? undefined
+    : { uid: text.slice(0, at), nonce: text.slice(at + 1) };
+}
+
+/** Another program elects through the same Lease. */
+export function isForeignHolder(holder: string): boolean {
+  return holder !== "" && !/^.+_[0-9a-f]{32}$/.test(holder);
+}
+
+/**
+ * RFC 3339 with microseconds. The last three digits count writes, so that no two writes of a run
+ * are equal, whatever the clock does.
+ */
+export function uniqueTime(wallMs: number, writeNumber: number): string {
+  return `${new Date(wallMs).toISOString().slice(0, -1)}${String(writeNumber % 1000).padStart(3, "0")}Z`;
+}
+
+/** More members than could take the Lease in a row before one of them writes an entry. */
+const heldByMax = 32;
+
+export function takenBy(
+  self: Holder,
+  durationMs: number,
+  stamp: string,
+  before: StoredLease | undefined,
+): LeaseRecord {
+  return {
+    holder: holderText(self),
+    durationMs,
+    acquireTime: stamp,
+    renewTime: stamp,
+    transitions: before === undefined ? 0 : before.record.transitions + 1,
+    heldBy: historyOf(self, before?.record),
+  };
+}
+
+/** Includes the previous holder, in case it kept no history. */
+function historyOf(self: Holder, before: LeaseRecord | undefined): readonly string[] {
+  const { nonce } = parseHolder(before?.holder ?? "") ?? self;
+  return [...new Set([self.nonce, nonce, ...(before?.heldBy ?? [])])].slice(0, heldByMax);
+}
+
+export function renewed(record: LeaseRecord, durationMs: number, stamp: string): LeaseRecord {
+  return { ...record, durationMs, renewTime: stamp };
+}
+
+/**
+ * The shortest duration that the API accepts. No holder promises so little, so it marks a release:
+ * a Lease that a person cleared has a longer one.
+ */
+const releasedMs = 1000;
+
+export function released(record: LeaseRecord, stamp: string): LeaseRecord {
+  return { ...record, holder: "", durationMs: releasedMs, renewTime: stamp };
+}
+
+export function isReleased({ holder, durationMs }: LeaseRecord): boolean {
+  return holder === "" && durationMs <= releasedMs;
+}

@@ -1,0 +1,74 @@
+import type { Clock } from "../base/clock.ts";
+import { MetaMasterError } from "../base/errors.ts";
+import type { Position, ReadEntry } from "../formats/entry.ts";
+import type { LogReader } from "./log-types.ts";
+
+/**
+ * How long an empty slot proves the end of the log. No entry is deleted in such a short time after
+ * it was written, because the grace period of a trim is longer.
+ */
+const END_VALID_MS = 30_000;
+
+/**
+ * How long the log may be silent before a listing checks that the next entries were not lost. An
+ * entry that arrives proves it for free.
+ */
+const GAP_CHECK_MS = 60_000;
+
+/** Reads the log from a position on and verifies the chain. Tells the end of the log from a gap. */
+export class EntryStream {
+  readonly #reader: LogReader;
+  readonly #clock: Clock;
+  #position: Position;
+  /** When the end of the log was last known. */
+  #endSeenMs = -Infinity;
+  /** When an entry or a listing last showed that none is missing. */
+  #completeMs = -Infinity;
+
+  constructor(reader: LogReader, clock: Clock, after: Position) {
+    this.#reader = reader;
+    this.#clock = clock;
+    this.#position = after;
+  }
+
+  /** The position of the last returned entry. */
+  get position(): Position {
+    return this.#position;
+  }
+
+  /**
+   * The next entry, or undefined at the end. Throws what `LogReader.next` does, `LogGap` (corrupt),
+   * and `TrimmedAway` (conflict) if the next entries were trimmed. After an error the next call
+   * reads the same entry.
+   */
+  async next(signal: AbortSignal): Promise<ReadEntry | undefined> {
+    const nowMs = this.#clock.monotonicMs();
+    const entry = await this.#reader.next(this.#position, signal);
+    if (entry !== undefined) {
+      this.#position = entry.position;
+      this.#completeMs = nowMs;
+      return entry;
+    }
+    // What was written since then can't be deleted yet, so the slot was never written.
+    const isEnd = nowMs - this.#endSeenMs < END_VALID_MS;
+    if (isEnd) this.#endSeenMs = nowMs;
+    if (isEnd && nowMs - this.#completeMs < GAP_CHECK_MS) return undefined;
+    if ((await this.#reader.findGap(this.#position.slot + 1, signal)) === "trimmed")
+      throw trimmedAway(this.#position);
+    this.#endSeenMs = nowMs;
+    this.#completeMs = nowMs;
+    return undefined;
+  }
+}
+
+function trimmedAway(position: Position): MetaMasterError {
+  return new MetaMasterError(
+    "TrimmedAway",
+    "conflict",
+    `The log entries after slot ${position.slot} were deleted. A newer snapshot covers them.`,
+    {
+      hint: "Nothing to do: the member continues from the newest snapshot.",
+      details: { slot: position.slot },
+    },
+  );
+}

@@ -1,0 +1,56 @@
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { stopped, type MemberContext, type Next } from "../member-context.ts";
+import { haltFor } from "../halt-reasons.ts";
+
+/** Attempts before the member halts. It continues to try as `Halted`. */
+const attempts = 3;
+
+/**
+ * Ends a term: kills the master and waits until no work of the term is left. Only then may the next
+ * state begin.
+ */
+export async function runFencing(
+  context: MemberContext,
+  reason: string,
+  after: Next,
+): Promise<Next> {
+  const { board, memory, deps } = context;
+  const { term } = memory;
+  const before = board.state;
+  term?.abort(reason);
+  board.enter("Fencing", reason, before.epoch === undefined ? {} : { epoch: before.epoch });
+  context.switchovers.failUnreleased(
+    new MetaMasterError(
+      "SwitchoverFailed",
+      "transient",
+      `This member lost leadership during the switchover: ${reason}`,
+    ),
+  );
+  const failure = await killMaster(context, attempts);
+  if (failure !== undefined) {
+    return { to: "Halted", halt: haltFor(failure, "MasterWillNotDie", deps.clock.wallMs()) };
+  }
+  await term?.settled();
+  if (context.stop.aborted && after.to !== "Halted" && after.to !== "End")
+    return stopped(context, true);
+  return after;
+}
+
+/** Undefined: the master has ended. Otherwise the last error. */
+export async function killMaster(context: MemberContext, tries: number): Promise<unknown> {
+  const { deps, config } = context;
+  let failure: unknown;
+  for (let attempt = 1; attempt <= tries; attempt++) {
+    try {
+      await deps.master.kill(config.killWithinMs);
+      return undefined;
+    } catch (error) {
+      failure = error;
+      deps.logger.error(
+        { err: error, attempt },
+        `The master still runs and may write. Nothing is claimed or acknowledged until it has ended: ${messageOf(error)}`,
+      );
+    }
+  }
+  return failure;
+}

@@ -1,0 +1,144 @@
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import { stopped, type MemberContext, type Next } from "../member-context.ts";
+import { killMaster } from "./fencing.ts";
+import { haltReasons, mayEndByItself, withDataAtRisk, type Halt } from "../halt-reasons.ts";
+import { Notify } from "../../base/concurrency/notify.ts";
+import { pause, Scope } from "../../base/concurrency/scope.ts";
+
+/** Lets a halted member continue. */
+export class Resumption {
+  readonly #changes = new Notify();
+  #given = false;
+
+  resume(): void {
+    this.#given = true;
+    this.#changes.notify();
+  }
+
+  async wait(signal: AbortSignal): Promise<void> {
+    while (!this.#given) await this.#changes.wait(signal);
+    this.#given = false;
+  }
+}
+
+/** Why `metamaster resume` is refused; undefined: it is accepted. */
+export function resumeRefusal(
+  halt: Halt | undefined,
+  reason: string,
+  masterRunning: boolean,
+): MetaMasterError | undefined {
+  if (halt === undefined)
+    return new MetaMasterError("NotHalted", "conflict", "This member is not halted.", {
+      hint: "Nothing to do. `metamaster status` shows its role.",
+    });
+  if (reason !== halt.reason) {
+    return new MetaMasterError(
+      "ResumeReasonMismatch",
+      "invalid",
+      `This member is halted because of ${halt.reason}, not ${reason}.`,
+      {
+        hint: `${haltReasons[halt.reason].remedy} Name the reason: --reason ${halt.reason}.`,
+      },
+    );
+  }
+  if (masterRunning) {
+    return new MetaMasterError("MasterStillRunning", "conflict", "The master has not ended yet.", {
+      hint: haltReasons.MasterWillNotDie.remedy,
+    });
+  }
+  return undefined;
+}
+
+export function logHalt(halt: Halt, logger: Logger): void {
+  const { meaning, remedy } = haltReasons[halt.reason];
+  logger.error(
+    { halt, meaning, remedy },
+    `Halted because of ${halt.reason}: ${halt.message.replace(/\.$/, "")}. ${meaning} ${remedy}`,
+  );
+}
+
+/** Stops the master and waits for `metamaster resume`, also after a restart. */
+export async function runHalted(
+  context: MemberContext,
+  found: Halt,
+  resumption: Resumption,
+): Promise<Next> {
+  const { board, deps, memory, stop } = context;
+  // The halt of an earlier run has the figures already.
+  const halt = found === memory.halt ? found : await withDataAtRisk(found, deps.describeData);
+  memory.halt = halt;
+  board.enter("Halted", `${halt.reason}: ${halt.message}`);
+  logHalt(halt, deps.logger);
+  context.switchovers.fail(
+    new MetaMasterError(
+      "SwitchoverFailed",
+      "transient",
+      `This member is halted because of ${halt.reason}.`,
+    ),
+  );
+  await recordHalt(context, halt);
+  if (!(await killMasterForever(context))) {
+    return {
+      to: "End",
+      end: { reason: "MasterWillNotDie", masterExit: undefined, unshipped: true },
+    };
+  }
+  await memory.term?.settled();
+  let reason: string;
+  try {
+    reason = await untilResumed(context, halt, resumption);
+  } catch (error) {
+    if (!stop.aborted) throw error;
+    return stopped(context);
+  }
+  await deps.records.clearHalt();
+  memory.halt = undefined;
+  return { to: "Syncing", reason, isPlanned: true };
+}
+
+/** Resolves with the reason for the next role. */
+async function untilResumed(
+  { deps, memory, stop }: MemberContext,
+  halt: Halt,
+  resumption: Resumption,
+): Promise<string> {
+  const scope = new Scope(stop);
+  try {
+    const resumed = resumption.wait(scope.signal).then(() => `resumed after ${halt.reason}`);
+    if (!mayEndByItself(halt)) return await resumed;
+    const retried = deps.clock
+      .sleep(memory.failures.nextHaltMs(), scope.signal)
+      .then(() => `checking whether the bucket is complete again, after ${halt.reason}`);
+    return await Promise.race([resumed, retried]);
+  } finally {
+    scope.abort(new Error("the halt has ended"));
+  }
+}
+
+/** A full disk must not prevent the halt; only a restart would forget it. */
+async function recordHalt(context: MemberContext, halt: Halt): Promise<void> {
+  try {
+    await context.deps.records.writeHalt(halt);
+  } catch (error) {
+    context.deps.logger.error(
+      { err: error },
+      `Can't record the halt, so a restart would forget it: ${messageOf(error)}`,
+    );
+  }
+}
+
+/** Retries forever. False: a forced stop came while the master still runs. */
+async function killMasterForever(context: MemberContext): Promise<boolean> {
+  const { deps, config, forceStop } = context;
+  const scope = new Scope(forceStop);
+  try {
+    while ((await killMaster(context, 1)) !== undefined) {
+      if (forceStop.aborted) return false;
+      await pause(deps.clock, config.retry.maxMs, scope.signal);
+    }
+    return true;
+  } finally {
+    scope.close();
+  }
+}

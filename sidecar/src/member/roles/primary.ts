@@ -1,0 +1,268 @@
+import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
+import { notePrimary, stopped, type MemberContext, type Next } from "../member-context.ts";
+import { heartbeat } from "../../election/election.ts";
+import { announce, releaseFailed, stopAndRelease, type Handover } from "../handover.ts";
+import { pause, Scope } from "../../base/concurrency/scope.ts";
+import { superviseMaster, type MasterFailure } from "../supervise-master.ts";
+import { switchoverFailed, type PendingSwitchover } from "../switchover.ts";
+import type { Term } from "../term.ts";
+
+const successorPollMs = 100;
+
+type Event =
+  | { readonly kind: "Lost"; readonly reason: string }
+  | { readonly kind: "Failed"; readonly failure: MasterFailure }
+  | { readonly kind: "Damaged"; readonly reason: string }
+  | { readonly kind: "Stop" }
+  | { readonly kind: "Switchover"; readonly pending: PendingSwitchover };
+
+/** Runs the master from its first start in this epoch to the end of the term. */
+export async function runPrimary(context: MemberContext, term: Term): Promise<Next> {
+  const supervision = new Scope(term.signal);
+  const failed = term.track(superviseMaster(context, term, supervision.signal));
+  void term.track(checkFenceWhenIdle(context, term));
+  try {
+    for (;;) {
+      const event = await nextEvent(context, term, failed);
+      const next = await act(context, term, event, async () => {
+        supervision.abort(new MetaMasterError("TermEnded", "fenced", "the term is ending"));
+        await failed;
+      });
+      if (next !== undefined) return next;
+    }
+  } catch (error) {
+    return fencing(context, term, error);
+  } finally {
+    supervision.abort(new MetaMasterError("TermEnded", "fenced", "the term has ended"));
+  }
+}
+
+async function nextEvent(
+  context: MemberContext,
+  term: Term,
+  failed: Promise<MasterFailure | undefined>,
+): Promise<Event> {
+  const scope = new Scope();
+  const { signal } = scope;
+  try {
+    return await Promise.race([
+      onAbort(term.signal, signal).then((reason): Event => ({
+        kind: "Lost",
+        reason: messageOf(reason),
+      })),
+      onAbort(context.stop, signal).then((): Event => ({ kind: "Stop" })),
+      failed.then((failure): Event =>
+        failure === undefined
+          ? { kind: "Lost", reason: messageOf(term.signal.reason) }
+          : { kind: "Failed", failure },
+      ),
+      // These two reject only after another event has won the race.
+      context.deps.damage
+        .wait(signal)
+        .then(({ message }): Event => ({ kind: "Damaged", reason: message })),
+      context.switchovers.next(signal).then((pending): Event => ({ kind: "Switchover", pending })),
+    ]);
+  } finally {
+    scope.abort(new Error("another event came first"));
+  }
+}
+
+/** Resolves with the reason when `watched` aborts. Stops listening when `until` aborts. */
+function onAbort(watched: AbortSignal, until: AbortSignal): Promise<unknown> {
+  return new Promise((resolve) => {
+    const listener = (): void => resolve(watched.reason);
+    if (watched.aborted) listener();
+    else watched.addEventListener("abort", listener, { once: true, signal: until });
+  });
+}
+
+/** Undefined: stay primary. */
+async function act(
+  context: MemberContext,
+  term: Term,
+  event: Event,
+  endSupervision: () => Promise<void>,
+): Promise<Next | undefined> {
+  switch (event.kind) {
+    case "Lost":
+      return fencing(context, term, term.signal.reason ?? event.reason);
+    case "Failed":
+      return await stepDown(context, term, event.failure);
+    case "Damaged":
+      await endSupervision();
+      return await stepDown(context, term, {
+        reason: event.reason,
+        canShip: context.deps.damage.isOnlyTables && !term.shipper.hasEnded,
+      });
+    case "Stop":
+      return await stop(context, term, endSupervision);
+    case "Switchover":
+      break;
+  }
+  return await switchOver(context, term, event.pending, endSupervision);
+}
+
+function fencing(context: MemberContext, term: Term, error: unknown, isPlanned = false): Next {
+  const reason = messageOf(error);
+  term.abort(reason);
+  const { minMs } = context.config.retry;
+  const after: Next = { to: "Syncing", reason, cause: error, pauseMs: minMs, isPlanned };
+  return { to: "Fencing", reason, after };
+}
+
+/** The master keeps failing here, or the disk is damaged; another member may do better. */
+async function stepDown(
+  context: MemberContext,
+  term: Term,
+  { reason: failure, canShip }: MasterFailure,
+): Promise<Next> {
+  const { memory, deps } = context;
+  const reason = `the master could not be kept running: ${failure}`;
+  deps.logger.error(
+    { epoch: term.epoch, failure },
+    `Stepping down, another member may take over: ${reason}`,
+  );
+  memory.steppedDown = true;
+  const failed = memory.failedTerms.add(failure);
+  const isReleased =
+    canShip && (await stopAndRelease(context, { to: "", term, failed, lap: () => {} }));
+  // After a release all members take turns, with the growing pauses of `FailedTerms`.
+  const isPlanned = isReleased || (await releaseFailed(context, term, failed));
+  return fencing(context, term, reason, isPlanned);
+}
+
+async function stop(
+  context: MemberContext,
+  term: Term,
+  endSupervision: () => Promise<void>,
+): Promise<Next> {
+  const { deps, forceStop, memory } = context;
+  const { masterFailure, failedTerms } = memory;
+  const failed = masterFailure === undefined ? undefined : failedTerms.add(masterFailure);
+  const handover: Handover = { to: "", term, failed, lap: () => {} };
+  deps.logger.info(
+    { epoch: term.epoch },
+    "Stopping: the master ends, its last writes are shipped, and the epoch is released",
+  );
+  if (!forceStop.aborted && deps.master.running) {
+    await announce(context, handover).catch((error: unknown) => {
+      deps.logger.warn(
+        { err: error },
+        `Can't announce the stop, stopping anyway: ${messageOf(error)}`,
+      );
+    });
+  }
+  await endSupervision();
+  const shipped = await stopAndRelease(context, handover);
+  const reason = "stopping on request";
+  term.abort(reason);
+  return { to: "Fencing", reason, after: stopped(context, !shipped) };
+}
+
+async function switchOver(
+  context: MemberContext,
+  term: Term,
+  pending: PendingSwitchover,
+  endSupervision: () => Promise<void>,
+): Promise<Next | undefined> {
+  const { deps, switchovers, memory } = context;
+  const to = pending.request.to ?? "";
+  const handover: Handover = {
+    to,
+    waitFor: pending.request.to,
+    term,
+    lap: (step) => pending.lap(step),
+  };
+  pending.taken = true;
+  deps.logger.info(
+    { epoch: term.epoch, to },
+    `Switching over to ${to === "" ? "the first standby that claims" : to}`,
+  );
+  try {
+    await announce(context, handover);
+  } catch (error) {
+    term.signal.throwIfAborted();
+    if (hasCode(error, "SwitchoverRefused")) {
+      deps.logger.warn({ err: error }, `Refused the switchover: ${messageOf(error)}`);
+      switchovers.fail(error);
+      return undefined;
+    }
+    const message = `This member stays primary and its master kept running: ${messageOf(error)}`;
+    deps.logger.warn({ err: error }, `The switchover failed. ${message}`);
+    switchovers.fail(switchoverFailed(message, error));
+    return undefined;
+  }
+  await endSupervision();
+  const shipped = await stopAndRelease(context, handover);
+  if (shipped) {
+    pending.released = true;
+    memory.steppedDown = true;
+    void reportSuccessor(context, term, pending);
+  } else {
+    switchovers.fail(
+      switchoverFailed(
+        "The last writes could not be made durable in time. This member tries to stay primary.",
+      ),
+    );
+  }
+  return fencing(
+    context,
+    term,
+    shipped ? "handed over to another member" : "the switchover failed",
+    shipped,
+  );
+}
+
+/**
+ * Looks for the next claim while this member still compares its disk with the log, so that the
+ * caller of the switchover need not wait for that. Never rejects.
+ */
+async function reportSuccessor(
+  context: MemberContext,
+  { writer }: Term,
+  pending: PendingSwitchover,
+): Promise<void> {
+  const { deps, switchovers } = context;
+  let { position } = writer;
+  while (switchovers.pending === pending && !context.stop.aborted) {
+    try {
+      const entry = await deps.reader.next(position, context.stop);
+      if (entry !== undefined) {
+        position = entry.position;
+        notePrimary(context, entry.header.writer.member, entry.header.epoch);
+        continue;
+      }
+    } catch (error) {
+      deps.logger.debug({ err: error }, `Can't look for the next claim: ${messageOf(error)}`);
+    }
+    await pause(deps.clock, successorPollMs, context.stop);
+  }
+}
+
+/**
+ * An idle primary whose election writes no heartbeats would not notice a claim of another member,
+ * and another Kubernetes cluster would take it for dead.
+ */
+async function checkFenceWhenIdle(context: MemberContext, term: Term): Promise<void> {
+  const { deps, config } = context;
+  const { clock, logger } = deps;
+  let checkedMs = -Infinity;
+  for (;;) {
+    const quietMs = clock.monotonicMs() - Math.max(checkedMs, term.writer.lastSentMs);
+    if (quietMs < config.fenceCheckMs) {
+      if (!(await pause(clock, Math.max(1, config.fenceCheckMs - quietMs), term.signal))) return;
+      continue;
+    }
+    checkedMs = clock.monotonicMs();
+    try {
+      const isSilent = checkedMs - term.writer.lastSentMs >= config.idleHeartbeatMs;
+      if (isSilent) await term.writer.append(heartbeat, term.signal);
+      else await term.writer.checkFence(term.signal);
+    } catch (error) {
+      if (term.signal.aborted) return;
+      if (term.writer.fenced !== undefined) term.lose("another member claimed", error);
+      else
+        logger.debug({ err: error }, `Can't check the next slot for a claim: ${messageOf(error)}`);
+    }
+  }
+}

@@ -1,0 +1,161 @@
+import { readUnlessDamaged } from "../../log/log-positions.ts";
+import { messageOf } from "../../base/errors.ts";
+import type { ReadEntry } from "../../formats/entry.ts";
+import { compareSettings } from "../compare-settings.ts";
+import { becameIneligible } from "../ineligible.ts";
+import { Backoff } from "../../base/concurrency/backoff.ts";
+import { noteEntry, stopped, type MemberContext, type Next } from "../member-context.ts";
+import { isOwnEpoch } from "../decisions.ts";
+import { pollLog, afterPollError, afterStale, observeIdentity } from "../poll-log.ts";
+import { RoleAwareRunner } from "../role-aware.ts";
+import { answerHandover } from "../switchover-answers.ts";
+import { sleepOrNotified } from "../../base/concurrency/notify.ts";
+import { pause } from "../../base/concurrency/scope.ts";
+import type { LogTracker } from "../log-tracker.ts";
+
+/** How often the log is polled until the bucket conformance check has passed. */
+const CONFORMANCE_POLL_MS = 500;
+
+/** Follows the log until this member may claim, must compare its disk again, or has to stop. */
+export async function runStandby(
+  context: MemberContext,
+  tracker: LogTracker,
+  reason: string,
+): Promise<Next> {
+  const { deps, board, config, stop, memory } = context;
+  const { clock, election } = deps;
+  board.enter("Standby", reason);
+  memory.tracker = tracker;
+  const backoff = new Backoff(config.retry, deps.random);
+  const roleAware = new RoleAwareRunner(context);
+  const handovers: ReadEntry[] = [];
+  let hasJoined = false;
+  let savedMs = clock.monotonicMs();
+  const { changed } = election;
+  while (!stop.aborted) {
+    const since = changed.count;
+    try {
+      if (await becameIneligible(context, tracker)) hasJoined = false;
+      if (!hasJoined) {
+        memory.canTakeOver = false;
+        await startElection(context, tracker, handovers);
+      }
+      hasJoined = true;
+      memory.canTakeOver = isCandidate(context) && election.ineligibleReason === undefined;
+      if (tracker.stale) return afterStale(tracker);
+      const entries = await pollLog(context, tracker);
+      if (tracker.stale) return afterStale(tracker);
+      await roleAware.keepRunning(tracker);
+      const nowMs = clock.monotonicMs();
+      if (nowMs - savedMs >= config.saveIntervalMs) {
+        await tracker.save();
+        savedMs = nowMs;
+      }
+      // Before `candidacy`, which may take the Lease and so block other members.
+      await checkDiskWritable(context);
+      backoff.reset();
+      const candidacy = isCandidate(context) ? election.candidacy(nowMs) : undefined;
+      if (candidacy !== undefined) return { to: "Promoting", tracker, candidacy };
+      // There may be more entries to read.
+      if (entries.length > 0) continue;
+      const delayMs = Math.max(1, election.pollDelayMs(clock.monotonicMs()));
+      await sleepOrNotified(clock, delayMs, { notify: changed, since }, stop);
+    } catch (error) {
+      if (stop.aborted) break;
+      const next = afterPollError(context, tracker, error);
+      if (next !== undefined) return next;
+      await pause(clock, backoff.nextMs(), stop);
+    }
+  }
+  return await stopStandby(context, tracker);
+}
+
+/**
+ * Follows the log until the bucket conformance check has passed, then joins the election.
+ * `handovers`: handovers to answer then; they survive a failed poll. Entries from before tell
+ * nothing about which members are alive now, except the last one.
+ */
+async function startElection(
+  context: MemberContext,
+  tracker: LogTracker,
+  handovers: ReadEntry[],
+): Promise<void> {
+  const { deps, identity, memory, stop } = context;
+  let last = (await readToEnd(context, tracker)).at(-1);
+  identity.arm();
+  while (!tracker.stale && !(await deps.conformance.within(CONFORMANCE_POLL_MS, stop))) {
+    const entries = await readToEnd(context, tracker);
+    last = entries.at(-1) ?? last;
+    handovers.push(...entries.filter(({ header }) => header.kind === "handover"));
+  }
+  if (tracker.stale) return;
+  // Now this member can take over, so it answers the handovers.
+  await answerHandover(context, tracker, handovers);
+  handovers.length = 0;
+  const { slot } = tracker.end;
+  if (last === undefined && slot >= 0) {
+    const entry = await readUnlessDamaged(deps.reader, slot, stop);
+    if (entry !== "damaged") last = entry;
+  }
+  if (last !== undefined) noteEntry(context, last);
+  if (last !== undefined) compareSettings(context, last);
+  deps.election.startStandby({
+    slot,
+    last,
+    ownEpoch: isOwnEpoch(tracker.reconciled, memory.steppedDown),
+    atMs: deps.clock.monotonicMs(),
+  });
+}
+
+/** Returns only the last batch: a long log would not fit into memory. */
+async function readToEnd(
+  context: MemberContext,
+  tracker: LogTracker,
+): Promise<readonly ReadEntry[]> {
+  let read: readonly ReadEntry[] = [];
+  for (;;) {
+    const entries = await tracker.poll(context.stop);
+    for (const entry of entries) {
+      observeIdentity(context, entry);
+      noteEntry(context, entry);
+    }
+    if (entries.length === 0 || tracker.stale) return read;
+    read = entries;
+  }
+}
+
+/**
+ * A claim that can't be opened blocks all other members for a lease. So after one, the disk must
+ * accept a write before the next.
+ */
+async function checkDiskWritable({ deps, memory }: MemberContext): Promise<void> {
+  if (!memory.diskRejectsWrites) return;
+  await deps.records.writeFailovers(memory.failovers);
+  memory.diskRejectsWrites = false;
+}
+
+function isCandidate({ memory, deps }: MemberContext): boolean {
+  if (memory.ineligible !== undefined) return false;
+  return memory.failedTerms.pauseMs(deps.clock.monotonicMs()) <= 0;
+}
+
+/** Saves what was applied, so that the next start need not apply it again. */
+export async function stopStandby(context: MemberContext, tracker: LogTracker): Promise<Next> {
+  const { deps, config, forceStop, memory } = context;
+  if (deps.master.running) {
+    memory.masterExit = await deps.master.stop({
+      graceMs: config.stop.graceMs,
+      killWithinMs: config.killWithinMs,
+      forceStop,
+    });
+  }
+  try {
+    await tracker.save();
+  } catch (error) {
+    deps.logger.warn(
+      { err: error },
+      `Can't save what was applied, the next start applies it again: ${messageOf(error)}`,
+    );
+  }
+  return stopped(context);
+}

@@ -1,0 +1,96 @@
+import { messageOf, messageWithHint } from "../../base/errors.ts";
+import { EMPTY_IMAGE } from "../../formats/image-state.ts";
+import { Backoff } from "../../base/concurrency/backoff.ts";
+import { stopped, type MemberContext, type Next } from "../member-context.ts";
+import { afterSyncError } from "../decisions.ts";
+import { haltFor } from "../halt-reasons.ts";
+import { pause, untilAborted } from "../../base/concurrency/scope.ts";
+import { FollowingTracker, AheadTracker, type LogTracker } from "../log-tracker.ts";
+
+/** Kills a leftover master, compares the disk with the log and repairs it. Retries forever. */
+export async function runSyncing(
+  context: MemberContext,
+  reason: string,
+  pauseMs: number,
+): Promise<Next> {
+  const { deps, board, config, stop, memory } = context;
+  board.enter("Syncing", reason);
+  // The position from before the term no longer applies.
+  memory.tracker = undefined;
+  const backoff = new Backoff(config.retry, deps.random);
+  await pause(deps.clock, pauseMs, stop);
+  for (;;) {
+    if (stop.aborted) return stopped(context);
+    try {
+      // No process may have the databases open while files are compared or replaced.
+      await deps.master.kill(config.killWithinMs);
+      const { tracker, how } = await prepare(context);
+      memory.lastError = undefined;
+      return {
+        to: "Standby",
+        tracker,
+        reason: `the disk is ${how} at slot ${tracker.image.position.slot}`,
+      };
+    } catch (error) {
+      if (stop.aborted) return stopped(context);
+      const decided = afterSyncError(error);
+      // This member has claimed nothing, so a master that can't be killed is no reason to halt:
+      // retry and log it.
+      if (decided.action === "Halt" && decided.reason !== "MasterWillNotDie") {
+        return { to: "Halted", halt: haltFor(error, decided.reason, deps.clock.wallMs()) };
+      }
+      memory.lastError = messageWithHint(error);
+      const retryMs = backoff.nextMs();
+      deps.logger.warn(
+        { err: error, retryMs: Math.round(retryMs) },
+        `Can't reconcile the disk with the log, retrying: ${messageOf(error)}`,
+      );
+      await pause(deps.clock, retryMs, stop);
+    }
+  }
+}
+
+/** `how`: what was done to the disk, for the status. */
+async function prepare(
+  context: MemberContext,
+): Promise<{ readonly tracker: LogTracker; readonly how: string }> {
+  const { deps, stop } = context;
+  const { logger, reader } = deps;
+  const reconciled = await untilAborted(deps.reconcile(stop), stop);
+  switch (reconciled.state) {
+    case "Empty":
+      return {
+        tracker: new FollowingTracker("Empty", await deps.makeFollower(EMPTY_IMAGE)),
+        how: "empty",
+      };
+    case "Following":
+      if (reconciled.quarantine !== undefined) {
+        const { directory, databases } = reconciled.quarantine;
+        logger.warn(
+          { directory, databases },
+          `Moved data that is not in the log to quarantine: ${directory}`,
+        );
+        deps.hooks?.quarantined?.(directory);
+      }
+      logger.info(
+        {
+          how: reconciled.how,
+          slot: reconciled.image.position.slot,
+          epoch: reconciled.image.epoch,
+        },
+        `The disk equals the log at slot ${reconciled.image.position.slot}`,
+      );
+      return {
+        tracker: new FollowingTracker("Following", await deps.makeFollower(reconciled.image)),
+        how: reconciled.how === "Followed" ? "in line with the log" : reconciled.how.toLowerCase(),
+      };
+    case "Adoptable":
+    case "Ahead":
+      break;
+  }
+  const { state, image } = reconciled;
+  return {
+    tracker: new AheadTracker(state, image, reader, deps.prepareAhead),
+    how: state.toLowerCase(),
+  };
+}

@@ -1,0 +1,164 @@
+import { eachParallel } from "../../../base/concurrency/each-parallel.ts";
+import type { FileSystem } from "../../../base/file-system.ts";
+import { MetaMasterError } from "../../../base/errors.ts";
+import type { ImagePath } from "../../../formats/entry.ts";
+import type { ImageFile, ImageState } from "../../../formats/image-state.ts";
+import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
+import type { DatabaseLocation } from "../files/layout.ts";
+import { databaseFileKind, type ImageLayout } from "../files/image-layout.ts";
+import {
+  databaseIncomplete,
+  checkLiveFiles,
+  readLocalDatabase,
+  type LocalDatabase,
+} from "./local-database.ts";
+import { readWalTail } from "./wal-tail.ts";
+
+const PARALLEL_STATS = 16;
+
+export interface ConsistencyDeps {
+  readonly fs: FileSystem;
+  readonly layout: ImageLayout;
+}
+
+/**
+ * Checks that the disk holds exactly the files of the image, and that they are consistent. RocksDB
+ * itself opens a database without an error if a WAL is missing. Throws `ImageIncomplete` (corrupt),
+ * which names the file.
+ */
+export async function checkMatchesImage(deps: ConsistencyDeps, image: ImageState): Promise<void> {
+  await checkFiles(deps, image);
+  for (const location of deps.layout.layout.databases) {
+    await checkNoUnknownFiles(deps, location, image);
+    const database = await readLocalDatabase(deps.fs, location);
+    if (database === undefined) {
+      const left = [...image.files.keys()].find(
+        (path) => deps.layout.rootOf(path)?.database.name === location.name && isData(path),
+      );
+      if (left !== undefined)
+        throw databaseIncomplete(location, `${left} exists, but CURRENT is missing`);
+      continue;
+    }
+    if (database.manifestEnd !== database.manifestSize) {
+      throw databaseIncomplete(
+        location,
+        `${database.manifest} ends at ${database.manifestSize}, in the middle of an edit or atomic group`,
+      );
+    }
+    await checkLiveFiles(deps.fs, database);
+    await checkWals(deps, database, image);
+  }
+}
+
+/**
+ * Checks a database by its own files, without an image. The end of a WAL or MANIFEST may be torn,
+ * because RocksDB handles that. Undefined if there is none. Throws `ImageIncomplete` (corrupt).
+ */
+export async function checkDatabase(
+  fs: FileSystem,
+  location: DatabaseLocation,
+): Promise<LocalDatabase | undefined> {
+  const database = await readLocalDatabase(fs, location);
+  if (database !== undefined) {
+    await checkLiveFiles(fs, database);
+    return database;
+  }
+  const names: string[] = [];
+  for (const directory of new Set([location.path, location.walPath ?? location.path]))
+    if ((await fs.stat(directory)) !== undefined)
+      names.push(...(await fs.list(directory)).map(({ name }) => name));
+  const first = (...types: string[]): string | undefined =>
+    names.find((name) => types.includes(parseFileName(name)?.type ?? ""));
+  // A master that is killed while it creates a database leaves a MANIFEST and nothing else.
+  const left = first("table", "blob") ?? (first("wal") && first("manifest"));
+  if (left === undefined) return undefined;
+  throw databaseIncomplete(location, `${left} exists, but CURRENT is missing`, { file: left });
+}
+
+function isData(path: ImagePath): boolean {
+  const kind = databaseFileKind(path.slice(path.indexOf("/") + 1));
+  return kind === "append" || kind === "immutable";
+}
+
+async function checkFiles({ fs, layout }: ConsistencyDeps, image: ImageState): Promise<void> {
+  await eachParallel(
+    image.files,
+    PARALLEL_STATS,
+    new AbortController().signal,
+    async ([path, file]) => {
+      const local = layout.toLocal(path);
+      const stat = await fs.stat(local);
+      const wanted = file.kind === "directory" ? "directory" : "file";
+      if (stat?.kind !== wanted)
+        throw fileMismatch(path, local, stat === undefined ? "is missing" : `is not a ${wanted}`);
+      const size = sizeOf(file);
+      if (size !== undefined && stat.size !== size)
+        throw fileMismatch(path, local, `has ${stat.size} bytes instead of ${size}`);
+    },
+  );
+}
+
+/** In bytes; undefined for a directory. */
+export function sizeOf(file: ImageFile): number | undefined {
+  if (file.kind === "directory") return undefined;
+  return file.kind === "small" ? file.bytes.length : file.size;
+}
+
+/** RocksDB would read, or refuse, a file with a higher number than it expects. */
+async function checkNoUnknownFiles(
+  { fs, layout }: ConsistencyDeps,
+  location: DatabaseLocation,
+  image: ImageState,
+): Promise<void> {
+  for (const { directory, database } of layout.roots) {
+    if (database.name !== location.name || (await fs.stat(directory)) === undefined) continue;
+    for (const { name } of await fs.list(directory)) {
+      const path = layout.toImage(`${directory}/${name}`);
+      if (databaseFileKind(name) === undefined || (path !== undefined && image.files.has(path)))
+        continue;
+      throw databaseIncomplete(location, `${directory}/${name} does not belong to it`, {
+        file: `${directory}/${name}`,
+      });
+    }
+  }
+}
+
+async function checkWals(
+  { fs, layout }: ConsistencyDeps,
+  database: LocalDatabase,
+  image: ImageState,
+): Promise<void> {
+  const floor = database.state.oldestWalToKeep();
+  for (const [path, file] of image.files) {
+    const root = layout.rootOf(path);
+    const parsed = parseFileName(path.slice(path.indexOf("/") + 1));
+    if (root?.database.name !== database.location.name || parsed?.type !== "wal" || parsed.archived)
+      continue;
+    if (file.kind !== "append" || parsed.number < floor || file.size === 0) continue;
+    const local = layout.toLocal(path);
+    const handle = await fs.open(local, "read");
+    try {
+      const tail = await readWalTail(handle, local, parsed.number, file.size);
+      if (tail.state.kind !== "clean" || tail.wholeEnd !== file.size) {
+        const why = tail.state.kind === "clean" ? "" : ` (${tail.state.reason})`;
+        throw databaseIncomplete(
+          database.location,
+          `${path} ends at ${file.size}, in the middle of a record that begins at ${tail.wholeEnd}${why}`,
+          {
+            file: path,
+            offset: tail.wholeEnd,
+          },
+        );
+      }
+    } finally {
+      await handle.close();
+    }
+  }
+}
+
+function fileMismatch(path: ImagePath, local: string, what: string): MetaMasterError {
+  return new MetaMasterError("ImageIncomplete", "corrupt", `${local} (${path}) ${what}.`, {
+    hint: "MetaMaster does not start the master, and repairs the disk from the bucket.",
+    details: { file: path, path: local },
+  });
+}

@@ -1,0 +1,25 @@
+import type { FileSystem } from "../../../base/file-system.ts";
+import type { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
+import type { WalRecords } from "../../../formats/rocksdb/wal-records.ts";
+
+const STEP_BYTES = 1024 * 1024;
+
+/**
+ * Feeds the cursor's file to it, piece by piece, and yields the records of each piece. Ends at the
+ * end of the file or at damage. Throws the errors of the file system.
+ */
+export async function* readWal(fs: FileSystem, cursor: WalCursor): AsyncGenerator<WalRecords> {
+  const file = await fs.open(cursor.file, "read");
+  try {
+    const { size } = await file.stat();
+    const slice = new Uint8Array(Math.min(STEP_BYTES, size));
+    for (let offset = 0; offset < size; offset = cursor.nextOffset) {
+      const got = await file.read(slice.subarray(0, Math.min(slice.length, size - offset)), offset);
+      if (got === 0) return;
+      yield cursor.feed(slice.subarray(0, got)).records;
+      if (cursor.nextOffset <= offset) return;
+    }
+  } finally {
+    await file.close();
+  }
+}

@@ -1,0 +1,135 @@
+import { dirname } from "node:path";
+import { hasCode, MetaMasterError, messageOf } from "../../../base/errors.ts";
+import type { FileSystem } from "../../../base/file-system.ts";
+import { directoriesOf, type Layout } from "./layout.ts";
+import { LocalFolders } from "./local-folders.ts";
+
+/** RocksDB ignores and removes files of this kind, and never uses the number 0. */
+const TRIAL_FILE = "000000.dbtmp";
+
+/** The system has the call, but not for this file system. */
+const UNSUPPORTED: ReadonlySet<unknown> = new Set([
+  "ENOTSUP",
+  "EOPNOTSUPP",
+  "ENOSYS",
+  "EINVAL",
+  "EPERM",
+]);
+
+/**
+ * Does once in every configured directory what standbys and primaries do there: renames a file into
+ * it, links it to where the shipper retains files, and syncs the directory. Only that finds bind
+ * mounts, whose device numbers match. Throws `CrossDevice` and `FileSystemUnsupported` (invalid),
+ * which only a new start can mend, and the errors of `FileSystem`.
+ */
+export async function checkDirectories(fs: FileSystem, layout: Layout): Promise<void> {
+  const folders = new LocalFolders(layout.dataDirectory);
+  await fs.makeDirectory(folders.links);
+  const directories = new Set([layout.dataDirectory]);
+  for (const directory of directoriesOf(layout.databases)) {
+    const existing = await nearestDirectory(fs, directory);
+    if (existing !== undefined) directories.add(existing);
+    if (existing === directory) await linkExisting(fs, directory, `${folders.links}/${TRIAL_FILE}`);
+  }
+  for (const directory of directories) await tryDirectory(fs, directory, folders);
+}
+
+/** Undefined: a file or a link is in the way, which the comparison with the log reports. */
+async function nearestDirectory(fs: FileSystem, path: string): Promise<string | undefined> {
+  const stat = await fs.stat(path);
+  if (stat === undefined) return await nearestDirectory(fs, dirname(path));
+  return stat.kind === "directory" ? path : undefined;
+}
+
+async function tryDirectory(
+  fs: FileSystem,
+  directory: string,
+  { root, links }: LocalFolders,
+): Promise<void> {
+  const [made, moved, linked] = [root, directory, links].map((each) => `${each}/${TRIAL_FILE}`);
+  if (made === undefined || moved === undefined || linked === undefined) return;
+  const remove = async (): Promise<void> => {
+    for (const path of [made, moved, linked]) await fs.unlink(path);
+  };
+  await remove();
+  try {
+    await (await fs.open(made, "createExclusive")).close();
+    await attempt(directory, root, "rename", () => fs.rename(made, moved));
+    await attempt(directory, links, "hard link", () => fs.link(moved, linked));
+    await attempt(directory, links, "sync of a directory", () => fs.syncDirectory(directory));
+  } finally {
+    await remove();
+  }
+}
+
+/** The master may run as another user, whose files this process must be allowed to link. */
+async function linkExisting(fs: FileSystem, directory: string, link: string): Promise<void> {
+  const file = (await fs.list(directory)).find(({ kind }) => kind === "file");
+  if (file === undefined) return;
+  const path = `${directory}/${file.name}`;
+  await fs.unlink(link);
+  try {
+    await fs.link(path, link);
+  } catch (error) {
+    if (!hasCode(error, "FileDenied")) return;
+    throw new MetaMasterError(
+      "FileDenied",
+      "invalid",
+      `This process may not create hard links to ${path}: ${messageOf(error)}`,
+      {
+        cause: error,
+        hint: "Run the sidecar as the master's user, or let it write the master's files: Linux allows links only to those (fs.protected_hardlinks). The file system may also lack hard links.",
+        details: { path },
+      },
+    );
+  } finally {
+    await fs.unlink(link);
+  }
+}
+
+async function attempt(
+  directory: string,
+  other: string,
+  what: "rename" | "hard link" | "sync of a directory",
+  work: () => Promise<void>,
+): Promise<void> {
+  try {
+    await work();
+  } catch (error) {
+    const errno = error instanceof MetaMasterError ? error.details["errno"] : undefined;
+    if (hasCode(error, "CrossDevice")) throw crossDevice(directory, other, what, error);
+    if (what !== "rename" && UNSUPPORTED.has(errno)) throw unsupported(directory, what, error);
+    throw error;
+  }
+}
+
+function crossDevice(
+  directory: string,
+  other: string,
+  what: string,
+  cause: unknown,
+): MetaMasterError {
+  return new MetaMasterError(
+    "CrossDevice",
+    "invalid",
+    `${directory} and ${other} are on different file systems, or on different mounts of one, so no ${what} is possible between them.`,
+    {
+      cause,
+      hint: "Put the data directory and all database and WAL directories on one volume with one mount. A bind mount or a `subPath` of the same volume counts as another one.",
+      details: { path: directory, links: other },
+    },
+  );
+}
+
+function unsupported(directory: string, what: string, cause: unknown): MetaMasterError {
+  return new MetaMasterError(
+    "FileSystemUnsupported",
+    "invalid",
+    `The file system of ${directory} does not support the ${what} that a primary needs: ${messageOf(cause)}`,
+    {
+      cause,
+      hint: "Use a local file system such as ext4 or XFS. SMB, FAT and some FUSE file systems have no hard links.",
+      details: { path: directory },
+    },
+  );
+}

@@ -1,0 +1,82 @@
+import { hasCode, messageOf } from "../../../base/errors.ts";
+import type { FileStat, FileSystem, Owner } from "../../../base/file-system.ts";
+import type { Logger } from "../../../base/logger.ts";
+import type { Access } from "../../../formats/entry.ts";
+
+/** New files have these permissions until their content and their owner are right. */
+export const PRIVATE_FILE = 0o600;
+export const PRIVATE_DIRECTORY = 0o700;
+
+/**
+ * Gives files and directories the permissions and the owner that they have on the primary. Only
+ * root may give a file to another user: other processes keep their own.
+ */
+export class FileAccess {
+  readonly #fs: FileSystem;
+  readonly #logger: Logger;
+  /** Owners that this process may not set. */
+  readonly #denied = new Set<string>();
+
+  constructor(fs: FileSystem, logger: Logger) {
+    this.#fs = fs;
+    this.#logger = logger;
+  }
+
+  /** Changes only what differs. */
+  async apply(path: string, access: Access): Promise<void> {
+    const stat = await this.#fs.stat(path);
+    if (stat === undefined || stat.kind === "other" || this.matches(stat, access)) return;
+    const { permissions = stat.permissions, owner } = access;
+    if (owner !== undefined && !this.#hasOwner(stat, owner)) {
+      try {
+        return await this.#fs.setAccess(path, permissions, owner);
+      } catch (error) {
+        if (!hasCode(error, "FileDenied")) throw error;
+        this.#denied.add(keyOf(owner));
+        this.#logger.warn(
+          { path, ...owner, err: error },
+          `Can't give files to user ${owner.uid} and group ${owner.gid}, as on the primary: this process keeps them. Run it as that user, or as root.`,
+        );
+      }
+    }
+    const reachable = this.#reachable(stat, permissions, owner);
+    try {
+      await this.#fs.setAccess(path, reachable);
+    } catch (error) {
+      if (!hasCode(error, "FileDenied")) throw error;
+      this.#logger.warn(
+        { path, permissions: reachable.toString(8) },
+        `Can't set the permissions that the primary has: ${messageOf(error)}`,
+      );
+    }
+  }
+
+  /** Does the file have the access of the primary, as far as this process can give it? */
+  matches(stat: FileStat, { permissions = stat.permissions, owner }: Access): boolean {
+    const expected = this.#reachable(stat, permissions, owner);
+    if ((stat.permissions & 0o777) !== (expected & 0o777)) return false;
+    return owner === undefined || this.#hasOwner(stat, owner);
+  }
+
+  /**
+   * If the owner can't be set, the master may be in the file's group only, as in a pod with
+   * `fsGroup`. Then the group gets what the owner may do.
+   */
+  #reachable(stat: FileStat, permissions: number, owner: Owner | undefined): number {
+    const isForeign = owner !== undefined && !sameOwner(stat.owner, owner);
+    if (!isForeign || stat.owner.gid !== owner.gid) return permissions;
+    return permissions | ((permissions & 0o700) >> 3);
+  }
+
+  #hasOwner(stat: FileStat, owner: Owner): boolean {
+    return sameOwner(stat.owner, owner) || this.#denied.has(keyOf(owner));
+  }
+}
+
+export function sameOwner(left: Owner | undefined, right: Owner | undefined): boolean {
+  return left?.uid === right?.uid && left?.gid === right?.gid;
+}
+
+function keyOf({ uid, gid }: Owner): string {
+  return `${uid}:${gid}`;
+}

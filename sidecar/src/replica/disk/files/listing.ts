@@ -1,0 +1,72 @@
+import type { Clock } from "../../../base/clock.ts";
+import { hasCode } from "../../../base/errors.ts";
+import type { DirectoryEntry, FileSystem } from "../../../base/file-system.ts";
+
+/**
+ * How long the modification time of a directory must stay the same before its listing is cached.
+ * File systems record this time in steps, so a later change may leave it as it is. The steps take
+ * up to 10 ms on Linux, or whole seconds in old formats: 2 s on FAT.
+ */
+const SETTLED_MS = 100;
+const SETTLED_WHOLE_SECONDS_MS = 2_100;
+const SECOND_NS = 1_000_000_000n;
+
+/** How long after `modifiedNs` a further change is sure to show in the modification time. */
+export function settledAfterMs(modifiedNs: bigint): number {
+  return modifiedNs % SECOND_NS === 0n ? SETTLED_WHOLE_SECONDS_MS : SETTLED_MS;
+}
+
+interface Cached {
+  readonly modifiedNs: bigint;
+  readonly inode: bigint;
+  readonly firstSeenMs: number;
+  readonly entries: readonly DirectoryEntry[];
+  trusted: boolean;
+}
+
+/**
+ * Caches directory listings as long as the directory doesn't change. Usually a listing costs one
+ * `stat`.
+ */
+export class Listings {
+  readonly #fs: FileSystem;
+  readonly #clock: Clock;
+  readonly #cache = new Map<string, Cached>();
+
+  constructor(fs: FileSystem, clock: Clock) {
+    this.#fs = fs;
+    this.#clock = clock;
+  }
+
+  /** The current entries of `directory`, [] if it doesn't exist. The same array if it is cached. */
+  async list(directory: string): Promise<readonly DirectoryEntry[]> {
+    const listed = await this.#list(directory);
+    if (listed === undefined) this.#cache.delete(directory);
+    return listed ?? [];
+  }
+
+  async #list(directory: string): Promise<readonly DirectoryEntry[] | undefined> {
+    const stat = await this.#fs.stat(directory);
+    if (stat?.kind !== "directory") return undefined;
+    const nowMs = this.#clock.monotonicMs();
+    const cached = this.#cache.get(directory);
+    const same =
+      cached !== undefined && cached.modifiedNs === stat.modifiedNs && cached.inode === stat.inode;
+    if (same && cached.trusted) return cached.entries;
+    const firstSeenMs = same ? cached.firstSeenMs : nowMs;
+    const entries = await this.#fs.list(directory).catch((error: unknown) => {
+      if (hasCode(error, "FileNotFound")) return undefined;
+      throw error;
+    });
+    // The directory was deleted after `stat`.
+    if (entries === undefined) return undefined;
+    this.#cache.set(directory, {
+      modifiedNs: stat.modifiedNs,
+      inode: stat.inode,
+      firstSeenMs,
+      entries,
+      trusted: nowMs - firstSeenMs >= settledAfterMs(stat.modifiedNs),
+    });
+    return entries;
+  }
+}

@@ -1,0 +1,43 @@
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { codeOf } from "../../base/testing/error-code.ts";
+import { deadline, World } from "../testing/replica-world.ts";
+import { clone } from "./clone.ts";
+
+let world: World;
+beforeEach(async () => {
+  world = await World.open();
+});
+afterEach(() => world.close());
+
+/** Fails with `BootstrapSourceUnusable` if it wants to copy the other cluster. */
+async function copy(): Promise<void> {
+  const { name, deps, logged } = world.member("b");
+  await clone(
+    {
+      member: name,
+      logger: logged,
+      replica: deps.replica,
+      snapshots: world.snapshots,
+      source: { member: name, url: "s3://other/cluster" },
+      openSource: () => Promise.reject(new Error("not now")),
+    },
+    deadline(),
+  );
+}
+
+test("a log without files doesn't keep a member from copying the other cluster", async () => {
+  const first = world.member("a");
+  await first.lead();
+  // The disk was full, so the first term ended before its first checkpoint. Then the disk was lost.
+  const operations = [{ type: "handover", to: "", untilMs: 0 } as const];
+  await first.writer!.append(
+    { kind: "release", operations, sequences: [], more: false },
+    deadline(),
+  );
+  expect(await codeOf(copy())).toBe("BootstrapSourceUnusable");
+});
+
+test("a cluster with files isn't replaced by a copy", async () => {
+  await world.primary();
+  await copy();
+});

@@ -1,0 +1,340 @@
+import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
+import { startEmpty } from "../../base/only-copy.ts";
+import type { FileSystem } from "../../base/file-system.ts";
+import type { Logger } from "../../base/logger.ts";
+import type { LogReader, SnapshotReader } from "../../log/log-types.ts";
+import { DiskImage } from "../disk/disk-image.ts";
+import { directoriesOf, layoutBelow, type Layout } from "../disk/files/layout.ts";
+import { LocalFolders } from "../disk/files/local-folders.ts";
+import { restore } from "./restore.ts";
+import { adaptForMaster } from "../disk/prepare-for-open.ts";
+import { StateStore } from "../disk/local-state.ts";
+import type { ReplicaDeps } from "../disk/replica-deps.ts";
+
+/** The setting `bootstrapFrom`. */
+export interface CloneSource {
+  /** The member that restores the other cluster's state. */
+  readonly member: string;
+  readonly url: string;
+  /** Undefined for the newest state. */
+  readonly slot?: number | undefined;
+}
+
+/** Another cluster's bucket, opened for reading. */
+interface OpenSource {
+  /** Reads the other bucket and writes to a directory of this member. */
+  readonly replica: ReplicaDeps;
+  readonly snapshots: SnapshotReader;
+  close(): Promise<void>;
+}
+
+export interface CloneDeps {
+  readonly member: string;
+  readonly logger: Logger;
+  /** This member's own directory and cluster. */
+  readonly replica: ReplicaDeps;
+  readonly snapshots: SnapshotReader;
+  /** Undefined if `bootstrapFrom` is not set. */
+  readonly source: CloneSource | undefined;
+  openSource(source: CloneSource, layout: Layout, signal: AbortSignal): Promise<OpenSource>;
+}
+
+interface Cloning extends CloneDeps {
+  readonly source: CloneSource;
+  readonly folders: CloneFolders;
+}
+
+/** Files that are no data. */
+const NOT_DATA: ReadonlySet<string> = new Set(["LOCK"]);
+/** Errors of this machine, not of the source. */
+const LOCAL_CODES = ["DiskFull", "FileSystemFailure", "FileDenied"];
+const ENTRIES_MAX = 10_000;
+
+/**
+ * Restores another cluster's state into this member's empty directory, as the first state of a new
+ * cluster (docs/decisions/0014). The files are restored to `.metamaster/clone` and moved into place
+ * when they are complete. An interrupted run continues at the next start, before anything else uses
+ * the directory.
+ */
+export async function clone(deps: CloneDeps, signal: AbortSignal): Promise<void> {
+  const { replica, source, logger } = deps;
+  const { fs } = replica;
+  const folders = new CloneFolders(replica.folders);
+  if ((await fs.stat(folders.cloned)) !== undefined) {
+    // Already done. A power failure may have brought back leftovers.
+    await fs.removeTree(folders.root);
+    if (source !== undefined && (await isEmptied(deps, source, signal)))
+      throw bootstrapEmptied(source, folders);
+    return;
+  }
+  if ((await fs.stat(folders.whole)) === undefined) {
+    const cloning = source && { ...deps, source, folders };
+    if (cloning === undefined || !(await isWanted(cloning, signal))) {
+      // Remove what an earlier run may have restored.
+      await fs.removeTree(folders.root);
+      return;
+    }
+    await fetchSource(cloning, signal);
+  }
+  const disk = new DiskImage(replica, new Map());
+  await moveIn(replica, disk, folders);
+  await adaptForMaster(replica, disk);
+  await disk.sync();
+  await disk.staging.clear();
+  await fs.writeFileAtomic(folders.cloned, await fs.readFile(folders.whole, 65_536));
+  await fs.removeTree(folders.root);
+  logger.info({}, "restored the other cluster's state; this cluster starts with it");
+}
+
+/** The paths that `clone` uses. */
+export class CloneFolders {
+  readonly root: string;
+  readonly data: string;
+  /** Exists as soon as the restore is complete. Files are moved only after that. */
+  readonly whole: string;
+  /** Records permanently where the data came from. */
+  readonly cloned: string;
+
+  constructor({ root }: LocalFolders) {
+    this.root = `${root}/clone`;
+    this.data = `${this.root}/data`;
+    this.whole = `${this.root}/whole.json`;
+    this.cloned = `${root}/cloned.json`;
+  }
+}
+
+/**
+ * True if this is the configured member, and neither its disk nor the bucket has any state of this
+ * cluster.
+ */
+async function mayBegin(
+  { member, replica, snapshots }: CloneDeps,
+  source: CloneSource,
+  signal: AbortSignal,
+): Promise<boolean> {
+  if (source.member !== member) return false;
+  const state = await new StateStore(replica.fs, replica.folders).read();
+  return state.found === "none" && !(await hasContent(replica.reader, snapshots, signal));
+}
+
+/** True if the restored databases were removed before the cluster started with them. */
+async function isEmptied(
+  deps: CloneDeps,
+  source: CloneSource,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const { fs, layout } = deps.replica;
+  return (
+    (await firstFile(fs, layout.layout)) === undefined && (await mayBegin(deps, source, signal))
+  );
+}
+
+/**
+ * True if this member must restore the other cluster's state. Throws `AdoptionRefused` (invalid) if
+ * the directories contain files.
+ */
+async function isWanted(parts: Cloning, signal: AbortSignal): Promise<boolean> {
+  const { source, replica } = parts;
+  if (!(await mayBegin(parts, source, signal))) return false;
+  const taken = await firstFile(replica.fs, replica.layout.layout);
+  if (taken === undefined) return true;
+  throw new MetaMasterError(
+    "AdoptionRefused",
+    "invalid",
+    `This cluster starts from ${source.url} (bootstrapFrom), but ${taken} already exists. MetaMaster changed nothing.`,
+    {
+      hint: `To start the cluster with the existing data, remove \`bootstrapFrom\` and set \`bootstrap: Adopt\`. ${startEmpty("To start from the other cluster")}`,
+      details: { path: taken },
+    },
+  );
+}
+
+/**
+ * True if the log has any files. Entries of a term that failed before its first checkpoint have
+ * none.
+ */
+async function hasContent(
+  reader: LogReader,
+  snapshots: SnapshotReader,
+  signal: AbortSignal,
+): Promise<boolean> {
+  if ((await snapshots.list(signal)).length > 0) return true;
+  for (let slot = 0; slot < ENTRIES_MAX; slot++) {
+    const entry = await reader.read(slot, signal);
+    if (entry === undefined) return false;
+    if (entry.header.kind === "wal" || entry.header.kind === "checkpoint") return true;
+  }
+  return true;
+}
+
+async function firstFile(fs: FileSystem, { databases }: Layout): Promise<string | undefined> {
+  for (const folder of directoriesOf(databases)) {
+    if ((await fs.stat(folder))?.kind !== "directory") continue;
+    const found = (await fs.list(folder)).find(({ name }) => !NOT_DATA.has(name));
+    if (found !== undefined) return `${folder}/${found.name}`;
+  }
+  return undefined;
+}
+
+/**
+ * Reports every error of the source as transient, because it can be fixed. MetaMaster must not
+ * start an empty cluster instead.
+ */
+async function fetchSource(cloning: Cloning, signal: AbortSignal): Promise<void> {
+  const { source } = cloning;
+  try {
+    await restoreFrom(cloning, signal);
+  } catch (error) {
+    if (signal.aborted || LOCAL_CODES.some((code) => hasCode(error, code))) throw error;
+    throw new MetaMasterError(
+      "BootstrapSourceUnusable",
+      "transient",
+      `${source.url} (bootstrapFrom) can't be restored: ${messageWithHint(error)}`,
+      {
+        cause: error,
+        hint: "MetaMaster retries, and does not start an empty cluster instead.",
+        details: { url: source.url },
+      },
+    );
+  }
+}
+
+async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void> {
+  const { member, logger, source, folders } = cloning;
+  const { fs, reader } = cloning.replica;
+  const layout = layoutBelow(folders.data, cloning.replica.layout.layout);
+  const opened = await cloning.openSource(source, layout, signal);
+  try {
+    const { replica, snapshots } = opened;
+    const { uid } = replica.reader.cluster;
+    if (uid === reader.cluster.uid) throw sameCluster(source);
+    logger.info(
+      { url: source.url, slot: source.slot },
+      `restoring ${source.url} as the first state of this cluster`,
+    );
+    const { image, fetchedBytes, logBytes } = await restore(
+      {
+        replica,
+        snapshots,
+        store: new StateStore(fs, replica.folders),
+        run: { member, nonce: "clone", bootId: "clone" },
+      },
+      source.slot === undefined ? { kind: "end" } : { kind: "slot", slot: source.slot },
+      signal,
+    );
+    const missing = layout.databases.filter(({ name }) => !image.files.has(`${name}/CURRENT`));
+    if (missing.length > 0)
+      throw databasesMissing(
+        source,
+        missing.map(({ name }) => name),
+      );
+    const { slot } = image.position;
+    logger.info({ slot, bytes: fetchedBytes + logBytes }, `restored ${source.url} at slot ${slot}`);
+    const record = { url: source.url, cluster: uid, slot };
+    await fs.writeFileAtomic(folders.whole, Buffer.from(`${JSON.stringify(record)}\n`));
+  } finally {
+    await opened.close();
+  }
+}
+
+/**
+ * Moves the databases into place, then the extra files. The other cluster's `.metamaster` directory
+ * is removed.
+ */
+async function moveIn(replica: ReplicaDeps, disk: DiskImage, folders: CloneFolders): Promise<void> {
+  const { fs, layout } = replica;
+  await fs.removeTree(new LocalFolders(folders.data).root);
+  const { dataDirectory, databases } = layout.layout;
+  const from = layoutBelow(folders.data, layout.layout).databases;
+  for (const [index, to] of databases.entries()) {
+    const { path, walPath } = from[index] ?? to;
+    await moveDirectory(fs, disk, path, to.path);
+    if (walPath !== undefined && to.walPath !== undefined)
+      await moveDirectory(fs, disk, walPath, to.walPath);
+  }
+  await moveFiles(fs, disk, folders.data, dataDirectory);
+}
+
+/** Moves a directory with its permissions and owner. */
+async function moveDirectory(
+  fs: FileSystem,
+  disk: DiskImage,
+  from: string,
+  to: string,
+): Promise<void> {
+  const stat = await fs.stat(from);
+  if (stat === undefined) return;
+  await disk.directories.ensure(to);
+  await disk.access.apply(to, stat);
+  await moveFiles(fs, disk, from, to);
+}
+
+/**
+ * Moves all files of a directory. An interrupted move can be repeated. Never replaces a file, and
+ * makes each directory durable before it moves files into it.
+ */
+async function moveFiles(fs: FileSystem, disk: DiskImage, from: string, to: string): Promise<void> {
+  if ((await fs.stat(from)) === undefined) return;
+  const { directories } = disk;
+  await directories.ensure(to);
+  await directories.sync();
+  for (const { name, kind } of await fs.list(from)) {
+    const [here, there] = [`${from}/${name}`, `${to}/${name}`];
+    if (kind === "directory") await moveDirectory(fs, disk, here, there);
+    else if ((await fs.stat(there)) === undefined) await fs.rename(here, there);
+    else {
+      throw new MetaMasterError(
+        "FileExists",
+        "conflict",
+        `${here} can't be moved, because ${there} already exists.`,
+        {
+          hint: "Move the existing file away. The directory was empty when the other cluster's state was restored.",
+          details: { path: there },
+        },
+      );
+    }
+  }
+  directories.changed(to);
+  await directories.sync();
+}
+
+/**
+ * No other member may start the cluster. And MetaMaster must not restore the state again without
+ * being asked: writes since the first restore would be lost.
+ */
+function bootstrapEmptied({ url }: CloneSource, { cloned }: CloneFolders): MetaMasterError {
+  return new MetaMasterError(
+    "BootstrapEmptied",
+    "transient",
+    `This directory held the restored state of ${url}, the source of this new cluster (${cloned}). The databases are gone, and the bucket does not have them yet.`,
+    {
+      hint: `Put the databases back. If the writes to them are not needed, remove ${cloned}, and MetaMaster restores ${url} again.`,
+      details: { path: cloned, url },
+    },
+  );
+}
+
+function sameCluster({ url }: CloneSource): MetaMasterError {
+  return new MetaMasterError(
+    "ForeignCluster",
+    "invalid",
+    `${url} is the bucket of this cluster itself (bootstrapFrom.url).`,
+    {
+      hint: "Set bootstrapFrom.url to another cluster's prefix, or give this cluster an empty prefix in `bucket.url`.",
+    },
+  );
+}
+
+function databasesMissing(
+  { url, slot }: CloneSource,
+  databases: readonly string[],
+): MetaMasterError {
+  return new MetaMasterError(
+    "HistoryMissing",
+    "invalid",
+    `${url} does not contain the database ${databases.join(", ")}${slot === undefined ? "" : ` at slot ${slot}`}.`,
+    {
+      hint: "Check `bootstrapFrom`, and use the same names in `databases` as the other cluster.",
+    },
+  );
+}
