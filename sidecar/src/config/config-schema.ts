@@ -7,6 +7,7 @@ import {
   choice,
   duration,
   integer,
+  operatorOnly,
   parsed,
   size,
   text,
@@ -66,10 +67,10 @@ const bucket = z.strictObject({
       "S3: puts the bucket's name into the path instead of the host name; default: true with an `endpoint`.",
     ).optional(),
   ),
-  credentialsDirectory: path(
-    "Directory with credentials as files ([names](storage.md#credentials)).",
-  ).optional(),
-  caFile: path("PEM file with the CA certificate of the store.").optional(),
+  credentialsDirectory: advanced(
+    path("Directory with credentials as files ([names](storage.md#credentials)).").optional(),
+  ),
+  caFile: advanced(path("PEM file with the CA certificate of the store.").optional()),
   encryptionKeysDirectory: path(
     "Directory with keys that encrypt all objects. [Only for new clusters](storage.md#encryption).",
   ).optional(),
@@ -108,20 +109,22 @@ const bootstrapFrom = z
   .optional();
 
 const election = z.strictObject({
-  type: choice(
-    "`Log` elects through the bucket, `Lease` through a Kubernetes Lease; the same on all members.",
-    ["Log", "Lease"],
-  ).prefault("Log"),
+  type: advanced(
+    choice(
+      "`Log` elects through the bucket, `Lease` through a Kubernetes Lease; the same on all members.",
+      ["Log", "Lease"],
+    ).prefault("Log"),
+  ),
   lease: duration(
     "A standby takes over after this time without a sign of life, or after the primary's if that is longer.",
     { min: SECOND, max: leaseMsMax },
   ).prefault("15s"),
-  podUid: advanced(
+  podUid: operatorOnly(
     text("`Lease`: UID of this pod, from the downward API (`metadata.uid`).", "a UID", (value) =>
       /^[A-Za-z0-9-]{1,64}$/.test(value),
     ).optional(),
   ),
-  serviceAccount: advanced(
+  serviceAccount: operatorOnly(
     path("`Lease`: directory with the pod's `token`, `ca.crt` and `namespace`.").prefault(
       "/var/run/secrets/kubernetes.io/serviceaccount",
     ),
@@ -155,10 +158,12 @@ const health = z.strictObject({
       max: 100,
     }).prefault(3),
   ),
-  startupTimeout: duration("Time limit from the master's start to its first successful check.", {
-    min: SECOND,
-    max: DAY,
-  }).prefault("2m"),
+  startupTimeout: advanced(
+    duration("Time limit from the master's start to its first successful check.", {
+      min: SECOND,
+      max: DAY,
+    }).prefault("2m"),
+  ),
 });
 
 /** The operator fills these in from the container's spec. */
@@ -239,11 +244,11 @@ export const configSchema = z.strictObject({
       ["HoldStart", "HoldProcess", "RoleAware"],
     ).prefault("HoldStart"),
   ),
-  probes: advanced(probes),
-  watchdogSocket: advanced(
+  probes: operatorOnly(probes),
+  watchdogSocket: operatorOnly(
     path("Socket of `metamaster watchdog`; default: the watchdog is a child process.").optional(),
   ),
-  syncDirectory: advanced(
+  syncDirectory: operatorOnly(
     path(
       "`OnSync` and `HoldProcess`: directory that `metamaster sidecar` shares with the master's container.",
     ).optional(),
@@ -263,7 +268,9 @@ export const configSchema = z.strictObject({
     .prefault({}),
   checkpoint: z
     .strictObject({
-      interval: duration("Time between checkpoints.", { min: SECOND, max: DAY }).prefault("5m"),
+      interval: advanced(
+        duration("Time between checkpoints.", { min: SECOND, max: DAY }).prefault("5m"),
+      ),
       walBytes: advanced(
         size("Uploading this much WAL also triggers a checkpoint.", { min: MIB }).prefault(
           "256MiB",
@@ -273,7 +280,9 @@ export const configSchema = z.strictObject({
     .prefault({}),
   retention: z
     .strictObject({
-      snapshots: integer("Number of snapshots to keep.", { min: 1, max: 1000 }).prefault(3),
+      snapshots: advanced(
+        integer("Number of snapshots to keep.", { min: 1, max: 1000 }).prefault(3),
+      ),
       window: duration("How far back any point in time can be restored.", { min: 0 }).prefault(
         "24h",
       ),
@@ -288,19 +297,23 @@ export const configSchema = z.strictObject({
   election: election.prefault({}),
   failover: z
     .strictObject({
-      restartGrace: duration(
-        "A crashed master is restarted in place for this long before another member takes over.",
-        { min: 0, max: DAY },
-      ).prefault("30s"),
+      restartGrace: advanced(
+        duration(
+          "A crashed master is restarted in place for this long before another member takes over.",
+          { min: 0, max: DAY },
+        ).prefault("30s"),
+      ),
     })
     .prefault({}),
   health: health.prefault({}),
   stop: z
     .strictObject({
-      grace: duration("Time between SIGTERM and SIGKILL for the master.", {
-        min: 0,
-        max: DAY,
-      }).prefault("30s"),
+      grace: advanced(
+        duration("Time between SIGTERM and SIGKILL for the master.", {
+          min: 0,
+          max: DAY,
+        }).prefault("30s"),
+      ),
       shipTimeout: advanced(
         duration("Time limit for uploading the remaining WAL once the master has stopped.", {
           min: 0,
@@ -330,9 +343,11 @@ export const configSchema = z.strictObject({
         "host:port",
         parseListenAddress,
       ).optional(),
-      tlsDirectory: path(
-        "Serves HTTPS at `http.remoteAddress` with the files `tls.crt`, `tls.key` and `ca.crt` in this directory ([more](http.md#https)).",
-      ).optional(),
+      tlsDirectory: advanced(
+        path(
+          "Serves HTTPS at `http.remoteAddress` with the files `tls.crt`, `tls.key` and `ca.crt` in this directory ([more](http.md#https)).",
+        ).optional(),
+      ),
     })
     .prefault({}),
   logging: z

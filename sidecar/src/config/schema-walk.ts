@@ -13,6 +13,7 @@ export interface SchemaNode {
   readonly defaultValue: unknown;
   readonly required: boolean;
   readonly advanced: boolean;
+  readonly operatorOnly: boolean;
   /** Settings of a section. */
   readonly children: readonly SchemaNode[];
   /** What a list consists of. */
@@ -25,6 +26,7 @@ interface JsonSchema {
   readonly description?: string;
   readonly expected?: string;
   readonly advanced?: boolean;
+  readonly operatorOnly?: boolean;
   readonly default?: unknown;
   readonly properties?: Readonly<Record<string, JsonSchema>>;
   readonly required?: readonly string[];
@@ -49,6 +51,7 @@ function toNode(path: string, key: string, schema: JsonSchema, required: boolean
     defaultValue: schema.default,
     required,
     advanced: schema.advanced ?? false,
+    operatorOnly: schema.operatorOnly ?? false,
     children,
     element: schema.items === undefined ? undefined : toNode(`${path}[]`, "[]", schema.items, true),
   };

@@ -19,6 +19,11 @@ export function advanced<T extends z.ZodType>(setting: T): T {
   return setting.meta({ ...setting.meta(), advanced: true });
 }
 
+/** Marks a setting that only the operator writes: the reference leaves it out. */
+export function operatorOnly<T extends z.ZodType>(setting: T): T {
+  return setting.meta({ ...setting.meta(), advanced: true, operatorOnly: true });
+}
+
 /** Text that `parse` converts; `parse` returns undefined for text that it can't convert. */
 export function parsed<T>(
   description: string,

@@ -79,13 +79,14 @@ function configPage(): string {
     "The configuration is one YAML file. An environment variable overrides the file, and `--set path=value` overrides both: `wal.maxDelay` is `METAMASTER_WAL_MAX_DELAY` or `--set wal.maxDelay=1s`. Unknown settings are errors. `metamaster config explain` prints every value and where it came from.\n\nRelative paths start from the file's directory, those of databases from `dataDirectory`. Durations are written like `500ms`, `15s`, `5m`, `1h` or `7d`, sizes like `64KiB`, `8MiB` or `2GiB`. Credentials for the bucket are never in the file: see [storage](storage.md#credentials).",
     [
       settingsTable(settings.filter(({ advanced }) => !advanced)),
-      `## Advanced\n\nThe defaults fit most clusters.\n\n${settingsTable(settings.filter(({ advanced }) => advanced))}`,
+      `## Advanced\n\nThe defaults fit most clusters. In a pod, \`metamaster config explain\` shows a few more settings, which only the operator sets.\n\n${settingsTable(settings.filter(({ advanced }) => advanced))}`,
     ],
   );
 }
 
-/** All settings, including those of the elements of a list. */
+/** The settings for users, including those of the elements of a list. */
 function settingsWithElements(node: SchemaNode): SchemaNode[] {
+  if (node.operatorOnly) return [];
   const children = node.element?.children ?? node.children;
   return children.length === 0 ? [node] : children.flatMap(settingsWithElements);
 }
