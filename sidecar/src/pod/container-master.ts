@@ -50,10 +50,10 @@ interface Run {
 
 /**
  * The master as a container next to ours, in a pod with a shared process namespace
- * (docs/decisions/0013). The kubelet starts and restarts it; this class decides whether it can open
- * its databases. `start` releases the database lockout and opens the gate. `stop` and `kill` engage
- * the lockout and end every process that holds a `LOCK`, with its whole container. The master
- * counts as running from `start` until the processes that held a `LOCK` have ended.
+ * (docs/reference/pod.md). The kubelet starts and restarts it; this class decides whether it can
+ * open its databases. `start` releases the database lockout and opens the gate. `stop` and `kill`
+ * engage the lockout and end every process that holds a `LOCK`, with its whole container. The
+ * master counts as running from `start` until the processes that held a `LOCK` have ended.
  */
 export class ContainerMaster implements Master {
   readonly #deps: ContainerMasterDeps;

@@ -2,7 +2,7 @@ import { Notify } from "../base/concurrency/notify.ts";
 
 /**
  * Closed while the master must not start. With `gate: HoldStart` the sidecar's startup probe waits
- * for it at `/v1/gate` (docs/decisions/0013), with `HoldProcess` the master's process waits
+ * for it at `/v1/gate` (docs/reference/pod.md), with `HoldProcess` the master's process waits
  * (docs/decisions/0020).
  */
 export class Gate {

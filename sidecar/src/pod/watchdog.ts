@@ -28,7 +28,7 @@ export interface WatchdogDeps {
 }
 
 /**
- * Kills the master when its sidecar is dead or late (docs/decisions/0013). Over a connection the
+ * Kills the master when its sidecar is dead or late (docs/reference/pod.md). Over a connection the
  * sidecar extends a deadline or reports that no master runs. The watchdog locks the databases and
  * kills every process that holds a `LOCK` when the deadline passes, when the connection ends while
  * a master may run, and when it starts and no sidecar reports. Any failure in here ends in the
