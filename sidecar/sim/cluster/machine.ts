@@ -344,8 +344,6 @@ export class Machine {
       name: this.name,
       nonce,
       bootId: `boot-${this.#boots}`,
-      pid: this.#runs,
-      isAlive: (pid) => pid === this.#runs && process.alive,
       // The master never closes a database while it runs.
       isLocked: () => this.master !== undefined,
       profile,

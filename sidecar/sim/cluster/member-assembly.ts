@@ -5,7 +5,6 @@ import type { Clock } from "../../src/base/clock.ts";
 import { isKind, messageOf, MetaMasterError } from "../../src/base/errors.ts";
 import type { FileSystem } from "../../src/base/file-system.ts";
 import type { Logger } from "../../src/base/logger.ts";
-import type { Processes } from "../../src/base/processes.ts";
 import type { Bucket } from "../../src/bucket/bucket.ts";
 import type { Position, WriterId, ImagePath } from "../../src/formats/entry.ts";
 import type { LeaseStore } from "../../src/kube/lease-store.ts";
@@ -28,7 +27,6 @@ import { untilConformant } from "../../src/member/conformance.ts";
 import type { MemberDeps, ShipperInput } from "../../src/member/member-context.ts";
 import type { MemberEnd } from "../../src/member/member-context.ts";
 import { defaultMemberConfig, type MemberConfig } from "../../src/member/member-config.ts";
-import { DirectoryLock } from "../../src/replica/disk/directory-lock.ts";
 import { ImageLayout } from "../../src/replica/disk/files/image-layout.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
@@ -60,8 +58,6 @@ export interface AssemblyDeps {
   readonly name: string;
   readonly nonce: string;
   readonly bootId: string;
-  readonly pid: number;
-  readonly isAlive: (pid: number) => boolean;
   readonly isLocked: (path: string) => boolean;
   readonly profile: Profile;
   readonly layout: Layout;
@@ -223,9 +219,7 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
   const bucket = bug.hedges === false ? single : withHedges(single, clock, profile);
   const retried = retriedBucket(bucket, clock, deps);
   const folders = new LocalFolders(layout.dataDirectory);
-  const self = { pid: deps.pid, startTime: String(deps.pid), bootId };
-  const processes: Processes = { self, isAlive: async ({ pid }) => deps.isAlive(pid) };
-  const lock = await DirectoryLock.acquire(fs, folders, processes, nonce, logger);
+  await fs.makeDirectory(folders.root);
   const store = new StateStore(fs, folders);
   const before = await store.read();
   const uid = before.found === "state" ? before.state.cluster : undefined;
@@ -359,9 +353,7 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
     lostObjects: () => repair?.lostObjects ?? 0,
     run: async (runSignal) => {
       void verifier.run(runSignal);
-      const end = await member.run(runSignal);
-      await lock.release();
-      return end;
+      return await member.run(runSignal);
     },
   };
 }

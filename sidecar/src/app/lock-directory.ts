@@ -1,17 +1,16 @@
+import { MetaMasterError } from "../base/errors.ts";
 import { InstanceLock, untilUnlocked } from "../base/system/instance-lock.ts";
 import type { Logger } from "../base/logger.ts";
-import { DirectoryLock } from "../replica/disk/directory-lock.ts";
 import type { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import type { System } from "./system.ts";
 
 const TRIES = 3;
 const PAUSE_MS = 100;
 
-export interface ClaimDirectoryDeps {
+export interface LockDirectoryDeps {
   readonly system: System;
   readonly logger: Logger;
   readonly folders: LocalFolders;
-  readonly nonce: string;
   /**
    * Wait for another process to end instead of failing: a pod that was deleted by force may still
    * run while its successor starts with the same volume.
@@ -21,23 +20,17 @@ export interface ClaimDirectoryDeps {
 
 /** Makes this the only process on the data directory. Rejects with the signal's reason. */
 export async function lockDirectory(
-  { system, logger, folders, nonce, waitsForOthers }: ClaimDirectoryDeps,
+  { system, logger, folders, waitsForOthers }: LockDirectoryDeps,
   signal: AbortSignal,
-): Promise<Pick<InstanceLock, "release">> {
+): Promise<InstanceLock> {
   await system.fs.makeDirectory(folders.root);
   await system.fs.makeDirectory(folders.alive);
   for (let tries = 1; ; tries++) {
-    const claimed = await InstanceLock.acquire(folders.alive, `${nonce}-${tries}`);
-    if (claimed === "unsupported") {
-      logger.warn(
-        {},
-        `${folders.alive} doesn't support sockets: another container with this volume would not be noticed`,
-      );
-      return { release: async () => undefined };
-    }
-    if (claimed !== "taken") return claimed;
+    const unique = Buffer.from(system.random.bytes(16)).toString("hex");
+    const lock = await InstanceLock.acquire(folders.alive, `${process.pid}-${unique}`);
+    if (lock !== "taken") return lock;
     if (tries > TRIES) {
-      const inUse = await DirectoryLock.inUse(system.fs, folders);
+      const inUse = await inUseError(system, folders);
       if (!waitsForOthers) throw inUse;
       logger.warn({}, `${inUse.message} It may belong to a deleted pod; waiting for it to end.`);
       await untilUnlocked(folders.alive, signal);
@@ -45,4 +38,16 @@ export async function lockDirectory(
     // Two processes that start at the same moment refuse each other, so each waits a random time.
     await system.clock.sleep(PAUSE_MS * system.random.float(), signal);
   }
+}
+
+/** The name of a socket starts with the pid that its process has in its own container. */
+async function inUseError({ fs }: System, folders: LocalFolders): Promise<MetaMasterError> {
+  const pids = (await fs.list(folders.alive)).flatMap(
+    ({ name }) => /^(\d+)-[0-9a-f]+$/.exec(name)?.[1] ?? [],
+  );
+  const who = pids.length === 0 ? "another process" : `process ${pids.join(" or ")}`;
+  return new MetaMasterError("DirectoryInUse", "conflict", `${folders.root} is used by ${who}.`, {
+    hint: "Stop the other process, or give this one a data directory of its own.",
+    details: { path: folders.alive },
+  });
 }

@@ -1,7 +1,7 @@
 import { Scope } from "../base/concurrency/scope.ts";
 import { MetaMasterError } from "../base/errors.ts";
-import { LinuxProcesses } from "../base/system/linux-processes.ts";
 import type { Logger } from "../base/logger.ts";
+import { readProcFile } from "../base/system/proc-file.ts";
 import { returnFreeMemory } from "../base/system/return-free-memory.ts";
 import { hasManualWalFlush } from "../durability/manual-wal-flush.ts";
 import { canRun, NativeReplies, REPLY_PROGRAM } from "../durability/native-replies.ts";
@@ -20,7 +20,6 @@ import { maintainPod } from "../pod/pod-maintenance.ts";
 import { PodWatch } from "../pod/pod-watch.ts";
 import { keepRoleLabel } from "../pod/role-label.ts";
 import { stopLeftMaster } from "../pod/stop-left-master.ts";
-import { DirectoryLock } from "../replica/disk/directory-lock.ts";
 import { parseGlob } from "../replica/disk/files/glob.ts";
 import { directoriesOf } from "../replica/disk/files/layout.ts";
 import { LocalFolders } from "../replica/disk/files/local-folders.ts";
@@ -63,24 +62,19 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
     config.election.type === "Lease" ? await openKubernetes(config, system) : undefined;
   const nonce = Buffer.from(system.random.bytes(16)).toString("hex");
   const folders = new LocalFolders(config.dataDirectory);
-  const processes = await LinuxProcesses.open(system.fs, process.pid);
   const waitsForOthers = master.container !== undefined;
-  const claimed = await unlessAborted(signal, () =>
-    lockDirectory({ system, logger, folders, nonce, waitsForOthers }, signal),
+  const lock = await unlessAborted(signal, () =>
+    lockDirectory({ system, logger, folders, waitsForOthers }, signal),
   );
-  if (claimed === undefined) return stoppedEarly;
+  if (lock === undefined) return stoppedEarly;
   const scope = new Scope(signal);
   try {
-    const lock = await DirectoryLock.acquire(system.fs, folders, processes, nonce, logger);
-    try {
-      const identity = { member: config.member, nonce, bootId: processes.self.bootId };
-      return await runServed({ ...deps, kubernetes, identity, folders, scope });
-    } finally {
-      await lock.release();
-    }
+    const bootId = readProcFile("/proc/sys/kernel/random/boot_id").trim();
+    const identity = { member: config.member, nonce, bootId };
+    return await runServed({ ...deps, kubernetes, identity, folders, scope });
   } finally {
     scope.close();
-    await claimed.release();
+    await lock.release();
   }
 }
 

@@ -1,11 +1,10 @@
-import { LinuxProcesses } from "../base/system/linux-processes.ts";
 import { isLocked } from "../base/system/instance-lock.ts";
 import type { Logger } from "../base/logger.ts";
-import { DirectoryLock } from "../replica/disk/directory-lock.ts";
 import { StateStore } from "../replica/disk/local-state.ts";
 import type { ReplicaDeps } from "../replica/disk/replica-deps.ts";
 import { verifyDirectory } from "../replica/verify/verify-directory.ts";
 import type { VerifyReport } from "../replica/verify/verify-bucket.ts";
+import { lockDirectory } from "./lock-directory.ts";
 import type { History } from "./open-history.ts";
 import type { System } from "./system.ts";
 
@@ -17,8 +16,6 @@ export async function verifyLocal(
   logger: Logger,
   signal: AbortSignal,
 ): Promise<VerifyReport> {
-  const processes = await LinuxProcesses.open(system.fs, process.pid);
-  const nonce = Buffer.from(system.random.bytes(16)).toString("hex");
   await replica.fs.makeDirectory(replica.folders.root);
   await replica.fs.makeDirectory(replica.folders.alive);
   const deps = {
@@ -28,7 +25,8 @@ export async function verifyLocal(
     isRunning: await isLocked(replica.folders.alive),
   };
   if (deps.isRunning) return await verifyDirectory(deps, signal);
-  const lock = await DirectoryLock.acquire(system.fs, replica.folders, processes, nonce, logger);
+  const { folders } = replica;
+  const lock = await lockDirectory({ system, logger, folders, waitsForOthers: false }, signal);
   try {
     return await verifyDirectory(deps, signal);
   } finally {

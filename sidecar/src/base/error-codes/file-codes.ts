@@ -39,9 +39,9 @@ export const fileErrorCodes: ErrorCodes = {
   },
   FileSystemUnsupported: {
     kind: "invalid",
-    meaning: "A file system lacks something that a primary needs, such as hard links.",
+    meaning: "A file system lacks something that a member needs, such as hard links or sockets.",
     remedy:
-      "Put the data directory and the databases on a local file system such as ext4 or XFS. SMB, FAT and some FUSE file systems have no hard links.",
+      "Put the data directory and the databases on a local file system such as ext4 or XFS. SMB, FAT and some FUSE file systems have neither.",
   },
   FileTooLarge: {
     kind: "invalid",

@@ -1,6 +1,7 @@
 import { constants } from "node:fs";
 import { open, readdir, rename, rm, type FileHandle } from "node:fs/promises";
 import { connect, createServer, type Server, type Socket } from "node:net";
+import { MetaMasterError } from "../errors.ts";
 import { ConnectionLimit } from "../serving/connection-limit.ts";
 import { errnoOf, fileError } from "./node-file-errors.ts";
 
@@ -43,20 +44,17 @@ export class InstanceLock {
 
   /**
    * Returns `taken` if another process has the lock, or tries to get it at the same moment: then
-   * both may fail. Returns `unsupported` if the file system doesn't support sockets. No process may
-   * ever have used `name` before.
+   * both may fail. Throws `FileSystemUnsupported` if the file system doesn't support sockets. No
+   * process may ever have used `name` before.
    */
-  static async acquire(
-    directory: string,
-    name: string,
-  ): Promise<InstanceLock | "taken" | "unsupported"> {
+  static async acquire(directory: string, name: string): Promise<InstanceLock | "taken"> {
     const folder = await openFolder(directory);
     let server: Server;
     try {
       server = await listen(pathIn(folder, `${name}${starting}`));
     } catch (error) {
       await folder.close();
-      if (noSockets.has(errnoOf(error) ?? "")) return "unsupported";
+      if (noSockets.has(errnoOf(error) ?? "")) throw withoutSockets(directory, error);
       throw fileError(error, "create a socket in", directory);
     }
     const instanceLock = new InstanceLock(folder, name, server);
@@ -165,6 +163,19 @@ function listen(path: string): Promise<Server> {
       resolve(server);
     });
   });
+}
+
+function withoutSockets(directory: string, cause: unknown): MetaMasterError {
+  return new MetaMasterError(
+    "FileSystemUnsupported",
+    "invalid",
+    `The file system of ${directory} does not support Unix sockets (${errnoOf(cause)}). MetaMaster needs one to keep a second process out of the data directory.`,
+    {
+      cause,
+      hint: "Put the data directory on a local file system such as ext4 or XFS.",
+      details: { path: directory },
+    },
+  );
 }
 
 async function openFolder(directory: string): Promise<FileHandle> {

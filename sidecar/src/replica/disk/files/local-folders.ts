@@ -3,7 +3,6 @@ export class LocalFolders {
   readonly root: string;
   /** The local state (local-state.ts). */
   readonly state: string;
-  readonly lock: string;
   /** Socket of the process that uses the directory (`InstanceLock`). */
   readonly alive: string;
   /** Downloaded tables by digest. Kept over a restart, so that nothing is downloaded twice. */
@@ -23,7 +22,6 @@ export class LocalFolders {
   constructor(dataDirectory: string) {
     this.root = `${dataDirectory}/.metamaster`;
     this.state = `${this.root}/state.json`;
-    this.lock = `${this.root}/lock`;
     this.alive = `${this.root}/alive`;
     this.incoming = `${this.root}/incoming`;
     this.staging = `${this.root}/staging`;
