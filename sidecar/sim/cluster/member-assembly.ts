@@ -31,7 +31,6 @@ import { ImageLayout } from "../../src/replica/disk/files/image-layout.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
 import { LocalReplica } from "../../src/replica/reconcile/local-replica.ts";
-import { quarantineDefaults } from "../../src/replica/reconcile/quarantine.ts";
 import type { Follower } from "../../src/replica/follow/follower.ts";
 import { noMetrics, type ShipDeps } from "../../src/replica/ship/ship-config.ts";
 import type { SnapshotReader } from "../../src/log/log-types.ts";
@@ -260,7 +259,7 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
       run: { member: name, nonce, bootId },
       untilConformant: (inner) => untilConformant(conformance, inner),
     },
-    { bootstrap: bootstrapOf(deps), quarantine: quarantineDefaults },
+    { bootstrap: bootstrapOf(deps) },
   );
   const writer: WriterId = { member: name, nonce };
   const silenceMs = profile.purge === undefined ? {} : { silenceMs: profile.purge.silenceMs };

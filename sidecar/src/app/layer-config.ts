@@ -7,7 +7,6 @@ import type { LeaseTimes } from "../election/lease-times.ts";
 import type { HealthCheck } from "../master/health.ts";
 import { defaultMemberConfig, type MemberConfig } from "../member/member-config.ts";
 import type { Layout } from "../replica/disk/files/layout.ts";
-import { quarantineDefaults } from "../replica/reconcile/quarantine.ts";
 import type { ReconcileConfig } from "../replica/reconcile/reconcile.ts";
 import { shipDefaults, type ShipConfig } from "../replica/ship/ship-config.ts";
 
@@ -90,8 +89,7 @@ function bootstrapOf({ bootstrap, bootstrapFrom }: Config): Config["bootstrap"] 
 }
 
 export function reconcileConfigOf(config: Config): ReconcileConfig {
-  const { removeOldest } = config.quarantine;
-  return { bootstrap: bootstrapOf(config), quarantine: { ...quarantineDefaults, removeOldest } };
+  return { bootstrap: bootstrapOf(config) };
 }
 
 export function collectorConfigOf({ retention }: Config): CollectorConfig {

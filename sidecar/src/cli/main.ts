@@ -26,13 +26,6 @@ for (const name of STOP_SIGNALS) {
 // The reader may exit first, as in `metamaster log list | head`.
 for (const stream of [process.stdout, process.stderr]) stream.on("error", () => undefined);
 
-// The launcher (bin/metamaster.js) runs an older Node: when it is killed this process must end, too.
-// The watchdog then kills the master.
-if (process.env["METAMASTER_NODE"] === "handed-over") {
-  delete process.env["METAMASTER_NODE"];
-  process.on("disconnect", () => process.kill(process.pid, "SIGKILL"));
-}
-
 function onDefect(error: unknown): void {
   if (defectListener !== undefined) {
     defectListener(error);

@@ -322,15 +322,6 @@ export const configSchema = z.strictObject({
       ),
     })
     .prefault({}),
-  quarantine: z
-    .strictObject({
-      removeOldest: advanced(
-        boolean("Deletes the oldest quarantined data beyond 10 directories or 10 GiB.").prefault(
-          false,
-        ),
-      ),
-    })
-    .prefault({}),
   http: z
     .strictObject({
       address: parsed<Address>(

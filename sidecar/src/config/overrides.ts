@@ -68,13 +68,9 @@ export function fromEnvironment(
 
 /** Variables that `run` sets for the master and that the command line reads. */
 function isOwn(name: string): boolean {
-  return [
-    "METAMASTER_URL",
-    "METAMASTER_EPOCH",
-    "METAMASTER_CONFIG",
-    "METAMASTER_NODE",
-    "METAMASTER_SYNC",
-  ].includes(name);
+  return ["METAMASTER_URL", "METAMASTER_EPOCH", "METAMASTER_CONFIG", "METAMASTER_SYNC"].includes(
+    name,
+  );
 }
 
 /** Each assignment: `path=value`, as given to --set. */

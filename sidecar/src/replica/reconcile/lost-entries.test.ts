@@ -4,7 +4,6 @@ import { codeOf } from "../../base/testing/error-code.ts";
 import { LOG_PREFIX, logKey } from "../../formats/entry.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { LocalReplica } from "./local-replica.ts";
-import { quarantineDefaults } from "./quarantine.ts";
 import { deadline, rowCount, World, type Member } from "../testing/replica-world.ts";
 
 // The bucket has lost entries of the log, and the primary has ended.
@@ -89,7 +88,7 @@ test("a claim in a hole is refused although the snapshot behind it is stored at 
   const { deps } = standby;
   const replica = new LocalReplica(
     { ...deps, snapshots: { list: async () => [], read: (...given) => snapshots.read(...given) } },
-    { bootstrap: "New", quarantine: quarantineDefaults },
+    { bootstrap: "New" },
   );
   expect(await replica.findEnd(seen, deadline())).toBe("trimmed");
 });

@@ -3,7 +3,6 @@ import { chmod, mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { logKey, SNAPSHOT_PREFIX } from "../../formats/entry.ts";
 import { deadline, rowCount, World } from "../testing/replica-world.ts";
-import { Quarantine } from "./quarantine.ts";
 
 let world: World;
 beforeEach(async () => {
@@ -154,8 +153,12 @@ describe("a primary's disk", () => {
 
   test("that diverges repeatedly keeps each quarantine and logs an error", async () => {
     const { member, database } = await world.primary();
-    const settings = { quarantine: { maxCount: 1, maxBytes: 1e9, removeOldest: false } };
-    const again = world.member("again", { directory: member.directory, config: settings });
+    const root = member.replica.folders.quarantine;
+    for (let index = 0; index < 9; index++) {
+      await mkdir(`${root}/earlier-${index}`, { recursive: true });
+      await writeFile(`${root}/earlier-${index}/report.json`, "{}");
+    }
+    const again = world.member("again", { directory: member.directory });
     const standby = world.member("b");
     await standby.follow();
     await member.die();
@@ -173,18 +176,8 @@ describe("a primary's disk", () => {
     await standby.die();
     await again.restart();
     await again.reconcile();
-    expect(again.logged.has("error", "2 quarantines")).toBe(true);
-    expect(await readdir(`${member.directory}/.metamaster/quarantine`)).toHaveLength(2);
-  });
-
-  test("removes the quarantine of the oldest epoch, even if the clock was wrong then", async () => {
-    const { replica } = world.member("a");
-    const root = replica.folders.quarantine;
-    const [old, recent] = ["20990101T000000Z-epoch2", "19700101T000000Z-epoch10"];
-    for (const name of [old, recent]) await mkdir(`${root}/${name}`, { recursive: true });
-    const limits = { maxCount: 1, maxBytes: 1e9, removeOldest: true };
-    await new Quarantine(replica, limits).checkLimits();
-    expect(await readdir(root)).toEqual([recent]);
+    expect(again.logged.has("error", "11 quarantines")).toBe(true);
+    expect(await readdir(root)).toHaveLength(11);
   });
 
   test.each([

@@ -14,19 +14,9 @@ import { holdsBytes, listLocalFiles, type LocalFile } from "../disk/local-files.
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { readWal } from "../disk/database/read-wal.ts";
 
-export interface QuarantineConfig {
-  /** Above `maxCount` quarantines or `maxBytes`, every start logs an error. */
-  readonly maxCount: number;
-  readonly maxBytes: number;
-  /** Remove the oldest quarantines above the limits. */
-  readonly removeOldest: boolean;
-}
-
-export const quarantineDefaults: QuarantineConfig = {
-  maxCount: 10,
-  maxBytes: 10 * 1024 ** 3,
-  removeOldest: false,
-};
+/** Above either limit, each new quarantine logs an error. Only a person removes one. */
+const COUNT_MAX = 10;
+const BYTES_MAX = 10 * 1024 * MIB;
 
 export interface Diverged {
   /** The image at the fork. If the log no longer goes back that far, the image at its end. */
@@ -57,11 +47,9 @@ const REPORT_BYTES_MAX = 16 * MIB;
  */
 export class Quarantine {
   readonly #replica: ReplicaDeps;
-  readonly #config: QuarantineConfig;
 
-  constructor(replica: ReplicaDeps, config: QuarantineConfig) {
+  constructor(replica: ReplicaDeps) {
     this.#replica = replica;
-    this.#config = config;
   }
 
   /**
@@ -100,46 +88,20 @@ export class Quarantine {
       { ...report, files: kept.length },
       `saved data that is not in the log to ${directory}`,
     );
-    await this.checkLimits();
+    await this.#checkLimits();
     return report;
   }
 
-  /** Logs an error if there are too many quarantines. Removes the oldest only if configured. */
-  async checkLimits(): Promise<void> {
+  async #checkLimits(): Promise<void> {
     const { fs, folders, logger } = this.#replica;
-    if ((await fs.stat(folders.quarantine)) === undefined) return;
-    const found: { name: string; bytes: number }[] = [];
-    for (const { name } of await fs.list(folders.quarantine)) {
-      found.push({ name, bytes: await treeBytes(fs, `${folders.quarantine}/${name}`) });
-    }
-    // Not by time: the clock may have been wrong.
-    found.sort((a, b) => epochOf(a.name) - epochOf(b.name));
-    const { maxCount, maxBytes, removeOldest } = this.#config;
-    let bytes = found.reduce((sum, each) => sum + each.bytes, 0);
-    while (found.length > maxCount || bytes > maxBytes) {
-      const fields = {
-        directory: folders.quarantine,
-        count: found.length,
-        bytes,
-        maxCount,
-        maxBytes,
-      };
-      const oldest = found[0];
-      if (!removeOldest || oldest === undefined || found.length === 1) {
-        logger.error(
-          fields,
-          `${found.length} quarantines use ${bytes} bytes in ${folders.quarantine}. Check them, and remove those that are no longer needed`,
-        );
-        return;
-      }
-      logger.error(
-        { ...fields, removed: oldest.name },
-        `removing the oldest quarantine, ${oldest.name} (${oldest.bytes} bytes), because quarantine.removeOldest is set`,
-      );
-      await fs.removeTree(`${folders.quarantine}/${oldest.name}`);
-      found.shift();
-      bytes -= oldest.bytes;
-    }
+    const directory = folders.quarantine;
+    const count = (await fs.list(directory)).length;
+    const bytes = await treeBytes(fs, directory);
+    if (count <= COUNT_MAX && bytes <= BYTES_MAX) return;
+    logger.error(
+      { directory, count, bytes },
+      `${count} quarantines use ${bytes} bytes in ${directory}. Check them, and remove those that are no longer needed`,
+    );
   }
 
   async #findUnshipped(
@@ -321,11 +283,6 @@ async function countRecords(
 }
 
 type StoredReport = QuarantineReport & { readonly run: string };
-
-/** The epoch in the name of a quarantine. One that a person renamed is removed last. */
-function epochOf(name: string): number {
-  return Number(/-epoch([0-9]+)$/.exec(name)?.[1] ?? Infinity);
-}
 
 async function readReport(
   fs: FileSystem,

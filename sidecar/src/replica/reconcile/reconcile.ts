@@ -18,7 +18,7 @@ import {
   type Fork,
 } from "../../log/log-positions.ts";
 import { preflight } from "./preflight.ts";
-import { Quarantine, type Diverged, type QuarantineConfig } from "./quarantine.ts";
+import { Quarantine, type Diverged } from "./quarantine.ts";
 import type { Reconciled } from "./reconciled.ts";
 import { replayFrom, restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
 import { findReplayStart, type ReplayStart } from "../restore/restore-target.ts";
@@ -27,7 +27,6 @@ import { RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-stat
 
 export interface ReconcileConfig {
   readonly bootstrap: "New" | "Adopt";
-  readonly quarantine: QuarantineConfig;
 }
 
 export interface ReconcileDeps extends RestoreDeps {
@@ -61,7 +60,7 @@ export class Reconciler {
   constructor(deps: ReconcileDeps, config: ReconcileConfig) {
     this.#deps = deps;
     this.#config = config;
-    this.#quarantine = new Quarantine(deps.replica, config.quarantine);
+    this.#quarantine = new Quarantine(deps.replica);
   }
 
   /**

@@ -26,7 +26,6 @@ import type { Layout } from "../disk/files/layout.ts";
 import { ImageLayout } from "../disk/files/image-layout.ts";
 import { LocalFolders } from "../disk/files/local-folders.ts";
 import { LocalReplica } from "../reconcile/local-replica.ts";
-import { quarantineDefaults } from "../reconcile/quarantine.ts";
 import type { Follower } from "../follow/follower.ts";
 import type { Reconciled } from "../reconcile/reconciled.ts";
 import type { ReconcileDeps, ReconcileConfig } from "../reconcile/reconcile.ts";
@@ -251,7 +250,6 @@ export class Member {
       .slice(0, 32);
     return new LocalReplica(this.deps, {
       bootstrap: "New",
-      quarantine: quarantineDefaults,
       ...this.#options.config,
     });
   }
