@@ -3,7 +3,7 @@ import type { PlantedBug } from "../bugs/planted-bug.ts";
 
 /** The member claims like any other, but can never open its epoch, and no resync helps. */
 export function failingToOpen(bug: PlantedBug): PlantedBug {
-  const error = new MetaMasterError("FileChanged", "transient", "This member is broken.");
+  const error = new MetaMasterError("FileChanged", "This member is broken.");
   return {
     ...bug,
     deps: (deps) => ({ ...(bug.deps?.(deps) ?? deps), makeShipper: () => Promise.reject(error) }),

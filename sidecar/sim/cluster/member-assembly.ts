@@ -174,8 +174,7 @@ async function copySourceState(
     source,
     openSource: async (_, layout, openSignal) => {
       const cluster = await readCluster(bucket, openSignal);
-      if (cluster === undefined)
-        throw new MetaMasterError("HistoryMissing", "invalid", "there is no cluster");
+      if (cluster === undefined) throw new MetaMasterError("HistoryMissing", "there is no cluster");
       const reader = new BucketLogReader({ cluster, bucket, compression: inlineCompression });
       const folders = new LocalFolders(layout.dataDirectory);
       return {

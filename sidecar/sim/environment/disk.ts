@@ -1,5 +1,5 @@
 import { posix } from "node:path";
-import { MetaMasterError, type ErrorKind } from "../../src/base/errors.ts";
+import { MetaMasterError, type ErrorCode } from "../../src/base/errors.ts";
 import type { DirectoryEntry, FileStat } from "../../src/base/file-system.ts";
 import { FileData } from "./file-data.ts";
 import type { SeededRandom } from "./seeded-random.ts";
@@ -47,13 +47,8 @@ interface NameChange {
   readonly add?: { readonly directory: DirectoryNode; readonly name: string; readonly node: Node };
 }
 
-export function fileError(
-  code: string,
-  kind: ErrorKind,
-  path: string,
-  what: string,
-): MetaMasterError {
-  return new MetaMasterError(code, kind, `${path}: ${what}`, { details: { path } });
+export function fileError(code: ErrorCode, path: string, what: string): MetaMasterError {
+  return new MetaMasterError(code, `${path}: ${what}`, { details: { path } });
 }
 
 /**
@@ -96,9 +91,8 @@ export class Disk {
   /** The file at `path`; throws `FileNotFound`. */
   file(path: string): FileNode {
     const node = this.#find(path);
-    if (node === undefined) throw fileError("FileNotFound", "invalid", path, "no such file");
-    if (node.kind === "directory")
-      throw fileError("FileSystemFailure", "transient", path, "is a directory");
+    if (node === undefined) throw fileError("FileNotFound", path, "no such file");
+    if (node.kind === "directory") throw fileError("FileSystemFailure", path, "is a directory");
     return node;
   }
 
@@ -127,9 +121,8 @@ export class Disk {
 
   create(path: string, permissions = 0o644): FileNode {
     const { parent, name } = this.#parent(path);
-    if (parent.entries.has(name)) throw fileError("FileExists", "conflict", path, "exists");
-    if (this.freeBytes <= 0)
-      throw fileError("DiskFull", "transient", path, "no space left on device");
+    if (parent.entries.has(name)) throw fileError("FileExists", path, "exists");
+    if (this.freeBytes <= 0) throw fileError("DiskFull", path, "no space left on device");
     const node = new FileNode(this.#inodes++, permissions, this.#stamp());
     this.#change({ add: { directory: parent, name, node } });
     return node;
@@ -141,7 +134,7 @@ export class Disk {
     if (growth > this.freeBytes) {
       const fits = Math.max(0, bytes.length - (growth - this.freeBytes));
       if (fits > 0) this.#write(node, bytes.subarray(0, fits), position);
-      throw fileError("DiskFull", "transient", path, "no space left on device");
+      throw fileError("DiskFull", path, "no space left on device");
     }
     this.#write(node, bytes, position);
   }
@@ -159,24 +152,19 @@ export class Disk {
   link(existing: string, created: string): void {
     const node = this.file(existing);
     const { parent, name } = this.#parent(created);
-    if (parent.entries.has(name)) throw fileError("FileExists", "conflict", created, "exists");
+    if (parent.entries.has(name)) throw fileError("FileExists", created, "exists");
     this.#change({ add: { directory: parent, name, node } });
   }
 
   rename(from: string, to: string): void {
     const source = this.#parent(from);
     const node = source.parent.entries.get(source.name);
-    if (node === undefined) throw fileError("FileNotFound", "invalid", from, "no such file");
+    if (node === undefined) throw fileError("FileNotFound", from, "no such file");
     const target = this.#parent(to);
     const old = target.parent.entries.get(target.name);
     if (old === node) return;
     if (old?.kind === "directory" && (node.kind === "file" || old.entries.size > 0)) {
-      throw fileError(
-        "FileSystemFailure",
-        "transient",
-        to,
-        "is a directory that can't be replaced",
-      );
+      throw fileError("FileSystemFailure", to, "is a directory that can't be replaced");
     }
     this.#change({
       remove: { directory: source.parent, name: source.name, node },
@@ -190,14 +178,13 @@ export class Disk {
     const { parent, name } = this.#parent(path);
     const node = parent.entries.get(name);
     if (node === undefined) return;
-    if (node.kind === "directory")
-      throw fileError("FileSystemFailure", "transient", path, "is a directory");
+    if (node.kind === "directory") throw fileError("FileSystemFailure", path, "is a directory");
     this.#change({ remove: { directory: parent, name, node } });
   }
 
   setPermissions(path: string, permissions: number): void {
     const node = this.#find(path);
-    if (node === undefined) throw fileError("FileNotFound", "invalid", path, "no such file");
+    if (node === undefined) throw fileError("FileNotFound", path, "no such file");
     node.permissions = permissions & 0o777;
   }
 
@@ -209,8 +196,7 @@ export class Disk {
         next = new DirectoryNode(this.#inodes++, permissions, this.#stamp());
         this.#change({ add: { directory, name, node: next } });
       }
-      if (next.kind === "file")
-        throw fileError("FileExists", "conflict", path, `${name} is a file`);
+      if (next.kind === "file") throw fileError("FileExists", path, `${name} is a file`);
       directory = next;
     }
   }
@@ -365,15 +351,14 @@ export class Disk {
 
   #directory(path: string): DirectoryNode {
     const node = this.#find(path);
-    if (node === undefined) throw fileError("FileNotFound", "invalid", path, "no such directory");
-    if (node.kind === "file")
-      throw fileError("FileSystemFailure", "transient", path, "is not a directory");
+    if (node === undefined) throw fileError("FileNotFound", path, "no such directory");
+    if (node.kind === "file") throw fileError("FileSystemFailure", path, "is not a directory");
     return node;
   }
 
   #parent(path: string): { parent: DirectoryNode; name: string } {
     const name = posix.basename(path);
-    if (name === "") throw fileError("FileSystemFailure", "transient", path, "is the root");
+    if (name === "") throw fileError("FileSystemFailure", path, "is the root");
     return { parent: this.#directory(posix.dirname(path)), name };
   }
 }

@@ -24,8 +24,7 @@ export class LeaseServer {
   }
 
   update(from: StoredLease, record: LeaseRecord): StoredLease {
-    if (this.#stored === undefined)
-      throw new MetaMasterError("KubeNotFound", "invalid", "there is no lease");
+    if (this.#stored === undefined) throw new MetaMasterError("KubeNotFound", "there is no lease");
     if (this.#stored.resourceVersion !== from.resourceVersion) throw conflict("it was modified");
     return this.#put(record);
   }
@@ -43,7 +42,7 @@ export class LeaseServer {
 }
 
 function conflict(why: string): MetaMasterError {
-  return new MetaMasterError("KubeConflict", "conflict", `the lease: ${why}`);
+  return new MetaMasterError("KubeConflict", `the lease: ${why}`);
 }
 
 /** The Lease as seen by one process over an unreliable network. */

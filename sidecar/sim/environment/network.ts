@@ -90,11 +90,7 @@ export function callOver<T>(end: NetworkEnd, call: NetworkCall<T>): Promise<T> {
   if (route.state === "refused" || outcome === "failed") {
     response.later(delayMs, () =>
       response.fail(
-        new MetaMasterError(
-          `${call.codes}Unavailable`,
-          "transient",
-          `${call.what}: the connection broke.`,
-        ),
+        new MetaMasterError(`${call.codes}Unavailable`, `${call.what}: the connection broke.`),
       ),
     );
     return response.promise;
@@ -154,11 +150,7 @@ class Response<T> {
     const ms = Math.min(call.deadlineMs ?? Infinity, end.route.faults.deadlineMs);
     this.#deadline = end.process.after(end.machine.virtualMs(ms), () => {
       this.fail(
-        new MetaMasterError(
-          `${call.codes}Timeout`,
-          "transient",
-          `${call.what}: no answer within ${ms} ms.`,
-        ),
+        new MetaMasterError(`${call.codes}Timeout`, `${call.what}: no answer within ${ms} ms.`),
       );
     });
   }

@@ -99,7 +99,7 @@ export class SimulatedBucket implements Bucket {
     const { process, store } = this.#deps;
     if (this.#closed && process.alive) {
       return Promise.reject(
-        new MetaMasterError("BucketClosed", "invalid", `The bucket ${this.url} was closed.`),
+        new MetaMasterError("BucketClosed", `The bucket ${this.url} was closed.`),
       );
     }
     const { signal, deadlineMs } = call;

@@ -22,7 +22,7 @@ export const inlineCompression: Compression = {
   },
   decompress: async (bytes, maxBytes) => {
     if (bytes[0] !== marker || bytes.length - 1 > maxBytes) {
-      throw new MetaMasterError("CompressionCorrupt", "corrupt", "the frame is bad or too large");
+      throw new MetaMasterError("CompressionCorrupt", "the frame is bad or too large");
     }
     // A copy: `slice` of a Buffer would share memory that the caller reuses.
     return new Uint8Array(bytes.subarray(1));

@@ -66,7 +66,6 @@ export class SimulatedFileSystem implements FileSystem {
       if (data.size > maxBytes) {
         throw fileError(
           "FileTooLarge",
-          "invalid",
           path,
           `has ${data.size} bytes, at most ${maxBytes} are allowed`,
         );
@@ -153,15 +152,9 @@ export class SimulatedFileSystem implements FileSystem {
   #handle(path: string, node: FileNode, writable: boolean): FileHandle {
     let open = true;
     const check = (writes: boolean): void => {
-      if (!open)
-        throw fileError(
-          "FileSystemFailure",
-          "transient",
-          path,
-          "bad file descriptor: it was closed",
-        );
+      if (!open) throw fileError("FileSystemFailure", path, "bad file descriptor: it was closed");
       if (writes && !writable)
-        throw fileError("FileSystemFailure", "transient", path, "was opened for reading only");
+        throw fileError("FileSystemFailure", path, "was opened for reading only");
     };
     return {
       read: (target, position) =>

@@ -105,7 +105,6 @@ export class ModelMaster implements Master {
     if (this.#master === master) {
       throw new MetaMasterError(
         "MasterWillNotDie",
-        "transient",
         `the master did not end within ${withinMs} ms of SIGKILL`,
       );
     }

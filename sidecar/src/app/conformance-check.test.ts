@@ -100,7 +100,7 @@ async function ended(running: Promise<void>): Promise<unknown> {
 }
 
 test("retries wrong credentials only if they are read from files again, and shows the error until then", async () => {
-  store.failure = new MetaMasterError("BucketAccessDenied", "invalid", "no", { hint: "ask" });
+  store.failure = new MetaMasterError("BucketAccessDenied", "no", { hint: "ask" });
   expect(await ended(checkOf().run(never))).toBe(store.failure);
   const conformance = checkOf({ credentialsDirectory: "/c" });
   const running = conformance.run(never);
@@ -116,7 +116,7 @@ test("retries wrong credentials only if they are read from files again, and show
 });
 
 test("retries a missing bucket, because the log was read from it before", async () => {
-  store.failure = new MetaMasterError("BucketNotFound", "invalid", "not there", {
+  store.failure = new MetaMasterError("BucketNotFound", "not there", {
     hint: "mount it",
   });
   const conformance = checkOf();
@@ -126,7 +126,7 @@ test("retries a missing bucket, because the log was read from it before", async 
   store.failure = undefined;
   expect(await ended(running)).toBeUndefined();
   // The first attempt, before the log was read, may have a misspelt URL.
-  const misspelt = new MetaMasterError("BucketNotFound", "invalid", "not there", {
+  const misspelt = new MetaMasterError("BucketNotFound", "not there", {
     hint: "create it",
   });
   store.failure = misspelt;

@@ -34,7 +34,6 @@ export async function openKubernetes(
   if (podUid === undefined) {
     throw new MetaMasterError(
       "KubeNotInCluster",
-      "invalid",
       "`election.podUid` is not set, so the member can't find its own pod.",
       {
         hint: "Set METAMASTER_ELECTION_POD_UID in the pod's template from the downward API (fieldPath: metadata.uid).",

@@ -46,8 +46,7 @@ async function inUseError({ fs }: System, folders: LocalFolders): Promise<MetaMa
     ({ name }) => /^(\d+)-[0-9a-f]+$/.exec(name)?.[1] ?? [],
   );
   const who = pids.length === 0 ? "another process" : `process ${pids.join(" or ")}`;
-  return new MetaMasterError("DirectoryInUse", "conflict", `${folders.root} is used by ${who}.`, {
-    hint: "Stop the other process, or give this one a data directory of its own.",
+  return new MetaMasterError("DirectoryInUse", `${folders.root} is used by ${who}.`, {
     details: { path: folders.alive },
   });
 }

@@ -110,7 +110,7 @@ function shareWithMaster(
   if (directory === undefined) {
     const message = `\`${setting}\` with \`metamaster sidecar\` needs \`syncDirectory\`.`;
     const hint = "Share a volume with the master's container, and set syncDirectory to its path.";
-    throw new MetaMasterError("UsageInvalid", "invalid", message, { hint });
+    throw new MetaMasterError("UsageInvalid", message, { hint });
   }
   for (const file of files) {
     checkSyncLibrary(file, setting);

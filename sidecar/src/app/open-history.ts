@@ -49,7 +49,7 @@ export async function openHistory(
 async function expectCluster({ steady }: Store, signal: AbortSignal): Promise<ClusterIdentity> {
   const cluster = await readCluster(steady, signal);
   if (cluster === undefined) {
-    throw new MetaMasterError("HistoryMissing", "invalid", `${steady.url} holds no cluster.`, {
+    throw new MetaMasterError("HistoryMissing", `${steady.url} holds no cluster.`, {
       hint: "Check `bucket.url`. The first `metamaster run` creates the cluster.",
     });
   }

@@ -34,7 +34,7 @@ test("an error is logged without the fields that an HTTP client adds", () => {
   });
   logger.warn(
     {
-      err: new MetaMasterError("BucketAccessDenied", "invalid", "refused", {
+      err: new MetaMasterError("BucketAccessDenied", "refused", {
         cause,
         hint: "check",
         details: { key: "log/1", size: 5n },

@@ -317,7 +317,7 @@ function watchPod(
   const onGone = (): void => {
     const why = "this pod was deleted from Kubernetes, but its containers still run";
     logger.warn({}, `${why}: stopping`);
-    scope.abort(new MetaMasterError("MemberStopped", "transient", why));
+    scope.abort(new MetaMasterError("MemberStopped", why));
   };
   return {
     pod,

@@ -125,7 +125,6 @@ export class RunningMember implements ServedMember {
     if (this.#started !== undefined) return this.#started.member;
     throw new MetaMasterError(
       "NotPrimary",
-      "conflict",
       `Member ${this.name} is still connecting to the bucket.`,
       { hint: "Ask the primary, or try again once `metamaster status` shows a role." },
     );

@@ -1,5 +1,5 @@
 import { bucketErrorCodes } from "./error-codes/bucket-codes.ts";
-import type { ErrorCodes } from "./error-codes/error-code.ts";
+import type { Catalog } from "./error-codes/catalog.ts";
 import { fileErrorCodes } from "./error-codes/file-codes.ts";
 import { formatErrorCodes } from "./error-codes/format-codes.ts";
 import { kubeErrorCodes } from "./error-codes/kube-codes.ts";
@@ -8,12 +8,8 @@ import { memberErrorCodes } from "./error-codes/member-codes.ts";
 import { replicaErrorCodes } from "./error-codes/replica-codes.ts";
 import { appErrorCodes } from "./error-codes/app-codes.ts";
 
-/**
- * Every code of a MetaMasterError, by the part that throws it. A released code never changes its
- * meaning. A test compares this list with the sources; `make docs` generates
- * docs/reference/errors.md from it.
- */
-export const errorCodesByPart: Readonly<Record<string, ErrorCodes>> = {
+/** `make docs` generates docs/reference/errors.md from this. */
+export const errorCodesByPart: Readonly<Record<string, Catalog>> = {
   "Command line, configuration and HTTP": appErrorCodes,
   Member: memberErrorCodes,
   Replication: replicaErrorCodes,
@@ -24,4 +20,21 @@ export const errorCodesByPart: Readonly<Record<string, ErrorCodes>> = {
   Files: fileErrorCodes,
 };
 
-export const errorCodes: ErrorCodes = Object.assign({}, ...Object.values(errorCodesByPart));
+/** Every code of a MetaMasterError. A released code never changes its meaning. */
+export const errorCodes = {
+  ...appErrorCodes,
+  ...memberErrorCodes,
+  ...replicaErrorCodes,
+  ...logErrorCodes,
+  ...formatErrorCodes,
+  ...bucketErrorCodes,
+  ...kubeErrorCodes,
+  ...fileErrorCodes,
+};
+
+export type ErrorCode = keyof typeof errorCodes;
+
+/** For a code from a file or another process. */
+export function isErrorCode(text: unknown): text is ErrorCode {
+  return typeof text === "string" && Object.hasOwn(errorCodes, text);
+}

@@ -1,40 +1,33 @@
-/** What the caller can do about an error. A kind exists only if some caller treats it differently. */
-export type ErrorKind =
-  /**
-   * Retry later with the same input: a timeout, 5xx, throttling, a broken connection. The operation
-   * may have taken effect.
-   */
-  | "transient"
-  /** Another process was faster. Read the current state and decide again. */
-  | "conflict"
-  /** Another member holds a later epoch, so this writer can never write again. */
-  | "fenced"
-  /** Damaged data. It is never applied. */
-  | "corrupt"
-  /** The user's input, configuration, credentials or environment is wrong. Retrying does not help. */
-  | "invalid";
+import { errorCodes, type ErrorCode } from "./error-codes.ts";
+import type { ErrorKind } from "./error-codes/catalog.ts";
+
+export type { ErrorCode };
 
 export interface ErrorOptions {
   readonly cause?: unknown;
-  /** What the user can do about it. */
-  readonly hint?: string;
+  /**
+   * Replaces the catalog's remedy. Give one only if it has facts of this case, such as a path, or
+   * if this case needs another remedy.
+   */
+  readonly hint?: string | undefined;
   /** Fields for the log line: file, offset, key, slot. Never a secret. */
   readonly details?: Readonly<Record<string, string | number | bigint | boolean | undefined>>;
 }
 
-/** Every error of MetaMaster. `code` is stable and listed in docs/reference/errors.md. */
+/** Every error of MetaMaster. Its kind and its remedy come from the catalog, `error-codes/`. */
 export class MetaMasterError extends Error {
-  readonly code: string;
+  readonly code: ErrorCode;
   readonly kind: ErrorKind;
-  readonly hint: string | undefined;
+  /** What the user can do about it. */
+  readonly hint: string;
   readonly details: NonNullable<ErrorOptions["details"]>;
 
-  constructor(code: string, kind: ErrorKind, message: string, options: ErrorOptions = {}) {
+  constructor(code: ErrorCode, message: string, options: ErrorOptions = {}) {
     super(message, options.cause === undefined ? undefined : { cause: options.cause });
     this.name = "MetaMasterError";
     this.code = code;
-    this.kind = kind;
-    this.hint = options.hint;
+    this.kind = errorCodes[code].kind;
+    this.hint = options.hint ?? errorCodes[code].remedy;
     this.details = options.details ?? {};
   }
 }
@@ -43,14 +36,15 @@ export function isKind(error: unknown, kind: ErrorKind): error is MetaMasterErro
   return error instanceof MetaMasterError && error.kind === kind;
 }
 
-export function hasCode(error: unknown, code: string): error is MetaMasterError {
-  return error instanceof MetaMasterError && error.code === code;
+export function hasCode(error: unknown, ...codes: ErrorCode[]): error is MetaMasterError {
+  return error instanceof MetaMasterError && codes.includes(error.code);
 }
 
 /** What happened and what to do, in one line. */
 export function messageWithHint(error: unknown): string {
-  const hint = error instanceof MetaMasterError ? error.hint : undefined;
-  return hint === undefined ? messageOf(error) : `${messageOf(error)} ${hint}`;
+  if (!(error instanceof MetaMasterError)) return messageOf(error);
+  const { message, hint } = error;
+  return `${message}${/[.?]$/.test(message) ? "" : "."} ${hint}`;
 }
 
 /** The text of anything thrown, for messages and logs. */

@@ -1,4 +1,4 @@
-import { MetaMasterError, type ErrorKind, type ErrorOptions } from "../base/errors.ts";
+import { MetaMasterError, type ErrorCode, type ErrorOptions } from "../base/errors.ts";
 
 /** Where an error happened. It goes to logs, so it never contains a secret. */
 export interface ErrorContext {
@@ -28,36 +28,27 @@ function describe(context: ErrorContext): string {
 
 /** `why` completes the message "Could not read KEY in URL: ...". */
 export function bucketError(
-  code: string,
-  kind: ErrorKind,
+  code: ErrorCode,
   context: ErrorContext,
   why: string,
   options: ErrorOptions = {},
 ): MetaMasterError {
   const { operation, key, url } = context;
-  return new MetaMasterError(code, kind, `Could not ${describe(context)}: ${why}`, {
+  return new MetaMasterError(code, `Could not ${describe(context)}: ${why}`, {
     ...options,
     details: { operation, ...(key === undefined ? {} : { key }), url, ...options.details },
   });
 }
 
 export function bucketTimeout(context: ErrorContext, ms: number, cause?: unknown): MetaMasterError {
-  return bucketError(
-    "BucketTimeout",
-    "transient",
-    context,
-    `no answer within ${Math.round(ms)} ms.`,
-    {
-      cause,
-      hint: "MetaMaster retries. If this persists, check that this machine can reach the store and that the store is not overloaded.",
-      details: { deadlineMs: Math.round(ms) },
-    },
-  );
+  return bucketError("BucketTimeout", context, `no answer within ${Math.round(ms)} ms.`, {
+    cause,
+    details: { deadlineMs: Math.round(ms) },
+  });
 }
 
 export function bucketStalled(context: ErrorContext, ms: number): MetaMasterError {
-  return bucketError("BucketTimeout", "transient", context, `no progress for ${ms} ms.`, {
-    hint: "MetaMaster retries. If this persists, check that this machine can reach the store and that the store is not overloaded.",
+  return bucketError("BucketTimeout", context, `no progress for ${ms} ms.`, {
     details: { silentMs: ms },
   });
 }
@@ -70,13 +61,9 @@ export function bucketSlowBody(
 ): MetaMasterError {
   return bucketError(
     "BucketSlowBody",
-    "transient",
     context,
     `only ${got} of ${of} bytes arrived within ${Math.round(ms)} ms.`,
-    {
-      hint: "MetaMaster retries. If this persists, check the network to the store: it is too slow or loses packets.",
-      details: { got, of, deadlineMs: Math.round(ms) },
-    },
+    { details: { got, of, deadlineMs: Math.round(ms) } },
   );
 }
 
@@ -88,26 +75,19 @@ export function objectTooLarge(
 ): MetaMasterError {
   return new MetaMasterError(
     "ObjectTooLarge",
-    "corrupt",
     `The object ${key} in ${url} has at least ${size} bytes, but MetaMaster writes at most ${maxBytes} there.`,
-    {
-      hint: "Another program wrote it, or it is damaged. Check the object before you continue.",
-      details: { key, size, maxBytes },
-    },
+    { details: { key, size, maxBytes } },
   );
 }
 
 export function bucketClosed(url: string): MetaMasterError {
-  return new MetaMasterError("BucketClosed", "invalid", `The bucket ${url} is closed.`, {
-    hint: "This is harmless while a member stops. Otherwise it is a bug in MetaMaster: please report it with the log.",
-  });
+  return new MetaMasterError("BucketClosed", `The bucket ${url} is closed.`);
 }
 
 export function keysNest(url: string, key: string, cause?: unknown): MetaMasterError {
   return new MetaMasterError(
     "BucketKeyInvalid",
-    "invalid",
     `Could not create ${key} in ${url}: an object and a folder would have the same name.`,
-    { cause, hint: "Give MetaMaster a prefix of its own in the bucket.", details: { key } },
+    { cause, details: { key } },
   );
 }

@@ -40,9 +40,7 @@ export function parseBucketUrl(text: string): URL {
   if (why === undefined) return new URL(text);
   throw new MetaMasterError(
     "BucketUrlInvalid",
-    "invalid",
     `The bucket URL ${JSON.stringify(redactedUrl(text))} is invalid: ${why}.`,
-    { hint: "Use s3://bucket/prefix, gs://bucket/prefix or file:///absolute/folder." },
   );
 }
 

@@ -24,12 +24,8 @@ export async function readExactly(
   if (bytes.length !== length) {
     throw new MetaMasterError(
       "SourceChanged",
-      "invalid",
       `The source of an upload changed: it returned ${bytes.length} instead of ${length} bytes at offset ${offset} of ${source.size}.`,
-      {
-        hint: "MetaMaster retries with the file as it is now.",
-        details: { offset, length, size: source.size, got: bytes.length },
-      },
+      { details: { offset, length, size: source.size, got: bytes.length } },
     );
   }
   return bytes;

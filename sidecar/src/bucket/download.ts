@@ -145,13 +145,7 @@ function eachChunk(
 }
 
 function brokenBody(context: ErrorContext, got: string): Error {
-  return bucketError(
-    "BucketUnavailable",
-    "transient",
-    context,
-    `the connection ended after ${got}.`,
-    {
-      hint: "MetaMaster retries. If this persists, check for a proxy or firewall that closes connections to the store.",
-    },
-  );
+  return bucketError("BucketUnavailable", context, `the connection ended after ${got}.`, {
+    hint: "MetaMaster retries. If this persists, check for a proxy or firewall that closes connections to the store.",
+  });
 }

@@ -18,7 +18,6 @@ export function isKeySegment(segment: string): boolean {
 function badKey(what: string, key: string, why: string): MetaMasterError {
   return new MetaMasterError(
     "BucketKeyInvalid",
-    "invalid",
     `The ${what} ${JSON.stringify(key)} is invalid: ${why}.`,
     {
       hint: "Use letters, digits and !_.*'()=+,@- in segments of at most 220 characters, separated by single slashes.",

@@ -5,9 +5,7 @@ import { MetaMasterError } from "../base/errors.ts";
 const listLimitMax = 1000;
 
 function badCall(message: string): MetaMasterError {
-  return new MetaMasterError("BucketCallInvalid", "invalid", message, {
-    hint: "This is a bug in MetaMaster. Please report it with the log.",
-  });
+  return new MetaMasterError("BucketCallInvalid", message);
 }
 
 export function listLimit(call: ListOptions): number {

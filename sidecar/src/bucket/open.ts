@@ -195,7 +195,6 @@ function checkedEndpoint({ endpoint }: BucketConfig): string | undefined {
   ) {
     throw new MetaMasterError(
       "BucketUrlInvalid",
-      "invalid",
       `The endpoint ${JSON.stringify(redactedUrl(endpoint))} is invalid.`,
       {
         hint: "Use http://host:port or https://host:port, without credentials.",

@@ -86,7 +86,7 @@ describe("the bucket probe", () => {
   });
 
   test("leaves no object behind when a step throws", async () => {
-    const denied = new MetaMasterError("BucketAccessDenied", "invalid", "no");
+    const denied = new MetaMasterError("BucketAccessDenied", "no");
     class NoList extends Flawed {
       override list(): Promise<ListPage> {
         return Promise.reject(denied);
@@ -114,7 +114,7 @@ describe("the bucket probe", () => {
         return "created";
       }
       override list(): Promise<ListPage> {
-        return Promise.reject(new MetaMasterError("BucketAccessDenied", "invalid", "no"));
+        return Promise.reject(new MetaMasterError("BucketAccessDenied", "no"));
       }
     }
     const steps = await failedSteps(new IgnoresAndFails());
@@ -233,7 +233,7 @@ describe("the bucket probe", () => {
         call: CallOptions,
       ): Promise<"created" | "exists"> {
         const answer = await super.putIfAbsent(key, body, call);
-        if (calls++ % 3 === 0) throw new MetaMasterError("BucketUnavailable", "transient", "lost");
+        if (calls++ % 3 === 0) throw new MetaMasterError("BucketUnavailable", "lost");
         return answer;
       }
     }
@@ -243,7 +243,7 @@ describe("the bucket probe", () => {
   });
 
   test("throws the store's own error if it is not available, and the caller's reason if aborted", async () => {
-    const denied = new MetaMasterError("BucketAccessDenied", "invalid", "no");
+    const denied = new MetaMasterError("BucketAccessDenied", "no");
     class Denied extends Flawed {
       override putIfAbsent(): Promise<"created" | "exists"> {
         return Promise.reject(denied);
@@ -261,7 +261,7 @@ describe("the bucket probe", () => {
         call: CallOptions,
       ): Promise<"created" | "exists"> {
         return key.includes("race")
-          ? Promise.reject(new MetaMasterError("BucketUnavailable", "transient", "away"))
+          ? Promise.reject(new MetaMasterError("BucketUnavailable", "away"))
           : super.putIfAbsent(key, body, call);
       }
       override async get(key: string, call: GetOptions): Promise<Uint8Array | undefined> {

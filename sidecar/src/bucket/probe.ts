@@ -51,8 +51,7 @@ export class BucketUnsafe extends MetaMasterError {
   constructor(report: ProbeReport) {
     const failed = report.steps.filter(({ ok }) => !ok);
     const what = failed.map(({ name, saw }) => `${name}: ${saw}`).join("; ");
-    super("BucketUnsafe", "invalid", `The bucket ${report.url} is not safe to use. ${what}.`, {
-      hint: "Use a store, or a version of it, with atomic create-if-absent and strongly consistent reads.",
+    super("BucketUnsafe", `The bucket ${report.url} is not safe to use. ${what}.`, {
       details: { failed: failed.map(({ name }) => name).join(",") },
     });
     this.report = report;

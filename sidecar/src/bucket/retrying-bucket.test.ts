@@ -13,7 +13,7 @@ const policy: RetryPolicy = {
   backoff: { minMs: 100, maxMs: 800, jitter: 1 },
 };
 const unavailable = (): MetaMasterError =>
-  new MetaMasterError("BucketUnavailable", "transient", "Could not: 503.", {
+  new MetaMasterError("BucketUnavailable", "Could not: 503.", {
     hint: "Wait.",
     details: { status: 503 },
   });
@@ -94,8 +94,8 @@ describe("retrying", () => {
   });
 
   test("any other error is thrown at once", async () => {
-    for (const kind of ["invalid", "corrupt", "conflict", "fenced"] as const) {
-      const error = new MetaMasterError("Other", kind, "no");
+    for (const code of ["BucketNotFound", "ObjectTooLarge", "FileExists", "Fenced"] as const) {
+      const error = new MetaMasterError(code, "no");
       const { bucket, calls } = new Failing(() => error);
       await expect(bucket.head("k", {})).rejects.toBe(error);
       expect(calls).toHaveLength(1);

@@ -93,11 +93,10 @@ function givenUp(error: MetaMasterError, attempts: number, spentMs: number): Met
   const tried = attempts === 1 ? "one attempt" : `${attempts} attempts`;
   return new MetaMasterError(
     error.code,
-    error.kind,
     `${error.message} Gave up after ${tried} in ${Math.round(spentMs)} ms.`,
     {
       cause: error,
-      ...(error.hint === undefined ? {} : { hint: error.hint }),
+      hint: error.hint,
       details: { ...error.details, attempts, spentMs: Math.round(spentMs) },
     },
   );

@@ -1,4 +1,4 @@
-import { MetaMasterError, messageOf } from "../base/errors.ts";
+import { MetaMasterError, messageOf, type ErrorCode } from "../base/errors.ts";
 import { bucketError, type ErrorContext, type Operation } from "./bucket-errors.ts";
 
 /** A failed request, independent of the client. */
@@ -117,86 +117,60 @@ const retried = "MetaMaster retries.";
 export function storeError(failure: StoreFailure, context: ErrorContext): MetaMasterError {
   const { status, code, message, requestId } = failure;
   const why = `${status === undefined ? "" : `${status} `}${code}: ${redact(oneLine(message))}`;
-  const [ourCode, kind, hint] =
+  const [ourCode, hint] =
     status === undefined
       ? withoutAnswer(code, message)
       : withAnswer(status, code, message, context);
-  return bucketError(ourCode, kind, context, why, {
+  return bucketError(ourCode, context, why, {
     cause: cleaned(failure),
     hint,
     details: { status, storeCode: code, ...(requestId === undefined ? {} : { requestId }) },
   });
 }
 
-type Classification = readonly [
-  code: string,
-  kind: "transient" | "invalid" | "corrupt",
-  hint: string,
-];
+/** The hint is for a cause that is more specific than the code. */
+type Classification = readonly [code: ErrorCode, hint?: string];
 
 function withoutAnswer(code: string, message: string): Classification {
   // The client refused to send the request.
   if (code === "Error" && message.startsWith("Region ")) {
     return [
       "BucketRequestInvalid",
-      "invalid",
       "Set `bucket.region` to the bucket's region, such as eu-central-1.",
     ];
   }
   if (credentialCodes.has(code) || unusableCredentials.test(`${code}: ${message}`)) {
-    return [
-      "BucketAccessDenied",
-      "invalid",
-      "Put the credentials into the files in `bucket.credentialsDirectory`, or where the store's SDK finds them.",
-    ];
+    return ["BucketAccessDenied"];
   }
   if (tlsPattern.test(code)) {
     return [
       "BucketTlsInvalid",
-      "invalid",
       "Set `bucket.caFile` to the certificate of the store's CA, or correct `bucket.endpoint` (http or https, host name).",
     ];
   }
   if (code === "UnexpectedResponse") {
     return [
       "BucketUnavailable",
-      "transient",
       `${retried} If this persists, check \`bucket.endpoint\` and any proxy in front of the store.`,
     ];
   }
   if (code === "ENOTFOUND" || code === "EAI_AGAIN") {
     return [
       "BucketUnavailable",
-      "transient",
       `${retried} If this persists, check the host name in \`bucket.endpoint\`, the region, and DNS.`,
     ];
   }
   if (code === "ECONNREFUSED") {
     return [
       "BucketUnavailable",
-      "transient",
       `${retried} If this persists, check \`bucket.endpoint\` and that the store is running.`,
     ];
   }
   if (code === "TimeoutError" || code === "ETIMEDOUT" || code === "ESOCKETTIMEDOUT") {
-    return [
-      "BucketTimeout",
-      "transient",
-      `${retried} If this persists, check that this machine can reach the store and that the store is not overloaded.`,
-    ];
+    return ["BucketTimeout"];
   }
-  return [
-    "BucketUnavailable",
-    "transient",
-    `${retried} If this persists, check the network to the store.`,
-  ];
+  return ["BucketUnavailable", `${retried} If this persists, check the network to the store.`];
 }
-
-const archived: Classification = [
-  "ObjectArchived",
-  "corrupt",
-  "A lifecycle rule has archived the object: remove that rule. A running primary stores the data again. Without one, restore the object from the archive.",
-];
 
 function withAnswer(
   status: number,
@@ -205,38 +179,24 @@ function withAnswer(
   context: ErrorContext,
 ): Classification {
   if (status === 507 || code === "XMinioStorageFull" || code === "QuotaExceeded") {
-    return [
-      "BucketFull",
-      "transient",
-      "Give the store more space, or raise its quota. MetaMaster retries.",
-    ];
+    return ["BucketFull"];
   }
   if (expiredCodes.has(code)) {
-    return [
-      "BucketCredentialsExpired",
-      "transient",
-      "The credentials have expired. Renew them where they come from; MetaMaster reads them again and retries.",
-    ];
+    return ["BucketCredentialsExpired"];
   }
   const isUserUnknown = unknownUser.test(code);
   if (code === "NoSuchBucket" || (status === 404 && !transientCodes.has(code) && !isUserUnknown)) {
-    return [
-      "BucketNotFound",
-      "invalid",
-      "Create the bucket, or correct its name, region or endpoint.",
-    ];
+    return ["BucketNotFound"];
   }
   if (code === "RequestTimeTooSkewed") {
     return [
       "BucketUnavailable",
-      "transient",
       `${retried} Correct this machine's clock (NTP): it differs from the store's by minutes.`,
     ];
   }
   if (code === "NotImplemented" || status === 501)
     return [
       "BucketRequestInvalid",
-      "invalid",
       "Use another store: this one lacks a feature that MetaMaster needs (conditional create).",
     ];
   if (
@@ -246,31 +206,24 @@ function withAnswer(
     status === 408 ||
     status === 409
   ) {
-    return [
-      "BucketUnavailable",
-      "transient",
-      `${retried} If this persists, check the health of the store and its rate limits.`,
-    ];
+    return ["BucketUnavailable"];
   }
-  if (code === "InvalidObjectState") return archived;
+  if (code === "InvalidObjectState") return ["ObjectArchived"];
   if (status === 401 || status === 403 || isUserUnknown || code === "InvalidToken") {
     const scheme = context.url.startsWith("gs:") ? "gs" : "s3";
     return [
       "BucketAccessDenied",
-      "invalid",
       `Check the credentials. The operation needs the permission ${permissions[scheme][context.operation]}.`,
     ];
   }
   if ((status >= 300 && status < 400) || /region/i.test(message)) {
     return [
       "BucketRequestInvalid",
-      "invalid",
       "The bucket is in another region or store. Correct `bucket.region` or `bucket.endpoint`.",
     ];
   }
   return [
     "BucketRequestInvalid",
-    "invalid",
     "The store rejects the request. Check that `bucket.endpoint` is an object store of this kind.",
   ];
 }

@@ -60,7 +60,7 @@ function jsonValue(key: string, value: unknown): unknown {
 function errorText(error: unknown, verbose: boolean): string {
   const lines = [`error: ${scrubLines(messageOf(error))}`];
   if (error instanceof MetaMasterError) {
-    if (error.hint !== undefined) lines.push(`  what to do: ${error.hint}`);
+    lines.push(`  what to do: ${error.hint}`);
     lines.push(`  code: ${error.code} (docs/reference/errors.md)`);
   } else {
     lines.push("  This is a bug in MetaMaster. Please report it with the output of --verbose.");

@@ -1,4 +1,4 @@
-import { MetaMasterError } from "../base/errors.ts";
+import { MetaMasterError, type ErrorCode } from "../base/errors.ts";
 
 interface ExitCode {
   readonly code: number;
@@ -35,7 +35,7 @@ export const exitCodes = {
   },
 } as const satisfies Readonly<Record<string, ExitCode>>;
 
-const byCode: Readonly<Record<string, ExitCode>> = {
+const byCode: Readonly<Partial<Record<ErrorCode, ExitCode>>> = {
   AddressInUse: exitCodes.inUse,
   BucketUrlInvalid: exitCodes.usage,
   ConfigInvalid: exitCodes.usage,

@@ -41,11 +41,7 @@ process.on("unhandledRejection", onDefect);
 
 /** Aborts the command, and exits if that takes too long, for example because a disk hangs. */
 function interrupt(name: string): void {
-  interrupted.abort(
-    new MetaMasterError("Interrupted", "transient", `Interrupted by ${name}.`, {
-      hint: "Run the same command again; a restore continues where it stopped.",
-    }),
-  );
+  interrupted.abort(new MetaMasterError("Interrupted", `Interrupted by ${name}.`));
   void exitLater(name);
 }
 

@@ -1,5 +1,5 @@
 import type { Server } from "node:net";
-import { MetaMasterError } from "../base/errors.ts";
+import { MetaMasterError, type ErrorCode } from "../base/errors.ts";
 import { EVERYWHERE, formatAddress, type Address } from "./address.ts";
 
 /** When the kernel's queue of new connections is full, a client tries again only after a second. */
@@ -9,7 +9,7 @@ export interface ListenTexts {
   /** What to do if another process uses the address. */
   readonly inUse: string;
   /** The code of every other error, and what to do then. */
-  readonly code: string;
+  readonly code: ErrorCode;
   readonly invalid: string;
 }
 
@@ -28,7 +28,7 @@ export async function listen(
         ? `${where} is in use by another process.`
         : `Can't listen on ${where}: ${cause.message}.`;
       const more = { cause, hint: isInUse ? inUse : invalid, details: { address: where } };
-      reject(new MetaMasterError(isInUse ? "AddressInUse" : code, "invalid", message, more));
+      reject(new MetaMasterError(isInUse ? "AddressInUse" : code, message, more));
     };
     server.once("error", fail);
     server.listen({ ...(host === EVERYWHERE ? {} : { host }), port, backlog: BACKLOG }, () => {

@@ -39,8 +39,7 @@ export class ConfigInvalid extends MetaMasterError {
   constructor(file: string, problems: readonly Problem[]) {
     const lines = problems.map((problem) => `  ${problemText(problem, file)}`);
     const count = problems.length === 1 ? "1 problem" : `${problems.length} problems`;
-    super("ConfigInvalid", "invalid", `The configuration has ${count}:\n${lines.join("\n")}`, {
-      hint: "Correct the listed settings; docs/reference/config.md describes all of them.",
+    super("ConfigInvalid", `The configuration has ${count}:\n${lines.join("\n")}`, {
       details: { file, problems: problems.length },
     });
     this.problems = problems;
@@ -61,12 +60,8 @@ async function readConfigFile(file: string): Promise<string> {
   } catch (error) {
     throw new MetaMasterError(
       "ConfigMissing",
-      "invalid",
       `Can't read the configuration ${resolve(file)}: ${messageOf(error)}.`,
-      {
-        hint: `Give its path with --config FILE or the variable METAMASTER_CONFIG; the default is ./${DEFAULT_CONFIG_FILE}.`,
-        details: { file },
-      },
+      { details: { file } },
     );
   }
 }

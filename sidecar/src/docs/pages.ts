@@ -33,7 +33,7 @@ function errorsPage(): string {
   const sections = Object.entries(errorCodesByPart).map(([part, codes]) => {
     const rows = Object.entries(codes).map(([code, { kind, meaning, remedy }]) => [
       `\`${code}\``,
-      typeof kind === "string" ? kind : kind.join(", "),
+      kind,
       meaning,
       remedy,
     ]);

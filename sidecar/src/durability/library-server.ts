@@ -58,12 +58,8 @@ export class LibraryServer {
     } catch (cause) {
       throw new MetaMasterError(
         "SyncSocketInvalid",
-        "invalid",
         `Can't listen at ${this.#socket}: ${messageOf(cause)}.`,
-        {
-          cause,
-          hint: "Use a directory with a shorter path: the path of a socket can have at most 107 bytes.",
-        },
+        { cause },
       );
     }
     server.on("error", (error) =>

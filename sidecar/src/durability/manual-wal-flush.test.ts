@@ -13,7 +13,7 @@ const files: Readonly<Record<string, string>> = {
 };
 const fs = {
   list: async (directory: string) => {
-    if (directory === "/gone") throw new MetaMasterError("FileNotFound", "invalid", "gone");
+    if (directory === "/gone") throw new MetaMasterError("FileNotFound", "gone");
     return Object.keys(files)
       .filter((path) => path.startsWith(`${directory}/`))
       .map((path) => ({ name: path.slice(directory.length + 1), kind: "file" as const }));

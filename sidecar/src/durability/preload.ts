@@ -40,11 +40,7 @@ export function checkSyncLibrary(library: string, setting = "durability: OnSync"
   if (problem === undefined) return;
   throw new MetaMasterError(
     "SyncLibraryMissing",
-    "invalid",
     `\`${setting}\` needs ${library}, which ${problem}.`,
-    {
-      hint: "Install gcc and run `make build` again, in a path without spaces, or change the setting.",
-      details: { library },
-    },
+    { details: { library } },
   );
 }

@@ -24,7 +24,11 @@ const SETTLE_MS = 50;
 
 const LISTEN_HINT =
   "Set `proxy.listen` (--listen) to a free port of this machine. The master needs another one, `proxy.master`.";
-const listenTexts = { inUse: LISTEN_HINT, code: "ProxyAddressInvalid", invalid: LISTEN_HINT };
+const listenTexts = {
+  inUse: LISTEN_HINT,
+  code: "ProxyAddressInvalid",
+  invalid: LISTEN_HINT,
+} as const;
 const UNKNOWN: Standstill = { files: [], leadershipMs: 0 };
 
 export interface ReplyProxyConfig {
@@ -124,7 +128,7 @@ export class ReplyProxy {
   async #serve(roles: RoleBoard, signal: AbortSignal): Promise<void> {
     const scope = new Scope(signal);
     const stopWatching = roles.onRole(({ writable, reason }) => {
-      if (!writable) scope.abort(new MetaMasterError("NotPrimary", "conflict", reason));
+      if (!writable) scope.abort(new MetaMasterError("NotPrimary", reason));
     });
     this.#refusals = new MasterRefusals(this.#config.master, this.#deps, scope.signal);
     try {

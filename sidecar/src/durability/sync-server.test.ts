@@ -111,7 +111,7 @@ function ask(question: string): Asked {
 test("a sync of a WAL returns after the barrier, also if that fails at first", async () => {
   const { socket, returned } = sync("000012.log");
   await until(() => barriers.length === 1);
-  barriers[0]?.reject(new MetaMasterError("BarrierFailed", "transient", "the bucket is away"));
+  barriers[0]?.reject(new MetaMasterError("BarrierFailed", "the bucket is away"));
   await until(() => barriers.length === 2);
   expect(socket.bytesRead).toBe(0);
   barriers[1]?.resolve();
@@ -199,7 +199,7 @@ test("the sync of a directory returns on a standby", async () => {
 async function databaseIsGone(): Promise<void> {
   await until(() => barriers.length > 0);
   const details = { isInLog: true };
-  barriers.pop()?.reject(new MetaMasterError("DatabaseMissing", "invalid", "gone", { details }));
+  barriers.pop()?.reject(new MetaMasterError("DatabaseMissing", "gone", { details }));
 }
 
 test("the sync of an extra file waits for a database that is replaced quickly", async () => {
@@ -247,7 +247,7 @@ test("a sync of an unknown file doesn't wait on a standby, where no barrier succ
   const { returned } = ask("?0/3");
   await until(() => barriers.length === 1);
   isStandby = true;
-  barriers[0]?.reject(new MetaMasterError("NotPrimary", "conflict", "not primary"));
+  barriers[0]?.reject(new MetaMasterError("NotPrimary", "not primary"));
   expect(await returned).toBe(true);
   expect(await ask("?0/3").returned).toBe(true);
   expect(barriers).toHaveLength(1);
@@ -289,7 +289,7 @@ test("a new MANIFEST waits also if the database was opened with its old one", as
 });
 
 test("the sync of a new MANIFEST returns while CURRENT names none, as in a repair", async () => {
-  manifest = new MetaMasterError("ManifestMissing", "corrupt", "There is no such file.");
+  manifest = new MetaMasterError("ManifestMissing", "There is no such file.");
   expect(await sync("MANIFEST-000001").returned).toBe(true);
 });
 

@@ -95,7 +95,6 @@ export class ForeignPrimary {
     if (election !== this.#election) {
       return new MetaMasterError(
         "ElectionDiffers",
-        "invalid",
         `The primary ${writer.member} has \`election.type: ${election}\`, and this member has ${this.#election}.`,
         {
           hint: `Give all members the same type. To change it, stop the members with the old one. If they are lost, this member takes over ${seconds} s after their last entry.`,
@@ -106,7 +105,6 @@ export class ForeignPrimary {
     if (this.#leaseReadMs < sinceMs) return undefined;
     return new MetaMasterError(
       "LedElsewhere",
-      "conflict",
       `The cluster is led from another Kubernetes cluster, by ${writer.member} in epoch ${epoch}.`,
       {
         hint: `Give this cluster another prefix, or stop the other one to move here. If the other one is lost, this one takes over ${seconds} s after its last entry.`,

@@ -81,9 +81,7 @@ export class HeldLease {
 
   /** Stops renewing. A renewal in flight may still take effect. */
   close(): void {
-    this.#scope.abort(
-      new MetaMasterError("TermEnded", "fenced", "This member no longer renews its Lease."),
-    );
+    this.#scope.abort(new MetaMasterError("TermEnded", "This member no longer renews its Lease."));
   }
 
   /**
@@ -183,7 +181,7 @@ export class HeldLease {
     this.#isUncertain = false;
     if (stored !== undefined && stored.record.holder !== holderText(this.#client.self)) {
       const now = stored.record.holder === "" ? "no member" : stored.record.holder;
-      this.#lost = new MetaMasterError("LeaseTaken", "fenced", `The Lease is held by ${now}.`);
+      this.#lost = new MetaMasterError("LeaseTaken", `The Lease is held by ${now}.`);
       return;
     }
     const sentMs = stored === undefined ? undefined : this.#client.sentMs(stored.record.renewTime);

@@ -286,12 +286,8 @@ export class LeaseCandidate {
     else if (this.#foreignHolder?.details["holder"] !== holder) {
       this.#foreignHolder = new MetaMasterError(
         "LeaseForeign",
-        "conflict",
         `The Lease is held by ${holder}, which is not a member. No member can become primary while it renews the Lease.`,
-        {
-          details: { holder },
-          hint: "Rename the other program's Lease, or give `cluster` another name.",
-        },
+        { details: { holder } },
       );
       this.#deps.client.logger.warn({ err: this.#foreignHolder }, this.#foreignHolder.message);
     }

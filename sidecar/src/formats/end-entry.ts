@@ -65,7 +65,6 @@ export function isEnd(bytes: Buffer): boolean {
 export function clusterDeleted(where: string): MetaMasterError {
   return new MetaMasterError(
     "ClusterDeleted",
-    "invalid",
     `${where}: \`metamaster purge\` is deleting the cluster, so it accepts no more writes.`,
     {
       hint: `If the purge was interrupted, run \`metamaster purge\` again. ${startEmpty("For a new cluster under this prefix")}`,
@@ -80,7 +79,6 @@ export function clusterDeleted(where: string): MetaMasterError {
 export function clusterGone(where: string): MetaMasterError {
   return new MetaMasterError(
     "ClusterDeleted",
-    "invalid",
     `${where} is gone: \`metamaster purge\` has deleted the cluster, or the bucket has lost its objects.`,
     {
       hint: "If it was not purged, keep the members' data directories, which may have the last copy. Restore the bucket's objects from their versions or a backup, or adopt the databases into a new prefix.",

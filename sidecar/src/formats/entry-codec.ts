@@ -101,34 +101,22 @@ function frameEntry(
 function tooLarge(bytes: number): MetaMasterError {
   return new MetaMasterError(
     "EntryTooLarge",
-    "invalid",
     `The body of an entry would have ${bytes} bytes, and ${ENTRY_BODY_BYTES_MAX} are allowed.`,
-    { hint: "This is a bug in MetaMaster. Please report it with the log." },
   );
 }
 
 function invalid(reason: string): MetaMasterError {
   return new MetaMasterError(
     "EntryInvalid",
-    "invalid",
     `MetaMaster was about to write an invalid entry: ${reason}.`,
-    {
-      hint: "This is a bug in MetaMaster. Please report it with the log.",
-    },
   );
 }
 
 function corrupt(key: string, reason: string, cause?: unknown): MetaMasterError {
-  return new MetaMasterError(
-    "EntryCorrupt",
-    "corrupt",
-    `${key} is damaged: ${reason}. It was not applied.`,
-    {
-      cause,
-      details: { key },
-      hint: "If this persists, restore the object from the bucket's versions, or restore an older snapshot into a new prefix. Removing it loses the writes in it: do that only if another program has put it into an empty slot.",
-    },
-  );
+  return new MetaMasterError("EntryCorrupt", `${key} is damaged: ${reason}. It was not applied.`, {
+    cause,
+    details: { key },
+  });
 }
 
 interface Frame {
@@ -156,12 +144,8 @@ function openFrame(bytes: Buffer, key: string): Frame {
   if (version > FORMAT_VERSION) {
     throw new MetaMasterError(
       "FormatTooNew",
-      "invalid",
       `${key} has format ${version}, and this release knows formats up to ${FORMAT_VERSION}.`,
-      {
-        details: { key, version },
-        hint: "Upgrade this member at least to the release that wrote it.",
-      },
+      { details: { key, version } },
     );
   }
   if (version !== FORMAT_VERSION || bytes.readUInt16LE(6) !== 0)

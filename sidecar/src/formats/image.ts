@@ -8,12 +8,8 @@ type OperationOf<T extends Operation["type"]> = Extract<Operation, { readonly ty
 function invalid(slot: number, reason: string): MetaMasterError {
   return new MetaMasterError(
     "HistoryInvalid",
-    "corrupt",
     `The entry in slot ${slot} does not fit the entries before it: ${reason}.`,
-    {
-      details: { slot },
-      hint: "MetaMaster applied nothing of it. Run `metamaster verify` and report its output: this is a bug in the member that wrote the entry.",
-    },
+    { details: { slot } },
   );
 }
 

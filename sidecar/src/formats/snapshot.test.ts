@@ -260,7 +260,7 @@ test("accepts names such as __proto__", () => {
     ]),
   };
   const text: unknown = JSON.parse(JSON.stringify(imageToJson(image)));
-  expect(imageFromJson(text, (reason) => new MetaMasterError("X", "corrupt", reason))).toEqual(
+  expect(imageFromJson(text, (reason) => new MetaMasterError("SnapshotCorrupt", reason))).toEqual(
     image,
   );
 });

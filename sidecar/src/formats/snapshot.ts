@@ -49,9 +49,7 @@ export async function encodeSnapshot(
   if (Math.max(json.length, all.length + TAIL_BYTES) > SNAPSHOT_BYTES_MAX || values > VALUES_MAX) {
     throw new MetaMasterError(
       "SnapshotTooLarge",
-      "invalid",
       `A snapshot of ${snapshot.files.size} files would have ${json.length} bytes and ${values} values, and ${SNAPSHOT_BYTES_MAX} and ${VALUES_MAX} are allowed.`,
-      { hint: "Replicate fewer files with `extraFiles`." },
     );
   }
   return Buffer.concat([all, Buffer.from(`\n${sha256Hex(all)}\n`)]);
@@ -64,16 +62,10 @@ export async function decodeSnapshot(
   compression: Compression,
 ): Promise<Snapshot> {
   const fail = (reason: string, cause?: unknown): MetaMasterError =>
-    new MetaMasterError(
-      "SnapshotCorrupt",
-      "corrupt",
-      `${key} is damaged: ${reason}. It was not used.`,
-      {
-        cause,
-        details: { key },
-        hint: "MetaMaster uses an older snapshot and the log instead, if there is one.",
-      },
-    );
+    new MetaMasterError("SnapshotCorrupt", `${key} is damaged: ${reason}. It was not used.`, {
+      cause,
+      details: { key },
+    });
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   if (buffer.length > SNAPSHOT_BYTES_MAX) throw fail(`it has ${buffer.length} bytes`);
   const lineEnd = buffer.subarray(0, HEAD_BYTES_MAX).indexOf(10);
@@ -141,11 +133,7 @@ async function unpack(
 function tooNew(key: string, version: number): MetaMasterError {
   return new MetaMasterError(
     "FormatTooNew",
-    "invalid",
     `${key} has format ${version}, and this release knows formats up to ${SNAPSHOT_VERSION}.`,
-    {
-      details: { key, version },
-      hint: "Upgrade this member at least to the release that wrote it.",
-    },
+    { details: { key, version } },
   );
 }

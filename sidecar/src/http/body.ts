@@ -18,7 +18,6 @@ export async function readJson(
     if (size > BODY_BYTES_MAX) {
       throw new MetaMasterError(
         "HttpBodyTooLarge",
-        "invalid",
         `The request's body is larger than ${BODY_BYTES_MAX} bytes.`,
       );
     }

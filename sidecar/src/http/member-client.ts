@@ -1,6 +1,7 @@
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { messageOf, MetaMasterError, type ErrorKind } from "../base/errors.ts";
+import { messageOf, MetaMasterError } from "../base/errors.ts";
+import { isErrorCode } from "../base/error-codes.ts";
 import { formatAddress, type Address } from "../config/address.ts";
 import { isPlainObject } from "../config/document.ts";
 
@@ -30,15 +31,9 @@ export async function memberEndpoint(
     // The member is not running, or has another data directory. It may still use the address.
   }
   if (configured.port !== 0) return { url: `http://${formatAddress(configured)}` };
-  throw new MetaMasterError(
-    "MemberUnreachable",
-    "transient",
-    `No member runs on ${dataDirectory}.`,
-    {
-      hint: "Start it with `metamaster run` and this configuration.",
-      details: { path: httpFile(dataDirectory) },
-    },
-  );
+  throw new MetaMasterError("MemberUnreachable", `No member runs on ${dataDirectory}.`, {
+    details: { path: httpFile(dataDirectory) },
+  });
 }
 
 /** Calls the HTTP API of the member on this machine. */
@@ -90,13 +85,8 @@ export class MemberClient {
       typeof error === "object" && error !== null && "cause" in error ? error.cause : error;
     return new MetaMasterError(
       "MemberUnreachable",
-      "transient",
       `The member at ${this.#url} does not answer: ${messageOf(cause)}.`,
-      {
-        cause: error,
-        hint: "Check that `metamaster run` is running with the same `dataDirectory` and `http.address`.",
-        details: { url: this.#url },
-      },
+      { cause: error, details: { url: this.#url } },
     );
   }
 }
@@ -110,24 +100,11 @@ function parse(text: string): Record<string, unknown> | undefined {
   }
 }
 
-const kinds: readonly string[] = [
-  "transient",
-  "conflict",
-  "fenced",
-  "corrupt",
-  "invalid",
-] satisfies ErrorKind[];
-
-function isErrorKind(text: unknown): text is ErrorKind {
-  return typeof text === "string" && kinds.includes(text);
-}
-
 /** The error that the member returned. */
 function fromProblem(body: Record<string, unknown>, status: number): MetaMasterError {
-  const { code, kind, message, hint } = body;
+  const { code, message, hint } = body;
   return new MetaMasterError(
-    typeof code === "string" ? code : "Unexpected",
-    isErrorKind(kind) ? kind : "invalid",
+    isErrorCode(code) ? code : "Unexpected",
     typeof message === "string" ? message : `the member answered with HTTP ${status}`,
     typeof hint === "string" ? { hint } : {},
   );

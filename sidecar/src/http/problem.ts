@@ -1,4 +1,4 @@
-import { messageOf, MetaMasterError } from "../base/errors.ts";
+import { messageOf, MetaMasterError, type ErrorCode } from "../base/errors.ts";
 import { redact } from "../bucket/store-errors.ts";
 
 /** The body of every answer that is not 2xx. docs/reference/errors.md lists the codes. */
@@ -6,16 +6,18 @@ export interface ProblemBody {
   readonly code: string;
   readonly kind: string;
   readonly message: string;
-  readonly hint?: string;
+  readonly hint: string;
   readonly details?: Readonly<Record<string, string | number | boolean>>;
 }
 
-const statusByCode: Readonly<Record<string, number>> = {
+const statusByCode: Readonly<Partial<Record<ErrorCode, number>>> = {
+  AlreadyPrimary: 409,
   DeadlineExceeded: 504,
   HttpBodyTooLarge: 413,
   HttpForbidden: 403,
   HttpNotFound: 404,
   HttpRequestInvalid: 400,
+  LagTooLarge: 409,
   NotHalted: 409,
   ResumeReasonMismatch: 400,
   SwitchoverRefused: 409,
@@ -27,13 +29,14 @@ const statusByKind: Readonly<Record<string, number>> = {
   fenced: 409,
 };
 
-export function toProblem(error: unknown): { readonly status: number; readonly body: ProblemBody } {
-  if (!(error instanceof MetaMasterError)) {
-    return {
-      status: 500,
-      body: { code: "Unexpected", kind: "invalid", message: redact(messageOf(error)) },
-    };
-  }
+export function toProblem(thrown: unknown): {
+  readonly status: number;
+  readonly body: ProblemBody;
+} {
+  const error =
+    thrown instanceof MetaMasterError
+      ? thrown
+      : new MetaMasterError("Unexpected", messageOf(thrown));
   const { code, kind, hint } = error;
   const details = plainDetails(error);
   return {
@@ -42,7 +45,7 @@ export function toProblem(error: unknown): { readonly status: number; readonly b
       code,
       kind,
       message: redact(error.message),
-      ...(hint === undefined ? {} : { hint }),
+      hint,
       ...(Object.keys(details).length === 0 ? {} : { details }),
     },
   };
@@ -59,7 +62,5 @@ export function plainDetails({
 }
 
 export function requestInvalid(message: string): MetaMasterError {
-  return new MetaMasterError("HttpRequestInvalid", "invalid", message, {
-    hint: "docs/reference/http.md describes the call.",
-  });
+  return new MetaMasterError("HttpRequestInvalid", message);
 }

@@ -102,7 +102,7 @@ export class RemoteListener {
         open.delete(message.id);
       } else {
         const { code, hint } = message;
-        failure = new MetaMasterError(code, "invalid", message.message, hint ? { hint } : {});
+        failure = new MetaMasterError(code, message.message, { hint });
         void worker.terminate();
       }
     });

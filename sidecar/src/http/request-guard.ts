@@ -80,5 +80,5 @@ function forbidden(
   message: string,
   hint = "Call it from this machine by its loopback address.",
 ): MetaMasterError {
-  return new MetaMasterError("HttpForbidden", "invalid", `Refused: ${message}.`, { hint });
+  return new MetaMasterError("HttpForbidden", `Refused: ${message}.`, { hint });
 }

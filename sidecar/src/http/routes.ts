@@ -154,7 +154,6 @@ async function gate({ member, query, within }: RouteCall): Promise<Answer> {
   if (waited === undefined) {
     throw new MetaMasterError(
       "HttpNotFound",
-      "invalid",
       "This member has no gate, because it starts the master itself.",
       { hint: "`metamaster sidecar` has a gate, for a master in a container of its own." },
     );
@@ -177,7 +176,6 @@ async function probe({ member, request, query, within }: RouteCall): Promise<Ans
   if (health === undefined) {
     throw new MetaMasterError(
       "HttpNotFound",
-      "invalid",
       `The member doesn't answer for the master's ${type} probe.`,
       { hint: "It does so with `gate: HoldProcess`, for probes with httpGet or tcpSocket." },
     );

@@ -32,7 +32,7 @@ describe("barrier", () => {
   test("an error has its code, its details and a hint", async () => {
     server.member.barrierWork = () =>
       Promise.reject(
-        new MetaMasterError("NotPrimary", "conflict", "this is a standby", {
+        new MetaMasterError("NotPrimary", "this is a standby", {
           hint: "ask beta",
           details: { role: "Standby" },
         }),

@@ -70,9 +70,7 @@ export class MemberHttp {
 
   /** Answers waiting calls with an error and closes every connection. */
   async close(): Promise<void> {
-    this.#closing.abort(
-      new MetaMasterError("MemberStopped", "transient", "the member is stopping"),
-    );
+    this.#closing.abort(new MetaMasterError("MemberStopped", "the member is stopping"));
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()));
     this.#server.closeIdleConnections();
     await this.#deps.clock.sleep(CLOSE_MS);
@@ -123,7 +121,6 @@ export class MemberHttp {
     if (route === undefined) {
       throw new MetaMasterError(
         "HttpNotFound",
-        "invalid",
         `Unknown path ${JSON.stringify(path.slice(0, 100))}.`,
         {
           hint: `Known paths: ${Object.keys(routes).join(", ")}.`,
@@ -155,7 +152,7 @@ export class MemberHttp {
   ): Promise<T> {
     const scope = new Scope(this.#closing.signal);
     const onClose = (): void =>
-      scope.abort(new MetaMasterError("DeadlineExceeded", "transient", "the caller disconnected"));
+      scope.abort(new MetaMasterError("DeadlineExceeded", "the caller disconnected"));
     response.once("close", onClose);
     if (response.destroyed) onClose();
     scope.abortAfter(this.#deps.clock, seconds * 1000, () => timedOut(seconds));
@@ -178,7 +175,7 @@ function listenTexts({ from }: Access): ListenTexts {
 }
 
 function timedOut(seconds: number): MetaMasterError {
-  return new MetaMasterError("DeadlineExceeded", "transient", `Not done within ${seconds} s.`, {
+  return new MetaMasterError("DeadlineExceeded", `Not done within ${seconds} s.`, {
     hint: "It may still complete. `metamaster status` shows the last error; try again, or allow more time.",
   });
 }

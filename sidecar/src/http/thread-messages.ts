@@ -1,3 +1,4 @@
+import type { ErrorCode } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Address } from "../config/address.ts";
 import type { Health } from "../master/health.ts";
@@ -46,9 +47,9 @@ export type ToMember =
   | { readonly type: "listening"; readonly address: Address }
   | {
       readonly type: "failed";
-      readonly code: string;
+      readonly code: ErrorCode;
       readonly message: string;
-      readonly hint: string | undefined;
+      readonly hint: string;
     };
 
 export type ToThread =

@@ -78,10 +78,6 @@ async function readText(path: string): Promise<string> {
 function notInCluster(why: string): MetaMasterError {
   return new MetaMasterError(
     "KubeNotInCluster",
-    "invalid",
     `This process does not run in a Kubernetes pod: ${why}.`,
-    {
-      hint: "Run it in a pod with `automountServiceAccountToken: true`, or set `election.type: Log`.",
-    },
   );
 }

@@ -1,4 +1,4 @@
-import { messageOf, MetaMasterError } from "../base/errors.ts";
+import { messageOf, MetaMasterError, type ErrorCode } from "../base/errors.ts";
 import { field } from "./json.ts";
 import { ruleOf, nameOf, type KubeResource, type KubeVerb } from "./kube-resource.ts";
 
@@ -8,7 +8,6 @@ export interface KubeCall {
 }
 
 const textMax = 400;
-const retried = "MetaMaster retries.";
 const tlsPattern =
   /^(CERT_|ERR_TLS_|ERR_SSL_|DEPTH_ZERO_|SELF_SIGNED_|UNABLE_TO_(VERIFY|GET_ISSUER)|EPROTO$|HOSTNAME_MISMATCH)/;
 const retryAfterMsMax = 60_000;
@@ -32,13 +31,8 @@ export function responseError(
   const why = `${status}${text === "" ? "" : ` ${text}`}`;
   const reason = field(body, "reason");
   const ofApi = typeof reason === "string" ? { reason } : {};
-  const make = (
-    code: string,
-    kind: MetaMasterError["kind"],
-    hint: string,
-    details = {},
-  ): MetaMasterError =>
-    new MetaMasterError(code, kind, describe(call, why), {
+  const make = (code: ErrorCode, hint?: string, details = {}): MetaMasterError =>
+    new MetaMasterError(code, describe(call, why), {
       hint,
       details: { status, ...ofApi, ...details },
     });
@@ -47,44 +41,24 @@ export function responseError(
     case 401:
       return make(
         "KubeAccessDenied",
-        "invalid",
         "The API server rejected the service account's token. Check that the account exists and that the token is from this cluster.",
       );
     case 403:
-      return make(
-        "KubeAccessDenied",
-        "invalid",
-        `Grant the pod's service account ${ruleOf(verb, resource)}.`,
-      );
+      return make("KubeAccessDenied", `Grant the pod's service account ${ruleOf(verb, resource)}.`);
     case 404:
-      return make("KubeNotFound", "invalid", "Check the name, and whether the object was deleted.");
+      return make("KubeNotFound");
     case 409:
-      return make(
-        "KubeConflict",
-        "conflict",
-        "Another client changed the object first. MetaMaster reads it again.",
-      );
+      return make("KubeConflict");
     case 410:
-      return make(
-        "KubeWatchExpired",
-        "conflict",
-        "MetaMaster reads the object again and starts a new watch.",
-      );
+      return make("KubeWatchExpired");
     case 408:
     case 504:
-      return make("KubeTimeout", "transient", retried);
+      return make("KubeTimeout");
     case 429:
-      return make(
-        "KubeThrottled",
-        "transient",
-        "MetaMaster retries after the pause that the server asks for.",
-        {
-          retryAfterMs: retryAfterMsOf(retryAfter),
-        },
-      );
+      return make("KubeThrottled", undefined, { retryAfterMs: retryAfterMsOf(retryAfter) });
   }
-  if (status >= 500) return make("KubeUnavailable", "transient", retried);
-  return make("KubeRequestInvalid", "invalid", "The message says what the API server rejects.");
+  if (status >= 500) return make("KubeUnavailable");
+  return make("KubeRequestInvalid");
 }
 
 /**
@@ -111,38 +85,18 @@ export function connectionError(call: KubeCall, error: unknown): MetaMasterError
   const code = typeof found === "string" ? found : "";
   const text = messageOf(error).replaceAll(/\s+/g, " ").slice(0, textMax);
   if (tlsPattern.test(code)) {
-    return new MetaMasterError("KubeTlsInvalid", "invalid", describe(call, `${code} ${text}`), {
-      hint: "Check that the CA in the pod's service account directory signed the server's certificate, and that the certificate has this host name.",
-    });
+    return new MetaMasterError("KubeTlsInvalid", describe(call, `${code} ${text}`));
   }
-  return new MetaMasterError(
-    "KubeUnavailable",
-    "transient",
-    describe(call, text === "" ? code : text),
-    {
-      hint: `${retried} If this persists, check that this pod can reach the API server.`,
-    },
-  );
+  return new MetaMasterError("KubeUnavailable", describe(call, text === "" ? code : text));
 }
 
 export function timeoutError(call: KubeCall, ms: number): MetaMasterError {
   return new MetaMasterError(
     "KubeTimeout",
-    "transient",
     describe(call, `no answer within ${Math.round(ms)} ms`),
-    {
-      hint: `${retried} If this persists, check that this pod can reach the API server and that the server is not overloaded.`,
-    },
   );
 }
 
 export function unexpectedResponse(call: KubeCall, why: string): MetaMasterError {
-  return new MetaMasterError(
-    "KubeAnswerInvalid",
-    "corrupt",
-    describe(call, `the response ${why}`),
-    {
-      hint: "Check whether a proxy answers at this address instead of the API server.",
-    },
-  );
+  return new MetaMasterError("KubeAnswerInvalid", describe(call, `the response ${why}`));
 }

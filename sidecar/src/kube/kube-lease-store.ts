@@ -127,7 +127,7 @@ function count(value: unknown, name: string): number {
 }
 
 function invalidLease(why: string): MetaMasterError {
-  return new MetaMasterError("KubeAnswerInvalid", "corrupt", `Kubernetes: the Lease ${why}.`, {
+  return new MetaMasterError("KubeAnswerInvalid", `Kubernetes: the Lease ${why}.`, {
     hint: "Check the Lease with kubectl. If another program uses it, rename that Lease or give `cluster` another name.",
   });
 }

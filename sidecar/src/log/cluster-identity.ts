@@ -1,7 +1,6 @@
 import { sha256Hex } from "../base/sha256.ts";
 import type { Clock } from "../base/clock.ts";
 import { MetaMasterError, hasCode, isKind } from "../base/errors.ts";
-import { startEmpty } from "../base/only-copy.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
@@ -79,12 +78,8 @@ export async function openCluster(
 function foreign(url: string, found: string, expected: string): MetaMasterError {
   return new MetaMasterError(
     "ForeignCluster",
-    "invalid",
     `${url} belongs to the cluster ${found}, but this member's data belongs to ${expected}.`,
-    {
-      details: { found, expected },
-      hint: `Check the bucket and the prefix. ${startEmpty("To let this member join that cluster")}`,
-    },
+    { details: { found, expected } },
   );
 }
 
@@ -143,12 +138,8 @@ async function create(
   if (expected !== undefined) {
     throw new MetaMasterError(
       "ClusterMissing",
-      "invalid",
       `${bucket.url} holds no cluster, but this member's data belongs to the cluster ${expected}.`,
-      {
-        details: { expected },
-        hint: "Check the bucket and the prefix. If only cluster.json is lost, a running primary stores it again within about 30 s; otherwise restore it from the bucket's versions. If all contents are lost, move .metamaster/state.json away and start one member with `bootstrap: Adopt`.",
-      },
+      { details: { expected } },
     );
   }
   await beforeCreation?.(signal);
@@ -177,11 +168,7 @@ async function create(
   if (found !== undefined) return found;
   throw new MetaMasterError(
     "SlotVanished",
-    "transient",
     `${CLUSTER_KEY} in ${bucket.url} existed, and was gone a moment later.`,
-    {
-      hint: "MetaMaster retries. If this repeats, something deletes objects below the prefix.",
-    },
   );
 }
 
@@ -204,7 +191,6 @@ function identityLost({ url, logUrl = url }: Bucket, key: string): MetaMasterErr
   const where = key.startsWith(LOG_PREFIX) ? logUrl : url;
   return new MetaMasterError(
     "ClusterMissing",
-    "invalid",
     `${CLUSTER_KEY} is missing in ${url}, but ${where} has ${key}.`,
     {
       hint: "A running primary stores it again within about 30 s. If there is none, restore the object from the bucket's versions. To start a new cluster, use another prefix. Don't delete these objects: they may be the only copy of the data, or belong to another cluster.",
@@ -244,8 +230,8 @@ export async function restoreIdentity(
   if (header?.kind !== "claim" || header.writer.nonce !== claim.writer.nonce) {
     throw new MetaMasterError(
       "ClusterMissing",
-      "invalid",
-      `${lost} and the claim in ${logKey(claim.slot)} are missing in ${bucket.url}. If the cluster was not deleted, restore both from the bucket's versions.`,
+      `${lost} and the claim in ${logKey(claim.slot)} are missing in ${bucket.url}.`,
+      { hint: "If the cluster was not deleted, restore both from the bucket's versions." },
     );
   }
   if (cluster.logUrl !== undefined) await putLogOwner(bucket, cluster.uid, signal);
@@ -294,14 +280,7 @@ export function encodeCluster(identity: ClusterIdentity): Uint8Array {
 /** Refuses unknown formats. `url` names the bucket in errors. */
 export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
   const fail = (reason: string): MetaMasterError =>
-    new MetaMasterError(
-      "ClusterFileCorrupt",
-      "corrupt",
-      `${CLUSTER_KEY} in ${url} is damaged: ${reason}.`,
-      {
-        hint: "A running primary stores it again within about 30 s. Otherwise restore an earlier version of the object, or use another prefix.",
-      },
-    );
+    new MetaMasterError("ClusterFileCorrupt", `${CLUSTER_KEY} in ${url} is damaged: ${reason}.`);
   checkEncryption(bytes, url);
   const check = new Check(fail);
   const raw = check.object(parseJson(bytes, "it", fail), "it");
@@ -321,12 +300,8 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
   if (identity.formatVersion > OWN_LOG_FORMAT) {
     throw new MetaMasterError(
       "FormatTooNew",
-      "invalid",
       `${url} has format ${identity.formatVersion}. This release supports formats up to ${OWN_LOG_FORMAT}.`,
-      {
-        details: { formatVersion: identity.formatVersion },
-        hint: "Upgrade this member to the release that created the cluster, or a newer one.",
-      },
+      { details: { formatVersion: identity.formatVersion } },
     );
   }
   return identity;
@@ -337,7 +312,6 @@ function checkEncryption(bytes: Uint8Array, url: string): void {
   if (keyIdOf(bytes) !== undefined) {
     throw new MetaMasterError(
       "BucketEncryptionKeyMissing",
-      "invalid",
       `The cluster in ${url} is encrypted, but \`bucket.encryptionKeysDirectory\` is not set.`,
       { hint: "Set it to the directory with the cluster's keys." },
     );
@@ -346,7 +320,6 @@ function checkEncryption(bytes: Uint8Array, url: string): void {
   if (bytes.some((byte) => byte !== 0)) return;
   throw new MetaMasterError(
     "ClusterFileCorrupt",
-    "corrupt",
     `${CLUSTER_KEY} in ${url} is damaged or not encrypted.`,
     {
       hint: "If the cluster was created without encryption, remove `bucket.encryptionKeysDirectory`. Otherwise restore an earlier version of the object.",

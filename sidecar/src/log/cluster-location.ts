@@ -33,11 +33,7 @@ export function checkLocation(
   if (created === canonicalUrl(url) || created === canonicalUrl(originalUrl)) return;
   throw new MetaMasterError(
     "ClusterCopied",
-    "invalid",
     `${url} holds the objects of the encrypted cluster that was created at ${created ?? "another URL"}.`,
-    {
-      details: { url, created },
-      hint: "If you have moved or replicated that cluster to here, set `bucket.originalUrl` to its first URL. Otherwise its objects have replaced yours: restore them from the bucket's versions.",
-    },
+    { details: { url, created } },
   );
 }

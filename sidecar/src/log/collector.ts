@@ -363,11 +363,7 @@ export class Collector {
 function refused(trim: PendingTrim, why: string): MetaMasterError {
   return new MetaMasterError(
     "TrimRefused",
-    "conflict",
     `The trim in slot ${trim.slot} was not executed: ${why}. Nothing was deleted.`,
-    {
-      details: { slot: trim.slot },
-      hint: "MetaMaster checks it again in the next round. If this repeats, retention was raised after the trim; otherwise report it.",
-    },
+    { details: { slot: trim.slot } },
   );
 }

@@ -64,11 +64,7 @@ export class EntryStream {
 function trimmedAway(position: Position): MetaMasterError {
   return new MetaMasterError(
     "TrimmedAway",
-    "conflict",
     `The log entries after slot ${position.slot} were deleted. A newer snapshot covers them.`,
-    {
-      hint: "Nothing to do: the member continues from the newest snapshot.",
-      details: { slot: position.slot },
-    },
+    { details: { slot: position.slot } },
   );
 }

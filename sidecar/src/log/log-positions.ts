@@ -1,6 +1,5 @@
 import { MetaMasterError, isKind } from "../base/errors.ts";
 import type { Position, ReadEntry } from "../formats/entry.ts";
-import { startEmpty } from "../base/only-copy.ts";
 import type { LogReader } from "./log-types.ts";
 
 /** `in`: the log contains the position. `trimmed`: a snapshot covers it. */
@@ -58,12 +57,8 @@ export async function readUnlessDamaged(
 export function historyMismatch(slot: number, why: string): MetaMasterError {
   return new MetaMasterError(
     "HistoryMismatch",
-    "corrupt",
     `This disk is at slot ${slot} of a log that the bucket no longer holds: ${why}.`,
-    {
-      hint: `The bucket was emptied, rolled back or replaced. Restore its objects, or adopt this disk's databases into a new prefix. ${startEmpty("If the bucket is right")}`,
-      details: { slot },
-    },
+    { details: { slot } },
   );
 }
 

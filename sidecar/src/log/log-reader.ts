@@ -228,7 +228,7 @@ export class BucketLogReader implements LogReader {
 }
 
 function misplaced(key: string, what: string): MetaMasterError {
-  return new MetaMasterError("EntryCorrupt", "corrupt", `${key} holds ${what}.`, {
+  return new MetaMasterError("EntryCorrupt", `${key} holds ${what}.`, {
     details: { key, isMisplaced: true },
     hint: "It was copied there, or another cluster writes below this prefix. If it has replaced an entry, the writes in that entry are lost unless you restore the object from the bucket's versions. Otherwise remove it.",
   });
@@ -245,7 +245,6 @@ function logGap(slot: number, { key, error }: LaterEntry, url: string): MetaMast
   if (error !== undefined) {
     return new MetaMasterError(
       "LogGap",
-      "corrupt",
       `${logKey(slot)} is missing in ${url}, and ${key} after it can't be read. It may be a damaged entry after lost ones.`,
       {
         cause: error,
@@ -256,12 +255,8 @@ function logGap(slot: number, { key, error }: LaterEntry, url: string): MetaMast
   }
   return new MetaMasterError(
     "LogGap",
-    "corrupt",
     `${logKey(slot)} is missing in ${url}. The log continues at ${key}, and no snapshot covers the gap.`,
-    {
-      details,
-      hint: "Restore the object from the bucket's versions. Only MetaMaster may delete below log/: find out what else did.",
-    },
+    { details },
   );
 }
 
@@ -269,12 +264,8 @@ function chainBroken(entry: ReadEntry, position: Position): MetaMasterError {
   const { slot } = entry.position;
   return new MetaMasterError(
     "ChainBroken",
-    "corrupt",
     `The entry in slot ${slot} does not follow the entry in slot ${position.slot} that this member has read.`,
-    {
-      details: { slot, previous: entry.header.previous, expected: position.chain },
-      hint: "The bucket's log was replaced. This member compares its data with the bucket and restores what differs.",
-    },
+    { details: { slot, previous: entry.header.previous, expected: position.chain } },
   );
 }
 
@@ -282,13 +273,7 @@ function chainBroken(entry: ReadEntry, position: Position): MetaMasterError {
 export function slotOfLogKey(key: string, url: string): number {
   const slot = slotIn(key);
   if (slot !== undefined) return slot;
-  throw new MetaMasterError(
-    "LogKeyInvalid",
-    "corrupt",
-    `${key} in ${url} is not a valid log key.`,
-    {
-      details: { key },
-      hint: "Something else wrote below log/. Move the object away, and give MetaMaster a prefix of its own.",
-    },
-  );
+  throw new MetaMasterError("LogKeyInvalid", `${key} in ${url} is not a valid log key.`, {
+    details: { key },
+  });
 }

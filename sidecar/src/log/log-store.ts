@@ -103,7 +103,6 @@ export async function checkNotShared(
 function logStoreShared({ logUrl }: Bucket, key: string): MetaMasterError {
   return new MetaMasterError(
     "LogStoreMismatch",
-    "invalid",
     `${logUrl} holds the log of another cluster: ${key} is there.`,
     {
       hint: `Use another bucket or prefix in \`bucket.log.url\`. If that cluster is being deleted, wait until it is gone. Delete ${key} only if you are sure that the cluster no longer exists. Without encryption, this object contains the URL of its bucket.`,
@@ -118,7 +117,6 @@ function logStoreMismatch(
   const setting = configured === undefined ? "is not set" : `is ${configured}`;
   return new MetaMasterError(
     "LogStoreMismatch",
-    "invalid",
     logUrl === undefined
       ? `This cluster's log is in its main bucket, but \`bucket.log.url\` ${setting}.`
       : `This cluster's log is in ${logUrl}, but \`bucket.log.url\` ${setting}.`,
@@ -132,7 +130,6 @@ function logStoreMismatch(
 function logStoreEmptied({ uid, logUrl }: ClusterIdentity): MetaMasterError {
   return new MetaMasterError(
     "LogStoreMismatch",
-    "invalid",
     `${logUrl} does not hold the log of this cluster: ${logOwnerKey(uid)} is missing there.`,
     {
       hint: "Check `bucket.log`, and that a folder is mounted. If the store has lost its contents, start a new cluster with the former primary's databases and `bootstrap: Adopt`.",

@@ -169,7 +169,7 @@ describe("appending", () => {
     store.get = async (key, call) => {
       if (!isClosing) return await inner.get(key, call);
       isClosing = false;
-      throw new MetaMasterError("BucketUnavailable", "transient", "read ECONNRESET");
+      throw new MetaMasterError("BucketUnavailable", "read ECONNRESET");
     };
     let lost = 1;
     a.bucket.fate = () => (lost-- > 0 ? "lost" : "right");

@@ -304,11 +304,7 @@ function fencedError(slot: number, epoch: number, by: EntryHeader | undefined): 
       : `the ${by.kind} entry of member ${by.writer.member} (epoch ${by.epoch})`;
   return new MetaMasterError(
     "Fenced",
-    "fenced",
     `Epoch ${epoch} of this member is over: ${logKey(slot)} holds ${who}.`,
-    {
-      details: { slot, epoch, byMember: by?.writer.member, byEpoch: by?.epoch },
-      hint: "This member now follows the log. If no member can read the object, they halt and name it.",
-    },
+    { details: { slot, epoch, byMember: by?.writer.member, byEpoch: by?.epoch } },
   );
 }

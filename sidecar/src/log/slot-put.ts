@@ -120,12 +120,8 @@ export async function putIntoSlot(
 function vanished(key: string, url: string): MetaMasterError {
   return new MetaMasterError(
     "SlotVanished",
-    "transient",
     `${key} in ${url} existed, and was gone a moment later.`,
-    {
-      details: { key },
-      hint: "MetaMaster retries. If this repeats, the object store is not consistent, or something deletes objects below log/.",
-    },
+    { details: { key } },
   );
 }
 

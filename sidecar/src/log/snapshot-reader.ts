@@ -101,7 +101,7 @@ export class BucketSnapshotReader implements SnapshotReader {
 }
 
 function misplaced(key: string, what: string): MetaMasterError {
-  return new MetaMasterError("SnapshotCorrupt", "corrupt", `${key} holds ${what}.`, {
+  return new MetaMasterError("SnapshotCorrupt", `${key} holds ${what}.`, {
     details: { key, isMisplaced: true },
     hint: "Objects were copied into snapshots/. If one of this cluster was replaced, restore it from the bucket's versions.",
   });

@@ -86,11 +86,7 @@ export class Snapshots extends BucketSnapshotReader {
 function incomplete(slot: number, why: string): MetaMasterError {
   return new MetaMasterError(
     "SnapshotIncomplete",
-    "conflict",
     `The snapshot at slot ${slot} was not written, because it could not be restored: ${why}.`,
-    {
-      details: { slot },
-      hint: "The next checkpoint writes another one. If this repeats, report it.",
-    },
+    { details: { slot } },
   );
 }

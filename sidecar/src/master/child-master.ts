@@ -88,7 +88,6 @@ export class ChildMaster implements Master {
     if (!existsSync("/proc/locks") || !existsSync("/proc/uptime")) {
       throw new MetaMasterError(
         "PlatformUnsupported",
-        "invalid",
         "MetaMaster can supervise a master only on Linux with /proc mounted.",
       );
     }
@@ -109,7 +108,7 @@ export class ChildMaster implements Master {
 
   async start(epoch: number, leaseMs: number): Promise<void> {
     if (this.#run !== undefined || this.#leftover !== undefined) {
-      throw new MetaMasterError("MasterStillRunning", "conflict", "The master has not ended yet.");
+      throw new MetaMasterError("MasterStillRunning", "The master has not ended yet.");
     }
     this.#checkCommand();
     const deadlineMs = this.#clock.monotonicMs() + leaseMs;
@@ -363,15 +362,9 @@ function signalProcess(pid: number, signal: NodeJS.Signals): void {
 }
 
 function startFailed(command: string, message: string): MetaMasterError {
-  return new MetaMasterError(
-    "MasterStartFailed",
-    "invalid",
-    `Can't start ${command}: ${message}.`,
-    {
-      hint: "Check the command after `--` and its permissions.",
-      details: { command },
-    },
-  );
+  return new MetaMasterError("MasterStartFailed", `Can't start ${command}: ${message}.`, {
+    details: { command },
+  });
 }
 
 function willNotDie(living: readonly number[], withinMs: number): MetaMasterError {
@@ -379,15 +372,9 @@ function willNotDie(living: readonly number[], withinMs: number): MetaMasterErro
     living.length > 0
       ? `processes ${living.join(", ")} still run`
       : "the system has not reported the exit";
-  return new MetaMasterError(
-    "MasterWillNotDie",
-    "transient",
-    `${withinMs} ms after SIGKILL ${what}.`,
-    {
-      hint: "A process in uninterruptible sleep ends only once its device responds.",
-      details: { processes: living.join(" ") },
-    },
-  );
+  return new MetaMasterError("MasterWillNotDie", `${withinMs} ms after SIGKILL ${what}.`, {
+    details: { processes: living.join(" ") },
+  });
 }
 
 /** These processes may be other programs. Only those that `isMasterOf` recognizes were killed. */
@@ -395,7 +382,6 @@ function heldOutside(holders: readonly LockHolder[]): MetaMasterError {
   const locks = holders.map(({ path, pid }) => `process ${pid} holds ${path}`).join("; ");
   return new MetaMasterError(
     "MasterWillNotDie",
-    "transient",
     `A process that is not in the master's process group uses a database: ${locks}.`,
     {
       hint: "Stop that process. If it is the master, start it in the foreground, without setsid or a daemon option.",

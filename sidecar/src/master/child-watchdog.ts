@@ -33,11 +33,7 @@ export class ChildWatchdog {
     const ready = Promise.withResolvers<void>();
     const fail = (message: string): void =>
       ready.reject(
-        new MetaMasterError(
-          "MasterStartFailed",
-          "transient",
-          `Can't start the watchdog: ${message}.`,
-        ),
+        new MetaMasterError("WatchdogUnavailable", `Can't start the watchdog: ${message}.`),
       );
     this.#child.on("error", (error) => {
       fail(error.message);

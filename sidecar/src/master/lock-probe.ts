@@ -21,7 +21,6 @@ export function heldElsewhere(paths: readonly string[]): MetaMasterError {
   const held = paths.join(", ");
   return new MetaMasterError(
     "MasterWillNotDie",
-    "transient",
     `A process in another PID namespace has a database open: it holds ${held}.`,
     {
       hint: "It may be the master of a force-deleted pod that still runs on this node with the same volume. This member waits for its end and writes nothing until then. If it stays, end that container.",

@@ -5,9 +5,9 @@
 export interface Master {
   /**
    * Starts the master (in a pod: opens the gate) for this epoch. Resolves once it runs, not once it
-   * is healthy; rejects with `MasterStartFailed` if it can't run. The watchdog kills it after
-   * `leaseMs` unless `extend` comes first, even if this process is frozen or dead; with Infinity
-   * only if this process is dead.
+   * is healthy; rejects with `MasterStartFailed` or `WatchdogUnavailable` if it can't run. The
+   * watchdog kills it after `leaseMs` unless `extend` comes first, even if this process is frozen
+   * or dead; with Infinity only if this process is dead.
    */
   start(epoch: number, leaseMs: number): Promise<void>;
   /** The watchdog lets a running master live until `fromMs` (monotonic) plus `leaseMs`. */

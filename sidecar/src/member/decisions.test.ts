@@ -1,5 +1,5 @@
 import { describe, expect, test } from "@jest/globals";
-import { MetaMasterError, type ErrorKind } from "../base/errors.ts";
+import { MetaMasterError, type ErrorCode } from "../base/errors.ts";
 import {
   afterFollowError,
   afterMasterFailure,
@@ -11,52 +11,37 @@ import {
   switchoverRefusal,
 } from "./decisions.ts";
 
-function failure(code: string, kind: ErrorKind): MetaMasterError {
-  return new MetaMasterError(code, kind, "x");
+function failure(code: ErrorCode): MetaMasterError {
+  return new MetaMasterError(code, "x");
 }
 
 describe("after an error while following", () => {
   const table: readonly [string, Error, boolean, string][] = [
-    ["the bucket is away", failure("BucketTimeout", "transient"), false, "Retry"],
+    ["the bucket is away", failure("BucketTimeout"), false, "Retry"],
     [
       "the credentials are rejected and may be fixed",
-      failure("BucketAccessDenied", "invalid"),
+      failure("BucketAccessDenied"),
       false,
       "Retry",
     ],
-    ["the disk is full", failure("DiskFull", "transient"), true, "Retry"],
+    ["the disk is full", failure("DiskFull"), true, "Retry"],
     ["something unexpected", new TypeError("x"), true, "Retry"],
-    ["the log was trimmed too far", failure("TrimmedAway", "conflict"), false, "Resync"],
-    ["applied data could not be synced", failure("SyncFailed", "conflict"), true, "Resync"],
-    ["a file of the image is missing", failure("FileNotFound", "invalid"), false, "Resync"],
-    ["damage on this disk, the first time", failure("LocalDamaged", "corrupt"), false, "Resync"],
-    [
-      "damage on this disk, again at the same slot",
-      failure("LocalDamaged", "corrupt"),
-      true,
-      "Resync",
-    ],
-    ["an incomplete image, the first time", failure("ImageIncomplete", "corrupt"), false, "Resync"],
-    ["an entry that fails its check", failure("EntryCorrupt", "corrupt"), false, "Resync"],
-    ["the same entry again", failure("EntryCorrupt", "corrupt"), true, "CorruptHistory"],
-    [
-      "an entry that breaks the chain, the first time",
-      failure("ChainBroken", "corrupt"),
-      false,
-      "Resync",
-    ],
-    [
-      "an entry that breaks the chain, again",
-      failure("ChainBroken", "corrupt"),
-      true,
-      "CorruptHistory",
-    ],
-    ["a slot missing in the middle", failure("LogGap", "corrupt"), false, "LogGap"],
-    ["entries of a later release", failure("FormatTooNew", "invalid"), false, "FormatTooNew"],
-    ["entries of another cluster", failure("ForeignCluster", "invalid"), false, "ForeignCluster"],
+    ["the log was trimmed too far", failure("TrimmedAway"), false, "Resync"],
+    ["applied data could not be synced", failure("SyncFailed"), true, "Resync"],
+    ["a file of the image is missing", failure("FileNotFound"), false, "Resync"],
+    ["damage on this disk, the first time", failure("LocalDamaged"), false, "Resync"],
+    ["damage on this disk, again at the same slot", failure("LocalDamaged"), true, "Resync"],
+    ["an incomplete image, the first time", failure("ImageIncomplete"), false, "Resync"],
+    ["an entry that fails its check", failure("EntryCorrupt"), false, "Resync"],
+    ["the same entry again", failure("EntryCorrupt"), true, "CorruptHistory"],
+    ["an entry that breaks the chain, the first time", failure("ChainBroken"), false, "Resync"],
+    ["an entry that breaks the chain, again", failure("ChainBroken"), true, "CorruptHistory"],
+    ["a slot missing in the middle", failure("LogGap"), false, "LogGap"],
+    ["entries of a later release", failure("FormatTooNew"), false, "FormatTooNew"],
+    ["entries of another cluster", failure("ForeignCluster"), false, "ForeignCluster"],
     [
       "another process under the same name",
-      failure("DuplicateIdentity", "invalid"),
+      failure("DuplicateIdentity"),
       false,
       "DuplicateIdentity",
     ],
@@ -73,13 +58,13 @@ describe("after an error while following", () => {
 
 describe("after an error while comparing the disk with the log", () => {
   const table: readonly [string, Error, string][] = [
-    ["the bucket is away", failure("BucketTimeout", "transient"), "Retry"],
-    ["the log was trimmed during a restore", failure("TrimmedAway", "conflict"), "Retry"],
-    ["no access to a file", failure("FileDenied", "invalid"), "Retry"],
-    ["databases without history", failure("AdoptionRefused", "invalid"), "AdoptionRefused"],
-    ["databases of another cluster", failure("ForeignDatabase", "invalid"), "ForeignDatabase"],
-    ["a damaged table", failure("TableCorrupt", "corrupt"), "CorruptHistory"],
-    ["the directory of another cluster", failure("ForeignCluster", "invalid"), "ForeignCluster"],
+    ["the bucket is away", failure("BucketTimeout"), "Retry"],
+    ["the log was trimmed during a restore", failure("TrimmedAway"), "Retry"],
+    ["no access to a file", failure("FileDenied"), "Retry"],
+    ["databases without history", failure("AdoptionRefused"), "AdoptionRefused"],
+    ["databases of another cluster", failure("ForeignDatabase"), "ForeignDatabase"],
+    ["a damaged table", failure("TableCorrupt"), "CorruptHistory"],
+    ["the directory of another cluster", failure("ForeignCluster"), "ForeignCluster"],
   ];
 
   test.each(table)("%s", (_name, error, expected) => {
@@ -89,10 +74,10 @@ describe("after an error while comparing the disk with the log", () => {
 });
 
 test.each([
-  ["an unsupported feature", failure("BlobReferencesInWal", "invalid"), true],
-  ["the bucket denies access", failure("BucketAccessDenied", "invalid"), false],
-  ["the bucket is away", failure("BucketTimeout", "transient"), false],
-  ["an error with its own halt reason", failure("ForeignCluster", "invalid"), false],
+  ["an unsupported feature", failure("BlobReferencesInWal"), true],
+  ["the bucket denies access", failure("BucketAccessDenied"), false],
+  ["the bucket is away", failure("BucketTimeout"), false],
+  ["an error with its own halt reason", failure("ForeignCluster"), false],
   ["a bug", new Error("x"), false],
 ])("an epoch can't be opened because of this disk: %s", (_name, error, expected) => {
   expect(isUnusable(error)).toBe(expected);
@@ -154,10 +139,10 @@ test.each([
   ["fine", {}, undefined],
   ["a standby", { role: "Standby" }, "NotPrimary"],
   ["still opening", { role: "Promoting" }, "NotPrimary"],
-  ["to itself", { to: "me" }, "SwitchoverRefused"],
+  ["to itself", { to: "me" }, "AlreadyPrimary"],
   ["under way", { pending: true }, "SwitchoverRefused"],
   ["as much lag as allowed", { maxLagBytes: 10 }, undefined],
-  ["more lag than allowed", { maxLagBytes: 9 }, "SwitchoverRefused"],
+  ["more lag than allowed", { maxLagBytes: 9 }, "LagTooLarge"],
 ] as const)("a switchover: %s", (_name, facts, expected) => {
   const usual = {
     role: "Primary",

@@ -115,40 +115,21 @@ export interface SwitchoverFacts {
 export function switchoverRefusal(facts: SwitchoverFacts): MetaMasterError | undefined {
   const { role, member, to, lagBytes, maxLagBytes } = facts;
   if (role !== "Primary") {
-    return new MetaMasterError(
-      "NotPrimary",
-      "conflict",
-      `Member ${member} is ${role}, not Primary.`,
-      {
-        hint: "Ask the primary. `metamaster status` names it.",
-        details: { role },
-      },
-    );
-  }
-  if (facts.pending) {
-    return new MetaMasterError("SwitchoverRefused", "conflict", "Another switchover is running.", {
-      hint: "`metamaster status` shows when it has ended.",
+    return new MetaMasterError("NotPrimary", `Member ${member} is ${role}, not Primary.`, {
+      details: { role },
     });
   }
+  if (facts.pending) {
+    return new MetaMasterError("SwitchoverRefused", "Another switchover is running.");
+  }
   if (to === member) {
-    return new MetaMasterError(
-      "SwitchoverRefused",
-      "invalid",
-      `Member ${member} is already the primary.`,
-      {
-        hint: "Name another member, or no member to let the first standby take over.",
-      },
-    );
+    return new MetaMasterError("AlreadyPrimary", `Member ${member} is already the primary.`);
   }
   if (maxLagBytes !== undefined && lagBytes > maxLagBytes) {
     return new MetaMasterError(
-      "SwitchoverRefused",
-      "transient",
+      "LagTooLarge",
       `${lagBytes} bytes are not durable yet, more than the allowed ${maxLagBytes}.`,
-      {
-        hint: "Wait until the lag is smaller, or allow more.",
-        details: { lagBytes, maxLagBytes },
-      },
+      { details: { lagBytes, maxLagBytes } },
     );
   }
   return undefined;

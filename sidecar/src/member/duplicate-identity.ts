@@ -32,12 +32,8 @@ export class DuplicateIdentityDetector {
     if (count < 2) return;
     throw new MetaMasterError(
       "DuplicateIdentity",
-      "invalid",
       `Another process wrote slot ${slot} under this member's name, ${writer.member}.`,
-      {
-        hint: "Give each member its own name and data directory, never a copy of another one's.",
-        details: { slot, member: writer.member, nonce: writer.nonce, ownNonce: this.#self.nonce },
-      },
+      { details: { slot, member: writer.member, nonce: writer.nonce, ownNonce: this.#self.nonce } },
     );
   }
 }

@@ -50,7 +50,6 @@ export class EpochWriter implements LogWriter {
     if (this.#released) {
       throw new MetaMasterError(
         "TermEnded",
-        "fenced",
         `Epoch ${this.epoch} was released, so no entry may follow.`,
       );
     }

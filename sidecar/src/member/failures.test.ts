@@ -14,9 +14,7 @@ const never = new AbortController().signal;
 const crash = { code: 1, signal: undefined };
 
 function foreign(): Promise<never> {
-  return Promise.reject(
-    new MetaMasterError("ForeignCluster", "invalid", "uid differs", { hint: "look" }),
-  );
+  return Promise.reject(new MetaMasterError("ForeignCluster", "uid differs", { hint: "look" }));
 }
 
 /** The members that have claimed, in order. */
@@ -72,7 +70,7 @@ describe("a failing master", () => {
 
   test("that can't be started is handed over, too", async () => {
     await pair({ failover: { restartGraceMs: 3000, openTimeoutMs: 10_000 } });
-    a.master.startError = new MetaMasterError("MasterStartFailed", "invalid", "no such command");
+    a.master.startError = new MetaMasterError("MasterStartFailed", "no such command");
     a.master.crash(crash);
     await world.until(() => b.role === "Primary", 20_000);
   });
@@ -189,7 +187,7 @@ describe("a master that can start nowhere", () => {
 
   test("on one member is left to the others as soon as its database is gone", async () => {
     await pair();
-    const gone = new MetaMasterError("DatabaseMissing", "invalid", "no CURRENT", {
+    const gone = new MetaMasterError("DatabaseMissing", "no CURRENT", {
       details: { isInLog: true },
     });
     if (a.shipper === undefined) throw new Error("no shipper");
@@ -207,7 +205,7 @@ describe("a master that can start nowhere", () => {
 
 const unnamed = (): Promise<never> =>
   Promise.reject(
-    new MetaMasterError("DatabaseNotConfigured", "invalid", "the database meta has no name here"),
+    new MetaMasterError("DatabaseNotConfigured", "the database meta has no name here"),
   );
 
 describe("a halt", () => {
@@ -256,8 +254,7 @@ describe("a halt", () => {
       {},
       {
         reconcile: (signal) => {
-          if (failures-- > 0)
-            return Promise.reject(new MetaMasterError("DiskFull", "transient", "no space"));
+          if (failures-- > 0) return Promise.reject(new MetaMasterError("DiskFull", "no space"));
           return modelReconcile(a.disk, reader(), signal);
         },
       },
@@ -289,7 +286,7 @@ describe("a halt", () => {
       endStandby: async () => {},
       released: () => {},
       lastError: undefined,
-      ineligibleReason: new MetaMasterError("LedElsewhere", "conflict", "Another one leads."),
+      ineligibleReason: new MetaMasterError("LedElsewhere", "Another one leads."),
       isElectedHere: () => false,
       changed: new Notify(),
       observed: () => {},
@@ -424,7 +421,7 @@ test("no file is compared or replaced while a master has the databases open", as
         follower.poll = async (signal) => {
           if (!trimmed) return await poll(signal);
           trimmed = false;
-          throw new MetaMasterError("TrimmedAway", "conflict", "gone");
+          throw new MetaMasterError("TrimmedAway", "gone");
         };
         return follower;
       },

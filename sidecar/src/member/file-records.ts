@@ -1,3 +1,4 @@
+import { isErrorCode } from "../base/error-codes.ts";
 import { hasCode, messageOf } from "../base/errors.ts";
 import type { FileSystem } from "../base/file-system.ts";
 import type { Logger } from "../base/logger.ts";
@@ -140,7 +141,7 @@ function haltOf(value: unknown, path: string): Halt {
   return {
     reason,
     message: textOf(message) ?? "",
-    code: textOf(code),
+    code: isErrorCode(code) ? code : undefined,
     hint: textOf(hint),
     details: Object.fromEntries(facts),
     atWallMs: numberOf(atWallMs) ?? 0,

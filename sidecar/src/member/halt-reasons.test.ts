@@ -1,21 +1,9 @@
 import { describe, expect, test } from "@jest/globals";
-import { errorCodes } from "../base/error-codes.ts";
-import { MetaMasterError } from "../base/errors.ts";
-import {
-  isClearedByRestart,
-  haltCodes,
-  haltFor,
-  haltReasonFor,
-  haltReasons,
-} from "./halt-reasons.ts";
-
-test("every halt code is a listed error code", () => {
-  expect(Object.keys(haltCodes).filter((code) => !(code in errorCodes))).toEqual([]);
-  expect(Object.values(haltCodes).filter(({ reason }) => !(reason in haltReasons))).toEqual([]);
-});
+import { MetaMasterError, type ErrorCode } from "../base/errors.ts";
+import { isClearedByRestart, haltFor, haltReasonFor } from "./halt-reasons.ts";
 
 describe("a halt cleared by a restart", () => {
-  const cases: readonly (readonly [string, boolean])[] = [
+  const cases: readonly (readonly [ErrorCode, boolean])[] = [
     ["AdoptionRefused", true],
     ["CrossDevice", true],
     ["DatabaseNotConfigured", true],
@@ -36,8 +24,7 @@ describe("a halt cleared by a restart", () => {
   ];
 
   test.each(cases)("%s: %s", (code, isOver) => {
-    const kind = ["EntryCorrupt", "HistoryMismatch"].includes(code) ? "corrupt" : "invalid";
-    const error = new MetaMasterError(code, kind, "what was found");
+    const error = new MetaMasterError(code, "what was found");
     const reason = haltReasonFor(error);
     if (reason === undefined) throw new Error(`${code} halts nothing`);
     expect(isClearedByRestart(haltFor(error, reason, 0))).toBe(isOver);

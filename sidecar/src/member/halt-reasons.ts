@@ -1,5 +1,5 @@
 import { unreadableObjectCodes } from "../replica/disk/unreadable-object.ts";
-import { MetaMasterError, messageOf } from "../base/errors.ts";
+import { MetaMasterError, messageOf, type ErrorCode } from "../base/errors.ts";
 import { ONLY_COPY, startEmpty } from "../base/only-copy.ts";
 
 /** Why a member waits for a person. The names are stable: `metamaster resume --reason NAME`. */
@@ -72,7 +72,7 @@ export interface Halt {
   readonly reason: HaltReason;
   readonly message: string;
   /** The code of the error that caused the halt. */
-  readonly code: string | undefined;
+  readonly code: ErrorCode | undefined;
   readonly hint: string | undefined;
   readonly details: Readonly<Record<string, string | number | boolean>>;
   readonly atWallMs: number;
@@ -88,7 +88,7 @@ interface HaltCode {
  * the cause is the configuration, the release or a process, and every start checks it before it
  * changes anything. Without it the halt is evidence of damage, and only a person can end it.
  */
-export const haltCodes: Readonly<Record<string, HaltCode>> = {
+export const haltCodes: Readonly<Partial<Record<ErrorCode, HaltCode>>> = {
   ForeignCluster: { reason: "ForeignCluster", clearedByRestart: false },
   ClusterMissing: { reason: "ForeignCluster", clearedByRestart: false },
   ClusterCopied: { reason: "ForeignCluster", clearedByRestart: true },
@@ -118,8 +118,9 @@ export function isClearedByRestart({ code }: Halt): boolean {
  * it, or a person restores it.
  */
 export function mayEndByItself({ code }: Halt): boolean {
+  if (code === undefined) return false;
   if (code === "ClusterFileCorrupt") return true;
-  return code === "LogGap" || code === "HistoryMismatch" || unreadableObjectCodes.has(code ?? "");
+  return code === "LogGap" || code === "HistoryMismatch" || unreadableObjectCodes.has(code);
 }
 
 /** Errors of the kind `corrupt` without a code of their own mean damage in the history. */

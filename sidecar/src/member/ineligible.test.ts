@@ -11,7 +11,7 @@ let a: Machine;
 let b: Machine;
 let c: Machine;
 const never = new AbortController().signal;
-const noWatchdog = new MetaMasterError("MasterStartFailed", "transient", "there is no watchdog.", {
+const noWatchdog = new MetaMasterError("WatchdogUnavailable", "there is no watchdog.", {
   hint: "Look.",
 });
 
@@ -142,7 +142,7 @@ test("it gives back a lease that it has won", async () => {
 
 test("a member whose disk rejects writes does not block the others", async () => {
   const server = new LeaseServer();
-  const full = new MetaMasterError("DiskFull", "transient", "no space");
+  const full = new MetaMasterError("DiskFull", "no space");
   const { records } = a;
   let isFull = true;
   a.start(

@@ -26,11 +26,7 @@ export function whyIneligible(
 function adoptionPending(): MetaMasterError {
   return new MetaMasterError(
     "AdoptionPending",
-    "transient",
     "This cluster starts with existing databases. This member has none, and they are not in the bucket yet.",
-    {
-      hint: "Nothing to do while the member that has them runs. If it is lost, start the cluster with an empty prefix and another copy of them.",
-    },
   );
 }
 

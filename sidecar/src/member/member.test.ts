@@ -59,7 +59,7 @@ describe("before the bucket conformance check has passed", () => {
             findGap: (slot, signal) => reader().findGap(slot, signal),
             next: (position, signal) =>
               isAway
-                ? Promise.reject(new MetaMasterError("BucketUnavailable", "transient", "away"))
+                ? Promise.reject(new MetaMasterError("BucketUnavailable", "away"))
                 : reader().next(position, signal),
           }),
       },

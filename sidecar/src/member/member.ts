@@ -130,7 +130,7 @@ export class Member {
    */
   async run(signal: AbortSignal): Promise<MemberEnd> {
     if (this.#hasStarted)
-      throw new MetaMasterError("AlreadyRunning", "invalid", "A member can run only once.");
+      throw new MetaMasterError("AlreadyRunning", "A member can run only once.");
     this.#hasStarted = true;
     const context = await this.#readRecords(signal);
     let next = this.#firstState(context);
@@ -143,16 +143,14 @@ export class Member {
       next = this.#withoutLoop(next);
       if (!electionStates.has(next.to)) await this.#deps.election.endStandby();
     }
-    this.#switchovers.fail(
-      new MetaMasterError("MemberStopped", "transient", "This member is stopping."),
-    );
+    this.#switchovers.fail(new MetaMasterError("MemberStopped", "This member is stopping."));
     return next.end;
   }
 
   /** A second request to stop: the master gets no more grace, and shipping little. */
   forceStop(): void {
     this.#forceStop.abort(
-      new MetaMasterError("MemberStopped", "transient", "This member was told to stop at once."),
+      new MetaMasterError("MemberStopped", "This member was told to stop at once."),
     );
   }
 
@@ -245,12 +243,8 @@ export class Member {
     if (term === undefined || !writable || term.signal.aborted) {
       throw new MetaMasterError(
         "NotPrimary",
-        "conflict",
         `Member ${this.#config.member} is ${role}, not Primary, so it can't make writes durable.`,
-        {
-          hint: "Ask the primary. `metamaster status` names it.",
-          details: { role },
-        },
+        { details: { role } },
       );
     }
     return term;

@@ -65,7 +65,7 @@ test("an epoch is not released while files are uploaded, however long that takes
 });
 
 test("an epoch that can't be opened because this disk can't be replicated is released before the member halts", async () => {
-  const refused = new MetaMasterError("CrossDevice", "invalid", "on another file system");
+  const refused = new MetaMasterError("CrossDevice", "on another file system");
   b.start({}, { makeShipper: () => Promise.reject(refused) });
   await world.until(() => b.role === "Halted");
   const sinceMs = world.scheduler.nowMs;

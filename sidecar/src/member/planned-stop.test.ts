@@ -134,8 +134,8 @@ describe("switchover", () => {
 
   test.each([
     ["not on the primary", "b", {}, "NotPrimary"],
-    ["not to itself", "a", { to: "a" }, "SwitchoverRefused"],
-    ["not with more lag than allowed", "a", { maxLagBytes: 0 }, "SwitchoverRefused"],
+    ["not to itself", "a", { to: "a" }, "AlreadyPrimary"],
+    ["not with more lag than allowed", "a", { maxLagBytes: 0 }, "LagTooLarge"],
   ] as const)("refused: %s", async (_name, on, request, code) => {
     await cluster();
     world.log.cutOff.add("a");
@@ -354,8 +354,7 @@ describe("a stop", () => {
     a.start(
       {},
       {
-        reconcile: () =>
-          Promise.reject(new MetaMasterError("LogGap", "corrupt", "slot 7 is missing")),
+        reconcile: () => Promise.reject(new MetaMasterError("LogGap", "slot 7 is missing")),
       },
     );
     await world.until(() => a.role === "Halted");

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { MetaMasterError, type ErrorKind } from "../base/errors.ts";
+import { MetaMasterError } from "../base/errors.ts";
 import type { MemberDeps } from "./member-context.ts";
 import { World, type Machine } from "./testing/member-world.ts";
 import { memoryReader } from "./testing/memory-log.ts";
@@ -69,14 +69,21 @@ const steps: Readonly<Record<string, (fail: Fail) => Partial<MemberDeps>>> = {
   }),
 };
 
-const kinds: readonly ErrorKind[] = ["transient", "conflict", "fenced", "corrupt", "invalid"];
+/** One of each kind, and none that a member treats in a way of its own. */
+const codes = [
+  "ApplyPending",
+  "TrimRefused",
+  "GroupUnfinished",
+  "WalCorrupt",
+  "EntryInvalid",
+] as const;
 
 /** Each gives the error for the n-th attempt. */
 const failures: Readonly<Record<string, (attempt: number) => Error>> = {
   ...Object.fromEntries(
-    kinds.map((kind) => {
-      const error = new MetaMasterError("Some", kind, "it is broken");
-      return [`an error of the kind ${kind}`, () => error];
+    codes.map((code) => {
+      const error = new MetaMasterError(code, "it is broken");
+      return [`an error of the kind ${error.kind}`, () => error];
     }),
   ),
   "a defect": (() => {
@@ -84,9 +91,9 @@ const failures: Readonly<Record<string, (attempt: number) => Error>> = {
     return () => error;
   })(),
   "an error whose message changes": (attempt) =>
-    new MetaMasterError("Some", "fenced", `it is broken in attempt ${attempt}`),
+    new MetaMasterError("GroupUnfinished", `it is broken in attempt ${attempt}`),
   "two errors that take turns": (attempt) =>
-    new MetaMasterError(attempt % 2 === 0 ? "One" : "Other", "fenced", "it is broken"),
+    new MetaMasterError(attempt % 2 === 0 ? "GroupUnfinished" : "TermEnded", "it is broken"),
 };
 
 const cells = Object.keys(steps).flatMap((step) =>
@@ -117,7 +124,7 @@ test.each(cells)("%s while %s leads to a halt or to growing pauses", async (fail
 
 test("a member that fails twice to open its epoch releases it, and a standby takes over", async () => {
   const b = world.machine("b");
-  const broken = new MetaMasterError("Some", "conflict", "it is broken");
+  const broken = new MetaMasterError("TrimRefused", "it is broken");
   a.start({}, { makeShipper: () => Promise.reject(broken) });
   await world.until(() => world.log.entries.length > 0);
   b.start();

@@ -75,7 +75,6 @@ function noSuchStandby(to: string, present: readonly string[]): MetaMasterError 
     present.length === 0 ? "no standby answers" : `these standbys do: ${present.join(", ")}`;
   return new MetaMasterError(
     "SwitchoverRefused",
-    "conflict",
     `${to} does not answer as a standby that could take over; ${known}.`,
     {
       hint: "The master kept running. Name a member whose `metamaster status` says Standby, or no member to let the first standby take over.",

@@ -110,8 +110,5 @@ export class PendingSwitchover {
 }
 
 export function switchoverFailed(message: string, cause?: unknown): MetaMasterError {
-  return new MetaMasterError("SwitchoverFailed", "transient", message, {
-    ...(cause === undefined ? {} : { cause }),
-    hint: "The cluster recovers by itself. Check the member's log, and try again when the cluster is healthy.",
-  });
+  return new MetaMasterError("SwitchoverFailed", message, { cause });
 }

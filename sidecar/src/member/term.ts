@@ -66,11 +66,7 @@ export class Term {
 
   get shipper(): Shipper {
     if (this.#shipper === undefined)
-      throw new MetaMasterError(
-        "NotPrimary",
-        "conflict",
-        "This member has not opened its epoch yet.",
-      );
+      throw new MetaMasterError("NotPrimary", "This member has not opened its epoch yet.");
     return this.#shipper;
   }
 
@@ -116,7 +112,7 @@ export class Term {
   #checkShipping(): void {
     this.signal.throwIfAborted();
     if (this.#isShippingOver)
-      throw new MetaMasterError("TermEnded", "fenced", `Epoch ${this.epoch} is ending.`);
+      throw new MetaMasterError("TermEnded", `Epoch ${this.epoch} is ending.`);
   }
 
   /**
@@ -145,11 +141,7 @@ export class Term {
     const why = this.shipStatus?.lastError ?? "the disk does not answer";
     throw new MetaMasterError(
       "PromotionStalled",
-      "transient",
       `Epoch ${this.epoch} could not be opened within ${openTimeoutMs / 1000} s: ${why}`,
-      {
-        hint: "Another member takes over if there is one. The message names the cause on this one.",
-      },
     );
   }
 
@@ -159,7 +151,7 @@ export class Term {
    */
   async endShipping(): Promise<void> {
     this.#isShippingOver = true;
-    const reason = new MetaMasterError("TermEnded", "fenced", `Epoch ${this.epoch} is ending.`);
+    const reason = new MetaMasterError("TermEnded", `Epoch ${this.epoch} is ending.`);
     await this.#shipper?.finish(AbortSignal.abort(reason)).catch(() => undefined);
   }
 
@@ -200,7 +192,6 @@ export class Term {
       if (!acknowledged) {
         throw new MetaMasterError(
           "NotPrimary",
-          "conflict",
           `This member can't prove that it is still the primary of epoch ${this.epoch}.`,
           {
             hint: "Do not acknowledge the write. Call the barrier again: it succeeds after the next entry reaches the bucket, unless another member has taken over.",
@@ -245,9 +236,7 @@ export class Term {
 
   /** Ends the term: nothing is shipped or acknowledged any more. */
   abort(reason: string): void {
-    this.#scope.abort(
-      new MetaMasterError("TermEnded", "fenced", `Epoch ${this.epoch} has ended: ${reason}`),
-    );
+    this.#scope.abort(new MetaMasterError("TermEnded", `Epoch ${this.epoch} has ended: ${reason}`));
   }
 
   /** Resolves when no work of an aborted term uses the disk or the bucket any more. */
@@ -324,7 +313,6 @@ export class Term {
     this.#scope.abort(
       new MetaMasterError(
         "LeadershipLost",
-        "fenced",
         `This member lost leadership of epoch ${this.epoch}: ${why}`,
         { cause },
       ),

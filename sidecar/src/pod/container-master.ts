@@ -80,7 +80,7 @@ export class ContainerMaster implements Master {
     // not open a database for writing.
     if (leaseMs === Infinity) return;
     if (this.#run !== undefined)
-      throw new MetaMasterError("MasterStillRunning", "conflict", "The master has not ended yet.");
+      throw new MetaMasterError("MasterStillRunning", "The master has not ended yet.");
     const { lockout, gate, watchdog, clock } = this.#deps;
     const stopCount = this.#stopCount;
     const deadlineMs = clock.monotonicMs() + leaseMs;
@@ -94,8 +94,8 @@ export class ContainerMaster implements Master {
     if (this.#stopCount !== stopCount) {
       throw new MetaMasterError(
         "MasterStartFailed",
-        "invalid",
         "The master was stopped before it had started.",
+        { hint: "Nothing to do: this member is stopping, or is no longer primary." },
       );
     }
     lockout.release();
@@ -287,7 +287,6 @@ export class ContainerMaster implements Master {
 function lockoutFailed(cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "MasterWillNotDie",
-    "transient",
     `The master has ended, but a restarted container could open the databases: ${messageOf(cause)}`,
     {
       cause,
@@ -310,7 +309,6 @@ function willNotDie(
   const why = cause === undefined ? "" : ` (${messageOf(cause)})`;
   return new MetaMasterError(
     "MasterWillNotDie",
-    "transient",
     `${withinMs} ms after SIGKILL ${held === "" ? running : held}${why}.`,
     {
       cause,

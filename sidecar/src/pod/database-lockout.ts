@@ -74,7 +74,6 @@ export class DatabaseLockout {
     if (holder !== undefined) {
       throw new MetaMasterError(
         "MasterStillRunning",
-        "conflict",
         `Process ${holder.pid} still holds ${holder.path}.`,
       );
     }

@@ -184,7 +184,6 @@ export class OwnPod {
     if (typeof name === "string") return name;
     throw new MetaMasterError(
       "KubeNotFound",
-      "invalid",
       `No pod in namespace ${namespace} with the label ${this.#selector} has the UID ${this.#uid}.`,
       {
         hint: "Set `election.podUid` from metadata.uid, and add that label to the pod template.",

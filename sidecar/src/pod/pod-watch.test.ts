@@ -34,7 +34,7 @@ async function watching(
       throw over.signal.reason;
     }
     for (const sight of sights) {
-      if (sight === "away") throw new MetaMasterError("KubeUnavailable", "transient", "away");
+      if (sight === "away") throw new MetaMasterError("KubeUnavailable", "away");
       yield sight === "gone" ? undefined : sight;
     }
   }

@@ -35,11 +35,7 @@ export class ProcessHold {
     if (this.#held.size > 0) return undefined;
     return new MetaMasterError(
       "MasterNotHeld",
-      "transient",
       "No process of the master's container waits to be started.",
-      {
-        hint: "Check with `kubectl describe pod` that the init containers end and the master's container starts. If its program loads no library, because it is statically linked or has file capabilities, add its `command` to the template.",
-      },
     );
   }
 

@@ -116,7 +116,6 @@ async function removeLabel({ pod, clock, logger }: RoleLabelDeps): Promise<void>
     const timeoutError = (): Error =>
       new MetaMasterError(
         "KubeTimeout",
-        "transient",
         `The Kubernetes API did not answer within ${REMOVE_MS_MAX} ms.`,
       );
     await withDeadline({ clock, ms: REMOVE_MS_MAX, timeoutError }, (signal) =>

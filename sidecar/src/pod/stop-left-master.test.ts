@@ -14,7 +14,7 @@ async function stopAfter(
   const shown: (string | undefined)[] = [];
   const stop: Master["stop"] = async () => {
     if (++attempts <= failures)
-      throw new MetaMasterError("MasterWillNotDie", "transient", "process 7 still runs");
+      throw new MetaMasterError("MasterWillNotDie", "process 7 still runs");
     return { code: undefined, signal: undefined };
   };
   await stopLeftMaster(

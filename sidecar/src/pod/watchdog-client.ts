@@ -134,7 +134,7 @@ export class WatchdogClient {
 
   /**
    * Resolves once a deadline at least as late is acknowledged, or the master was stopped in the
-   * meantime. Rejects with `MasterStartFailed` if the watchdog does not answer.
+   * meantime. Rejects with `WatchdogUnavailable` if the watchdog does not answer.
    */
   async acknowledged(deadlineMs: number): Promise<void> {
     const isAcknowledged = (): boolean =>
@@ -263,12 +263,8 @@ export class WatchdogClient {
       this.#disconnectReason === "" ? "it has not started yet" : this.#disconnectReason;
     const why = this.#stream === undefined ? notConnected : "it does not answer";
     return new MetaMasterError(
-      "MasterStartFailed",
-      "transient",
+      "WatchdogUnavailable",
       `The master can't run without a watchdog: ${why}.`,
-      {
-        hint: "Check that the container metamaster-watchdog of this pod runs, and read its log. The member retries by itself.",
-      },
     );
   }
 }

@@ -63,5 +63,5 @@ export function childProcessConnector({
 }
 
 function unreachable(why: string): MetaMasterError {
-  return new MetaMasterError("MasterStartFailed", "transient", `There is no watchdog: ${why}.`);
+  return new MetaMasterError("WatchdogUnavailable", `There is no watchdog: ${why}.`);
 }

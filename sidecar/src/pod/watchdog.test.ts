@@ -242,7 +242,7 @@ test("without an answer no master starts, and the error says what to check", asy
   const deadlineMs = clock.monotonicMs() + LONG_MS;
   client.extend(deadlineMs);
   await expect(client.acknowledged(deadlineMs)).rejects.toMatchObject({
-    code: "MasterStartFailed",
+    code: "WatchdogUnavailable",
     message: expect.stringContaining(`no process answers at ${socket}`),
   });
 }, 30_000);

@@ -13,7 +13,7 @@ export function describeMember(member: Member): string {
 export function whyNotReady({ report }: Member): string {
   const steps: Readonly<Record<string, string>> = {
     MasterNotHeld: "its master's container has started",
-    MasterStartFailed: "its watchdog has started",
+    WatchdogUnavailable: "its watchdog has started",
     AdoptionPending: "the existing databases are in the bucket",
   };
   const step = steps[report?.ineligibleReason ?? ""] ?? "it has checked the bucket";

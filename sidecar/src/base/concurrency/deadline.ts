@@ -71,7 +71,7 @@ export async function withGrace<T>(
 }
 
 function exceeded(what: string, ms: number): MetaMasterError {
-  return new MetaMasterError("DeadlineExceeded", "transient", `${what} took longer than ${ms} ms`, {
+  return new MetaMasterError("DeadlineExceeded", `${what} took longer than ${ms} ms`, {
     details: { what, ms },
   });
 }

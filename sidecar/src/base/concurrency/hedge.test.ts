@@ -9,7 +9,7 @@ interface Attempt {
   readonly reject: (error: unknown) => void;
 }
 
-const broken = new MetaMasterError("BucketUnavailable", "transient", "The connection broke.");
+const broken = new MetaMasterError("BucketUnavailable", "The connection broke.");
 
 /** Lets all promises that can settle do so. */
 const settle = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
@@ -81,7 +81,7 @@ describe("hedge", () => {
   test("any other error is an answer", async () => {
     const hedged = new Hedged();
     await hedged.after(100);
-    const conflict = new MetaMasterError("KubeConflict", "conflict", "It has changed.");
+    const conflict = new MetaMasterError("KubeConflict", "It has changed.");
     hedged.attempts[1]?.reject(conflict);
     await expect(hedged.answer).rejects.toBe(conflict);
   });

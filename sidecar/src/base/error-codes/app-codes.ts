@@ -1,7 +1,7 @@
-import type { ErrorCodes } from "./error-code.ts";
+import type { Catalog } from "./catalog.ts";
 
 /** Alphabetical. */
-export const appErrorCodes: ErrorCodes = {
+export const appErrorCodes = {
   AddressInUse: {
     kind: "invalid",
     meaning: "Another process uses the address in `http.address` or `proxy.listen`.",
@@ -10,18 +10,20 @@ export const appErrorCodes: ErrorCodes = {
   ConfigInvalid: {
     kind: "invalid",
     meaning: "The configuration has errors. The message lists all of them.",
-    remedy: "Correct every line in the list. `metamaster config validate` checks without starting.",
+    remedy:
+      "Correct the listed settings; docs/reference/config.md describes all of them. `metamaster config validate` checks them without starting.",
   },
   ConfigMissing: {
     kind: "invalid",
     meaning: "The configuration file can't be read.",
-    remedy: "Pass its path with --config, or put it at ./metamaster.yaml.",
+    remedy:
+      "Give its path with --config FILE or the variable METAMASTER_CONFIG; the default is ./metamaster.yaml.",
   },
   HistoryMissing: {
     kind: "invalid",
     meaning: "The bucket has no cluster, log entry or snapshot of the kind that the command needs.",
     remedy:
-      "Check `bucket.url`. `metamaster log list` and `metamaster snapshot list` show what the bucket holds.",
+      "See what the bucket holds with `metamaster log list` and `metamaster snapshot list`. Old entries may have been trimmed.",
   },
   HttpAddressInvalid: {
     kind: "invalid",
@@ -49,18 +51,18 @@ export const appErrorCodes: ErrorCodes = {
   HttpRequestInvalid: {
     kind: "invalid",
     meaning: "A request parameter is invalid.",
-    remedy: "Correct the parameter that the message names.",
+    remedy: "Correct the request. docs/reference/http.md describes the call.",
   },
   Interrupted: {
     kind: "transient",
     meaning: "A signal stopped the command before it was done.",
-    remedy: "Run the same command again. A restore continues where it stopped.",
+    remedy: "Run the same command again; a restore continues where it stopped.",
   },
   MemberUnreachable: {
     kind: "transient",
     meaning: "The local member does not answer over HTTP.",
     remedy:
-      "Check that `metamaster run` is running with this configuration, and that `http.address` is the same.",
+      "Start it with `metamaster run` and this configuration. If it is running, check that it has the same `dataDirectory` and `http.address`.",
   },
   ProxyAddressInvalid: {
     kind: "invalid",
@@ -72,17 +74,18 @@ export const appErrorCodes: ErrorCodes = {
     meaning:
       "The library that `durability: OnSync` and `gate: HoldProcess` load into the master can't be used.",
     remedy:
-      "Install gcc and run `make build` again, or use `durability: OnReply` and `gate: HoldStart`.",
+      "Install gcc and run `make build` again, in a path without spaces, or change the setting.",
   },
   SyncSocketInvalid: {
     kind: "invalid",
     meaning: "The member can't create the socket for the library in the master.",
-    remedy: "Use a directory with a shorter path, on a file system that supports sockets.",
+    remedy:
+      "Use a directory with a shorter path, on a file system that supports sockets: the path of a socket can have at most 107 bytes.",
   },
   TargetNotEmpty: {
     kind: "invalid",
     meaning: "The directory to restore into is not empty.",
-    remedy: "Use an empty or a new directory.",
+    remedy: "Give --to an empty or new directory.",
   },
   Unexpected: {
     kind: "invalid",
@@ -94,4 +97,4 @@ export const appErrorCodes: ErrorCodes = {
     meaning: "The command line is invalid.",
     remedy: "See `metamaster help COMMAND`.",
   },
-};
+} satisfies Catalog;

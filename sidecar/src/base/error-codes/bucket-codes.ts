@@ -1,12 +1,12 @@
-import type { ErrorCodes } from "./error-code.ts";
+import type { Catalog } from "./catalog.ts";
 
 /** Alphabetical. */
-export const bucketErrorCodes: ErrorCodes = {
+export const bucketErrorCodes = {
   BucketAccessDenied: {
     kind: "invalid",
     meaning: "The object store rejected the credentials, or they lack a permission.",
     remedy:
-      "Check the credentials that the store's SDK finds (environment, profile, workload identity), and grant the permission that the message names.",
+      "Put the credentials into the files in `bucket.credentialsDirectory`, or where the store's SDK finds them. docs/reference/permissions.md lists the permissions that they need.",
   },
   BucketCallInvalid: {
     kind: "invalid",
@@ -22,22 +22,26 @@ export const bucketErrorCodes: ErrorCodes = {
   BucketCredentialsExpired: {
     kind: "transient",
     meaning: "The object store says that the temporary credentials have expired.",
-    remedy: "Renew them in their file or Secret. MetaMaster reads them again, without a restart.",
+    remedy:
+      "Renew the expired credentials in their file or Secret. MetaMaster reads them again, without a restart.",
   },
   BucketEncryptionKeyInvalid: {
     kind: "invalid",
     meaning: "The directory with the encryption keys has no keys, or an invalid one.",
-    remedy: "Create each key with `openssl rand -base64 32`, one per file.",
+    remedy:
+      "For a new cluster, create a key with `openssl rand -base64 32`, one per file. Otherwise correct the name of the directory or Secret, or restore the keys from your copy.",
   },
   BucketEncryptionKeyMissing: {
     kind: "invalid",
     meaning: "An object is encrypted, and this member doesn't have the key.",
-    remedy: "Add the key to the directory or Secret. Running members find it without a restart.",
+    remedy:
+      "Add the key to the directory or Secret. Running members find it without a restart. Never remove an old key: some objects never change.",
   },
   BucketFull: {
     kind: "transient",
     meaning: "The object store, or the disk of a file bucket, has no space left.",
-    remedy: "Give the store more space. MetaMaster retries, and no barrier succeeds until then.",
+    remedy:
+      "Give the store more space, or raise its quota. MetaMaster retries, and no barrier succeeds until then.",
   },
   BucketKeyInvalid: {
     kind: "invalid",
@@ -47,7 +51,7 @@ export const bucketErrorCodes: ErrorCodes = {
   BucketNotFound: {
     kind: "invalid",
     meaning: "The bucket does not exist.",
-    remedy: "Create it, or correct `bucket.url`, `bucket.region` and `bucket.endpoint`.",
+    remedy: "Create the bucket, or correct its name, region or endpoint.",
   },
   BucketRequestInvalid: {
     kind: "invalid",
@@ -76,7 +80,8 @@ export const bucketErrorCodes: ErrorCodes = {
     kind: "transient",
     meaning:
       "The object store returned a server error, throttled the request, or the connection broke.",
-    remedy: "MetaMaster retries. If this persists, check the health of the store.",
+    remedy:
+      "MetaMaster retries. If this persists, check the health of the store and its rate limits.",
   },
   BucketUnsafe: {
     kind: "invalid",
@@ -95,7 +100,7 @@ export const bucketErrorCodes: ErrorCodes = {
     kind: "corrupt",
     meaning: "A lifecycle rule has moved an object to a storage class that can't be read at once.",
     remedy:
-      "Remove the rule. A running primary stores the data again. Without one, restore the object from the archive.",
+      "Remove the lifecycle rule that archives objects under this cluster's prefix. A running primary stores the data again. Without one, restore the object from the archive.",
   },
   ObjectTooLarge: {
     kind: "corrupt",
@@ -108,4 +113,4 @@ export const bucketErrorCodes: ErrorCodes = {
     remedy:
       "MetaMaster retries with the file as it is now. If this persists, a program other than the master writes to the directory.",
   },
-};
+} satisfies Catalog;

@@ -1,7 +1,7 @@
-import type { ErrorCodes } from "./error-code.ts";
+import type { Catalog } from "./catalog.ts";
 
 /** Alphabetical. */
-export const fileErrorCodes: ErrorCodes = {
+export const fileErrorCodes = {
   CrossDevice: {
     kind: "invalid",
     meaning: "Two directories that must share hard links are on different file systems or mounts.",
@@ -29,7 +29,7 @@ export const fileErrorCodes: ErrorCodes = {
     kind: "invalid",
     meaning: "A file or directory is missing.",
     remedy:
-      "Check the path in the message. If you didn't remove it, this is a bug in MetaMaster: please report it with the log.",
+      "Check the path. If you didn't remove the file, this is a bug in MetaMaster: please report it with the log.",
   },
   FileSystemFailure: {
     kind: "transient",
@@ -48,4 +48,4 @@ export const fileErrorCodes: ErrorCodes = {
     meaning: "A file is larger than anything that MetaMaster expects there.",
     remedy: "Another program wrote it. Check the file before you continue.",
   },
-};
+} satisfies Catalog;

@@ -1,7 +1,7 @@
-import type { ErrorCodes } from "./error-code.ts";
+import type { Catalog } from "./catalog.ts";
 
 /** Alphabetical. */
-export const formatErrorCodes: ErrorCodes = {
+export const formatErrorCodes = {
   BlobReferencesInWal: {
     kind: "invalid",
     meaning:
@@ -25,7 +25,7 @@ export const formatErrorCodes: ErrorCodes = {
     kind: "corrupt",
     meaning: "A log entry is damaged.",
     remedy:
-      "MetaMaster never applies it. Restore the object from the bucket's versions, or restore an older snapshot into a new prefix.",
+      "If this persists, restore the object from the bucket's versions, or restore an older snapshot into a new prefix. Removing it loses the writes in it: do that only if another program has put it into an empty slot.",
   },
   EntryInvalid: {
     kind: "invalid",
@@ -42,12 +42,12 @@ export const formatErrorCodes: ErrorCodes = {
     meaning:
       "An SST file is not in the database's directory: it is in another one (db_paths, cf_paths), or it was deleted.",
     remedy:
-      "Configure the master to keep all SST files in the database's directory. To get a deleted file back, fail over.",
+      "If the master sets db_paths or cf_paths, remove them: all SST files must be in the database's directory. To get a deleted file back, fail over.",
   },
   FormatTooNew: {
     kind: "invalid",
     meaning: "The bucket holds a format that this version does not know.",
-    remedy: "Upgrade this member.",
+    remedy: "Upgrade this member at least to the release that wrote it.",
   },
   HistoryInvalid: {
     kind: "corrupt",
@@ -59,7 +59,7 @@ export const formatErrorCodes: ErrorCodes = {
     kind: "corrupt",
     meaning: "A MANIFEST is damaged.",
     remedy:
-      "The message names the file and the offset. Check the disk, then restore the database from the bucket.",
+      "RocksDB can't open this database either. Check the disk, then restore the database from the bucket.",
   },
   ManifestUnsupported: {
     kind: "invalid",
@@ -81,26 +81,26 @@ export const formatErrorCodes: ErrorCodes = {
     kind: "corrupt",
     meaning: "A WAL is damaged.",
     remedy:
-      "The message names the file and the offset. Check the disk: the master could not recover beyond this point either.",
+      "Check the disk: the master could not recover beyond this point either. Replication continues after the next checkpoint.",
   },
   WalRecordCorrupt: {
     kind: "corrupt",
     meaning: "A WAL record can't be decompressed.",
-    remedy: "The message names the file and the offset. Check the disk.",
+    remedy: "Check the disk.",
   },
   WalRecordUnsupported: {
     kind: "invalid",
     meaning: "A WAL uses a feature that MetaMaster can't replicate.",
-    remedy: "Turn off the feature that the message names in the master's options.",
+    remedy: "Upgrade MetaMaster, or turn the feature off in the master's options.",
   },
   WriteBatchCorrupt: {
     kind: "corrupt",
     meaning: "A write batch in a WAL is damaged.",
-    remedy: "The message names the file and the offset. Check the disk.",
+    remedy: "Check the disk.",
   },
   WriteBatchUnsupported: {
     kind: "invalid",
     meaning: "A write batch in a WAL has an operation that this version does not know.",
     remedy: "Upgrade MetaMaster.",
   },
-};
+} satisfies Catalog;

@@ -1,19 +1,18 @@
-import type { ErrorCodes } from "./error-code.ts";
+import type { Catalog } from "./catalog.ts";
 
 /** Alphabetical. */
-export const kubeErrorCodes: ErrorCodes = {
+export const kubeErrorCodes = {
   KubeAccessDenied: {
     kind: "invalid",
     meaning: "The Kubernetes API rejected the pod's service account, or it lacks a permission.",
     remedy:
-      "Grant the rule that the message names. docs/reference/permissions.md lists all of them.",
+      "Check the pod's service account. docs/reference/permissions.md lists the rules that it needs.",
   },
   KubeAnswerInvalid: {
     kind: "corrupt",
     meaning:
       "The Kubernetes API sent an unexpected response, or the Lease was not written by MetaMaster.",
-    remedy:
-      "Check for a proxy in front of the API server. The Lease has the cluster's name: if another program uses it, rename that Lease or give `cluster` another name.",
+    remedy: "Check whether a proxy answers at this address instead of the API server.",
   },
   KubeConflict: {
     kind: "conflict",
@@ -23,7 +22,8 @@ export const kubeErrorCodes: ErrorCodes = {
   KubeNotFound: {
     kind: "invalid",
     meaning: "The Kubernetes API has no such object.",
-    remedy: "The message names the object. MetaMaster creates a deleted Lease again.",
+    remedy:
+      "Check the name, and whether the object was deleted. MetaMaster creates a deleted Lease again.",
   },
   KubeNotInCluster: {
     kind: "invalid",
@@ -35,8 +35,7 @@ export const kubeErrorCodes: ErrorCodes = {
   KubeRequestInvalid: {
     kind: "invalid",
     meaning: "The Kubernetes API rejected a request as invalid.",
-    remedy:
-      "The message says why. If the cause is not a name in the configuration, please report it with the log.",
+    remedy: "If the cause is not a name in the configuration, please report it with the log.",
   },
   KubeThrottled: {
     kind: "transient",
@@ -53,16 +52,18 @@ export const kubeErrorCodes: ErrorCodes = {
   KubeTlsInvalid: {
     kind: "invalid",
     meaning: "The certificate of the Kubernetes API is not trusted.",
-    remedy: "Check that the CA in the pod's service account directory signed it.",
+    remedy:
+      "Check that the CA in the pod's service account directory signed the server's certificate, and that the certificate has this host name.",
   },
   KubeUnavailable: {
     kind: "transient",
     meaning: "The Kubernetes API returned a server error, or the connection broke.",
-    remedy: "MetaMaster retries. If this persists, check the health of the API server.",
+    remedy:
+      "MetaMaster retries. If this persists, check that this pod can reach the API server and that the server is healthy.",
   },
   KubeWatchExpired: {
     kind: "conflict",
     meaning: "A watch can't continue from its last version.",
     remedy: "Nothing to do: MetaMaster reads the object again and starts a new watch.",
   },
-};
+} satisfies Catalog;

@@ -1,8 +1,8 @@
 import { startEmpty } from "../only-copy.ts";
-import type { ErrorCodes } from "./error-code.ts";
+import type { Catalog } from "./catalog.ts";
 
 /** Alphabetical. */
-export const logErrorCodes: ErrorCodes = {
+export const logErrorCodes = {
   ChainBroken: {
     kind: "corrupt",
     meaning: "A log entry does not continue the log that this member has applied.",
@@ -20,7 +20,7 @@ export const logErrorCodes: ErrorCodes = {
     kind: "invalid",
     meaning: "The prefix holds an encrypted cluster that was created at another URL.",
     remedy:
-      "If you have [moved it](storage.md#moving-an-encrypted-bucket), set `bucket.originalUrl`. Otherwise another cluster's objects have replaced yours: restore them from the bucket's versions.",
+      "If you have moved or replicated that cluster to here, set `bucket.originalUrl` to its first URL. Otherwise its objects have replaced yours: restore them from the bucket's versions.",
   },
   ClusterDeleted: {
     kind: "invalid",
@@ -30,7 +30,8 @@ export const logErrorCodes: ErrorCodes = {
   ClusterFileCorrupt: {
     kind: "corrupt",
     meaning: "The object `cluster.json` is damaged, or MetaMaster did not write it.",
-    remedy: "Restore it from the bucket's versions, or give MetaMaster a prefix of its own.",
+    remedy:
+      "A running primary stores it again within about 30 s. Otherwise restore an earlier version of the object, or use another prefix.",
   },
   ClusterMissing: {
     kind: "invalid",
@@ -42,7 +43,8 @@ export const logErrorCodes: ErrorCodes = {
   Fenced: {
     kind: "fenced",
     meaning: "Another member has taken over, so this one can no longer write in its epoch.",
-    remedy: "Nothing to do: the member follows the new primary.",
+    remedy:
+      "This member now follows the log. If no member can read the object, they halt and name it.",
   },
   ForeignCluster: {
     kind: "invalid",
@@ -53,25 +55,25 @@ export const logErrorCodes: ErrorCodes = {
     kind: "corrupt",
     meaning: "A log entry is missing, and no snapshot covers the gap.",
     remedy:
-      "Restore the object from the bucket's versions. Then find out what deleted it: only MetaMaster may delete objects under `log/`. If the message names an object that another program wrote, remove that one.",
+      "Restore the object from the bucket's versions. Only MetaMaster may delete below log/: find out what else did.",
   },
   LogKeyInvalid: {
     kind: "corrupt",
     meaning: "An object under `log/` does not have the name of a log entry.",
-    remedy: "Another program wrote it. Move it away.",
+    remedy:
+      "Something else wrote below log/. Move the object away, and give MetaMaster a prefix of its own.",
   },
   LogStoreMismatch: {
     kind: "invalid",
     meaning:
       "`bucket.log` is not the store that holds the log of this cluster, or it holds another cluster's log.",
-    remedy:
-      "Use the same `bucket.log` on all members. It can't be changed later. If it is right, the folder is not mounted, or the store has lost its contents ([more](storage.md#separate-log-store)).",
+    remedy: "Use the same `bucket.log` on all members. It can't be changed later.",
   },
   ObjectsLost: {
     kind: "transient",
     meaning: "The bucket has lost objects that a restore needs.",
     remedy:
-      "The primary re-creates them from its disk, and acknowledges no write until then. Find out what deleted them: only MetaMaster may delete objects under the prefix.",
+      "Nothing to do for the repair. Find out what deleted or changed the objects: a lifecycle rule, a failover to an asynchronous replica, a failing store, or a person.",
   },
   PurgeIncomplete: {
     kind: "conflict",
@@ -97,4 +99,4 @@ export const logErrorCodes: ErrorCodes = {
     remedy:
       "MetaMaster tries again later. If this persists and you have not raised `retention`, please report it with the log.",
   },
-};
+} satisfies Catalog;

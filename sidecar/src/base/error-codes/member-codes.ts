@@ -1,13 +1,18 @@
-import type { ErrorCodes } from "./error-code.ts";
+import type { Catalog } from "./catalog.ts";
 
 /** Alphabetical. */
-export const memberErrorCodes: ErrorCodes = {
+export const memberErrorCodes = {
   AdoptionPending: {
     kind: "transient",
     meaning:
       "The cluster starts with existing databases. They are not in the bucket yet, and this member has none.",
     remedy:
       "Nothing to do while the member that has them runs. If it is lost, start the cluster with an empty prefix and another copy of the databases.",
+  },
+  AlreadyPrimary: {
+    kind: "invalid",
+    meaning: "The target of a switchover is already the primary.",
+    remedy: "Name another member, or no member to let the first standby take over.",
   },
   AlreadyRunning: {
     kind: "invalid",
@@ -17,7 +22,7 @@ export const memberErrorCodes: ErrorCodes = {
   DeadlineExceeded: {
     kind: "transient",
     meaning: "A step took too long.",
-    remedy: "MetaMaster retries. The message names the step.",
+    remedy: "MetaMaster retries.",
   },
   DuplicateIdentity: {
     kind: "invalid",
@@ -29,8 +34,13 @@ export const memberErrorCodes: ErrorCodes = {
     kind: "invalid",
     meaning:
       "The primary has another `election.type`, so this standby can't tell whether it is alive.",
-    remedy:
-      "Give all members the same type. To [change it](../operations/upgrade.md#settings-that-all-members-share), stop the members with the old one.",
+    remedy: "Give all members the same type. To change it, stop the members with the old one.",
+  },
+  LagTooLarge: {
+    kind: "transient",
+    meaning:
+      "A switchover can't start, because more bytes are not durable yet than the request allows.",
+    remedy: "Wait until the lag is smaller, or allow more.",
   },
   LeadershipLost: {
     kind: "fenced",
@@ -41,7 +51,7 @@ export const memberErrorCodes: ErrorCodes = {
     kind: "conflict",
     meaning: "Another program holds the Kubernetes Lease of this cluster.",
     remedy:
-      "The Lease has the cluster's name. Rename the other program's Lease, or give `cluster` another name on all members.",
+      "Rename the other program's Lease, or give `cluster` another name on all members: the Lease has the cluster's name.",
   },
   LeaseTaken: {
     kind: "fenced",
@@ -61,27 +71,26 @@ export const memberErrorCodes: ErrorCodes = {
     meaning:
       "With `gate: HoldProcess`, the master's container is not running, or its process doesn't wait until the member is primary.",
     remedy:
-      "Correct what `kubectl describe pod` shows. If the program loads no library, add its `command` to the template. If an init container needs the databases, set `gate: HoldStart`.",
+      "Check with `kubectl describe pod` that the init containers end and the master's container starts. If its program loads no library, because it is statically linked or has file capabilities, add its `command` to the template. If an init container needs the databases, set `gate: HoldStart`.",
   },
   MasterStartFailed: {
-    kind: ["invalid", "transient"],
-    meaning: "The master or its watchdog could not be started, or the watchdog does not answer.",
-    remedy:
-      "Check the command after `--`, its directory and its permissions. In a pod, check the log of the container `metamaster-watchdog`. The member retries, then hands over to another one.",
+    kind: "invalid",
+    meaning: "The master could not be started.",
+    remedy: "Check the command after `--`, its directory and its permissions.",
   },
   MasterStillRunning: {
     kind: "conflict",
     meaning:
       "The member can't resume or start its master, because an earlier master is still running.",
     remedy:
-      "Stop the process that the message names, or reboot the machine. Then resume the member.",
+      "Stop its process by hand or reboot the machine. A process in uninterruptible sleep ends only once its device responds.",
   },
   MasterWillNotDie: {
     kind: "transient",
     meaning:
       "The master could not be stopped, or another process holds the LOCK file of a database.",
     remedy:
-      "Stop the process that the message names, or reboot the machine. Until then this member neither takes over nor confirms writes.",
+      "Stop the process or reboot the machine. A process in uninterruptible sleep ends only once its device responds. Until then this member neither takes over nor confirms writes.",
   },
   MemberStopped: {
     kind: "transient",
@@ -108,7 +117,7 @@ export const memberErrorCodes: ErrorCodes = {
     meaning:
       "A member claimed an epoch, but could not prepare its disk for the master within `health.startupTimeout`.",
     remedy:
-      "Another member takes over if there is one. The message names the cause, for example a disk that does not answer.",
+      "Another member takes over if there is one. Check this member's disk and its connection to the bucket.",
   },
   ResumeReasonMismatch: {
     kind: "invalid",
@@ -123,13 +132,19 @@ export const memberErrorCodes: ErrorCodes = {
       "The cluster recovers by itself. Check the member's log, and try again when the cluster is healthy.",
   },
   SwitchoverRefused: {
-    kind: ["conflict", "invalid", "transient"],
-    meaning: "A switchover can't start now.",
-    remedy: "The message says why.",
+    kind: "conflict",
+    meaning: "Another switchover is running, or the target does not answer as a standby.",
+    remedy: "Try again when `metamaster status` shows no running switchover.",
   },
   TermEnded: {
     kind: "fenced",
     meaning: "This member stopped being the primary before the request was done.",
     remedy: "Ask the new primary. Writes that were not confirmed may be lost.",
   },
-};
+  WatchdogUnavailable: {
+    kind: "transient",
+    meaning: "The master can't run, because its watchdog could not be started or does not answer.",
+    remedy:
+      "The member retries by itself. In a pod, check that the container metamaster-watchdog runs, and read its log.",
+  },
+} satisfies Catalog;

@@ -1,8 +1,8 @@
 import { startEmpty } from "../only-copy.ts";
-import type { ErrorCodes } from "./error-code.ts";
+import type { Catalog } from "./catalog.ts";
 
 /** Alphabetical. */
-export const replicaErrorCodes: ErrorCodes = {
+export const replicaErrorCodes = {
   AdoptionDamaged: {
     kind: "corrupt",
     meaning:
@@ -24,7 +24,7 @@ export const replicaErrorCodes: ErrorCodes = {
     kind: "transient",
     meaning: "The master's latest writes may not be durable. The message says why.",
     remedy:
-      "Don't acknowledge them. Call the barrier again. If the reason persists, `metamaster status` shows it too.",
+      "Do not acknowledge them. Call the barrier again; if it keeps failing, see `metamaster status`.",
   },
   BootstrapEmptied: {
     kind: "transient",
@@ -36,8 +36,7 @@ export const replicaErrorCodes: ErrorCodes = {
   BootstrapSourceUnusable: {
     kind: "transient",
     meaning: "The cluster that this one starts from (`bootstrapFrom`) can't be restored.",
-    remedy:
-      "The message says why. MetaMaster retries, and does not start an empty cluster instead.",
+    remedy: "MetaMaster retries, and does not start an empty cluster instead.",
   },
   CheckpointUnsettled: {
     kind: "transient",
@@ -54,7 +53,7 @@ export const replicaErrorCodes: ErrorCodes = {
     kind: "invalid",
     meaning: "A configured database does not exist.",
     remedy:
-      "Check `databases[].path`. If the master has not created the database yet, barriers fail until it does.",
+      "If the master writes its database elsewhere, correct `databases[].path`. Otherwise it appears once the master has created it.",
   },
   DatabaseNotConfigured: {
     kind: "invalid",
@@ -71,7 +70,8 @@ export const replicaErrorCodes: ErrorCodes = {
   ExtraFileInvalid: {
     kind: "invalid",
     meaning: "A path or glob in `extraFiles` is invalid.",
-    remedy: "Use paths that are relative to the data directory and stay inside it.",
+    remedy:
+      "Use paths relative to the data directory, for example `kv_backend` or `meta/checkpoint/*`.",
   },
   ExtraFileNotConfigured: {
     kind: "invalid",
@@ -109,7 +109,7 @@ export const replicaErrorCodes: ErrorCodes = {
     kind: "fenced",
     meaning:
       "A file could not be read in the middle of a checkpoint, so this epoch can't continue.",
-    remedy: "The next primary discards the unfinished part. If this repeats, check the disk.",
+    remedy: "The member claims a new epoch and ships again. If this repeats, check the disk.",
   },
   HistoryChanged: {
     kind: "corrupt",
@@ -130,7 +130,8 @@ export const replicaErrorCodes: ErrorCodes = {
   ImagePathInvalid: {
     kind: "corrupt",
     meaning: "The log names a file that is neither in a configured database nor an extra file.",
-    remedy: "Use the same `databases` and `extraFiles` on every member.",
+    remedy:
+      "Use the same `databases` and `extraFiles` on every member. If they are the same, please report this.",
   },
   LocalDamaged: {
     kind: "corrupt",
@@ -164,7 +165,7 @@ export const replicaErrorCodes: ErrorCodes = {
     kind: "invalid",
     meaning: "A link, a file or a device is in the place of a directory.",
     remedy:
-      "Move it away, or configure the real directory: MetaMaster does not follow symbolic links.",
+      "Configure the real directory: MetaMaster does not follow symbolic links. Otherwise move the file away.",
   },
   ShippingEnded: {
     kind: "invalid",
@@ -230,4 +231,4 @@ export const replicaErrorCodes: ErrorCodes = {
     remedy:
       "A program other than the master changed it. The member ships nothing from this WAL until a checkpoint covers it.",
   },
-};
+} satisfies Catalog;

@@ -168,7 +168,6 @@ function listen(path: string): Promise<Server> {
 function withoutSockets(directory: string, cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "FileSystemUnsupported",
-    "invalid",
     `The file system of ${directory} does not support Unix sockets (${errnoOf(cause)}). MetaMaster needs one to keep a second process out of the data directory.`,
     {
       cause,

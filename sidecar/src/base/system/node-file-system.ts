@@ -208,7 +208,6 @@ async function makeOne(path: string, permissions: number): Promise<unknown> {
 function takesNone(path: string, cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "FileDenied",
-    "invalid",
     `Could not create ${path}: the file system allows no directory there.`,
     {
       cause,

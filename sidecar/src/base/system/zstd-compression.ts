@@ -154,12 +154,7 @@ function explain(error: unknown, maxBytes: number): string {
 function corrupt(why: string, size: number, cause?: unknown): MetaMasterError {
   return new MetaMasterError(
     "CompressionCorrupt",
-    "corrupt",
     `A zstd frame of ${size} bytes can't be decompressed: ${why}.`,
-    {
-      cause,
-      hint: "The data was damaged after it was written. MetaMaster used nothing of it.",
-      details: { size },
-    },
+    { cause, details: { size } },
   );
 }

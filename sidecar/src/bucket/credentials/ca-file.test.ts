@@ -31,7 +31,7 @@ function store(heard: { pem: string }, needed: string): { bucket: Bucket; calls:
   const remove = async (): Promise<void> => {
     calls += 1;
     if (heard.pem !== needed)
-      throw new MetaMasterError("BucketTlsInvalid", "invalid", "untrusted", { hint: "A hint." });
+      throw new MetaMasterError("BucketTlsInvalid", "untrusted", { hint: "A hint." });
   };
   // Only `delete` is called.
   // oxlint-disable-next-line typescript/no-unsafe-type-assertion

@@ -54,9 +54,9 @@ export class CaFile implements Reloadable<string> {
     return this.#use(await this.#file.reload()) !== pem;
   }
 
-  explain({ code, kind, message, hint = "", details, cause }: MetaMasterError): MetaMasterError {
+  explain({ code, message, hint, details, cause }: MetaMasterError): MetaMasterError {
     const source = `The CA comes from ${this.#path}; MetaMaster reloads the file when it changes.`;
-    return new MetaMasterError(code, kind, message, {
+    return new MetaMasterError(code, message, {
       cause,
       hint: `${hint} ${source} ${this.warning ?? ""}`.trim(),
       details,
@@ -78,13 +78,8 @@ async function readCa(path: string, previous: string | undefined): Promise<strin
   } catch (cause) {
     throw new MetaMasterError(
       "BucketTlsInvalid",
-      "invalid",
       `The CA file ${path} can't be used: ${messageOf(cause)}.`,
-      {
-        cause,
-        hint: "Set `bucket.caFile` to the PEM file of the CA that signed the store's certificate.",
-        details: { path },
-      },
+      { cause, details: { path } },
     );
   }
 }

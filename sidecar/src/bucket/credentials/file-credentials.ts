@@ -88,10 +88,10 @@ export class FileCredentials<T> implements Reloadable<InUse<T> | undefined> {
   }
 
   explain(error: MetaMasterError): MetaMasterError {
-    const { code, kind, message, hint = "", details, cause } = error;
+    const { code, message, hint, details, cause } = error;
     if (code === "BucketRequestInvalid") return error;
     const source = `The credentials come from ${this.#path}; MetaMaster reloads the files when they change.`;
-    return new MetaMasterError(code, kind, message, { cause, hint: `${hint} ${source}`, details });
+    return new MetaMasterError(code, message, { cause, hint: `${hint} ${source}`, details });
   }
 
   #choose(newest: T): InUse<T> {

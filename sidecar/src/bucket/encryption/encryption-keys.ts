@@ -72,12 +72,8 @@ export class EncryptionKeys {
     const hex = Buffer.from(id).toString("hex");
     throw new MetaMasterError(
       "BucketEncryptionKeyMissing",
-      "invalid",
       `${object} is encrypted with the key ${hex}, which is not in ${this.#directory}.`,
-      {
-        hint: "Add the file of that key. Never remove an old key: some objects never change.",
-        details: { key: hex, directory: this.#directory },
-      },
+      { details: { key: hex, directory: this.#directory } },
     );
   }
 }
@@ -113,12 +109,7 @@ function keyOf(text: string, name: string): EncryptionKey {
 function invalid(directory: string, why: string, cause?: unknown): MetaMasterError {
   return new MetaMasterError(
     "BucketEncryptionKeyInvalid",
-    "invalid",
     `The encryption keys in ${directory} can't be used: ${why}.`,
-    {
-      cause,
-      hint: "For a new cluster, create a key with `openssl rand -base64 32`, one per file. Otherwise correct the name of the directory or Secret, or restore the keys from your copy.",
-      details: { directory },
-    },
+    { cause, details: { directory } },
   );
 }

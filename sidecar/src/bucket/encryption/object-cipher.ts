@@ -137,9 +137,7 @@ export class ObjectCipher {
     if ((this.#tags.get(index) ?? text) !== text) {
       throw new MetaMasterError(
         "SourceChanged",
-        "invalid",
         `The source of an upload changed near offset ${index * CHUNK_BYTES}.`,
-        { hint: "MetaMaster retries with the file as it is now." },
       );
     }
     this.#tags.set(index, text);

@@ -11,14 +11,14 @@ export function fileBucketError(error: unknown, context: ErrorContext): MetaMast
   switch (errno) {
     case "ENOSPC":
     case "EDQUOT":
-      return bucketError("BucketFull", "transient", context, why, {
+      return bucketError("BucketFull", context, why, {
         ...options,
         hint: "Free some space on the file system of the bucket, or raise its quota. MetaMaster retries.",
       });
     case "EACCES":
     case "EPERM":
     case "EROFS":
-      return bucketError("BucketAccessDenied", "invalid", context, why, {
+      return bucketError("BucketAccessDenied", context, why, {
         ...options,
         hint: "MetaMaster needs to read and write the bucket's folder, on a file system with hard links. Check its owner and permissions.",
       });
@@ -27,13 +27,13 @@ export function fileBucketError(error: unknown, context: ErrorContext): MetaMast
     case "ENOTEMPTY":
       return keysNest(context.url, context.key ?? "", error);
     case "EXDEV":
-      return bucketError("BucketRequestInvalid", "invalid", context, why, {
+      return bucketError("BucketRequestInvalid", context, why, {
         ...options,
         hint: "The whole bucket folder must be on one file system, without mount points below it.",
       });
     case undefined:
     default:
-      return bucketError("BucketUnavailable", "transient", context, why, {
+      return bucketError("BucketUnavailable", context, why, {
         ...options,
         hint: "MetaMaster retries. If this persists, check the disk or the mount of the bucket.",
       });

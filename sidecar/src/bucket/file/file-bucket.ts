@@ -334,7 +334,7 @@ export class FileBucket implements Bucket {
 
 function rootMissing(root: string, absent: boolean): MetaMasterError {
   const what = absent ? "does not exist" : "is not a directory";
-  return new MetaMasterError("BucketNotFound", "invalid", `The bucket folder ${root} ${what}.`, {
+  return new MetaMasterError("BucketNotFound", `The bucket folder ${root} ${what}.`, {
     hint: `Check that its file system is mounted. To start a new bucket, run: mkdir -p ${root}`,
     details: { path: root },
   });
@@ -343,7 +343,6 @@ function rootMissing(root: string, absent: boolean): MetaMasterError {
 function rootReplaced(url: string, root: string): MetaMasterError {
   return new MetaMasterError(
     "BucketUnavailable",
-    "transient",
     `The folder of the bucket ${url} was replaced or unmounted while MetaMaster was running.`,
     {
       hint: `Mount its file system at ${root} again. If you replaced the folder on purpose, restart MetaMaster.`,

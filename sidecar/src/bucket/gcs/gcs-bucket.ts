@@ -123,15 +123,9 @@ export class GcsBucket implements Bucket {
       });
       if (answer === undefined || header === undefined || answer.ranged) return answer;
       answer.body.destroy();
-      throw bucketError(
-        "BucketRequestInvalid",
-        "invalid",
-        context,
-        "the store ignores range requests.",
-        {
-          hint: "Use another store: this one lacks a feature that MetaMaster needs.",
-        },
-      );
+      throw bucketError("BucketRequestInvalid", context, "the store ignores range requests.", {
+        hint: "Use another store: this one lacks a feature that MetaMaster needs.",
+      });
     });
     return beyondEnd ? new Uint8Array() : got;
   }

@@ -147,15 +147,9 @@ export class S3Bucket implements Bucket {
           );
           if (header === undefined || answer.ranged) return answer;
           answer.body.destroy();
-          throw bucketError(
-            "BucketRequestInvalid",
-            "invalid",
-            context,
-            "the store ignores range requests.",
-            {
-              hint: "Use another store: this one lacks a feature that MetaMaster needs.",
-            },
-          );
+          throw bucketError("BucketRequestInvalid", context, "the store ignores range requests.", {
+            hint: "Use another store: this one lacks a feature that MetaMaster needs.",
+          });
         } catch (error) {
           beyondEnd = statusOf(error) === 416;
           if (beyondEnd || (await this.#isAbsent(error, context, signal))) return undefined;

@@ -41,8 +41,7 @@ export async function logShowCommand(context: CommandContext, slot: number): Pro
   try {
     const entry = await history.reader.read(slot, context.signal);
     if (entry === undefined) {
-      throw new MetaMasterError("HistoryMissing", "invalid", `There is no entry in slot ${slot}.`, {
-        hint: "`metamaster log list` shows the newest entries; old ones may have been trimmed.",
+      throw new MetaMasterError("HistoryMissing", `There is no entry in slot ${slot}.`, {
         details: { slot },
       });
     }

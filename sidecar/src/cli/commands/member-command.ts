@@ -53,7 +53,6 @@ export async function switchoverCommand(
   if (to !== undefined && done["primary"] !== to) {
     throw new MetaMasterError(
       "SwitchoverFailed",
-      "transient",
       `${String(done["primary"])} took over, not ${to}.`,
       {
         hint: `Check with \`metamaster status\` on ${to} that it runs and is Standby.`,

@@ -98,7 +98,6 @@ async function expectOwn(
     return;
   throw new MetaMasterError(
     "ForeignCluster",
-    "invalid",
     `${url} holds the cluster ${identity.uid}, but ${dataDirectory} belongs to ${found.state.cluster}. Nothing was deleted.`,
     {
       details: { found: identity.uid, expected: found.state.cluster },

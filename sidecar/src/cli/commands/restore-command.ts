@@ -78,14 +78,9 @@ export async function restoreCommand(
 function targetOf({ slot, sequence, time }: RestoreOptions): RestoreTarget {
   const given = [slot, sequence, time].filter((each) => each !== undefined);
   if (given.length > 1) {
-    throw new MetaMasterError(
-      "UsageInvalid",
-      "invalid",
-      "--slot, --sequence and --time can't be combined.",
-      {
-        hint: "Choose one of them, or none to restore the newest state.",
-      },
-    );
+    throw new MetaMasterError("UsageInvalid", "--slot, --sequence and --time can't be combined.", {
+      hint: "Choose one of them, or none to restore the newest state.",
+    });
   }
   if (slot !== undefined) return { kind: "slot", slot };
   if (sequence !== undefined) return { kind: "sequence", ...sequence };
@@ -98,14 +93,9 @@ function checkDatabase(
   databases: readonly { readonly name: string }[],
 ): void {
   if (target.kind !== "sequence" || databases.some(({ name }) => name === target.database)) return;
-  throw new MetaMasterError(
-    "UsageInvalid",
-    "invalid",
-    `--sequence: unknown database ${target.database}.`,
-    {
-      hint: `The configuration has ${databases.map(({ name }) => name).join(", ")}.`,
-    },
-  );
+  throw new MetaMasterError("UsageInvalid", `--sequence: unknown database ${target.database}.`, {
+    hint: `The configuration has ${databases.map(({ name }) => name).join(", ")}.`,
+  });
 }
 
 /** The directory must be new, empty, or left by an interrupted restore. */
@@ -130,13 +120,7 @@ async function checkTarget(
 }
 
 function notEmpty(directory: string, why: string): MetaMasterError {
-  return new MetaMasterError(
-    "TargetNotEmpty",
-    "invalid",
-    `Can't restore to ${directory}: ${why}.`,
-    {
-      hint: "Give --to an empty or new directory.",
-      details: { path: directory },
-    },
-  );
+  return new MetaMasterError("TargetNotEmpty", `Can't restore to ${directory}: ${why}.`, {
+    details: { path: directory },
+  });
 }

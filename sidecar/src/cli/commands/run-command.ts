@@ -35,7 +35,7 @@ export async function runCommand(
 ): Promise<number> {
   const [program, ...args] = command;
   if (program === undefined) {
-    throw new MetaMasterError("UsageInvalid", "invalid", "The master's command is missing.", {
+    throw new MetaMasterError("UsageInvalid", "The master's command is missing.", {
       hint: "Add it after two dashes: metamaster run --config metamaster.yaml -- ./my-master --db ./data/meta",
     });
   }
@@ -73,7 +73,7 @@ async function runUntilStopped(
       again ? `received ${name} again: stopping at once` : `received ${name}: stopping`,
     );
     if (again) running?.member.forceStop();
-    else stop.abort(new MetaMasterError("MemberStopped", "transient", `stopped by ${name}`));
+    else stop.abort(new MetaMasterError("MemberStopped", `stopped by ${name}`));
   });
   signals.onDefect((error) => void dieOf(error, logger, running?.master, signals));
   const line = (text: string, fields: object): void => logger.info(fields, text);

@@ -48,15 +48,9 @@ export async function snapshotShowCommand(context: CommandContext, slot: number)
   try {
     const snapshot = await history.snapshots.read(slot, context.signal);
     if (snapshot === undefined) {
-      throw new MetaMasterError(
-        "HistoryMissing",
-        "invalid",
-        `There is no snapshot at slot ${slot}.`,
-        {
-          hint: "`metamaster snapshot list` shows all snapshots.",
-          details: { slot },
-        },
-      );
+      throw new MetaMasterError("HistoryMissing", `There is no snapshot at slot ${slot}.`, {
+        details: { slot },
+      });
     }
     const { position, epoch, wallTimeMs, sequences, files } = snapshot;
     const shown = {

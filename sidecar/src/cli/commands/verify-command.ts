@@ -49,15 +49,10 @@ export async function verifyCommand(
 /** Opening a directory that doesn't exist would create it. */
 async function checkExists(directory: string, { fs }: System): Promise<void> {
   if ((await fs.stat(directory))?.kind === "directory") return;
-  throw new MetaMasterError(
-    "UsageInvalid",
-    "invalid",
-    `The data directory ${directory} does not exist.`,
-    {
-      hint: "Check `dataDirectory`; `metamaster config explain` shows where its value came from.",
-      details: { path: directory },
-    },
-  );
+  throw new MetaMasterError("UsageInvalid", `The data directory ${directory} does not exist.`, {
+    hint: "Check `dataDirectory`; `metamaster config explain` shows where its value came from.",
+    details: { path: directory },
+  });
 }
 
 function counted(count: number, what: string): string {

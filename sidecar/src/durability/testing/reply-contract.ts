@@ -174,7 +174,7 @@ export function replyContract(makeHolder: (deps: ReplyHolderDeps) => ReplyHolder
     const { socket, received } = await client();
     socket.write("one");
     await until(() => barriers.length === 1);
-    barriers[0]?.reject(new MetaMasterError("BarrierFailed", "transient", "the bucket is away"));
+    barriers[0]?.reject(new MetaMasterError("BarrierFailed", "the bucket is away"));
     await until(() => barriers.length === 2);
     expect(received()).toBe("");
     barriers[1]?.resolve();

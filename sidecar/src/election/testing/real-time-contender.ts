@@ -81,7 +81,7 @@ class GatedLeases implements LeaseStore {
 
   async #gated<T>(call: () => Promise<T>): Promise<T> {
     await this.#gate.pass();
-    if (this.cutOff) throw new MetaMasterError("KubeUnavailable", "transient", "cut off");
+    if (this.cutOff) throw new MetaMasterError("KubeUnavailable", "cut off");
     try {
       return await call();
     } finally {

@@ -119,11 +119,7 @@ export function parseCurrent(
   if (name === undefined || parsed?.type !== "manifest") {
     throw new MetaMasterError(
       "CurrentFileInvalid",
-      "corrupt",
       `${file} does not name a MANIFEST: ${bytes.length} bytes, ${JSON.stringify(text.slice(0, 40))}`,
-      {
-        hint: "CURRENT should contain one line, MANIFEST-<number>. The database is damaged: restore it from the bucket.",
-      },
     );
   }
   return { name, number: parsed.number };

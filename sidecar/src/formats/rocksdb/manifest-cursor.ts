@@ -77,12 +77,9 @@ export class ManifestCursor {
     const state = this.state;
     if (state.kind !== "corrupt" && state.kind !== "unsupported") return undefined;
     const code = state.kind === "corrupt" ? "ManifestCorrupt" : "ManifestUnsupported";
-    return new MetaMasterError(
-      code,
-      state.kind === "corrupt" ? "corrupt" : "invalid",
-      `${this.file}, offset ${state.offset}: ${state.reason}`,
-      { details: { file: this.file, offset: state.offset } },
-    );
+    return new MetaMasterError(code, `${this.file}, offset ${state.offset}: ${state.reason}`, {
+      details: { file: this.file, offset: state.offset },
+    });
   }
 
   #data(

@@ -166,9 +166,7 @@ export class ManifestState {
       if (table.pathId !== 0) {
         throw new MetaMasterError(
           "FilesElsewhere",
-          "invalid",
           `${this.#file} has table ${table.number} in path ${table.pathId} of db_paths or cf_paths`,
-          { hint: "Configure the master to keep all SST files in the database's directory." },
         );
       }
       names.push(tableFileName(table.number));
@@ -234,7 +232,6 @@ export class ManifestState {
   #corrupt(what: string, end: number): never {
     throw new MetaMasterError(
       "ManifestCorrupt",
-      "corrupt",
       `${this.#file}, edit that ends at offset ${end}: ${what}`,
       {
         details: { file: this.#file, offset: end },

@@ -3,9 +3,6 @@ import { MetaMasterError } from "../../base/errors.ts";
 /** An OPTIONS file with ten thousand column families has about 60 MB. */
 export const OPTIONS_BYTES_MAX = 64 * 1024 * 1024;
 
-export const BLOB_DIRECT_WRITE_HINT =
-  "Turn off blob direct write in the master's options. Blob files from flushes and compactions are supported.";
-
 /** Options that name directories, with the values that mean the database's own directory. */
 const directoryOptions: ReadonlyMap<string, string> = new Map([
   ["wal_dir", ""],
@@ -74,12 +71,8 @@ export function checkOptions(bytes: Uint8Array, path: string): void {
   if (!isOn(bytes, "enable_blob_direct_write")) return;
   throw new MetaMasterError(
     "BlobReferencesInWal",
-    "invalid",
     `${path} sets enable_blob_direct_write, which MetaMaster can't replicate: the WAL would refer to blob files that are not in the MANIFEST.`,
-    {
-      hint: BLOB_DIRECT_WRITE_HINT,
-      details: { path },
-    },
+    { details: { path } },
   );
 }
 

@@ -312,24 +312,10 @@ class EditDecoder {
   }
 
   #corrupt(what: string): never {
-    throw new MetaMasterError(
-      "ManifestCorrupt",
-      "corrupt",
-      `${this.#where}: ${what} can't be read`,
-      {
-        hint: "RocksDB can't open this database either. Restore it from the bucket.",
-      },
-    );
+    throw new MetaMasterError("ManifestCorrupt", `${this.#where}: ${what} can't be read`);
   }
 
   #unsupported(what: string): never {
-    throw new MetaMasterError(
-      "ManifestUnsupported",
-      "invalid",
-      `${this.#where}: ${what} is unknown`,
-      {
-        hint: "The master's RocksDB uses a feature that this version does not know. Upgrade MetaMaster, or turn the feature off.",
-      },
-    );
+    throw new MetaMasterError("ManifestUnsupported", `${this.#where}: ${what} is unknown`);
   }
 }

@@ -1,16 +1,9 @@
-import { MetaMasterError } from "../../base/errors.ts";
-import { BLOB_DIRECT_WRITE_HINT } from "./options-file.ts";
+import { MetaMasterError, type ErrorCode } from "../../base/errors.ts";
 import type { Feature, RecordState } from "./record-framing.ts";
 
-const unsupported: Record<Feature, { readonly code: string; readonly hint: string }> = {
-  blobReference: {
-    code: "BlobReferencesInWal",
-    hint: BLOB_DIRECT_WRITE_HINT,
-  },
-  batchTag: {
-    code: "WriteBatchUnsupported",
-    hint: "The master's RocksDB uses an operation that this version does not know. Upgrade MetaMaster.",
-  },
+const unsupported: Record<Feature, ErrorCode> = {
+  blobReference: "BlobReferencesInWal",
+  batchTag: "WriteBatchUnsupported",
 };
 
 /** The error of a corrupt or unsupported WAL, or undefined. */
@@ -18,15 +11,7 @@ export function walProblem(file: string, state: RecordState): MetaMasterError | 
   if (state.kind !== "corrupt" && state.kind !== "unsupported") return undefined;
   const details = { file, offset: state.offset };
   const message = `${file}, offset ${state.offset}: ${state.reason}`;
-  if (state.kind === "corrupt") {
-    return new MetaMasterError("WalCorrupt", "corrupt", message, {
-      details,
-      hint: "Check the disk: the master could not recover beyond this point either. Replication continues after the next checkpoint.",
-    });
-  }
-  const { code, hint } = (state.feature && unsupported[state.feature]) ?? {
-    code: "WalRecordUnsupported",
-    hint: "The master's RocksDB uses a WAL record that this version does not know. Upgrade MetaMaster, or turn the feature off.",
-  };
-  return new MetaMasterError(code, "invalid", message, { details, hint });
+  if (state.kind === "corrupt") return new MetaMasterError("WalCorrupt", message, { details });
+  const code = state.feature === undefined ? "WalRecordUnsupported" : unsupported[state.feature];
+  return new MetaMasterError(code, message, { details });
 }

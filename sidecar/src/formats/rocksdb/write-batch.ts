@@ -82,11 +82,7 @@ function readRecord(
   if (layout === undefined) {
     throw new MetaMasterError(
       "WriteBatchUnsupported",
-      "invalid",
       `${where}: unknown tag ${tag} at byte ${at} of a batch`,
-      {
-        hint: "The master's RocksDB uses an operation that this version does not know. Upgrade MetaMaster.",
-      },
     );
   }
   const columnFamily = layout.family ? input.varint32() : 0;
@@ -105,9 +101,5 @@ function add<K>(counts: Map<K, number>, key: K): void {
 }
 
 function corrupt(where: string, at: number, what: string): MetaMasterError {
-  return new MetaMasterError(
-    "WriteBatchCorrupt",
-    "corrupt",
-    `${where}: a batch with ${what} at byte ${at}`,
-  );
+  return new MetaMasterError("WriteBatchCorrupt", `${where}: a batch with ${what} at byte ${at}`);
 }

@@ -104,7 +104,6 @@ export function decompressRecord(frame: Uint8Array, bytesMax: number): Uint8Arra
   } catch (error) {
     throw new MetaMasterError(
       "WalRecordCorrupt",
-      "corrupt",
       `a compressed WAL record can't be decompressed: ${messageOf(error)}`,
       {
         cause: error,

@@ -51,7 +51,7 @@ class StubMember implements ServedMember {
 
   resume(reason: string): void {
     if (reason !== "LogGap")
-      throw new MetaMasterError("ResumeReasonMismatch", "invalid", "another reason", {
+      throw new MetaMasterError("ResumeReasonMismatch", "another reason", {
         hint: "say LogGap",
       });
     this.asked.push(reason);

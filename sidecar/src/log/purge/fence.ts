@@ -56,7 +56,6 @@ export async function fence(
   if (last.fenced) return await fillSlotsBelow(deps, wish, last.slot, signal);
   throw new MetaMasterError(
     "ClusterAlive",
-    "conflict",
     `The primary of the cluster in ${bucket.url} could not be fenced, because it wrote faster in ${TRIES} attempts. Nothing was deleted.`,
     { hint: "Stop the primary, then run the same command again." },
   );
@@ -220,7 +219,6 @@ const STOP =
 function clusterAlive(url: string, why: string, hint = STOP): MetaMasterError {
   return new MetaMasterError(
     "ClusterAlive",
-    "conflict",
     `A member of the cluster in ${url} may be running: ${why}. Nothing was deleted.`,
     { hint },
   );

@@ -34,7 +34,6 @@ export async function readEntryAt(
     if (header.cluster === uid) return { slot, chain, header, fenced: false };
     throw new MetaMasterError(
       "ForeignCluster",
-      "invalid",
       `${key} in ${bucket.url} belongs to the cluster ${header.cluster}, but the prefix belongs to ${uid}. Nothing was deleted.`,
       {
         details: { key, found: header.cluster, expected: uid },

@@ -202,7 +202,6 @@ async function checkSameCluster(
   if (found === undefined) {
     throw new MetaMasterError(
       "PurgeIncomplete",
-      "conflict",
       `Another purge deleted ${CLUSTER_KEY} in ${bucket.url}.`,
       {
         hint: "The cluster is deleted. To verify it, run the same command again.",
@@ -211,7 +210,6 @@ async function checkSameCluster(
   }
   throw new MetaMasterError(
     "ForeignCluster",
-    "invalid",
     `${bucket.url} now belongs to the cluster ${found.uid}. Another purge deleted ${uid}. Nothing more is deleted.`,
     {
       details: { found: found.uid, expected: uid },
@@ -227,7 +225,6 @@ async function checkBeingDeleted(bucket: Bucket, uid: string, signal: AbortSigna
 function incomplete(url: string): MetaMasterError {
   return new MetaMasterError(
     "PurgeIncomplete",
-    "conflict",
     `New objects appear in ${url} while it is being emptied.`,
     {
       hint: "Stop the process that still writes there, then run the same command again.",

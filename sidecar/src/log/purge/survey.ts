@@ -84,7 +84,6 @@ async function readLogEnd(
 function noIdentity(url: string, objects: number, example: string): MetaMasterError {
   return new MetaMasterError(
     "HistoryMissing",
-    "invalid",
     `${url} holds ${objects} objects such as ${example}, but no ${CLUSTER_KEY}, so it is unknown which cluster they belong to. Nothing was deleted.`,
     {
       details: { objects, example },
@@ -101,7 +100,6 @@ export function noCluster({ url, others }: Survey): MetaMasterError {
       : `${others.whole ? "" : "at least "}${others.count} other objects such as ${first}`;
   return new MetaMasterError(
     "HistoryMissing",
-    "invalid",
     `There is no cluster in ${url}: it holds ${found}. Nothing was deleted.`,
     { hint: "Check `bucket.url`. Use --if-exists if the cluster may have been deleted already." },
   );

@@ -123,12 +123,11 @@ export class FaultyBucket implements Bucket {
     const work = async (): Promise<T> => {
       await this.gate(call, key);
       if (fate === "failed")
-        throw new MetaMasterError("BucketUnavailable", "transient", `${call} ${key} failed.`);
+        throw new MetaMasterError("BucketUnavailable", `${call} ${key} failed.`);
       if (fate === "denied")
-        throw new MetaMasterError("BucketAccessDenied", "invalid", `${call} ${key} is denied.`);
+        throw new MetaMasterError("BucketAccessDenied", `${call} ${key} is denied.`);
       const result = await effect();
-      if (fate === "lost")
-        throw new MetaMasterError("BucketTimeout", "transient", `${call} ${key}: no answer.`);
+      if (fate === "lost") throw new MetaMasterError("BucketTimeout", `${call} ${key}: no answer.`);
       return result;
     };
     return await orAbort(work(), signal);

@@ -22,7 +22,6 @@ export async function runFencing(
   context.switchovers.failUnreleased(
     new MetaMasterError(
       "SwitchoverFailed",
-      "transient",
       `This member lost leadership during the switchover: ${reason}`,
     ),
   );

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { MetaMasterError } from "../../base/errors.ts";
+import { MetaMasterError, type ErrorCode } from "../../base/errors.ts";
 import { modelReconcile } from "../testing/model-replica.ts";
 import { memoryReader } from "../testing/memory-log.ts";
 import { World, type Machine } from "../testing/member-world.ts";
@@ -12,14 +12,14 @@ beforeEach(() => {
 });
 afterEach(() => world.close());
 
-function startWithout(code: string, tries: number): void {
+function startWithout(code: ErrorCode, tries: number): void {
   let left = tries;
   a.start(
     { haltRetry: { minMs: 5000, maxMs: 60_000 } },
     {
       reconcile: (signal) =>
         left-- > 0
-          ? Promise.reject(new MetaMasterError(code, "corrupt", "an object is missing"))
+          ? Promise.reject(new MetaMasterError(code, "an object is missing"))
           : modelReconcile(a.disk, memoryReader(world.log, "a", a.clock), signal),
     },
   );

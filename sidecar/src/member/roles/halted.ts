@@ -28,14 +28,10 @@ export function resumeRefusal(
   reason: string,
   masterRunning: boolean,
 ): MetaMasterError | undefined {
-  if (halt === undefined)
-    return new MetaMasterError("NotHalted", "conflict", "This member is not halted.", {
-      hint: "Nothing to do. `metamaster status` shows its role.",
-    });
+  if (halt === undefined) return new MetaMasterError("NotHalted", "This member is not halted.");
   if (reason !== halt.reason) {
     return new MetaMasterError(
       "ResumeReasonMismatch",
-      "invalid",
       `This member is halted because of ${halt.reason}, not ${reason}.`,
       {
         hint: `${haltReasons[halt.reason].remedy} Name the reason: --reason ${halt.reason}.`,
@@ -43,9 +39,7 @@ export function resumeRefusal(
     );
   }
   if (masterRunning) {
-    return new MetaMasterError("MasterStillRunning", "conflict", "The master has not ended yet.", {
-      hint: haltReasons.MasterWillNotDie.remedy,
-    });
+    return new MetaMasterError("MasterStillRunning", "The master has not ended yet.");
   }
   return undefined;
 }
@@ -71,11 +65,7 @@ export async function runHalted(
   board.enter("Halted", `${halt.reason}: ${halt.message}`);
   logHalt(halt, deps.logger);
   context.switchovers.fail(
-    new MetaMasterError(
-      "SwitchoverFailed",
-      "transient",
-      `This member is halted because of ${halt.reason}.`,
-    ),
+    new MetaMasterError("SwitchoverFailed", `This member is halted because of ${halt.reason}.`),
   );
   await recordHalt(context, halt);
   if (!(await killMasterForever(context))) {

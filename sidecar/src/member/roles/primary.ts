@@ -25,7 +25,7 @@ export async function runPrimary(context: MemberContext, term: Term): Promise<Ne
     for (;;) {
       const event = await nextEvent(context, term, failed);
       const next = await act(context, term, event, async () => {
-        supervision.abort(new MetaMasterError("TermEnded", "fenced", "the term is ending"));
+        supervision.abort(new MetaMasterError("TermEnded", "the term is ending"));
         await failed;
       });
       if (next !== undefined) return next;
@@ -33,7 +33,7 @@ export async function runPrimary(context: MemberContext, term: Term): Promise<Ne
   } catch (error) {
     return fencing(context, term, error);
   } finally {
-    supervision.abort(new MetaMasterError("TermEnded", "fenced", "the term has ended"));
+    supervision.abort(new MetaMasterError("TermEnded", "the term has ended"));
   }
 }
 

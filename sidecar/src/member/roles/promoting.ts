@@ -151,12 +151,8 @@ async function tryClaim(
 function afterTrim({ end: { slot } }: LogTracker): Next {
   const cause = new MetaMasterError(
     "LogGap",
-    "corrupt",
     `Slot ${slot + 1} of the log is empty, but the bucket has a snapshot that was made later.`,
-    {
-      details: { slot: slot + 1 },
-      hint: "The bucket has lost log entries. Restore them from the bucket's versions.",
-    },
+    { details: { slot: slot + 1 } },
   );
   return { to: "Syncing", reason: cause.message, cause, haltIfRepeated: "LogGap" };
 }

@@ -94,7 +94,7 @@ export class FakeMaster implements Master {
     if (!this.running) return;
     if (this.immortal) {
       await this.#clock.sleep(withinMs);
-      throw new MetaMasterError("MasterWillNotDie", "transient", "still there");
+      throw new MetaMasterError("MasterWillNotDie", "still there");
     }
     await this.#clock.sleep(5);
     this.crash({ code: undefined, signal: "SIGKILL" });

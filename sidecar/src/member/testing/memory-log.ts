@@ -94,7 +94,6 @@ export function memoryReader(log: MemoryLog, member: string, clock: Clock): LogR
       if (entry !== undefined && entry.header.previous !== position.chain) {
         throw new MetaMasterError(
           "ChainBroken",
-          "corrupt",
           `slot ${position.slot + 1} follows another history`,
         );
       }
@@ -178,7 +177,7 @@ export class MemoryWriter implements LogWriter {
   }
 
   #fence(): Error {
-    this.fenced ??= new MetaMasterError("Fenced", "fenced", `epoch ${this.epoch} is over`);
+    this.fenced ??= new MetaMasterError("Fenced", `epoch ${this.epoch} is over`);
     return this.fenced;
   }
 }

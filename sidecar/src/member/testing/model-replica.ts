@@ -169,7 +169,7 @@ export class ModelShipper implements Shipper {
   }
 
   async finish(signal: AbortSignal): Promise<Position> {
-    this.#ended = new MetaMasterError("ShippingEnded", "invalid", "finished");
+    this.#ended = new MetaMasterError("ShippingEnded", "finished");
     await this.#ship(signal);
     return this.writer.position;
   }

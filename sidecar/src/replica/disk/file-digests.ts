@@ -107,8 +107,7 @@ export function identityOf({ device, inode, size, modifiedNs }: FileStat): strin
 }
 
 function changed(path: string): MetaMasterError {
-  return new MetaMasterError("FileChanged", "transient", `${path} changed while it was read.`, {
-    hint: "MetaMaster retries. If this persists, a program other than the master writes to the directory.",
+  return new MetaMasterError("FileChanged", `${path} changed while it was read.`, {
     details: { path },
   });
 }

@@ -78,12 +78,8 @@ export class ImageBuilder {
         if (again?.position.chain === chain) return again;
         throw new MetaMasterError(
           "HistoryChanged",
-          "corrupt",
           `The entry in slot ${slot} ${again === undefined ? "disappeared" : "changed"} after it was read.`,
-          {
-            hint: "Another program changes the bucket. Find it before you continue.",
-            details: { slot },
-          },
+          { details: { slot } },
         );
       },
     };

@@ -50,12 +50,8 @@ export class KnownDamage {
     const others = more.length === 0 ? "" : ` (and ${more.length} more files are damaged)`;
     const error = new MetaMasterError(
       "LocalDamaged",
-      "corrupt",
       `This disk is damaged: ${first.path} ${first.fault}${others}.`,
-      {
-        hint: "MetaMaster repairs the files from the bucket. Check the disk, and whether another program changes the data directory.",
-        details: { file: first.path },
-      },
+      { details: { file: first.path } },
     );
     if (this.#error === undefined) this.#logger.error({ err: error }, messageWithHint(error));
     this.#error ??= error;

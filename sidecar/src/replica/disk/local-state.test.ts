@@ -40,7 +40,10 @@ const codeOf = (bytes: Uint8Array): string => {
     decodeState(bytes, "state.json");
     return "none";
   } catch (error) {
-    return ["StateUnreadable", "StateTooNew"].find((code) => hasCode(error, code)) ?? String(error);
+    return (
+      (["StateUnreadable", "StateTooNew"] as const).find((code) => hasCode(error, code)) ??
+      String(error)
+    );
   }
 };
 

@@ -2,7 +2,6 @@ import { sha256Hex } from "../../base/sha256.ts";
 import { decodeUtf8 } from "../../base/utf8.ts";
 import { dirname } from "node:path";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
-import { startEmpty } from "../../base/only-copy.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { ImagePath, Position } from "../../formats/entry.ts";
 import type { ImageState } from "../../formats/image-state.ts";
@@ -159,10 +158,7 @@ export function checksumField(before: Uint8Array): string {
 /** Throws `StateUnreadable` (corrupt) and `StateTooNew` (invalid). */
 export function decodeState(bytes: Uint8Array, path: string): LocalState {
   const fail = (reason: string): MetaMasterError =>
-    new MetaMasterError("StateUnreadable", "corrupt", `${path} is damaged: ${reason}.`, {
-      hint: "Nothing to do: MetaMaster compares the files with the bucket and repairs them, and moves data that only this disk has to quarantine.",
-      details: { path },
-    });
+    new MetaMasterError("StateUnreadable", `${path} is damaged: ${reason}.`, { details: { path } });
   const raw = parse(bytes, fail);
   // Before the format: a damaged number must not look like a newer release.
   const field = Buffer.from(bytes.subarray(-CHECKSUM_FIELD_BYTES)).toString("latin1");
@@ -171,12 +167,8 @@ export function decodeState(bytes: Uint8Array, path: string): LocalState {
   if (typeof raw["format"] === "number" && raw["format"] > STATE_FORMAT) {
     throw new MetaMasterError(
       "StateTooNew",
-      "invalid",
       `${path} has format ${raw["format"]}. This release supports format ${STATE_FORMAT}.`,
-      {
-        hint: `Upgrade this member. ${startEmpty("To restore from the bucket instead")}`,
-        details: { path },
-      },
+      { details: { path } },
     );
   }
   if (raw["format"] !== STATE_FORMAT) throw fail("its format is unknown");

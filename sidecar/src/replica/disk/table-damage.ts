@@ -75,14 +75,8 @@ async function checkFile(
 function changed(path: string, now: FileStat | undefined): MetaMasterError {
   const details = { path };
   if (now === undefined)
-    return new MetaMasterError(
-      "FileNotFound",
-      "invalid",
-      `${path} was deleted while it was read.`,
-      { details },
-    );
-  return new MetaMasterError("FileChanged", "transient", `${path} changed while it was read.`, {
-    hint: "MetaMaster retries. If this persists, a program other than the master writes to the directory.",
-    details,
-  });
+    return new MetaMasterError("FileNotFound", `${path} was deleted while it was read.`, {
+      details,
+    });
+  return new MetaMasterError("FileChanged", `${path} changed while it was read.`, { details });
 }

@@ -131,7 +131,7 @@ describe("a download", () => {
     const { wanted, bytes } = object(10 * RANGE);
     let allowed = 4;
     const dying = through((_key, _call, got) => {
-      if (allowed-- <= 0) throw new MetaMasterError("BucketUnavailable", "transient", "away");
+      if (allowed-- <= 0) throw new MetaMasterError("BucketUnavailable", "away");
       return got;
     });
     expect(await codeOf(fetcher(dying).fetch(wanted, deadline()))).toBe("BucketUnavailable");
@@ -156,7 +156,7 @@ describe("a download", () => {
     const { wanted, bytes } = object(10 * RANGE);
     let allowed = 4;
     const dying = through((_key, _call, got) => {
-      if (allowed-- <= 0) throw new MetaMasterError("BucketUnavailable", "transient", "away");
+      if (allowed-- <= 0) throw new MetaMasterError("BucketUnavailable", "away");
       return got;
     });
     await codeOf(fetcher(dying).fetch(wanted, deadline()));

@@ -281,23 +281,15 @@ export class TableFetcher {
 function corrupt({ key, size, sha256 }: FetchRequest, why: string): MetaMasterError {
   return new MetaMasterError(
     "TableCorrupt",
-    "corrupt",
     `The object ${key} differs from the file of ${size} bytes that the log describes: ${why}.`,
-    {
-      hint: "Restore the object from the bucket's versions, or from a member that has a file with the same sha256.",
-      details: { key, size, sha256 },
-    },
+    { details: { key, size, sha256 } },
   );
 }
 
 function missing({ key, size, sha256 }: FetchRequest): MetaMasterError {
   return new MetaMasterError(
     "TableMissing",
-    "corrupt",
     `The object ${key} is missing from the bucket, but the log refers to it.`,
-    {
-      hint: "Restore the object from the bucket's versions, or from a member that has a file with the same sha256.",
-      details: { key, size, sha256 },
-    },
+    { details: { key, size, sha256 } },
   );
 }

@@ -1,6 +1,6 @@
-import { MetaMasterError } from "../../base/errors.ts";
+import { MetaMasterError, type ErrorCode } from "../../base/errors.ts";
 
-export const unreadableObjectCodes: ReadonlySet<string> = new Set([
+export const unreadableObjectCodes: ReadonlySet<ErrorCode> = new Set([
   "EntryCorrupt",
   "SnapshotCorrupt",
   "TableCorrupt",

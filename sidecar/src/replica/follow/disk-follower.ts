@@ -111,11 +111,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
       if (this.#batches.length > 0) {
         throw new MetaMasterError(
           "ApplyPending",
-          "transient",
           "Log entries that were read are not on this disk yet.",
-          {
-            hint: "Nothing to do: MetaMaster retries.",
-          },
         );
       }
 
@@ -124,11 +120,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
       // The disk belongs to the master now.
       this.#broken = new MetaMasterError(
         "FollowerClosed",
-        "invalid",
         "This follower was used after the master took over its disk.",
-        {
-          hint: "This is a bug in MetaMaster. Please report it with the log.",
-        },
       );
       const { replica, store, run } = this.#deps;
       const image = claimedImage(this.#builder.image, claim, epoch);
@@ -250,12 +242,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
   #lost(error: unknown): MetaMasterError {
     const lost = new MetaMasterError(
       "SyncFailed",
-      "conflict",
       `Applied changes could not be synced to the disk: ${messageOf(error)}`,
-      {
-        cause: error,
-        hint: "MetaMaster goes back to the last saved state and continues from there. If this persists, the disk is full or failing.",
-      },
+      { cause: error },
     );
     if (isKind(error, "invalid")) return lost;
     this.#broken = lost;

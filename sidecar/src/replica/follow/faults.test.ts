@@ -219,7 +219,7 @@ function filling(full: (path: string) => boolean): FileSystem {
   const real = new NodeFileSystem();
   const refuse = (path: string): void => {
     if (full(path))
-      throw new MetaMasterError("DiskFull", "transient", `${path}: no space is left`, {
+      throw new MetaMasterError("DiskFull", `${path}: no space is left`, {
         details: { path },
       });
   };
@@ -353,7 +353,7 @@ test("after a failed fsync the follower goes back to the last saved state", asyn
           const sync = file.sync.bind(file);
           file.sync = async () => {
             if (broken && path.endsWith(".log"))
-              throw new MetaMasterError("FileSystemFailure", "transient", "EIO");
+              throw new MetaMasterError("FileSystemFailure", "EIO");
             await sync();
           };
           return file;

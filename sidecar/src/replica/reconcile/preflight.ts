@@ -69,35 +69,23 @@ function notRocksDb(directory: string, name: string, foreign: readonly string[])
   const shown = foreign.slice(0, NAMES_SHOWN).join(", ");
   return new MetaMasterError(
     "NotRocksDb",
-    "invalid",
     `${directory} contains other files, but no RocksDB database: ${shown}.`,
-    {
-      hint: `Set \`databases[].path\` to the directory of the database, or to an empty one. List other files in \`extraFiles\`.`,
-      details: { path: directory, database: name, files: foreign.length },
-    },
+    { details: { path: directory, database: name, files: foreign.length } },
   );
 }
 
 function blocked(directory: string, name: string): MetaMasterError {
   return new MetaMasterError(
     "PathBlocked",
-    "invalid",
     `${directory}, the directory of the database ${name}, is a link, a file or a device.`,
-    {
-      hint: "Configure the real directory: MetaMaster does not follow symbolic links.",
-      details: { path: directory, database: name },
-    },
+    { details: { path: directory, database: name } },
   );
 }
 
 function crossDevice(path: string, root: string): MetaMasterError {
   return new MetaMasterError(
     "CrossDevice",
-    "invalid",
     `${path} and ${root} are on different file systems, so hard links between them are impossible.`,
-    {
-      hint: "Put the data directory and all database and WAL directories on one volume.",
-      details: { path, links: root },
-    },
+    { details: { path, links: root } },
   );
 }

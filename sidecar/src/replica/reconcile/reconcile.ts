@@ -1,7 +1,6 @@
 import { findDifferentFiles } from "./different-files.ts";
 import type { Damage } from "../disk/known-damage.ts";
 import { hasCode, MetaMasterError, messageOf } from "../../base/errors.ts";
-import { startEmpty } from "../../base/only-copy.ts";
 import type { ImagePath, Position } from "../../formats/entry.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../formats/image-state.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
@@ -108,12 +107,8 @@ export class Reconciler {
     if (state.cluster !== uid) {
       throw new MetaMasterError(
         "ForeignCluster",
-        "invalid",
         `${folders.root} belongs to the cluster ${state.cluster}, but the bucket belongs to ${uid}.`,
-        {
-          hint: `Set \`bucket.url\` to this cluster's prefix. ${startEmpty("To join the other cluster")}`,
-          details: { path: folders.root, local: state.cluster, bucket: uid },
-        },
+        { details: { path: folders.root, local: state.cluster, bucket: uid } },
       );
     }
   }
@@ -128,12 +123,8 @@ export class Reconciler {
     const { databases } = this.#deps.replica.layout.layout;
     throw new MetaMasterError(
       "AdoptionRefused",
-      "invalid",
       "This disk has databases, but the bucket has no log.",
-      {
-        hint: `To start the cluster with these databases, set \`bootstrap: Adopt\`. ${startEmpty("To start without them")}`,
-        details: { databases: databases.map(({ path }) => path).join(", ") },
-      },
+      { details: { databases: databases.map(({ path }) => path).join(", ") } },
     );
   }
 
@@ -386,12 +377,8 @@ export class Reconciler {
       if (Buffer.compare(here, known.bytes) === 0) continue;
       throw new MetaMasterError(
         "ForeignDatabase",
-        "invalid",
         `The database in ${path} is not the database ${name} in the bucket.`,
-        {
-          hint: `To start a new cluster with the database on the disk, use another prefix. ${startEmpty("To get the one from the bucket")}`,
-          details: { path, here: textOf(here), bucket: textOf(known.bytes) },
-        },
+        { details: { path, here: textOf(here), bucket: textOf(known.bytes) } },
       );
     }
   }

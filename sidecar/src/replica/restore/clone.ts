@@ -47,7 +47,7 @@ interface Cloning extends CloneDeps {
 /** Files that are no data. */
 const NOT_DATA: ReadonlySet<string> = new Set(["LOCK"]);
 /** Errors of this machine, not of the source. */
-const LOCAL_CODES = ["DiskFull", "FileSystemFailure", "FileDenied"];
+const LOCAL_CODES = ["DiskFull", "FileSystemFailure", "FileDenied"] as const;
 const ENTRIES_MAX = 10_000;
 
 /**
@@ -140,7 +140,6 @@ async function isWanted(parts: Cloning, signal: AbortSignal): Promise<boolean> {
   if (taken === undefined) return true;
   throw new MetaMasterError(
     "AdoptionRefused",
-    "invalid",
     `This cluster starts from ${source.url} (bootstrapFrom), but ${taken} already exists. MetaMaster changed nothing.`,
     {
       hint: `To start the cluster with the existing data, remove \`bootstrapFrom\` and set \`bootstrap: Adopt\`. ${startEmpty("To start from the other cluster")}`,
@@ -185,16 +184,11 @@ async function fetchSource(cloning: Cloning, signal: AbortSignal): Promise<void>
   try {
     await restoreFrom(cloning, signal);
   } catch (error) {
-    if (signal.aborted || LOCAL_CODES.some((code) => hasCode(error, code))) throw error;
+    if (signal.aborted || hasCode(error, ...LOCAL_CODES)) throw error;
     throw new MetaMasterError(
       "BootstrapSourceUnusable",
-      "transient",
       `${source.url} (bootstrapFrom) can't be restored: ${messageWithHint(error)}`,
-      {
-        cause: error,
-        hint: "MetaMaster retries, and does not start an empty cluster instead.",
-        details: { url: source.url },
-      },
+      { cause: error, details: { url: source.url } },
     );
   }
 }
@@ -285,7 +279,6 @@ async function moveFiles(fs: FileSystem, disk: DiskImage, from: string, to: stri
     else {
       throw new MetaMasterError(
         "FileExists",
-        "conflict",
         `${here} can't be moved, because ${there} already exists.`,
         {
           hint: "Move the existing file away. The directory was empty when the other cluster's state was restored.",
@@ -305,7 +298,6 @@ async function moveFiles(fs: FileSystem, disk: DiskImage, from: string, to: stri
 function bootstrapEmptied({ url }: CloneSource, { cloned }: CloneFolders): MetaMasterError {
   return new MetaMasterError(
     "BootstrapEmptied",
-    "transient",
     `This directory held the restored state of ${url}, the source of this new cluster (${cloned}). The databases are gone, and the bucket does not have them yet.`,
     {
       hint: `Put the databases back. If the writes to them are not needed, remove ${cloned}, and MetaMaster restores ${url} again.`,
@@ -317,7 +309,6 @@ function bootstrapEmptied({ url }: CloneSource, { cloned }: CloneFolders): MetaM
 function sameCluster({ url }: CloneSource): MetaMasterError {
   return new MetaMasterError(
     "ForeignCluster",
-    "invalid",
     `${url} is the bucket of this cluster itself (bootstrapFrom.url).`,
     {
       hint: "Set bootstrapFrom.url to another cluster's prefix, or give this cluster an empty prefix in `bucket.url`.",
@@ -331,7 +322,6 @@ function databasesMissing(
 ): MetaMasterError {
   return new MetaMasterError(
     "HistoryMissing",
-    "invalid",
     `${url} does not contain the database ${databases.join(", ")}${slot === undefined ? "" : ` at slot ${slot}`}.`,
     {
       hint: "Check `bootstrapFrom`, and use the same names in `databases` as the other cluster.",

@@ -71,12 +71,8 @@ export class LogReplay {
     if (this.#target.kind === "slot" && this.#seen.slot < this.#target.slot) {
       throw new MetaMasterError(
         "TargetNotReached",
-        "invalid",
         `The log ends at slot ${this.#seen.slot}, before slot ${this.#target.slot}.`,
-        {
-          hint: "Run `metamaster log list` to see which slots exist.",
-          details: { slot: this.#seen.slot },
-        },
+        { details: { slot: this.#seen.slot } },
       );
     }
     if (this.#sink !== undefined) this.#checkCovered(image);
@@ -191,7 +187,6 @@ function checkChain(found: Position, wanted: Position): void {
   if (found.slot === wanted.slot && found.chain === wanted.chain) return;
   throw new MetaMasterError(
     "ChainBroken",
-    "corrupt",
     `The log entry in slot ${found.slot} is not the one that the snapshot refers to.`,
     {
       hint: "Another program wrote or restored objects in the bucket. Run `metamaster verify`.",
@@ -203,7 +198,6 @@ function checkChain(found: Position, wanted: Position): void {
 function gap(slot: number, end: number): MetaMasterError {
   return new MetaMasterError(
     "LogGap",
-    "corrupt",
     `The log entry in slot ${slot} is missing, but the snapshot at slot ${end} needs it.`,
     {
       hint: "Restore the object from the bucket's versions, or restore from another snapshot.",
@@ -215,7 +209,6 @@ function gap(slot: number, end: number): MetaMasterError {
 function holeIn(path: ImagePath, from: number, to: number): MetaMasterError {
   return new MetaMasterError(
     "ImageIncomplete",
-    "corrupt",
     `The log lacks the bytes ${from} to ${to} of ${path}.`,
     {
       hint: "Run `metamaster verify`. If no objects were deleted from the bucket, please report this.",

@@ -106,7 +106,6 @@ async function findMissingEntry(
     return undefined;
   return new MetaMasterError(
     "LogGap",
-    "corrupt",
     `The log entry in slot ${oldest} is missing, but the snapshot at slot ${slot} needs it.`,
     {
       hint: "Restore the object from the bucket's versions, or restore from another snapshot.",
@@ -119,7 +118,7 @@ async function findMissingEntry(
 export function checkNotBefore(target: RestoreTarget, { position }: ImageState): void {
   if (target.kind !== "time" || position.slot >= 0) return;
   const asked = new Date(target.wallMs).toISOString();
-  throw new MetaMasterError("TargetTooOld", "invalid", `The log begins after ${asked}.`, {
+  throw new MetaMasterError("TargetTooOld", `The log begins after ${asked}.`, {
     hint: "Run `metamaster log list --from 0` to see when it begins.",
     details: { time: asked },
   });
@@ -132,11 +131,7 @@ function tooOld(oldestSlot: number | undefined): MetaMasterError {
       : `the oldest snapshot is at slot ${oldestSlot}`;
   return new MetaMasterError(
     "TargetTooOld",
-    "invalid",
     `The bucket no longer holds the log back to this point: ${kept}.`,
-    {
-      hint: "Run `metamaster snapshot list` to see what can be restored. `retention` sets how much is kept.",
-      details: { oldestSlot },
-    },
+    { details: { oldestSlot } },
   );
 }

@@ -421,11 +421,7 @@ async function checkSpace({ fs, layout }: ReplicaDeps, image: ImageState): Promi
   if (needed <= free) return;
   throw new MetaMasterError(
     "DiskFull",
-    "transient",
     `${dataDirectory} has ${free} bytes free, but the restore needs ${needed}.`,
-    {
-      hint: "Free some space or enlarge the volume. MetaMaster retries.",
-      details: { path: dataDirectory, needed, free },
-    },
+    { details: { path: dataDirectory, needed, free } },
   );
 }

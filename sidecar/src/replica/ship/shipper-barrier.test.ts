@@ -200,7 +200,7 @@ test.each(["a dependent edit", "a required checkpoint"])(
     await bench.barrier();
     fs.before = (call, path) => {
       if (call === "open" && path.includes("/links/") && path.endsWith(".log"))
-        throw new MetaMasterError("FileSystemFailure", "transient", "too many open files");
+        throw new MetaMasterError("FileSystemFailure", "too many open files");
     };
     await database.switchWal();
     await database.put(5);

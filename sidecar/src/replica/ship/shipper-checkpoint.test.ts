@@ -45,9 +45,7 @@ describe("tables", () => {
     }
     let failures = 3;
     bucket.fail = () =>
-      failures-- > 0
-        ? new MetaMasterError("BucketUnavailable", "transient", "the store is away")
-        : undefined;
+      failures-- > 0 ? new MetaMasterError("BucketUnavailable", "the store is away") : undefined;
     bench.start();
     await bench.barrier();
     expect(bucket.puts).toHaveLength(6);
@@ -88,7 +86,7 @@ describe("tables", () => {
 
   test("that can't be uploaded fail the barrier with the reason", async () => {
     const bucket = new CountingBucket();
-    bucket.fail = () => new MetaMasterError("BucketAccessDenied", "invalid", "no right to write");
+    bucket.fail = () => new MetaMasterError("BucketAccessDenied", "no right to write");
     await open({ bucket });
     const database = await bench.create();
     await database.put(1);

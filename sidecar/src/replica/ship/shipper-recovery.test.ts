@@ -205,7 +205,7 @@ async function linksOf(): Promise<string[]> {
 
 function noLinks(call: string, path: string): void {
   if (call === "link" && path.endsWith(".log"))
-    throw new MetaMasterError("DiskFull", "transient", "no room for a name");
+    throw new MetaMasterError("DiskFull", "no room for a name");
 }
 
 describe("WALs that the master deletes", () => {
@@ -318,8 +318,7 @@ describe("WALs that the master deletes", () => {
     const fs = new HookedFileSystem(new NodeFileSystem());
     let full = true;
     fs.before = (call) => {
-      if (full && call === "link")
-        throw new MetaMasterError("DiskFull", "transient", "no room for a name");
+      if (full && call === "link") throw new MetaMasterError("DiskFull", "no room for a name");
     };
     await open({ fs });
     const database = await bench.create();
@@ -439,7 +438,7 @@ describe("WALs that the master deletes", () => {
     fs.before = (call, path) => {
       if (call !== "link" || !path.endsWith(".sst") || failed || !path.endsWith(second)) return;
       failed = true;
-      throw new MetaMasterError("DiskFull", "transient", "no room for a name");
+      throw new MetaMasterError("DiskFull", "no room for a name");
     };
     let second = "none";
     await open({ fs });

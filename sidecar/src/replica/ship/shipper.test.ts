@@ -80,7 +80,7 @@ describe("shipping one database", () => {
       fs.before = (_, path) => {
         if (!isFailing || !path.endsWith("/db")) return;
         isFailing = false;
-        throw new MetaMasterError("FileSystemFailure", "transient", "too many open files");
+        throw new MetaMasterError("FileSystemFailure", "too many open files");
       };
       await database.put(1);
       await bench.until(() => !isFailing);

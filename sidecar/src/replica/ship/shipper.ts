@@ -268,9 +268,7 @@ export class PrimaryShipper implements Shipper {
       resolveAll(this.#barriers.take(), this.#lastCut);
       const error = new MetaMasterError(
         "ShippingEnded",
-        "invalid",
         "The master has ended, and everything it wrote is shipped.",
-        { hint: "This member accepts writes again once it is primary." },
       );
       await this.#end(error);
       this.#saver.shippedThroughMs = Infinity;

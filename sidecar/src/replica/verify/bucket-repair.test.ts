@@ -235,9 +235,7 @@ test("archived tables are stored again, and writes don't wait for that", async (
   const task = repair.of(primary.shipper!);
   const problems: unknown[] = [];
   world.bucket.get = (key, call) =>
-    archived.has(key)
-      ? Promise.reject(new MetaMasterError("ObjectArchived", "corrupt", key))
-      : get(key, call);
+    archived.has(key) ? Promise.reject(new MetaMasterError("ObjectArchived", key)) : get(key, call);
   world.bucket.put = (key, ...rest) => {
     problems.push(task.problem);
     archived.delete(key);

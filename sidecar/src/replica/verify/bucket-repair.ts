@@ -395,23 +395,15 @@ function named([first = "", ...others]: readonly string[]): string {
 function objectsLost(lost: readonly string[]): MetaMasterError {
   return new MetaMasterError(
     "ObjectsLost",
-    "transient",
     `The bucket has lost or damaged ${named(lost)}. No write is acknowledged until this primary has re-created what a restore needs.`,
-    {
-      details: { objects: lost.length, first: lost[0] },
-      hint: "Nothing to do for the repair. Find out what deleted or changed the objects: a lifecycle rule, a failover to an asynchronous replica, a failing store, or a person.",
-    },
+    { details: { objects: lost.length, first: lost[0] } },
   );
 }
 
 function objectsArchived(keys: readonly string[]): MetaMasterError {
   return new MetaMasterError(
     "ObjectArchived",
-    "corrupt",
     `The bucket has archived ${named(keys)}, so a restore fails until this primary has stored the data again.`,
-    {
-      details: { objects: keys.length, first: keys[0] },
-      hint: "Remove the lifecycle rule that archives objects below this cluster's prefix.",
-    },
+    { details: { objects: keys.length, first: keys[0] } },
   );
 }

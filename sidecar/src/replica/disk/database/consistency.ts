@@ -157,8 +157,7 @@ async function checkWals(
 }
 
 function fileMismatch(path: ImagePath, local: string, what: string): MetaMasterError {
-  return new MetaMasterError("ImageIncomplete", "corrupt", `${local} (${path}) ${what}.`, {
-    hint: "MetaMaster does not start the master, and repairs the disk from the bucket.",
+  return new MetaMasterError("ImageIncomplete", `${local} (${path}) ${what}.`, {
     details: { file: path, path: local },
   });
 }

@@ -122,11 +122,9 @@ export function databaseIncomplete(
 ): MetaMasterError {
   return new MetaMasterError(
     "ImageIncomplete",
-    "corrupt",
     `The database ${location.name} in ${location.path} is incomplete: ${reason}.`,
     {
       ...(cause === undefined ? {} : { cause }),
-      hint: "MetaMaster does not start the master, and repairs the disk from the bucket. If this doesn't help, run `metamaster verify`.",
       details: { database: location.name, path: location.path, reason, ...details },
     },
   );

@@ -74,7 +74,6 @@ async function linkExisting(fs: FileSystem, directory: string, link: string): Pr
     if (!hasCode(error, "FileDenied")) return;
     throw new MetaMasterError(
       "FileDenied",
-      "invalid",
       `This process may not create hard links to ${path}: ${messageOf(error)}`,
       {
         cause: error,
@@ -111,25 +110,15 @@ function crossDevice(
 ): MetaMasterError {
   return new MetaMasterError(
     "CrossDevice",
-    "invalid",
     `${directory} and ${other} are on different file systems, or on different mounts of one, so no ${what} is possible between them.`,
-    {
-      cause,
-      hint: "Put the data directory and all database and WAL directories on one volume with one mount. A bind mount or a `subPath` of the same volume counts as another one.",
-      details: { path: directory, links: other },
-    },
+    { cause, details: { path: directory, links: other } },
   );
 }
 
 function unsupported(directory: string, what: string, cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "FileSystemUnsupported",
-    "invalid",
     `The file system of ${directory} does not support the ${what} that a primary needs: ${messageOf(cause)}`,
-    {
-      cause,
-      hint: "Use a local file system such as ext4 or XFS. SMB, FAT and some FUSE file systems have no hard links.",
-      details: { path: directory },
-    },
+    { cause, details: { path: directory } },
   );
 }

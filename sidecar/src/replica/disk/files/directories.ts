@@ -60,11 +60,7 @@ export class Directories {
 function blocked(path: string): MetaMasterError {
   return new MetaMasterError(
     "PathBlocked",
-    "invalid",
     `${path} must be a directory, but is a link, a file or a device.`,
-    {
-      hint: "Move it away, or configure the real directory: MetaMaster does not follow symbolic links.",
-      details: { path },
-    },
+    { details: { path } },
   );
 }

@@ -171,12 +171,8 @@ export class ExtraFileFinder {
     if (found.size >= EXTRA_FILES_MAX) {
       throw new MetaMasterError(
         "ExtraFilesTooMany",
-        "invalid",
         `More than ${EXTRA_FILES_MAX} files match the globs in extraFiles.`,
-        {
-          hint: "Use narrower globs.",
-          details: { pattern: glob.pattern },
-        },
+        { details: { pattern: glob.pattern } },
       );
     }
     found.set(path, extraFile);
@@ -186,8 +182,7 @@ export class ExtraFileFinder {
 function unsupported(path: string, pattern: string, fault: string): MetaMasterError {
   return new MetaMasterError(
     "ExtraFileUnsupported",
-    "invalid",
     `The extra file ${JSON.stringify(path)}, selected by ${JSON.stringify(pattern)}, ${fault}.`,
-    { hint: "Exclude it from `extraFiles`, or remove it.", details: { path } },
+    { details: { path } },
   );
 }

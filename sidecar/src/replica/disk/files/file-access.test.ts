@@ -136,7 +136,7 @@ test("the group gets the owner's rights if the owner can't be set", async () => 
   await writeFile(path, "wal", { mode: 0o600 });
   const denied = Object.assign(Object.create(fs) as NodeFileSystem, {
     setAccess: async (file: string, permissions: number, owner?: object) => {
-      if (owner !== undefined) throw new MetaMasterError("FileDenied", "invalid", "not root");
+      if (owner !== undefined) throw new MetaMasterError("FileDenied", "not root");
       await fs.setAccess(file, permissions);
     },
   });

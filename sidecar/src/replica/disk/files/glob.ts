@@ -51,12 +51,8 @@ function checkPart(pattern: string, part: string): void {
   if (why === undefined) return;
   throw new MetaMasterError(
     "ExtraFileInvalid",
-    "invalid",
     `The extra file ${JSON.stringify(pattern)} is invalid: ${why}.`,
-    {
-      hint: "Use paths relative to the data directory, for example `kv_backend` or `meta/checkpoint/*`.",
-      details: { pattern },
-    },
+    { details: { pattern } },
   );
 }
 

@@ -201,12 +201,8 @@ function split(file: ImagePath): readonly [root: string, rest: string] {
 function extraNotConfigured(path: string): MetaMasterError {
   return new MetaMasterError(
     "ExtraFileNotConfigured",
-    "invalid",
     `The log contains the extra file ${JSON.stringify(path)}, which no pattern in this member's \`extraFiles\` matches.`,
-    {
-      hint: "Use the same `extraFiles` on every member. To stop replicating a file, remove it on the primary before you remove its pattern.",
-      details: { path },
-    },
+    { details: { path } },
   );
 }
 
@@ -218,12 +214,8 @@ function notConfigured(root: string): MetaMasterError {
       : `a separate WAL directory of ${JSON.stringify(name)}`;
   return new MetaMasterError(
     "DatabaseNotConfigured",
-    "invalid",
     `The log contains ${lacking}, which is missing from this member's configuration.`,
-    {
-      hint: "Use the same `databases` on every member, with their original names. To drop a database for good, start a cluster under a new prefix with `bootstrap: Adopt`.",
-      details: { database: name },
-    },
+    { details: { database: name } },
   );
 }
 
@@ -231,11 +223,7 @@ function invalid(file: ImagePath, fault: string): MetaMasterError {
   const shown = file.length > 200 ? `${file.slice(0, 200)}...` : file;
   return new MetaMasterError(
     "ImagePathInvalid",
-    "corrupt",
     `The log names the file ${JSON.stringify(shown)}, which ${fault}.`,
-    {
-      hint: "Use the same `databases` and `extraFiles` on every member. If they are the same, please report this.",
-      details: { file: shown },
-    },
+    { details: { file: shown } },
   );
 }

@@ -127,12 +127,8 @@ export async function appendGroup(
 function groupUnfinished(cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "GroupUnfinished",
-    "fenced",
     `Can't complete a group of entries: ${messageOf(cause)}. The next claim makes it void.`,
-    {
-      cause,
-      hint: "The member claims a new epoch and ships again. If this repeats, check the disk.",
-    },
+    { cause },
   );
 }
 

@@ -297,12 +297,8 @@ export function sameSmall(
 function filesElsewhere(database: ShippedDatabase, name: string): MetaMasterError {
   return new MetaMasterError(
     "FilesElsewhere",
-    "invalid",
     `${database.location.path} lacks ${name}, which its MANIFEST names.`,
-    {
-      hint: "If the master sets db_paths or cf_paths, remove them: all tables must be in the database's directory. Otherwise a live table was deleted.",
-      details: { database: database.name, file: name },
-    },
+    { details: { database: database.name, file: name } },
   );
 }
 

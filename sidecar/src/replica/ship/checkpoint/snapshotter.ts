@@ -211,7 +211,7 @@ export class Snapshotter {
         const bytes = buffer?.subarray(0, length) ?? new Uint8Array(length);
         const got = await file.read(bytes, start + offset);
         if ((await fs.stat(local))?.inode === inode) return bytes.subarray(0, got);
-        throw new MetaMasterError("FileNotFound", "invalid", `${local} was removed or recycled.`, {
+        throw new MetaMasterError("FileNotFound", `${local} was removed or recycled.`, {
           details: { path: local },
         });
       };
@@ -249,9 +249,8 @@ export class Snapshotter {
 function needsLostSlots(slot: number, oldest: number): MetaMasterError {
   return new MetaMasterError(
     "SnapshotIncomplete",
-    "conflict",
     `The snapshot at slot ${slot} was not written, because it needs slot ${oldest}, which the bucket has lost.`,
-    { details: { slot, oldest }, hint: "The next checkpoint writes another one." },
+    { details: { slot, oldest } },
   );
 }
 

@@ -218,9 +218,8 @@ export class Uploader {
 }
 
 function fileChanged(path: string, cause: unknown): MetaMasterError {
-  return new MetaMasterError("FileChanged", "transient", `${path} changed while it was uploaded.`, {
+  return new MetaMasterError("FileChanged", `${path} changed while it was uploaded.`, {
     cause,
-    hint: "The next checkpoint uploads it again.",
     details: { path },
   });
 }

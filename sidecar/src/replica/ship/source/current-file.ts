@@ -33,12 +33,8 @@ export class CurrentFile {
     }
     throw new MetaMasterError(
       "ManifestMissing",
-      "corrupt",
       `${this.#directory}/CURRENT names ${name}, but there is no such file.`,
-      {
-        hint: "RocksDB can't open this directory either; restore it from the bucket.",
-        details: { directory: this.#directory, manifest: name },
-      },
+      { details: { directory: this.#directory, manifest: name } },
     );
   }
 

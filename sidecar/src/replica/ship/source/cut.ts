@@ -78,11 +78,7 @@ export async function takeCut(deps: CutDeps, clock: Clock, signal: AbortSignal):
   }
   throw new MetaMasterError(
     "CutUnsettled",
-    "transient",
     `In ${TRIES_MAX} tries a MANIFEST or an extra file changed every time while the files were measured.`,
-    {
-      hint: "If this lasts, the master writes an extra file all the time: exclude it from `extraFiles`.",
-    },
   );
 }
 

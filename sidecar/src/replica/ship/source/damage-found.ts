@@ -11,7 +11,7 @@ export class DamageFound extends MetaMasterError {
   readonly isCertain: boolean;
 
   constructor(damage: Damage, isCertain: boolean) {
-    super("LocalDamaged", "corrupt", `${damage.path} ${damage.fault}.`, {
+    super("LocalDamaged", `${damage.path} ${damage.fault}.`, {
       hint: "If this lasts, the primary steps down and repairs its disk from the bucket.",
     });
     this.damage = damage;

@@ -221,7 +221,6 @@ export class HistoryGuard {
 function databaseGone({ name, path }: DatabaseLocation): MetaMasterError {
   return new MetaMasterError(
     "DatabaseMissing",
-    "invalid",
     `There is no database in ${path} any more (no CURRENT), but the log has one of the name ${name}.`,
     {
       hint: "If the disk was emptied, restart the member: it restores the database. If the path is wrong, correct it.",

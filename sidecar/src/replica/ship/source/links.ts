@@ -156,12 +156,7 @@ export class Links {
 function crossDevice(path: string, root: string, cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "CrossDevice",
-    "invalid",
     `${path} is on another file system than ${root}, so no hard link can retain its files until they are shipped.`,
-    {
-      cause,
-      hint: "Put the data directory and every database and WAL directory on one file system (one volume).",
-      details: { path, links: root },
-    },
+    { cause, details: { path, links: root } },
   );
 }

@@ -283,11 +283,7 @@ export class ManifestTracker {
     if (got === target.length) return got;
     throw new MetaMasterError(
       "ManifestShrank",
-      "corrupt",
       `${this.#directory}/${this.#name} ends at ${offset + got}, but it held ${offset + target.length} bytes when it was measured.`,
-      {
-        hint: "Another process truncated or replaced it while it was shipped; only the master may write there.",
-      },
     );
   }
 }

@@ -361,12 +361,8 @@ export class ShippedDatabase implements CutDatabase {
   #walMissing(): MetaMasterError {
     return new MetaMasterError(
       "WalElsewhere",
-      "invalid",
       `${this.name} is written, but there is no WAL in ${this.wals.directory}.`,
-      {
-        hint: "The master sets wal_dir: name that directory as `walPath` of the database.",
-        details: { database: this.name, directory: this.wals.directory },
-      },
+      { details: { database: this.name, directory: this.wals.directory } },
     );
   }
 
@@ -417,13 +413,7 @@ export class ShippedDatabase implements CutDatabase {
 
 /** A barrier can't cover it: the master may write it elsewhere, because the path is wrong. */
 function neverThere({ name, path }: DatabaseLocation): MetaMasterError {
-  return new MetaMasterError(
-    "DatabaseMissing",
-    "invalid",
-    `There is no database in ${path} yet (${name}).`,
-    {
-      hint: "If the master writes its database elsewhere, correct `databases[].path`. Otherwise it appears once the master has created it.",
-      details: { database: name, path },
-    },
-  );
+  return new MetaMasterError("DatabaseMissing", `There is no database in ${path} yet (${name}).`, {
+    details: { database: name, path },
+  });
 }

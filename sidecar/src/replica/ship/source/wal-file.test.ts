@@ -186,7 +186,7 @@ test("a read that fails is a problem until one succeeds", async () => {
   const bytes = record(1, 10);
   await writeFile(path, bytes);
   const file = openWal();
-  readError = new MetaMasterError("FileSystemFailure", "transient", "bad sector");
+  readError = new MetaMasterError("FileSystemFailure", "bad sector");
   expect(await file.next(bytes.length)).toBeUndefined();
   expect(file.problem).toBe(readError);
   readError = undefined;
@@ -203,7 +203,7 @@ test("a read that fails behind a record larger than an entry leaves no gap in th
   // The beginning of the next record is read together with the end of the large one.
   const shipped = await shipTo(large.length + 2_000, file);
   expect(shipped.content.equals(large)).toBe(true);
-  readError = new MetaMasterError("FileSystemFailure", "transient", "too many open files");
+  readError = new MetaMasterError("FileSystemFailure", "too many open files");
   expect(await file.next(whole.length)).toBeUndefined();
   readError = undefined;
   expect((await shipTo(whole.length, file)).content.equals(next)).toBe(true);

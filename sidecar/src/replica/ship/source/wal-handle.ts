@@ -33,12 +33,8 @@ export class WalHandle {
     if (got === target.length) return;
     throw new MetaMasterError(
       "WalShrank",
-      "corrupt",
       `${this.#path} ends at ${offset + got}, but it held ${offset + target.length} bytes when it was measured.`,
-      {
-        hint: "Another process truncated or replaced a WAL while it was shipped; only the master may write there.",
-        details: { path: this.#path, offset: offset + got },
-      },
+      { details: { path: this.#path, offset: offset + got } },
     );
   }
 

@@ -36,7 +36,7 @@ export class TestEpochWriter implements LogWriter {
   }
 
   fence(): void {
-    this.fenced = new MetaMasterError("Fenced", "fenced", "another member claimed");
+    this.fenced = new MetaMasterError("Fenced", "another member claimed");
     this.back();
   }
 
