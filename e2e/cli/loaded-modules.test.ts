@@ -63,7 +63,10 @@ test("a member loads only the modules that it needs", () => {
     mkdirSync(join(root, "bucket"));
     const databases = "databases:\n  - name: meta\n    path: meta";
     const rest = `member: a\nbucket:\n  url: s3://b\n  endpoint: http://127.0.0.1:1\n${databases}\nhttp:\n  address: 256.0.0.1:0`;
-    writeFileSync(config, `cluster: test\ndataDirectory: data\n${rest}\n`);
+    writeFileSync(
+      config,
+      `cluster: test\ndataDirectory: data\nwatchdogSocket: watchdog.sock\n${rest}\n`,
+    );
     const { files, builtins } = modulesLoadedBy("sidecar", "--config", config);
     const isLoaded = (part: string): boolean => files.some((file) => file.includes(part));
     const needed = ["/app/run-member.ts", "/member/member.ts", "node_modules/pino/"];

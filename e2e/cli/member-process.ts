@@ -106,6 +106,11 @@ export class MemberProcess {
     return join(this.directory, "watchdog.sock");
   }
 
+  /** The command line of the sidecar in its pod. */
+  get sidecarArguments(): readonly string[] {
+    return ["sidecar", "--config", this.config, `--set=watchdogSocket=${this.watchdogSocket}`];
+  }
+
   /** The output of all its processes so far. */
   get output(): string {
     return readFileSync(this.log, "utf8");
@@ -133,7 +138,7 @@ export class MemberProcess {
 
   /** `metamaster sidecar`, next to a master that the test starts. */
   startSidecar(): void {
-    this.#launch([], ["sidecar", "--config", this.config]);
+    this.#launch([], this.sidecarArguments);
   }
 
   /**
@@ -142,7 +147,7 @@ export class MemberProcess {
    */
   startSidecarInNamespace(): void {
     const unshare = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
-    this.#launch(unshare, ["sidecar", "--config", this.config]);
+    this.#launch(unshare, this.sidecarArguments);
   }
 
   #launch(wrapper: readonly string[], args: readonly string[]): void {

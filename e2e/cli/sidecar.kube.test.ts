@@ -5,6 +5,7 @@ import { MasterContainer } from "./master-container.ts";
 import { type MemberProcess } from "./member-process.ts";
 import { PodObjects, type Rule } from "./pod-objects.ts";
 import { TestCluster } from "./test-cluster.ts";
+import { WatchdogContainer } from "./watchdog-container.ts";
 import { untilExited } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
 
@@ -59,6 +60,7 @@ interface Pod {
 
 async function run(name: string, role: string, lease = "4s"): Promise<Pod> {
   const member = cluster.add(await pods.member(cluster.root, name, lease));
+  cluster.endsWithTest(new WatchdogContainer(member));
   member.startSidecar();
   const master = cluster.endsWithTest(new MasterContainer(member));
   await member.untilRole(role);

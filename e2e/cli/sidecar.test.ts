@@ -31,7 +31,6 @@ interface Pod {
 
 function pod(name: string, more: Partial<MemberOptions> = {}): Pod {
   const member = cluster.member(name, more);
-  member.environment = { METAMASTER_WATCHDOG_SOCKET: member.watchdogSocket };
   const watchdog = cluster.endsWithTest(new WatchdogContainer(member));
   member.startSidecar();
   return { member, master: startMaster(member), watchdog };
@@ -201,17 +200,11 @@ test("the watchdog of a deleted pod ends after its sidecar", async () => {
   expect(await ended).toBe(0);
 });
 
-test("without a watchdog container the sidecar starts a watchdog and warns that both may end together", async () => {
-  const member = cluster.member("alpha");
-  member.startSidecar();
-  const master = startMaster(member);
-  await member.untilRole("Primary");
-  await write(member, "a");
-  expect(member.output).toContain("`watchdogSocket` is not set");
-  const { pid } = master;
-  if (pid === undefined) throw new Error("The master is not running");
-  member.signal("SIGKILL");
-  await untilExited(pid);
+test("a sidecar without the socket of a watchdog does not start", async () => {
+  expect(await cluster.member("alpha").cli("sidecar")).toMatchObject({
+    code: 2,
+    err: expect.stringContaining("needs `watchdogSocket`"),
+  });
 });
 
 test("a crashed master restarts in place without a new epoch", async () => {
@@ -263,7 +256,7 @@ asRoot(
     await write(a.member, "a");
     const log = openSync(join(cluster.root, "successor.log"), "a");
     const output = (): string => readFileSync(join(cluster.root, "successor.log"), "utf8");
-    const command = [process.execPath, METAMASTER, "sidecar", "--config", a.member.config];
+    const command = [process.execPath, METAMASTER, ...a.member.sidecarArguments];
     const successor = spawn(
       "unshare",
       ["--pid", "--fork", "--mount-proc", "--kill-child", ...command],

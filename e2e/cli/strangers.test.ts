@@ -108,7 +108,6 @@ describe.each([false, true])("a primary in a pod (HTTPS: %s)", (isTls) => {
     ].join("\n");
     member = new MemberProcess({ name: "a", root, lease: "15s", more });
     mkdirSync(join(member.directory, "sync"));
-    member.environment = { METAMASTER_WATCHDOG_SOCKET: member.watchdogSocket };
     member.startSidecar();
     containers = [new MasterContainer(member), member, new WatchdogContainer(member)];
     master = await member.masterUrl();

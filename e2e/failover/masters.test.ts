@@ -1,4 +1,5 @@
 import { spawn, type ChildProcess } from "node:child_process";
+import { once } from "node:events";
 import {
   existsSync,
   mkdirSync,
@@ -17,11 +18,11 @@ import { WatchdogClient } from "../../sidecar/src/pod/watchdog-client.ts";
 import { ContainerMaster } from "../../sidecar/src/pod/container-master.ts";
 import { LinuxProcessTable } from "../../sidecar/src/pod/container-processes.ts";
 import { Gate } from "../../sidecar/src/pod/gate.ts";
-import { childProcessConnector } from "../../sidecar/src/pod/watchdog-connection.ts";
 import { DatabaseLockout } from "../../sidecar/src/pod/database-lockout.ts";
 import { lockHolders } from "../../sidecar/src/master/lock-holders.ts";
 import type { Master } from "../../sidecar/src/master/master.ts";
 import { isLiving } from "../../sidecar/src/master/process-group.ts";
+import { METAMASTER } from "../cli/member-process.ts";
 import { until } from "../tools/wait.ts";
 import { lockHolder } from "./lock-holder.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
@@ -88,8 +89,15 @@ function container(onSigterm: string): Master {
   const lockout = new DatabaseLockout(databases, displacedLocks);
   lockout.engage();
   const table = new LinuxProcessTable();
-  const connector = childProcessConnector({ databases, displacedLocks });
-  const watchdog = new WatchdogClient(connector, clock, silent, (pid) => (table.peer = pid));
+  const socket = join(root, "watchdog.sock");
+  const options = ["--socket", socket, "--displaced-locks", displacedLocks];
+  const watchdogProcess = spawn(
+    process.execPath,
+    [METAMASTER, "watchdog", ...options, "--database", `db=${database}`],
+    { stdio: "inherit" },
+  );
+  const watchdogEnded = once(watchdogProcess, "exit");
+  const watchdog = new WatchdogClient(socket, clock, silent, (pid) => (table.peer = pid));
   const master = new ContainerMaster({
     clock,
     logger: silent,
@@ -106,6 +114,8 @@ function container(onSigterm: string): Master {
     await kubelet;
     await master.kill(20_000);
     watchdog.close();
+    watchdogProcess.kill("SIGKILL");
+    await watchdogEnded;
   });
   return master;
 }

@@ -19,14 +19,10 @@ import { DatabaseLockout } from "../pod/database-lockout.ts";
 import { Gate } from "../pod/gate.ts";
 import { ProcessHold } from "../pod/process-hold.ts";
 import { WatchdogClient } from "../pod/watchdog-client.ts";
-import { childProcessConnector, socketConnector } from "../pod/watchdog-connection.ts";
 import { directoriesOf } from "../replica/disk/files/layout.ts";
 import { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import { healthCheck } from "./layer-config.ts";
 import type { System } from "./system.ts";
-
-const CHILD_WATCHDOG =
-  "`watchdogSocket` is not set, so the watchdog is a child process of the sidecar. If the container is killed, for example because it is out of memory, both are gone and nothing stops the master until the sidecar is back. Run `metamaster watchdog` in a container of its own.";
 
 export interface MakeMasterDeps {
   readonly config: LoadedConfig["config"];
@@ -123,7 +119,13 @@ function shareWithMaster(
 
 /** `metamaster sidecar` */
 export function containerMaster({ config, system, logger }: MakeMasterDeps): MasterMaker {
-  const { syncDirectory } = config;
+  const { syncDirectory, watchdogSocket } = config;
+  if (watchdogSocket === undefined) {
+    const message = "`metamaster sidecar` needs `watchdogSocket`.";
+    const hint =
+      "Run `metamaster watchdog` in a container of its own, and set watchdogSocket to its --socket. The operator does both. Outside a pod, use `metamaster run`.";
+    throw new MetaMasterError("UsageInvalid", message, { hint });
+  }
   if (config.durability === "OnSync")
     shareWithMaster(syncDirectory, [SYNC_LIBRARY, HOLD_PROGRAM], "durability: OnSync");
   if (config.gate === "HoldProcess")
@@ -138,13 +140,7 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
     config.gate === "HoldProcess"
       ? new ProcessHold(gate, table, `${syncDirectory}/released`)
       : undefined;
-  const { watchdogSocket } = config;
-  if (watchdogSocket === undefined) logger.warn({}, CHILD_WATCHDOG);
-  const connector =
-    watchdogSocket === undefined
-      ? childProcessConnector({ databases, displacedLocks })
-      : socketConnector(watchdogSocket);
-  const watchdog = new WatchdogClient(connector, clock, logger, (pid) => (table.peer = pid));
+  const watchdog = new WatchdogClient(watchdogSocket, clock, logger, (pid) => (table.peer = pid));
   const probe = healthProbe(healthCheck(config), { env: process.env, cwd: process.cwd() });
   const master = new ContainerMaster({
     clock,

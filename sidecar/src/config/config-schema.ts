@@ -246,7 +246,7 @@ export const configSchema = z.strictObject({
   ),
   probes: operatorOnly(probes),
   watchdogSocket: operatorOnly(
-    path("Socket of `metamaster watchdog`; default: the watchdog is a child process.").optional(),
+    path("Socket of `metamaster watchdog`. `metamaster sidecar` needs it.").optional(),
   ),
   syncDirectory: operatorOnly(
     path(

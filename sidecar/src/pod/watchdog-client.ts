@@ -1,11 +1,10 @@
-import type { Duplex } from "node:stream";
+import { connect, type Socket } from "node:net";
 import type { Clock } from "../base/clock.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
 import { Notify, sleepOrNotified } from "../base/concurrency/notify.ts";
 import { pause } from "../base/concurrency/scope.ts";
-import type { WatchdogConnector } from "./watchdog-connection.ts";
 import { readLines } from "./socket-lines.ts";
 import { uptimeHundredths } from "../base/system/uptime.ts";
 
@@ -33,13 +32,13 @@ interface PendingDeadline {
  * processes end it then.
  */
 export class WatchdogClient {
-  readonly #connector: WatchdogConnector;
+  readonly #socket: string;
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #onPeer: (pid: number | undefined) => void;
   readonly #closed = new AbortController();
   readonly #changes = new Notify();
-  #stream: Duplex | undefined;
+  #stream: Socket | undefined;
   #isConnecting = false;
   /** The latest deadline that the watchdog must know; undefined: no master runs. */
   #wantedMs: number | undefined;
@@ -54,14 +53,17 @@ export class WatchdogClient {
   #disconnectReason = "";
   #wasConnected = false;
 
-  /** `onPeer`: called with the watchdog's PID, and with undefined when the connection ends. */
+  /**
+   * `socket`: the path at which the watchdog listens. `onPeer`: called with the watchdog's PID, and
+   * with undefined when the connection ends.
+   */
   constructor(
-    connector: WatchdogConnector,
+    socket: string,
     clock: Clock,
     logger: Logger,
     onPeer: (pid: number | undefined) => void = () => undefined,
   ) {
-    this.#connector = connector;
+    this.#socket = socket;
     this.#clock = clock;
     this.#logger = logger;
     this.#onPeer = onPeer;
@@ -169,7 +171,7 @@ export class WatchdogClient {
   async #keepConnected(closed: AbortSignal): Promise<void> {
     while (!closed.aborted) {
       try {
-        const stream = await this.#connector();
+        const stream = await connectTo(this.#socket);
         if (this.#disconnectReason !== "")
           this.#logger.info(
             {},
@@ -202,7 +204,7 @@ export class WatchdogClient {
   }
 
   /** Resolves when the connection ends. */
-  async #serve(stream: Duplex): Promise<void> {
+  async #serve(stream: Socket): Promise<void> {
     if (this.#closed.signal.aborted) {
       stream.destroy();
       return;
@@ -267,4 +269,14 @@ export class WatchdogClient {
       `The master can't run without a watchdog: ${why}.`,
     );
   }
+}
+
+function connectTo(path: string): Promise<Socket> {
+  return new Promise((resolve, reject) => {
+    const socket = connect(path);
+    socket.once("connect", () => resolve(socket));
+    socket.once("error", (error) =>
+      reject(new Error(`no process answers at ${path} (${messageOf(error)})`)),
+    );
+  });
 }

@@ -1,8 +1,7 @@
 import { rmSync } from "node:fs";
-import { createServer, Socket } from "node:net";
+import { createServer } from "node:net";
 import { parseArgs } from "node:util";
 import { LinuxProcessTable } from "./container-processes.ts";
-import { CHILD_FD } from "./watchdog-connection.ts";
 import { DatabaseLockout } from "./database-lockout.ts";
 import { Watchdog } from "./watchdog.ts";
 import { ConnectionLimit } from "../base/serving/connection-limit.ts";
@@ -11,8 +10,8 @@ import { returnFreeMemory } from "../base/system/return-free-memory.ts";
 import { uptimeHundredths } from "../base/system/uptime.ts";
 
 /**
- * The watchdog's process: `metamaster watchdog` in its own container, or a child of the sidecar. It
- * imports as little as possible, because its memory adds to the sidecar's.
+ * The watchdog's process: `metamaster watchdog` in its own container. It imports as little as
+ * possible, because its memory adds to the sidecar's.
  */
 
 const logIntervalMs = 5000;
@@ -40,7 +39,6 @@ function fail(what: string, toDo: string): never {
 
 function optionsOf(args: readonly string[]): {
   readonly socket?: string;
-  readonly child?: boolean;
   readonly "displaced-locks"?: string;
   readonly database?: readonly string[];
 } {
@@ -49,7 +47,6 @@ function optionsOf(args: readonly string[]): {
       args: args[0] === "watchdog" ? args.slice(1) : [...args],
       options: {
         socket: { type: "string" },
-        child: { type: "boolean" },
         "displaced-locks": { type: "string" },
         database: { type: "string", multiple: true },
       },
@@ -64,11 +61,10 @@ const usage =
   "metamaster watchdog --socket PATH --displaced-locks DATA_DIRECTORY/.metamaster/locks --database NAME=PATH ... (metamaster watchdog --help)";
 const {
   socket,
-  child = false,
   "displaced-locks": displacedLocks,
   database = [],
 } = optionsOf(process.argv.slice(2));
-if (displacedLocks === undefined || database.length === 0 || (socket === undefined) !== child) {
+if (displacedLocks === undefined || database.length === 0 || socket === undefined) {
   fail("the watchdog needs --socket, --displaced-locks and each --database.", usage);
 }
 const databases = database.map((each) => {
@@ -93,19 +89,14 @@ const watchdog = new Watchdog({
 for (const signal of ["SIGTERM", "SIGINT", "SIGHUP"] as const)
   process.on(signal, () => watchdog.exitWhenIdle());
 
-if (socket === undefined) {
-  watchdog.accept(new Socket({ fd: CHILD_FD }));
-  watchdog.exitWhenIdle();
-} else {
-  const server = createServer((stream) => watchdog.accept(stream));
-  void new ConnectionLimit(server, { total: 64, isNeeded: (each) => watchdog.isSidecar(each) });
-  server.once("error", (error) =>
-    fail(
-      `the watchdog can't listen at ${socket}: ${error.message}`,
-      "Mount a writable volume there that this container shares with the sidecar's; a path has at most 107 bytes.",
-    ),
-  );
-  // A previous run may have left the socket behind.
-  rmSync(socket, { force: true });
-  server.listen(socket);
-}
+const server = createServer((stream) => watchdog.accept(stream));
+void new ConnectionLimit(server, { total: 64, isNeeded: (each) => watchdog.isSidecar(each) });
+server.once("error", (error) =>
+  fail(
+    `the watchdog can't listen at ${socket}: ${error.message}`,
+    "Mount a writable volume there that this container shares with the sidecar's; a path has at most 107 bytes.",
+  ),
+);
+// A previous run may have left the socket behind.
+rmSync(socket, { force: true });
+server.listen(socket);

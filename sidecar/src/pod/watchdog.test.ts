@@ -1,3 +1,4 @@
+import { once } from "node:events";
 import {
   mkdirSync,
   mkdtempSync,
@@ -7,7 +8,7 @@ import {
   writeFileSync,
   closeSync,
 } from "node:fs";
-import { createServer, type Server } from "node:net";
+import { connect, createServer, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { spawn, type ChildProcess } from "node:child_process";
@@ -18,7 +19,6 @@ import { SystemClock } from "../base/system/system-clock.ts";
 import { uptimeHundredths } from "../base/system/uptime.ts";
 import { WatchdogClient } from "./watchdog-client.ts";
 import { LinuxProcessTable } from "./container-processes.ts";
-import { socketConnector } from "./watchdog-connection.ts";
 import { DatabaseLockout } from "./database-lockout.ts";
 import { Watchdog } from "./watchdog.ts";
 
@@ -108,7 +108,7 @@ function openersUnless(
 }
 
 function sidecar(): WatchdogClient {
-  const client = new WatchdogClient(socketConnector(socket), clock, logger);
+  const client = new WatchdogClient(socket, clock, logger);
   ends.push(() => client.close());
   return client;
 }
@@ -278,12 +278,7 @@ test("it is unavailable until it answers, while a message is unanswered, and aft
 test("sidecar and watchdog know each other's PID after the handshake, so neither takes the other for the master", async () => {
   const { table } = await start();
   const peers: (number | undefined)[] = [];
-  const client = new WatchdogClient(
-    socketConnector(socket),
-    clock,
-    logger,
-    (pid) => void peers.push(pid),
-  );
+  const client = new WatchdogClient(socket, clock, logger, (pid) => void peers.push(pid));
   ends.push(() => client.close());
   await client.handshake();
   expect([table.peer, peers]).toEqual([process.pid, [process.pid]]);
@@ -302,7 +297,8 @@ test("the handshake ends soon if there is no watchdog, or a stopped one", async 
 
 test("an invalid message, or one from another clock, is not acknowledged", async () => {
   const { lockout } = await start();
-  const stream = await socketConnector(socket)();
+  const stream = connect(socket);
+  await once(stream, "connect");
   ends.push(() => stream.destroy());
   const answers: string[] = [];
   stream.on("data", (bytes: Buffer) => answers.push(bytes.toString()));
