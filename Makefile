@@ -100,7 +100,7 @@ build: install native ## compile to dist, and the kubectl plugin to dist/bin/kub
 # Little depends on them, so a missing compiler is no error.
 native: $(addprefix $(NATIVE)/,sync-barrier.so hold hold-replies trim-memory.node)
 
-WITHOUT_CC = echo "Without a C compiler, \`durability: OnSync\` and \`gate: HoldProcess\` are not available. Everything else works."
+WITHOUT_CC = echo "Without a C compiler, \`durability: OnSync\`, \`durability: OnReply\` and \`gate: HoldProcess\` are not available. Everything else works."
 
 $(NATIVE)/sync-barrier.so: sidecar/native/sync-barrier.c sidecar/native/ask-sidecar.h
 	@mkdir -p $(@D)
@@ -109,8 +109,7 @@ $(NATIVE)/sync-barrier.so: sidecar/native/sync-barrier.c sidecar/native/ask-side
 
 $(NATIVE)/hold-replies: sidecar/native/hold-replies.c
 	@mkdir -p $(@D)
-	@$(CC) -O2 -Wall -Wextra -static -s -o $@ $< \
-	  || echo "Without a C compiler, each read with \`durability: OnReply\` takes 0.15 ms longer."
+	@$(CC) -O2 -Wall -Wextra -static -s -o $@ $< || $(WITHOUT_CC)
 
 $(NATIVE)/hold: sidecar/native/hold.c sidecar/native/hold-syncs.c sidecar/native/ask-sidecar.h
 	@mkdir -p $(@D)

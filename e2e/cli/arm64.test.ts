@@ -7,8 +7,6 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "@jest/globals";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { LibraryServer } from "../../sidecar/src/durability/library-server.ts";
-import { NativeReplies } from "../../sidecar/src/durability/native-replies.ts";
-import { replyContract } from "../../sidecar/src/durability/testing/reply-contract.ts";
 import {
   ARM64_COMPILER,
   ARM64_EMULATOR,
@@ -17,6 +15,7 @@ import {
   hasArm64Tools,
 } from "../tools/arm64.ts";
 import { until } from "../tools/wait.ts";
+import { proxyTests } from "./proxy-tests.ts";
 
 const run = promisify(execFile);
 /** CI skips nothing. */
@@ -75,6 +74,6 @@ suite("on arm64", () => {
   });
 
   describe("a proxy with the native program", () => {
-    replyContract((deps) => new NativeReplies(join(directory, "emulated"), deps));
+    proxyTests(() => join(directory, "emulated"));
   });
 });

@@ -7,16 +7,16 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
-import { canRun, NativeReplies } from "../../sidecar/src/durability/native-replies.ts";
-import { replyContract } from "../../sidecar/src/durability/testing/reply-contract.ts";
+import { checkReplyProgram, NativeReplies } from "../../sidecar/src/durability/native-replies.ts";
 import type { Standstill } from "../../sidecar/src/member/standstill.ts";
+import { proxyTests } from "./proxy-tests.ts";
 
 const PROGRAM = resolve("dist/sidecar/app/hold-replies");
 /** Longer than the steps in which the kernel counts the time of a change. */
 const TICK_MS = 20;
 
 describe("a proxy with the native program", () => {
-  replyContract((deps) => new NativeReplies(PROGRAM, deps));
+  proxyTests(() => PROGRAM);
 });
 
 async function listening(server: Server): Promise<number> {
@@ -25,8 +25,15 @@ async function listening(server: Server): Promise<number> {
   return (server.address() as AddressInfo).port;
 }
 
-test("the sidecar finds out whether this machine can execute the program", () => {
-  expect(["", ".missing"].map((suffix) => canRun(PROGRAM + suffix))).toEqual([true, false]);
+test("a program that this machine can't execute is reported with a remedy", () => {
+  checkReplyProgram(PROGRAM);
+  expect(() => checkReplyProgram(`${PROGRAM}.missing`)).toThrow(
+    expect.objectContaining({
+      code: "NativeCodeMissing",
+      message: expect.stringMatching(/OnReply.*hold-replies\.missing.*ENOENT/),
+      hint: expect.stringContaining("Install gcc"),
+    }),
+  );
 });
 
 function isProgram(pid: string): boolean {

@@ -4,9 +4,7 @@ import type { Logger } from "../base/logger.ts";
 import { readProcFile } from "../base/system/proc-file.ts";
 import { returnFreeMemory } from "../base/system/return-free-memory.ts";
 import { hasManualWalFlush } from "../durability/manual-wal-flush.ts";
-import { canRun, NativeReplies, REPLY_PROGRAM } from "../durability/native-replies.ts";
-import { NodeReplies } from "../durability/node-replies.ts";
-import type { ReplyHolder, ReplyHolderDeps } from "../durability/reply-holder.ts";
+import { checkReplyProgram, REPLY_PROGRAM } from "../durability/native-replies.ts";
 import { ReplyProxy } from "../durability/reply-proxy.ts";
 import { SyncServer } from "../durability/sync-server.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
@@ -158,6 +156,7 @@ async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
 
 function makeProxies({ config, system, logger, served }: ServedRun): readonly ReplyProxy[] {
   if (config.proxy.length === 0) return [];
+  checkReplyProgram(REPLY_PROGRAM);
   let checkedMs = -Infinity;
   const barrier = async (signal: AbortSignal): Promise<Standstill> => {
     const member = served.started();
@@ -177,13 +176,9 @@ function makeProxies({ config, system, logger, served }: ServedRun): readonly Re
     );
   };
   const isAdopting = (): boolean => served.adoption === "Uploading";
-  const isNative = canRun(REPLY_PROGRAM);
-  if (!isNative)
-    logger.warn({}, `Replies are slower, because this program can't be executed: ${REPLY_PROGRAM}`);
-  const makeHolder = (deps: ReplyHolderDeps): ReplyHolder =>
-    isNative ? new NativeReplies(REPLY_PROGRAM, deps) : new NodeReplies(deps);
   return config.proxy.map(
-    (each) => new ReplyProxy(each, { ...system, logger, barrier, isAdopting, makeHolder }),
+    (each) =>
+      new ReplyProxy(each, { ...system, logger, barrier, isAdopting, program: REPLY_PROGRAM }),
   );
 }
 

@@ -3,20 +3,30 @@ import { lookup } from "node:dns/promises";
 import { once } from "node:events";
 import { isIP, Socket, type Server } from "node:net";
 import { fileURLToPath } from "node:url";
+import type { Clock } from "../base/clock.ts";
 import { pause } from "../base/concurrency/scope.ts";
+import { MetaMasterError } from "../base/errors.ts";
+import type { Logger } from "../base/logger.ts";
+import type { Address } from "../config/address.ts";
 import type { Standstill } from "../member/standstill.ts";
-import type { ReplyHolder, ReplyHolderDeps } from "./reply-holder.ts";
 
 /** `make build` compiles it from sidecar/native/. */
 export const REPLY_PROGRAM = fileURLToPath(new URL("hold-replies", import.meta.url));
 
-/**
- * False if the program was not built, or if this machine can't execute it: another architecture, a
- * mount with `noexec`, or a security policy.
- */
-export function canRun(program: string): boolean {
+/** Throws `NativeCodeMissing` if the program was not built, or if this machine can't execute it. */
+export function checkReplyProgram(program: string): void {
   // Without arguments it only ends.
-  return spawnSync(program, { stdio: "ignore", timeout: 5000 }).status === 0;
+  const { status, signal, error } = spawnSync(program, { stdio: "ignore", timeout: 30_000 });
+  if (status === 0) return;
+  const problem = error?.message ?? `it ends with ${signal ?? `exit code ${status}`}`;
+  throw new MetaMasterError(
+    "NativeCodeMissing",
+    `\`durability: OnReply\` needs ${program}, which can't be executed: ${problem}.`,
+    {
+      hint: "Install gcc and run `make build` on this machine. If the file exists, check that no `noexec` mount or security policy forbids it.",
+      details: { program },
+    },
+  );
 }
 
 /** More would take longer to compare than a barrier. */
@@ -38,22 +48,39 @@ interface Running {
   readonly finishing: PromiseWithResolvers<void>;
 }
 
+export interface NativeRepliesDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Where the master listens. */
+  readonly master: Address;
+  /** Clients beyond this number are refused. */
+  readonly connectionsMax: number;
+  /** A client was reset, because no connection to the master could be opened. */
+  readonly onRefused: (reason: string) => void;
+  /** Resolves when the replies that the master has sent may pass. Rejects only with `signal`. */
+  readonly durable: (signal: AbortSignal) => Promise<Standstill>;
+}
+
 /**
- * Holds replies in a program of its own (native/hold-replies.c). It passes a reply on in a few
+ * Runs the program that holds replies (native/hold-replies.c). It passes a reply on in a few
  * microseconds if the master has written nothing new, and otherwise asks for a barrier.
  */
-export class NativeReplies implements ReplyHolder {
+export class NativeReplies {
   readonly #program: string;
-  readonly #deps: ReplyHolderDeps;
+  readonly #deps: NativeRepliesDeps;
   readonly #unreadMsMax: number;
   #running: Running | undefined;
 
-  constructor(program: string, deps: ReplyHolderDeps, unreadMsMax = UNREAD_MS_MAX) {
+  constructor(program: string, deps: NativeRepliesDeps, unreadMsMax = UNREAD_MS_MAX) {
     this.#unreadMsMax = unreadMsMax;
     this.#program = program;
     this.#deps = deps;
   }
 
+  /**
+   * Serves the clients of the server that `listen` returns, until `signal` aborts. Then their
+   * connections are reset.
+   */
   async serve(listen: () => Promise<Server>, signal: AbortSignal): Promise<void> {
     const { host } = this.#deps.master;
     const found = isIP(host) ? [{ address: host }] : await lookup(host, { all: true });
@@ -84,6 +111,10 @@ export class NativeReplies implements ReplyHolder {
     }
   }
 
+  /**
+   * Resolves when no more requests are passed on, until the next `serve`. Running ones get a
+   * moment, then their connections to the master end.
+   */
   async stopRequests(): Promise<void> {
     if (this.#running === undefined) return;
     const { program, connection, finishing } = this.#running;

@@ -26,7 +26,7 @@ test("the master gets the library in front of what the user preloads", () => {
 
 test("a missing library is reported with what to do", () => {
   expect(() => checkSyncLibrary(join(directory, "sync.so"))).toThrow(
-    expect.objectContaining({ code: "SyncLibraryMissing", hint: expect.stringContaining("gcc") }),
+    expect.objectContaining({ code: "NativeCodeMissing", hint: expect.stringContaining("gcc") }),
   );
   const spaced = join(directory, "a b.so");
   writeFileSync(spaced, "");

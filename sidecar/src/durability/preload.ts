@@ -28,7 +28,7 @@ export function withSyncLibrary(
 }
 
 /**
- * Throws `SyncLibraryMissing` if the library was not built or can't be preloaded from its path.
+ * Throws `NativeCodeMissing` if the library was not built or can't be preloaded from its path.
  * `setting`: the one that needs it, for the error.
  */
 export function checkSyncLibrary(library: string, setting = "durability: OnSync"): void {
@@ -39,7 +39,7 @@ export function checkSyncLibrary(library: string, setting = "durability: OnSync"
       : undefined;
   if (problem === undefined) return;
   throw new MetaMasterError(
-    "SyncLibraryMissing",
+    "NativeCodeMissing",
     `\`${setting}\` needs ${library}, which ${problem}.`,
     { details: { library } },
   );

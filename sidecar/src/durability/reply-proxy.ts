@@ -9,7 +9,7 @@ import type { RoleBoard } from "../member/role-board.ts";
 import type { Standstill } from "../member/standstill.ts";
 import { BarrierRetry } from "./barrier-retry.ts";
 import { MasterRefusals } from "./master-refusals.ts";
-import type { ReplyHolder, ReplyHolderDeps } from "./reply-holder.ts";
+import { NativeReplies } from "./native-replies.ts";
 
 /** Two sockets each. */
 const CONNECTIONS_MAX = 4096;
@@ -45,18 +45,22 @@ export interface ReplyProxyDeps {
   readonly barrier: (signal: AbortSignal) => Promise<Standstill>;
   /** Databases from before the cluster are being uploaded for the first time. */
   readonly isAdopting: () => boolean;
-  readonly makeHolder: (deps: ReplyHolderDeps) => ReplyHolder;
+  /** The path of `hold-replies`. */
+  readonly program: string;
+  readonly connectionsMax?: number;
 }
 
 /**
  * Stands between the clients and a master that does not call the barrier, while this member is
- * primary.
+ * primary. A reply is held back until everything that the master had written when it sent the reply
+ * is durable, so no client ever learns of a write that could still be lost (external synchrony:
+ * Nightingale et al., OSDI 2006).
  */
 export class ReplyProxy {
   readonly #config: ReplyProxyConfig;
   readonly #deps: ReplyProxyDeps;
   readonly #retry: BarrierRetry;
-  readonly #holder: ReplyHolder;
+  readonly #replies: NativeReplies;
   /** Set while the proxy serves. */
   #refusals: MasterRefusals | undefined;
   #isListening = false;
@@ -71,11 +75,11 @@ export class ReplyProxy {
       waits: "The master's replies are held back",
       continues: "The master's replies are delivered again",
     });
-    this.#holder = deps.makeHolder({
+    this.#replies = new NativeReplies(deps.program, {
       clock: deps.clock,
       logger: deps.logger,
       master: config.master,
-      connectionsMax: CONNECTIONS_MAX,
+      connectionsMax: deps.connectionsMax ?? CONNECTIONS_MAX,
       onRefused: (reason) => this.#refusals?.refused(reason),
       durable: (signal) => this.#durable(signal),
     });
@@ -105,7 +109,7 @@ export class ReplyProxy {
   async quiesce(): Promise<void> {
     this.#isQuiet = true;
     if (!this.#isListening) return;
-    await this.#holder.stopRequests();
+    await this.#replies.stopRequests();
     await this.#deps.clock.sleep(SETTLE_MS);
   }
 
@@ -133,7 +137,7 @@ export class ReplyProxy {
     this.#refusals = new MasterRefusals(this.#config.master, this.#deps, scope.signal);
     try {
       if (!roles.state.writable) return;
-      await this.#holder.serve(async () => {
+      await this.#replies.serve(async () => {
         const server = await this.#listen();
         if (this.#isQuiet) {
           server.close();
@@ -173,7 +177,7 @@ export class ReplyProxy {
     return server;
   }
 
-  /** See `ReplyHolderDeps`. */
+  /** During the first upload of existing databases no reply waits, because that may take hours. */
   async #durable(signal: AbortSignal): Promise<Standstill> {
     const { barrier, isAdopting } = this.#deps;
     let standstill = UNKNOWN;

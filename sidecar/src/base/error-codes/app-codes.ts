@@ -64,17 +64,17 @@ export const appErrorCodes = {
     remedy:
       "Start it with `metamaster run` and this configuration. If it is running, check that it has the same `dataDirectory` and `http.address`.",
   },
+  NativeCodeMissing: {
+    kind: "invalid",
+    meaning:
+      "A compiled file that `durability: OnSync`, `durability: OnReply` or `gate: HoldProcess` needs can't be used.",
+    remedy:
+      "Install gcc and run `make build` again, in a path without spaces, or change the setting.",
+  },
   ProxyAddressInvalid: {
     kind: "invalid",
     meaning: "The member can't listen for clients on `proxy.listen`.",
     remedy: "Use an address of this machine and a port that this user may open.",
-  },
-  SyncLibraryMissing: {
-    kind: "invalid",
-    meaning:
-      "The library that `durability: OnSync` and `gate: HoldProcess` load into the master can't be used.",
-    remedy:
-      "Install gcc and run `make build` again, in a path without spaces, or change the setting.",
   },
   SyncSocketInvalid: {
     kind: "invalid",

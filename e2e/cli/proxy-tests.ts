@@ -4,14 +4,13 @@ import { readFileSync } from "node:fs";
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
 import tls from "node:tls";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { MetaMasterError } from "../../base/errors.ts";
-import { SystemClock } from "../../base/system/system-clock.ts";
-import { silent } from "../../base/testing/silent-logger.ts";
-import { selfSigned } from "../../base/self-signed.ts";
-import { RoleBoard } from "../../member/role-board.ts";
-import type { Standstill } from "../../member/standstill.ts";
-import type { ReplyHolder, ReplyHolderDeps } from "../reply-holder.ts";
-import { ReplyProxy } from "../reply-proxy.ts";
+import { MetaMasterError } from "../../sidecar/src/base/errors.ts";
+import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
+import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
+import { selfSigned } from "../../sidecar/src/base/self-signed.ts";
+import { RoleBoard } from "../../sidecar/src/member/role-board.ts";
+import type { Standstill } from "../../sidecar/src/member/standstill.ts";
+import { ReplyProxy } from "../../sidecar/src/durability/reply-proxy.ts";
 
 const CONNECTIONS_MAX = 16;
 /** Other tests don't use it, so the master's port stays free while it is closed. */
@@ -41,8 +40,8 @@ async function freePort(): Promise<number> {
   return found;
 }
 
-/** What every `ReplyHolder` does, through the proxy that uses it. */
-export function replyContract(makeHolder: (deps: ReplyHolderDeps) => ReplyHolder): void {
+/** The tests of the proxy, for each build of `hold-replies`. `program` returns its path. */
+export function proxyTests(program: () => string): void {
   const clock = new SystemClock();
   const stop = new AbortController();
   let roles: RoleBoard;
@@ -80,7 +79,8 @@ export function replyContract(makeHolder: (deps: ReplyHolderDeps) => ReplyHolder
         clock,
         logger: silent,
         isAdopting: () => isAdopting,
-        makeHolder: (deps) => makeHolder({ ...deps, connectionsMax: CONNECTIONS_MAX }),
+        program: program(),
+        connectionsMax: CONNECTIONS_MAX,
         barrier: (signal) =>
           new Promise<Standstill>((resolve, reject) => {
             const unknown = { files: [], leadershipMs: 0 };
