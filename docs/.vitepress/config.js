@@ -12,8 +12,14 @@ const EXCLUDED = ["plan.md"];
 /** The reading order. `*` stands for the folder's other pages, by name. */
 const SECTIONS = {
   Start: ["README", "concepts", "guides/quick-start", "guides/without-kubernetes"],
-  Guides: ["guides/bring-your-own-master", "guides/barrier", "guides/existing-data", "guides/*"],
-  Operations: ["guarantees", "operations/failover", "operations/*"],
+  Guides: [
+    "guides/bring-your-own-master",
+    "guides/barrier",
+    "guides/unmodified-master",
+    "guides/existing-data",
+    "guides/*",
+  ],
+  Operations: ["guarantees", "operations/failover", "operations/*", "limits"],
   Runbooks: ["runbooks/README", "runbooks/*"],
   Reference: ["reference/README", "reference/*"],
   Decisions: ["decisions/README", "decisions/*"],
@@ -55,7 +61,7 @@ const slugify = (heading) =>
     .replaceAll(" ", "-");
 
 /**
- * Links are written for GitHub. One that leaves this folder leads to the file on GitHub.
+ * Links are written for GitHub. One that leaves the site leads to the file on GitHub.
  *
  * @param {import("markdown-it").default} markdown
  */
@@ -69,7 +75,7 @@ function followLinks(markdown) {
       const file = posix.join("docs", posix.dirname(page), path);
       if (!existsSync(join(docs, "..", file)))
         throw new Error(`docs/${page} links to ${link}, which doesn't exist: correct the link`);
-      if (!file.startsWith("docs/"))
+      if (!file.startsWith("docs/") || EXCLUDED.includes(posix.relative("docs", file)))
         token.attrSet("href", `${github}/blob/main/${file}${anchor ? `#${anchor}` : ""}`);
     }
   });
