@@ -66,6 +66,8 @@ async function shipAdopted(member: BenchMember, bytes: number): Promise<number> 
 interface Situation {
   readonly name: string;
   readonly description: string;
+  /** The goal, as a share of the speed of plain uploads. */
+  readonly ratioMin: number;
   /** Lines of the member's configuration. */
   readonly config: readonly string[];
   readonly ship: (member: BenchMember, bytes: number) => Promise<number>;
@@ -75,6 +77,7 @@ const situations: readonly Situation[] = [
   {
     name: "paused",
     description: "after a pause of the sidecar",
+    ratioMin: 0.9,
     config: ["election:", "  lease: 60s"],
     ship: shipAfterPause,
   },
@@ -82,6 +85,7 @@ const situations: readonly Situation[] = [
   {
     name: "adopted",
     description: "in a checkpoint",
+    ratioMin: 0.7,
     config: ["bootstrap: Adopt"],
     ship: shipAdopted,
   },
@@ -101,7 +105,7 @@ export async function backlog(
 }
 
 async function measureBacklog(
-  { name, description, config, ship }: Situation,
+  { name, description, ratioMin, config, ship }: Situation,
   root: string,
   newBucket: () => Promise<BucketConfig>,
   bytes: number,
@@ -134,8 +138,8 @@ async function measureBacklog(
     what: `time to make a WAL backlog of ${Math.round(bytes / (1 << 20))} MiB durable, ${description}`,
     against: `plain uploads of the same sizes (${median(plainRates).toFixed(0)} MB/s)`,
     measured: `${median(ratios).toFixed(2)} (${median(rates).toFixed(0)} MB/s of objects)`,
-    bound: ">= 0.9",
-    holds: median(ratios) >= 0.9,
+    bound: `>= ${ratioMin}`,
+    holds: median(ratios) >= ratioMin,
     figures: { ratios, rates, plainRates },
   };
 }

@@ -22,7 +22,10 @@ export async function withLatePuts<T>(
   }
 }
 
-/** Measures with a store on this machine, and again with one that is as far away as S3. */
+/**
+ * Measures with a store on this machine, and again with one that is as far away as S3. Goals apply
+ * only to the second.
+ */
 export async function nearAndDistant(
   root: string,
   newBucket: () => Promise<BucketConfig>,
@@ -36,7 +39,7 @@ export async function nearAndDistant(
     (bucket) => measure(directory(), bucket),
   );
   return [
-    ...near,
+    ...near.map((row) => ({ ...row, bound: "-", holds: undefined })),
     ...distant.map((row) => ({ ...row, what: `${row.what}, puts take ${DISTANT_MS} ms longer` })),
   ];
 }

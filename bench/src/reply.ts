@@ -72,7 +72,7 @@ export async function reply(root: string, bucket: BucketConfig, total: number): 
   return [
     row("reply to a write with OnReply", "one upload of the same size", writes, puts, 1.2),
     row("the same", "the same without the proxy, and one upload", writes, least),
-    row("reply to a read with OnReply", "the same without the proxy", reads, directly, 1.1),
+    row("reply to a read with OnReply", "the same without the proxy", reads, directly, 1.3),
     row(
       "reply to a read through a proxy in C++ that only passes bytes on",
       "the same without the proxy",

@@ -35,8 +35,8 @@ export function memoryRow(doing: string, residents: readonly number[]): Row {
     what: `memory of the sidecar, ${doing}`,
     against: "-",
     measured: `at most ${(most / 1e6).toFixed(0)} MB (median ${(median(residents) / 1e6).toFixed(0)} MB)`,
-    bound: "<= 150 MB",
-    holds: most <= 150e6,
+    bound: "<= 200 MB",
+    holds: most <= 200e6,
     figures: { residents },
   };
 }

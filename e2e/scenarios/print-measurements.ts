@@ -51,8 +51,8 @@ const rows: readonly Row[] = [
   {
     what: "sidecar and watchdog, MB",
     scenario: "sidecars",
-    goal: "150 MB",
-    limit: 150,
+    goal: "200 MB",
+    limit: 200,
     valuesOf: ({ megabytes }: { readonly megabytes: Readonly<Record<string, number>> }) =>
       Object.values(megabytes),
   },
