@@ -109,6 +109,15 @@ test("the README is short and shows how to run the demo and the tests", () => {
   expect(commands?.text).toMatch(/^make demo .*\nmake test /);
 });
 
+/** Counts prose, headings, tables and code alike. Markup such as `|` or `-` is no word. */
+const countWords = (text: string): number =>
+  text.split(/\s+/).filter((word) => /[\p{L}\p{N}]/u.test(word)).length;
+
+test.each(filesOf("docs/{guides,operations}/**/*.md"))(
+  "the guide %s has at most 800 words (else: move rare cases to docs/limits.md)",
+  (path) => expect(countWords(textOf(path))).toBeLessThanOrEqual(800),
+);
+
 test("the barrier guide shows the tested example programs", () => {
   const programs = {
     go: "go/main.go",

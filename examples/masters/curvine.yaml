@@ -1,5 +1,17 @@
 # The master of Curvine (https://github.com/CurvineIO/curvine), without its Raft group. Workers and
-# clients use the section `client` below. See docs/guides/masters-tried.md.
+# clients need the section `client` below. This file is for `kubectl apply`.
+#
+# Curvine is protected only in part. It answers first and writes to its journal about 10 ms later
+# (writer_flush_batch_ms), or more on a busy machine. It doesn't write the rest when it is stopped.
+#
+# - If the master crashes, fails its liveness probe or loses its machine, the writes of the last
+#   milliseconds can be lost, with any setting of `durability`. MetaMaster can't detect that, so
+#   AcknowledgedWritesDurable is still True. Async can lose more.
+# - Before a switchover, a drain, a rolling update or the deletion of its pod, OnReply passes no more
+#   requests on and gives the master 50 ms to write. End a preStop hook of your own with
+#   `curl -s $METAMASTER_URL/v1/pre-stop`, or a deletion loses writes.
+# - At each start the master applies its journal again, from its last snapshot on. The setting
+#   snapshot_entries limits the entries, by default to a million.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -12,7 +24,7 @@ data:
     log = { level = "info", log_dir = "stdout", file_name = "master.log" }
     [journal]
     journal_dir = "journal"
-    # A group of one, which elects itself within a second.
+    # A group of one, which elects itself within a second. "localhost" fits every member.
     journal_addrs = [{ id = 1, hostname = "localhost", port = 8996 }]
     raft_tick_interval_ms = 100
     raft_election_tick = 2
@@ -69,7 +81,7 @@ spec:
           configMap:
             name: curvine-master
   databases: # in the order in which the master writes to them
-    - name: inodes
+    - name: inodes # written without a WAL, and recovered from the journal
       path: meta/data
     - name: journal
       path: journal/data

@@ -1,0 +1,23 @@
+# The Ceph monitor.
+#
+# - The monmap contains the monitor's address, so all members need the same one. On Kubernetes use
+#   the Service <name>-primary.
+# - Keep the monmap and the key outside the data directory, and run --mkfs only on the first start:
+#     [ -e /data/mon/kv_backend ] || ceph-mon --mkfs ...; exec ceph-mon -f ...
+# - Start it with -f. Otherwise it detaches from its parent.
+cluster: ceph-mon
+dataDirectory: /data
+bucket:
+  url: s3://my-bucket/ceph-mon
+durability: OnSync
+databases:
+  - name: store
+    path: mon/store.db
+extraFiles:
+  - mon/keyring
+  - mon/kv_backend
+  - mon/min_mon_release
+  - mon/done
+  - mon/external_log_to
+health:
+  tcp: 127.0.0.1:3300 # the address in the monmap

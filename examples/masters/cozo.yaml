@@ -1,0 +1,15 @@
+# A server with Cozo's RocksDB engine in /data/cozo that listens on 127.0.0.1:19070.
+cluster: cozo
+dataDirectory: /data
+bucket:
+  url: s3://my-bucket/cozo
+durability: OnReply # it syncs nothing before it answers
+proxy:
+  - listen: "*:9070"
+    master: 127.0.0.1:19070
+health:
+  tcp: 127.0.0.1:19070
+databases:
+  - name: cozo
+    path: cozo/data
+extraFiles: [cozo/manifest]

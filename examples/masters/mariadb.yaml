@@ -1,0 +1,42 @@
+# MariaDB with MyRocks, with --datadir=/data. Start it with these options:
+#
+# --plugin-load-add=ha_rocksdb.so --rocksdb=FORCE
+#     Without FORCE, a server that can't open RocksDB runs on without it, and looks healthy.
+# --rocksdb_validate_tables=2
+#     Otherwise MyRocks can refuse to start on every member after a crash during ALTER TABLE or
+#     RENAME TABLE.
+# --skip-innodb --default-storage-engine=aria
+#     InnoDB's files can't be extra files.
+# --rocksdb_flush_log_at_trx_commit=1 (the default)
+#     With 0 or 2, the server answers up to a second before it writes to the WAL. Neither the
+#     barrier nor `durability` protects those writes.
+#
+# With --log-bin=binlog, also:
+#
+# --sync_binlog=1
+#     With 0, the default, OnSync doesn't protect the writes, and MetaMaster can't detect that.
+# --max_binlog_size=100M, or less
+#     A commit uploads only the new bytes. But when a server starts or begins a new binlog, the old
+#     one is uploaded once more.
+#
+# Keep the socket and the pid file out of the directories in extraFiles.
+cluster: mariadb
+dataDirectory: /data
+bucket:
+  url: s3://my-bucket/mariadb
+durability: OnSync # OnReply can't protect MyRocks, because it uses manual_wal_flush
+databases:
+  - name: rocksdb
+    path: "#rocksdb"
+extraFiles:
+  - mysql/**
+  - performance_schema/**
+  - sys/**
+  - meta/** # the directory of each of your databases, because it holds .frm files
+  - aria_log*
+  - multi-master.info
+  - ddl_recovery.log # without it, a crash during ALTER TABLE can lose the table and its rows
+  - binlog.* # after a crash MariaDB needs the binlog to know which rows are committed
+health:
+  tcp: 127.0.0.1:3306
+  startupTimeout: 4m # the first start syncs hundreds of times, and each sync waits for the bucket

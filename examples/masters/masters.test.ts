@@ -1,0 +1,24 @@
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "@jest/globals";
+import { parseAllDocuments } from "yaml";
+import { resource } from "../../crds/src/resource.ts";
+import { parseConfig } from "../../sidecar/src/config/load-config.ts";
+
+const read = (path: string): string => readFileSync(join(import.meta.dirname, path), "utf8");
+const files = readdirSync(import.meta.dirname).filter((file) => file.endsWith(".yaml"));
+
+test.each(files)("%s is a valid configuration or MetaMasterCluster", (file) => {
+  const text = read(file);
+  const cluster = parseAllDocuments(text).find((each) => each.get("kind") === "MetaMasterCluster");
+  const { databases } =
+    cluster === undefined
+      ? parseConfig(text, { file, assignments: [], environment: {} }).config
+      : resource.parse(cluster.toJS()).spec;
+  expect(databases).not.toEqual([]);
+});
+
+test("the table of services links to every file", () => {
+  const table = read("../../docs/guides/masters-tried.md");
+  expect(files.filter((file) => !table.includes(`examples/masters/${file}`))).toEqual([]);
+});

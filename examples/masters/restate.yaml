@@ -1,0 +1,22 @@
+# Restate's server, with --base-dir /data --node-name node, and its ingress on 127.0.0.1:18080.
+#
+# Give all members the same node name and the same advertised address, because Restate stores them
+# in its data.
+cluster: restate
+dataDirectory: /data
+bucket:
+  url: s3://my-bucket/restate
+durability: OnReply # the server is statically linked, so OnSync can't protect it
+proxy:
+  - listen: "*:8080"
+    master: 127.0.0.1:18080
+databases: # in the order in which it writes them
+  - name: metadata
+    path: node/replicated-metadata-server
+  - name: log
+    path: node/log-store
+  - name: partitions # written without a WAL; Restate rebuilds what is missing from the log
+    path: node/db
+extraFiles: [node/.cluster-marker]
+health:
+  http: http://127.0.0.1:9070/health
