@@ -110,7 +110,19 @@ export function silentWhenIdle(): PlantedBug {
   return {
     scenario: "ControlPlanes",
     adjust: withControlPlanes,
-    config: (config) => ({ ...config, idleHeartbeatMs: Infinity }),
+    election: (election) =>
+      overriding(election, {
+        lead: (term, signal) => {
+          const { writer } = term;
+          const silent = overriding(writer, {
+            append: async () => {
+              await writer.checkFence(signal);
+              throw new Error("the heartbeat is left out");
+            },
+          });
+          return election.lead({ ...term, writer: silent }, signal);
+        },
+      }),
   };
 }
 

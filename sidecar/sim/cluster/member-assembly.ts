@@ -136,8 +136,7 @@ function electionOf(deps: AssemblyDeps, bugDeps: PlantedBugDeps): Election {
   }
   const store = bug.leases?.(deps.leases) ?? deps.leases;
   const holderCheck = bug.holderCheck?.(deps.holderCheck, store, bugDeps) ?? deps.holderCheck;
-  const times = { leaseMs, renewDeadlineMs: (leaseMs * 2) / 3, retryPeriodMs: (leaseMs * 2) / 15 };
-  const settings = { member: name, self: { uid, nonce }, ...times };
+  const settings = { member: name, self: { uid, nonce }, leaseMs };
   return new LeaseElection(settings, {
     clock,
     random: random.stream("lease"),

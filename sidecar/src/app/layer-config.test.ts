@@ -1,14 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { parseConfig } from "../config/load-config.ts";
-import { bucketConfigOf, leaseTimesOf } from "./layer-config.ts";
-
-test("the times of a lease follow from its length", () => {
-  expect(leaseTimesOf(15_000)).toEqual({
-    leaseMs: 15_000,
-    renewDeadlineMs: 10_000,
-    retryPeriodMs: 2000,
-  });
-});
+import { bucketConfigOf } from "./layer-config.ts";
 
 test.each([
   ["an emulator", "endpoint: http://localhost:4443", false],

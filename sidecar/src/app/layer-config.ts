@@ -3,7 +3,6 @@ import type { LoadedConfig } from "../config/load-config.ts";
 import type { PrimarySettings } from "../formats/entry.ts";
 import type { ClusterLocation } from "../log/cluster-location.ts";
 import { collectorDefaults, type CollectorConfig } from "../log/collector.ts";
-import type { LeaseTimes } from "../election/lease-times.ts";
 import type { HealthCheck } from "../master/health.ts";
 import { defaultMemberConfig, type MemberConfig } from "../member/member-config.ts";
 import type { Layout } from "../replica/disk/files/layout.ts";
@@ -63,12 +62,6 @@ export function memberConfigOf(config: Config, nonce: string): MemberConfig {
     },
     stop: { graceMs: stop.grace, shipTimeoutMs: stop.shipTimeout },
   };
-}
-
-/** A third of the lease remains for stopping the master after the last renewal. */
-export function leaseTimesOf(leaseMs: number): LeaseTimes {
-  const renewDeadlineMs = Math.floor((leaseMs * 2) / 3);
-  return { leaseMs, renewDeadlineMs, retryPeriodMs: Math.floor(renewDeadlineMs / 5) };
 }
 
 export function shipConfigOf(config: Config): ShipConfig {

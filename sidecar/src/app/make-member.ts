@@ -37,7 +37,6 @@ import { replicaDeps, type History } from "./open-history.ts";
 import {
   collectorConfigOf,
   layoutOf,
-  leaseTimesOf,
   memberConfigOf,
   reconcileConfigOf,
   settingsOf,
@@ -183,7 +182,7 @@ function makeElection({ config, system, logger, run, kubernetes }: MakeMemberDep
   const settings = {
     member,
     self: { uid: podUid, nonce: run.nonce },
-    ...leaseTimesOf(election.lease),
+    leaseMs: election.lease,
   };
   return new LeaseElection(settings, { clock, random, logger, store: leases, holderCheck });
 }

@@ -1,5 +1,5 @@
 import type { ReadEntry, WriterId } from "../formats/entry.ts";
-import type { Appended, Draft, LogWriter } from "../log/log-types.ts";
+import type { LogWriter } from "../log/log-types.ts";
 import type { Notify } from "../base/concurrency/notify.ts";
 
 /** Why this member may claim, and how long the parts of the failover before the claim took. */
@@ -12,14 +12,6 @@ export interface Candidacy {
   readonly detectMs: number;
   readonly leaseMs: number;
 }
-
-/** Only shows that its writer is alive. */
-export const heartbeat: Draft = {
-  kind: "heartbeat",
-  operations: [],
-  sequences: [],
-  more: false,
-};
 
 /** What is known when a member becomes a standby. */
 export interface StandbyStart {
@@ -70,7 +62,7 @@ export interface Election {
    */
   pollDelayMs(nowMs: number): number;
   /** An entry of this primary is durable. */
-  durable(appended: Appended): void;
+  durable(): void;
   /**
    * The release is durable: the master has ended and its last writes are in the bucket. Call it
    * before `lead`'s signal aborts.
@@ -87,11 +79,8 @@ export interface LeadershipTerm {
   readonly writer: LogWriter;
   /** The master is healthy, or is being opened or restarted within its time limit. */
   readonly mayRenew: () => boolean;
-  /**
-   * Leadership was renewed until `untilMs`; then `lead` resolves. The master must be dead by
-   * `deadMs`, before another member may start one. The watchdog counts from `fromMs`.
-   */
-  readonly extended: (fromMs: number, untilMs: number, deadMs: number) => void;
+  /** Reports the present deadlines; deadlines.ts explains them. */
+  readonly extended: (fromMs: number, stopMs: number, deadMs: number) => void;
 }
 
 export type LeadershipEnd = {

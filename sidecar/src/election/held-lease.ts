@@ -1,8 +1,9 @@
 import { hasCode, isKind, messageOf, MetaMasterError } from "../base/errors.ts";
 import type { StoredLease } from "../kube/lease-store.ts";
+import { deadlinesOf, stopAfterMs, type Deadlines } from "./deadlines.ts";
 import type { LeaseClient } from "./lease-client.ts";
 import { holderText, released, renewed } from "./lease-record.ts";
-import { retryDelayMs, callTimeoutMs, deadAfterMs } from "./lease-times.ts";
+import { retryDelayMs, callTimeoutMs } from "./lease-times.ts";
 import { Scope } from "../base/concurrency/scope.ts";
 
 /**
@@ -45,11 +46,7 @@ export class HeldLease {
   }
 
   get untilMs(): number {
-    return this.#renewedMs + this.#client.times.renewDeadlineMs;
-  }
-
-  get deadMs(): number {
-    return this.#renewedMs + deadAfterMs(this.#client.times);
+    return this.#deadlines().stopMs;
   }
 
   /** Since when this run has held the Lease without a gap. */
@@ -65,14 +62,14 @@ export class HeldLease {
   /** When to renew next; Infinity during a renewal. */
   get dueMs(): number {
     if (this.#renewal !== undefined || this.#lost !== undefined) return Infinity;
-    return Math.max(this.#renewedMs + this.#client.times.retryPeriodMs, this.#notBeforeMs);
+    return Math.max(this.#deadlines().renewLeaseMs, this.#notBeforeMs);
   }
 
   /** Starts a renewal unless one is running. */
   renew(): void {
     if (this.#renewal !== undefined || this.#lost !== undefined || this.#scope.signal.aborted)
       return;
-    this.#notBeforeMs = this.#client.clock.monotonicMs() + retryDelayMs(this.#client.times);
+    this.#notBeforeMs = this.#client.clock.monotonicMs() + retryDelayMs(this.#client.leaseMs);
     this.#renewal = this.#renewOnce().finally(() => {
       this.#renewal = undefined;
       this.#onChange();
@@ -91,9 +88,9 @@ export class HeldLease {
   async release(): Promise<boolean> {
     this.close();
     await this.#renewal;
-    const { clock, logger, times } = this.#client;
+    const { clock, logger, leaseMs } = this.#client;
     const { signal } = new AbortController();
-    const endMs = clock.monotonicMs() + 2 * callTimeoutMs(times);
+    const endMs = clock.monotonicMs() + 2 * callTimeoutMs(leaseMs);
     let last: unknown = this.#lost;
     while (this.#lost === undefined && clock.monotonicMs() < endMs) {
       try {
@@ -103,7 +100,7 @@ export class HeldLease {
         return true;
       } catch (error) {
         last = error;
-        await clock.sleep(retryDelayMs(times) / 2);
+        await clock.sleep(retryDelayMs(leaseMs) / 2);
       }
     }
     if (this.#lost !== undefined) return true;
@@ -114,10 +111,18 @@ export class HeldLease {
     return false;
   }
 
+  /** What the Lease alone proves. */
+  #deadlines(): Deadlines {
+    return deadlinesOf(this.#client.leaseMs, {
+      leaseSentMs: this.#renewedMs,
+      logSentMs: -Infinity,
+    });
+  }
+
   /** Never rejects. */
   async #renewOnce(): Promise<void> {
     const { signal } = this.#scope;
-    const { logger, clock, times } = this.#client;
+    const { logger, clock, leaseMs } = this.#client;
     try {
       if (this.#isUncertain) await this.#reload(signal);
       if (this.#lost === undefined) await this.#renew(signal);
@@ -127,7 +132,7 @@ export class HeldLease {
       this.lastError = error;
       const askedMs =
         error instanceof MetaMasterError ? Number(error.details["retryAfterMs"] ?? 0) : 0;
-      const retryAfterMs = Math.min(askedMs, times.renewDeadlineMs * retryAfterOfDeadline);
+      const retryAfterMs = Math.min(askedMs, stopAfterMs(leaseMs) * retryAfterOfDeadline);
       this.#notBeforeMs = Math.max(this.#notBeforeMs, clock.monotonicMs() + retryAfterMs);
       logger.warn({ err: error }, `Can't renew the Lease, retrying: ${messageOf(error)}`);
     }
@@ -138,7 +143,7 @@ export class HeldLease {
       const attempt = this.#client.attempt();
       try {
         const stored = await this.#write(
-          renewed(this.#record, this.#client.times.leaseMs, attempt.stamp),
+          renewed(this.#record, this.#client.leaseMs, attempt.stamp),
           signal,
         );
         this.#confirm(stored, attempt.sentMs);

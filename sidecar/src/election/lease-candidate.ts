@@ -4,6 +4,7 @@ import type { StoredLease } from "../kube/lease-store.ts";
 import type { ReadEntry } from "../formats/entry.ts";
 import { type Notify, sleepOrNotified } from "../base/concurrency/notify.ts";
 import { Scope } from "../base/concurrency/scope.ts";
+import { retryPeriodMs, stopAfterMs } from "./deadlines.ts";
 import type { Candidacy, StandbyStart } from "./election.ts";
 import type { ForeignPrimary } from "./foreign-primary.ts";
 import { HeldLease } from "./held-lease.ts";
@@ -201,7 +202,7 @@ export class LeaseCandidate {
         await this.#step(signal);
       } catch (error) {
         if (signal.aborted) return;
-        this.#pausedUntilMs = clock.monotonicMs() + retryDelayMs(this.#deps.client.times);
+        this.#pausedUntilMs = clock.monotonicMs() + retryDelayMs(this.#deps.client.leaseMs);
         const level = this.#lastError === undefined ? "warn" : "debug";
         logger[level](
           { err: error },
@@ -246,7 +247,7 @@ export class LeaseCandidate {
       return;
     }
     // A member that makes no progress lets the Lease expire, so that another one can try.
-    const active = nowMs - this.#activeMs < this.#deps.client.times.renewDeadlineMs;
+    const active = nowMs - this.#activeMs < stopAfterMs(this.#deps.client.leaseMs);
     if (active && nowMs >= hold.dueMs) hold.renew();
   }
 
@@ -334,7 +335,7 @@ export class LeaseCandidate {
   /** Before that there is no reason to ask the cluster. */
   #isRenewalOverdue(): boolean {
     const { readAtMs = 0, lastUnchangedMs = 0 } = this.#lease ?? {};
-    return lastUnchangedMs - readAtMs >= missedRetries * this.#deps.client.times.retryPeriodMs;
+    return lastUnchangedMs - readAtMs >= missedRetries * retryPeriodMs(this.#deps.client.leaseMs);
   }
 
   async #takeLease(reason: Candidacy["reason"], signal: AbortSignal): Promise<void> {
@@ -343,7 +344,7 @@ export class LeaseCandidate {
     this.#reason = reason;
     this.#hasTried = true;
     const attempt = client.attempt();
-    const record = takenBy(client.self, client.times.leaseMs, attempt.stamp, from);
+    const record = takenBy(client.self, client.leaseMs, attempt.stamp, from);
     try {
       const stored = await client.call("taking the Lease", signal, (inner) =>
         from === undefined
@@ -394,7 +395,7 @@ export class LeaseCandidate {
     if (client.clock.monotonicMs() < dueMs) return { may: false, dueMs };
     return mayTakeLease(this.#lease, log, {
       self: client.self,
-      leaseMs: client.times.leaseMs,
+      leaseMs: client.leaseMs,
       jitter: this.#jitter,
     });
   }
@@ -423,15 +424,15 @@ export class LeaseCandidate {
   }
 
   #pauseMs(): number {
-    const { clock, times } = this.#deps.client;
+    const { clock, leaseMs } = this.#deps.client;
     const nowMs = clock.monotonicMs();
-    const often = Math.max(1, times.retryPeriodMs / 4);
+    const often = Math.max(1, retryPeriodMs(leaseMs) / 4);
     if (this.#hold !== undefined) {
       const dueMs = this.#hold.dueMs - nowMs;
-      return dueMs > 0 ? Math.min(dueMs, times.retryPeriodMs) : often;
+      return dueMs > 0 ? Math.min(dueMs, retryPeriodMs(leaseMs)) : often;
     }
     if (nowMs < this.#pausedUntilMs) return Math.max(1, this.#pausedUntilMs - nowMs);
-    const usual = times.retryPeriodMs * (1 + this.#jitter / 5);
+    const usual = retryPeriodMs(leaseMs) * (1 + this.#jitter / 5);
     const decision = this.#decide();
     if (decision === undefined || decision.may) return usual;
     const dueMs = decision.dueMs - nowMs;
@@ -447,7 +448,7 @@ export class LeaseCandidate {
   }
 
   get #wantedForMs(): number {
-    return this.#deps.client.times.leaseMs / 2;
+    return this.#deps.client.leaseMs / 2;
   }
 
   #noteRelease(entry: ReadEntry | undefined): void {
@@ -457,9 +458,9 @@ export class LeaseCandidate {
   }
 
   #observationConfig(): LogObservationConfig {
-    const { leaseMs, retryPeriodMs } = this.#deps.client.times;
+    const { leaseMs } = this.#deps.client;
     const { member } = this.#deps;
     // The Lease shows that a primary has died or stopped, so the log needs no closer watch.
-    return { member, leaseMs, jitter: this.#jitter, idlePollMs: retryPeriodMs };
+    return { member, leaseMs, jitter: this.#jitter, idlePollMs: retryPeriodMs(leaseMs) };
   }
 }

@@ -1,7 +1,7 @@
 import type { Clock } from "../base/clock.ts";
 import type { Logger } from "../base/logger.ts";
 import type { LeaseStore } from "../kube/lease-store.ts";
-import { callTimeoutMs, type LeaseTimes } from "./lease-times.ts";
+import { callTimeoutMs } from "./lease-times.ts";
 import { uniqueTime, type Holder } from "./lease-record.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
 import { hedge } from "../base/concurrency/hedge.ts";
@@ -25,17 +25,17 @@ export class LeaseClient {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly self: Holder;
-  readonly times: LeaseTimes;
+  readonly leaseMs: number;
   #writeCount = 0;
   #writes: LeaseWrite[] = [];
 
   constructor(
     self: Holder,
-    times: LeaseTimes,
+    leaseMs: number,
     components: { readonly store: LeaseStore; readonly clock: Clock; readonly logger: Logger },
   ) {
     this.self = self;
-    this.times = times;
+    this.leaseMs = leaseMs;
     this.store = components.store;
     this.clock = components.clock;
     this.logger = components.logger;
@@ -67,7 +67,7 @@ export class LeaseClient {
     work: (signal: AbortSignal) => Promise<T>,
   ): Promise<T> {
     const { clock } = this;
-    const ms = callTimeoutMs(this.times);
+    const ms = callTimeoutMs(this.leaseMs);
     return await withDeadline({ clock, ms, signal, what }, (inner) =>
       hedge({ clock, signal: inner, delayMs: () => ms / 3 }, work),
     );

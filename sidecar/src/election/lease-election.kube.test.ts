@@ -15,7 +15,6 @@ let worlds = 0;
 
 // Long enough for an API server on a machine that is busy with other tests.
 const leaseMs = 6000;
-const times = { leaseMs, renewDeadlineMs: 4000, retryPeriodMs: 800 };
 
 beforeAll(async () => {
   server = await startApiServer();
@@ -44,7 +43,7 @@ function world(): RealTimeElections {
   return new RealTimeElections(leaseMs, store, (member, leases, clock) => {
     const random = new SystemRandom();
     const holderCheck = { ownMasterEnded: async () => true, hasEnded: async () => false };
-    const settings = { member, self: { uid: `uid-${member}`, nonce: member }, ...times };
+    const settings = { member, self: { uid: `uid-${member}`, nonce: member }, leaseMs };
     return new LeaseElection(settings, {
       clock,
       random,

@@ -36,8 +36,6 @@ class LeaseWorld extends SimulatedElections {
         member: name,
         self: { uid: `uid-${name}`, nonce: name },
         leaseMs: this.leaseMs,
-        renewDeadlineMs: (this.leaseMs * 2) / 3,
-        retryPeriodMs: (this.leaseMs * 2) / 15,
       },
       {
         clock: place.clock,
@@ -121,6 +119,17 @@ describe("the Lease", () => {
     await world.pass(10 * world.leaseMs);
     expect([a.leads, b.leads]).toEqual([true, false]);
     expect(a.provenUntilMs).toBeGreaterThan(world.nowMs);
+    world.close();
+  });
+
+  test("needs no heartbeats, but an idle leader shows that it lives and checks the next slot", async () => {
+    const { world, a } = await led();
+    await world.pass(10 * world.leaseMs);
+    const kinds = world.log.entries.map(({ header }) => header.kind);
+    expect(kinds).toEqual(["claim", "heartbeat", "heartbeat"]);
+    world.log.write("claim", { member: "x", nonce: "x" }, 2);
+    await world.until(() => !a.leads, world.leaseMs / 2);
+    expect(a.ended?.reason).toBe("Fenced");
     world.close();
   });
 

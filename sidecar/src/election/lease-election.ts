@@ -3,8 +3,7 @@ import type { Logger } from "../base/logger.ts";
 import type { Random } from "../base/random.ts";
 import type { ReadEntry, WriterId } from "../formats/entry.ts";
 import type { LeaseStore } from "../kube/lease-store.ts";
-import type { Appended } from "../log/log-types.ts";
-import { Notify, sleepOrNotified } from "../base/concurrency/notify.ts";
+import { Notify } from "../base/concurrency/notify.ts";
 import type {
   Candidacy,
   Election,
@@ -17,10 +16,13 @@ import { LeaseCandidate, type HolderCheck } from "./lease-candidate.ts";
 import type { HeldLease } from "./held-lease.ts";
 import { LeaseClient } from "./lease-client.ts";
 import type { Holder } from "./lease-record.ts";
-import { retryDelayMs, type LeaseTimes } from "./lease-times.ts";
+import { retryPeriodMs } from "./deadlines.ts";
+import { Leadership } from "./leadership.ts";
 
-export interface LeaseElectionConfig extends LeaseTimes {
+export interface LeaseElectionConfig {
   readonly member: string;
+  /** Whole seconds. */
+  readonly leaseMs: number;
   /** Identifies this run. */
   readonly self: Holder;
 }
@@ -47,12 +49,13 @@ export class LeaseElection implements Election {
   readonly #foreignPrimary: ForeignPrimary;
   #candidate: LeaseCandidate | undefined;
   #hold: HeldLease | undefined;
+  #leadership: Leadership | undefined;
   #releasing: Promise<boolean> | undefined;
 
   constructor(config: LeaseElectionConfig, deps: LeaseElectionDeps) {
     this.#config = config;
     this.#deps = deps;
-    this.#client = new LeaseClient(config.self, config, deps);
+    this.#client = new LeaseClient(config.self, config.leaseMs, deps);
     this.#foreignPrimary = new ForeignPrimary(config.leaseMs, "Lease");
   }
 
@@ -104,27 +107,34 @@ export class LeaseElection implements Election {
   }
 
   pollDelayMs(nowMs: number): number {
-    return this.#candidate?.pollDelayMs(nowMs) ?? this.#config.retryPeriodMs;
+    return this.#candidate?.pollDelayMs(nowMs) ?? retryPeriodMs(this.#config.leaseMs);
   }
 
-  durable(_appended: Appended): void {
-    this.#wake.notify();
+  durable(): void {
+    this.#leadership?.durable();
   }
 
   released(): void {
-    if (this.#hold !== undefined) this.#releasing ??= this.#hold.release();
+    this.#releasing ??= this.#hold?.release();
   }
 
   async lead(term: LeadershipTerm, signal: AbortSignal): Promise<LeadershipEnd> {
     const hold = this.#candidate?.transfer()?.hold;
     this.#candidate = undefined;
+    if (hold === undefined) return { reason: "LeaseLost" };
     this.#hold = hold;
     this.#releasing = undefined;
+    this.#leadership = new Leadership(
+      // Without its Lease a primary always stops its master.
+      { leaseMs: this.#config.leaseMs, onBucketLoss: "Fence" },
+      { ...this.#deps, term, signal, lease: hold, wake: this.#wake },
+    );
     try {
-      return hold === undefined ? { reason: "LeaseLost" } : await this.#lead(term, hold, signal);
+      return await this.#leadership.run();
     } finally {
       this.#hold = undefined;
-      hold?.close();
+      this.#leadership = undefined;
+      hold.close();
       await this.#releaseSettled();
     }
   }
@@ -132,37 +142,5 @@ export class LeaseElection implements Election {
   /** Waits until the Lease is given up, or for the attempt to fail. */
   async #releaseSettled(): Promise<void> {
     await this.#releasing;
-  }
-
-  async #lead(term: LeadershipTerm, hold: HeldLease, signal: AbortSignal): Promise<LeadershipEnd> {
-    const { clock } = this.#deps;
-    for (;;) {
-      const since = this.#wake.count;
-      if (signal.aborted) return { reason: "Stopped" };
-      if (term.writer.fenced !== undefined) return { reason: "Fenced", cause: term.writer.fenced };
-      if (hold.lost !== undefined) return { reason: "LeaseLost", cause: hold.lost };
-      const nowMs = clock.monotonicMs();
-      if (nowMs >= hold.untilMs) return { reason: "LeaseLost", cause: hold.lastError };
-      term.extended(hold.renewedMs, hold.untilMs, hold.deadMs);
-      const may = this.#releasing === undefined && term.mayRenew();
-      if (may && nowMs >= hold.dueMs) hold.renew();
-      await sleepOrNotified(
-        clock,
-        this.#waitMs(hold, nowMs),
-        { notify: this.#wake, since },
-        signal,
-      );
-    }
-  }
-
-  /**
-   * Until the next renewal is due; during a renewal, or while none is allowed, a part of the retry
-   * period.
-   */
-  #waitMs(hold: HeldLease, nowMs: number): number {
-    const { dueMs } = hold;
-    const often = retryDelayMs(this.#config) / 2;
-    const nextMs = dueMs > nowMs && dueMs < hold.untilMs ? dueMs : nowMs + often;
-    return Math.max(1, Math.min(nextMs, hold.untilMs) - nowMs);
   }
 }

@@ -39,8 +39,6 @@ function leaseElection(machine: Machine, server: LeaseServer): LeaseElection {
       member: name,
       self: { uid: `uid-${name}`, nonce: name },
       leaseMs: 3000,
-      renewDeadlineMs: 2000,
-      retryPeriodMs: 400,
     },
     {
       clock: {

@@ -1,5 +1,4 @@
 import type { PrimarySettings } from "../formats/entry.ts";
-import { idleHeartbeatLeases } from "../election/foreign-primary.ts";
 
 /** All times in milliseconds. */
 export interface MemberConfig {
@@ -51,10 +50,6 @@ export interface MemberConfig {
   readonly killWithinMs: number;
   /** How often a standby saves what it has applied. */
   readonly saveIntervalMs: number;
-  /** How often an idle primary checks whether another member has claimed the next slot. */
-  readonly fenceCheckMs: number;
-  /** A primary without other entries writes a heartbeat this often, whatever its election. */
-  readonly idleHeartbeatMs: number;
   /** For the backoff after errors. */
   readonly retry: { readonly minMs: number; readonly maxMs: number };
   /**
@@ -97,9 +92,6 @@ export function defaultMemberConfig(
     },
     killWithinMs: 5000,
     saveIntervalMs: 10_000,
-    // Longer than between two heartbeats, which notice a claim too.
-    fenceCheckMs: Math.max(1000, Math.round(leaseMs * 0.4)),
-    idleHeartbeatMs: leaseMs * idleHeartbeatLeases,
     repeatedFailures: { minMs: 1000, maxMs: 60_000, forgetAfterMs: 4 * leaseMs },
     retry: { minMs: 100, maxMs: 10_000 },
     haltRetry: { minMs: 5000, maxMs: 300_000 },

@@ -1,6 +1,4 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
-import { Notify } from "../base/concurrency/notify.ts";
-import { pause } from "../base/concurrency/scope.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { LogReader } from "../log/log-types.ts";
 import type { BucketConformance } from "./conformance.ts";
@@ -256,44 +254,6 @@ describe("losing leadership", () => {
     await expect(world.settle(barrier)).rejects.toThrow();
     await world.until(() => a.role === "Standby");
     expect(world.primaries).toEqual([b]);
-  });
-
-  test("an idle primary whose election writes no heartbeats checks the next slot and shows that it lives", async () => {
-    a.start(
-      { fenceCheckMs: 2000, idleHeartbeatMs: 12_000 },
-      {
-        election: {
-          startStandby: () => {},
-          endStandby: async () => {},
-          released: () => {},
-          lastError: undefined,
-          ineligibleReason: undefined,
-          isElectedHere: () => true,
-          changed: new Notify(),
-          observed: () => {},
-          observedEnd: () => {},
-          durable: () => {},
-          pollDelayMs: () => 100,
-          candidacy: () =>
-            world.log.entries.length === 0
-              ? { reason: "Evidence", detectMs: 0, leaseMs: 0 }
-              : undefined,
-          lead: async ({ extended }, signal) => {
-            extended(a.clock.monotonicMs(), Infinity, Infinity);
-            await pause(a.clock, 1e9, signal);
-            return { reason: "Stopped" };
-          },
-        },
-      },
-    );
-    await world.until(() => a.role === "Primary");
-    await world.pass(30_000);
-    const kinds = world.log.entries.map(({ header }) => header.kind);
-    expect(kinds).toEqual(["claim", "heartbeat", "heartbeat"]);
-    world.log.write("claim", { member: "x", nonce: "x" }, 2);
-    await world.until(() => a.role === "Fencing", 2500);
-    await world.until(() => a.role === "Standby");
-    expect(a.master.running).toBe(false);
   });
 
   test("the next heartbeat finds the claim of another member", async () => {

@@ -320,7 +320,7 @@ export class Term {
   }
 
   #durable(draft: Draft, appended: Appended): void {
-    this.#context.deps.election.durable(appended);
+    this.#context.deps.election.durable();
     if (draft.kind === "wal" || draft.kind === "checkpoint") this.#progressMs = this.#nowMs();
     // No master runs while a long tail is shipped, so progress replaces the health check.
     if (this.#record === undefined && (draft.kind === "wal" || draft.kind === "checkpoint")) {

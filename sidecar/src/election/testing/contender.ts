@@ -79,7 +79,7 @@ export class LogContender {
     if (!(this.#writer instanceof MemoryWriter)) throw new Error("it doesn't lead");
     const sentMs = this.#life.clock.monotonicMs() - agoMs;
     this.#writer.lastSentMs = sentMs;
-    this.election.durable({ position: this.#writer.position, sentMs, size: 1 });
+    this.election.durable();
   }
 
   /** Our own release entry is the last one and was acknowledged. */
@@ -133,9 +133,7 @@ export class LogContender {
     this.wins += 1;
     this.leads = true;
     this.#writer = writer;
-    this.#epochWriter = new EpochWriter(writer, (_draft, appended) =>
-      this.election.durable(appended),
-    );
+    this.#epochWriter = new EpochWriter(writer, () => this.election.durable());
     this.ended = await this.election.lead(
       {
         writer: this.#epochWriter,

@@ -1,6 +1,5 @@
 import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
 import { notePrimary, stopped, type MemberContext, type Next } from "../member-context.ts";
-import { heartbeat } from "../../election/election.ts";
 import { announce, releaseFailed, stopAndRelease, type Handover } from "../handover.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { superviseMaster, type MasterFailure } from "../supervise-master.ts";
@@ -20,7 +19,6 @@ type Event =
 export async function runPrimary(context: MemberContext, term: Term): Promise<Next> {
   const supervision = new Scope(term.signal);
   const failed = term.track(superviseMaster(context, term, supervision.signal));
-  void term.track(checkFenceWhenIdle(context, term));
   try {
     for (;;) {
       const event = await nextEvent(context, term, failed);
@@ -236,33 +234,5 @@ async function reportSuccessor(
       deps.logger.debug({ err: error }, `Can't look for the next claim: ${messageOf(error)}`);
     }
     await pause(deps.clock, successorPollMs, context.stop);
-  }
-}
-
-/**
- * An idle primary whose election writes no heartbeats would not notice a claim of another member,
- * and another Kubernetes cluster would take it for dead.
- */
-async function checkFenceWhenIdle(context: MemberContext, term: Term): Promise<void> {
-  const { deps, config } = context;
-  const { clock, logger } = deps;
-  let checkedMs = -Infinity;
-  for (;;) {
-    const quietMs = clock.monotonicMs() - Math.max(checkedMs, term.writer.lastSentMs);
-    if (quietMs < config.fenceCheckMs) {
-      if (!(await pause(clock, Math.max(1, config.fenceCheckMs - quietMs), term.signal))) return;
-      continue;
-    }
-    checkedMs = clock.monotonicMs();
-    try {
-      const isSilent = checkedMs - term.writer.lastSentMs >= config.idleHeartbeatMs;
-      if (isSilent) await term.writer.append(heartbeat, term.signal);
-      else await term.writer.checkFence(term.signal);
-    } catch (error) {
-      if (term.signal.aborted) return;
-      if (term.writer.fenced !== undefined) term.lose("another member claimed", error);
-      else
-        logger.debug({ err: error }, `Can't check the next slot for a claim: ${messageOf(error)}`);
-    }
   }
 }

@@ -1,0 +1,40 @@
+import { expect, test } from "@jest/globals";
+import { deadlinesOf, type Deadlines, type Proofs } from "./deadlines.ts";
+
+test.each<[string, Proofs, Deadlines]>([
+  [
+    "without a Lease the last entry counts",
+    { leaseSentMs: undefined, logSentMs: 100 },
+    { fromMs: 100, stopMs: 10_100, deadMs: 12_600, renewLeaseMs: Infinity, heartbeatMs: 5100 },
+  ],
+  [
+    "with a Lease a later entry extends nothing",
+    { leaseSentMs: 100, logSentMs: 9000 },
+    { fromMs: 100, stopMs: 10_100, deadMs: 12_600, renewLeaseMs: 2100, heartbeatMs: Infinity },
+  ],
+  [
+    "with a Lease an old entry shortens nothing",
+    { leaseSentMs: 50_000, logSentMs: 100 },
+    { fromMs: 50_000, stopMs: 60_000, deadMs: 62_500, renewLeaseMs: 52_000, heartbeatMs: Infinity },
+  ],
+  [
+    "Hold postpones the watchdog, but not the end of barriers",
+    { leaseSentMs: undefined, logSentMs: 100, excusedMs: 50_000 },
+    { fromMs: 50_000, stopMs: 10_100, deadMs: 62_500, renewLeaseMs: Infinity, heartbeatMs: 5100 },
+  ],
+])("%s", (_name, proofs, deadlines) => {
+  expect(deadlinesOf(15_000, proofs)).toEqual(deadlines);
+});
+
+test.each([1000, 1001, 2000, 15_000, 600_000])(
+  "with a lease of %i ms a renewal comes before the stop, and a sixth remains after the kill",
+  (leaseMs) => {
+    for (const leaseSentMs of [0, undefined]) {
+      const deadlines = deadlinesOf(leaseMs, { leaseSentMs, logSentMs: 0 });
+      const { renewLeaseMs, heartbeatMs, stopMs, deadMs } = deadlines;
+      expect(Math.min(renewLeaseMs, heartbeatMs)).toBeLessThanOrEqual(leaseMs / 3);
+      expect(stopMs).toBeLessThan(deadMs);
+      expect(leaseMs - deadMs).toBeGreaterThanOrEqual(leaseMs / 6);
+    }
+  },
+);

@@ -1,0 +1,63 @@
+/**
+ * When is a master killed? A primary leads because it has a proof: a write that is known to have
+ * succeeded. Time counts from when the last one was SENT, so before any other member could read
+ * it.
+ *
+ *     sent              2/3 of the lease        5/6             the whole lease
+ *      |-- leads, renews --|-- the member kills --|-- margin --|-- another member may claim
+ *                        stopMs                 deadMs
+ *
+ * - At `stopMs` barriers fail and `hold-replies` lets no reply pass. The loop in leadership.ts ends
+ *   the term, and member/roles/fencing.ts kills the master.
+ * - At `deadMs` a watchdog kills it, in case this process is frozen or dead: pod/watchdog.ts in a
+ *   pod, master/child-watchdog.ts elsewhere. The margin is for the kill, and for clocks that run at
+ *   different speeds.
+ *
+ * The term ends sooner if another member has claimed or holds the Lease. A primary whose master is
+ * unhealthy makes no new proofs. All times are monotonic ms of this process.
+ */
+export interface Deadlines {
+  /** The watchdog counts from here. */
+  readonly fromMs: number;
+  readonly stopMs: number;
+  readonly deadMs: number;
+  /** When to make the next proof, in the Lease and in the log. Infinity: not there. */
+  readonly renewLeaseMs: number;
+  readonly heartbeatMs: number;
+}
+
+export interface Proofs {
+  /** When the last confirmed write to the Lease was sent. Undefined with `election.type: Log`. */
+  readonly leaseSentMs: number | undefined;
+  /** When the put of the last durable entry was sent. */
+  readonly logSentMs: number;
+  /**
+   * The present time, if the master runs without a proof (`election.onBucketLoss: Hold`). That
+   * postpones the watchdog, but barriers still fail from `stopMs` on.
+   */
+  readonly excusedMs?: number | undefined;
+}
+
+export function deadlinesOf(leaseMs: number, proofs: Proofs): Deadlines {
+  const { leaseSentMs, logSentMs, excusedMs } = proofs;
+  // Standbys with a Lease wait only for the Lease, so an entry proves nothing to them.
+  const provenMs = leaseSentMs ?? logSentMs;
+  const fromMs = excusedMs ?? provenMs;
+  return {
+    fromMs,
+    stopMs: provenMs + stopAfterMs(leaseMs),
+    deadMs: fromMs + Math.floor((leaseMs * 5) / 6),
+    renewLeaseMs: (leaseSentMs ?? Infinity) + retryPeriodMs(leaseMs),
+    heartbeatMs: leaseSentMs === undefined ? logSentMs + leaseMs / 3 : Infinity,
+  };
+}
+
+/** Kubernetes calls it the renew deadline. */
+export function stopAfterMs(leaseMs: number): number {
+  return Math.floor((leaseMs * 2) / 3);
+}
+
+/** Between renewals of the Lease, and between a candidate's reads of it. */
+export function retryPeriodMs(leaseMs: number): number {
+  return Math.floor(stopAfterMs(leaseMs) / 5);
+}
