@@ -118,7 +118,7 @@ export function acknowledgeBeforeDurable(): PlantedBug {
   return {
     shipper: (shipper) =>
       overriding(shipper, {
-        barrier: async () => ({ position: shipper.status.durable, waitedMs: 0 }),
+        barrier: async () => ({ position: shipper.status.durable, waitedMs: 0, absent: undefined }),
       }),
   };
 }

@@ -44,7 +44,8 @@ import { StateStore } from "../../src/replica/disk/local-state.ts";
 import type { ReplicaDeps } from "../../src/replica/disk/replica-deps.ts";
 import { BucketRepair } from "../../src/replica/verify/bucket-repair.ts";
 import { DiskVerifier } from "../../src/replica/verify/disk-verifier.ts";
-import { CollectingShipper } from "../../src/app/collecting-shipper.ts";
+import { PrimaryShipper } from "../../src/replica/ship/shipper.ts";
+import type { PrimaryTask } from "../../src/member/primary-task.ts";
 import { entryBuffers } from "../../src/formats/entry-codec.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
 import type { PlantedBug, PlantedBugDeps } from "../bugs/planted-bug.ts";
@@ -327,7 +328,7 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
       return prepared;
     },
     makeShipper: async (input) => {
-      const shipper = makeShipper(
+      const { shipper, tasks } = makeShipper(
         { ...deps, fs, clock, bucket: retried },
         input,
         snapshots,
@@ -336,7 +337,7 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
       );
       verifier.use(primaryDisk(replica, shipper));
       if (!input.ahead) await shipper.diskEqualsImage();
-      return bug.shipper?.(shipper) ?? shipper;
+      return { shipper: bug.shipper?.(shipper) ?? shipper, tasks };
     },
   };
   const damagedTables = (): readonly string[] =>
@@ -361,11 +362,11 @@ function makeShipper(
   snapshots: Snapshots,
   repair: BucketRepair | undefined,
   disk: Pick<ShipDeps, "state" | "damage" | "onDiffers">,
-): CollectingShipper {
+): { shipper: PrimaryShipper; tasks: PrimaryTask[] } {
   const { bucket, fs, clock, random, logger, layout, profile, bug } = deps;
   const { ship, retention } = profile;
   const { snapshots: kept, windowMs, graceMs, intervalMs } = retention;
-  return new CollectingShipper(
+  const shipper = new PrimaryShipper(
     {
       layout,
       wal: { maxDelayMs: ship.maxDelayMs, maxRetainedBytes: ship.maxRetainedBytes },
@@ -393,28 +394,29 @@ function makeShipper(
       isLocked: deps.isLocked,
       ...disk,
     },
-    (shipper) => [
-      ...(repair === undefined ? [] : [repair.of(shipper)]),
-      new Collector(
-        {
-          retention: { snapshots: kept, windowMs, gracePeriodMs: graceMs },
-          intervalMs,
-          sweepIntervalMs: 4 * intervalMs,
-          deletesPerRound: 20,
-          parallelDeletes: 2,
-        },
-        {
-          bucket,
-          clock: bug.collectorClock?.(clock) ?? clock,
-          logger,
-          snapshots,
-          writer: input.writer,
-          image: () => bug.collectorImage?.(shipper.image) ?? shipper.image,
-          pinnedKeys: () => shipper.pinnedKeys(),
-        },
-      ),
-    ],
   );
+  const tasks = [
+    ...(repair === undefined ? [] : [repair.of(shipper)]),
+    new Collector(
+      {
+        retention: { snapshots: kept, windowMs, gracePeriodMs: graceMs },
+        intervalMs,
+        sweepIntervalMs: 4 * intervalMs,
+        deletesPerRound: 20,
+        parallelDeletes: 2,
+      },
+      {
+        bucket,
+        clock: bug.collectorClock?.(clock) ?? clock,
+        logger,
+        snapshots,
+        writer: input.writer,
+        image: () => bug.collectorImage?.(shipper.image) ?? shipper.image,
+        pinnedKeys: () => shipper.pinnedKeys(),
+      },
+    ),
+  ];
+  return { shipper, tasks };
 }
 
 /** Reports the moments at which the follower's disk must equal its image. */

@@ -8,8 +8,7 @@ import { Collector } from "../log/collector.ts";
 import type { Claim } from "../log/log-types.ts";
 import type { PutFailure } from "../log/slot-put.ts";
 import { DeletionCheck } from "../log/deletion-check.ts";
-import type { AdoptionPhase } from "../durability/sync-server.ts";
-import type { MemberDeps, ShipperInput } from "../member/member-context.ts";
+import type { MemberDeps, ShipperInput, Shipping } from "../member/member-context.ts";
 import { FileRecords } from "../member/file-records.ts";
 import type { Master } from "../master/master.ts";
 import type { Election } from "../election/election.ts";
@@ -28,9 +27,8 @@ import { BucketRepair } from "../replica/verify/bucket-repair.ts";
 import { DiskVerifier, diskVerifierDefaults } from "../replica/verify/disk-verifier.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import type { MemberMetrics } from "../metrics/member-metrics.ts";
-import { Adoption } from "./adoption.ts";
 import { checkDirectories } from "../replica/disk/files/check-directories.ts";
-import { CollectingShipper } from "./collecting-shipper.ts";
+import { PrimaryShipper } from "../replica/ship/shipper.ts";
 import { describeData } from "./describe-data.ts";
 import type { Kubernetes } from "./kubernetes.ts";
 import { replicaDeps, type History } from "./open-history.ts";
@@ -69,8 +67,6 @@ export interface MadeMember {
   readonly bucketRepair: BucketRepair;
   /** Size of the WAL that a takeover would replay; undefined unless this is a standby. */
   followedWalBytes(): number | undefined;
-  /** Undefined unless databases from before the cluster are being uploaded for the first time. */
-  adoption(): AdoptionPhase | undefined;
 }
 
 export function makeMember(deps: MakeMemberDeps): MadeMember {
@@ -96,7 +92,6 @@ export function makeMember(deps: MakeMemberDeps): MadeMember {
   );
 
   let follower: Follower | undefined;
-  let adoption: Adoption | undefined;
   const memberDeps: MemberDeps = {
     clock,
     random,
@@ -125,16 +120,12 @@ export function makeMember(deps: MakeMemberDeps): MadeMember {
     damage: replica.damage,
     makeShipper: async (input) => {
       follower = undefined;
-      const adopts = input.ahead && input.image.files.size === 0;
-      adoption = adopts && config.durability !== "Async" ? new Adoption(clock) : undefined;
-      const verifiers = { replica, verifier, bucketRepair };
-      const shipper = makeShipper(deps, input, { ...verifiers, adoption });
-      if (!input.ahead) await shipper.diskEqualsImage();
-      return shipper;
+      return await makeShipper(deps, input, { replica, verifier, bucketRepair });
     },
     describeData: () => describeData(system.fs, layout),
     hooks: {
       failover: (record) => metrics.becamePrimary(record),
+      acknowledged: (waitedMs) => metrics.barrierServed(waitedMs),
       quarantined: () => metrics.quarantined(),
       masterStarting: deps.onMasterStarting,
       masterStopping: deps.onMasterStopping,
@@ -147,7 +138,6 @@ export function makeMember(deps: MakeMemberDeps): MadeMember {
 
     bucketRepair,
     followedWalBytes: () => (follower === undefined ? undefined : walBytes(follower.image)),
-    adoption: () => adoption?.phase,
   };
 }
 
@@ -189,44 +179,37 @@ function makeElection({ config, system, logger, run, kubernetes }: MakeMemberDep
 
 interface TaskDeps extends Pick<MadeMember, "verifier" | "bucketRepair"> {
   readonly replica: ReplicaDeps;
-
-  readonly adoption: Adoption | undefined;
 }
 
-function makeShipper(
+async function makeShipper(
   { system, logger, metrics, progress, history, config }: MakeMemberDeps,
-  { writer, image }: ShipperInput,
-  { replica, verifier, bucketRepair, adoption }: TaskDeps,
-): CollectingShipper {
+  { writer, image, ahead }: ShipperInput,
+  { replica, verifier, bucketRepair }: TaskDeps,
+): Promise<Shipping> {
   const { bucket } = replica;
   const { fs, clock, random } = system;
   const { snapshots } = history;
   const shared = { bucket, clock, logger, snapshots, writer };
-  return new CollectingShipper(
-    shipConfigOf(config),
-    {
-      ...shared,
-      fs,
-      random,
-      progress,
-      metrics,
-      image,
-      state: new PrimaryState(replica, new StateStore(fs, replica.folders)),
-      damage: replica.damage,
-      onDiffers: (path) => verifier.suspect(path),
-      isLocked: (path) => holdersOf([path]).length > 0,
-    },
-    (shipper) => {
-      verifier.use(primaryDisk(replica, shipper));
-      const collector = new Collector(collectorConfigOf(config), {
-        ...shared,
-        image: () => shipper.image,
-        pinnedKeys: () => shipper.pinnedKeys(),
-      });
-      const tasks = [collector, bucketRepair.of(shipper)];
-      return adoption === undefined ? tasks : [...tasks, adoption.of(shipper)];
-    },
-  );
+  const shipper = new PrimaryShipper(shipConfigOf(config), {
+    ...shared,
+    fs,
+    random,
+    progress,
+    metrics,
+    image,
+    state: new PrimaryState(replica, new StateStore(fs, replica.folders)),
+    damage: replica.damage,
+    onDiffers: (path) => verifier.suspect(path),
+    isLocked: (path) => holdersOf([path]).length > 0,
+  });
+  verifier.use(primaryDisk(replica, shipper));
+  const collector = new Collector(collectorConfigOf(config), {
+    ...shared,
+    image: () => shipper.image,
+    pinnedKeys: () => shipper.pinnedKeys(),
+  });
+  if (!ahead) await shipper.diskEqualsImage();
+  return { shipper, tasks: [collector, bucketRepair.of(shipper)] };
 }
 
 function reportError(logger: Logger, lastError: PutFailure | undefined): void {

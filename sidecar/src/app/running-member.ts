@@ -4,7 +4,8 @@ import { Scope } from "../base/concurrency/scope.ts";
 import { sharedCall } from "../base/concurrency/shared-call.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { ReplyProxy } from "../durability/reply-proxy.ts";
-import type { AdoptionPhase, SyncServer } from "../durability/sync-server.ts";
+import type { SyncServer } from "../durability/sync-server.ts";
+import type { AdoptionPhase } from "../member/adoption.ts";
 import type { ServedMember } from "../http/served-member.ts";
 import type { CertificateFiles } from "../http/certificate-files.ts";
 import {
@@ -213,7 +214,7 @@ export class RunningMember implements ServedMember {
   }
 
   get adoption(): AdoptionPhase | undefined {
-    return this.#started?.adoption();
+    return this.#started?.member.adoption;
   }
 
   async metrics(): Promise<{ readonly contentType: string; readonly text: string }> {

@@ -6,7 +6,8 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
 import { SystemClock } from "../base/system/system-clock.ts";
 import { silent } from "../base/testing/silent-logger.ts";
-import { SyncServer, type AdoptionPhase } from "./sync-server.ts";
+import type { AdoptionPhase } from "../member/adoption.ts";
+import { SyncServer } from "./sync-server.ts";
 
 interface Barrier {
   readonly resolve: () => void;

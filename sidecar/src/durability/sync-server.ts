@@ -7,6 +7,7 @@ import { isKind } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { isDatabaseGone } from "../member/decisions.ts";
 import { adviceFor } from "./advice.ts";
+import type { AdoptionPhase } from "../member/adoption.ts";
 import { BARRIER_RETRY, BarrierRetry } from "./barrier-retry.ts";
 import { LibraryServer } from "./library-server.ts";
 import { pathOfOpenFile } from "./open-file.ts";
@@ -20,12 +21,6 @@ const REFUSED = "!";
 const TICK_MS = 1000;
 /** How long the sync of an extra file waits for a database that the master replaces. */
 const REPLACEMENT_MS = 1000;
-
-/**
- * `Uploading`: the master's syncs and replies don't wait. `CatchingUp`: they do, but writes that
- * were acknowledged before may not be durable yet.
- */
-export type AdoptionPhase = "Uploading" | "CatchingUp";
 
 interface ManifestFile {
   readonly name: string;

@@ -6,7 +6,6 @@ import {
   afterSyncError,
   isOwnEpoch,
   isUnusable,
-  mayAcknowledge,
   isEligible,
   switchoverRefusal,
 } from "./decisions.ts";
@@ -121,19 +120,6 @@ test.each([
     expect(afterMasterFailure({ nowMs, failingSinceMs, restartGraceMs })).toBe(expected);
   },
 );
-
-test.each([
-  ["still leading", { fenced: false, termEnded: false, nowMs: 1, leadershipUntilMs: 2 }, true],
-  ["fenced", { fenced: true, termEnded: false, nowMs: 1, leadershipUntilMs: 2 }, false],
-  ["the term has ended", { fenced: false, termEnded: true, nowMs: 1, leadershipUntilMs: 2 }, false],
-  [
-    "the lease has run out",
-    { fenced: false, termEnded: false, nowMs: 2, leadershipUntilMs: 2 },
-    false,
-  ],
-] as const)("may a barrier succeed? %s", (_name, facts, expected) => {
-  expect(mayAcknowledge(facts)).toBe(expected);
-});
 
 test.each([
   ["fine", {}, undefined],

@@ -90,18 +90,6 @@ export function isDatabaseGone(error: unknown): boolean {
   return hasCode(cause, "DatabaseMissing") && cause.details["isInLog"] === true;
 }
 
-export interface BarrierFacts {
-  readonly fenced: boolean;
-  readonly termEnded: boolean;
-  readonly nowMs: number;
-  readonly leadershipUntilMs: number;
-}
-
-/** Whether a barrier may succeed after its bytes are durable. */
-export function mayAcknowledge(facts: BarrierFacts): boolean {
-  return !facts.fenced && !facts.termEnded && facts.nowMs < facts.leadershipUntilMs;
-}
-
 export interface SwitchoverFacts {
   readonly role: string;
   readonly member: string;

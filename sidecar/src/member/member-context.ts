@@ -18,6 +18,7 @@ import type { Halt } from "./halt-reasons.ts";
 import type { DuplicateIdentityDetector } from "./duplicate-identity.ts";
 import type { Master, MasterExit } from "../master/master.ts";
 import type { BucketConformance } from "./conformance.ts";
+import type { PrimaryTask } from "./primary-task.ts";
 import type { MemberRecords } from "./records.ts";
 import type { RepeatedFailures, Resync } from "./repeated-failures.ts";
 import type { RoleBoard } from "./role-board.ts";
@@ -55,7 +56,7 @@ export interface MemberDeps {
     signal: AbortSignal,
   ) => Promise<void>;
   readonly damage: Pick<KnownDamage, "error" | "isOnlyTables" | "wait">;
-  readonly makeShipper: (input: ShipperInput) => Shipper | Promise<Shipper>;
+  readonly makeShipper: (input: ShipperInput) => Shipping | Promise<Shipping>;
   /** A sentence with figures of the databases on this disk. Never rejects. */
   readonly describeData?: (() => Promise<string>) | undefined;
   readonly hooks?: MemberHooks | undefined;
@@ -69,9 +70,15 @@ export interface ShipperInput {
   readonly ahead: boolean;
 }
 
+export interface Shipping {
+  readonly shipper: Shipper;
+  readonly tasks: readonly PrimaryTask[];
+}
+
 /** They must be fast and must not throw. */
 interface MemberHooks {
   readonly failover?: (record: FailoverRecord) => void;
+  readonly acknowledged?: (waitedMs: number) => void;
   readonly quarantined?: (directory: string) => void;
   /** `isTailDurable`: everything that an earlier run in this term wrote is in the log. */
   readonly masterStarting?: (isTailDurable: boolean) => void;

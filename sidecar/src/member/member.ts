@@ -2,7 +2,8 @@ import { messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
 import type { Standstill } from "./standstill.ts";
 import type { CheckpointReason, ShipStatus } from "../replica/ship/ship-types.ts";
 import type { Position } from "../formats/entry.ts";
-import type { Barrier, BarrierScope } from "../replica/ship/ship-types.ts";
+import { notPrimary, type Barrier, type BarrierScope } from "./acknowledgement.ts";
+import type { AdoptionPhase } from "./adoption.ts";
 import { ineligibleText } from "./ineligible.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import {
@@ -158,8 +159,13 @@ export class Member {
    * Resolves when everything that the master wrote before the call is durable. Rejects with
    * `NotPrimary` if this member is not the primary.
    */
-  async barrier(signal: AbortSignal, databases?: BarrierScope): Promise<Barrier> {
-    return await this.#writingTerm().barrier(signal, databases);
+  async barrier(signal: AbortSignal, scope: BarrierScope = "Configured"): Promise<Barrier> {
+    return await this.#writingTerm().barrier(signal, scope);
+  }
+
+  /** Undefined unless databases from before the cluster are being uploaded for the first time. */
+  get adoption(): AdoptionPhase | undefined {
+    return this.#memory.term?.adoption?.phase;
   }
 
   /** Call it after a successful barrier. Throws `NotPrimary`. */
@@ -239,14 +245,9 @@ export class Member {
 
   #writingTerm(): Term {
     const { term } = this.#memory;
-    const { role, writable } = this.#board.state;
-    if (term === undefined || !writable || term.signal.aborted) {
-      throw new MetaMasterError(
-        "NotPrimary",
-        `Member ${this.#config.member} is ${role}, not Primary, so it can't make writes durable.`,
-        { details: { role } },
-      );
-    }
+    const { state } = this.#board;
+    if (term === undefined || !state.writable || term.signal.aborted)
+      throw notPrimary(this.#config.member, state);
     return term;
   }
 

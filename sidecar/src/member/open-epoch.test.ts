@@ -30,7 +30,7 @@ async function restartAhead(
   world.log.cutOff.delete("a");
   const makeShipper: MemberDeps["makeShipper"] = async ({ image, writer }) => {
     const shipper = new ModelShipper(a.disk, image.files.size, writer, a.clock);
-    return Object.assign(shipper, { checkpoint: checkpointOf(shipper) });
+    return { shipper: Object.assign(shipper, { checkpoint: checkpointOf(shipper) }), tasks: [] };
   };
   a.start({ failover: { restartGraceMs: 4000, openTimeoutMs: 6000 } }, { makeShipper });
 }

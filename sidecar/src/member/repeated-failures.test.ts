@@ -54,7 +54,9 @@ const steps: Readonly<Record<string, (fail: Fail) => Partial<MemberDeps>>> = {
       return "in";
     },
   }),
-  "opening the epoch": (fail) => ({ makeShipper: (input) => (fail(), shipperOf(input)) }),
+  "opening the epoch": (fail) => ({
+    makeShipper: (input) => (fail(), { shipper: shipperOf(input), tasks: [] }),
+  }),
   serving: (fail) => ({
     makeShipper: (input) => {
       const shipper = shipperOf(input);
@@ -64,7 +66,7 @@ const steps: Readonly<Record<string, (fail: Fail) => Partial<MemberDeps>>> = {
         fail();
         await run(signal);
       };
-      return shipper;
+      return { shipper, tasks: [] };
     },
   }),
 };

@@ -252,7 +252,7 @@ async function stopBeforeRestart(
       { clock, ms: tailShipMsMax, signal, what: "shipping the last writes before the restart" },
       (inner) => term.track(term.shipper.beforeRestart(inner)),
     );
-    term.isTailDurable = true;
+    term.isTailDurable = term.facts.bucketProblem === undefined;
     return undefined;
   } catch (error) {
     term.isTailDurable = false;

@@ -1,10 +1,14 @@
 import { isKind, messageOf, MetaMasterError, hasCode } from "../base/errors.ts";
 import type { Position } from "../formats/entry.ts";
 import type { Appended, Draft, LogWriter } from "../log/log-types.ts";
-import type { Barrier, BarrierScope, Shipper, ShipStatus } from "../replica/ship/ship-types.ts";
+import type { ShippedCut, Shipper, ShipStatus } from "../replica/ship/ship-types.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import type { MemberContext } from "./member-context.ts";
-import { mayAcknowledge } from "./decisions.ts";
+import { isClusterGone } from "../log/deletion-check.ts";
+import { barrier, type Barrier, type BarrierScope } from "./acknowledgement.ts";
+import type { Primary, PrimaryFacts } from "./acknowledgement.ts";
+import { Adoption } from "./adoption.ts";
+import type { PrimaryTask } from "./primary-task.ts";
 import type { FailoverRecord, FailoverTimer } from "./failover-record.ts";
 import { EpochWriter } from "./epoch-writer.ts";
 import { pause, Scope } from "../base/concurrency/scope.ts";
@@ -25,10 +29,10 @@ export interface TermOrigin {
 
 /**
  * This member's term as primary in one epoch, from the claim to the release or the loss of
- * leadership. It renews leadership, ships the master's writes and decides which barriers succeed.
+ * leadership. It renews leadership, ships the master's writes and runs the primary's tasks.
  * `signal` aborts when leadership is lost, with the reason.
  */
-export class Term {
+export class Term implements Primary {
   readonly writer: EpochWriter;
   readonly claim: Position;
   readonly #context: MemberContext;
@@ -36,6 +40,9 @@ export class Term {
   readonly #scope = new Scope();
   readonly #tasks = new Set<Promise<unknown>>();
   #shipper: Shipper | undefined;
+  #primaryTasks: readonly PrimaryTask[] = [];
+  /** The problem that a task had when shipping ended, which nothing repairs any more. */
+  #lastProblem: Error | undefined;
   #renewUntilMs: number;
   #leadershipUntilMs = -Infinity;
   #deadMs = -Infinity;
@@ -45,6 +52,8 @@ export class Term {
   #progressMs = -Infinity;
   /** Everything that the last run of the master wrote in this term is in the log. */
   isTailDurable = true;
+  /** Set if this term begins the history with databases whose master waits for barriers. */
+  adoption: Adoption | undefined;
 
   constructor(context: MemberContext, writer: LogWriter, origin: TermOrigin) {
     this.#context = context;
@@ -71,7 +80,23 @@ export class Term {
   }
 
   get shipStatus(): ShipStatus | undefined {
-    return this.#shipper?.status;
+    const status = this.#shipper?.status;
+    return status && { ...status, lastError: this.#problem?.message ?? status.lastError };
+  }
+
+  get facts(): PrimaryFacts {
+    return {
+      member: this.#context.config.member,
+      role: this.#context.board.state,
+      epoch: this.epoch,
+      isFenced: this.signal.aborted || this.writer.fenced !== undefined,
+      leadershipMs: Math.max(0, this.#leadershipUntilMs - this.#nowMs()),
+      bucketProblem: this.#problem,
+    };
+  }
+
+  get #problem(): Error | undefined {
+    return this.#lastProblem ?? this.#primaryTasks.find(({ problem }) => problem)?.problem;
   }
 
   /**
@@ -92,13 +117,15 @@ export class Term {
     const image = await this.track(tracker.prepareForOpen(this.claim, this.epoch, this.signal));
     this.#checkShipping();
     const ahead = tracker.reconciled === "Ahead";
-    this.#shipper = await deps.makeShipper({
-      writer: this.writer,
-      image,
-      ahead: ahead || tracker.reconciled === "Adoptable",
-    });
+    const isAhead = ahead || tracker.reconciled === "Adoptable";
+    const input = { writer: this.writer, image, ahead: isAhead };
+    const { shipper, tasks } = await deps.makeShipper(input);
+    this.#shipper = shipper;
     this.#checkShipping();
-    void this.track(this.#ship(this.#shipper));
+    if (isAhead && image.files.size === 0 && config.settings.durability !== "Async")
+      this.adoption = new Adoption(deps.clock, (signal) => barrier(this, "Existing", signal));
+    this.#primaryTasks = this.adoption === undefined ? tasks : [...tasks, this.adoption];
+    void this.track(this.#shipWithTasks(shipper));
     if (ahead) {
       deps.logger.info(
         { epoch: this.epoch },
@@ -175,39 +202,20 @@ export class Term {
     deps.master.extend(this.#nowMs(), Math.max(0, this.#deadMs - this.#nowMs()));
   }
 
-  /**
-   * Resolves when everything that the master wrote before the call is durable in this epoch, and
-   * this member is still the primary.
-   */
-  async barrier(signal: AbortSignal, databases?: BarrierScope): Promise<Barrier> {
-    const scope = new Scope(signal, this.signal);
-    try {
-      const barrier = await this.track(this.shipper.barrier(scope.signal, databases));
-      const acknowledged = mayAcknowledge({
-        fenced: this.writer.fenced !== undefined,
-        termEnded: this.signal.aborted,
-        nowMs: this.#nowMs(),
-        leadershipUntilMs: this.#leadershipUntilMs,
-      });
-      if (!acknowledged) {
-        throw new MetaMasterError(
-          "NotPrimary",
-          `This member can't prove that it is still the primary of epoch ${this.epoch}.`,
-          {
-            hint: "Do not acknowledge the write. Call the barrier again: it succeeds after the next entry reaches the bucket, unless another member has taken over.",
-          },
-        );
-      }
-      this.#wrote();
-      return barrier;
-    } finally {
-      scope.close();
-    }
+  /** See acknowledgement.ts. */
+  async barrier(signal: AbortSignal, scope: BarrierScope): Promise<Barrier> {
+    const answer = await barrier(this, scope, signal);
+    this.#context.deps.hooks?.acknowledged?.(answer.waitedMs);
+    this.#wrote();
+    return answer;
+  }
+
+  ship(signal: AbortSignal): Promise<ShippedCut> {
+    return this.track(this.shipper.barrier(signal));
   }
 
   get standstill(): Standstill {
-    const leadershipMs = Math.max(0, this.#leadershipUntilMs - this.#nowMs());
-    return { files: this.shipper.changingFiles(), leadershipMs };
+    return { files: this.shipper.changingFiles(), leadershipMs: this.facts.leadershipMs };
   }
 
   /** The master is healthy: the failover is complete. */
@@ -264,6 +272,26 @@ export class Term {
       end.reason === "Fenced" ? "another member claimed" : "the lease could not be renewed in time",
       end.cause,
     );
+  }
+
+  async #shipWithTasks(shipper: Shipper): Promise<void> {
+    const scope = new Scope(this.signal);
+    for (const task of this.#primaryTasks) void this.track(this.#runTask(task, scope.signal));
+    await this.#ship(shipper);
+    this.#lastProblem = this.#problem;
+    scope.abort(new Error("shipping has ended"));
+  }
+
+  async #runTask(task: PrimaryTask, signal: AbortSignal): Promise<void> {
+    try {
+      await task.run(signal);
+    } catch (error) {
+      // The prefix is empty or has another owner, so this primary must delete and repair nothing.
+      if (isClusterGone(error)) this.lose("its cluster is gone from the bucket", error);
+      // The shipper notices a claim too.
+      else if (!signal.aborted && !isKind(error, "fenced"))
+        this.lose("a task of the primary failed", error);
+    }
   }
 
   async #ship(shipper: Shipper): Promise<void> {

@@ -5,7 +5,7 @@ import type { Position } from "../../formats/entry.ts";
 import { RoleBoard } from "../../member/role-board.ts";
 import type { SwitchoverRequest, SwitchoverResult } from "../../member/switchover.ts";
 import type { Gate } from "../../pod/gate.ts";
-import type { Barrier } from "../../replica/ship/ship-types.ts";
+import type { Barrier } from "../../member/acknowledgement.ts";
 import type { ServedMember } from "../served-member.ts";
 import { MemberHttp, type HttpConfig } from "../server.ts";
 import type { StatusDocument } from "../status-document.ts";

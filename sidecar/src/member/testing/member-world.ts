@@ -122,8 +122,10 @@ export class Machine {
       },
       checkBeforeRestart: async () => undefined,
       damage: new KnownDamage(logger),
-      makeShipper: ({ writer, image }) =>
-        (this.shipper = new ModelShipper(this.disk, image.files.size, writer, this.clock)),
+      makeShipper: ({ writer, image }) => {
+        this.shipper = new ModelShipper(this.disk, image.files.size, writer, this.clock);
+        return { shipper: this.shipper, tasks: [] };
+      },
       ...override,
     };
     this.member = new Member(full, deps);

@@ -5,7 +5,7 @@ import type { Position, ReadEntry } from "../../formats/entry.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../formats/image-state.ts";
 import type { Appended, Draft, LogReader, LogWriter } from "../../log/log-types.ts";
 import type {
-  Barrier,
+  ShippedCut,
   CheckpointReason,
   Shipper,
   ShipStatus,
@@ -144,10 +144,11 @@ export class ModelShipper implements Shipper {
     }
   }
 
-  async barrier(signal: AbortSignal): Promise<Barrier> {
+  async barrier(signal: AbortSignal): Promise<ShippedCut> {
     const startMs = this.#clock.monotonicMs();
     await this.#ship(signal);
-    return { position: this.writer.position, waitedMs: this.#clock.monotonicMs() - startMs };
+    const waitedMs = this.#clock.monotonicMs() - startMs;
+    return { position: this.writer.position, waitedMs, absent: undefined };
   }
 
   changingFiles(): readonly ChangingFile[] {

@@ -53,7 +53,6 @@ export const shipDefaults: Omit<ShipConfig, "layout"> = {
 /** Every method returns at once. */
 export interface ShipMetrics extends CheckpointMetrics {
   walShipped(database: string, bytes: number): void;
-  barrierServed(waitedMs: number): void;
   gapFound(database: string): void;
 }
 
@@ -61,7 +60,6 @@ export const noMetrics: ShipMetrics = {
   walShipped: () => undefined,
   tableUploaded: () => undefined,
   checkpointed: () => undefined,
-  barrierServed: () => undefined,
   gapFound: () => undefined,
 };
 

@@ -1,3 +1,4 @@
+import type { MetaMasterError } from "../../base/errors.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import type { ChangingFile } from "./source/cut.ts";
 import type { Position } from "../../formats/entry.ts";
@@ -21,14 +22,11 @@ export interface ShipStatus {
   readonly lastError: string | undefined;
 }
 
-/**
- * The databases that a barrier covers. Without one of the `Configured` databases it is refused,
- * because the master may write that database elsewhere.
- */
-export type BarrierScope = "Configured" | "Existing";
-
-export interface Barrier {
+/** The log has everything that was on the disk at one moment. */
+export interface ShippedCut {
   readonly position: Position;
+  /** A configured database that did not exist. */
+  readonly absent: MetaMasterError | undefined;
   readonly waitedMs: number;
 }
 
@@ -42,9 +40,9 @@ export interface Shipper {
   run(signal: AbortSignal): Promise<void>;
   /**
    * All whole WAL records (and dependent MANIFEST edits) on the disk at the call are durable.
-   * Rejects with the reason.
+   * Rejects with the reason. member/acknowledgement.ts decides whether they may be acknowledged.
    */
-  barrier(signal: AbortSignal, databases?: BarrierScope): Promise<Barrier>;
+  barrier(signal: AbortSignal): Promise<ShippedCut>;
   /** The files of a `Standstill` (member/standstill.ts). */
   changingFiles(): readonly ChangingFile[];
   checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position>;

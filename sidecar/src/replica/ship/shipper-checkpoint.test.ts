@@ -427,13 +427,11 @@ describe("an unusual data directory", () => {
     expect(await bench.prefixes()).toBe(11n);
   });
 
-  test("a database that doesn't exist yet fails barriers, because its path may be wrong", async () => {
+  test("a database that doesn't exist yet is reported to barriers, because its path may be wrong", async () => {
     await open();
     bench.start();
-    await expect(bench.barrier()).rejects.toMatchObject({
-      code: "BarrierFailed",
-      cause: { code: "DatabaseMissing" },
-    });
+    const { absent } = await bench.shipper.barrier(AbortSignal.timeout(20_000));
+    expect(absent).toMatchObject({ code: "DatabaseMissing" });
     expect(bench.writer.entries).toHaveLength(0);
     // A master that starts for the first time still creates it.
     expect(bench.shipper.status.lastError).toBeUndefined();

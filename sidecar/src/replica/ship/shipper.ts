@@ -4,8 +4,12 @@ import { Notify } from "../../base/concurrency/notify.ts";
 import { StateSaver } from "./state-saver.ts";
 import { Suspicion } from "./suspicion.ts";
 import { BufferPool } from "../../base/buffer-pool.ts";
-import { rejectAll, resolveAll, SharedFlush } from "../../base/concurrency/shared-flush.ts";
-import type { Batch, Served } from "../../base/concurrency/shared-flush.ts";
+import {
+  rejectAll,
+  resolveAll,
+  SharedFlush,
+  type Batch,
+} from "../../base/concurrency/shared-flush.ts";
 import { MetaMasterError, hasCode, messageWithHint } from "../../base/errors.ts";
 import type { Position, ImagePath } from "../../formats/entry.ts";
 import type { ImageState } from "../../formats/image-state.ts";
@@ -26,7 +30,7 @@ import { Lag } from "./lag.ts";
 import { Pacer, type Outcome } from "./pacer.ts";
 import type { ShipConfig, ShipDeps } from "./ship-config.ts";
 import { barrierFailed } from "./ship-errors.ts";
-import type { Barrier, BarrierScope, CheckpointReason, Shipper, ShipStatus } from "./ship-types.ts";
+import type { CheckpointReason, ShippedCut, Shipper, ShipStatus } from "./ship-types.ts";
 import { type ChangingFile, type Cut } from "./source/cut.ts";
 import { Links } from "./source/links.ts";
 import { MasterFiles } from "./source/master-files.ts";
@@ -39,11 +43,7 @@ const GATHER_BYTES_MAX = 256 * 1024;
 /** A master that starts for the first time creates its databases within this time. */
 const CREATION_MS_MAX = 10_000;
 
-interface ShippedCut {
-  readonly position: Position;
-  /** A configured database that did not exist. */
-  readonly absent: MetaMasterError | undefined;
-}
+type Shipped = Omit<ShippedCut, "waitedMs">;
 
 /**
  * Ships the primary's files for one epoch: one round after the other, each from one cut. See
@@ -62,7 +62,7 @@ export class PrimaryShipper implements Shipper {
   readonly #uploader: Uploader;
   readonly #snapshotter: Snapshotter;
   readonly #checkpoints: Checkpoints;
-  readonly #barriers: SharedFlush<ShippedCut>;
+  readonly #barriers: SharedFlush<Shipped>;
   readonly #groupCommit: GroupCommit;
   readonly #pacer: Pacer;
   readonly #walRetention: WalRetention;
@@ -74,7 +74,7 @@ export class PrimaryShipper implements Shipper {
   #shippedBytes = 0;
   #isFinishing = false;
   /** Set when the master has ended. It has everything that the master wrote. */
-  #lastCut: ShippedCut | undefined;
+  #lastCut: Shipped | undefined;
   readonly #durableCut = new LastDurableCut();
   /** Set while the master has ended and will start again: another object each time. */
   #restart: object | undefined;
@@ -193,30 +193,18 @@ export class PrimaryShipper implements Shipper {
     }
   }
 
-  async barrier(signal: AbortSignal, databases: BarrierScope = "Configured"): Promise<Barrier> {
-    const { value, waitedMs } = await this.#shippedCut(signal);
-    const { position, absent } = value;
-    if (absent !== undefined && databases === "Configured") throw barrierFailed(absent);
-    this.#deps.metrics.barrierServed(waitedMs);
-    return { position, waitedMs };
-  }
-
-  /** Like a barrier, but for the primary's own checks: it acknowledges no write. */
-  async catchUp(signal: AbortSignal): Promise<void> {
-    await this.#shippedCut(signal);
-  }
-
-  async #shippedCut(signal: AbortSignal): Promise<Served<ShippedCut>> {
+  async barrier(signal: AbortSignal): Promise<ShippedCut> {
     const durable = this.#durableCut.value;
     const isUnchanged = durable?.isNew === false && (await this.#isUnchanged(durable.cut));
     if (this.#lastCut !== undefined && this.writer.fenced === undefined)
-      return { value: this.#lastCut, waitedMs: 0 };
+      return { ...this.#lastCut, waitedMs: 0 };
     this.#refuseIfOver();
     if (isUnchanged && this.#durableCut.value === durable)
-      return { value: { position: this.writer.position, absent: durable.absent }, waitedMs: 0 };
+      return { position: this.writer.position, absent: durable.absent, waitedMs: 0 };
     const served = this.#barriers.wait(signal);
     this.#pacer.wake();
-    return await served;
+    const { value, waitedMs } = await served;
+    return { ...value, waitedMs };
   }
 
   /** A barrier needs no round while the disk holds exactly a cut that is durable. */
@@ -240,7 +228,8 @@ export class PrimaryShipper implements Shipper {
 
   async beforeRestart(signal: AbortSignal): Promise<void> {
     this.#restart = {};
-    await this.barrier(signal);
+    const { absent } = await this.barrier(signal);
+    if (absent !== undefined) throw barrierFailed(absent);
     if (await this.#files.extraFiles.findChangedMiddles(signal)) await this.barrier(signal);
   }
 
@@ -445,7 +434,7 @@ export class PrimaryShipper implements Shipper {
    * them back, and one before them makes `durable` reject.
    */
   async #answer(
-    callers: Batch<ShippedCut>,
+    callers: Batch<Shipped>,
     shipped: DurableCut,
     onDurable: (cut: DurableCut) => void,
   ): Promise<void> {

@@ -8,7 +8,7 @@ import type { ImageState } from "../../formats/image-state.ts";
 interface Shipping {
   readonly image: ImageState;
   needs(file: ImagePath): boolean;
-  catchUp(signal: AbortSignal): Promise<void>;
+  barrier(signal: AbortSignal): Promise<unknown>;
   checkpoint(reason: "Repair", signal: AbortSignal): Promise<unknown>;
 }
 
@@ -25,7 +25,7 @@ export function primaryDisk(replica: ReplicaDeps, shipper: Shipping): VerifiedDi
     const file = shipper.image.files.get(path);
     const fault = file && (await faultOf(replica, [path, file], signal));
     if (fault === undefined) return undefined;
-    await shipper.catchUp(signal);
+    await shipper.barrier(signal);
     return fault !== MISSING || shipper.needs(path) ? fault : undefined;
   };
   return {

@@ -91,7 +91,8 @@ export class Bench {
   }
 
   async barrier(): Promise<void> {
-    await this.shipper.barrier(AbortSignal.timeout(20_000));
+    const { absent } = await this.shipper.barrier(AbortSignal.timeout(20_000));
+    if (absent !== undefined) throw absent;
   }
 
   async checkpoint(): Promise<void> {

@@ -20,12 +20,12 @@ afterEach(async () => {
 });
 
 test("writes that are acknowledged during the first upload are durable once the adoption is over", async () => {
-  const adoption = new Adoption(new SystemClock());
+  const adoption = new Adoption(new SystemClock(), (signal) => bench.shipper.barrier(signal));
   const database = await bench.create();
   await database.put(1);
   await database.flush();
   bucket.shut();
-  const ended = adoption.of(bench.shipper).run(stop.signal);
+  const ended = adoption.run(stop.signal);
   bench.start();
   await bench.until(() => bucket.waiting > 0);
   // The first checkpoint lacks all of this.
