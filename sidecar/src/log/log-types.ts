@@ -1,6 +1,7 @@
 import type { StoredPart } from "../formats/image-state.ts";
 import type {
   Digest,
+  EntryHeader,
   EntryKind,
   Operation,
   Position,
@@ -80,7 +81,9 @@ export interface Draft {
   readonly release?: () => void;
 }
 
+/** An entry that the bucket has stored. */
 export interface Appended {
+  readonly header: EntryHeader;
   readonly position: Position;
   /**
    * Monotonic milliseconds just before the first put was sent. A lease may be counted from this

@@ -40,6 +40,10 @@ export interface EpochStart {
   readonly sentMs: number;
 }
 
+interface Encoded extends EncodedEntry {
+  readonly header: EntryHeader;
+}
+
 /**
  * One append. It can be withdrawn until its first put. After that its bytes own the slot, even if
  * the caller no longer waits.
@@ -50,7 +54,7 @@ interface Pending {
   readonly reject: (error: unknown) => void;
   readonly detach: () => void;
   waiting: boolean;
-  encoding: Promise<EncodedEntry> | undefined;
+  encoding: Promise<Encoded> | undefined;
   /** Monotonic ms before the first put. */
   sentMs: number | undefined;
 }
@@ -198,7 +202,7 @@ export class BucketLogWriter implements LogWriter {
   /** Puts the head of the queue until it is durable or its slot is taken. */
   async #settle(head: Pending, signal: AbortSignal): Promise<void> {
     const slot = this.#position.slot + 1;
-    const { bytes, chain, release } = await this.#encode(head, this.#position);
+    const { header, bytes, chain, release } = await this.#encode(head, this.#position);
     // It was dropped, or the epoch ended, during the encoding.
     if (this.#queue[0] !== head || signal.aborted) return;
     const isFirst = head.sentMs === undefined;
@@ -215,7 +219,7 @@ export class BucketLogWriter implements LogWriter {
     this.#lastSentMs = head.sentMs;
     head.detach();
     head.waiting = false;
-    head.resolve({ position: this.#position, sentMs: head.sentMs, size: bytes.length });
+    head.resolve({ header, position: this.#position, sentMs: head.sentMs, size: bytes.length });
     // Another put may still be reading the bytes.
     if (isFirst && result.finished) release();
   }
@@ -238,15 +242,18 @@ export class BucketLogWriter implements LogWriter {
     this.#abandon(pending, error);
   }
 
-  #encode(pending: Pending, after: Position): Promise<EncodedEntry> {
+  #encode(pending: Pending, after: Position): Promise<Encoded> {
     pending.encoding ??= this.#encodeDraft(pending.draft, after);
     return pending.encoding;
   }
 
-  async #encodeDraft(draft: Draft, after: Position): Promise<EncodedEntry> {
+  async #encodeDraft(draft: Draft, after: Position): Promise<Encoded> {
     try {
       const entry = { header: this.#header(draft, after), operations: draft.operations };
-      return await encodeEntry(entry, this.#deps.compression, this.#buffers);
+      return {
+        ...(await encodeEntry(entry, this.#deps.compression, this.#buffers)),
+        header: entry.header,
+      };
     } finally {
       draft.release?.();
     }

@@ -359,7 +359,7 @@ export class Term implements Primary {
           : this.#nowMs() + this.#context.config.failover.openTimeoutMs,
       );
     }
-    this.#shipper?.othersDurable(draft, appended);
+    this.#shipper?.othersStored(draft, appended);
     if (draft.kind === "wal") this.#wrote();
   }
 

@@ -55,7 +55,7 @@ export class Primary {
   async claim(image = EMPTY_IMAGE): Promise<this> {
     this.image = new Image(image);
     this.writer = await won(this.side.claim, image.position, image.epoch + 1);
-    this.#apply(draft("claim"), { position: this.writer.position, sentMs: 0, size: 1 });
+    this.#apply(draft("claim"), { position: this.writer.position, size: 1 });
     return this;
   }
 
@@ -107,7 +107,10 @@ export class Primary {
     });
   }
 
-  #apply({ kind, operations, more, sequences }: Draft, { position, size }: Appended): void {
+  #apply(
+    { kind, operations, more, sequences }: Draft,
+    { position, size }: Pick<Appended, "position" | "size">,
+  ): void {
     const epoch = this.writer.epoch;
     const entry: ReadEntry = {
       header: header({ slot: position.slot, epoch, kind, more, sequences }),

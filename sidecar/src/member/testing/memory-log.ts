@@ -173,7 +173,7 @@ export class MemoryWriter implements LogWriter {
     if (entry === undefined) throw this.#fence();
     this.position = entry.position;
     this.lastSentMs = sentMs;
-    return { position: entry.position, sentMs, size: entry.size };
+    return { header: entry.header, position: entry.position, sentMs, size: entry.size };
   }
 
   #fence(): Error {

@@ -175,7 +175,7 @@ export class ModelShipper implements Shipper {
     return this.writer.position;
   }
 
-  othersDurable(_draft: Draft, _appended: Appended): void {}
+  othersStored(_draft: Draft, _appended: Appended): void {}
 
   get status(): ShipStatus {
     return {

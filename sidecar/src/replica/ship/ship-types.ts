@@ -62,7 +62,7 @@ export interface Shipper {
    * Another part of the primary made an entry durable. Only trims matter: they change what is
    * garbage.
    */
-  othersDurable(draft: Draft, appended: Appended): void;
+  othersStored(draft: Draft, appended: Appended): void;
   /** The state at the last durable entry. */
   readonly image: ImageState;
   /** Nothing more can be shipped in this epoch. */

@@ -24,7 +24,7 @@ import { RequiredCheckpoint } from "./checkpoint/required-checkpoint.ts";
 import { Snapshotter } from "./checkpoint/snapshotter.ts";
 import { Uploader } from "./checkpoint/uploader.ts";
 import { LastDurableCut, type DurableCut } from "./durable-cut.ts";
-import { DurableImage } from "./durable-image.ts";
+import { Image } from "../../formats/image.ts";
 import { GroupCommit } from "./group-commit.ts";
 import { Lag } from "./lag.ts";
 import { Pacer, type Outcome } from "./pacer.ts";
@@ -55,7 +55,8 @@ export class PrimaryShipper implements Shipper {
   /** Ends everything of this epoch. */
   readonly #life = new AbortController();
   readonly #files: MasterFiles;
-  readonly #image: DurableImage;
+  /** As the stored entries make it. */
+  readonly #image: Image;
   readonly #required: RequiredCheckpoint;
   readonly #cuts: CutShipper;
   readonly #appendQueue: AppendQueue;
@@ -95,7 +96,7 @@ export class PrimaryShipper implements Shipper {
     const shared = { ...deps, links, shipped, buffers, listings: new Listings(fs, clock) };
     const onError = (message: string): void => void (this.#lastError = message);
     this.writer = writer;
-    this.#image = new DurableImage(image, writer);
+    this.#image = new Image(image);
     this.#saver = new StateSaver({ ...deps, image: this.#image });
     this.#suspicion = new Suspicion(fs, clock, layout);
     this.#barriers = new SharedFlush(clock);
@@ -112,7 +113,7 @@ export class PrimaryShipper implements Shipper {
     const { databases, extraFiles } = this.#files;
     this.#appendQueue = new AppendQueue(writer, shipped, {
       signal: this.#life.signal,
-      onDurable: (draft, appended) => this.#durable(draft, appended),
+      onStored: (draft, appended) => this.#stored(draft, appended),
     });
     const shipWalDeps: ShipWalDeps = {
       appendQueue: this.#appendQueue,
@@ -296,7 +297,7 @@ export class PrimaryShipper implements Shipper {
   }
 
   /** A trim changes what the image counts as garbage. */
-  othersDurable(draft: Draft, appended: Appended): void {
+  othersStored(draft: Draft, appended: Appended): void {
     if (draft.kind !== "wal" && draft.kind !== "checkpoint") this.#apply(draft, appended);
   }
 
@@ -385,12 +386,7 @@ export class PrimaryShipper implements Shipper {
     const restart = this.#restart;
     const bytesBefore = this.#shippedBytes;
     this.#walRetention.roundBegins();
-    const startedWallMs = this.#deps.clock.wallMs();
-    const remember = this.#durableCut.roundBegins();
-    const onDurable = (cut: DurableCut): void => {
-      remember(cut);
-      this.#saver.shippedThroughMs = startedWallMs;
-    };
+    const round = { wallMs: this.#deps.clock.wallMs(), remember: this.#durableCut.roundBegins() };
     try {
       const cut = await this.#cuts.ship();
       if (cut === undefined) {
@@ -401,7 +397,7 @@ export class PrimaryShipper implements Shipper {
       if (restart !== undefined && restart === this.#restart)
         this.#startsWithImage = this.#required.cause === undefined && this.#files.expectRestart();
       const isNew = this.#shippedBytes > bytesBefore;
-      void this.#answer(callers, { cut, isNew, absent: this.#files.absent }, onDurable);
+      void this.#answer(callers, { cut, isNew, absent: this.#files.absent }, round);
       this.#lastError = undefined;
       this.#suspicion.roundSucceeded();
       return isNew ? "shipped" : "nothing";
@@ -431,18 +427,25 @@ export class PrimaryShipper implements Shipper {
   /**
    * All of the cut is with the log writer, so it is durable once everything appended so far is.
    * That holds for a round with nothing new, too: a foreign claim after those entries does not take
-   * them back, and one before them makes `durable` reject.
+   * them back, and one before them makes the wait reject.
    */
   async #answer(
     callers: Batch<Shipped>,
     shipped: DurableCut,
-    onDurable: (cut: DurableCut) => void,
+    round: { readonly wallMs: number; readonly remember: (cut: DurableCut) => void },
   ): Promise<void> {
     try {
-      await this.#appendQueue.durable();
-      onDurable(shipped);
+      // Both now, so that neither waits for the entries of later rounds.
+      const stored = this.#appendQueue.stored().then(
+        () => true,
+        () => false,
+      );
+      await this.#appendQueue.acknowledged();
+      round.remember(shipped);
       if (callers.length > 0) this.#groupCommit.answering(callers.length);
       resolveAll(callers, { position: this.writer.position, absent: shipped.absent });
+      if (!(await stored)) return;
+      this.#saver.shippedThroughMs = round.wallMs;
       await this.#files.releaseShipped();
     } catch (error) {
       rejectAll(callers, barrierFailed(error));
@@ -456,13 +459,13 @@ export class PrimaryShipper implements Shipper {
       this.#files.masterEnded();
       const outcome = await this.#round();
       if (outcome !== "failed" && this.#required.cause === undefined) {
-        await this.#appendQueue.durable();
+        await this.#appendQueue.stored();
         if (!(await this.#files.extraFiles.findChangedMiddles(this.#life.signal))) break;
       }
       await this.#pacer.pause(outcome, this.#deps.clock.monotonicMs(), this.#life.signal);
     }
     if (this.#checkpoints.hasChanged) await this.#lastCheckpoint();
-    await this.#appendQueue.durable();
+    await this.#appendQueue.stored();
     await this.#checkpoints.snapshotsStored();
     await this.#files.releaseShipped();
   }
@@ -489,14 +492,14 @@ export class PrimaryShipper implements Shipper {
     await this.#files.close();
   }
 
-  #durable(draft: Draft, appended: Appended): void {
+  #stored(draft: Draft, appended: Appended): void {
     this.#apply(draft, appended);
     this.#groupCommit.putTook(this.#deps.clock.monotonicMs() - appended.sentMs);
     this.#lag.settled(this.#files.durable(draft.operations));
   }
 
   #apply(draft: Draft, appended: Appended): void {
-    this.#image.apply(draft, appended);
+    this.#image.push({ ...appended, operations: draft.operations });
     this.#snapshotter.appended(appended);
     this.#saver.appended(draft);
   }

@@ -3,7 +3,7 @@ import { pause } from "../../base/concurrency/scope.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { PrimaryState } from "../disk/primary-state.ts";
-import { DurableImage } from "./durable-image.ts";
+import type { Image } from "../../formats/image.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Clock } from "../../base/clock.ts";
 
@@ -16,7 +16,7 @@ const SLOTS_MAX = 64;
 export interface StateSaverDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly image: DurableImage;
+  readonly image: Pick<Image, "files" | "state">;
   readonly state: Pick<PrimaryState, "save">;
 }
 
@@ -46,7 +46,7 @@ export class StateSaver {
     const { clock, image } = this.#deps;
     while (!signal.aborted) {
       if (this.#savesDue === 0) await this.#changed.wait(signal).catch(() => undefined);
-      if (!(await pause(clock, Math.max(INTERVAL_MS_MIN, image.files * MS_PER_FILE), signal)))
+      if (!(await pause(clock, Math.max(INTERVAL_MS_MIN, image.files.size * MS_PER_FILE), signal)))
         return;
       this.#savesDue--;
       await this.save();

@@ -9,10 +9,10 @@ export interface AppendQueueDeps {
   /** Ends everything that is in flight: the epoch's own end, never one caller's. */
   readonly signal: AbortSignal;
   /**
-   * Called in order, as soon as an entry is durable. The bytes of its append operations are
-   * released by then; only their length counts.
+   * Called in order, as soon as an entry is stored. The bytes of its append operations are released
+   * by then; only their length counts.
    */
-  readonly onDurable: (draft: Draft, appended: Appended) => void;
+  readonly onStored: (draft: Draft, appended: Appended) => void;
 }
 
 /**
@@ -67,7 +67,7 @@ export class AppendQueue {
     this.check();
   }
 
-  /** Resolves when the entry is with the writer, not when it is durable. */
+  /** Resolves when the entry is with the writer, not when it is acknowledged. */
   async append(draft: Draft): Promise<void> {
     await this.ready();
     for (const operation of draft.operations) this.#shipped.apply(operation);
@@ -75,9 +75,18 @@ export class AppendQueue {
   }
 
   /**
-   * Resolves when everything appended before the call is durable, rejects if it can't become so.
+   * Resolves when no failover can lose what was appended before the call. Only barriers may rely on
+   * it. For now that needs the bucket.
    */
-  async durable(): Promise<void> {
+  acknowledged(): Promise<void> {
+    return this.stored();
+  }
+
+  /**
+   * Resolves when the bucket has everything appended before the call, rejects if it never will.
+   * Checkpoints, the image and the links to WALs wait for this.
+   */
+  async stored(): Promise<void> {
     await Promise.all(this.#inFlight);
     this.check();
   }
@@ -93,7 +102,7 @@ export class AppendQueue {
     await Promise.resolve();
     try {
       const appended = await this.#writer.append(draft, this.#deps.signal);
-      if (this.#failure === undefined) this.#deps.onDurable(draft, appended);
+      if (this.#failure === undefined) this.#deps.onStored(draft, appended);
     } catch (error) {
       this.#failure ??= { error };
     } finally {

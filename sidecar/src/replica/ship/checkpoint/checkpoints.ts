@@ -344,7 +344,7 @@ export class Checkpoints {
     const { reason, startedMs, callers } = request;
     const { appendQueue, clock, writer, metrics, logger } = this.#deps;
     try {
-      await appendQueue.durable();
+      await appendQueue.stored();
       const position = writer.position;
       this.lastSlot = position.slot;
       this.lastWallMs = clock.wallMs();

@@ -71,7 +71,7 @@ export class TestEpochWriter implements LogWriter {
     );
     const { kind, more, sequences } = draft;
     const { writer, epoch } = this;
-    this.entries.push({
+    const entry: ReadEntry = {
       header: {
         version: 1,
         cluster: "",
@@ -87,7 +87,8 @@ export class TestEpochWriter implements LogWriter {
       operations,
       position: this.#position,
       size,
-    });
-    return { position: this.#position, sentMs: 0, size };
+    };
+    this.entries.push(entry);
+    return { header: entry.header, position: this.#position, sentMs: 0, size };
   }
 }
