@@ -152,25 +152,6 @@ spec:
                       type: string
                       maxLength: 512
                       pattern: ^(s3|gs|file):\/\/\S+$
-                    log:
-                      description: log puts the cluster's log into a separate store. A faster store makes writes durable sooner. It shares credentials, region and CA with the main bucket. Can't be added or removed later.
-                      type: object
-                      properties:
-                        url:
-                          type: string
-                          maxLength: 512
-                          pattern: ^(s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}(\/[A-Za-z0-9._/-]*)?$
-                          description: url is the bucket and prefix that store only the log, of the same kind as the main bucket. Immutable.
-                          x-kubernetes-validations:
-                            - rule: self == oldSelf
-                              message: is immutable, because the cluster's log is stored there; to use another prefix, create a new MetaMasterCluster with bootstrap.from
-                        endpoint:
-                          description: endpoint is the address of the log's store. If unset, that of the main bucket is used.
-                          type: string
-                          maxLength: 512
-                          pattern: ^https?:\/\/[^\s/@]+$
-                      required:
-                        - url
                     ca:
                       description: ca refers to a Secret with the PEM certificate of the authority that signed the store's certificate.
                       type: object
@@ -201,12 +182,6 @@ spec:
                   x-kubernetes-validations:
                     - rule: has(self.encryption) == has(oldSelf.encryption)
                       message: encryption can't be added or removed; create a new MetaMasterCluster with another url
-                    - rule: has(self.log) == has(oldSelf.log)
-                      message: log can't be added or removed; create a new MetaMasterCluster with another url
-                    - rule: "!has(self.log) || self.log.url.startsWith('s3:') == self.url.startsWith('s3:')"
-                      message: log.url must be the same kind of store as url
-                    - rule: "!has(self.log) || !(!has(self.log.endpoint) || has(self.endpoint) && self.log.endpoint == self.endpoint) || !(self.log.url + '/').replace('//', '/').startsWith((self.url + '/').replace('//', '/')) && !(self.url + '/').replace('//', '/').startsWith((self.log.url + '/').replace('//', '/'))"
-                      message: log.url overlaps with url; use another bucket or prefix
                 template:
                   type: object
                   properties:
@@ -819,7 +794,7 @@ spec:
                         - url
                 deletionPolicy:
                   default: Retain
-                  description: deletionPolicy determines what happens to the data when the resource is deleted. With `Retain` the bucket's prefix and the volumes stay. With `Delete` the operator deletes both after all members have stopped; only versioning of the bucket can bring the data back. Defaults to "Retain".
+                  description: deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. The data in the bucket always stays. Defaults to "Retain".
                   type: string
                   enum:
                     - Retain
@@ -1267,29 +1242,9 @@ rules:
       - patch
       - delete
   - apiGroups:
-      - batch
-    resources:
-      - jobs
-    verbs:
-      - get
-      - list
-      - watch
-      - create
-      - patch
-      - delete
-  - apiGroups:
       - ""
     resources:
       - services
-    verbs:
-      - get
-      - list
-      - watch
-      - create
-      - patch
-  - apiGroups:
-      - ""
-    resources:
       - serviceaccounts
     verbs:
       - get
@@ -1297,7 +1252,6 @@ rules:
       - watch
       - create
       - patch
-      - delete
   - apiGroups:
       - policy
     resources:
@@ -1319,7 +1273,6 @@ rules:
       - watch
       - create
       - patch
-      - delete
   - apiGroups:
       - ""
     resources:

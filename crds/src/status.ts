@@ -99,10 +99,6 @@ export const conditionReasons = {
     PodCreationFailed: "Kubernetes can't create a member's pod. The message says why.",
     VolumeUpdateFailed:
       "A volume can't grow, or its claim can't be changed. Most often the StorageClass lacks `allowVolumeExpansion`.",
-    PurgeFailed:
-      "The resource is being deleted with `deletionPolicy: Delete`, and its data in the bucket can't be deleted. The message says what to do.",
-    PurgeSkipped:
-      "The resource is being deleted with `deletionPolicy: Delete`, but its data in the bucket stays, because another cluster uses it.",
     RecentFailover: "The primary failed less than five minutes ago, and another member took over.",
   },
 } as const satisfies Readonly<Record<ConditionType, Readonly<Record<string, string>>>>;

@@ -117,31 +117,12 @@ describe("an operator for all namespaces", () => {
     expectNothingForbidden();
   });
 
-  test("deletes the data of a cluster with a Job and then every object", async () => {
-    await startOperator();
-    await createCluster();
-    const policy = '{"spec":{"deletionPolicy":"Delete"}}';
-    await server.kubectl(["patch", "mmc", "meta", "-n", "meta", "--type=merge", "-p", policy]);
-    await server.kubectl(["delete", "mmc", "meta", "-n", "meta", "--wait=false"]);
-    await untilLogged("the Job exists", async () => (await get("job", "meta-purge")) !== "");
-    const status = JSON.stringify({ status: { startTime: "2026-01-01T00:00:00Z", succeeded: 1 } });
-    const job = ["job", "meta-purge", "-n", "meta", "--subresource=status", "--type=merge"];
-    await server.kubectl(["patch", ...job, "-p", status]);
-    await untilLogged("the resource is gone", async () => (await get("mmc", "meta")) === "");
-    for (const kind of ["serviceaccount", "role", "rolebinding"])
-      expect(await get(kind, "meta")).toBe("");
-    expect(await get("job", "meta-purge")).toBe("");
-    expectNothingForbidden();
-  });
-
-  test("may change pods, volume claims, Jobs, events and its own Lease", async () => {
+  test("may change pods, volume claims, events and its own Lease", async () => {
     for (const [verb, resource] of [
       ["delete", "pods"],
       ["patch", "pods"],
       ["patch", "persistentvolumeclaims"],
       ["delete", "persistentvolumeclaims"],
-      ["create", "jobs"],
-      ["delete", "jobs"],
       ["create", "events"],
       ["list", "events"],
       ["delete", "leases.coordination.k8s.io"],
@@ -167,6 +148,7 @@ describe("an operator for all namespaces", () => {
       ["create", "secrets"],
       ["patch", "nodes"],
       ["create", "pods"],
+      ["create", "jobs"],
       ["create", "pods/exec"],
       ["delete", "metamasterclusters.metamaster.io"],
       ["create", "clusterroles.rbac.authorization.k8s.io"],

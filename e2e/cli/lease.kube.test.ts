@@ -111,27 +111,6 @@ test("the master stops when the API server is down for longer than the lease, an
   expect(await listKeys(await alpha.masterUrl())).toEqual(["first"]);
 });
 
-test("`purge` needs the Lease to see that a killed primary is not running elsewhere", async () => {
-  const alpha = await startPrimary("alpha");
-  await put(await alpha.masterUrl(), "first", "1");
-  alpha.signal("SIGKILL");
-  await alpha.ended;
-  const kept = JSON.parse(await server.kubectl(["get", "lease", "test", "-o", "json"])) as {
-    metadata: object;
-  };
-  await server.kubectl(["delete", "lease", "test"]);
-  const refused = await alpha.cli("purge", "--yes");
-  expect([refused.code, refused.err]).toEqual([1, expect.stringContaining("code: ClusterAlive")]);
-  expect(refused.err).toMatch(
-    /member alpha, the last writer, .* and there is no Kubernetes Lease here/,
-  );
-  const metadata = { ...kept.metadata, resourceVersion: undefined, uid: undefined };
-  await server.kubectl(["create", "-f", "-"], JSON.stringify({ ...kept, metadata }));
-  const purged = await alpha.cli("purge", "--yes");
-  expect([purged.code, purged.err]).toEqual([0, expect.not.stringContaining("error")]);
-  expect(purged.out).toContain("deleted the cluster");
-});
-
 test("a member reports a missing pod, a missing UID and a missing permission", async () => {
   const member = await memberInPod("alpha");
   const { environment } = member;

@@ -74,7 +74,6 @@ test("a member loads only the modules that it needs", () => {
     const unneeded = [
       "node_modules/pino-pretty/",
       "/google",
-      "/log/purge/purge-cluster.ts",
       "/cli/commands/log-command.ts",
       "/zod/v4/locales/de.",
     ];

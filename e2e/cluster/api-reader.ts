@@ -8,7 +8,6 @@ const CALL_MS_MAX = 10_000;
 const KINDS = {
   clusterrolebinding: "apis/rbac.authorization.k8s.io/v1 clusterrolebindings",
   event: "api/v1 events",
-  job: "apis/batch/v1 jobs",
   lease: "apis/coordination.k8s.io/v1 leases",
   node: "api/v1 nodes",
   mmc: "apis/metamaster.io/v1alpha1 metamasterclusters",

@@ -1,17 +1,15 @@
 import { expect } from "@jest/globals";
 import { readCluster } from "../../sidecar/src/log/cluster-identity.ts";
 import type { Cluster } from "../cluster/cluster.ts";
-import { secretKey, type StoreServer } from "../servers/server.ts";
+import type { StoreServer } from "../servers/server.ts";
 import { open } from "../servers/stores.ts";
 import { whileWriting } from "./row-writer.ts";
-import { installOperator, MetaCluster, applySecret } from "./meta-cluster.ts";
+import { installOperator, MetaCluster } from "./meta-cluster.ts";
 import { setUpTestBed } from "./test-bed.ts";
 import { eventually } from "../tools/wait.ts";
 
-// With the deletion policy Delete, nothing of a cluster remains.
+// With the deletion policy Delete, only the data in the bucket remains.
 
-/** Pods get a changed Secret after a minute, and the kubelet may back off for five minutes. */
-const RETRY_MS_MAX = 480_000;
 const neverAborted = new AbortController().signal;
 
 let cluster: Cluster;
@@ -29,15 +27,6 @@ const scenario = setUpTestBed(2, async (testBed) => {
   await meta.untilStable(2);
 });
 
-async function bucketKeys(): Promise<readonly string[]> {
-  const bucket = await open(meta.bucket);
-  try {
-    return (await bucket.list("", {})).objects.map(({ key }) => key);
-  } finally {
-    await bucket.close();
-  }
-}
-
 async function uidInBucket(): Promise<string | undefined> {
   const bucket = await open(meta.bucket);
   try {
@@ -48,9 +37,8 @@ async function uidInBucket(): Promise<string | undefined> {
 }
 
 async function expectNothingLeft(): Promise<void> {
-  expect(await bucketKeys()).toEqual([]);
   const label = "metamaster.io/cluster=meta";
-  const kinds = "mmc,pods,pvc,jobs,statefulsets,serviceaccounts,roles,rolebindings";
+  const kinds = "mmc,pods,pvc,statefulsets,serviceaccounts,roles,rolebindings";
   await eventually("the objects of the cluster are deleted", async () => {
     const left = await cluster.kubectl(["get", kinds, "-l", label, "-o", "name"]);
     if (left.trim() !== "") throw new Error(left);
@@ -59,7 +47,7 @@ async function expectNothingLeft(): Promise<void> {
   expect(await cluster.kubectl(["get", "mmc", "--ignore-not-found", "-o", "name"])).toBe("");
 }
 
-scenario("deletion removes the bucket's objects, the volumes and the resource", async () => {
+scenario("deletion removes the volumes, and the next cluster restores the data", async () => {
   await whileWriting(meta, "before the deletion", async () => undefined);
   const before = await uidInBucket();
   expect(before).toBeDefined();
@@ -67,34 +55,6 @@ scenario("deletion removes the bucket's objects, the volumes and the resource", 
   await expectNothingLeft();
   await meta.apply();
   await meta.untilStable(2);
-  expect(await uidInBucket()).not.toBe(before);
+  expect(await uidInBucket()).toBe(before);
   await whileWriting(meta, "after the deletion", async () => undefined);
 });
-
-scenario(
-  "a deletion with wrong credentials is reported and completes once they are corrected",
-  async () => {
-    await applySecret(cluster, "wrong");
-    await cluster.kubectl(["delete", "mmc", "meta", "--cascade=foreground", "--wait=false"]);
-    await eventually("the failed deletion is reported", async () => {
-      if ((await meta.condition("Degraded")) !== "True PurgeFailed")
-        throw new Error(await meta.message("Progressing"));
-      return true;
-    });
-    expect(await meta.message("Degraded")).toMatch(
-      /Can't delete the data in .*: .*what to do: .*set spec.deletionPolicy to Retain/,
-    );
-    expect((await bucketKeys()).length).toBeGreaterThan(3);
-    await applySecret(cluster, secretKey);
-    await eventually(
-      "the resource is deleted",
-      async () => {
-        if ((await cluster.api.find("mmc", "meta")) !== undefined)
-          throw new Error(`${await meta.message("Degraded")} ${await meta.message("Progressing")}`);
-        return true;
-      },
-      { timeoutMs: RETRY_MS_MAX },
-    );
-    await expectNothingLeft();
-  },
-);

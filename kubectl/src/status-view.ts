@@ -75,8 +75,6 @@ const OPERATOR_ONLY: ReadonlySet<string> = new Set([
   "ApplyRejected",
   "PodCreationFailed",
   "VolumeUpdateFailed",
-  "PurgeFailed",
-  "PurgeSkipped",
   "SwitchoverRefused",
 ]);
 /** A member that starts for longer is a problem. */

@@ -64,26 +64,6 @@ test("a cluster stays encrypted or not, but its keys may move to another Secret"
   await expect(fixture.apply({ bucket: { url } }, other)).rejects.toThrow(refusal);
 });
 
-test("a cluster's log stays where it is", async () => {
-  const url = `s3://my-bucket/default/${fixture.name}`;
-  const log = { url: `s3://fast/${fixture.name}` };
-  const other = `${fixture.name}-fast`;
-  for (const [refused, reason] of [
-    [`${url}/log`, /log\.url overlaps/],
-    ["s3://my-bucket/default/", /log\.url overlaps/],
-    ["gs://fast/log", /log\.url must be the same kind/],
-  ] as const)
-    await expect(fixture.apply({ bucket: { url, log: { url: refused } } }, other)).rejects.toThrow(
-      reason,
-    );
-  await fixture.apply({ bucket: { url } });
-  await expect(fixture.apply({ bucket: { url, log } })).rejects.toThrow(/log can't be added/);
-  await fixture.apply({ bucket: { url, log } }, other);
-  const moved = { url, log: { url: `${log.url}-2` } };
-  await expect(fixture.apply({ bucket: moved }, other)).rejects.toThrow(/log\.url: .*is immutable/);
-  await fixture.apply({ bucket: { url, log: { ...log, endpoint: "http://fast:9000" } } }, other);
-});
-
 test("an invalid pod template is reported with the field, until it is corrected", async () => {
   await fixture.apply(fixture.template({ image: null }));
   await fixture.untilCondition(
@@ -109,7 +89,7 @@ test("if Kubernetes can't create pods, the conditions say why", async () => {
   await fixture.apply();
   await fixture.until("the StatefulSet exists", async () => !(await fixture.isGone("statefulset")));
   const message = `create Pod ${name}-0 in StatefulSet ${name} failed error: Pod "${name}-0" is invalid: spec.containers[0].image: Required value`;
-  await fixture.create(failedCreateEvent("StatefulSet", name, message));
+  await fixture.create(failedCreateEvent(name, message));
   await fixture.untilCondition("Degraded", /^True PodCreationFailed .*image: Required value/);
   expect(await fixture.condition("Ready")).toBe(
     `False NoPrimary There is no pod yet. Kubernetes can't create pods: ${message}.`,

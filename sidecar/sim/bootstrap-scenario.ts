@@ -8,10 +8,9 @@ import { bytesOf, type ImageFiles } from "./checks/reference-image.ts";
 import { RowChecker } from "./checks/row-checker.ts";
 import type { Machine } from "./cluster/machine.ts";
 import { Workload } from "./master/workload.ts";
-import { affectedStores, storeRoutes, type StoreRoutes } from "./cluster/stores.ts";
+import type { Route } from "./environment/network.ts";
 import type { ScenarioContext } from "./scenario.ts";
 import { dataDirectory, type BootstrapPlan } from "./profile.ts";
-import { PurgeProcess } from "./cluster/purge-process.ts";
 import { SeededRandom } from "./environment/seeded-random.ts";
 import { Violation } from "./checks/violation.ts";
 
@@ -69,7 +68,7 @@ class BootstrapRun {
   readonly #source: Cluster;
   readonly #plan: BootstrapPlan;
   readonly #random: SeededRandom;
-  readonly #routes: StoreRoutes;
+  readonly #route: Route;
   readonly #slot: number | undefined;
   /** The source's last slot when the new cluster started. */
   readonly #newest: number;
@@ -87,7 +86,7 @@ class BootstrapRun {
     this.#source = source;
     this.#plan = plan;
     this.#random = context.environment.random.stream("seeding");
-    this.#routes = storeRoutes(context.profile, context.environment.random);
+    this.#route = { faults: context.profile.network, state: "open" };
     this.#newest = source.logChecker.lastSlot;
     this.#slot =
       plan.slotShare === undefined ? undefined : Math.floor(plan.slotShare * (this.#newest + 1));
@@ -103,7 +102,7 @@ class BootstrapRun {
         slot: this.#slot,
       },
       store: this.#source.store,
-      routes: this.#routes,
+      route: this.#route,
       onCloned: (machine) => this.#cloned(machine),
     });
     this.#cluster = cluster;
@@ -144,7 +143,7 @@ class BootstrapRun {
 
   /** The source was deleted, is unusable for good, or may not have the chosen slot. */
   get mayFail(): boolean {
-    return this.#isUnusable || this.#plan.source === "Purged" || this.#slot !== undefined;
+    return this.#isUnusable || this.#plan.source === "Deleted" || this.#slot !== undefined;
   }
 
   get isDecided(): boolean {
@@ -168,29 +167,12 @@ class BootstrapRun {
     const { source: how } = this.#plan;
     if (how === "Running") return;
     this.#source.retire(how === "Killed" ? "Killed" : "Stopped");
-    if (how !== "Purged") return;
+    if (how !== "Deleted") return;
     const { environment, profile } = this.#context;
-    const plan = {
-      atMs: 0,
-      members: "Stopped",
-      restartMemberMs: undefined,
-      evenIfAlive: true,
-      onRefusal: "Insist",
-      crashes: 0,
-      crashWithin: 0,
-      settleMs: profile.network.lateMsMax / 10,
-      silenceMs: 0,
-      recreate: false,
-    } as const;
-    const purgeProcess = new PurgeProcess({
-      environment,
-      cluster: this.#source,
-      plan,
-      onRefused: () => undefined,
+    environment.scheduler.after(this.#random.float() * 2 * profile.leaseMs, () => {
+      this.#source.retire("Killed");
+      this.#source.emptyPrefix(this.#random.pick([1, 20, 200]));
     });
-    environment.scheduler.after(this.#random.float() * 2 * profile.leaseMs, () =>
-      purgeProcess.start(),
-    );
   }
 
   #outage(): void {
@@ -199,12 +181,8 @@ class BootstrapRun {
     if (outage === "None") return;
     trace.line("world", `the source is ${outage}`);
     if (outage === "Away") {
-      const state = this.#random.pick(["cut", "refused", "mute"] as const);
-      const away = affectedStores(this.#context.profile, this.#random);
-      for (const store of away) this.#routes[store].state = state;
-      this.#repair = () => {
-        for (const store of away) this.#routes[store].state = "open";
-      };
+      this.#route.state = this.#random.pick(["cut", "refused", "mute"]);
+      this.#repair = () => (this.#route.state = "open");
     } else this.#damage();
     if (repairMs !== undefined) scheduler.after(repairMs, () => this.#repair());
   }

@@ -42,13 +42,12 @@ export async function runHangingScenario(context: ScenarioContext): Promise<void
 
 /** An upload that hangs delays a barrier by seconds, and not until its deadline. */
 async function hangUpload(context: ScenarioContext, primary: Machine): Promise<void> {
-  const { main, log } = primary.routes;
-  for (const route of [main, log])
-    route.faults = { ...route.faults, lostResponseShare: 0, swallowedShare: 0 };
+  const { route } = primary;
+  route.faults = { ...route.faults, lostResponseShare: 0, swallowedShare: 0 };
   let hangs = false;
-  main.onHungUpload = () => (hangs = true);
+  route.onHungUpload = () => (hangs = true);
   await context.until("an upload hangs", QUIET_LEASES * context.profile.leaseMs, () => hangs, true);
-  main.onHungUpload = undefined;
+  route.onHungUpload = undefined;
   if (!hangs) return;
   let hasReturned = false;
   const onReturn = (): boolean => (hasReturned = true);

@@ -8,7 +8,6 @@ import {
 import { findMissingObject } from "./checks/restore-checker.ts";
 import type { Cluster } from "./cluster/cluster.ts";
 import type { Machine } from "./cluster/machine.ts";
-import { affectedStores, storeOf } from "./cluster/stores.ts";
 import type { SeededRandom } from "./environment/seeded-random.ts";
 import { type ScenarioContext, every } from "./scenario.ts";
 
@@ -60,7 +59,7 @@ export async function runLossScenario(context: ScenarioContext): Promise<void> {
 }
 
 function lose(
-  { environment, profile }: ScenarioContext,
+  { environment }: ScenarioContext,
   { store, logChecker }: Cluster,
   earlier: readonly [string, Uint8Array][],
   random: SeededRandom,
@@ -72,25 +71,16 @@ function lose(
   const log = keys.filter((key) => key.startsWith(LOG_PREFIX));
   // Without its claim a primary can't tell whether the cluster was deleted.
   const identity = keys.includes(logKey(logChecker.lastClaim)) ? 2 : 0;
-  const main = profile.logStore ? identity : 0;
-  const kind = random.weighted({ newest: 3, random: 3, earlier: 2, identity, main });
+  const kind = random.weighted({ newest: 3, random: 3, earlier: 2, identity });
   const lost = new Set(
     kind === "identity"
       ? [CLUSTER_KEY]
-      : kind === "main"
-        ? now.map(([key]) => key).filter((key) => storeOf(key) === "main")
-        : kind === "newest"
-          ? log.slice(-random.between(1, 6))
-          : Array.from({ length: random.between(1, 6) }, () => random.pick(keys)),
+      : kind === "newest"
+        ? log.slice(-random.between(1, 6))
+        : Array.from({ length: random.between(1, 6) }, () => random.pick(keys)),
   );
-  if (kind === "earlier") {
-    const stores = affectedStores(profile, random);
-    environment.trace.line("world", `${stores.join(" and ")} lose their latest changes`);
-    const isLost = ([key]: readonly [string, unknown]): boolean => stores.includes(storeOf(key));
-    return store.revertTo([...earlier.filter(isLost), ...now.filter((each) => !isLost(each))]);
-  }
   environment.trace.line("world", `the store loses ${kind} objects: ${[...lost].join(", ")}`);
-  store.revertTo(now.filter(([key]) => !lost.has(key)));
+  store.revertTo(kind === "earlier" ? earlier : now.filter(([key]) => !lost.has(key)));
 }
 
 function standbys({ machines, primaries }: Cluster): readonly Machine[] {

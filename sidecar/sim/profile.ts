@@ -18,21 +18,15 @@ interface Adoption {
   readonly crashesAt: number | undefined;
 }
 
-/** How `metamaster purge` deletes a cluster. */
-export interface PurgePlan {
+/** How a user deletes a cluster: stop the members, wait, and empty the prefix. */
+export interface DeletionPlan {
   /** Milliseconds after the start. */
   readonly atMs: number;
-  /** State of the members when the purge starts. */
-  readonly members: "Stopped" | "Killed" | "Alive";
-  /** Restarts one member this long after the purge started. */
-  readonly restartMemberMs: number | undefined;
-  readonly evenIfAlive: boolean;
-  /** Reaction to a refused purge. */
-  readonly onRefusal: "GiveUp" | "Insist" | "Stop";
-  /** Number of crashes of the purge, each within `crashWithin` requests. */
-  readonly crashes: number;
-  readonly crashWithin: number;
-  /** Longer than any delayed request. */
+  /** The share of members that the user misses, because they are frozen or cut off. */
+  readonly sleepingShare: number;
+  /** One member is started again on the empty prefix. */
+  readonly restartMember: boolean;
+  /** How long the user waits. Longer than any delayed request. */
   readonly settleMs: number;
   /** Shorter than `settleMs`: see src/log/deletion-check.ts. */
   readonly silenceMs: number;
@@ -50,7 +44,7 @@ export interface BootstrapPlan {
    */
   readonly slotShare: number | undefined;
   /** State of the source's members while the new cluster starts. */
-  readonly source: "Running" | "Stopped" | "Killed" | "Purged";
+  readonly source: "Running" | "Stopped" | "Killed" | "Deleted";
   /**
    * A fault of the source's prefix: when it starts and how long it lasts. Undefined `repairMs`: it
    * lasts forever.
@@ -70,7 +64,7 @@ export interface BootstrapPlan {
 /** What a run tests. Each scenario but the first has a file of its own. */
 export const scenarios = [
   "Cluster",
-  "Purge",
+  "Deletion",
   "Bootstrap",
   "Retention",
   "Suspension",
@@ -85,8 +79,8 @@ export type Scenario = (typeof scenarios)[number];
 /** Everything that a seed decides before the run starts. */
 export interface Profile {
   readonly scenario: Scenario;
-  /** Only in scenario `Purge`. */
-  readonly purge: PurgePlan | undefined;
+  /** Only in scenario `Deletion`. */
+  readonly deletion: DeletionPlan | undefined;
   /** Only in scenario `Bootstrap`. */
   readonly bootstrap: BootstrapPlan | undefined;
   /** Only in scenario `Damage`. */
@@ -118,8 +112,6 @@ export interface Profile {
   readonly strayObjects: boolean;
   /** The first member can never open an epoch. */
   readonly brokenMember: boolean;
-  /** The log has a store of its own. */
-  readonly logStore: boolean;
   /**
    * The store lists new and deleted objects up to this much too late, like some replicated stores.
    * 0: never.
@@ -157,7 +149,7 @@ export function profileOf(
   scenario: Scenario = randomScenario(random),
 ): Profile {
   const plain = plainProfile(random);
-  if (scenario === "Purge") return withPurge(plain, random.stream("purge"));
+  if (scenario === "Deletion") return withDeletion(plain, random.stream("deletion"));
   if (scenario === "Loss") return withLoss(plain, random.stream("loss"));
   if (scenario === "Retention") return withRetention(plain, random.stream("retention"));
   if (scenario === "Hanging") return withHanging(plain, random.stream("hanging"));
@@ -171,7 +163,7 @@ export function profileOf(
 }
 
 function randomScenario(random: SeededRandom): Scenario {
-  const family = random.stream("family").weighted({ Cluster: 85, Purge: 8, Bootstrap: 7 });
+  const family = random.stream("family").weighted({ Cluster: 85, Deletion: 8, Bootstrap: 7 });
   if (family !== "Cluster") return family;
   if (random.stream("retention").chance(0.02)) return "Retention";
   if (random.stream("suspension").chance(0.04)) return "Suspension";
@@ -254,40 +246,23 @@ export function withControlPlanes(profile: Profile): Profile {
   };
 }
 
-/**
- * Delayed requests arrive before the purge starts to delete. Some members stay frozen for longer
- * than that.
- */
-function withPurge(profile: Profile, random: SeededRandom): Profile {
+function withDeletion(profile: Profile, random: SeededRandom): Profile {
   const lateMsMax = Math.min(3000, profile.network.lateMsMax);
   const settleMs = lateMsMax + 1500;
-  const members = random.weighted({ Stopped: 3, Killed: 2, Alive: 3 });
   return {
     ...profile,
-    scenario: "Purge",
+    scenario: "Deletion",
     onBucketLoss: random.pick(["Fence", "Hold"]),
-    // Frozen and partitioned members are the danger for a purge.
-    ...(random.chance(0.5)
-      ? { faults: { partition: 4, freeze: 2, freezeSidecar: 1, stop: 1, crash: 1, switchover: 1 } }
-      : {}),
     foreignMember: false,
     foreignObjects: false,
     strayObjects: false,
-    // A purge deletes only what is listed.
     listingDelayMsMax: 0,
     adoption: undefined,
-    chaosMs: Math.max(profile.chaosMs, 4 * profile.leaseMs),
-    pauseMsMax: Math.max(profile.pauseMsMax, random.chance(0.5) ? 4 * settleMs : 0),
     network: { ...profile.network, lateMsMax },
-    purge: {
+    deletion: {
       atMs: random.float() * 5 * profile.leaseMs,
-      members,
-      restartMemberMs:
-        members !== "Alive" && random.chance(0.3) ? random.float() * 3 * settleMs : undefined,
-      evenIfAlive: random.chance(members === "Alive" ? 0.6 : 0.2),
-      onRefusal: random.pick(["GiveUp", "Insist", "Stop"]),
-      crashes: random.pick([0, 1, 2, 4]),
-      crashWithin: random.pick([10, 40, 120]),
+      sleepingShare: random.pick([0.3, 0.6, 1]),
+      restartMember: random.chance(0.3),
       settleMs,
       silenceMs: settleMs * 0.75,
       recreate: random.chance(0.6),
@@ -314,7 +289,6 @@ function withBootstrap(profile: Profile, random: SeededRandom): Profile {
   return {
     ...profile,
     scenario: "Bootstrap",
-    // The source may be purged, and a purge takes the highest name for the end of the log.
     strayObjects: false,
     listingDelayMsMax: 0,
     members: random.pick([1, 2, 3]),
@@ -326,7 +300,7 @@ function withBootstrap(profile: Profile, random: SeededRandom): Profile {
     bootstrap: {
       atMs: random.between(2, 6) * leaseMs,
       slotShare: random.chance(0.4) ? random.float() * 1.1 : undefined,
-      source: random.weighted({ Running: 4, Stopped: 2, Killed: 1, Purged: 1 }),
+      source: random.weighted({ Running: 4, Stopped: 2, Killed: 1, Deleted: 1 }),
       outage: random.pick(["None", "Away", "Damaged"]),
       outageMs: random.chance(0.5) ? 0 : random.float() * leaseMs,
       repairMs: random.chance(0.8) ? random.float() * 4 * leaseMs : undefined,
@@ -344,7 +318,7 @@ function plainProfile(random: SeededRandom): Profile {
   const long = random.chance(0.04);
   return {
     scenario: "Cluster",
-    purge: undefined,
+    deletion: undefined,
     bootstrap: undefined,
     members: random.pick([3, 3, 3, 4, 5]),
     leaseMs,
@@ -361,7 +335,6 @@ function plainProfile(random: SeededRandom): Profile {
     foreignObjects: random.stream("foreign objects").chance(0.05),
     strayObjects: random.stream("stray objects").chance(0.06),
     brokenMember: false,
-    logStore: random.stream("log store").chance(0.1),
     listingDelayMsMax: listingDelayOf(random.stream("late listings")),
     network: networkOf(random),
     files: {

@@ -19,7 +19,7 @@ test("clusters survive faults", async () => {
   expect(total.faults.size).toBeGreaterThan(10);
 }, 120_000);
 
-test.each(["Purge", "Bootstrap"] as const)(
+test.each(["Deletion", "Bootstrap"] as const)(
   "clusters survive faults in scenario %s",
   async (scenario) => {
     for (let seed = 1; seed <= 10; seed++) {

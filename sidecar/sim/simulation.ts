@@ -5,7 +5,7 @@ import { Cluster, type Environment } from "./cluster/cluster.ts";
 import { runControlPlanesScenario } from "./control-planes-scenario.ts";
 import { runLossScenario } from "./loss-scenario.ts";
 import { runHangingScenario } from "./hanging-scenario.ts";
-import { runPurgeScenario } from "./purge-scenario.ts";
+import { runDeletionScenario } from "./deletion-scenario.ts";
 import { runRetentionScenario } from "./retention-scenario.ts";
 import { runSuspensionScenario } from "./suspension-scenario.ts";
 import { type ScenarioContext, every } from "./scenario.ts";
@@ -114,7 +114,7 @@ class SimulationRun implements ScenarioContext {
 
   async run(): Promise<void> {
     const { scenario, chaosMs, foreignMember } = this.profile;
-    if (scenario === "Purge") return await runPurgeScenario(this);
+    if (scenario === "Deletion") return await runDeletionScenario(this);
     if (scenario === "Bootstrap") return await runBootstrapScenario(this);
     if (scenario === "Loss") return await runLossScenario(this);
     if (scenario === "Retention") return await runRetentionScenario(this);

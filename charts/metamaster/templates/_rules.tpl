@@ -9,24 +9,16 @@
 - apiGroups: ["apps"]
   resources: ["statefulsets"]
   verbs: ["get", "list", "watch", "create", "patch", "delete"]
-# With deletionPolicy: Delete, a Job deletes the data in the bucket.
-- apiGroups: ["batch"]
-  resources: ["jobs"]
-  verbs: ["get", "list", "watch", "create", "patch", "delete"]
-# The garbage collector deletes Services and PodDisruptionBudgets with their owner.
+# The garbage collector deletes these objects with their owner.
 - apiGroups: [""]
-  resources: ["services"]
+  resources: ["services", "serviceaccounts"]
   verbs: ["get", "list", "watch", "create", "patch"]
-# The Job above needs it until the end, so it has no owner then and the operator deletes it.
-- apiGroups: [""]
-  resources: ["serviceaccounts"]
-  verbs: ["get", "list", "watch", "create", "patch", "delete"]
 - apiGroups: ["policy"]
   resources: ["poddisruptionbudgets"]
   verbs: ["get", "list", "watch", "create", "patch"]
 - apiGroups: ["rbac.authorization.k8s.io"]
   resources: ["roles", "rolebindings"]
-  verbs: ["get", "list", "watch", "create", "patch", "delete"]
+  verbs: ["get", "list", "watch", "create", "patch"]
 # Volumes are resized, and deleted with deletionPolicy: Delete.
 - apiGroups: [""]
   resources: ["persistentvolumeclaims"]
@@ -39,7 +31,7 @@
 - apiGroups: ["coordination.k8s.io"]
   resources: ["leases"]
   verbs: ["create", "get", "update", "delete"]
-# Kubernetes reports in events only why it can't create the pods of a StatefulSet or a Job.
+# Kubernetes reports in events only why it can't create the pods of a StatefulSet.
 - apiGroups: [""]
   resources: ["events"]
   verbs: ["create", "list"]

@@ -1,46 +1,34 @@
 import * as z from "zod";
 import { rules, secretRef } from "../field-types.ts";
 
-const url = (description: string): z.ZodString =>
-  z
-    .string()
-    .max(512)
-    .regex(/^(s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}(\/[A-Za-z0-9._/-]*)?$/)
-    .meta({
-      description,
-      ...rules({
-        rule: "self == oldSelf",
-        message:
-          "is immutable, because the cluster's log is stored there; to use another prefix, create a new MetaMasterCluster with bootstrap.from",
-      }),
-    });
-
-const endpoint = (description: string): z.ZodOptional<z.ZodString> =>
-  z
-    .string()
-    .max(512)
-    .regex(/^https?:\/\/[^\s/@]+$/)
-    .optional()
-    .meta({ description });
-
-/** With one slash at the end, whether the user wrote it or not. */
-const folder = (field: string): string => `(self.${field} + '/').replace('//', '/')`;
-
-const sameEndpoint =
-  "(!has(self.log.endpoint) || has(self.endpoint) && self.log.endpoint == self.endpoint)";
-
 export const bucket = z
   .object({
-    url: url(
-      "url is the bucket and prefix that store the cluster's log and snapshots: `s3://bucket/prefix` or `gs://bucket/prefix`. Each cluster needs its own prefix. Immutable.",
-    ),
+    url: z
+      .string()
+      .max(512)
+      .regex(/^(s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}(\/[A-Za-z0-9._/-]*)?$/)
+      .meta({
+        description:
+          "url is the bucket and prefix that store the cluster's log and snapshots: `s3://bucket/prefix` or `gs://bucket/prefix`. Each cluster needs its own prefix. Immutable.",
+        ...rules({
+          rule: "self == oldSelf",
+          message:
+            "is immutable, because the cluster's log is stored there; to use another prefix, create a new MetaMasterCluster with bootstrap.from",
+        }),
+      }),
     region: z.string().max(64).optional().meta({
       description:
         "region is the S3 region. If unset, the AWS SDK takes it from the pod's environment.",
     }),
-    endpoint: endpoint(
-      "endpoint is the address of an S3-compatible store, such as `https://minio.storage:9000`. It must not contain credentials. If unset, the cloud provider's own endpoint is used.",
-    ),
+    endpoint: z
+      .string()
+      .max(512)
+      .regex(/^https?:\/\/[^\s/@]+$/)
+      .optional()
+      .meta({
+        description:
+          "endpoint is the address of an S3-compatible store, such as `https://minio.storage:9000`. It must not contain credentials. If unset, the cloud provider's own endpoint is used.",
+      }),
     forcePathStyle: z.boolean().optional().meta({
       description:
         "forcePathStyle puts the bucket's name into the path of S3 requests instead of the host name. Defaults to true if endpoint is set.",
@@ -62,20 +50,6 @@ export const bucket = z
         description:
           "originalUrl is the URL at which an encrypted cluster was created, if you have copied its objects to url. Members refuse a copy without it.",
       }),
-    log: z
-      .object({
-        url: url(
-          "url is the bucket and prefix that store only the log, of the same kind as the main bucket. Immutable.",
-        ),
-        endpoint: endpoint(
-          "endpoint is the address of the log's store. If unset, that of the main bucket is used.",
-        ),
-      })
-      .optional()
-      .meta({
-        description:
-          "log puts the cluster's log into a separate store. A faster store makes writes durable sooner. It shares credentials, region and CA with the main bucket. Can't be added or removed later.",
-      }),
     ca: z
       .object({
         secretRef,
@@ -91,23 +65,9 @@ export const bucket = z
   })
   .meta({
     description: "bucket is the object store that holds the cluster's log and snapshots.",
-    ...rules(
-      {
-        rule: "has(self.encryption) == has(oldSelf.encryption)",
-        message:
-          "encryption can't be added or removed; create a new MetaMasterCluster with another url",
-      },
-      {
-        rule: "has(self.log) == has(oldSelf.log)",
-        message: "log can't be added or removed; create a new MetaMasterCluster with another url",
-      },
-      {
-        rule: "!has(self.log) || self.log.url.startsWith('s3:') == self.url.startsWith('s3:')",
-        message: "log.url must be the same kind of store as url",
-      },
-      {
-        rule: `!has(self.log) || !${sameEndpoint} || !${folder("log.url")}.startsWith(${folder("url")}) && !${folder("url")}.startsWith(${folder("log.url")})`,
-        message: "log.url overlaps with url; use another bucket or prefix",
-      },
-    ),
+    ...rules({
+      rule: "has(self.encryption) == has(oldSelf.encryption)",
+      message:
+        "encryption can't be added or removed; create a new MetaMasterCluster with another url",
+    }),
   });

@@ -1,7 +1,6 @@
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Member } from "../members/member.ts";
 import type { Action } from "./action.ts";
-import type { DeletionProgress } from "./delete.ts";
 import type { ResizeState } from "./volumes.ts";
 
 /** Everything that the status of a cluster is computed from. */
@@ -20,6 +19,7 @@ export interface ClusterState {
   readonly resize?: ResizeState;
   /** The image of the members' sidecars, if this operator would use another one. */
   readonly outdatedSidecar?: string | undefined;
-  readonly deletion?: DeletionProgress;
+  /** What the deletion of the cluster waits for. */
+  readonly deletion?: string;
   readonly nowMs: number;
 }

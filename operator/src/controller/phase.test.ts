@@ -25,7 +25,6 @@ test.each([
   ["Ready=False/NoPrimary PrimaryElected=False/LedElsewhere", "LedElsewhere"],
   ["Ready=True/ScaledToZero Replicating=False/NoPrimary", "ScaledToZero"],
   ["Ready=False/NoPrimary Progressing=True/Deleting", "Deleting"],
-  ["Ready=False/NoPrimary Progressing=True/Deleting Degraded=True/PurgeFailed", "PurgeFailed"],
 ])("the phase for %s is %s", (text, expected) => {
   expect(phaseOf(conditions(text), { phase: "Healthy", epoch: 1 }, 0)).toBe(expected);
 });

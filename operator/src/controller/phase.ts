@@ -10,8 +10,6 @@ type Reason = { [T in ConditionType]: keyof (typeof conditionReasons)[T] }[Condi
 
 /** Problems, then what is in progress, then what only needs time. */
 const WORST_FIRST: readonly (Reason | "WritesUnprotected")[] = [
-  "PurgeFailed",
-  "PurgeSkipped",
   "Deleting",
   "ScaledToZero",
   "ScalingToZero",

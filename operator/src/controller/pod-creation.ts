@@ -13,8 +13,8 @@ export interface PodCreationDeps {
 }
 
 /**
- * Finds out why the pods of a StatefulSet or Job are missing. Kubernetes validates their template
- * only when it creates a pod, and reports errors (an invalid field, Pod Security, a quota) only in
+ * Finds out why the pods of a StatefulSet are missing. Kubernetes validates their template only
+ * when it creates a pod, and reports errors (an invalid field, Pod Security, a quota) only in
  * events. They are read every 15 s while pods are missing.
  */
 export class PodCreation {

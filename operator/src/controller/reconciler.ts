@@ -61,7 +61,6 @@ export interface ReconcilerDeps {
 interface Memory {
   readonly lag: ReplicationLag;
   readonly podCreation: PodCreation;
-  readonly purgePodCreation: PodCreation;
   readonly volumes: VolumeUpdater;
   readonly switchovers: SwitchoverRequests;
   readonly applyBackoff: RetryBackoff;
@@ -132,7 +131,6 @@ export class Reconciler {
     return {
       lag: new ReplicationLag(clock),
       podCreation: new PodCreation(this.#deps),
-      purgePodCreation: new PodCreation(this.#deps),
       volumes: new VolumeUpdater(this.#deps),
       switchovers: new SwitchoverRequests(this.#deps),
       applyBackoff: new RetryBackoff(clock),
@@ -339,9 +337,7 @@ export class Reconciler {
   async #podCreationError({ cluster, members, set, memory }: Context): Promise<string | undefined> {
     const isMissing = members.length < (set?.spec?.replicas ?? 0);
     return await memory.podCreation.errorOf(
-      isMissing
-        ? { kind: "StatefulSet", namespace: namespaceOf(cluster), name: cluster.metadata.name }
-        : undefined,
+      isMissing ? { namespace: namespaceOf(cluster), name: cluster.metadata.name } : undefined,
     );
   }
 
@@ -362,15 +358,11 @@ export class Reconciler {
   async #delete({ cluster, members, memory }: Context): Promise<number | undefined> {
     const { finalizers = [], name } = cluster.metadata;
     if (!finalizers.includes(FINALIZER)) return undefined;
-    const deletion = await continueDeletion(cluster, {
-      ...this.#deps,
-      podCreation: memory.purgePodCreation,
-      image: this.#config.image,
-    });
-    if (!deletion.finished) {
+    const deletion = await continueDeletion(cluster, this.#deps);
+    if (deletion !== undefined) {
       const { replicas } = cluster.spec;
       await this.#updateStatus(memory, { cluster, members, action: nothing, replicas, deletion });
-      return deletion.problem === undefined ? this.#config.busyMs : this.#config.steadyMs;
+      return this.#config.busyMs;
     }
     const others = finalizers.filter((each) => each !== FINALIZER);
     try {
@@ -380,10 +372,10 @@ export class Reconciler {
       if (statusCodeOf(error) === 404) return undefined;
       throw error;
     }
-    const data = deletion.purged
-      ? "Its data in the bucket is deleted"
-      : "Its data stays in the bucket";
-    this.#deps.logger.info({ namespace: namespaceOf(cluster), name }, `Deleted ${name}. ${data}`);
+    this.#deps.logger.info(
+      { namespace: namespaceOf(cluster), name },
+      `Deleted ${name}. Its data stays in the bucket`,
+    );
     return undefined;
   }
 }

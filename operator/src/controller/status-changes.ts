@@ -40,8 +40,6 @@ const WARNINGS: ReadonlySet<string> = new Set([
   "OutOfMemory",
   "PodCreationFailed",
   "VolumeUpdateFailed",
-  "PurgeFailed",
-  "PurgeSkipped",
 ]);
 
 /** The events to record when the status changes. */

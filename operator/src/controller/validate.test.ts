@@ -24,12 +24,6 @@ test.each<[string, object, RegExp | undefined, boolean]>([
     false,
   ],
   [
-    "a log in the prefix of an older cluster",
-    { bucket: { url: "s3://bucket/free", log: inner } },
-    /^spec\.bucket\.log\.url .* overlaps with the prefix of \/a/,
-    false,
-  ],
-  [
     "the same prefix in another store",
     { bucket: { ...inner, endpoint: "http://store:9000" } },
     undefined,

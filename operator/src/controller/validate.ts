@@ -40,17 +40,15 @@ export function prefixError(
   if (from !== undefined && overlap(from.url, bucket.url)) {
     return `spec.bootstrap.from.url (${from.url}) and spec.bucket.url overlap, but a cluster can't be a copy of itself. Delete this resource and create it again with another cluster's prefix in bootstrap.from.url.`;
   }
-  const older = all.filter((each) => keyOf(each) !== keyOf(cluster) && isOlder(each, cluster));
-  for (const store of storesOf(cluster)) {
-    const owner = older.find((each) => storesOf(each).some((other) => sharesPrefix(store, other)));
-    if (owner !== undefined) {
-      const remedy = hasHadPrimary(cluster.status)
-        ? "Undo the change of spec.bucket.endpoint, or delete"
-        : "Delete";
-      return `${store.field} (${store.url}) overlaps with the prefix of ${keyOf(owner)}, which is older. Two clusters can't share a prefix. ${remedy} this resource and create it again with its own prefix.`;
-    }
-  }
-  return undefined;
+  const owner = all.find(
+    (each) =>
+      keyOf(each) !== keyOf(cluster) && isOlder(each, cluster) && sharesPrefix(each, cluster),
+  );
+  if (owner === undefined) return undefined;
+  const remedy = hasHadPrimary(cluster.status)
+    ? "Undo the change of spec.bucket.endpoint, or delete"
+    : "Delete";
+  return `spec.bucket.url (${bucket.url}) overlaps with the prefix of ${keyOf(owner)}, which is older. Two clusters can't share a prefix. ${remedy} this resource and create it again with its own prefix.`;
 }
 
 function templateError({ spec }: MetaMasterCluster): string | undefined {
@@ -71,20 +69,9 @@ function isSidecarPort(port: V1ContainerPort): boolean {
   return containerPort >= HTTP_PORT && containerPort <= SIDECAR_PORT_LAST && isTcp(port);
 }
 
-interface Store {
-  readonly field: string;
-  readonly url: string;
-  readonly endpoint?: string | undefined;
-}
-
-function storesOf({ spec }: MetaMasterCluster): readonly Store[] {
-  const { url, endpoint, log } = spec.bucket;
-  const main = { field: "spec.bucket.url", url, endpoint };
-  return log === undefined ? [main] : [main, { endpoint, ...log, field: "spec.bucket.log.url" }];
-}
-
-function sharesPrefix(a: Store, b: Store): boolean {
-  return a.endpoint === b.endpoint && overlap(a.url, b.url);
+function sharesPrefix(a: MetaMasterCluster, b: MetaMasterCluster): boolean {
+  const [one, other] = [a.spec.bucket, b.spec.bucket];
+  return one.endpoint === other.endpoint && overlap(one.url, other.url);
 }
 
 /** The prefixes are equal, or one contains the other. */

@@ -1,7 +1,6 @@
 import type {
   KubernetesObject,
   V1ClusterRoleBinding,
-  V1Job,
   V1Node,
   V1PersistentVolumeClaim,
   V1Pod,
@@ -33,7 +32,6 @@ export interface Kind {
 export interface Watched {
   MetaMasterCluster: MetaMasterCluster;
   StatefulSet: V1StatefulSet;
-  Job: V1Job;
   Pod: V1Pod;
   PersistentVolumeClaim: V1PersistentVolumeClaim;
   Service: V1Service;
@@ -47,13 +45,12 @@ export interface Watched {
 
 const rbac = "rbac.authorization.k8s.io/v1";
 const managed = { labelSelector: `${MANAGED_BY_LABEL}=${FIELD_MANAGER}` };
-// Kubernetes creates these for the operator's StatefulSets and Jobs.
+// Kubernetes creates these for the operator's StatefulSets.
 const created = { labelSelector: CLUSTER_LABEL };
 
 export const kinds: Readonly<Record<keyof Watched, Kind>> = {
   [KIND]: { apiVersion: `${GROUP}/${VERSION}`, plural: PLURAL, isParsed: true },
   StatefulSet: { apiVersion: "apps/v1", plural: "statefulsets", ...managed },
-  Job: { apiVersion: "batch/v1", plural: "jobs", ...managed },
   Pod: { apiVersion: "v1", plural: "pods", ...created, trim: trimPod },
   PersistentVolumeClaim: { apiVersion: "v1", plural: "persistentvolumeclaims", ...created },
   Service: { apiVersion: "v1", plural: "services", ...managed },

@@ -143,7 +143,7 @@ export class Writer {
         undefined,
         undefined,
         "Background",
-        // The body takes precedence over the parameters, and by default a Job leaves its pods.
+        // The body takes precedence over the parameters.
         {
           propagationPolicy: "Background",
           ...(uid === undefined ? {} : { preconditions: { uid } }),

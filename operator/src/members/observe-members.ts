@@ -122,7 +122,7 @@ function mayStillBe(role: "primary" | "standby", { pod, report }: Member): boole
   );
 }
 
-/** Undefined for other pods with the cluster's label, such as that of the purge Job. */
+/** Undefined for other pods with the cluster's label. */
 function ordinalOf(cluster: MetaMasterCluster, pod: V1Pod): number | undefined {
   const name = nameOf(pod);
   const prefix = `${cluster.metadata.name}-`;

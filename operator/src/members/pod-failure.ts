@@ -172,12 +172,6 @@ function sidecarExitError({ status }: V1Pod): string | undefined {
   return error?.slice(0, TEXT_CHARS_MAX);
 }
 
-/** The error with which the pod of a purge Job last ended. */
-export function purgeExitError({ status }: V1Pod): string | undefined {
-  const [error] = (status?.containerStatuses ?? []).flatMap((each) => exitError(each) ?? []);
-  return error?.slice(0, TEXT_CHARS_MAX);
-}
-
 /**
  * The error with which a MetaMaster container last ended, from the end of its log, which the
  * kubelet keeps in the pod's status.

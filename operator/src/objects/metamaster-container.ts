@@ -16,8 +16,7 @@ import {
   KEYS_DIRECTORY,
 } from "./sidecar-config.ts";
 
-// What the sidecar and the Job that purges the bucket have in common: the image, the configuration
-// and access to the bucket.
+// The sidecar's image, its configuration and its access to the bucket.
 
 const CONFIG_VOLUME = "metamaster-config";
 const CREDENTIALS_VOLUME = "metamaster-credentials";
@@ -34,16 +33,11 @@ const RESOURCES: V1ResourceRequirements = {
   limits: { memory: "1Gi" },
 };
 
-/** A container that runs a `metamaster` command. `image` is the default if the spec names none. */
-export function metamasterContainer(
-  spec: Spec,
-  image: string,
-  command: readonly [string, ...string[]],
-): V1Container {
-  const [name, ...options] = command;
+/** `image` is the default if the spec names none. */
+export function metamasterContainer(spec: Spec, image: string): V1Container {
   return {
     ...imageContainer(spec, image, SIDECAR_CONTAINER),
-    args: [name, "--config", `${CONFIG_DIRECTORY}/${CONFIG_FILE}`, ...options],
+    args: ["sidecar", "--config", `${CONFIG_DIRECTORY}/${CONFIG_FILE}`],
     resources: spec.sidecar.resources ?? RESOURCES,
   };
 }
@@ -69,7 +63,7 @@ export function fieldRef(fieldPath: string): V1EnvVarSource {
 }
 
 /** All mounts but the data volume's. */
-export function commonMounts({ bucket }: Spec): V1VolumeMount[] {
+export function sidecarMounts({ bucket }: Spec): V1VolumeMount[] {
   return [
     { name: CONFIG_VOLUME, mountPath: CONFIG_DIRECTORY, readOnly: true },
     { name: TEMPORARY_VOLUME, mountPath: "/tmp" },
@@ -85,7 +79,7 @@ export function commonMounts({ bucket }: Spec): V1VolumeMount[] {
   ];
 }
 
-export function commonVolumes({ bucket }: Spec): V1Volume[] {
+export function sidecarVolumes({ bucket }: Spec): V1Volume[] {
   const { credentials, ca, encryption } = bucket;
   const config = fieldRef(`metadata.annotations['${CONFIG_ANNOTATION}']`);
   return [

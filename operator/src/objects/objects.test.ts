@@ -5,16 +5,10 @@ import { join } from "node:path";
 import { parse } from "yaml";
 import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { loadConfig } from "../../../sidecar/src/config/load-config.ts";
-import type {
-  V1Container,
-  V1PodSpec,
-  V1SecurityContext,
-  V1VolumeMount,
-} from "@kubernetes/client-node";
+import type { V1Container, V1PodSpec, V1VolumeMount } from "@kubernetes/client-node";
 import type { Manifest } from "../base/object.ts";
 import type { Watched } from "../kube/kinds.ts";
 import { clusterObjects } from "./cluster-objects.ts";
-import { purgeJob, purgeRequirements } from "./purge-job.ts";
 import { currentRendering, inputsOf } from "./rendering.ts";
 import { CONFIG_FILE, sidecarConfig } from "./sidecar-config.ts";
 
@@ -69,7 +63,6 @@ test.each([
         credentials: { secretRef: { name: "s" } },
         ca: { secretRef: { name: "c" } },
         encryption: { secretRef: { name: "k" } },
-        log: { url: "s3://fast/p", endpoint: "https://fast:9000" },
       },
       extraFiles: ["names/*"],
       databases: [
@@ -330,59 +323,4 @@ test("the keys of an encrypted cluster are mounted for the sidecar and not for t
   );
   expect(mountedBy.map(({ name }) => name)).toEqual(["metamaster"]);
   expect(sidecarConfig(cluster())).not.toContain("encryption");
-});
-
-test("the purge Job has the members' access to the bucket, but no data volume and never root", () => {
-  const bucket = {
-    url: "s3://bucket/p",
-    credentials: { secretRef: { name: "s" } },
-    ca: { secretRef: { name: "c" } },
-    encryption: { secretRef: { name: "k" } },
-  };
-  const job = purgeJob(cluster({ bucket }), "metamaster:1");
-  expect(job.metadata).toMatchObject({ name: "meta-purge", namespace: "storage" });
-  expect(job.metadata.ownerReferences).toBeUndefined();
-  const spec = job.spec?.template.spec;
-  const fieldRef = { fieldPath: "metadata.annotations['metamaster.io/config']" };
-  expect(job.spec?.template.metadata?.annotations?.["metamaster.io/config"]).toContain(
-    "credentialsDirectory: /etc/metamaster-credentials",
-  );
-  expect(spec?.volumes).toEqual([
-    {
-      name: "metamaster-config",
-      downwardAPI: { items: [{ path: "metamaster.yaml", fieldRef }] },
-    },
-    { name: "metamaster-tmp", emptyDir: {} },
-    { name: "metamaster-credentials", secret: { secretName: "s", optional: true } },
-    { name: "metamaster-ca", secret: { secretName: "c", optional: true } },
-    { name: "metamaster-keys", secret: { secretName: "k", optional: true } },
-  ]);
-  expect(spec).toMatchObject({ serviceAccountName: "meta", restartPolicy: "OnFailure" });
-  expect(spec?.containers[0]).toMatchObject({
-    name: "metamaster",
-    image: "metamaster:1",
-    args: ["purge", "--config", "/etc/metamaster/metamaster.yaml", "--yes", "--if-exists"],
-    terminationMessagePolicy: "FallbackToLogsOnError",
-    securityContext: {
-      allowPrivilegeEscalation: false,
-      readOnlyRootFilesystem: true,
-      runAsNonRoot: true,
-      capabilities: { drop: ["ALL"] },
-      seccompProfile: { type: "RuntimeDefault" },
-    },
-  });
-  const userOf = (securityContext: V1SecurityContext): number | undefined => {
-    const containers = [{ name: "master", image: "m", securityContext }];
-    const each = purgeJob(cluster({ template: { spec: { containers } } }), "metamaster:1");
-    return each.spec?.template.spec?.containers[0]?.securityContext?.runAsUser;
-  };
-  expect([userOf({ runAsUser: 0 }), userOf({ runAsUser: 1000 })]).toEqual([65_532, 1000]);
-});
-
-test("another spec gives another purge Job, and nothing that it needs has an owner", () => {
-  const madeOf = (url: string): unknown =>
-    purgeJob(cluster({ bucket: { url } }), "i").metadata.annotations;
-  expect(madeOf("s3://bucket/p")).not.toEqual(madeOf("s3://bucket/q"));
-  const owners = purgeRequirements(cluster()).flatMap(({ metadata }) => metadata.ownerReferences);
-  expect(owners.filter((owner) => owner !== undefined)).toEqual([]);
 });

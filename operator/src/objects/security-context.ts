@@ -4,8 +4,6 @@ import { masterContainerOf, userPodSpec } from "./user-pod.ts";
 
 /** What root needs to signal the master's processes and to read and write its files. */
 const CAPABILITIES = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "KILL", "SYS_PTRACE"];
-/** The user of the sidecar's image. */
-const NONROOT_USER = 65_532;
 
 const HARDENED: V1SecurityContext = {
   allowPrivilegeEscalation: false,
@@ -32,17 +30,6 @@ export function sidecarSecurity(spec: Spec): V1SecurityContext {
     ...HARDENED,
     runAsUser: user,
     ...(group === undefined ? {} : { runAsGroup: group }),
-    runAsNonRoot: true,
-    capabilities: { drop: ["ALL"] },
-  };
-}
-
-/** The Job that purges the bucket never runs as root: it has no processes or files to share. */
-export function purgeSecurity(spec: Spec): V1SecurityContext {
-  const { user } = masterUser(spec);
-  return {
-    ...HARDENED,
-    runAsUser: user === undefined || user === 0 ? NONROOT_USER : user,
     runAsNonRoot: true,
     capabilities: { drop: ["ALL"] },
   };

@@ -40,7 +40,6 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
       credentialsDirectory: bucket.credentials && CREDENTIALS_DIRECTORY,
       encryptionKeysDirectory: bucket.encryption && KEYS_DIRECTORY,
       originalUrl: bucket.originalUrl,
-      log: bucket.log,
       caFile: bucket.ca && `${CA_DIRECTORY}/${bucket.ca.key}`,
     },
     databases: spec.databases,

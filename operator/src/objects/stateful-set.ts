@@ -21,8 +21,8 @@ import { affinityOf } from "./affinity.ts";
 import { heldCommands } from "./held-master.ts";
 import { labelsOf, ownedMetadata, selectorLabels } from "./metadata.ts";
 import {
-  commonMounts,
-  commonVolumes,
+  sidecarMounts,
+  sidecarVolumes,
   fieldRef,
   memberEnv,
   metamasterContainer,
@@ -136,7 +136,7 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
     ),
     volumes: [
       ...(user.volumes ?? []),
-      ...commonVolumes(spec),
+      ...sidecarVolumes(spec),
       watchdogVolume,
       ...tlsVolumes(spec),
       ...syncVolumes(spec),
@@ -175,7 +175,7 @@ function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Conta
     failureThreshold: NEVER,
   };
   return {
-    ...metamasterContainer(spec, image, ["sidecar"]),
+    ...metamasterContainer(spec, image),
     restartPolicy: "Always",
     env: [memberEnv, { name: "METAMASTER_ELECTION_POD_UID", valueFrom: fieldRef("metadata.uid") }],
     ports: [
@@ -198,7 +198,7 @@ function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Conta
       watchdogMount,
       ...tlsMounts(spec),
       ...syncMounts(spec),
-      ...commonMounts(spec),
+      ...sidecarMounts(spec),
     ],
   };
 }

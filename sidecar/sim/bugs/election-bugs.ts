@@ -4,7 +4,6 @@ import { withControlPlanes, type Profile } from "../profile.ts";
 import { ForeignPrimary } from "../../src/election/foreign-primary.ts";
 import { LeaseClient } from "../../src/election/lease-client.ts";
 import { noFaults } from "../environment/network.ts";
-import { CLUSTER_KEY } from "../../src/formats/entry.ts";
 import type { FaultWeights } from "../cluster/fault-kinds.ts";
 
 /** Leadership is renewed although the master is dead. */
@@ -56,30 +55,6 @@ export function leaseWithoutRenewal(): PlantedBug {
           return clock.monotonicMs();
         },
       }),
-  };
-}
-
-/** A primary assumes that it still leads as long as it reaches the main store. */
-export function countLeaseFromMainStore(): PlantedBug {
-  return {
-    adjust: (profile) => ({
-      ...onlyFaults(profile, { partition: 1 }),
-      logStore: true,
-      network: noFaults,
-    }),
-    writer: (writer, { bucket, clock }) => {
-      let reachedMs = 0;
-      return overriding(writer, {
-        get lastSentMs() {
-          const sentMs = clock.monotonicMs();
-          bucket.head(CLUSTER_KEY, {}).then(
-            () => (reachedMs = Math.max(reachedMs, sentMs)),
-            () => undefined,
-          );
-          return Math.max(writer.lastSentMs, reachedMs);
-        },
-      });
-    },
   };
 }
 

@@ -5,7 +5,6 @@ import type { Bucket } from "../../src/bucket/bucket.ts";
 import type { ImageState } from "../../src/formats/image-state.ts";
 import type { LeaseStore } from "../../src/kube/lease-store.ts";
 import type { Claim, ClusterIdentity, LogReader, LogWriter } from "../../src/log/log-types.ts";
-import type { PurgeDeps, PurgeConfig } from "../../src/log/purge/purge-cluster.ts";
 import type { DeletionCheck, DeletionCheckDeps } from "../../src/log/deletion-check.ts";
 import type { MemberDeps } from "../../src/member/member-context.ts";
 import type { HolderCheck } from "../../src/election/lease-candidate.ts";
@@ -15,7 +14,6 @@ import type { MemberConfig } from "../../src/member/member-config.ts";
 import type { clone } from "../../src/replica/restore/clone.ts";
 import type { Follower } from "../../src/replica/follow/follower.ts";
 import type { Shipper } from "../../src/replica/ship/ship-types.ts";
-import type { BackingStore } from "../environment/object-store.ts";
 import type { Scenario, Profile } from "../profile.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 
@@ -71,10 +69,6 @@ export interface PlantedBug {
   /** What the processes read as the machine's uptime. */
   readonly uptimeMs?: () => number | undefined;
   readonly collectorClock?: (clock: Clock) => Clock;
-  /** The bucket of the purge. */
-  readonly purgeBucket?: (bucket: Bucket, backingStore: BackingStore) => Bucket;
-  readonly purgeConfig?: (config: PurgeConfig) => PurgeConfig;
-  readonly purgeDeps?: (deps: PurgeDeps) => PurgeDeps;
   /** Replaces the check that the cluster was not deleted. */
   readonly deletionCheck?: (deps: DeletionCheckDeps) => DeletionCheck;
   /** Wraps the copy of another cluster's state. */

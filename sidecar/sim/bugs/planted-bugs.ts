@@ -17,7 +17,6 @@ import {
 import {
   renewWithDeadMaster,
   leaseWithoutRenewal,
-  countLeaseFromMainStore,
   leaseByWallClock,
   ignoreSuspensions,
   ignoreForeignPrimary,
@@ -60,16 +59,7 @@ import {
 } from "./object-bugs.ts";
 
 import { waitForHungRequests, waitForHungUploads } from "./hanging-bugs.ts";
-import {
-  purgeWithoutFence,
-  purgeDeletesIdentityFirst,
-  purgeWithoutLivenessCheck,
-  purgeWithoutSettling,
-  purgeIgnoresRetriedDeletes,
-  purgeByStringPrefix,
-  claimInEmptyLog,
-  restoreDeletedIdentity,
-} from "./purge-bugs.ts";
+import { claimInEmptyLog, restoreDeletedIdentity } from "./deletion-bugs.ts";
 import {
   shipBeforeCheckpointAfterReopen,
   shipPastDependentEdits,
@@ -123,12 +113,6 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   countLeaseFromResponse,
   trustLeaseTimestamps,
   unreachableMeansDead,
-  purgeWithoutFence,
-  purgeDeletesIdentityFirst,
-  purgeWithoutLivenessCheck,
-  purgeWithoutSettling,
-  purgeIgnoresRetriedDeletes,
-  purgeByStringPrefix,
   claimInEmptyLog,
   restoreDeletedIdentity,
   bootstrapEveryMember,
@@ -148,7 +132,6 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   trustListings,
   waitForHungRequests,
   waitForHungUploads,
-  countLeaseFromMainStore,
   nameByDigest,
   trustObjectNames,
   forgetFailures,

@@ -17,7 +17,6 @@ import { inlineCompression } from "../environment/sim-compression.ts";
 import { checkNameHidesContent } from "./name-checker.ts";
 import { ReferenceImage, type ImageFiles } from "./reference-image.ts";
 import type { ObjectStore, StoreChange } from "../environment/object-store.ts";
-import { isPurge, PurgeChecker } from "./purge-checker.ts";
 import type { Trace } from "../trace.ts";
 import { WindowChecker } from "./window-checker.ts";
 import { Violation } from "./violation.ts";
@@ -59,7 +58,9 @@ export class LogChecker {
   readonly #nowMs: () => number;
   readonly #graceMs: number;
   #image: ReferenceImage;
-  readonly purge: PurgeChecker;
+  /** The prefix is being emptied, or was. No rule of the log applies to later changes. */
+  isDeleted = false;
+  onChangeAfterDeletion: (change: StoreChange) => void = () => undefined;
   readonly #window: WindowChecker;
   /** All snapshots that were ever stored, by key. */
   readonly snapshots = new Map<string, Snapshot>();
@@ -79,7 +80,6 @@ export class LogChecker {
     this.#nowMs = nowMs;
     this.#graceMs = graceMs;
     this.#image = this.#emptyImage();
-    this.purge = new PurgeChecker(store);
     this.#window = new WindowChecker(windowMs, this.#slots);
   }
 
@@ -137,14 +137,9 @@ export class LogChecker {
 
   async #check(change: StoreChange): Promise<void> {
     const { who, what, key, bytes } = change;
-    if (this.purge.started || isPurge(who)) {
-      this.#trace.line(
-        "store",
-        `${who} ${what} ${key}${this.purge.started ? ", of a deleted cluster" : ""}`,
-      );
-      if (isPurge(who)) this.purge.onPurgeChange(change, this.lastSlot, this.#nowMs());
-      else this.purge.onMemberChange(change);
-      return;
+    if (this.isDeleted) {
+      this.#trace.line("store", `${who} ${what} ${key}, of a deleted cluster`);
+      return this.onChangeAfterDeletion(change);
     }
     if (what === "deleted") {
       this.#trace.line("store", `${who} deleted ${key}`);

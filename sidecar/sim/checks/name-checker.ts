@@ -1,5 +1,4 @@
 import { sha256Hex } from "../../src/base/sha256.ts";
-import { LOG_OWNER_PREFIX } from "../../src/formats/entry.ts";
 import type { StoreChange } from "../environment/object-store.ts";
 import { Violation } from "./violation.ts";
 
@@ -8,8 +7,6 @@ const DIGITS = 16;
 
 /** Keys are the same with encryption, which doesn't hide them. */
 export function checkNameHidesContent({ who, key, bytes }: StoreChange): void {
-  // This marker holds only the bucket's URL.
-  if (key.startsWith(LOG_OWNER_PREFIX)) return;
   if (key.includes(sha256Hex(bytes).slice(0, DIGITS)))
     throw new Violation("NamesHideContents", `${who} named ${key} after its sha256`);
 }

@@ -11,12 +11,10 @@ import { foreignObjects } from "../environment/foreign-objects.ts";
 import { LateListings } from "../environment/late-listings.ts";
 import { noFaults } from "../environment/network.ts";
 import { ObjectStore, type BackingStore, type StoreChange } from "../environment/object-store.ts";
-import { affectedStores, storeOf } from "./stores.ts";
 import { addStray } from "./stray-objects.ts";
 import { checkUnchanged } from "./existing-data.ts";
 import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
 import { dataDirectory, type Profile } from "../profile.ts";
-import { isPurge } from "../checks/purge-checker.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import type { Scheduler } from "../environment/scheduler.ts";
 import type { Trace } from "../trace.ts";
@@ -71,6 +69,8 @@ export class Cluster {
   /** Masters stop writing. */
   quiet = false;
   #faultsOver = false;
+  /** From now on only members that have data may start. */
+  isBeingDeleted = false;
 
   constructor(environment: Environment, { prefix, letter, profile, bootstrapFrom }: ClusterConfig) {
     const { scheduler, random, trace, bug, report } = environment;
@@ -78,7 +78,7 @@ export class Cluster {
     this.#letter = letter;
     this.profile = profile;
     const changed = (change: StoreChange): void => {
-      if (!change.who.startsWith(letter) && !isPurge(change.who))
+      if (!change.who.startsWith(letter))
         report(
           new Violation(
             "SourceIsReadOnly",
@@ -88,14 +88,13 @@ export class Cluster {
       this.logChecker.changed(change);
     };
     const { listingDelayMsMax } = profile;
-    const late = affectedStores(profile, random.stream("stores with late listings"));
     const lateListings =
       listingDelayMsMax === 0
         ? undefined
         : new LateListings({
             nowMs: () => scheduler.nowMs,
             random: random.stream(`late listings of ${letter}`),
-            delayMsMax: (key) => (late.includes(storeOf(key)) ? listingDelayMsMax : 0),
+            delayMsMax: listingDelayMsMax,
           });
     this.store = new ObjectStore(changed, environment.backingStore, prefix, lateListings);
     this.logChecker = new LogChecker({
@@ -140,7 +139,7 @@ export class Cluster {
       machines: this.machines,
       addMachine: () => this.addMachine(),
       canLoseDisk: ({ existingData }) =>
-        !this.#isBeingDeleted &&
+        !this.isBeingDeleted &&
         (existingData === undefined || this.logChecker.filesAt(this.logChecker.lastSlot).size > 0),
       log: (what) => trace.line("world", what),
     });
@@ -184,8 +183,7 @@ export class Cluster {
   endFaults(): void {
     this.faults.end();
     this.#faultsOver = true;
-    for (const { routes, apiRoute } of this.machines)
-      for (const route of [routes.main, routes.log, apiRoute]) route.faults = noFaults;
+    for (const { route, apiRoute } of this.machines) route.faults = apiRoute.faults = noFaults;
   }
 
   get primaries(): Machine[] {
@@ -294,6 +292,20 @@ export class Cluster {
     }
   }
 
+  /** Deletes every object in the order of the keys, as the store's own tool does. */
+  emptyPrefix(pauseMs: number, onEmpty: () => void = () => undefined): void {
+    const { scheduler, trace } = this.#environment;
+    trace.line("world", `the prefix ${this.store.url} is emptied`);
+    this.logChecker.isDeleted = true;
+    const deleteFirst = (): void => {
+      const [first, ...rest] = this.store.entries();
+      if (first === undefined) return onEmpty();
+      this.store.revertTo(rest);
+      scheduler.after(pauseMs, deleteFirst);
+    };
+    deleteFirst();
+  }
+
   /** A starting member that has not read the cluster's identity yet would join the next cluster. */
   crashUnidentified(): void {
     for (const machine of this.machines) {
@@ -332,14 +344,10 @@ export class Cluster {
       throw new Violation("OnlyLossesAreReported", `${machine.name} misses objects that exist`);
   }
 
-  get #isBeingDeleted(): boolean {
-    return this.logChecker.purge.fencedMs !== undefined;
-  }
-
   /** A member with an empty disk would join the next cluster under this prefix. */
   #mayStart(machine: Machine): boolean {
     if (this.retired.has(machine)) return false;
-    return !this.#isBeingDeleted || machine.disk.exists(new LocalFolders(dataDirectory).state);
+    return !this.isBeingDeleted || machine.disk.exists(new LocalFolders(dataDirectory).state);
   }
 
   /**

@@ -1,7 +1,5 @@
 import type { Machine } from "./machine.ts";
 import { noFaultWeights, type Fault, type FaultWeights } from "./fault-kinds.ts";
-import { affectedStores } from "./stores.ts";
-import type { Route } from "../environment/network.ts";
 import type { Profile } from "../profile.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import type { Scheduler } from "../environment/scheduler.ts";
@@ -64,12 +62,17 @@ export class FaultInjector {
     });
   }
 
+  /** Stops injecting. The faults that are in effect last until `end`. */
+  stop(): void {
+    this.#over = true;
+  }
+
   /** Stops injecting, undoes every fault and starts machines that are down. */
   end(): void {
     this.#over = true;
     for (const machine of this.#deps.machines) {
-      const { routes, apiRoute } = machine;
-      for (const route of [routes.main, routes.log, apiRoute]) route.state = "open";
+      machine.route.state = "open";
+      machine.apiRoute.state = "open";
       machine.disk.capacityBytes = Infinity;
       machine.dyingMs = 0;
       machine.thaw();
@@ -178,16 +181,13 @@ export class FaultInjector {
     }
   }
 
-  /** Partitions machines from stores of the bucket, the Kubernetes API, or both. */
-  #partition(machines: readonly Machine[], state: Route["state"], msMax: number): void {
+  /** Partitions machines from the bucket, the Kubernetes API, or both. */
+  #partition(machines: readonly Machine[], state: Machine["route"]["state"], msMax: number): void {
     const { profile, random } = this.#deps;
     const from = profile.election === "Log" ? "bucket" : random.pick(["bucket", "api", "both"]);
-    const stores = from === "api" ? [] : affectedStores(profile, random);
-    if (profile.logStore) this.#deps.log(`out of reach: ${from}, stores ${stores.join(", ")}`);
-    const routes = machines.flatMap((machine) => [
-      ...stores.map((store) => machine.routes[store]),
-      ...(from === "bucket" ? [] : [machine.apiRoute]),
-    ]);
+    const routes = machines.flatMap(({ route, apiRoute }) =>
+      from === "bucket" ? [route] : from === "api" ? [apiRoute] : [route, apiRoute],
+    );
     for (const route of routes) route.state = state;
     this.#later(msMax, () => {
       for (const route of routes) route.state = "open";

@@ -1,6 +1,6 @@
 import type { Holder } from "../../src/election/lease-record.ts";
 import type { LeaseServer } from "../environment/lease-server.ts";
-import type { StoreRoutes } from "./stores.ts";
+import type { Route } from "../environment/network.ts";
 import type { RowChecker } from "../checks/row-checker.ts";
 import type { LogChecker } from "../checks/log-checker.ts";
 import type { PlantedBug } from "../bugs/planted-bug.ts";
@@ -17,7 +17,7 @@ export interface BootstrapSource {
   readonly source: CloneSource;
   readonly store: ObjectStore;
   /** Shared by all machines. */
-  readonly routes: StoreRoutes;
+  readonly route: Route;
   readonly onCloned: (machine: Machine) => void;
 }
 

@@ -28,7 +28,7 @@ import { failingToOpen } from "./broken-member.ts";
 import { DiskDamage, differsFromLog, losesRowsAtOpen } from "./disk-damage.ts";
 import { dataDirectory } from "../profile.ts";
 import { withForeignIdentity } from "./foreign-bucket.ts";
-import { simulatedBucket, storeRoutes, type StoreRoutes } from "./stores.ts";
+import { SimulatedBucket } from "../environment/sim-bucket.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 
 import { Violation } from "../checks/violation.ts";
@@ -53,14 +53,14 @@ const wakeMs = 50;
 const wakeFromSuspensionMs = 300;
 
 /**
- * One machine: a disk, a clock, its network routes, and the processes sidecar, watchdog and master.
+ * One machine: a disk, a clock, a network route, and the processes sidecar, watchdog and master.
  */
 export class Machine {
   readonly name: string;
   readonly foreign: boolean;
   readonly disk: Disk;
   readonly clock: MachineClock;
-  readonly routes: StoreRoutes;
+  readonly route: Route;
   /** To the Kubernetes API server. */
   readonly apiRoute: Route;
   readonly layout: Layout;
@@ -103,7 +103,7 @@ export class Machine {
     this.disk = new Disk(BigInt(this.#random.between(1, 1000)), () => this.clock.wallMs());
     this.disk.makeDirectory(dataDirectory);
     this.disk.syncDirectory("/");
-    this.routes = storeRoutes(profile, deps.random);
+    this.route = { faults: profile.network, state: "open" };
     this.apiRoute = { faults: { ...profile.network, deadlineMs: profile.leaseMs }, state: "open" };
     this.#watchdog = new SimulatedProcess(scheduler, `${name}.watch`);
     this.layout = layoutOf(profile.master.workload);
@@ -334,11 +334,11 @@ export class Machine {
       random: random.stream("api"),
       route: this.apiRoute,
     };
-    const bucketOf = (of: ObjectStore, stream: string, routes: StoreRoutes): Bucket => {
-      const end = { scheduler, machine: this.clock, process, random: random.stream(stream) };
-      return simulatedBucket({ ...end, store: of }, routes);
+    const bucketOf = (of: ObjectStore, stream: string, route: Route): Bucket => {
+      const end = { scheduler, machine: this.clock, process, random: random.stream(stream), route };
+      return new SimulatedBucket({ ...end, store: of });
     };
-    const bucket = bucketOf(store, "bucket", this.routes);
+    const bucket = bucketOf(store, "bucket", this.route);
     const { bootstrapFrom } = this.#deps;
     const assembled: Assembled = await assemble({
       name: this.name,
@@ -370,7 +370,7 @@ export class Machine {
       signal: stop.signal,
       bootstrapFrom: bootstrapFrom && {
         source: bootstrapFrom.source,
-        bucket: bucketOf(bootstrapFrom.store, "source", bootstrapFrom.routes),
+        bucket: bucketOf(bootstrapFrom.store, "source", bootstrapFrom.route),
       },
       onCloned: () => {
         if (process.alive) bootstrapFrom?.onCloned(this);

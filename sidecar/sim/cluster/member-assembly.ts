@@ -261,7 +261,7 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
     { bootstrap: bootstrapOf(deps) },
   );
   const writer: WriterId = { member: name, nonce };
-  const silenceMs = profile.purge === undefined ? {} : { silenceMs: profile.purge.silenceMs };
+  const silenceMs = profile.deletion === undefined ? {} : { silenceMs: profile.deletion.silenceMs };
   const checkDeps = { bucket, clock, cluster, ...silenceMs };
   const realClaim = makeClaim(
     { cluster: cluster.uid, writer, settings: memberConfigOf(deps).settings },
@@ -285,7 +285,7 @@ export async function assemble(deps: AssemblyDeps): Promise<Assembled> {
   );
   const onDiffers = (path: ImagePath): void => verifier.suspect(path);
   const repair =
-    ["Loss", "Purge", "Damage"].includes(profile.scenario) || profile.listingDelayMsMax > 0
+    ["Loss", "Deletion", "Damage"].includes(profile.scenario) || profile.listingDelayMsMax > 0
       ? new BucketRepair(
           { intervalMs: profile.ship.checkpointIntervalMs },
           { replica, snapshots, random: random.stream("reads"), onDiffers },

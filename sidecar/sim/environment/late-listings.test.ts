@@ -6,7 +6,7 @@ import { SeededRandom } from "./seeded-random.ts";
 test("listings are late, and reads and conditional puts are not", async () => {
   let nowMs = 0;
   const random = new SeededRandom(1, "listings");
-  const late = new LateListings({ nowMs: () => nowMs, random, delayMsMax: () => 100 });
+  const late = new LateListings({ nowMs: () => nowMs, random, delayMsMax: 100 });
   const store = new ObjectStore(() => undefined, new BackingStore(), "p", late).as("x");
   const listed = async (): Promise<string[]> =>
     (await store.list("", {})).objects.map(({ key }) => key);

@@ -4,8 +4,8 @@ import type { SeededRandom } from "./seeded-random.ts";
 export interface LateListingsDeps {
   readonly nowMs: () => number;
   readonly random: SeededRandom;
-  /** A change appears in listings after a time up to this one, independently of the others. */
-  readonly delayMsMax: (key: string) => number;
+  /** Each change appears in listings after a time up to this one, independently of the others. */
+  readonly delayMsMax: number;
 }
 
 /**
@@ -24,12 +24,12 @@ export class LateListings {
   }
 
   created(key: string): void {
-    if (!this.#ghosts.delete(key)) this.#hidden.set(key, this.#laterMs(key));
+    if (!this.#ghosts.delete(key)) this.#hidden.set(key, this.#laterMs());
   }
 
   deleted(object: ListedObject): void {
     if (!this.#hidden.delete(object.key))
-      this.#ghosts.set(object.key, { object, untilMs: this.#laterMs(object.key) });
+      this.#ghosts.set(object.key, { object, untilMs: this.#laterMs() });
   }
 
   /** What a listing of `prefix` shows, sorted by key. `objects` are those that exist. */
@@ -45,8 +45,8 @@ export class LateListings {
     );
   }
 
-  #laterMs(key: string): number {
+  #laterMs(): number {
     const { nowMs, random, delayMsMax } = this.#deps;
-    return nowMs() + random.float() * delayMsMax(key);
+    return nowMs() + random.float() * delayMsMax;
   }
 }

@@ -75,7 +75,7 @@ export async function openStore(
   };
   const repeatMsMax = repeatAfterMs(config.election.lease);
   // A folder has one connection. Each call that hangs there blocks a thread of this process.
-  const isFolder = (config.bucket.log ?? config.bucket).url.startsWith("file:");
+  const isFolder = config.bucket.url.startsWith("file:");
   const prompt = isFolder ? single : hedged(single, { clock, repeatMsMax, onRepeat });
   return {
     single,

@@ -17,8 +17,6 @@
 export interface Bucket {
   /** For logs, e.g. `s3://bucket/prefix`. Contains no secret. */
   readonly url: string;
-  /** The URL of the log's store, if the log has one of its own. */
-  readonly logUrl?: string | undefined;
   /**
    * Creates the object unless the key exists. `exists` may mean our own earlier attempt: read the
    * object and compare. After a transient error the call may have taken effect, or may still do

@@ -20,7 +20,6 @@ import { EncryptionKeys } from "./encryption/encryption-keys.ts";
 import { FileBucket } from "./file/file-bucket.ts";
 import { normalizePrefix } from "./keys.ts";
 import type { RetryDeps } from "./retrying-bucket.ts";
-import { SplitBucket } from "./split-bucket.ts";
 import { transferDefaults } from "./transfer.ts";
 
 /**
@@ -43,8 +42,6 @@ export interface BucketConfig {
   readonly caFile?: string | undefined;
   /** The keys that encrypt all objects. See encryption-keys.ts. */
   readonly encryptionKeysDirectory?: string | undefined;
-  /** A store of its own for the log. It shares all other settings. */
-  readonly log?: { readonly url: string; readonly endpoint?: string | undefined } | undefined;
   /** GCS: send credentials to a custom endpoint. Default false, because emulators need none. */
   readonly authenticateCustomEndpoint?: boolean | undefined;
   /** Default 64. */
@@ -73,23 +70,10 @@ const parts = { partBytes: 8 << 20, parallelParts: 4 };
 /** Opens a bucket that makes one attempt per call. Sends nothing to the store yet. */
 export async function openBucket(config: BucketConfig, deps: OpenDeps): Promise<Bucket> {
   const { encryptionKeysDirectory: directory } = config;
-  if (directory === undefined) return await openStores(config, deps);
+  if (directory === undefined) return await openPlain(config, deps);
   const keys = await EncryptionKeys.open(directory, deps.clock);
   deps.onFiles?.(keys);
-  return new EncryptedBucket(await openStores(config, deps), { ...deps, keys });
-}
-
-async function openStores(config: BucketConfig, deps: OpenDeps): Promise<Bucket> {
-  const { log } = config;
-  const main = await openPlain(config, deps);
-  if (log === undefined) return main;
-  const { url, endpoint = config.endpoint } = log;
-  try {
-    return new SplitBucket(main, await openPlain({ ...config, url, endpoint }, deps));
-  } catch (error) {
-    await main.close();
-    throw error;
-  }
+  return new EncryptedBucket(await openPlain(config, deps), { ...deps, keys });
 }
 
 async function openPlain(config: BucketConfig, deps: OpenDeps): Promise<Bucket> {

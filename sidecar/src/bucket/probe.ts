@@ -81,22 +81,10 @@ export async function probeBucket(
   signal: AbortSignal,
   config: ProbeConfig = probeDefaults,
 ): Promise<ProbeReport> {
-  const run = (folder: string): Promise<ProbeReport> =>
-    new Probe(bucket, deps, signal, config, folder).run();
-  const main = await run("probe");
-  const report = bucket.logUrl === undefined ? main : joined(await run("log-probe"), main);
+  const probe = new Probe(bucket, deps, signal, config);
+  const report = await probe.run();
   if (!report.safe) throw new BucketUnsafe(report);
   return report;
-}
-
-/** One report for the log's store and the main one. */
-function joined(log: ProbeReport, main: ProbeReport): ProbeReport {
-  return {
-    url: main.url,
-    safe: log.safe && main.safe,
-    steps: [...log.steps.map((step) => ({ ...step, name: `log: ${step.name}` })), ...main.steps],
-    leftovers: [...log.leftovers, ...main.leftovers],
-  };
 }
 
 /** Like `Promise.all`, but rejects only after all have settled, so that the cleanup can start. */
@@ -114,19 +102,13 @@ class Probe {
   readonly #folder: string;
   readonly #keys = new Set<string>();
 
-  constructor(
-    bucket: Bucket,
-    deps: ProbeDeps,
-    signal: AbortSignal,
-    config: ProbeConfig,
-    folder: string,
-  ) {
+  constructor(bucket: Bucket, deps: ProbeDeps, signal: AbortSignal, config: ProbeConfig) {
     this.#bucket = bucket;
     this.#steady = retrying(bucket, deps);
     this.#deps = deps;
     this.#signal = signal;
     this.#config = config;
-    this.#folder = `${folder}/${Buffer.from(deps.random.bytes(12)).toString("hex")}`;
+    this.#folder = `probe/${Buffer.from(deps.random.bytes(12)).toString("hex")}`;
   }
 
   async run(): Promise<ProbeReport> {

@@ -27,13 +27,11 @@ export type Interceptor = <T>(
 /** Sends every call to a bucket through an interceptor. */
 export class WrappedBucket implements Bucket {
   readonly url: string;
-  readonly logUrl: string | undefined;
   readonly #inner: Bucket;
   readonly #intercept: Interceptor;
 
   constructor(inner: Bucket, intercept: Interceptor) {
     this.url = inner.url;
-    this.logUrl = inner.logUrl;
     this.#inner = inner;
     this.#intercept = intercept;
   }

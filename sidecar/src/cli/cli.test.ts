@@ -1,11 +1,9 @@
-import { mkdir, mkdtemp, readdir, rm, stat, writeFile } from "node:fs/promises";
+import { mkdtemp, rm, stat, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import type { Timer } from "../base/clock.ts";
 import { SystemClock } from "../base/system/system-clock.ts";
-import { encodeEnd } from "../formats/end-entry.ts";
-import { encodeCluster } from "../log/cluster-identity.ts";
 import { openSystem } from "../app/system.ts";
 import { runCli } from "./cli.ts";
 
@@ -30,7 +28,7 @@ interface Ran {
   readonly err: string;
 }
 
-/** Ten times as fast: a purge waits for 40 seconds. */
+/** Ten times as fast, so that retries end soon. */
 class FastClock extends SystemClock {
   override monotonicMs(): number {
     return super.monotonicMs() * 10;
@@ -163,57 +161,6 @@ describe("config", () => {
   });
 });
 
-const keys = async (): Promise<string[]> =>
-  (await readdir(join(folder, "bucket"), { recursive: true, withFileTypes: true }))
-    .filter((entry) => entry.isFile())
-    .map(({ name }) => name)
-    .toSorted();
-
-describe("purge", () => {
-  test("fails without a cluster, unless --if-exists is given", async () => {
-    await mkdir(join(folder, "bucket"));
-    const { code, err } = await run("purge", "--yes");
-    expect([code, err]).toEqual([1, expect.stringContaining("code: HistoryMissing")]);
-    const missing = await run("purge", "--yes", "--if-exists");
-    expect([missing.code, missing.out]).toEqual([0, expect.stringContaining("nothing to delete")]);
-  });
-
-  test("shows what it would delete, deletes it with --yes, and leaves other objects", async () => {
-    await mkdir(join(folder, "bucket", "log"), { recursive: true });
-    const uid = "ab".repeat(16);
-    const identity = { formatVersion: 1, uid, createdAt: "2026-01-01T00:00:00.000Z" };
-    await writeFile(join(folder, "bucket", "cluster.json"), encodeCluster(identity));
-    const { bytes } = encodeEnd({
-      cluster: uid,
-      slot: 0,
-      epoch: 0,
-      previous: "",
-      by: "test",
-      wallTimeMs: 0,
-    });
-    await writeFile(join(folder, "bucket", "log", "0".repeat(20)), bytes);
-    await writeFile(join(folder, "bucket", "notes.txt"), "x");
-    const before = await keys();
-    const dry = await run("purge");
-    expect([dry.code, await keys()]).toEqual([0, before]);
-    expect(dry.out).toMatch(
-      /would delete +2 objects.*\n.*not deleted, .*: 1 objects\n +notes\.txt\n.*Add --yes/,
-    );
-    // As after an interrupted purge, which has waited already.
-    await writeFile(
-      join(folder, "bucket", "cluster.json"),
-      encodeCluster({ ...identity, formatVersion: 2 }),
-    );
-    const done = await run("purge", "--yes", "--output", "json");
-    expect(JSON.parse(done.out)).toMatchObject({
-      cluster: uid,
-      begunBefore: true,
-      deleted: { objects: 2 },
-    });
-    expect(await keys()).toEqual(["notes.txt"]);
-  });
-});
-
 describe("missing things", () => {
   test("no member: exit code 7", async () => {
     const { code, err } = await run("status");
@@ -225,7 +172,6 @@ describe("missing things", () => {
   test("no bucket: exit code 4 from every command", async () => {
     for (const args of [
       ["probe"],
-      ["purge", "--yes"],
       ["verify"],
       ["log", "list"],
       ["snapshot", "list"],

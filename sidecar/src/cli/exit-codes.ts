@@ -44,7 +44,6 @@ const byCode: Readonly<Partial<Record<ErrorCode, ExitCode>>> = {
   Interrupted: exitCodes.interrupted,
   HttpAddressInvalid: exitCodes.usage,
   LeadershipLost: exitCodes.notPrimary,
-  LogStoreMismatch: exitCodes.usage,
   MasterWillNotDie: exitCodes.masterAlive,
   MemberUnreachable: exitCodes.unreachable,
   NotPrimary: exitCodes.notPrimary,

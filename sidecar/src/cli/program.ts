@@ -3,7 +3,6 @@ import { productVersion } from "../app/system.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
 import type { LogListOptions } from "./commands/log-command.ts";
 import type { SwitchoverOptions } from "./commands/member-command.ts";
-import type { PurgeOptions } from "./commands/purge-command.ts";
 import type { RestoreOptions } from "./commands/restore-command.ts";
 import type { RunSignals } from "./commands/run-command.ts";
 import type { VerifyOptions } from "./commands/verify-command.ts";
@@ -32,7 +31,6 @@ const commands = {
   log: () => import("./commands/log-command.ts"),
   member: () => import("./commands/member-command.ts"),
   probe: () => import("./commands/probe-command.ts"),
-  purge: () => import("./commands/purge-command.ts"),
   restore: () => import("./commands/restore-command.ts"),
   run: () => import("./commands/run-command.ts"),
   snapshot: () => import("./commands/snapshot-command.ts"),
@@ -59,7 +57,6 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
   addSnapshot(program, invoke);
   addRestore(program, invoke);
   addVerify(program, invoke);
-  addPurge(program, invoke);
   program.commandsGroup("Other commands:").helpCommand("help [command]", "show help for a command");
   addConfig(program, invoke);
   complete(program, "metamaster");
@@ -285,26 +282,6 @@ function addVerify(program: Command, invoke: Invoke): void {
     .action(
       actionOf(invoke)<VerifyOptions>(async (context, options) =>
         (await commands.verify()).verifyCommand(context, options),
-      ),
-    );
-}
-
-function addPurge(program: Command, invoke: Invoke): void {
-  program
-    .command("purge")
-    .summary("delete the cluster from its bucket")
-    .description(
-      "Shows what it would delete; with --yes it deletes it. Only objects with MetaMaster's names are deleted. It refuses while a member seems to run, and if the prefix belongs to another cluster. Members that still run, or start later, halt with `ClusterDeleted`. After an interruption, run the same command again to continue.",
-    )
-    .option("--yes", "delete; it can't be undone unless the bucket keeps old versions")
-    .option(
-      "--even-if-alive",
-      "don't check for running members: they are fenced, and lose what is not uploaded yet",
-    )
-    .option("--if-exists", "succeed if there is no cluster")
-    .action(
-      actionOf(invoke)<PurgeOptions>(async (context, options) =>
-        (await commands.purge()).purgeCommand(context, options),
       ),
     );
 }

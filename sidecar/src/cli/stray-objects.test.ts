@@ -220,7 +220,7 @@ test.each(Object.keys(contents))("%s as cluster.json is refused or replaced", as
   expect(await outcomes()).toEqual(forAll(expect.stringMatching(named)));
   const claim = { slot: 0, writer: (await history.reader.read(0, deadline()))!.header.writer };
   const repair = restoreIdentity(history.store.steady, history.reader, claim, deadline());
-  expect(await repair.catch(() => "refused")).toBe(isOther ? "refused" : CLUSTER_KEY);
+  expect(await repair.catch(() => "refused")).toBe(isOther ? "refused" : true);
   if (!isOther) expect(await cluster.cli("verify")).toMatchObject({ code: 0 });
 });
 

@@ -157,18 +157,6 @@ function bucketIssues({ bucket, dataDirectory }: Config, base: string): PlainIss
     const message = "a file:// bucket takes no credentials; leave it out";
     return [{ path: ["bucket", "credentialsDirectory"], message }];
   }
-  return logStoreIssues(bucket, data);
-}
-
-function logStoreIssues({ url, endpoint, log }: Config["bucket"], data: string): PlainIssue[] {
-  if (log === undefined) return [];
-  const path = ["bucket", "log", "url"];
-  const issues = urlIssues(path, log.url, data);
-  if (issues.length > 0) return issues;
-  if (!isFolder(log.url) && new URL(log.url).protocol !== new URL(url).protocol)
-    return [{ path, message: "expected a folder, or the same kind of store as bucket.url" }];
-  if ((log.endpoint ?? endpoint) === endpoint && overlapUrls(url, log.url))
-    return [{ path, message: "overlaps with bucket.url; use another bucket or prefix" }];
   return [];
 }
 
@@ -194,16 +182,12 @@ function bootstrapIssues({ bootstrap, bootstrapFrom, bucket }: Config): PlainIss
   const fault = bucketUrlFault(url);
   if (fault !== undefined)
     messages.push(`${JSON.stringify(redactedUrl(url))} can't be used: ${fault}`);
-  if (overlapUrls(bucket.url, url))
+  if (overlap(bucket.url.replace(/\/+$/, ""), url.replace(/\/+$/, "")))
     messages.push("overlaps with bucket.url; use the prefix of another cluster");
   if (new URL(bucket.url).protocol !== new URL(url).protocol)
     messages.push("expected the same kind of store as bucket.url");
   if (bootstrap === "Adopt") messages.push("can't be combined with bootstrap: Adopt");
   return messages.map((message) => ({ path: ["bootstrapFrom", "url"], message }));
-}
-
-function overlapUrls(a: string, b: string): boolean {
-  return overlap(a.replace(/\/+$/, ""), b.replace(/\/+$/, ""));
 }
 
 function overlap(a: string, b: string): boolean {

@@ -46,14 +46,6 @@ const bucketUrl = (description: string) =>
     (value) => URL.canParse(value) && /^(s3|gs|file):$/.test(new URL(value).protocol),
   );
 
-/** Everything else, such as the credentials, is shared with the main bucket. */
-const logStore = z.strictObject({
-  url: bucketUrl(
-    "Separate store for the log, with a lower latency. [Only for new clusters](storage.md#separate-log-store).",
-  ),
-  endpoint: webUrl("Endpoint of the log's store; default: `bucket.endpoint`.").optional(),
-});
-
 const bucket = z.strictObject({
   url: bucketUrl("Bucket and prefix of the cluster; no other cluster may use the same prefix."),
   region: text("S3 region; default: the AWS SDK's.", "a region's name", (value) =>
@@ -79,7 +71,6 @@ const bucket = z.strictObject({
       "URL at which an encrypted cluster was created, if you have [moved its objects](storage.md#moving-an-encrypted-bucket).",
     ).optional(),
   ),
-  log: logStore.optional(),
 });
 
 const databases = z

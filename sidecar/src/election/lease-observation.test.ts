@@ -1,6 +1,5 @@
 import { describe, expect, test } from "@jest/globals";
 import type { LeaseRecord, StoredLease } from "../kube/lease-store.ts";
-import { leaseLife } from "./lease-life.ts";
 import { holderText, parseHolder, released, renewed, uniqueTime, takenBy } from "./lease-record.ts";
 import {
   observeLease,
@@ -189,12 +188,7 @@ describe("records", () => {
     const again = released(takenBy(self, 6000, "t", lease("uid-b_b1")), "u");
     const other = takenBy({ uid: "uid-b", nonce: "b1" }, 6000, "t", storing(again));
     expect(other.heldBy).toEqual(["b1", "a2"]);
-    expect(leaseLife(storing(other))).toEqual({
-      renewal: "uid-b_b1 at t",
-      holderNonces: ["b1", "b1", "a2"],
-    });
-    expect(leaseLife(storing(again))).toEqual({ renewal: undefined, holderNonces: ["a2", "b1"] });
-    expect(leaseLife(undefined)).toBeUndefined();
+    expect(again.heldBy).toEqual(["a2", "b1"]);
     let record = other;
     for (let i = 0; i < 100; i++)
       record = takenBy({ uid: "u", nonce: `n${i}` }, 6000, "t", storing(record));

@@ -1,7 +1,6 @@
 import { BufferPool, type PooledBuffer } from "../base/buffer-pool.ts";
 import type { Compression } from "../base/compression.ts";
 import { MetaMasterError, isKind } from "../base/errors.ts";
-import { clusterDeleted, END_FORMAT_VERSION, isEnd } from "./end-entry.ts";
 import {
   DIGEST_BYTES,
   digestsOf,
@@ -140,7 +139,6 @@ function openFrame(bytes: Buffer, key: string): Frame {
   // Check the digest first: a damaged version must not look like a newer release.
   const { digest, chain } = digestsOf(bytes.subarray(0, end));
   if (!digest.equals(bytes.subarray(end))) throw corrupt(key, "its sha256 doesn't match");
-  if (version === END_FORMAT_VERSION && isEnd(bytes)) throw clusterDeleted(key);
   if (version > FORMAT_VERSION) {
     throw new MetaMasterError(
       "FormatTooNew",

@@ -186,7 +186,6 @@ export const LOG_PREFIX = "log/";
 export const SNAPSHOT_PREFIX = "snapshots/";
 export const TABLE_PREFIX = "tables/";
 export const STANDBY_PREFIX = "standbys/";
-export const LOG_OWNER_PREFIX = "log-owner/";
 
 export function logKey(slot: number): string {
   return `${LOG_PREFIX}${slotText(slot)}`;
@@ -194,11 +193,6 @@ export function logKey(slot: number): string {
 
 export function snapshotKey(slot: number): string {
   return `${SNAPSHOT_PREFIX}${slotText(slot)}.json`;
-}
-
-/** Marks a store of its own for the log as that of this cluster. */
-export function logOwnerKey(uid: string): string {
-  return `${LOG_OWNER_PREFIX}${uid}`;
 }
 
 /** The folder of the answers to the handover in `slot`. */

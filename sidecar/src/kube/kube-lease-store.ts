@@ -5,7 +5,7 @@ import type { LeaseRecord, LeaseStore, StoredLease } from "./lease-store.ts";
 import type { KubeResource } from "./kube-resource.ts";
 
 const textMax = 1024;
-/** Lists the last holders, because the Lease itself only has the current one. A purge needs them. */
+/** Lists the last holders, because the Lease itself only has the current one. */
 const HELD_BY = "metamaster.io/held-by";
 
 /** A Lease in the Kubernetes API (coordination.k8s.io/v1). */

@@ -5,7 +5,6 @@ import { CLUSTER_KEY, logKey } from "../formats/entry.ts";
 import {
   checkNotDeleted,
   decodeCluster,
-  deletedIdentity,
   encodeCluster,
   openCluster,
   readCluster,
@@ -128,14 +127,14 @@ test("fetches a corrupt identity again, and refuses an object that is too large"
 
 test("refuses a newer format", async () => {
   const each = parts();
-  each.store.poke(CLUSTER_KEY, encodeCluster({ ...identity, formatVersion: 4 }));
+  each.store.poke(CLUSTER_KEY, encodeCluster({ ...identity, formatVersion: 2 }));
   await expect(openCluster(each, none, never)).rejects.toMatchObject({
     code: "FormatTooNew",
     kind: "invalid",
   });
 });
 
-test("refuses a cluster that is being deleted, and checkNotDeleted never creates a new one", async () => {
+test("checkNotDeleted refuses an empty prefix and another cluster, and creates none", async () => {
   const each = parts();
   await expect(checkNotDeleted(each.bucket, identity, never)).rejects.toMatchObject({
     code: "ClusterDeleted",
@@ -146,11 +145,4 @@ test("refuses a cluster that is being deleted, and checkNotDeleted never creates
   await expect(checkNotDeleted(each.bucket, other, never)).rejects.toMatchObject({
     code: "ForeignCluster",
   });
-  each.store.poke(CLUSTER_KEY, encodeCluster(deletedIdentity(identity)));
-  for (const attempt of [
-    openCluster(each, none, never),
-    checkNotDeleted(each.bucket, identity, never),
-  ]) {
-    await expect(attempt).rejects.toMatchObject({ code: "ClusterDeleted", kind: "invalid" });
-  }
 });

@@ -5,40 +5,19 @@ import type { Random } from "../base/random.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
 import { keyIdOf } from "../bucket/encryption/object-cipher.ts";
-import { clusterDeleted, clusterGone } from "../formats/end-entry.ts";
 import {
   CLUSTER_KEY,
   LOG_PREFIX,
   logKey,
-  logOwnerKey,
   SNAPSHOT_PREFIX,
   type WriterId,
 } from "../formats/entry.ts";
 import { Check, parseJson } from "../formats/image-json.ts";
 import { canonicalUrl, checkLocation, type ClusterLocation } from "./cluster-location.ts";
 import type { ClusterIdentity, LogReader } from "./log-types.ts";
-import {
-  checkLogStore,
-  checkLogUrl,
-  checkNotShared,
-  hasLogOwner,
-  newUid,
-  putLogOwner,
-  reserveLogStore,
-} from "./log-store.ts";
 import { isOurs } from "./own-objects.ts";
 
 const CLUSTER_FORMAT = 1;
-/**
- * Marks a cluster that is being deleted. A release that doesn't know this format refuses the
- * cluster too.
- */
-const DELETED_FORMAT = 2;
-/**
- * Marks a cluster whose log has a store of its own. A release that doesn't know this format would
- * start another log.
- */
-const OWN_LOG_FORMAT = 3;
 const CLUSTER_BYTES_MAX = 4096;
 const URL_PATTERN = /^[a-z0-9]+:\/\/[\x21-\x7e]{1,2000}$/;
 
@@ -60,8 +39,8 @@ export interface ClusterExpectation {
 /**
  * Reads the cluster's identity from the bucket, or creates it. Throws `ForeignCluster` (invalid) if
  * the uid is not the expected one, `ClusterMissing` (invalid) if one is expected or the bucket has
- * a log, and there is none, `ClusterCopied` and `LogStoreMismatch` (invalid), `ClusterFileCorrupt`,
- * `FormatTooNew`, and the bucket's own errors.
+ * a log, and there is none, `ClusterCopied` (invalid), `ClusterFileCorrupt`, `FormatTooNew`, and
+ * the bucket's own errors.
  */
 export async function openCluster(
   deps: ClusterDeps,
@@ -84,10 +63,7 @@ function foreign(url: string, found: string, expected: string): MetaMasterError 
 }
 
 /**
- * Undefined if there is none. A corrupt file is fetched a second time. Throws `ClusterDeleted`
- * (invalid) if the cluster is being deleted, `ForeignCluster` (invalid) if its uid is not the
- * expected one, and `LogStoreMismatch` (invalid) if the log's store is not that of the cluster, or
- * was emptied.
+ * Undefined if there is none. Throws `ForeignCluster` (invalid) if its uid is not the expected one.
  */
 export async function readCluster(
   bucket: Bucket,
@@ -95,24 +71,13 @@ export async function readCluster(
   uid?: string,
 ): Promise<ClusterIdentity | undefined> {
   const found = await readIdentity(bucket, signal);
-  if (found === undefined) return undefined;
-  if (isDeleted(found)) throw clusterDeleted(`${CLUSTER_KEY} in ${bucket.url}`);
-  // Before the log's store: another cluster in this prefix may have another one.
-  if (uid !== undefined) checkUid(bucket, found, uid);
-  checkLogUrl(bucket, found);
-  await checkLogStore(bucket, found, signal);
+  if (found !== undefined && uid !== undefined && found.uid !== uid)
+    throw foreign(bucket.url, found.uid, uid);
   return found;
 }
 
-function checkUid({ url }: Bucket, { uid }: ClusterIdentity, expected: string): void {
-  if (uid !== expected) throw foreign(url, uid, expected);
-}
-
-/**
- * Like `readCluster`, but returns every cluster: also one that is being deleted, or whose log is in
- * another store.
- */
-export async function readIdentity(
+/** A corrupt file is fetched a second time. */
+async function readIdentity(
   bucket: Bucket,
   signal: AbortSignal,
 ): Promise<ClusterIdentity | undefined> {
@@ -143,9 +108,6 @@ async function create(
     );
   }
   await beforeCreation?.(signal);
-  const { logUrl } = bucket;
-  const uid = newUid(bucket, random);
-  if (logUrl !== undefined) await checkNotShared(bucket, uid, signal);
   // Another uid would stop a healthy primary.
   const known = await findHistory(bucket, signal);
   if (known !== undefined) {
@@ -154,14 +116,11 @@ async function create(
     throw identityLost(bucket, known);
   }
   const mine: ClusterIdentity = {
-    formatVersion: logUrl === undefined ? CLUSTER_FORMAT : OWN_LOG_FORMAT,
-    uid,
+    formatVersion: CLUSTER_FORMAT,
+    uid: Buffer.from(random.bytes(16)).toString("hex"),
     createdAt: new Date(clock.wallMs()).toISOString(),
-    ...(logUrl === undefined ? {} : { logUrl }),
     ...(location === undefined ? {} : { url: canonicalUrl(location.url) }),
   };
-  // If another member is faster, an unused marker stays. It is harmless.
-  if (logUrl !== undefined) await reserveLogStore(bucket, uid, signal);
   // Another member may have been faster, so the stored identity counts.
   await bucket.putIfAbsent(CLUSTER_KEY, encodeCluster(mine), { signal });
   const found = await readCluster(bucket, signal);
@@ -174,8 +133,7 @@ async function create(
 
 /**
  * The key of a log entry or a snapshot, if there is any. The first claim is never trimmed, but a
- * bucket that was emptied may have got later entries. The log may be in a store that this member
- * doesn't know.
+ * bucket that was emptied may have got later entries.
  */
 async function findHistory(bucket: Bucket, signal: AbortSignal): Promise<string | undefined> {
   if ((await bucket.head(logKey(0), { signal })) !== undefined) return logKey(0);
@@ -187,11 +145,10 @@ async function findHistory(bucket: Bucket, signal: AbortSignal): Promise<string 
   return undefined;
 }
 
-function identityLost({ url, logUrl = url }: Bucket, key: string): MetaMasterError {
-  const where = key.startsWith(LOG_PREFIX) ? logUrl : url;
+function identityLost({ url }: Bucket, key: string): MetaMasterError {
   return new MetaMasterError(
     "ClusterMissing",
-    `${CLUSTER_KEY} is missing in ${url}, but ${where} has ${key}.`,
+    `${CLUSTER_KEY} is missing in ${url}, but ${key} exists.`,
     {
       hint: "A running primary stores it again within about 30 s. If there is none, restore the object from the bucket's versions. To start a new cluster, use another prefix. Don't delete these objects: they may be the only copy of the data, or belong to another cluster.",
     },
@@ -199,55 +156,39 @@ function identityLost({ url, logUrl = url }: Bucket, key: string): MetaMasterErr
 }
 
 /**
- * Stores `cluster.json`, or the marker in the log's store, again if it is lost or damaged. Returns
- * its key, or undefined. Only for a primary, with its own claim. A purge deletes all entries before
- * `cluster.json`, so if the claim still exists, the cluster was not purged. If the claim is missing
- * too, this throws `ClusterMissing` (invalid) and stores nothing. Throws `ForeignCluster` (invalid)
- * if another cluster has started in the prefix.
+ * Stores `cluster.json` again if it is lost or damaged, and returns true then. Only for a primary,
+ * with its own claim, which proves that the prefix was not emptied. If the claim is missing too,
+ * this throws `ClusterMissing` (invalid) and stores nothing. Throws `ForeignCluster` (invalid) if
+ * another cluster has started in the prefix.
  */
 export async function restoreIdentity(
   bucket: Bucket,
   reader: Pick<LogReader, "cluster" | "read">,
   claim: { readonly slot: number; readonly writer: WriterId },
   signal: AbortSignal,
-): Promise<string | undefined> {
+): Promise<boolean> {
   const { cluster } = reader;
   let isDamaged = false;
-  const found = await readIdentity(bucket, signal).catch((error: unknown) => {
+  const found = await readCluster(bucket, signal, cluster.uid).catch((error: unknown) => {
     // This member has read it before, so it can't need another key.
     isDamaged = isKind(error, "corrupt") || hasCode(error, "BucketEncryptionKeyMissing");
     if (!isDamaged) throw error;
     return undefined;
   });
-  if (found !== undefined) {
-    if (isDeleted(found)) return undefined;
-    checkUid(bucket, found, cluster.uid);
-    if (await hasLogOwner(bucket, found, signal)) return undefined;
-  }
-  const lost = found === undefined ? CLUSTER_KEY : logOwnerKey(cluster.uid);
+  if (found !== undefined) return false;
   const header = (await reader.read(claim.slot, signal))?.header;
-  // After a purge, another member that slept may have written to the same slot.
+  // In an emptied prefix, another member that slept may have written to the same slot.
   if (header?.kind !== "claim" || header.writer.nonce !== claim.writer.nonce) {
     throw new MetaMasterError(
       "ClusterMissing",
-      `${lost} and the claim in ${logKey(claim.slot)} are missing in ${bucket.url}.`,
+      `${CLUSTER_KEY} and the claim in ${logKey(claim.slot)} are missing in ${bucket.url}.`,
       { hint: "If the cluster was not deleted, restore both from the bucket's versions." },
     );
   }
-  if (cluster.logUrl !== undefined) await putLogOwner(bucket, cluster.uid, signal);
   const bytes = encodeCluster(cluster);
   if (isDamaged) await bucket.put(CLUSTER_KEY, bytesSource(bytes), { signal });
   else await bucket.putIfAbsent(CLUSTER_KEY, bytes, { signal });
-  return lost;
-}
-
-export function isDeleted({ formatVersion }: ClusterIdentity): boolean {
-  return formatVersion === DELETED_FORMAT;
-}
-
-/** The identity that a purge writes before it deletes anything else. */
-export function deletedIdentity(identity: ClusterIdentity): ClusterIdentity {
-  return { ...identity, formatVersion: DELETED_FORMAT };
+  return true;
 }
 
 /**
@@ -259,21 +200,33 @@ export async function checkNotDeleted(
   { uid }: ClusterIdentity,
   signal: AbortSignal,
 ): Promise<void> {
-  if ((await readCluster(bucket, signal, uid)) === undefined)
-    throw clusterGone(`${CLUSTER_KEY} in ${bucket.url}`);
+  if ((await readCluster(bucket, signal, uid)) === undefined) throw clusterGone(bucket);
 }
 
-function digestOf({ formatVersion, uid, createdAt, logUrl, url }: ClusterIdentity): string {
-  const log = logUrl === undefined ? "" : `${logUrl}\n`;
+/**
+ * `cluster.json` is missing, although this cluster has used the prefix. A member can't tell a
+ * deletion from a store that lost everything.
+ */
+export function clusterGone({ url }: Bucket): MetaMasterError {
+  return new MetaMasterError(
+    "ClusterDeleted",
+    `${CLUSTER_KEY} in ${url} is gone: the cluster was deleted, or the bucket has lost its objects.`,
+    {
+      hint: "If you did not delete it, keep the members' data directories, which may have the last copy. Restore the bucket's objects from their versions or a backup, or adopt the databases into a new prefix.",
+    },
+  );
+}
+
+function digestOf({ formatVersion, uid, createdAt, url }: ClusterIdentity): string {
   const location = url === undefined ? "" : `url ${url}\n`;
-  return sha256Hex(`${formatVersion}\n${uid}\n${createdAt}\n${log}${location}`);
+  return sha256Hex(`${formatVersion}\n${uid}\n${createdAt}\n${location}`);
 }
 
 export function encodeCluster(identity: ClusterIdentity): Uint8Array {
-  const { formatVersion, uid, createdAt, logUrl, url } = identity;
+  const { formatVersion, uid, createdAt, url } = identity;
   const sha256 = digestOf(identity);
   return Buffer.from(
-    `${JSON.stringify({ metamaster: "cluster", formatVersion, uid, createdAt, logUrl, url, sha256 })}\n`,
+    `${JSON.stringify({ metamaster: "cluster", formatVersion, uid, createdAt, url, sha256 })}\n`,
   );
 }
 
@@ -289,18 +242,13 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
     formatVersion: check.count(raw["formatVersion"], "formatVersion", 1),
     uid: check.text(raw["uid"], "uid", /^[\x21-\x7e]{1,128}$/),
     createdAt: check.text(raw["createdAt"], "createdAt", /^[0-9TZ:.+-]{1,40}$/),
-    ...(raw["logUrl"] === undefined
-      ? {}
-      : { logUrl: check.text(raw["logUrl"], "logUrl", URL_PATTERN) }),
     ...(raw["url"] === undefined ? {} : { url: check.text(raw["url"], "url", URL_PATTERN) }),
   };
   if (raw["sha256"] !== digestOf(identity)) throw fail("its sha256 doesn't match");
-  if (identity.formatVersion === OWN_LOG_FORMAT && identity.logUrl === undefined)
-    throw fail("logUrl is missing");
-  if (identity.formatVersion > OWN_LOG_FORMAT) {
+  if (identity.formatVersion > CLUSTER_FORMAT) {
     throw new MetaMasterError(
       "FormatTooNew",
-      `${url} has format ${identity.formatVersion}. This release supports formats up to ${OWN_LOG_FORMAT}.`,
+      `${url} has format ${identity.formatVersion}. This release supports formats up to ${CLUSTER_FORMAT}.`,
       { details: { formatVersion: identity.formatVersion } },
     );
   }

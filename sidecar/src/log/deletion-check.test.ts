@@ -2,7 +2,7 @@ import { expect, test } from "@jest/globals";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { JumpingClock } from "../base/testing/test-clock.ts";
 import { CLUSTER_KEY } from "../formats/entry.ts";
-import { deletedIdentity, encodeCluster } from "./cluster-identity.ts";
+import { encodeCluster } from "./cluster-identity.ts";
 
 import {
   CLUSTER,
@@ -23,7 +23,7 @@ interface Setup {
   readonly clock: JumpingClock;
   readonly member: TestMember;
 
-  /** Deletes everything, like a purge. */
+  /** Deletes everything, like the store's own tool. */
   empty(): Promise<void>;
 }
 
@@ -94,7 +94,7 @@ test("an idle writer notices that another cluster replaced its own", async () =>
   setup.store.poke(CLUSTER_KEY, encodeCluster({ ...identity, uid: "another" }));
   await expect(writer.checkFence(never)).rejects.toMatchObject({ code: "ForeignCluster" });
   expect(writer.fenced).toMatchObject({ code: "ForeignCluster" });
-  setup.store.poke(CLUSTER_KEY, encodeCluster(deletedIdentity(identity)));
+  await setup.empty();
   await expect(writer.checkFence(never)).rejects.toMatchObject({ code: "ForeignCluster" });
 });
 
@@ -106,8 +106,7 @@ test("a writer continues if the bucket has lost only cluster.json", async () => 
   await writer.checkFence(never);
   await writer.append(wal("row"), never);
   setup.clock.spend(60_000);
-  // A purge replaces the file before it deletes the claim.
-  setup.store.poke(CLUSTER_KEY, encodeCluster(deletedIdentity(identity)));
+  await setup.empty();
   await expect(writer.checkFence(never)).rejects.toMatchObject({ code: "ClusterDeleted" });
 });
 

@@ -10,13 +10,9 @@ import type { ClusterIdentity } from "./log-types.ts";
 import { putDefaults, readSlot } from "./slot-put.ts";
 
 /**
- * The shortest time that a purge waits between fencing the log and deleting the first object. By
- * then every put that was in flight has ended.
- */
-export const SETTLE_MS_MIN = 40_000;
-/**
- * A writer that had nothing durable for this long may have slept through a whole purge. Shorter
- * than `SETTLE_MS_MIN`, because two clocks may run at different speeds.
+ * A writer that had nothing durable for this long may have slept while its prefix was emptied.
+ * Users wait a minute before they empty a prefix (docs/reference/storage.md), which is twice as
+ * long.
  */
 const SILENCE_MS = 30_000;
 const PAUSE_MS = 500;
@@ -40,8 +36,8 @@ export interface DeletionCheckDeps {
  * Notices that the cluster was deleted while this member slept or was cut off.
  *
  * A put-if-absent proves nothing in an emptied log, because the entry that would have fenced the
- * member is deleted too. So the member also reads `cluster.json`, which a purge replaces before it
- * deletes anything. Every method throws what `checkNotDeleted` throws.
+ * member is deleted too. So the member also reads `cluster.json`. Every method throws what
+ * `checkNotDeleted` throws.
  */
 export class DeletionCheck {
   readonly #deps: DeletionCheckDeps;
@@ -70,8 +66,9 @@ export class DeletionCheck {
   }
 
   /**
-   * The put of the claim may have taken long enough for a purge to finish. A failed read is retried
-   * for a while: the other members take a lost claim for a live primary and wait a whole lease.
+   * The put of the claim may have taken long enough for the prefix to be emptied. A failed read is
+   * retried for a while: the other members take a lost claim for a live primary and wait a whole
+   * lease.
    */
   async afterClaim(claim: Position, sentMs: number, signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps;
@@ -121,8 +118,8 @@ export class DeletionCheck {
 
   async #check(signal: AbortSignal): Promise<void> {
     const startedMs = this.#deps.clock.monotonicMs();
-    // A purge deletes the log before `cluster.json`. So if the claim is still there, the bucket has
-    // only lost that file, and the primary stores it again.
+    // If the claim is still there, the bucket has only lost `cluster.json`, and the primary stores
+    // it again.
     const { bucket, cluster } = this.#deps;
     const found = await readCluster(bucket, signal, cluster.uid);
     if (found === undefined && !(await this.#hasClaim(signal))) await this.#checkNotDeleted(signal);

@@ -265,7 +265,7 @@ describe("a slot without an entry", () => {
       kind: "corrupt",
       details: { slot: 2, behind: logKey(3) },
     });
-    // A purge deletes the identity last, so the gap is not damage.
+    // Without the identity the prefix is being emptied, so the gap is not damage.
     await log.store.delete(CLUSTER_KEY, {});
     await expect(log.reader.findGap(2, never)).rejects.toMatchObject({ code: "ClusterDeleted" });
   });

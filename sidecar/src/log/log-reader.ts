@@ -4,17 +4,8 @@ import { MetaMasterError, isKind } from "../base/errors.ts";
 import { freeMemory } from "../base/system/free-memory.ts";
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { ENTRY_OBJECT_BYTES_MAX, decodeEntry } from "../formats/entry-codec.ts";
-import { clusterGone } from "../formats/end-entry.ts";
-import {
-  CLUSTER_KEY,
-  LOG_PREFIX,
-  MIB,
-  logKey,
-  type Position,
-  type ReadEntry,
-} from "../formats/entry.ts";
-import { readCluster } from "./cluster-identity.ts";
-import { hasLogOwner } from "./log-store.ts";
+import { LOG_PREFIX, MIB, logKey, type Position, type ReadEntry } from "../formats/entry.ts";
+import { clusterGone, readCluster } from "./cluster-identity.ts";
 import type { ClusterIdentity, LogReader } from "./log-types.ts";
 import { slotIn } from "./own-objects.ts";
 import { BucketSnapshotReader } from "./snapshot-reader.ts";
@@ -106,18 +97,16 @@ export class BucketLogReader implements LogReader {
     // The slot may have been written since `next` read it.
     if (objects.length === 0 || (await bucket.head(logKey(slot), { signal })) !== undefined)
       return undefined;
-    // A purge leaves gaps on purpose, and another cluster may have started here since.
+    // The prefix may have been emptied, and another cluster may have started here since.
     const identity = await readCluster(bucket, signal, this.cluster.uid);
     const behind = await this.#findLaterEntry(slot, objects, signal);
-    if (behind?.error?.code === "ClusterDeleted") throw behind.error;
     const isCovered = ((await this.#snapshots.list(signal, slot - 1)).at(-1) ?? -1) >= slot;
     if (!isCovered && behind === undefined) return undefined;
     // If only strays follow, the primary may have written the slot and a snapshot in the meantime.
     const isProven = behind !== undefined && behind.error === undefined;
     if (!isProven && (await bucket.head(logKey(slot), { signal })) !== undefined) return undefined;
     if (isCovered || behind === undefined) return "trimmed";
-    if (identity === undefined && !(await this.#hasOwnLogStore(signal)))
-      throw clusterGone(`${CLUSTER_KEY} in ${bucket.url}`);
+    if (identity === undefined) throw clusterGone(bucket);
     // A key or a permission may be all that is missing.
     if (behind.error?.kind === "invalid") throw behind.error;
     throw logGap(slot, behind, bucket.url);
@@ -152,15 +141,6 @@ export class BucketLogReader implements LogReader {
       this.#strays.add(object, error);
     }
     return undefined;
-  }
-
-  /**
-   * A purge deletes the marker in the log's store before `cluster.json`. So if the marker is there,
-   * only the main store has lost its objects, and the primary stores them again.
-   */
-  async #hasOwnLogStore(signal: AbortSignal): Promise<boolean> {
-    const { bucket } = this.#deps;
-    return this.cluster.logUrl !== undefined && (await hasLogOwner(bucket, this.cluster, signal));
   }
 
   /**

@@ -16,8 +16,6 @@ export interface ClusterIdentity {
   readonly formatVersion: number;
   readonly uid: string;
   readonly createdAt: string;
-  /** The URL of the log's store, if the log has one of its own. */
-  readonly logUrl?: string | undefined;
   /** The URL at which the cluster was created, if it is encrypted. */
   readonly url?: string | undefined;
 }

@@ -3,7 +3,6 @@ import { isKeySegment } from "../bucket/keys.ts";
 import { WrappedBucket } from "../bucket/wrapped-bucket.ts";
 import {
   CLUSTER_KEY,
-  LOG_OWNER_PREFIX,
   LOG_PREFIX,
   SNAPSHOT_PREFIX,
   STANDBY_PREFIX,
@@ -12,8 +11,6 @@ import {
 import type { Strays } from "./strays.ts";
 
 const PROBE_PREFIX = "probe/";
-/** In a store of its own for the log. */
-const LOG_PROBE_PREFIX = "log-probe/";
 
 const ENTRY_NAME = /^log\/([0-9]{20})$/;
 const SNAPSHOT_NAME = /^snapshots\/([0-9]{20})\.json$/;
@@ -24,15 +21,8 @@ const NAMES: Readonly<Record<string, RegExp>> = {
   [TABLE_PREFIX]: /^tables\/[0-9]+\/.+-[0-9a-f]{64}$/,
   [STANDBY_PREFIX]: /^standbys\/[0-9]{20}\/[^/]+$/,
   [PROBE_PREFIX]: /^probe\/[0-9a-f]{24}\/.+$/,
-  [LOG_PROBE_PREFIX]: /^log-probe\/[0-9a-f]{24}\/.+$/,
-  [LOG_OWNER_PREFIX]: /^log-owner\/[0-9a-f]{32}$/,
   [LOG_PREFIX]: ENTRY_NAME,
 };
-
-/** In the order of deletion. The markers in the log's store are deleted after them. */
-export const folders: readonly string[] = Object.keys(NAMES).filter(
-  (folder) => folder !== LOG_OWNER_PREFIX,
-);
 
 export function isOurs(key: string): boolean {
   if (key === CLUSTER_KEY) return true;

@@ -15,8 +15,8 @@ export const haltReasons = {
     remedy: `Point \`bucket\` at this cluster's prefix. ${startEmpty("To join the cluster in the bucket instead")} Then resume.`,
   },
   ClusterDeleted: {
-    meaning: "`metamaster purge` has deleted this cluster, or the bucket has lost its objects.",
-    remedy: `After a purge, stop this member. If it was not purged, restore the bucket's objects, then resume, or adopt the databases into a new prefix. ${startEmpty("For a new cluster under the same prefix")}`,
+    meaning: "The cluster's prefix was emptied, or the bucket has lost its objects.",
+    remedy: `If you deleted the cluster, stop this member. Otherwise restore the bucket's objects, then resume, or adopt the databases into a new prefix. ${startEmpty("For a new cluster under the same prefix")}`,
   },
   LogGap: {
     meaning: "An entry in the middle of the log is missing, and no snapshot covers the gap.",

@@ -76,10 +76,9 @@ function bucketErrorOf(member: Member, { spec }: MetaMasterCluster): string | un
   const { report } = member;
   if (report === undefined) return bucketExitError(member);
   const { bucketError, lastError, ship } = report;
-  const { url, log } = spec.bucket;
-  const urls = [url, log?.url ?? url].map((each) => each.replace(/\/+$/, ""));
+  const url = spec.bucket.url.replace(/\/+$/, "");
   const isAboutBucket = (error: string | undefined): boolean =>
-    [...urls, CREDENTIALS_DIRECTORY, CA_DIRECTORY].some((text) => error?.includes(text));
+    [url, CREDENTIALS_DIRECTORY, CA_DIRECTORY].some((text) => error?.includes(text));
   return bucketError ?? [ship?.lastError, lastError].find(isAboutBucket);
 }
 

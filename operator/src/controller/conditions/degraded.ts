@@ -13,14 +13,12 @@ const OUT_OF_MEMORY_RECENT_MS = 60 * 60_000;
 
 /** The most important problem. */
 export function degraded(state: ClusterState): Value {
-  const { members, specProblem, podCreationError, resize, deletion } = state;
+  const { members, specProblem, podCreationError, resize } = state;
   const problem = (reason: Value["reason"], message: string): Value => ({
     status: "True",
     reason,
     message,
   });
-  if (deletion?.problem !== undefined)
-    return problem(deletion.problem.reason, deletion.problem.message);
   if (specProblem !== undefined) {
     const effect =
       members.length === 0

@@ -19,7 +19,7 @@ export function progressing(state: ClusterState): Value {
   const { cluster, members, action, replicas, specProblem, resize, deletion } = state;
   const planned = plannedBefore(cluster);
   if (cluster.metadata.deletionTimestamp !== undefined)
-    return active("Deleting", deletion?.message ?? "The cluster is being deleted.");
+    return active("Deleting", deletion ?? "The cluster is being deleted.");
   if (action.type !== "Nothing") {
     const reason = action.type === "Wait" ? action.reason : reasons[action.type];
     return active(reason, action.message);

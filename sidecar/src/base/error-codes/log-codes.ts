@@ -9,13 +9,6 @@ export const logErrorCodes = {
     remedy:
       "MetaMaster compares the member's data with the bucket and repairs what differs. If this repeats, run `metamaster verify`.",
   },
-  ClusterAlive: {
-    kind: "conflict",
-    meaning:
-      "The cluster was not deleted, because one of its members may still be running, here or in another Kubernetes cluster.",
-    remedy:
-      "Stop all members first. If another cluster uses the prefix, keep the data with `deletionPolicy: Retain`. If you are sure that no member runs, use `metamaster purge --even-if-alive`: it fences the cluster before it deletes anything.",
-  },
   ClusterCopied: {
     kind: "invalid",
     meaning: "The prefix holds an encrypted cluster that was created at another URL.",
@@ -24,8 +17,8 @@ export const logErrorCodes = {
   },
   ClusterDeleted: {
     kind: "invalid",
-    meaning: "`metamaster purge` has deleted this cluster, or the bucket has lost its objects.",
-    remedy: `After a purge, stop the member. If the purge was interrupted, run it again. If the cluster was not purged, restore the bucket's objects. ${startEmpty("For a new cluster under the same prefix")}`,
+    meaning: "The cluster's prefix was emptied, or the bucket has lost its objects.",
+    remedy: `If you deleted the cluster, stop the member. Otherwise restore the bucket's objects. ${startEmpty("For a new cluster under the same prefix")}`,
   },
   ClusterFileCorrupt: {
     kind: "corrupt",
@@ -63,22 +56,11 @@ export const logErrorCodes = {
     remedy:
       "Something else wrote below log/. Move the object away, and give MetaMaster a prefix of its own.",
   },
-  LogStoreMismatch: {
-    kind: "invalid",
-    meaning:
-      "`bucket.log` is not the store that holds the log of this cluster, or it holds another cluster's log.",
-    remedy: "Use the same `bucket.log` on all members. It can't be changed later.",
-  },
   ObjectsLost: {
     kind: "transient",
     meaning: "The bucket has lost objects that a restore needs.",
     remedy:
       "Nothing to do for the repair. Find out what deleted or changed the objects: a lifecycle rule, a failover to an asynchronous replica, a failing store, or a person.",
-  },
-  PurgeIncomplete: {
-    kind: "conflict",
-    meaning: "New objects appeared under the prefix during the purge.",
-    remedy: "A process still writes there. Stop it, then run `metamaster purge` again.",
   },
   SlotVanished: {
     kind: "transient",

@@ -37,7 +37,6 @@ export interface EncryptedBucketDeps {
  */
 export class EncryptedBucket implements Bucket {
   readonly url: string;
-  readonly logUrl: string | undefined;
   readonly #inner: Bucket;
   readonly #deps: EncryptedBucketDeps;
   readonly #buffers = new BufferPool(POOLED_BYTES_MAX);
@@ -45,7 +44,6 @@ export class EncryptedBucket implements Bucket {
 
   constructor(inner: Bucket, deps: EncryptedBucketDeps) {
     this.url = inner.url;
-    this.logUrl = inner.logUrl;
     this.#inner = inner;
     this.#deps = deps;
   }

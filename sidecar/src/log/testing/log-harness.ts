@@ -64,7 +64,6 @@ type Call = "putIfAbsent" | "put" | "get" | "head" | "list" | "delete";
  */
 export class FaultyBucket implements Bucket {
   readonly url: string;
-  readonly logUrl: string | undefined;
   readonly inner: Bucket;
   /** Called for each call. `lost`: the call takes effect, but returns an error. */
   fate: (call: Call, key: string) => Fate = () => "right";
@@ -76,7 +75,6 @@ export class FaultyBucket implements Bucket {
   constructor(inner: Bucket) {
     this.inner = inner;
     this.url = inner.url;
-    this.logUrl = inner.logUrl;
   }
 
   putIfAbsent(key: string, body: Uint8Array, call: CallOptions): Promise<"created" | "exists"> {

@@ -56,7 +56,7 @@ describe("with an empty log", () => {
       return [await codeOf(standby.reconcile()), await codeOf(member.reconcile())];
     };
     expect(await emptied([CLUSTER_KEY])).toEqual(["HistoryMismatch", "HistoryMismatch"]);
-    // A purge deletes the identity last, so this is no damage.
+    // Without the identity the cluster was deleted, so this is no damage.
     expect(await emptied([])).toEqual(["ClusterDeleted", "ClusterDeleted"]);
     expect(differences(await standby.disk(), before)).toEqual([]);
   });

@@ -73,7 +73,7 @@ export class Reconciler {
       return result;
     } catch (error) {
       const { bucket, reader } = this.#deps.replica;
-      // If a purge deleted the cluster, report that instead.
+      // If the cluster was deleted, report that instead.
       if (hasCode(error, "HistoryMismatch") || hasCode(error, "AdoptionRefused"))
         await checkNotDeleted(bucket, reader.cluster, signal);
       throw error;

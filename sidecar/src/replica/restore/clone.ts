@@ -1,4 +1,5 @@
 import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
+import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import { startEmpty } from "../../base/only-copy.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -216,6 +217,8 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
       source.slot === undefined ? { kind: "end" } : { kind: "slot", slot: source.slot },
       signal,
     );
+    // A log that is being deleted may seem to end early.
+    await checkNotDeleted(replica.bucket, replica.reader.cluster, signal);
     const missing = layout.databases.filter(({ name }) => !image.files.has(`${name}/CURRENT`));
     if (missing.length > 0)
       throw databasesMissing(

@@ -171,11 +171,11 @@ test("cluster.json is stored again with the same bytes", async () => {
   expect(world.bucket.entries()).toContainEqual(before);
 });
 
-test("cluster.json is not stored again if the claim is missing too, as after a purge", async () => {
+test("cluster.json is not stored again if the claim is missing too, as after a deletion", async () => {
   const entries = world.bucket.entries();
   const [claim = ""] = keys(LOG_PREFIX);
   await lose([CLUSTER_KEY, claim]);
-  // A member that slept through a purge may write to the same slot.
+  // A member that slept through a deletion may write to the same slot.
   await world.member("b").claim({ slot: -1, chain: "" }, 1);
   const repair = new BucketRepair({ intervalMs: 20 }, depsOf(primary));
   const task = repair.of(primary.shipper!);

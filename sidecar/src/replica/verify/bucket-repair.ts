@@ -8,7 +8,13 @@ import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { retry } from "../../base/concurrency/retry.ts";
 import { hasCode, isKind, messageOf, MetaMasterError, messageWithHint } from "../../base/errors.ts";
 import { putFile } from "../../bucket/put-file.ts";
-import { LOG_PREFIX, logKey, snapshotKey, type ImagePath } from "../../formats/entry.ts";
+import {
+  CLUSTER_KEY,
+  LOG_PREFIX,
+  logKey,
+  snapshotKey,
+  type ImagePath,
+} from "../../formats/entry.ts";
 import { oldestSlotNeeded } from "../../formats/image.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import { restoreIdentity } from "../../log/cluster-identity.ts";
@@ -83,7 +89,7 @@ export class BucketRepair {
   readonly #verifier: BucketVerifier;
   #isRunning = false;
   #problem: MetaMasterError | undefined;
-  /** The bucket, or the log's store, doesn't hold this cluster, and this primary can't repair it. */
+  /** The bucket doesn't hold this cluster, and this primary can't repair it. */
   #identityProblem: MetaMasterError | undefined;
   #lastLoss: BucketLoss | undefined;
   #lostObjects = 0;
@@ -175,11 +181,11 @@ export class BucketRepair {
     const { bucket, clock, logger, reader } = this.#replica;
     const slot = image.claims.at(-1);
     if (slot === undefined) return;
-    let lost: string | undefined;
     try {
-      lost = await restoreIdentity(bucket, reader, { slot, writer: writer.writer }, signal);
+      const claim = { slot, writer: writer.writer };
+      const wasLost = await restoreIdentity(bucket, reader, claim, signal);
       this.#identityProblem = undefined;
-      if (lost === undefined) return;
+      if (!wasLost) return;
     } catch (error) {
       if (hasCode(error, "ClusterMissing") || isClusterGone(error)) this.#identityProblem = error;
       throw error;
@@ -192,8 +198,8 @@ export class BucketRepair {
       slots: undefined,
     };
     logger.error(
-      { lost: [lost] },
-      `The bucket had lost ${lost}, and this primary has stored it again. Find out what deleted it.`,
+      { lost: [CLUSTER_KEY] },
+      `The bucket had lost ${CLUSTER_KEY}, and this primary has stored it again. Find out what deleted it.`,
     );
   }
 
