@@ -102,7 +102,7 @@ native: $(addprefix $(NATIVE)/,sync-barrier.so hold hold-replies trim-memory.nod
 
 WITHOUT_CC = echo "Without a C compiler, \`durability: OnSync\`, \`durability: OnReply\` and \`gate: HoldProcess\` are not available. Everything else works."
 
-$(NATIVE)/sync-barrier.so: sidecar/native/sync-barrier.c sidecar/native/ask-sidecar.h
+$(NATIVE)/sync-barrier.so: sidecar/native/sync-barrier.c
 	@mkdir -p $(@D)
 	@$(CC) -O2 -Wall -Wextra -fPIC -shared -nostdlib -ffreestanding -fno-stack-protector -o $@ $< \
 	  || $(WITHOUT_CC)
@@ -111,9 +111,9 @@ $(NATIVE)/hold-replies: sidecar/native/hold-replies.c
 	@mkdir -p $(@D)
 	@$(CC) -O2 -Wall -Wextra -static -s -o $@ $< || $(WITHOUT_CC)
 
-$(NATIVE)/hold: sidecar/native/hold.c sidecar/native/hold-syncs.c sidecar/native/ask-sidecar.h
+$(NATIVE)/hold: sidecar/native/hold.c
 	@mkdir -p $(@D)
-	@$(CC) -Os -Wall -Wextra -static -s -pthread -o $@ $(filter %.c,$^) || $(WITHOUT_CC)
+	@$(CC) -Os -Wall -Wextra -static -s -o $@ $< || $(WITHOUT_CC)
 
 # The sidecar and its watchdog load it if it is there.
 $(NATIVE)/trim-memory.node: sidecar/native/trim-memory.c

@@ -55,13 +55,11 @@ export const conditionReasons = {
     OnSync:
       "Each fsync of the master returns only when everything that it has written is in the bucket.",
     LibraryNotLoaded:
-      "The master's syncs don't reach the sidecar: the master was started without LD_PRELOAD, has file capabilities, or is statically linked and not the container's `command`. The message says what to do.",
-    SeccompRefused:
-      "The master is statically linked, and its node doesn't let the sidecar hold its syncs. That needs Linux 5.19. Use `OnReply`.",
+      "The master's syncs don't reach the sidecar: the master was started without LD_PRELOAD, has file capabilities, or is statically linked. The message says what to do.",
     NoSyncYet: "The master has written since its start, but synced no write yet.",
     NeverSyncs: "The master writes, but doesn't sync its writes. Use `OnReply`.",
     ManualWalFlush:
-      "With `manual_wal_flush`, the master may answer before it writes to the WAL, so its replies can't be held until a write is in the bucket. Use `OnSync`.",
+      "With `manual_wal_flush`, the master may answer before it writes to the WAL, so its replies can't be held until a write is in the bucket. Use `OnSync`, with a dynamically linked master.",
     Adopting:
       "Existing databases, or writes made during their first upload, are not in the bucket yet.",
     ReplacingDatabase:

@@ -3,8 +3,6 @@
  * Its handler of SIGUSR1 ends system calls with EINTR.
  *
  *   syncing-program THREADS FILE...  `THREADS` for each file
- *   syncing-program hidden FILE      other processes can't see which files it has open
- *   syncing-program demoted FILE     gives up the rights of root first
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -13,11 +11,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { THREADS_MAX = 1000, UNPRIVILEGED = 65534 };
+enum { THREADS_MAX = 1000 };
 
 static void on_signal(int signal) { (void)signal; }
 
@@ -31,23 +28,14 @@ int main(int count, char **arguments) {
   const int each = atoi(arguments[1]);
   pthread_t threads[THREADS_MAX];
   int started = 0;
-  if (strcmp(arguments[1], "demoted") == 0) {
-    if (setgid(UNPRIVILEGED) != 0 || setuid(UNPRIVILEGED) != 0) return 1;
-    sync_file(arguments[2]);
-  } else if (strcmp(arguments[1], "hidden") == 0) {
-    prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
-    sync_file(arguments[2]);
-  } else {
-    sigaction(SIGUSR1, &(struct sigaction){.sa_handler = on_signal}, 0);
-    const pid_t child = fork();
-    for (int i = 2; i < count; i++) {
-      while (started < each) pthread_create(&threads[started++], 0, sync_file, arguments[i]);
-      while (started > 0) pthread_join(threads[--started], 0);
-    }
-    if (child > 0)
-      while (waitpid(child, 0, 0) < 0 && errno == EINTR) continue;
-    if (child == 0) return 0;
+  sigaction(SIGUSR1, &(struct sigaction){.sa_handler = on_signal}, 0);
+  const pid_t child = fork();
+  for (int i = 2; i < count; i++) {
+    while (started < each) pthread_create(&threads[started++], 0, sync_file, arguments[i]);
+    while (started > 0) pthread_join(threads[--started], 0);
   }
+  if (child == 0) return 0;
+  while (waitpid(child, 0, 0) < 0 && errno == EINTR) continue;
   printf("synced\n");
   return 0;
 }

@@ -1,11 +1,11 @@
 import { execFile } from "node:child_process";
 import { mkdirSync, rmSync } from "node:fs";
-import { join, resolve } from "node:path";
+import { join } from "node:path";
 import { promisify } from "node:util";
 import { beforeAll, expect, jest, test } from "@jest/globals";
 import type { MemberProcess } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
-import { buildTestMaster } from "../rocksdb/build-program.ts";
+import { buildStaticTestMaster, buildTestMaster } from "../rocksdb/build-program.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
 import { killTree, signalTree } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
@@ -23,19 +23,13 @@ beforeAll(async () => {
   program = await buildTestMaster(tools);
   // The compiler may be newer than the last `make build`.
   const library = "dist/sidecar/app/sync-barrier.so";
-  await promisify(execFile)("make", [library, HOLD]);
+  await promisify(execFile)("make", [library]);
 }, 300_000);
 
 /** With this delay, a second of acknowledged rows would be lost without the library. */
 const more = "wal:\n  maxDelay: 1s\ndurability: OnSync";
 
-const HOLD = "dist/sidecar/app/hold";
-/** A statically linked program that starts the master without the library. */
-const STATIC = [resolve(HOLD), "syncs", "env", "-u", "LD_PRELOAD"];
-
 interface Master {
-  /** A command that starts the master. */
-  readonly launcher?: readonly string[];
   readonly command?: "write" | "journal";
   /** `DIR` stands for the data directory of the member. */
   readonly flags?: string;
@@ -44,11 +38,11 @@ interface Master {
 }
 
 function start(name: string, master: Master = {}): MemberProcess {
-  const { launcher = [], command = "write", flags = "--sync", databases, walPath } = master;
+  const { command = "write", flags = "--sync", databases, walPath } = master;
   const member = cluster.member(name, { more, walPath, ...(databases && { databases }) });
   const directory = command === "write" ? member.database : member.data;
   const args = flags.replaceAll("DIR", member.data).split(" ");
-  member.start(...launcher, program ?? "", command, directory, ...args);
+  member.start(program ?? "", command, directory, ...args);
   return member;
 }
 
@@ -116,7 +110,6 @@ const masters: Readonly<Record<string, Master>> = {
     flags: `--sync --ingest=2 --max-manifest=2000 ${small}`,
   },
   "a WAL directory of its own": { flags: `--sync --wal-dir=DIR/wal ${small}`, walPath: "wal" },
-  "a statically linked program": { launcher: STATIC },
   "a second database that is created after the first one has rows": {
     command: "journal",
     flags: "--sync",
@@ -160,7 +153,8 @@ test("a planned switchover doesn't wait for a sync", async () => {
 
 test("the status says why acknowledged writes are not protected", async () => {
   if (program === undefined) return;
-  const options = { more, databases: ["meta"] };
+  // On a busy machine a short lease expires, and the evidence starts again with the next epoch.
+  const options = { more, databases: ["meta"], lease: "30s" };
   const careless = cluster.member("careless", { ...options, bucket: join(cluster.root, "b1") });
   careless.start(program, "write", careless.database, "--rate=50");
   const bare = cluster.member("bare", { ...options, bucket: join(cluster.root, "b2") });
@@ -170,6 +164,18 @@ test("the status says why acknowledged writes are not protected", async () => {
   expect((await bare.cli("status")).out).toMatch(/NOT PROTECTED +.*LibraryNotLoaded.*LD_PRELOAD/);
   await until("the log says why", () => /can be lost.*LD_PRELOAD/.test(bare.output));
 });
+
+test("a statically linked master is reported, with the advice to use OnReply", async () => {
+  const tools = await requireRocksdbTools("durability: OnSync");
+  if (tools === undefined) return;
+  const linked = await buildStaticTestMaster(tools);
+  const member = cluster.member("alpha", { more, lease: "30s" });
+  member.start(linked, "write", member.database, "--sync", "--rate=50");
+  await untilProtected(member, "LibraryNotLoaded");
+  const advice = "statically linked, use `durability: OnReply`";
+  expect((await member.cli("status")).out).toContain(advice);
+  await member.untilLogs(advice);
+}, 300_000);
 
 test("a master with existing rows isn't blocked by the first upload, and is protected after it", async () => {
   if (program === undefined) return;

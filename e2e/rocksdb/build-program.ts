@@ -11,6 +11,7 @@ const run = promisify(execFile);
 const COMPILE_MS_MAX = 180_000;
 const FLAGS = ["-std=c++17", "-O1", "-Wall", "-Wextra"];
 const LIBRARIES = ["-lrocksdb", "-lpthread"];
+const STATIC_LIBRARIES = ["-static", ...LIBRARIES, "-lsnappy", "-llz4", "-lzstd", "-lbz2", "-lz"];
 
 const folder = dirname(fileURLToPath(import.meta.url));
 const root = join(folder, "..", "..");
@@ -20,14 +21,20 @@ export function buildTestMaster(tools: RocksdbTools): Promise<string> {
   return buildProgram(tools, join(folder, "master"), "test-master");
 }
 
+/** The same master, statically linked. */
+export function buildStaticTestMaster(tools: RocksdbTools): Promise<string> {
+  return buildProgram(tools, join(folder, "master"), "static-master", STATIC_LIBRARIES);
+}
+
 /** Compiles a C++ program if its sources have changed. Returns the path of the binary. */
 export async function buildProgram(
   tools: RocksdbTools,
   sources: string,
   program: string,
+  libraries: readonly string[] = LIBRARIES,
 ): Promise<string> {
   const names = (await readdir(sources)).filter((name) => /\.(cc|h)$/.test(name)).toSorted();
-  const hash = createHash("sha256").update(JSON.stringify([tools.compiler, FLAGS, LIBRARIES]));
+  const hash = createHash("sha256").update(JSON.stringify([tools.compiler, FLAGS, libraries]));
   for (const name of names) hash.update(name).update(await readFile(join(sources, name)));
   const cache = join(root, ".cache", program);
   const binary = join(cache, `${program}-${hash.digest("hex").slice(0, 16)}`);
@@ -35,7 +42,7 @@ export async function buildProgram(
   await mkdir(cache, { recursive: true });
   const temporary = `${binary}.${process.pid}`;
   const inputs = names.filter((name) => name.endsWith(".cc")).map((name) => join(sources, name));
-  await run(tools.compiler, [...FLAGS, "-o", temporary, ...inputs, ...LIBRARIES], {
+  await run(tools.compiler, [...FLAGS, "-o", temporary, ...inputs, ...libraries], {
     timeout: COMPILE_MS_MAX,
   });
   await rename(temporary, binary);

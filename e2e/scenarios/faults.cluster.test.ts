@@ -341,19 +341,18 @@ scenario.concurrent(
   },
 );
 
-scenario.concurrent("with OnSync, the writes of a static program are durable, too", async () => {
+scenario.concurrent("with OnSync, a master without the library is reported", async () => {
   const entryPoint = ["/bin/node", "/app/dist/examples/kv-master/src/main.js"];
-  const fixed = await MetaCluster.create(cluster, store, "static", {
+  const bare = await MetaCluster.create(cluster, store, "bare", {
     replicas: 1,
     unmodified: true,
     masterModule: SYNCS_WAL,
-    // Busybox is static, and what it starts here doesn't load the library.
     master: { command: ["/bin/busybox", "env", "-u", "LD_PRELOAD", ...entryPoint] },
     spec: { durability: "OnSync" },
   });
-  await fixed.apply();
-  await fixed.untilCondition("AcknowledgedWritesDurable", "True OnSync");
-  await fixed.delete();
+  await bare.apply();
+  await bare.untilCondition("AcknowledgedWritesDurable", "False LibraryNotLoaded");
+  await bare.delete();
 });
 
 scenario.concurrent("with OnSync, a master keeps its file capabilities", async () => {

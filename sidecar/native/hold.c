@@ -3,7 +3,7 @@
  * container's spec.
  *
  *   hold master COMMAND...    starts it when this member is primary (`gate: HoldProcess`)
- *   hold syncs COMMAND...     starts it at once; the same as `master` in all else
+ *   hold preload COMMAND...   starts it at once; like `master`, it adds the library to LD_PRELOAD
  *   hold liveness COMMAND...  starts the probe's command once the probe may fail, and exits with 0
  *                             before that; also with startup and readiness
  *
@@ -21,9 +21,6 @@
 enum { USAGE_ERROR = 64, NOT_FOUND = 127 };
 #define EXIT_WITH_SUCCESS '0'
 #define LIBRARY "/sync-barrier.so"
-
-/* hold-syncs.c */
-void hold_syncs(const char *command);
 
 /* The sidecar's answer, one byte. 0: there was none. */
 static char ask(const struct sockaddr_un *address, const char *question) {
@@ -73,19 +70,16 @@ static void preload_library(const char *program) {
 int main(int count, char **arguments) {
   char pid[24];
   if (count < 3) {
-    fprintf(stderr, "usage: /DIRECTORY/hold master|syncs|startup|liveness|readiness COMMAND...\n");
+    fprintf(stderr, "usage: /DIRECTORY/hold master|preload|startup|liveness|readiness COMMAND...\n");
     return USAGE_ERROR;
   }
   const int is_master = strcmp(arguments[1], "master") == 0;
-  const int is_free = strcmp(arguments[1], "syncs") == 0;
+  const int is_free = strcmp(arguments[1], "preload") == 0;
   snprintf(pid, sizeof pid, "%d", getpid());
   if (!is_free &&
       wait_for_answer(arguments[0], is_master ? pid : arguments[1]) == EXIT_WITH_SUCCESS)
     return 0;
-  if (is_master || is_free) {
-    preload_library(arguments[0]);
-    hold_syncs(arguments[2]);
-  }
+  if (is_master || is_free) preload_library(arguments[0]);
   execvp(arguments[2], arguments + 2);
   perror(arguments[2]);
   return NOT_FOUND;

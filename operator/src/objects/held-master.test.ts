@@ -93,9 +93,9 @@ test("an image's entry point is held by the preloaded library, also if Helm rend
   }
 });
 
-test("with OnSync, another gate also starts the command with the program that holds its syncs", () => {
+test("with OnSync, another gate also starts the command with the program that preloads the library", () => {
   const { master } = rendered({ command: ["/master"] }, "HoldStart", {}, "OnSync");
-  expect(master.command).toEqual(["/run/metamaster-sync/hold", "syncs", "/master"]);
+  expect(master.command).toEqual(["/run/metamaster-sync/hold", "preload", "/master"]);
   expect(rendered({}, "HoldStart", {}, "OnSync").master.command).toBeUndefined();
 });
 

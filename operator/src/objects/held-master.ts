@@ -52,7 +52,7 @@ export function heldCommands(
   const isStarted = hasCommand(container);
   if (spec.gate !== "HoldProcess")
     return spec.durability === "OnSync" && isStarted
-      ? { command: [HOLD_PROGRAM, "syncs", ...(command ?? [])] }
+      ? { command: [HOLD_PROGRAM, "preload", ...(command ?? [])] }
       : {};
   const probes = types.flatMap((type) => {
     const probe = container[`${type}Probe`];

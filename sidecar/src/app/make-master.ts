@@ -1,4 +1,4 @@
-import { copyFileSync, existsSync, renameSync } from "node:fs";
+import { copyFileSync, renameSync } from "node:fs";
 import { basename } from "node:path";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
@@ -59,8 +59,6 @@ export function childMaster(
   const environment = { env: process.env, cwd: process.cwd() };
   const isOnSync = config.durability === "OnSync";
   if (isOnSync) checkSyncLibrary(SYNC_LIBRARY);
-  // `hold` protects a static program. Some compilers can build only the library.
-  const launcher = isOnSync && existsSync(HOLD_PROGRAM) ? [HOLD_PROGRAM, "syncs"] : [];
   const env = isOnSync ? withSyncLibrary(process.env, syncPaths(config)) : process.env;
   const { member, cluster } = config;
   const lockDirectories = config.databases.map(({ path }) => path);
@@ -68,7 +66,7 @@ export function childMaster(
   return {
     make: (url) =>
       new ChildMaster(
-        { launcher, command, args, ...environment, env, url, member, cluster, lockDirectories },
+        { command, args, ...environment, env, url, member, cluster, lockDirectories },
         { clock: system.clock, logger, probe },
       ),
   };

@@ -49,16 +49,6 @@ test("a master that writes without a sync runs without the library, even if it s
   expect(evidence.protection).toBe("LibraryNotLoaded");
 });
 
-test("a static master whose syncs can't be held is not protected", () => {
-  evidence.refused();
-  evidence.restart();
-  pass(10);
-  expect(evidence.protection).toBe("SeccompRefused");
-  // The static program has started a master that loads the library.
-  began("MANIFEST-000001")();
-  expect(evidence.protection).toBe("OnSync");
-});
-
 test("a master whose WAL grows without syncs is not protected", () => {
   began("MANIFEST-000001")();
   pass(100);

@@ -40,7 +40,6 @@ export class SyncEvidence {
   /** A WAL was synced since the last tick. */
   #isSynced = false;
   #walBytes: WalBytes = new Map();
-  #isRefused = false;
   /** Whether there was a sync, for each of the last ticks in which the WAL grew. */
   #growing: boolean[] = [];
 
@@ -54,11 +53,6 @@ export class SyncEvidence {
     this.#growing = [];
     // What the last run wrote may be shipped only now.
     this.#walBytes = new Map();
-  }
-
-  /** The kernel doesn't hand over the syncs of a statically linked master. */
-  refused(): void {
-    this.#isRefused = true;
   }
 
   /** A sync of this file has begun. Call the result when it has returned. */
@@ -99,15 +93,8 @@ export class SyncEvidence {
     this.#isSynced = false;
   }
 
-  get protection():
-    | "OnSync"
-    | "MasterStarting"
-    | "NoSyncYet"
-    | "LibraryNotLoaded"
-    | "SeccompRefused"
-    | "NeverSyncs" {
-    if (this.#silentTicks >= SILENT_TICKS_MAX)
-      return this.#isRefused ? "SeccompRefused" : "LibraryNotLoaded";
+  get protection(): "OnSync" | "MasterStarting" | "NoSyncYet" | "LibraryNotLoaded" | "NeverSyncs" {
+    if (this.#silentTicks >= SILENT_TICKS_MAX) return "LibraryNotLoaded";
     if (this.#seen.size === 0) return "MasterStarting";
     const synced = this.#growing.filter((isSynced) => isSynced).length;
     if (this.#growing.length === GROWING_TICKS && synced < SYNCED_TICKS_MIN) return "NeverSyncs";

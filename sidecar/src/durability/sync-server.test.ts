@@ -1,4 +1,4 @@
-import { closeSync, mkdtempSync, openSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync } from "node:fs";
 import { connect, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -233,35 +233,6 @@ test("while a replaced database is missing, syncs of extra files return, and the
   await until(() => server.protection === "MasterStarting");
 });
 
-test("a sync of a file that only the sidecar can see is protected like any other", async () => {
-  manifest = "MANIFEST-000001";
-  const file = openSync(join(directory, manifest), "w");
-  const { returned } = ask(`?${process.pid}/${file}`);
-  await until(() => barriers.length === 1);
-  expect(server.protection).toBe("OnSync");
-  barriers[0]?.resolve();
-  expect(await returned).toBe(true);
-  closeSync(file);
-});
-
-test("a sync of an unknown file doesn't wait on a standby, where no barrier succeeds", async () => {
-  const { returned } = ask("?0/3");
-  await until(() => barriers.length === 1);
-  isStandby = true;
-  barriers[0]?.reject(new MetaMasterError("NotPrimary", "not primary"));
-  expect(await returned).toBe(true);
-  expect(await ask("?0/3").returned).toBe(true);
-  expect(barriers).toHaveLength(1);
-});
-
-test("a sync of an unknown file waits, but proves nothing", async () => {
-  const { returned } = ask("?0/3");
-  await until(() => barriers.length === 1);
-  barriers[0]?.resolve();
-  expect(await returned).toBe(true);
-  expect(server.protection).toBe("MasterStarting");
-});
-
 test.each<[string, () => unknown]>([
   ["a new MANIFEST", () => (manifest = "MANIFEST-000005")],
   ["a flush", () => manifestBytes++],
@@ -292,11 +263,6 @@ test("a new MANIFEST waits also if the database was opened with its old one", as
 test("the sync of a new MANIFEST returns while CURRENT names none, as in a repair", async () => {
   manifest = new MetaMasterError("ManifestMissing", "There is no such file.");
   expect(await sync("MANIFEST-000001").returned).toBe(true);
-});
-
-test("a static master starts also if the kernel doesn't hold its syncs", async () => {
-  expect(await ask("!Function not implemented").returned).toBe(true);
-  expect(barriers).toHaveLength(0);
 });
 
 test("syncs pass while existing databases are uploaded for the first time", async () => {

@@ -10,14 +10,10 @@ import { adviceFor } from "./advice.ts";
 import type { AdoptionPhase } from "../member/adoption.ts";
 import { BARRIER_RETRY, BarrierRetry } from "./barrier-retry.ts";
 import { LibraryServer } from "./library-server.ts";
-import { pathOfOpenFile } from "./open-file.ts";
 import { SyncEvidence, type WalBytes } from "./sync-evidence.ts";
 
 /** Separates the data directory from the path of an extra file. */
 const BELOW_DATA = "//";
-/** Start questions that aren't the path of a file (native/hold-syncs.c). */
-const OPEN_FILE = "?";
-const REFUSED = "!";
 const TICK_MS = 1000;
 /** How long the sync of an extra file waits for a database that the master replaces. */
 const REPLACEMENT_MS = 1000;
@@ -71,7 +67,6 @@ export class SyncServer {
   #manifestsAtStart: Promise<readonly (ManifestFile | undefined)[]> | undefined;
   /** The reason in the last warning, until the syncs are protected. */
   #warnedOf: string | undefined;
-  #hasWarnedOfRefusal = false;
 
   constructor(socket: string, deps: SyncServerDeps) {
     this.#deps = deps;
@@ -82,10 +77,7 @@ export class SyncServer {
     this.#server = new LibraryServer(socket, {
       logger: deps.logger,
       answer: async (path, signal) => {
-        if (path.startsWith(REFUSED)) this.#refused(path.slice(REFUSED.length));
-        else if (path.startsWith(OPEN_FILE))
-          await this.#syncedOpen(path.slice(OPEN_FILE.length), signal);
-        else await this.#synced(path, signal);
+        await this.#synced(path, signal);
         return "Continue";
       },
     });
@@ -167,28 +159,6 @@ export class SyncServer {
     if (this.#earlyReturns !== before) return;
     this.#earlyReturns = 0;
     this.#deps.logger.info({}, "All extra files that the master has synced are in the bucket");
-  }
-
-  #refused(problem: string): void {
-    this.#evidence.refused();
-    if (this.#hasWarnedOfRefusal) return;
-    this.#hasWarnedOfRefusal = true;
-    this.#deps.logger.warn(
-      {},
-      `\`durability: OnSync\` can't protect this statically linked master, because the kernel refuses the seccomp filter: ${problem}. Use Linux 5.19 or later, and a program without file capabilities or a setuid bit. Otherwise use \`durability: OnReply\`.`,
-    );
-  }
-
-  /**
-   * The master's container can't see which file this is. If the sidecar can't either, it may be a
-   * database's, and its sync proves nothing about the others.
-   */
-  async #syncedOpen(file: string, signal: AbortSignal): Promise<void> {
-    const { directories, isStandby, barrier } = this.#deps;
-    const path = await pathOfOpenFile(file, directories);
-    if (path !== undefined) await this.#synced(path, signal);
-    // On a standby the master writes no database, and a barrier would never succeed.
-    else await this.#durable(signal, async () => isStandby() || (await barrier(signal)));
   }
 
   /** Resolves when the sync of this file may return. Rejects only with `signal`. */

@@ -25,8 +25,6 @@ export interface AcknowledgedWrites {
     | "MasterStarting"
     /** `OnSync`: the master serves, but none of its syncs has reached the sidecar. */
     | "LibraryNotLoaded"
-    /** `OnSync`: the kernel doesn't hold the syncs of a statically linked master. */
-    | "SeccompRefused"
     /** `OnSync`: the master has written, and synced no WAL yet. */
     | "NoSyncYet"
     /** `OnSync`: the master writes, but doesn't sync its writes. */

@@ -17,8 +17,6 @@ import { withDeadline } from "../base/concurrency/deadline.ts";
 import { pause } from "../base/concurrency/scope.ts";
 
 export interface ChildMasterConfig {
-  /** A program and its arguments that execute the command. */
-  readonly launcher?: readonly string[];
   readonly command: string;
   readonly args: readonly string[];
   readonly cwd: string;
@@ -235,9 +233,8 @@ export class ChildMaster implements Master {
   }
 
   #launch(epoch: number, output: MasterOutput): ChildProcess {
-    const { launcher = [], command, args, cwd, env, url, member, cluster } = this.#config;
-    const words = [...launcher, command, ...args];
-    const child = spawn("/bin/sh", ["-c", launchScript, "metamaster-launch", ...words], {
+    const { command, args, cwd, env, url, member, cluster } = this.#config;
+    const child = spawn("/bin/sh", ["-c", launchScript, "metamaster-launch", command, ...args], {
       cwd,
       detached: true,
       stdio: ["ignore", ...output.stdio, "pipe"],

@@ -44,8 +44,8 @@ test.each<[string, object, readonly Member[], string]>([
   [
     "OnSync on a node with an old kernel",
     { durability: "OnSync" },
-    [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "SeccompRefused" } })],
-    "False SeccompRefused",
+    [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "LibraryNotLoaded" } })],
+    "False LibraryNotLoaded",
   ],
   [
     "OnReply and MyRocks",

@@ -8,12 +8,10 @@ type Value = ConditionValue<"AcknowledgedWritesDurable">;
 /** What the sidecar reports if the setting is in force, but doesn't protect the master. */
 const PROBLEMS = {
   LibraryNotLoaded:
-    "its syncs don't reach the sidecar. If the master is statically linked, set the container's command to the program itself. If it is dynamically linked, make sure that its start script keeps LD_PRELOAD. If it has file capabilities, list the library in /etc/ld.so.preload. If nothing helps, set spec.durability to OnReply.",
-  SeccompRefused:
-    "it is statically linked, and its node doesn't let the sidecar hold its syncs. That needs Linux 5.19 and the seccomp profile RuntimeDefault. Otherwise set spec.durability to OnReply.",
+    "its syncs don't reach the sidecar. If the master is statically linked, set spec.durability to OnReply. If it is dynamically linked, make sure that its start script keeps LD_PRELOAD. If it has file capabilities, list the library in /etc/ld.so.preload. If nothing helps, use OnReply.",
   NeverSyncs: "it doesn't sync its writes. Set spec.durability to OnReply.",
   ManualWalFlush:
-    "with manual_wal_flush, it may answer before it writes to the WAL. Set spec.durability to OnSync.",
+    "with manual_wal_flush, it may answer before it writes to the WAL. Set spec.durability to OnSync. A statically linked master needs a dynamic build for that, or must call the barrier.",
   Adopting:
     "existing databases, or writes made during their first upload, are not in the bucket yet.",
   ReplacingDatabase:
@@ -63,7 +61,6 @@ function valueOf(name: string, reported: string): Value {
         message: `The master of ${name} is starting.`,
       };
     case "LibraryNotLoaded":
-    case "SeccompRefused":
     case "NeverSyncs":
     case "ManualWalFlush":
     case "Adopting":

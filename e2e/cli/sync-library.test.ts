@@ -1,23 +1,12 @@
 import { execFile, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import {
-  chmodSync,
-  copyFileSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  readlinkSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { LibraryServer } from "../../sidecar/src/durability/library-server.ts";
-import { pathOfOpenFile } from "../../sidecar/src/durability/open-file.ts";
 import { onPath } from "../tools/apt.ts";
 import { until } from "../tools/wait.ts";
 
@@ -35,9 +24,9 @@ let questions: { readonly question: string; readonly confirm: () => void }[];
 const run = promisify(execFile);
 
 /** Builds `DIR/program`, and returns its path. */
-async function compile(compiler: string, ...flags: string[]): Promise<string> {
+async function compile(compiler: string): Promise<string> {
   const program = join(directory, "program");
-  await run(compiler, [...flags, "-pthread", "-o", program, resolve("e2e/cli/syncing-program.c")]);
+  await run(compiler, ["-pthread", "-o", program, resolve("e2e/cli/syncing-program.c")]);
   return program;
 }
 
@@ -47,7 +36,6 @@ beforeEach(async () => {
   for (const path of [directory, join(directory, "db")]) chmodSync(path, 0o777);
   for (const name of ["hold", "sync-barrier.so"])
     copyFileSync(resolve("dist/sidecar/app", name), join(directory, name));
-  await compile("cc", "-static");
   questions = [];
   group = 0;
   stop = new AbortController();
@@ -77,7 +65,7 @@ afterEach(async () => {
   rmSync(directory, { recursive: true });
 });
 
-/** Starts `hold syncs`, without the privileges that root has. `DIR`: the test's directory. */
+/** Starts `hold preload`, without the privileges that root has. `DIR`: the test's directory. */
 const start = (...command: string[]) =>
   startAs(isRoot ? { uid: UNPRIVILEGED, gid: UNPRIVILEGED } : {}, command);
 
@@ -87,7 +75,7 @@ function startAs(
   launcher: readonly string[] = [],
 ) {
   const args = command.map((each) => each.replaceAll("DIR", directory));
-  const [program = "", ...rest] = [...launcher, join(directory, "hold"), "syncs", ...args];
+  const [program = "", ...rest] = [...launcher, join(directory, "hold"), "preload", ...args];
   const child = spawn(program, rest, {
     env: { METAMASTER_SYNC: [join(directory, "sync.sock"), join(directory, "db")].join("\n") },
     stdio: ["ignore", "pipe", "inherit"],
@@ -106,90 +94,15 @@ function startAs(
 const asked = async (count: number): Promise<void> =>
   void (await until("the program asks", () => questions.length >= count));
 
-/** PIDs of the processes that hold the program's syncs, the oldest first. */
-function holders(): number[] {
-  return readdirSync("/proc")
-    .filter((name) => /^\d+$/.test(name) && commandOf(name).startsWith(join(directory, "hold")))
-    .map(Number);
-}
-
-function commandOf(pid: string): string {
-  try {
-    return readFileSync(`/proc/${pid}/cmdline`, "utf8");
-  } catch {
-    // It has ended.
-    return "";
-  }
-}
-
-test("all syncs of a static program wait, in each thread and process, and never fail", async () => {
+test("all syncs of a WAL wait, in each thread and process, and a signal fails none", async () => {
+  await compile("cc");
   const ended = start("DIR/program", "50", "DIR/db/LOG", "DIR/000012.log", "DIR/db/000012.log");
   await asked(100);
-  expect(new Set(questions.map(({ question }) => question))).toEqual(
-    new Set([join(directory, "db/000012.log")]),
-  );
-  for (let i = 0; i < 200; i++) signalGroup("SIGUSR1");
+  signalGroup("SIGUSR1");
   for (const { confirm } of questions) confirm();
   expect(await ended).toEqual({ exit: 0, output: "synced\n" });
-  expect(questions).toHaveLength(100);
-  await until("the processes that held the syncs end", () => holders().length === 0);
-});
-
-test("a sync waits also if only the sidecar can find out its file", async () => {
-  const ended = start("DIR/program", "hidden", "DIR/db/000012.log");
-  await asked(1);
-  const question = questions[0]?.question ?? "";
-  expect(question).toMatch(/^\?\d+\/\d+$/);
-  const database = join(directory, "db");
-  expect(await pathOfOpenFile(question.slice(1), [database])).toBe(
-    isRoot ? join(database, "000012.log") : undefined,
-  );
-  questions[0]?.confirm();
-  expect(await ended).toEqual({ exit: 0, output: "synced\n" });
-});
-
-/** The program could answer its own syncs. */
-function hasListener(): boolean {
-  const files = `/proc/${group}/fd`;
-  return readdirSync(files).some((file) => readlinkSync(join(files, file)).includes("seccomp"));
-}
-
-test("root's program can't answer syncs, because it may start others with fewer rights", async () => {
-  void start("DIR/program", "1", "DIR/db/000012.log");
-  await asked(2);
-  expect(hasListener()).toBe(true);
-  if (!isRoot) return;
-  signalGroup("SIGKILL");
-  void startAs({}, ["DIR/program", "1", "DIR/db/000012.log"]);
-  await asked(4);
-  expect(hasListener()).toBe(false);
-});
-
-test("the program is killed if nothing answers its syncs any more", async () => {
-  const ended = start("DIR/program", "hidden", "DIR/db/000012.log");
-  await asked(1);
-  process.kill(holders().at(-1) ?? 0, "SIGKILL");
-  expect(await ended).toEqual({ exit: "SIGKILL", output: "" });
-});
-
-test("root's program is killed, too, if it has changed its user and root may kill only its own", async () => {
-  if (!isRoot) return;
-  const withoutKill = ["setpriv", "--bounding-set=-kill", "--inh-caps=-all"];
-  const ended = startAs({}, ["DIR/program", "demoted", "DIR/db/000012.log"], withoutKill);
-  await asked(1);
-  process.kill(holders().at(-1) ?? 0, "SIGKILL");
-  expect(await ended).toEqual({ exit: "SIGKILL", output: "" });
-});
-
-test("if the kernel refuses, the program starts and the sidecar learns why", async () => {
-  // The outer `hold` is a static program, too. The kernel allows only one listener.
-  const ended = start("DIR/hold", "syncs", "DIR/program", "1", "DIR/db/000012.log");
-  await asked(1);
-  expect(questions[0]?.question).toBe("!Device or resource busy");
-  questions[0]?.confirm();
-  await asked(3);
-  for (const { confirm } of questions) confirm();
-  expect(await ended).toEqual({ exit: 0, output: "synced\n" });
+  const wal = join(directory, "db/000012.log");
+  expect(questions.map(({ question }) => question)).toEqual(Array(100).fill(wal));
 });
 
 /** The program syncs a WAL in two processes. */
