@@ -1,8 +1,7 @@
 /** A request of the AWS SDK. */
-export interface HttpRequest {
+interface HttpRequest {
   readonly method: string;
   readonly protocol: string;
-  readonly path: string;
   readonly headers: Record<string, string>;
   readonly body?: unknown;
 }

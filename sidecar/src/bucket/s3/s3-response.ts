@@ -4,7 +4,7 @@ import { http } from "../../base/system/node-http.ts";
 import { UnexpectedResponse } from "../store-errors.ts";
 
 /** A response that the AWS SDK has not read yet. */
-export interface HttpResponse {
+interface HttpResponse {
   readonly statusCode: number;
   readonly body: IncomingMessage;
 }

@@ -5,15 +5,12 @@ import { connectionOptions } from "../../base/http-transport.ts";
 import { http } from "../../base/system/node-http.ts";
 import { SLICE_BYTES, slicedBody } from "../../base/sliced-body.ts";
 import type { ListedObject } from "../bucket.ts";
-import { isDirectoryBucket } from "../bucket-url.ts";
 import type { CaFile } from "../credentials/ca-file.ts";
 import type { S3Credentials } from "../credentials/credential-files.ts";
 import { RenewingCredentials } from "../credentials/renewing-credentials.ts";
 import type { S3Api, S3Upload } from "./s3-api.ts";
-import { RepeatedPuts } from "./s3-repeated-puts.ts";
 import { isHttpRequest, setPayloadHash } from "./s3-request.ts";
 import { confirmPut, isHttpResponse } from "./s3-response.ts";
-import { S3Sha256 } from "./s3-sha256.ts";
 import { UnexpectedResponse } from "../store-errors.ts";
 
 export interface S3SdkOptions {
@@ -69,7 +66,6 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<S3Api> {
     maxAttempts: 1,
     // Waiting for "100 Continue" would cost a round trip and a new connection for every small body.
     expectContinueHeader: false,
-    sha256: S3Sha256,
     logger: noLog,
     requestHandler: {
       httpAgent: new http.Agent(agent),
@@ -188,14 +184,11 @@ class S3SdkApi implements S3Api {
   readonly #sdk: Sdk;
   readonly #client: S3Client;
   readonly #bucket: string;
-  readonly #repeated: RepeatedPuts | undefined;
 
   constructor(sdk: Sdk, client: S3Client, bucket: string) {
     this.#sdk = sdk;
     this.#client = client;
     this.#bucket = bucket;
-    // The requests of directory buckets depend on a session that lasts for minutes.
-    this.#repeated = isDirectoryBucket(bucket) ? undefined : new RepeatedPuts(client);
   }
 
   async putObject({
@@ -207,8 +200,6 @@ class S3SdkApi implements S3Api {
     onProgress,
   }: Parameters<S3Api["putObject"]>[0]): Promise<void> {
     const isSliced = onProgress !== undefined && body.length > SLICE_BYTES;
-    const repeated = ifAbsent && !isSliced ? this.#repeated : undefined;
-    if ((await repeated?.put({ key, body, sha256, signal })) === true) return;
     const command = new this.#sdk.PutObjectCommand({
       Bucket: this.#bucket,
       Key: key,
@@ -221,7 +212,6 @@ class S3SdkApi implements S3Api {
     if (sha256 !== undefined)
       command.middlewareStack.add(hashPayload(sha256), { step: "build", priority: "low" });
     if (isSliced) command.middlewareStack.add(inSlices(body, onProgress), LAST_STEP);
-    repeated?.learn(command, key);
     await this.#client.send(command, { abortSignal: signal });
   }
 

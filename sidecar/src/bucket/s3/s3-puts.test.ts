@@ -21,8 +21,6 @@ let accessKeyId: string;
 let statuses: number[];
 let responseBody: string;
 let storeAheadMs: number;
-let onRequest: () => void;
-let hasCredentials: boolean;
 let api: S3Api;
 
 const server = http.createServer((request, response) => {
@@ -35,7 +33,6 @@ const server = http.createServer((request, response) => {
       body,
       clientPort: request.socket.remotePort,
     });
-    onRequest();
     const status = statuses.shift() ?? 200;
     const date = new Date(new SystemClock().wallMs() + storeAheadMs).toUTCString();
     if (status !== 0)
@@ -47,8 +44,6 @@ const server = http.createServer((request, response) => {
 
 beforeEach(async () => {
   [received, statuses, accessKeyId, responseBody, storeAheadMs] = [[], [], "first", "", 0];
-  onRequest = () => undefined;
-  hasCredentials = true;
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   api = await openS3Sdk({
     bucket: "bucket",
@@ -59,7 +54,6 @@ beforeEach(async () => {
     maxSockets: 4,
     connectMs: 5000,
     credentials: async () => {
-      if (!hasCredentials) throw new Error("no credentials");
       return { accessKeyId, secretAccessKey: "secret" };
     },
   });
@@ -87,17 +81,13 @@ test("a later put sends its own key, body, hash and credentials", async () => {
     ["/bucket/log/2", "three"],
     ["/bucket/log/with%20space", "four"],
   ]);
-  const [first, second] = received.map(({ headers }) => headers);
+  const [, second] = received.map(({ headers }) => headers);
   expect(second).toMatchObject({
     "if-none-match": "*",
     "content-length": "5",
     "x-amz-content-sha256": createHash("sha256").update("three").digest("hex"),
     authorization: expect.stringMatching(/Credential=second\/\d{8}\/eu-north-1\/s3\//),
   });
-  // They show that the second request was not built from scratch.
-  const { "amz-sdk-invocation-id": id, "amz-sdk-request": attempt, ...others } = first ?? {};
-  expect([id, attempt]).toEqual([expect.any(String), expect.any(String)]);
-  expect(Object.keys(second ?? {}).toSorted()).toEqual(Object.keys(others).toSorted());
 });
 
 test("the store gets the caller's hash", async () => {
@@ -107,7 +97,7 @@ test("the store gets the caller's hash", async () => {
   expect(received.map(({ headers }) => headers["x-amz-content-sha256"])).toEqual([sha256, sha256]);
 });
 
-test("a repeated put reports the store's refusal", async () => {
+test("a put reports the store's refusal", async () => {
   await put("log/1", "one");
   for (const status of [412, 503, 403]) {
     statuses = [status];
@@ -119,20 +109,9 @@ test("a repeated put reports the store's refusal", async () => {
   expect(received).toHaveLength(7);
 });
 
-test("reading a refusal needs no credentials", async () => {
-  await put("log/1", "one");
-  statuses = [412];
-  onRequest = () => void (hasCredentials = false);
-  await expect(put("log/1", "two")).rejects.toMatchObject({ $metadata: { httpStatusCode: 412 } });
-});
-
 test("an error in a response with status 200 is an error", async () => {
-  await put("log/1", "one");
   responseBody = "<Error><Code>InternalError</Code></Error>\n";
-  // The first one is repeated, and the second one takes all steps of the SDK.
-  for (let attempt = 0; attempt < 2; attempt++)
-    await expect(put("log/2", "two")).rejects.toThrow("InternalError");
-  expect(received).toHaveLength(3);
+  await expect(put("log/1", "one")).rejects.toThrow("InternalError");
 });
 
 test("an upload in parts fails if an error follows status 200", async () => {
@@ -160,22 +139,4 @@ test("a refusal corrects the time with which later puts are signed", async () =>
     return Math.round(Math.abs(Date.parse(time) - new SystemClock().wallMs()) / storeAheadMs);
   });
   expect(hoursAhead).toEqual([0, 0, 1, 1]);
-});
-
-test("each of two puts of the same bytes ends with its own signal", async () => {
-  await put("log/1", "one");
-  statuses = [0, 0];
-  const body = Buffer.from("two");
-  const callers = [new AbortController(), new AbortController()];
-  const puts = callers.map(({ signal }) =>
-    api.putObject({ key: "log/2", body, ifAbsent: true, signal }),
-  );
-  const settled = Promise.allSettled(puts);
-  while (received.length < 3) await new Promise((resolve) => setTimeout(resolve, 5));
-  callers[1]?.abort();
-  await expect(puts[1]).rejects.toMatchObject({ name: "AbortError" });
-  const pending = Symbol("pending");
-  expect(await Promise.race([puts[0], Promise.resolve(pending)])).toBe(pending);
-  callers[0]?.abort();
-  expect((await settled).map(({ status }) => status)).toEqual(["rejected", "rejected"]);
 });
