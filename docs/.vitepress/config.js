@@ -105,6 +105,24 @@ function wrapNames(markdown) {
     (code?.(...args) ?? "").replaceAll(/(?<=\w\.)(?=\w)/g, "<wbr>");
 }
 
+/**
+ * Gives each cell the name of its column, so that style.css can show a wide table as a list.
+ *
+ * @param {import("markdown-it").default} markdown
+ */
+function labelCells(markdown) {
+  markdown.core.ruler.push("label-cells", ({ tokens }) => {
+    let labels = [];
+    let column = 0;
+    for (const [index, token] of tokens.entries()) {
+      if (token.type === "table_open") labels = [];
+      if (token.type === "tr_open") column = 0;
+      if (token.type === "th_open") labels.push(tokens[index + 1].content.replaceAll("`", ""));
+      if (token.type === "td_open") token.attrSet("data-label", labels[column++]);
+    }
+  });
+}
+
 export default defineConfig({
   title: "MetaMaster",
   description: "High availability for any RocksDB-backed service, with nothing but an object store",
@@ -121,6 +139,7 @@ export default defineConfig({
       followLinks(markdown);
       drawDiagrams(markdown);
       wrapNames(markdown);
+      labelCells(markdown);
     },
   },
   // Mermaid alone is larger than the default. Only pages with a drawing load it.

@@ -29,4 +29,9 @@ watch(isDark, draw);
 .diagram :deep(svg) {
   margin: 24px auto;
 }
+
+/* Mermaid measures its labels without the page's line height. */
+.diagram :deep(p) {
+  line-height: inherit;
+}
 </style>
