@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "@jest/globals";
-import { parseAllDocuments } from "yaml";
 import { resource } from "../../crds/src/resource.ts";
+import { ConfigDocument } from "../../sidecar/src/config/document.ts";
 import { parseConfig } from "../../sidecar/src/config/load-config.ts";
 
 const read = (path: string): string => readFileSync(join(import.meta.dirname, path), "utf8");
@@ -10,11 +10,11 @@ const files = readdirSync(import.meta.dirname).filter((file) => file.endsWith(".
 
 test.each(files)("%s is a valid configuration or MetaMasterCluster", (file) => {
   const text = read(file);
-  const cluster = parseAllDocuments(text).find((each) => each.get("kind") === "MetaMasterCluster");
+  const cluster = text.split("\n---\n").find((each) => each.includes("kind: MetaMasterCluster"));
   const { databases } =
     cluster === undefined
       ? parseConfig(text, { file, assignments: [], environment: {} }).config
-      : resource.parse(cluster.toJS()).spec;
+      : resource.parse(new ConfigDocument(file, cluster).value).spec;
   expect(databases).not.toEqual([]);
 });
 
