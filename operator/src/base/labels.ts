@@ -12,6 +12,11 @@ export const ROLE_LABEL = `${GROUP}/role`;
  * a range. Empty without `durability: OnReply`.
  */
 export const PROXIED_PORTS_LABEL = `${GROUP}/proxied-ports`;
+/**
+ * On a pod: the sidecar's configuration file. In a ConfigMap it would change for existing pods,
+ * which may lack the volumes, ports and probes that belong to the new settings.
+ */
+export const CONFIG_ANNOTATION = `${GROUP}/config`;
 /** On a pod: the name of the master's container. kubectl uses it, too. */
 export const MASTER_ANNOTATION = "kubectl.kubernetes.io/default-container";
 /** On a pod: `https` if its sidecar serves HTTPS. The chart's PodMonitor uses it, too. */

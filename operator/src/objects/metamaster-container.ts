@@ -7,9 +7,9 @@ import type {
   V1VolumeMount,
 } from "@kubernetes/client-node";
 import { SIDECAR_CONTAINER, type Spec } from "../../../crds/src/index.ts";
+import { CONFIG_ANNOTATION } from "../base/labels.ts";
 import {
   CA_DIRECTORY,
-  CONFIG_ANNOTATION,
   CONFIG_DIRECTORY,
   CONFIG_FILE,
   CREDENTIALS_DIRECTORY,

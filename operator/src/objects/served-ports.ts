@@ -1,8 +1,7 @@
 import type { V1ContainerPort, V1Pod } from "@kubernetes/client-node";
 import { parse } from "yaml";
 import { isRecord } from "../base/digest.ts";
-import { MASTER_ANNOTATION, PROXIED_PORTS_LABEL } from "../base/labels.ts";
-import { CONFIG_ANNOTATION } from "./sidecar-config.ts";
+import { CONFIG_ANNOTATION, MASTER_ANNOTATION, PROXIED_PORTS_LABEL } from "../base/labels.ts";
 
 /** How clients reach the master of a pod. */
 export interface ServedPorts {

@@ -1,21 +1,11 @@
 import { stringify } from "yaml";
-import {
-  GROUP,
-  HTTP_PORT,
-  LOCAL_HTTP_PORT,
-  type MetaMasterCluster,
-} from "../../../crds/src/index.ts";
+import { HTTP_PORT, LOCAL_HTTP_PORT, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { podName } from "./metadata.ts";
 import { probeSettings } from "./held-master.ts";
 import { proxiedPorts } from "./reply-proxy.ts";
 import { TLS_DIRECTORY } from "./sidecar-tls.ts";
 import { syncDirectory } from "./sync-library.ts";
 
-/**
- * On each pod: the sidecar's configuration file. In a ConfigMap it would change for existing pods,
- * which may lack the volumes, ports and probes that belong to the new settings.
- */
-export const CONFIG_ANNOTATION = `${GROUP}/config`;
 export const CONFIG_FILE = "metamaster.yaml";
 export const CONFIG_DIRECTORY = "/etc/metamaster";
 export const CREDENTIALS_DIRECTORY = "/etc/metamaster-credentials";

@@ -15,7 +15,7 @@ import {
   type MetaMasterCluster,
 } from "../../../crds/src/index.ts";
 import { secondsOf } from "../base/duration.ts";
-import { MASTER_ANNOTATION } from "../base/labels.ts";
+import { CONFIG_ANNOTATION, MASTER_ANNOTATION } from "../base/labels.ts";
 import type { Manifest } from "../base/object.ts";
 import { affinityOf } from "./affinity.ts";
 import { heldCommands } from "./held-master.ts";
@@ -30,7 +30,7 @@ import {
 import { proxiedPorts, proxyLabels, stopHook } from "./reply-proxy.ts";
 import { RESTARTED_ANNOTATION } from "./rendering.ts";
 import { sidecarSecurity } from "./security-context.ts";
-import { CONFIG_ANNOTATION, sidecarConfig } from "./sidecar-config.ts";
+import { sidecarConfig } from "./sidecar-config.ts";
 import { schemeAnnotation, sidecarGet, tlsMounts, tlsVolumes } from "./sidecar-tls.ts";
 import { syncMounts, syncVolumes, withSyncLibrary } from "./sync-library.ts";
 import { userPodSpec } from "./user-pod.ts";
