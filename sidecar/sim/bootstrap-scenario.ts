@@ -6,6 +6,7 @@ import { Disk } from "./environment/disk.ts";
 import { localPath } from "./checks/disk-checker.ts";
 import { bytesOf, type ImageFiles } from "./checks/reference-image.ts";
 import { RowChecker } from "./checks/row-checker.ts";
+import type { ClonedMachine } from "./cluster/machine-deps.ts";
 import type { Machine } from "./cluster/machine.ts";
 import { Workload } from "./master/workload.ts";
 import type { Route } from "./environment/network.ts";
@@ -215,7 +216,7 @@ class BootstrapRun {
   }
 
   /** Checks the state that a machine copied from the source, in this run or in one that crashed. */
-  #cloned(machine: Machine): void {
+  #cloned(machine: ClonedMachine): void {
     const bad = (what: string): Violation =>
       new Violation("BootstrapMatchesSource", `${machine.name}: ${what}`);
     const { report, trace } = this.#context.environment;
@@ -240,7 +241,7 @@ class BootstrapRun {
   }
 
   /** The rows that a master reads from these files. */
-  #rowsOf(files: ImageFiles, { layout }: Machine): readonly string[] {
+  #rowsOf(files: ImageFiles, { layout }: ClonedMachine): readonly string[] {
     const disk = new Disk(1n, () => 0);
     for (const [name, file] of files) {
       const path = localPath(layout, name);

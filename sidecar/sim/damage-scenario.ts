@@ -7,7 +7,8 @@ import { type ScenarioContext, every } from "./scenario.ts";
 import { noFaults } from "./environment/network.ts";
 import { SeededRandom } from "./environment/seeded-random.ts";
 import { type Cell, isSilent } from "./damage-table.ts";
-import { type Profile, withDamage, dataDirectory } from "./profile.ts";
+import { withDamage } from "./draw-profile.ts";
+import { type Profile, dataDirectory } from "./profile.ts";
 
 /** How often an expensive condition is evaluated. */
 const CHECK_MS = 100;

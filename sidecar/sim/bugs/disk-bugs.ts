@@ -2,7 +2,7 @@ import { PrimaryState } from "../../src/replica/disk/primary-state.ts";
 import { BucketVerifier } from "../../src/replica/verify/bucket-verifier.ts";
 import { HistoryGuard } from "../../src/replica/ship/source/history-guard.ts";
 import { DiskVerifier } from "../../src/replica/verify/disk-verifier.ts";
-import { withDamage } from "../profile.ts";
+import { withDamage } from "../draw-profile.ts";
 import { patched } from "./patching.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
 

@@ -1,6 +1,7 @@
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
 import { overriding, patched, patchedGetter } from "./patching.ts";
-import { withControlPlanes, type Profile } from "../profile.ts";
+import { withControlPlanes } from "../draw-profile.ts";
+import type { Profile } from "../profile.ts";
 import { ForeignPrimary } from "../../src/election/foreign-primary.ts";
 import { LeaseClient } from "../../src/election/lease-client.ts";
 import { noFaults } from "../environment/network.ts";

@@ -8,7 +8,8 @@ import { StoreClock } from "../../src/log/store-clock.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
 import { overriding, patched, patchedGetter, withPutIfAbsent } from "./patching.ts";
-import { longLived, type Profile } from "../profile.ts";
+import { longLived } from "../draw-profile.ts";
+import type { Profile } from "../profile.ts";
 
 /** An append checks that the slot is free, then writes it without a condition. */
 export function appendWithoutPutIfAbsent(): PlantedBug {

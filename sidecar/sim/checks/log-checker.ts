@@ -18,17 +18,9 @@ import { checkNameHidesContent } from "./name-checker.ts";
 import { ReferenceImage, type ImageFiles } from "./reference-image.ts";
 import type { ObjectStore, StoreChange } from "../environment/object-store.ts";
 import type { Trace } from "../trace.ts";
+import type { Slot } from "./slot.ts";
 import { WindowChecker } from "./window-checker.ts";
 import { Violation } from "./violation.ts";
-
-export interface Slot {
-  readonly chain: string;
-  readonly entry: Entry;
-  /** The files after this slot. An open group does not change them. */
-  readonly files: ImageFiles;
-  /** Virtual time at which the entry was written. */
-  readonly atMs: number;
-}
 
 export interface LogCheckerDeps {
   readonly store: ObjectStore;

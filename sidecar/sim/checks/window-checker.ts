@@ -1,7 +1,7 @@
 import { logKey, snapshotKey } from "../../src/formats/entry.ts";
 import { objectKeysOf, oldestSlotNeeded } from "../../src/formats/image.ts";
 import type { Snapshot } from "../../src/formats/snapshot.ts";
-import type { Slot } from "./log-checker.ts";
+import type { Slot } from "./slot.ts";
 import { Violation } from "./violation.ts";
 
 /** Largest error of the members' clocks, as a share of the time since the start. */

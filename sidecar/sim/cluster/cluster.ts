@@ -64,7 +64,7 @@ export class Cluster {
   readonly retired = new Set<Machine>();
   readonly #letter: string;
   readonly #environment: Environment;
-  readonly #machineDeps: MachineDeps;
+  readonly #machineDeps: MachineDeps<Machine>;
   readonly #barriers = new Map<Member, "pending" | "done">();
   /** Masters stop writing. */
   quiet = false;
@@ -166,7 +166,7 @@ export class Cluster {
   }
 
   /** `own`: what differs from the other machines, such as the API server of its Lease. */
-  makeMachine(foreign = false, own: Partial<MachineDeps> = {}): Machine {
+  makeMachine(foreign = false, own: Partial<MachineDeps<Machine>> = {}): Machine {
     const name = `${this.#letter}${this.machines.length + 1}`;
     const machine = new Machine(name, { ...this.#machineDeps, ...own }, foreign);
     this.machines.push(machine);

@@ -10,7 +10,14 @@ import type { Profile } from "../profile.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import type { Scheduler } from "../environment/scheduler.ts";
 import type { Trace } from "../trace.ts";
-import type { Machine } from "./machine.ts";
+import type { Layout } from "../../src/replica/disk/files/layout.ts";
+import type { Disk } from "../environment/disk.ts";
+
+export interface ClonedMachine {
+  readonly name: string;
+  readonly disk: Disk;
+  readonly layout: Layout;
+}
 
 /** The cluster that a new one copies its state from. */
 export interface BootstrapSource {
@@ -18,11 +25,11 @@ export interface BootstrapSource {
   readonly store: ObjectStore;
   /** Shared by all machines. */
   readonly route: Route;
-  readonly onCloned: (machine: Machine) => void;
+  readonly onCloned: (machine: ClonedMachine) => void;
 }
 
 /** Shared by all machines of a cluster. */
-export interface MachineDeps {
+export interface MachineDeps<Machine> {
   readonly scheduler: Scheduler;
   readonly random: SeededRandom;
   readonly profile: Profile;

@@ -65,7 +65,7 @@ export class Machine {
   readonly apiRoute: Route;
   readonly layout: Layout;
   readonly damage: DiskDamage;
-  readonly #deps: MachineDeps;
+  readonly #deps: MachineDeps<Machine>;
   readonly #random: SeededRandom;
   #sidecar: Sidecar | undefined;
   #master: { readonly process: SimulatedProcess; readonly run: MasterProcess } | undefined;
@@ -89,7 +89,7 @@ export class Machine {
   dyingMs = 0;
 
   /** `foreign`: a member of another cluster that uses this cluster's bucket by mistake. */
-  constructor(name: string, deps: MachineDeps, foreign = false) {
+  constructor(name: string, deps: MachineDeps<Machine>, foreign = false) {
     this.name = name;
     this.foreign = foreign;
     this.#deps = deps;

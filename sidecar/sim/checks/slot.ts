@@ -1,0 +1,11 @@
+import type { Entry } from "../../src/formats/entry.ts";
+import type { ImageFiles } from "./reference-image.ts";
+
+export interface Slot {
+  readonly chain: string;
+  readonly entry: Entry;
+  /** The files after this slot. An open group does not change them. */
+  readonly files: ImageFiles;
+  /** Virtual time at which the entry was written. */
+  readonly atMs: number;
+}
