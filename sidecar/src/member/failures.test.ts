@@ -259,7 +259,7 @@ describe("a halt", () => {
         },
       },
     );
-    await world.until(() => a.member.status.lastError === "no space");
+    await world.until(() => a.member.status.lastError?.startsWith("no space.") === true);
     await world.until(() => a.role === "Primary");
     expect(a.member.status.lastError).toBeUndefined();
   });
@@ -307,7 +307,9 @@ describe("a halt", () => {
       role: { role: "Standby" },
       canTakeOver: false,
       ineligibleReason: "LedElsewhere",
-      lastError: "This member can't become primary: Another one leads.",
+      lastError: expect.stringContaining(
+        "This member can't become primary: Another one leads. Give",
+      ),
     });
   });
 

@@ -345,7 +345,7 @@ describe("an unusual data directory", () => {
     expect(await bench.ended()).toMatchObject({
       code: "CrossDevice",
       kind: "invalid",
-      hint: expect.stringContaining("file system"),
+      hint: expect.stringContaining("one volume"),
     });
     expect(bench.writer.entries).toHaveLength(0);
   });
