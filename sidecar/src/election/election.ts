@@ -54,7 +54,12 @@ export interface Election {
   observed(entry: ReadEntry, atMs: number): void;
   /** A standby has found no new entry. `atMs`: before the read was sent. */
   observedEnd(atMs: number): void;
-  /** Undefined: this member may not claim yet. */
+  /**
+   * This member would claim if it may. Only then does it take the Lease, which blocks the others.
+   * It counts for half a lease, so call it after each poll.
+   */
+  wantToLead(nowMs: number): void;
+  /** Undefined: this member may not claim yet. Asking changes nothing. */
   candidacy(nowMs: number): Candidacy | undefined;
   /**
    * When to poll the log next, in ms from now: soon if a handover is announced, otherwise after a

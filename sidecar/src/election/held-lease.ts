@@ -160,14 +160,11 @@ export class HeldLease {
   }
 
   async #write(record: StoredLease["record"], signal: AbortSignal): Promise<StoredLease> {
-    const { store } = this.#client;
     const from = this.#stored;
     // The stored Lease is unknown until there is an answer.
     this.#isUncertain = true;
     try {
-      const stored = await this.#client.call("writing the Lease", signal, (inner) =>
-        from === undefined ? store.create(record, inner) : store.update(from, record, inner),
-      );
+      const stored = await this.#client.write("writing the Lease", from, record, signal);
       this.#isUncertain = false;
       return stored;
     } catch (error) {
@@ -180,9 +177,7 @@ export class HeldLease {
 
   /** Reads the Lease and finds out whether this run still holds it. */
   async #reload(signal: AbortSignal): Promise<void> {
-    const stored = await this.#client.call("reading the Lease", signal, (inner) =>
-      this.#client.store.read(inner),
-    );
+    const stored = await this.#client.read(signal);
     this.#isUncertain = false;
     if (stored !== undefined && stored.record.holder !== holderText(this.#client.self)) {
       const now = stored.record.holder === "" ? "no member" : stored.record.holder;

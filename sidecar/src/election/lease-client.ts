@@ -1,6 +1,6 @@
 import type { Clock } from "../base/clock.ts";
 import type { Logger } from "../base/logger.ts";
-import type { LeaseStore } from "../kube/lease-store.ts";
+import type { LeaseRecord, LeaseStore, StoredLease } from "../kube/lease-store.ts";
 import { callTimeoutMs } from "./lease-times.ts";
 import { uniqueTime, type Holder } from "./lease-record.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
@@ -21,7 +21,7 @@ const writesMax = 32;
  * their timestamp, to recognize them when an answer was lost.
  */
 export class LeaseClient {
-  readonly store: LeaseStore;
+  readonly #store: LeaseStore;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly self: Holder;
@@ -36,7 +36,7 @@ export class LeaseClient {
   ) {
     this.self = self;
     this.leaseMs = leaseMs;
-    this.store = components.store;
+    this.#store = components.store;
     this.clock = components.clock;
     this.logger = components.logger;
   }
@@ -54,6 +54,24 @@ export class LeaseClient {
   /** When the write with this timestamp was sent, if this run sent it. */
   sentMs(stamp: string): number | undefined {
     return this.#writes.find((attempt) => attempt.stamp === stamp)?.sentMs;
+  }
+
+  read(signal: AbortSignal): Promise<StoredLease | undefined> {
+    return this.call("reading the Lease", signal, (inner) => this.#store.read(inner));
+  }
+
+  /** `from`: the version to replace; undefined creates the Lease. */
+  write(
+    what: string,
+    from: StoredLease | undefined,
+    record: LeaseRecord,
+    signal: AbortSignal,
+  ): Promise<StoredLease> {
+    return this.call(what, signal, (inner) =>
+      from === undefined
+        ? this.#store.create(record, inner)
+        : this.#store.update(from, record, inner),
+    );
   }
 
   /**

@@ -277,7 +277,7 @@ describe("the Lease", () => {
     await world.pass(50);
     a.election.observedEnd(97_000 + world.nowMs);
     for (let asked = 0; asked < 20 && world.server.stored === undefined; asked++) {
-      a.election.candidacy(97_000 + world.nowMs);
+      a.election.wantToLead(97_000 + world.nowMs);
       await world.pass(20);
       a.election.observedEnd(97_000 + world.nowMs);
     }

@@ -15,17 +15,9 @@ import { ForeignPrimary } from "./foreign-primary.ts";
 import { LeaseCandidate, type HolderCheck } from "./lease-candidate.ts";
 import type { HeldLease } from "./held-lease.ts";
 import { LeaseClient } from "./lease-client.ts";
-import type { Holder } from "./lease-record.ts";
+import type { CandidateConfig } from "./candidate-step.ts";
 import { retryPeriodMs } from "./deadlines.ts";
 import { Leadership } from "./leadership.ts";
-
-export interface LeaseElectionConfig {
-  readonly member: string;
-  /** Whole seconds. */
-  readonly leaseMs: number;
-  /** Identifies this run. */
-  readonly self: Holder;
-}
 
 export interface LeaseElectionDeps {
   readonly clock: Clock;
@@ -42,7 +34,7 @@ export interface LeaseElectionDeps {
  */
 export class LeaseElection implements Election {
   readonly changed = new Notify();
-  readonly #config: LeaseElectionConfig;
+  readonly #config: CandidateConfig;
   readonly #deps: LeaseElectionDeps;
   readonly #client: LeaseClient;
   readonly #wake = new Notify();
@@ -52,7 +44,7 @@ export class LeaseElection implements Election {
   #leadership: Leadership | undefined;
   #releasing: Promise<boolean> | undefined;
 
-  constructor(config: LeaseElectionConfig, deps: LeaseElectionDeps) {
+  constructor(config: CandidateConfig, deps: LeaseElectionDeps) {
     this.#config = config;
     this.#deps = deps;
     this.#client = new LeaseClient(config.self, config.leaseMs, deps);
@@ -73,19 +65,17 @@ export class LeaseElection implements Election {
 
   startStandby(start: StandbyStart): void {
     const { random, holderCheck } = this.#deps;
-    const { member } = this.#config;
     // After a failed promotion the old candidate is still there and may hold the Lease.
     const before = this.#candidate?.transfer();
     const deps = {
       client: this.#client,
       random,
-      member,
       holderCheck,
       changed: this.changed,
       wake: this.#wake,
       foreignPrimary: this.#foreignPrimary,
     };
-    this.#candidate = new LeaseCandidate(deps, start, before);
+    this.#candidate = new LeaseCandidate(this.#config, deps, start, before);
   }
 
   async endStandby(): Promise<void> {
@@ -100,6 +90,10 @@ export class LeaseElection implements Election {
 
   observedEnd(atMs: number): void {
     this.#candidate?.observedEnd(atMs);
+  }
+
+  wantToLead(nowMs: number): void {
+    this.#candidate?.wantToLead(nowMs);
   }
 
   candidacy(nowMs: number): Candidacy | undefined {

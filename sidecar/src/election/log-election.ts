@@ -88,6 +88,10 @@ export class LogElection implements Election {
     this.#observation = observeEnd(this.#observation, atMs);
   }
 
+  wantToLead(): void {
+    // There is nothing to take before the claim.
+  }
+
   candidacy(nowMs: number): Candidacy | undefined {
     const { last, lastEmptyMs = -Infinity } = this.#observation;
     if (last.kind !== "OwnEpoch" && lastEmptyMs < this.#foreignPrimary.waitUntilMs)

@@ -293,6 +293,7 @@ describe("a halt", () => {
       observedEnd: () => {},
       durable: () => {},
       pollDelayMs: () => 100,
+      wantToLead: () => {},
       candidacy: () => undefined,
       lead: async () => ({ reason: "Stopped" }),
     };

@@ -112,6 +112,7 @@ export class LogContender {
       else
         election.startStandby({ slot: end.slot, last, ownEpoch: false, atMs: clock.monotonicMs() });
       begun = true;
+      election.wantToLead(clock.monotonicMs());
       if (election.candidacy(clock.monotonicMs()) !== undefined) {
         const claimed = await memoryClaim(log, self, clock)(end, epoch + 1, signal);
         if (claimed.outcome === "won") {

@@ -95,7 +95,9 @@ async function claimNextSlot(
       if (whyIneligible(context, tracker) !== undefined) {
         return { next: { to: "Standby", tracker, reason: "its master can't be started now" } };
       }
-      if (deps.election.candidacy(deps.clock.monotonicMs()) === undefined) {
+      const nowMs = deps.clock.monotonicMs();
+      deps.election.wantToLead(nowMs);
+      if (deps.election.candidacy(nowMs) === undefined) {
         const reason = found ? "another member is alive" : "the lease is no longer available";
         return { next: { to: "Standby", tracker, reason } };
       }

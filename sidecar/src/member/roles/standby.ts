@@ -51,11 +51,14 @@ export async function runStandby(
         await tracker.save();
         savedMs = nowMs;
       }
-      // Before `candidacy`, which may take the Lease and so block other members.
+      // Before `wantToLead`, which may take the Lease and so block other members.
       await checkDiskWritable(context);
       backoff.reset();
-      const candidacy = isCandidate(context) ? election.candidacy(nowMs) : undefined;
-      if (candidacy !== undefined) return { to: "Promoting", tracker, candidacy };
+      if (isCandidate(context)) {
+        election.wantToLead(nowMs);
+        const candidacy = election.candidacy(nowMs);
+        if (candidacy !== undefined) return { to: "Promoting", tracker, candidacy };
+      }
       // There may be more entries to read.
       if (entries.length > 0) continue;
       const delayMs = Math.max(1, election.pollDelayMs(clock.monotonicMs()));

@@ -1,0 +1,56 @@
+import { messageOf, MetaMasterError } from "../base/errors.ts";
+import type { Logger } from "../base/logger.ts";
+import { isForeignHolder } from "./lease-record.ts";
+
+/** Logs once what keeps a candidate from the Lease, and keeps it for the status. */
+export class CandidateProblems {
+  readonly #logger: Logger;
+  #error: unknown;
+  #foreignHolder: MetaMasterError | undefined;
+  #isLedElsewhere = false;
+
+  constructor(logger: Logger) {
+    this.#logger = logger;
+  }
+
+  get lastError(): unknown {
+    return this.#error ?? this.#foreignHolder;
+  }
+
+  failed(error: unknown): void {
+    const level = this.#error === undefined ? "warn" : "debug";
+    this.#logger[level](
+      { err: error },
+      `Can't read or take the Lease, retrying: ${messageOf(error)}`,
+    );
+    this.#error = error;
+  }
+
+  succeeded(): void {
+    if (this.#error !== undefined) this.#logger.info({}, "The Lease can be read and written again");
+    this.#error = undefined;
+  }
+
+  /**
+   * No member can become primary while another program renews the Lease, though everything else
+   * looks healthy.
+   */
+  heldBy(holder: string): void {
+    if (!isForeignHolder(holder)) this.#foreignHolder = undefined;
+    else if (this.#foreignHolder?.details["holder"] !== holder) {
+      this.#foreignHolder = new MetaMasterError(
+        "LeaseForeign",
+        `The Lease is held by ${holder}, which is not a member. No member can become primary while it renews the Lease.`,
+        { details: { holder } },
+      );
+      this.#logger.warn({ err: this.#foreignHolder }, this.#foreignHolder.message);
+    }
+  }
+
+  ledElsewhere(reason: Error | undefined): void {
+    if (this.#isLedElsewhere === (reason !== undefined)) return;
+    this.#isLedElsewhere = reason !== undefined;
+    if (reason !== undefined) this.#logger.warn({ err: reason }, reason.message);
+    else this.#logger.info({}, "No other Kubernetes cluster leads this cluster any more");
+  }
+}

@@ -1,0 +1,248 @@
+import { describe, expect, test } from "@jest/globals";
+import type { EntryKind, ReadEntry } from "../formats/entry.ts";
+import type { StoredLease } from "../kube/lease-store.ts";
+import { header } from "../log/testing/log-harness.ts";
+import {
+  candidacyOf,
+  pauseMs,
+  startCandidate,
+  step,
+  type CandidateEvent,
+  type CandidateState,
+  type Now,
+  type Step,
+} from "./candidate-step.ts";
+import type { StandbyStart } from "./election.ts";
+
+// The Lease is read every 2000 ms, and `Wanted` counts for 7500 ms.
+const config = { member: "b", self: { uid: "pod-b", nonce: "b" }, leaseMs: 15_000 };
+
+/** An event at a time, and the facts that differ from the usual ones. */
+type Timed = readonly [number, CandidateEvent, Partial<Now>?];
+
+function entryOf(kind: EntryKind): ReadEntry {
+  const writer = { member: "a", nonce: "a" };
+  return {
+    header: header({ kind, writer }),
+    operations: [],
+    position: { slot: 0, chain: "" },
+    size: 1,
+  };
+}
+
+function leaseOf(holder: string): StoredLease {
+  const durationMs = holder === "" ? 1000 : config.leaseMs;
+  const record = { holder, durationMs, acquireTime: "", renewTime: "", transitions: 0, heldBy: [] };
+  return { resourceVersion: holder, record, object: {} };
+}
+
+const [ofA, ofEarlierRun, own, free] = [
+  leaseOf("pod-a_a"),
+  leaseOf("pod-b_old"),
+  leaseOf("pod-b_b"),
+  leaseOf(""),
+];
+
+const tick: CandidateEvent = { kind: "Tick" };
+const stop: CandidateEvent = { kind: "Stop" };
+const ended: CandidateEvent = { kind: "HolderEnded", check: "Holder" };
+const polled = (atMs: number): Timed => [atMs, { kind: "EndOfLog", atMs }];
+const wanted = (atMs: number): Timed => [atMs, { kind: "Wanted", atMs }];
+const entry = (atMs: number, kind: EntryKind): Timed => [
+  atMs,
+  { kind: "Entry", entry: entryOf(kind), atMs, jitter: 0 },
+];
+
+function read(
+  sentMs: number,
+  stored: StoredLease,
+  more: { writtenMs?: number; afterConflict?: boolean } = {},
+  facts: Partial<Now> = {},
+): Timed {
+  const usual = { writtenMs: undefined, afterConflict: false };
+  return [sentMs, { kind: "LeaseRead", stored, sentMs, ...usual, ...more }, facts];
+}
+
+/** A Lease that was taken at 15 000. */
+function held(changes: Partial<NonNullable<Now["held"]>> = {}): Partial<Now> {
+  return { held: { sinceMs: 15_010, dueMs: 17_000, untilMs: 25_000, lost: undefined, ...changes } };
+}
+
+const lost = held({ lost: new Error("taken") });
+const watching = [polled(0), wanted(0), read(0, ofA)];
+const taking = [...watching, read(2000, ofA), wanted(14_000), read(15_000, ofA)];
+const holding: Timed[] = [...taking, [15_010, { kind: "Taken", stored: own, sentMs: 15_000 }]];
+
+function nowOf(ms: number, facts: Partial<Now> = {}): Now {
+  return { ms, foreignUntilMs: -Infinity, held: undefined, ...facts };
+}
+
+/** The last step. Each state is frozen, so that a change in place fails. */
+function play(events: readonly Timed[], changes: Partial<StandbyStart> = {}): Step {
+  const start = { slot: 0, last: entryOf("claim"), ownEpoch: false, atMs: 0, ...changes };
+  let last: Step = { state: startCandidate(config, start, 0), actions: [] };
+  for (const [ms, event, facts] of events)
+    last = step(Object.freeze<CandidateState>(last.state), event, nowOf(ms, facts));
+  return last;
+}
+
+function kindsOf({ actions, request }: Step): string {
+  return [...actions, ...(request === undefined ? [] : [request])]
+    .map(({ kind }) => kind)
+    .join(" ");
+}
+
+describe("a candidate without the Lease", () => {
+  test.each<[string, readonly Timed[], string]>([
+    ["reads it at each tick", [[0, tick]], "Read"],
+    [
+      "pauses after a failure",
+      [
+        [0, { kind: "Failed" }],
+        [999, tick],
+      ],
+      "",
+    ],
+    [
+      "reads it again after the pause",
+      [
+        [0, { kind: "Failed" }],
+        [1000, tick],
+      ],
+      "Read",
+    ],
+    ["wakes when the member begins to want it", [wanted(0)], "Wake"],
+    ["does not wake while the member keeps wanting it", [...watching, wanted(100)], ""],
+    ["wakes for a release", [entry(0, "release")], "Wake"],
+    ["does not wake for other entries", [entry(0, "wal")], ""],
+    ["leaves a renewed Lease alone", [...watching, read(2999, ofA)], ""],
+    ["checks the holder once a renewal is overdue", [...watching, read(3000, ofA)], "Check"],
+    ["takes it if the holder has ended", [...watching, [3000, ended]], "Take"],
+    ["leaves it if the check outlasted the wish", [...watching, [7501, ended]], ""],
+    ["checks its own earlier run at once", [polled(0), wanted(0), read(0, ofEarlierRun)], "Check"],
+    [
+      "does not take it before it expires",
+      [...watching, wanted(14_000), read(14_999, ofA)],
+      "Check",
+    ],
+    ["takes it when it has expired", taking, "Take"],
+    [
+      "does not take it if the member never wanted it",
+      [polled(0), read(0, ofA), read(15_000, ofA)],
+      "",
+    ],
+    ["does not take it if the member no longer wants it", [...watching, read(15_000, ofA)], ""],
+    ["wakes if the member wants an expired one", [...taking, wanted(15_001)], "Wake"],
+    [
+      "does not take it before the end of the log",
+      [read(0, ofA), wanted(14_000), read(15_000, ofA)],
+      "",
+    ],
+    [
+      "leaves it to a primary that was elected elsewhere",
+      [...watching, wanted(14_000), read(15_000, ofA, {}, { foreignUntilMs: 15_001 })],
+      "",
+    ],
+    [
+      "takes it after the holder's release",
+      [...watching, entry(10, "release"), polled(20), read(30, ofA)],
+      "Take",
+    ],
+    ["polls the log before it takes a free one", [...watching, read(10, free)], "PollLog"],
+    [
+      "takes a free one after that poll",
+      [...watching, read(10, free), polled(20), read(30, free)],
+      "Take",
+    ],
+    ["polls the log again when it has won", holding, "Keep PollLog"],
+    ["reads it after a conflict", [...taking, [15_010, { kind: "Conflict" }]], "Read"],
+    [
+      "waits for a tick before it tries again",
+      [...taking, read(15_020, ofA, { afterConflict: true })],
+      "",
+    ],
+    ["does not keep a write that it has forgotten", [...taking, read(16_000, own)], ""],
+    [
+      "does not keep a write of an earlier candidate",
+      [...watching, read(10, own, { writtenMs: 0 })],
+      "",
+    ],
+    [
+      "does not keep another holder's write with its timestamp",
+      [...taking, read(16_000, leaseOf("pod-c_c"), { writtenMs: 15_000 })],
+      "",
+    ],
+    ["has nothing to give back if it never tried", [...watching, [10, stop]], ""],
+    [
+      "gives back what an attempt without an answer may have won",
+      [...taking, [15_010, stop]],
+      "GiveBack",
+    ],
+  ])("%s", (_name, events, kinds) => {
+    expect(kindsOf(play(events))).toBe(kinds);
+  });
+
+  test("replaces only the version that it has read", () => {
+    expect(play(taking).request).toEqual({ kind: "Take", from: ofA });
+  });
+
+  test("counts a win without an answer from when its write was sent", () => {
+    const { actions } = play([...taking, read(19_000, own, { writtenMs: 15_000 })]);
+    expect(actions[0]).toEqual({
+      kind: "Keep",
+      stored: own,
+      sentMs: 15_000,
+      reason: "LeaseExpired",
+    });
+  });
+});
+
+describe("a candidate with the Lease", () => {
+  test.each<[string, readonly Timed[], string]>([
+    ["waits until a renewal is due", [[16_999, tick, held()]], ""],
+    ["renews it", [[17_000, tick, held()]], "Renew"],
+    ["lets it expire if the member makes no progress", [[24_000, tick, held()]], ""],
+    ["renews it while the member polls the log", [polled(20_000), [24_000, tick, held()]], "Renew"],
+    ["forgets it when it is lost", [[17_000, tick, lost]], "Forget Wake"],
+    [
+      "gives it back to a primary that was elected elsewhere",
+      [[16_000, tick, { ...held(), foreignUntilMs: 99_000 }]],
+      "GiveBack",
+    ],
+    ["gives it back when it stops", [[16_000, stop, held()]], "GiveBack"],
+  ])("%s", (_name, events, kinds) => {
+    expect(kindsOf(play([...holding, ...events]))).toBe(kinds);
+  });
+
+  test("keeps it at a stop if this disk may hold writes that the log lacks", () => {
+    expect(kindsOf(play([...holding, [16_000, stop, held()]], { ownEpoch: true }))).toBe("");
+  });
+
+  test.each<[string, readonly Timed[], Now, boolean]>([
+    ["after a poll that was sent after the win", [polled(15_010)], nowOf(16_000, held()), true],
+    ["after an older poll", [polled(15_009)], nowOf(16_000, held()), false],
+    ["after a new entry", [polled(15_010), entry(15_020, "wal")], nowOf(16_000, held()), false],
+    ["after the renew deadline", [polled(15_010)], nowOf(25_000, held()), false],
+    ["after the Lease is lost", [polled(15_010)], nowOf(16_000, lost), false],
+    ["after the Lease is given back", [polled(15_010)], nowOf(16_000), false],
+    [
+      "while another Kubernetes cluster leads",
+      [polled(15_010)],
+      nowOf(16_000, { ...held(), foreignUntilMs: 99_000 }),
+      false,
+    ],
+  ])("may claim or not %s", (_name, events, now, may) => {
+    const won = { reason: "LeaseExpired", detectMs: 2000, leaseMs: 13_010 };
+    expect(candidacyOf(play([...holding, ...events]).state, now)).toEqual(may ? won : undefined);
+  });
+});
+
+test.each<[string, readonly Timed[], Now, number]>([
+  ["after a retry period", watching, nowOf(0), 2000],
+  ["when the Lease expires", watching, nowOf(14_500), 500],
+  ["after the pause that follows a failure", [[0, { kind: "Failed" }]], nowOf(100), 900],
+  ["when a renewal is due", holding, nowOf(16_700, held()), 300],
+  ["soon while a renewal is overdue", holding, nowOf(17_000, held()), 500],
+])("the next tick comes %s", (_name, events, now, ms) => {
+  expect(pauseMs(play(events).state, now)).toBe(ms);
+});
