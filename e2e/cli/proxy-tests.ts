@@ -11,6 +11,8 @@ import { selfSigned } from "../../sidecar/src/base/self-signed.ts";
 import { RoleBoard } from "../../sidecar/src/member/role-board.ts";
 import type { Standstill } from "../../sidecar/src/member/standstill.ts";
 import { ReplyProxy } from "../../sidecar/src/durability/reply-proxy.ts";
+import { freePort } from "../tools/free-port.ts";
+import { until as untilTrue } from "../tools/wait.ts";
 
 const CONNECTIONS_MAX = 16;
 /** Other tests don't use it, so the master's port stays free while it is closed. */
@@ -23,7 +25,7 @@ interface Barrier {
   readonly reject: (error: Error) => void;
 }
 
-async function listening(server: Server, host = "127.0.0.1"): Promise<number> {
+async function listening(server: Server, host: string): Promise<number> {
   server.listen(0, host);
   await once(server, "listening");
   return (server.address() as AddressInfo).port;
@@ -33,11 +35,9 @@ function hex(value: number): string {
   return value.toString(16).toUpperCase().padStart(4, "0");
 }
 
-async function freePort(): Promise<number> {
-  const server = createServer();
-  const found = await listening(server);
-  await new Promise((resolve) => server.close(resolve));
-  return found;
+/** After a timeout, the error shows the condition. */
+async function until(isDone: () => boolean): Promise<void> {
+  await untilTrue(String(isDone), isDone, { intervalMs: 2 });
 }
 
 /** The tests of the proxy, for each build of `hold-replies`. `program` returns its path. */
@@ -99,8 +99,12 @@ export function proxyTests(program: () => string): void {
     master.close();
   });
 
-  async function until(isDone: () => boolean): Promise<void> {
-    while (!isDone()) await clock.sleep(2);
+  /**
+   * The kernel resets the clients of a killed program before it closes the listening socket. In
+   * between, a new client can still connect, and is then reset too.
+   */
+  function untilProgramEnded(): Promise<void> {
+    return until(() => !proxy.isListening);
   }
 
   /** A client, with everything that it has received. */
@@ -204,6 +208,7 @@ export function proxyTests(program: () => string): void {
     // Not a mere end: that could be taken for an empty reply.
     expect((await failed)[0]).toMatchObject({ code: "ECONNRESET" });
     expect(received()).toBe("");
+    await untilProgramEnded();
     const refused = connect({ port, host: "127.0.0.1" });
     await expect(once(refused, "connect")).rejects.toMatchObject({ code: "ECONNREFUSED" });
     roles.enter("Primary", "serving", { epoch: 3, writable: true });
@@ -229,6 +234,7 @@ export function proxyTests(program: () => string): void {
     roles.enter("Fencing", "the master has ended");
     await until(() => second.closed() && third.closed());
     expect(sent).toBe(3);
+    await untilProgramEnded();
     roles.enter("Primary", "serving", { epoch: 2, writable: true });
     const { socket } = await client();
     socket.write("four");
