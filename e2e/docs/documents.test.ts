@@ -136,6 +136,14 @@ test("the barrier guide shows the tested example programs", () => {
   }
 });
 
+test("the guide to reads on standbys shows the tested example", () => {
+  const shown = fencesOf("docs/guides/reads-on-standbys.md").find(
+    ({ language }) => language === "cpp",
+  );
+  const example = textOf("examples/standby-reads/main.cc").replaceAll(/^ {2}/gm, "");
+  expect(example).toContain(shown?.text.trim());
+});
+
 test("alerts and dashboard use only documented metrics", () => {
   const tables = ["docs/reference/metrics.md", "docs/reference/operator-metrics.md"]
     .map(textOf)

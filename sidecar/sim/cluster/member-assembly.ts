@@ -428,6 +428,9 @@ function withDiskChecks(deps: AssemblyDeps, follower: Follower): Follower {
     get seen() {
       return follower.seen;
     },
+    get generation() {
+      return follower.generation;
+    },
     poll: async (signal) => {
       const entries = await follower.poll(signal);
       if (entries.length === 0) deps.onIdle(follower.image.position);

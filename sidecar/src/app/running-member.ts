@@ -122,6 +122,10 @@ export class RunningMember implements ServedMember {
     return this.#started?.member.status.primary;
   }
 
+  get generation(): string | undefined {
+    return this.#started?.member.generation;
+  }
+
   started(): Member {
     if (this.#started !== undefined) return this.#started.member;
     throw new MetaMasterError(

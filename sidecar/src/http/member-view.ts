@@ -46,6 +46,10 @@ export class MemberView implements ServedMember {
     return this.#state.primary;
   }
 
+  get generation(): ServedMember["generation"] {
+    return this.#state.generation;
+  }
+
   get board(): ServedMember["board"] {
     return {
       state: this.#state.role,

@@ -117,8 +117,8 @@ export class RemoteListener {
   }
 
   get #state(): MemberState {
-    const { board, primary, gate } = this.#deps.member;
-    return { role: board.state, primary, isGateOpen: gate?.isOpen };
+    const { board, primary, generation, gate } = this.#deps.member;
+    return { role: board.state, primary, generation, isGateOpen: gate?.isOpen };
   }
 
   async #answer(question: Question, signal: AbortSignal): Promise<Answer> {

@@ -138,6 +138,7 @@ function roleBody(member: ServedMember): object {
     role: state.role,
     version: state.version,
     writable: state.writable,
+    generation: member.generation,
     epoch: state.epoch ?? member.primary?.epoch ?? 0,
     primary: member.primary?.member,
     reason: state.reason,

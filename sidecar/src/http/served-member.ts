@@ -10,6 +10,7 @@ export interface ServedMember {
   readonly board: Pick<RoleBoard, "state" | "after">;
   /** The writer of the newest claim that this member has seen. */
   readonly primary: { readonly member: string; readonly epoch: number } | undefined;
+  readonly generation: Member["generation"];
   /** Only for a master in a container of its own. */
   readonly gate: Pick<Gate, "isOpen" | "opened"> | undefined;
   /** Only with `gate: HoldProcess`. */
@@ -19,7 +20,7 @@ export interface ServedMember {
    * container of its own.
    */
   readonly preStop: ((signal: AbortSignal) => Promise<void>) | undefined;
-  /** Only in another thread than the member's. Updates `board`, `primary` and `gate`. */
+  /** Only in another thread than the member's. Updates the fields above. */
   readonly refresh?: (signal: AbortSignal) => Promise<void>;
   /** Throws `NotPrimary` while the member is starting. */
   started(): Pick<Member, "barrier" | "checkpoint" | "switchover">;

@@ -20,6 +20,7 @@ export interface ThreadConfig {
 export interface MemberState {
   readonly role: RoleState;
   readonly primary: ServedMember["primary"];
+  readonly generation: ServedMember["generation"];
   /** Undefined: the member has no gate. */
   readonly isGateOpen: boolean | undefined;
 }

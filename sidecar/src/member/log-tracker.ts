@@ -17,6 +17,8 @@ export interface LogTracker {
   readonly image: ImageState;
   /** The log has new entries that this disk can't apply: compare them again. */
   readonly stale: boolean;
+  /** See `Follower`. Undefined if the disk has writes that are not durable. */
+  readonly generation: number | undefined;
   /** The new entries in order; empty: the end of the log has not moved. */
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]>;
   save(): Promise<void>;
@@ -47,6 +49,10 @@ export class FollowingTracker implements LogTracker {
 
   get stale(): boolean {
     return false;
+  }
+
+  get generation(): number | undefined {
+    return this.#follower.generation;
   }
 
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
@@ -81,6 +87,7 @@ export type PrepareAhead = (
  */
 export class AheadTracker implements LogTracker {
   readonly reconciled: "Ahead" | "Adoptable";
+  readonly generation = undefined;
   readonly #reader: LogReader;
   readonly #image: ImageState;
   readonly #prepareForOpen: PrepareAhead;

@@ -97,6 +97,17 @@ export class Member {
     return this.#board;
   }
 
+  /**
+   * Set while the databases have only durable rows, so that a RocksDB secondary instance may read
+   * them. The master opens that instance again whenever the value changes. A resync and a restart
+   * replace files, so the value also names the role's version and this run.
+   */
+  get generation(): string | undefined {
+    const { role, version } = this.#board.state;
+    const count = role === "Standby" ? this.#memory.tracker?.generation : undefined;
+    return count === undefined ? undefined : `${this.#config.nonce}-${version}-${count}`;
+  }
+
   get status(): MemberStatus {
     const { term, tracker, halt } = this.#memory;
     const ineligibleReason = this.#ineligibleReason;

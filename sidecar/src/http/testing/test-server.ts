@@ -21,6 +21,7 @@ class StubMember implements ServedMember {
   readonly name = "alpha";
   readonly board = new RoleBoard(clock);
   readonly primary = { member: "alpha", epoch: 3 };
+  readonly generation = undefined;
   readonly asked: unknown[] = [];
   barrierWork: (signal: AbortSignal) => Promise<Barrier> = () =>
     Promise.resolve({ position, waitedMs: 1.5 });

@@ -43,6 +43,7 @@ export function rowsOf(entries: readonly ReadEntry[]): string[] {
 export class ModelFollower implements Follower {
   readonly #disk: ModelDisk;
   readonly #reader: LogReader;
+  readonly generation = 0;
   saves = 0;
 
   constructor(disk: ModelDisk, reader: LogReader) {

@@ -20,12 +20,18 @@ export class AppendFiles {
   /** Most recently used last. */
   readonly #open = new Map<string, FileHandle>();
   readonly #unsynced = new Set<string>();
+  #copies = 0;
 
   constructor(fs: FileSystem, directories: Directories, staging: Staging, access: FileAccess) {
     this.#access = access;
     this.#fs = fs;
     this.#directories = directories;
     this.#staging = staging;
+  }
+
+  /** How many files were replaced by a copy, because they had a second hard link. */
+  get copies(): number {
+    return this.#copies;
   }
 
   /**
@@ -92,8 +98,10 @@ export class AppendFiles {
     await this.#directories.ensure(dirname(path));
     const stat = await this.#fs.stat(path);
     if (stat === undefined) this.#directories.changed(dirname(path));
-    else if (stat.links > 1)
+    else if (stat.links > 1) {
       await breakLink(this.#fs, this.#staging, this.#directories, path, this.#access);
+      this.#copies++;
+    }
     const file = await this.#fs.open(path, "readWrite", PRIVATE_FILE);
     this.#open.set(path, file);
     if (this.#open.size > OPEN_MAX) await this.#closeOldest();

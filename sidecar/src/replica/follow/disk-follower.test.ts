@@ -1,4 +1,4 @@
-import { readFile } from "node:fs/promises";
+import { link, readFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { Operation } from "../../formats/entry.ts";
@@ -32,6 +32,35 @@ describe("a follower", () => {
       expect(differences(await standby.disk(), await world.files())).toEqual([]);
     }
     expect(rowCount(await standby.disk())).toBe(120n);
+  });
+
+  test("has a new generation when a MANIFEST changes or a WAL gets a new inode", async () => {
+    const primary = world.member("a");
+    await primary.lead();
+    const database = await primary.create();
+    await database.put(1);
+    await primary.checkpoint();
+    const standby = world.member("b");
+    await standby.follow();
+    const generationAfter = async (change: () => Promise<unknown>): Promise<unknown> => {
+      await change();
+      await primary.barrier();
+      await standby.catchUp();
+      return standby.follower?.generation;
+    };
+    const first = Number(await generationAfter(async () => undefined));
+    expect(await generationAfter(() => database.put(1))).toBe(first);
+    await database.flush();
+    expect(await generationAfter(() => primary.checkpoint())).toBe(first + 1);
+    await generationAfter(() => database.put(1));
+
+    await standby.follower?.save();
+    await standby.die();
+    await standby.follow();
+    const before = Number(await generationAfter(async () => undefined));
+    const wal = [...(await world.files()).keys()].findLast((path) => path.endsWith(".log"));
+    await link(`${standby.directory}/${wal}`, `${standby.directory}/backup`);
+    expect(await generationAfter(() => database.put(1))).toBe(before + 1);
   });
 
   test("saves the state after a file was replaced by another one with the same name", async () => {

@@ -1,8 +1,16 @@
+import { basename } from "node:path";
 import { faultOf } from "../disk/file-fault.ts";
 import { isUnreadableObject } from "../disk/unreadable-object.ts";
 import { MetaMasterError, hasCode, isKind, messageOf } from "../../base/errors.ts";
-import { MIB, type ImagePath, type Position, type ReadEntry } from "../../formats/entry.ts";
+import {
+  MIB,
+  type ImagePath,
+  type Operation,
+  type Position,
+  type ReadEntry,
+} from "../../formats/entry.ts";
 import type { ImageState } from "../../formats/image-state.ts";
+import { parseFileName } from "../../formats/rocksdb/file-names.ts";
 import { DiskImage } from "../disk/disk-image.ts";
 import { EntryStream } from "../../log/entry-stream.ts";
 import { ImageBuilder, type EffectiveEntry } from "../disk/image-builder.ts";
@@ -33,6 +41,12 @@ export interface FollowerDeps {
   readonly onSnapshotRequired: () => void;
 }
 
+function changesManifest(operation: Operation): boolean {
+  return (
+    operation.type === "append" && parseFileName(basename(operation.file))?.type === "manifest"
+  );
+}
+
 /** `DiskImage` orders the changes so that a crash at any point does no harm. */
 export class DiskFollower implements Follower, VerifiedDisk {
   readonly #deps: FollowerDeps;
@@ -48,6 +62,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
   #image: ImageState;
   #savedSlot: number;
   #hasDownloads = true;
+  #hasReachedEnd = false;
+  #manifestChanges = 0;
   /** Why this follower can't be used any more. */
   #broken: unknown;
 
@@ -70,6 +86,10 @@ export class DiskFollower implements Follower, VerifiedDisk {
 
   get seen(): Position {
     return this.#stream.position;
+  }
+
+  get generation(): number | undefined {
+    return this.#hasReachedEnd ? this.#manifestChanges + this.#disk.appends.copies : undefined;
   }
 
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
@@ -182,6 +202,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
       if (batch === undefined) return;
       this.#hasDownloads = true;
       await this.#disk.apply(batch, signal);
+      if (batch.some(({ entry }) => entry.operations.some(changesManifest)))
+        this.#manifestChanges++;
       this.#batches.shift();
     }
   }
@@ -202,6 +224,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
 
   /** At the end of the log unused downloads belong to a discarded group. */
   async #atEnd(): Promise<void> {
+    this.#hasReachedEnd = true;
     if (!this.#hasDownloads || this.#stream.position.slot !== this.#builder.image.position.slot)
       return;
     await this.#disk.fetcher.clear();

@@ -8,6 +8,13 @@ export interface Follower {
   /** The last entry that was read. Ahead of `image.position` only while a group is open. */
   readonly seen: Position;
   /**
+   * Grows when a RocksDB secondary instance must be opened again: a MANIFEST has changed, or a file
+   * has a new inode. `TryCatchUpWithPrimary` reports no error then, but it can keep old values in
+   * its memtable or read the old inode. Undefined until the end of the log was reached once,
+   * because the disk may be older than what was read from it before.
+   */
+  readonly generation: number | undefined;
+  /**
    * Reads and applies new entries. Returns them in order, including those of an open group. [] at
    * the end of the log.
    *

@@ -1,0 +1,125 @@
+import { spawn, type ChildProcess } from "node:child_process";
+import { once } from "node:events";
+import { closeSync, openSync } from "node:fs";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { put } from "../cli/key-value.ts";
+import type { MemberOptions, MemberProcess } from "../cli/member-process.ts";
+import type { TestCluster } from "../cli/test-cluster.ts";
+import { WatchdogContainer } from "../cli/watchdog-container.ts";
+import { freePort } from "../tools/free-port.ts";
+import { until } from "../tools/wait.ts";
+
+const RESTART_MS = 100;
+
+/** A member with `gate: RoleAware` whose master is the program in examples/standby-reads. */
+export class RoleAwareMember {
+  readonly member: MemberProcess;
+  /** The master's URL. */
+  readonly url: string;
+  readonly #cluster: TestCluster;
+  readonly #command: readonly [string, ...string[]];
+  readonly #sidecar: string;
+  #container: ChildProcess | undefined;
+
+  static async create(
+    cluster: TestCluster,
+    program: string,
+    name: string,
+    store?: MemberOptions["store"],
+  ): Promise<RoleAwareMember> {
+    // A container's environment can't change, so the sidecar keeps its port when it restarts.
+    const address = `127.0.0.1:${await freePort()}`;
+    const member = cluster.member(name, { store, address, lease: "3s", more: "gate: RoleAware" });
+    return new RoleAwareMember(cluster, program, member, address, await freePort());
+  }
+
+  private constructor(
+    cluster: TestCluster,
+    program: string,
+    member: MemberProcess,
+    sidecar: string,
+    port: number,
+  ) {
+    this.#cluster = cluster;
+    this.member = member;
+    this.#sidecar = sidecar;
+    this.url = `http://127.0.0.1:${port}`;
+    const { database, directory } = this.member;
+    this.#command = [program, database, join(directory, "secondary"), String(port)];
+  }
+
+  /** `metamaster run` decides when the master runs. */
+  run(): void {
+    this.member.start(...this.#command);
+  }
+
+  /** As in a pod, the master runs in every role, and restarts whenever it ends. */
+  runAsPod(): void {
+    this.#cluster.endsWithTest(new WatchdogContainer(this.member));
+    this.member.startSidecar();
+    const over = new AbortController();
+    const running = this.#keepRunning(over.signal);
+    this.#cluster.endsWithTest({
+      end: async () => {
+        over.abort();
+        this.signalContainer("SIGKILL");
+        await running;
+      },
+    });
+  }
+
+  signalContainer(signal: NodeJS.Signals): void {
+    this.#container?.kill(signal);
+  }
+
+  /** The value of a row, or else the HTTP status; 0: no response. */
+  async read(key: string): Promise<string | number> {
+    try {
+      const response = await fetch(`${this.url}/kv/${key}`, { signal: AbortSignal.timeout(5000) });
+      const text = await response.text();
+      return response.ok ? text : response.status;
+    } catch {
+      return 0;
+    }
+  }
+
+  async untilReads(key: string, expected: string | number): Promise<void> {
+    let found: string | number;
+    await until(
+      `${this.member.name} answers ${expected} for ${key}`,
+      async () => (found = await this.read(key)) === expected,
+      { details: () => `It answers ${found}.\n${this.member.output}` },
+    );
+  }
+
+  /** Waits until the master has opened its database for writing. */
+  async untilPrimary(): Promise<void> {
+    await until(`${this.member.name} is primary`, () => this.post("flush"), {
+      details: () => this.member.output,
+    });
+  }
+
+  write(key: string, value: string): Promise<void> {
+    return put(this.url, key, value);
+  }
+
+  /** False unless it has succeeded. */
+  async post(what: "flush" | "compact"): Promise<boolean> {
+    const response = await fetch(`${this.url}/${what}`, { method: "POST" }).catch(() => undefined);
+    await response?.arrayBuffer();
+    return response?.ok === true;
+  }
+
+  async #keepRunning(signal: AbortSignal): Promise<void> {
+    const [program, ...args] = this.#command;
+    const env = { ...process.env, METAMASTER_URL: `http://${this.#sidecar}` };
+    while (!signal.aborted) {
+      const log = openSync(this.member.log, "a");
+      this.#container = spawn(program, args, { stdio: ["ignore", log, log], env });
+      closeSync(log);
+      await once(this.#container, "exit");
+      await sleep(RESTART_MS);
+    }
+  }
+}

@@ -1,0 +1,124 @@
+// A key-value master for `gate: RoleAware`. It writes on the primary, and serves reads from a
+// RocksDB secondary instance on standbys. See docs/guides/reads-on-standbys.md.
+//
+//   g++ -std=c++17 -o standby-reads main.cc -lrocksdb
+//   standby-reads DATABASE SCRATCH_DIRECTORY PORT
+//
+//   GET /kv/KEY    PUT /kv/KEY    POST /flush    POST /compact
+//
+// It has one thread, so no request runs while the database is closed or opened.
+#include <rocksdb/db.h>
+
+#include <chrono>
+#include <iostream>
+#include <memory>
+
+#include "http.h"
+
+using rocksdb::Status;
+
+// A longer interval makes the reads on a standby older, and a failover slower.
+constexpr std::chrono::milliseconds kFollowInterval{100};
+constexpr int kRoleSeconds = 2;
+constexpr int kBarrierSeconds = 30;
+
+struct Role {
+  bool writable = false;
+  // Empty: the databases must not be read.
+  std::string generation;
+
+  bool operator!=(const Role& other) const {
+    return writable != other.writable || generation != other.generation;
+  }
+};
+
+class Master {
+ public:
+  Master(std::string sidecar, std::string path, std::string scratch)
+      : sidecar_(sidecar), path_(path), scratch_(scratch) {}
+
+  void Follow() {
+    if (db_ && !role_.writable && !Check(db_->TryCatchUpWithPrimary())) db_.reset();
+    // The role is requested afterwards, so it also covers the files that were just read.
+    for (Role role = GetRole(); !db_ || role != role_; role = GetRole()) {
+      db_.reset();
+      role_ = role;
+      if (!role.writable && role.generation.empty()) return;
+      if (!Check(Open())) return;
+    }
+  }
+
+  http::Response Serve(const http::Request& request) {
+    if (!db_) return {503, "The database is closed. Try another member.\n"};
+    if (request.method != "GET" && !role_.writable) return {409, "This is not the primary.\n"};
+    const http::Response response = Run(request);
+    // A read on the primary can see a row that is not durable yet, so it waits like a write.
+    if (role_.writable && http::Call(sidecar_, "POST /v1/barrier", kBarrierSeconds).status != 200)
+      return {503, "The barrier failed. A write may or may not be durable.\n"};
+    return response;
+  }
+
+ private:
+  // A sidecar that doesn't answer allows nothing.
+  Role GetRole() const {
+    const http::Response response = http::Call(sidecar_, "GET /v1/role", kRoleSeconds);
+    if (response.status != 200) return {};
+    return {http::JsonField(response.body, "writable") == "true",
+            http::JsonField(response.body, "generation")};
+  }
+
+  Status Open() {
+    rocksdb::Options options;
+    options.create_if_missing = role_.writable;
+    // A secondary instance must keep all tables open, because compactions delete them.
+    options.max_open_files = -1;
+    rocksdb::DB* db = nullptr;
+    const Status status = role_.writable
+                              ? rocksdb::DB::Open(options, path_, &db)
+                              : rocksdb::DB::OpenAsSecondary(options, path_, scratch_, &db);
+    db_.reset(db);
+    return status;
+  }
+
+  http::Response Run(const http::Request& request) {
+    const auto& [method, path, body] = request;
+    const bool is_row = path.rfind("/kv/", 0) == 0;
+    std::string value;
+    Status status;
+    if (is_row && method == "GET") status = db_->Get({}, path.substr(4), &value);
+    else if (is_row && method == "PUT") status = db_->Put({}, path.substr(4), body);
+    else if (method == "POST" && path == "/flush") status = db_->Flush({});
+    else if (method == "POST" && path == "/compact") status = db_->CompactRange({}, {}, {});
+    else return {400, "Use GET /kv/KEY, PUT /kv/KEY, POST /flush or POST /compact.\n"};
+    if (status.ok()) return {200, value};
+    return {status.IsNotFound() ? 404 : 500, status.ToString() + "\n"};
+  }
+
+  // Logs an error once, because `Follow` repeats what has failed.
+  bool Check(const Status& status) {
+    if (!status.ok() && status.ToString() != last_status_)
+      std::cerr << "Can't read the database, retrying: " + status.ToString() + "\n";
+    last_status_ = status.ToString();
+    return status.ok();
+  }
+
+  const std::string sidecar_, path_, scratch_;
+  std::unique_ptr<rocksdb::DB> db_;
+  // The role in which `db_` was opened.
+  Role role_;
+  std::string last_status_;
+};
+
+int main(int count, char** arguments) {
+  const char* sidecar = getenv("METAMASTER_URL");
+  if (count != 4 || sidecar == nullptr) {
+    std::cerr << "Usage: metamaster run -- standby-reads DATABASE SCRATCH_DIRECTORY PORT\n";
+    return 2;
+  }
+  Master master(sidecar, arguments[1], arguments[2]);
+  http::Server server(atoi(arguments[3]));
+  for (;;) {
+    master.Follow();
+    server.ServeFor(kFollowInterval, [&](const auto& request) { return master.Serve(request); });
+  }
+}
