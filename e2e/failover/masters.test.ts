@@ -70,7 +70,7 @@ function child(onSigterm: string): Master {
       args: holderArgs(onSigterm),
       cwd: root,
       env: process.env,
-      url: "http://127.0.0.1:1",
+      url: () => "http://127.0.0.1:1",
       member: "m",
       cluster: "c",
       lockDirectories: [database],

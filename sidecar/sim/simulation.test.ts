@@ -55,8 +55,7 @@ function unreliableWatchdogs(): PlantedBug {
       if (!names.includes(last)) names.push(last);
       return config;
     },
-    deps: (deps) => {
-      const { clock, master } = deps;
+    master: (master, { clock }) => {
       const place = names.indexOf(last);
       const sinceMs = clock.monotonicMs();
       const isGone = (): boolean =>
@@ -68,7 +67,7 @@ function unreliableWatchdogs(): PlantedBug {
           return isGone() ? new Error("there is no watchdog") : undefined;
         },
       };
-      return { ...deps, master: overriding(master, changes) };
+      return overriding(master, changes);
     },
   };
 }

@@ -8,7 +8,7 @@ import type { Profile } from "../profile.ts";
 export function adoptDespiteHistory(): PlantedBug {
   return {
     adjust: adopting,
-    deps: (deps) => ({
+    replication: (deps) => ({
       ...deps,
       reconcile: async (signal) => {
         try {

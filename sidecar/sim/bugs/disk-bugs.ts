@@ -19,7 +19,7 @@ export function restartWithoutCheck(): PlantedBug {
   return {
     scenario: "Damage",
     cell: (cell) => ({ ...cell, file: "Wal", place: "Primary", event: "MasterRestart" }),
-    deps: (deps) => ({ ...deps, checkBeforeRestart: () => Promise.resolve() }),
+    replication: (deps) => ({ ...deps, checkBeforeRestart: () => Promise.resolve() }),
   };
 }
 

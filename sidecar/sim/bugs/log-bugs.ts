@@ -25,7 +25,7 @@ export function appendWithoutPutIfAbsent(): PlantedBug {
 
 /** A member claims before the bucket conformance check has passed. */
 export function claimBeforeConformanceCheck(): PlantedBug {
-  return { deps: (deps) => ({ ...deps, conformance: { within: async () => true } }) };
+  return { replication: (deps) => ({ ...deps, conformance: { within: async () => true } }) };
 }
 
 /** A retried append has another timestamp, so its bytes differ. */

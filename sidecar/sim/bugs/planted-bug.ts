@@ -6,7 +6,7 @@ import type { ImageState } from "../../src/formats/image-state.ts";
 import type { LeaseStore } from "../../src/kube/lease-store.ts";
 import type { Claim, ClusterIdentity, LogReader, LogWriter } from "../../src/log/log-types.ts";
 import type { DeletionCheck, DeletionCheckDeps } from "../../src/log/deletion-check.ts";
-import type { MemberDeps } from "../../src/member/member-context.ts";
+import type { Replication } from "../../src/member/member-context.ts";
 import type { HolderCheck } from "../../src/election/lease-candidate.ts";
 import type { Election } from "../../src/election/election.ts";
 import type { Master } from "../../src/master/master.ts";
@@ -61,9 +61,9 @@ export interface PlantedBug {
     deps: PlantedBugDeps,
   ) => HolderCheck;
   readonly election?: (election: Election, deps: PlantedBugDeps) => Election;
-  readonly master?: (master: Master) => Master;
+  readonly master?: (master: Master, deps: PlantedBugDeps) => Master;
   readonly config?: (config: MemberConfig) => MemberConfig;
-  readonly deps?: (deps: MemberDeps) => MemberDeps;
+  readonly replication?: (replication: Replication) => Replication;
   /** The clock of the whole process. */
   readonly clock?: (clock: Clock) => Clock;
   /** What the processes read as the machine's uptime. */

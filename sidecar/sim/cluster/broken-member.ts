@@ -6,6 +6,9 @@ export function failingToOpen(bug: PlantedBug): PlantedBug {
   const error = new MetaMasterError("FileChanged", "This member is broken.");
   return {
     ...bug,
-    deps: (deps) => ({ ...(bug.deps?.(deps) ?? deps), makeShipper: () => Promise.reject(error) }),
+    replication: (deps) => ({
+      ...(bug.replication?.(deps) ?? deps),
+      makeShipper: () => Promise.reject(error),
+    }),
   };
 }

@@ -309,17 +309,17 @@ export class Cluster {
   /** A starting member that has not read the cluster's identity yet would join the next cluster. */
   crashUnidentified(): void {
     for (const machine of this.machines) {
-      if (machine.running && machine.member === undefined && !this.#mayStart(machine))
+      if (machine.running && !machine.isConnected && !this.#mayStart(machine))
         machine.crashSidecar();
     }
   }
 
   /** Every member has stopped or reports that the cluster was deleted. */
   get allSawDeletion(): boolean {
-    return this.machines.every(({ running, member, master, startError }) => {
+    return this.machines.every(({ running, member, master }) => {
       if (master !== undefined) return false;
       if (!running && member === undefined) return true;
-      const code = member === undefined ? startError : member.status.halt?.code;
+      const code = member?.status.halt?.code;
       return code !== undefined && deletionCodes.has(code);
     });
   }

@@ -5,7 +5,7 @@ import type { Logger } from "../../src/base/logger.ts";
 import type { Bucket } from "../../src/bucket/bucket.ts";
 import type { Member } from "../../src/member/member.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
-import { assemble, type Assembled } from "./member-assembly.ts";
+import { SimulatedMember } from "./member-assembly.ts";
 import type { Holder } from "../../src/election/lease-record.ts";
 import { SimulatedLeases } from "../environment/lease-server.ts";
 import { callOver, type NetworkEnd, type Route } from "../environment/network.ts";
@@ -14,7 +14,7 @@ import { Disk } from "../environment/disk.ts";
 import { checkDisk, type DiskCheck } from "../checks/disk-checker.ts";
 import { SimulatedFileSystem } from "../environment/sim-file-system.ts";
 
-import { SimulatedProcess, never } from "../environment/sim-process.ts";
+import { SimulatedProcess } from "../environment/sim-process.ts";
 
 import { ModelMaster } from "../master/model-master.ts";
 import { MasterProcess } from "../master/master-process.ts";
@@ -38,11 +38,7 @@ interface Sidecar {
   readonly master: ModelMaster;
   readonly stop: AbortController;
   readonly nonce: string;
-  member: Member | undefined;
-  /** Paths of tables that it has found to be damaged. */
-  damagedTables: () => readonly string[];
-  damagedSinceClaim: () => readonly string[];
-  lostObjects: () => number;
+  simulated: SimulatedMember | undefined;
 }
 
 /**
@@ -79,8 +75,6 @@ export class Machine {
   #ownTail = false;
   /** Databases from before the cluster existed. */
   existingData: ExistingData | undefined;
-  /** Error code of the last failed start. */
-  startError: string | undefined;
   /** Its disk may differ from the log. Otherwise a report of damage is a false alarm. */
   wasDamaged = false;
   /** Damages the disk when a master is about to open it. True if it did. */
@@ -122,7 +116,7 @@ export class Machine {
 
   /** Also while a damaged table is being replaced. */
   get isDamaged(): boolean {
-    if (this.damage.paths.length > 0 || (this.#sidecar?.damagedTables() ?? []).length > 0)
+    if (this.damage.paths.length > 0 || (this.#sidecar?.simulated?.damagedTables ?? []).length > 0)
       return true;
     const { profile, logChecker } = this.#deps;
     return profile.cell !== undefined && this.wasDamaged && differsFromLog(this, logChecker);
@@ -130,8 +124,8 @@ export class Machine {
 
   /** Whether its member reports that the bucket has lost objects. */
   get reportsLoss(): boolean {
-    const { member, lostObjects } = this.#sidecar ?? {};
-    return member?.status.halt?.code === "LogGap" || (lostObjects?.() ?? 0) > 0;
+    const lostObjects = this.#sidecar?.simulated?.lostObjects ?? 0;
+    return this.member?.status.halt?.code === "LogGap" || lostObjects > 0;
   }
 
   /** Pod UID. It survives restarts of the containers. */
@@ -177,7 +171,12 @@ export class Machine {
   }
 
   get member(): Member | undefined {
-    return this.#sidecar?.member;
+    return this.#sidecar?.simulated?.made.member;
+  }
+
+  /** Its member has read the identity of the cluster. */
+  get isConnected(): boolean {
+    return this.#sidecar?.simulated?.made.replica() !== undefined;
   }
 
   get master(): MasterProcess | undefined {
@@ -209,10 +208,7 @@ export class Machine {
       master,
       stop: new AbortController(),
       nonce: random.hex(16),
-      member: undefined,
-      damagedTables: () => [],
-      damagedSinceClaim: () => [],
-      lostObjects: () => 0,
+      simulated: undefined,
     };
     this.#sidecar = sidecar;
     trace.line(this.name, `starts, run ${this.#runs}`);
@@ -221,7 +217,6 @@ export class Machine {
         if (!process.alive) return;
         // `main` would print this error and exit; an init system restarts it.
         const expected = error instanceof MetaMasterError && error.kind !== "corrupt";
-        this.startError = error instanceof MetaMasterError ? error.code : undefined;
         if (expected || sidecar.stop.signal.aborted) this.#exited(sidecar, messageOf(error));
         else report(error);
       });
@@ -340,7 +335,7 @@ export class Machine {
     };
     const bucket = bucketOf(store, "bucket", this.route);
     const { bootstrapFrom } = this.#deps;
-    const assembled: Assembled = await assemble({
+    const simulated = new SimulatedMember({
       name: this.name,
       nonce,
       bootId: `boot-${this.#boots}`,
@@ -367,7 +362,6 @@ export class Machine {
       master,
       logger,
       bug: profile.brokenMember && this.name === "m1" ? failingToOpen(bug) : bug,
-      signal: stop.signal,
       bootstrapFrom: bootstrapFrom && {
         source: bootstrapFrom.source,
         bucket: bucketOf(bootstrapFrom.store, "source", bootstrapFrom.route),
@@ -404,13 +398,8 @@ export class Machine {
         this.#check(slot, ahead ? "Ahead" : "Exact");
       },
     });
-    if (!process.alive) return never();
-    sidecar.member = assembled.member;
-    sidecar.damagedTables = assembled.damagedTables;
-    sidecar.damagedSinceClaim = assembled.damagedSinceClaim;
-    sidecar.lostObjects = assembled.lostObjects;
-    this.startError = undefined;
-    const end = await assembled.run(stop.signal);
+    sidecar.simulated = simulated;
+    const end = await simulated.made.run(stop.signal);
     this.#exited(sidecar, JSON.stringify(end));
   }
 
@@ -464,7 +453,7 @@ export class Machine {
     const reopens = this.#ownTail;
     const random = this.#random.stream(`master ${epoch} ${scheduler.steps}`);
     // A former primary repairs what it knows only after its next start.
-    const known = reopens ? [] : (this.#sidecar?.damagedSinceClaim() ?? []);
+    const known = reopens ? [] : (this.#sidecar?.simulated?.damagedSinceClaim ?? []);
     this.damage.opened(this.name, known, report);
     this.#ownTail = true;
     trace.line(this.name, `the master opens epoch ${epoch}${reopens ? " again" : ""}`);
@@ -483,7 +472,7 @@ export class Machine {
       quiet,
       barriersAlways,
       barrier: async () => {
-        const member = this.#sidecar?.process === sidecar ? this.#sidecar.member : undefined;
+        const member = this.#sidecar?.process === sidecar ? this.member : undefined;
         if (member === undefined || sidecar.frozen) throw new Error("the sidecar does not answer");
         const { position } = await member.barrier(new AbortController().signal);
         if (hasLess)

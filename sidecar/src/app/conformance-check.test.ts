@@ -2,12 +2,13 @@ import { setImmediate } from "node:timers/promises";
 import { beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
 import { SystemRandom } from "../base/system/system-random.ts";
-import { BucketUnsafe } from "../bucket/probe.ts";
+import { BucketUnsafe, probeBucket } from "../bucket/probe.ts";
 import type { CallOptions } from "../bucket/bucket.ts";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { ManualClock } from "../base/testing/test-clock.ts";
 import { silent } from "../base/testing/silent-logger.ts";
-import { ConformanceCheck, type ConformanceCheckDeps } from "./conformance-check.ts";
+import { ConformanceCheck } from "./conformance-check.ts";
+import { isRetryable, type RereadFiles } from "./store.ts";
 
 class Store extends MemoryBucket {
   puts = 0;
@@ -36,10 +37,11 @@ beforeEach(() => {
   store = new Store();
 });
 
-function checkOf(bucket: ConformanceCheckDeps["config"]["bucket"] = {}): ConformanceCheck {
+function checkOf(files: RereadFiles = {}): ConformanceCheck {
+  const probeDeps = { clock, random: new SystemRandom(), onRetry: () => undefined };
   return new ConformanceCheck({
-    store: { single: store, onRetry: () => undefined },
-    config: { bucket },
+    probe: async (signal) => void (await probeBucket(store, probeDeps, signal)),
+    isRetryable: (error) => isRetryable(error, files),
     clock,
     random: new SystemRandom(),
     logger: silent,

@@ -1,19 +1,20 @@
 import type { Clock } from "../base/clock.ts";
 import { Notify, sleepOrNotified } from "../base/concurrency/notify.ts";
+import { exponentialBackoff } from "../base/concurrency/backoff.ts";
 import { retry } from "../base/concurrency/retry.ts";
 import { hasCode, messageWithHint } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Random } from "../base/random.ts";
-import { probeBucket } from "../bucket/probe.ts";
 import type { BucketConformance } from "../member/conformance.ts";
-import { isRetryable, storeBackoff, type RereadFiles, type Store } from "./store.ts";
 
 /** The check takes as much CPU as a small restore, which should finish first. */
 const HEAD_START_MS = 10_000;
+const RETRY = { minMs: 1000, maxMs: 10_000 };
 
 export interface ConformanceCheckDeps {
-  readonly store: Pick<Store, "single" | "onRetry">;
-  readonly config: { readonly bucket: RereadFiles };
+  /** Rejects if the bucket is unsafe or does not answer. */
+  readonly probe: (signal: AbortSignal) => Promise<void>;
+  readonly isRetryable: (error: unknown) => boolean;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
@@ -41,16 +42,10 @@ export class ConformanceCheck implements BucketConformance {
     return this.#passed;
   }
 
-  /** Checks now, unless a check has passed before. Throws what `probeBucket` throws. */
+  /** Checks now, unless a check has passed before. Throws what `probe` throws. */
   async attempt(signal: AbortSignal): Promise<void> {
     if (this.#passed) return;
-    const { store, clock, random, logger } = this.#deps;
-    const { url, steps } = await probeBucket(
-      store.single,
-      { clock, random, onRetry: store.onRetry },
-      signal,
-    );
-    logger.info({ url, steps: steps.length }, `the bucket ${url} passed its conformance check`);
+    await this.#deps.probe(signal);
     this.#passed = true;
     this.lastError = undefined;
     this.#done.notify();
@@ -61,16 +56,16 @@ export class ConformanceCheck implements BucketConformance {
    * reason. The check begins when `within` is called, or after a while.
    */
   async run(signal: AbortSignal): Promise<void> {
-    const { clock, random, logger, config } = this.#deps;
+    const { clock, random, logger, isRetryable } = this.#deps;
     if (!this.#passed)
       await sleepOrNotified(clock, HEAD_START_MS, { notify: this.#requested, since: 0 }, signal);
     const onError = (error: unknown): void => {
       // The log was read from it before, so a bucket that is missing now is only unreachable.
-      if (!isRetryable(error, config.bucket) && !hasCode(error, "BucketNotFound")) throw error;
+      if (!isRetryable(error) && !hasCode(error, "BucketNotFound")) throw error;
       this.lastError = messageWithHint(error);
       logger.warn({ err: error }, `can't reach the bucket, retrying: ${this.lastError}`);
     };
-    await retry({ clock, signal, pauseMs: storeBackoff(random), onError }, () =>
+    await retry({ clock, signal, pauseMs: exponentialBackoff(RETRY, random), onError }, () =>
       this.attempt(signal),
     );
   }

@@ -1,19 +1,48 @@
 import type { BucketConfig } from "../bucket/open.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
-import type { PrimarySettings } from "../formats/entry.ts";
 import type { ClusterLocation } from "../log/cluster-location.ts";
 import { collectorDefaults, type CollectorConfig } from "../log/collector.ts";
 import type { HealthCheck } from "../master/health.ts";
 import { defaultMemberConfig, type MemberConfig } from "../member/member-config.ts";
 import type { Layout } from "../replica/disk/files/layout.ts";
-import type { ReconcileConfig } from "../replica/reconcile/reconcile.ts";
+import { putDefaults, type PutConfig } from "../log/slot-put.ts";
+import { fetchDefaults, type FetchConfig } from "../replica/disk/table-fetch.ts";
+import type { CloneSource } from "../replica/restore/clone.ts";
+import { diskVerifierDefaults, type DiskVerifierConfig } from "../replica/verify/disk-verifier.ts";
 import { shipDefaults, type ShipConfig } from "../replica/ship/ship-config.ts";
 
 const MIN_ROUND_MS = 5000;
 
 type Config = LoadedConfig["config"];
 
-/** These functions turn the user's configuration into that of each layer. */
+/** The configuration of each layer of a member. */
+export interface LayerConfig {
+  readonly member: MemberConfig;
+  readonly onBucketLoss: Config["election"]["onBucketLoss"];
+  /** Only for an encrypted cluster. */
+  readonly location: ClusterLocation | undefined;
+  readonly bootstrapFrom: CloneSource | undefined;
+  readonly ship: ShipConfig;
+  readonly put: PutConfig;
+  readonly fetch: FetchConfig;
+  readonly collector: CollectorConfig;
+  readonly verifier: DiskVerifierConfig;
+}
+
+/** `nonce` identifies this run of the process. */
+export function layerConfigOf(config: Config, nonce: string): LayerConfig {
+  return {
+    member: memberConfigOf(config, nonce),
+    onBucketLoss: config.election.onBucketLoss,
+    location: locationOf(config),
+    bootstrapFrom: config.bootstrapFrom,
+    ship: shipConfigOf(config),
+    put: putDefaults,
+    fetch: fetchDefaults,
+    collector: collectorConfigOf(config),
+    verifier: diskVerifierDefaults,
+  };
+}
 
 export function bucketConfigOf({ bucket }: Config): BucketConfig {
   return { ...bucket, authenticateCustomEndpoint: takesCredentials(bucket) };
@@ -39,17 +68,13 @@ export function layoutOf({ dataDirectory, databases, extraFiles }: Config): Layo
   return { dataDirectory, databases, extraFiles };
 }
 
-export function settingsOf({ election, durability }: Config): PrimarySettings {
-  return { election: election.type, leaseMs: election.lease, durability };
-}
-
-export function memberConfigOf(config: Config, nonce: string): MemberConfig {
+function memberConfigOf(config: Config, nonce: string): MemberConfig {
   const { member, election, health, failover, stop } = config;
   return {
     ...defaultMemberConfig({ member, nonce }, election.lease),
     bootstrap: bootstrapOf(config),
     gate: config.gate,
-    settings: settingsOf(config),
+    settings: { election: election.type, leaseMs: election.lease, durability: config.durability },
     health: {
       intervalMs: health.interval,
       timeoutMs: health.timeout,
@@ -64,7 +89,7 @@ export function memberConfigOf(config: Config, nonce: string): MemberConfig {
   };
 }
 
-export function shipConfigOf(config: Config): ShipConfig {
+function shipConfigOf(config: Config): ShipConfig {
   return {
     ...shipDefaults,
     layout: layoutOf(config),
@@ -81,11 +106,7 @@ function bootstrapOf({ bootstrap, bootstrapFrom }: Config): Config["bootstrap"] 
   return bootstrapFrom === undefined ? bootstrap : "Adopt";
 }
 
-export function reconcileConfigOf(config: Config): ReconcileConfig {
-  return { bootstrap: bootstrapOf(config) };
-}
-
-export function collectorConfigOf({ retention }: Config): CollectorConfig {
+function collectorConfigOf({ retention }: Config): CollectorConfig {
   const { snapshots, window, gracePeriod } = retention;
   return {
     ...collectorDefaults,

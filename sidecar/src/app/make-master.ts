@@ -31,8 +31,8 @@ export interface MakeMasterDeps {
 }
 
 export interface MasterMaker {
-  /** `url`: where this member's HTTP API answers. */
-  make(url: string): Master;
+  /** `url`: where this member's HTTP API answers, by the time that the master starts. */
+  make(url: () => string): Master;
   /** Only for a master in a container of its own, which can run before the sidecar does. */
   readonly container?: {
     /** Open while the master may run. */

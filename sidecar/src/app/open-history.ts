@@ -2,9 +2,9 @@ import { KnownDamage } from "../replica/disk/known-damage.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { readCluster } from "../log/cluster-identity.ts";
-import { checkLocation } from "../log/cluster-location.ts";
+import { checkLocation, type ClusterLocation } from "../log/cluster-location.ts";
 import { BucketLogReader } from "../log/log-reader.ts";
-import type { ClusterIdentity } from "../log/log-types.ts";
+import type { ClusterIdentity, LogReader } from "../log/log-types.ts";
 import { OwnObjects } from "../log/own-objects.ts";
 import { Snapshots } from "../log/snapshots.ts";
 import { Strays } from "../log/strays.ts";
@@ -23,7 +23,7 @@ import type { System } from "./system.ts";
 export interface History {
   readonly store: Store;
   readonly cluster: ClusterIdentity;
-  readonly reader: BucketLogReader;
+  readonly reader: LogReader;
   readonly snapshots: Snapshots;
   readonly strays: Strays;
 }
@@ -36,9 +36,19 @@ export async function openHistory(
   signal: AbortSignal,
 ): Promise<History> {
   const store = await openStore(config, system, logger);
+  return await readHistory(store, locationOf(config), { system, logger }, signal);
+}
+
+/** Closes the store if it fails. */
+export async function readHistory(
+  store: Store,
+  location: ClusterLocation | undefined,
+  { system, logger }: { readonly system: System; readonly logger: Logger },
+  signal: AbortSignal,
+): Promise<History> {
   try {
     const cluster = await expectCluster(store, signal);
-    checkLocation(cluster, locationOf(config));
+    checkLocation(cluster, location);
     return historyOf(store, cluster, system, logger);
   } catch (error) {
     await store.single.close();

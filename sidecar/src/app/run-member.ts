@@ -22,20 +22,21 @@ import { parseGlob } from "../replica/disk/files/glob.ts";
 import { directoriesOf } from "../replica/disk/files/layout.ts";
 import { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import type { Progress } from "../replica/disk/progress.ts";
-import type { RunIdentity } from "../replica/disk/replica-deps.ts";
 import type { Standstill } from "../member/standstill.ts";
 import { CurrentFile } from "../replica/ship/source/current-file.ts";
 import { lockDirectory } from "./lock-directory.ts";
-import type { ConformanceCheck } from "./conformance-check.ts";
-import { connectBucket } from "./connect-bucket.ts";
 import { reportFilesWarning } from "./files-warning.ts";
 import { openKubernetes, type Kubernetes } from "./kubernetes.ts";
 import { syncSocketOf, type MasterMaker } from "./make-master.ts";
 import { makeHoldServer, makeProbes } from "./hold-server.ts";
-import { makeMember } from "./make-member.ts";
+import { makeMember, type MadeMember } from "./make-member.ts";
 import { MemberListeners } from "./member-listeners.ts";
 import { makePreStop } from "./pre-stop.ts";
 import { RunningMember } from "./running-member.ts";
+import { holdersOf } from "../master/lock-holders.ts";
+import { layerConfigOf } from "./layer-config.ts";
+import { isRetryable, openStore } from "./store.ts";
+import type { Wiring } from "./wiring.ts";
 import { productVersion, type System } from "./system.ts";
 import { warnOfUnreplicatedFiles } from "./unreplicated-files.ts";
 
@@ -58,7 +59,6 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
   const { config, system, logger, master } = deps;
   const kubernetes =
     config.election.type === "Lease" ? await openKubernetes(config, system) : undefined;
-  const nonce = Buffer.from(system.random.bytes(16)).toString("hex");
   const folders = new LocalFolders(config.dataDirectory);
   const waitsForOthers = master.container !== undefined;
   const lock = await unlessAborted(signal, () =>
@@ -67,9 +67,7 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
   if (lock === undefined) return stoppedEarly;
   const scope = new Scope(signal);
   try {
-    const bootId = readProcFile("/proc/sys/kernel/random/boot_id").trim();
-    const identity = { member: config.member, nonce, bootId };
-    return await runServed({ ...deps, kubernetes, identity, folders, scope });
+    return await runServed({ ...deps, kubernetes, scope });
   } finally {
     scope.close();
     await lock.release();
@@ -78,13 +76,12 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
 
 interface RunDeps extends RunMemberDeps {
   readonly kubernetes: Kubernetes | undefined;
-  readonly identity: RunIdentity;
-  readonly folders: LocalFolders;
   /** Aborting it stops the member gracefully. */
   readonly scope: Scope;
 }
 
 interface ServedRun extends RunDeps {
+  readonly made: MadeMember;
   readonly metrics: MemberMetrics;
   readonly served: RunningMember;
   /** Runs until the member has ended. */
@@ -103,7 +100,22 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
     pid: process.pid,
     startedWallMs: system.clock.wallMs() - process.uptime() * 1000,
   };
-  const served = new RunningMember(config.member, facts, metrics, {
+  let url = "";
+  const master = deps.master.make(() => url);
+  const made = makeMember({
+    ...environmentOf(deps, metrics),
+    master,
+    hooks: {
+      failover: (record) => metrics.becamePrimary(record),
+      acknowledged: (waitedMs) => metrics.barrierServed(waitedMs),
+      quarantined: () => metrics.quarantined(),
+      masterStarting: (isTailDurable) => served.syncServer?.masterStarting(isTailDurable),
+      masterStopping: async () => {
+        await Promise.all(served.proxies.map((proxy) => proxy.quiesce()));
+      },
+    },
+  });
+  const served: RunningMember = new RunningMember(made, facts, metrics, {
     clock: system.clock,
     gate: deps.master.container?.containerGate,
   });
@@ -113,8 +125,8 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
   const tasks: Promise<void>[] = [];
   const inBackground: ServedRun["inBackground"] = (task) => void tasks.push(task(ended.signal));
   try {
-    const url = await listeners.listen();
-    return await runMaster({ ...deps, metrics, served, inBackground }, deps.master.make(url));
+    url = await listeners.listen();
+    return await runMaster({ ...deps, made, metrics, served, inBackground }, master);
   } finally {
     ended.abort(new Error("the member has ended"));
     await Promise.all(tasks);
@@ -123,8 +135,32 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
   }
 }
 
+function environmentOf(
+  { config, system, logger, progress, kubernetes }: RunDeps,
+  metrics: MemberMetrics,
+): Omit<Wiring, "master" | "hooks"> {
+  return {
+    config: layerConfigOf(config, Buffer.from(system.random.bytes(16)).toString("hex")),
+    system,
+    logger,
+    progress,
+    metrics,
+    bootId: readProcFile("/proc/sys/kernel/random/boot_id").trim(),
+    openStore: (url = config.bucket.url) =>
+      openStore(
+        { ...config, bucket: { ...config.bucket, url } },
+        system,
+        logger,
+        url === config.bucket.url ? metrics : undefined,
+      ),
+    isRetryable: (error) => isRetryable(error, config.bucket),
+    isLocked: (path) => holdersOf([path]).length > 0,
+    lease: kubernetes && { ...kubernetes, store: kubernetes.leases },
+  };
+}
+
 async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
-  const { config, system, logger, scope, inBackground, served } = run;
+  const { config, system, logger, kubernetes, scope, inBackground, made, served } = run;
   const proxies = makeProxies(run);
   for (const proxy of proxies) await proxy.checkAddress();
   served.proxies = proxies;
@@ -133,25 +169,17 @@ async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
   served.syncServer = syncServer;
   if (syncServer !== undefined) inBackground((signal) => syncServer.run(signal));
   await holdProcesses(run);
-  const started = await unlessAborted(scope.signal, () => startMember(run, master));
-  if (started === undefined) return stoppedEarly;
+  const isReady = await unlessAborted(scope.signal, () => preparePod(run, master));
+  if (isReady === undefined) return stoppedEarly;
+  run.onMade(made.member, master);
   for (const proxy of proxies) inBackground((signal) => proxy.run(served.board, signal));
   inBackground((signal) =>
     warnOfUnreplicatedFiles(config, { ...system, logger, roles: served.board }, signal),
   );
-  let unsafe: { readonly error: unknown } | undefined;
-  inBackground(async (signal) => {
-    try {
-      await started.conformance.run(signal);
-    } catch (error) {
-      if (signal.aborted) return;
-      unsafe = { error };
-      scope.abort(error);
-    }
-  });
-  const end = await started.member.run(scope.signal);
-  if (unsafe !== undefined) throw unsafe.error;
-  return end;
+  const warning = (): string | undefined =>
+    made.replica()?.bucket.history.store.warning?.() ?? kubernetes?.warning();
+  inBackground((signal) => reportFilesWarning({ ...system, logger, served, warning }, signal));
+  return await made.run(scope.signal);
 }
 
 function makeProxies({ config, system, logger, served }: ServedRun): readonly ReplyProxy[] {
@@ -159,7 +187,7 @@ function makeProxies({ config, system, logger, served }: ServedRun): readonly Re
   checkReplyProgram(REPLY_PROGRAM);
   let checkedMs = -Infinity;
   const barrier = async (signal: AbortSignal): Promise<Standstill> => {
-    const member = served.started();
+    const { member } = served;
     await member.barrier(signal);
     checkOptions();
     return member.standstill();
@@ -175,7 +203,7 @@ function makeProxies({ config, system, logger, served }: ServedRun): readonly Re
       (isFound) => (served.hasManualWalFlush = isFound),
     );
   };
-  const isAdopting = (): boolean => served.adoption === "Uploading";
+  const isAdopting = (): boolean => served.member.adoption === "Uploading";
   return config.proxy.map(
     (each) =>
       new ReplyProxy(each, { ...system, logger, barrier, isAdopting, program: REPLY_PROGRAM }),
@@ -194,14 +222,14 @@ function makeSyncServer({
   return new SyncServer(syncSocketOf(config), {
     ...system,
     logger,
-    barrier: (signal) => served.started().barrier(signal, "Existing"),
+    barrier: (signal) => served.member.barrier(signal, "Existing"),
     directories: directoriesOf(config.databases),
     manifestOf: (directory) => new CurrentFile(system.fs, directory).mark(),
     holdsExtraFile: async (path) =>
       extraFiles.some((glob) => glob.matches(path)) ||
       (extraFiles.some((glob) => glob.mayMatchBelow(path)) &&
         (await system.fs.stat([config.dataDirectory, ...path].join("/")))?.kind === "directory"),
-    adoption: () => served.adoption,
+    adoption: () => served.member.adoption,
     walBytes: () =>
       new Map(config.databases.map(({ name }) => [name, metrics.walShippedBytes(name)])),
     isServing: () => served.board.state.role === "Primary",
@@ -222,13 +250,9 @@ async function holdProcesses(run: ServedRun): Promise<void> {
   inBackground((signal) => server.run(signal));
 }
 
-interface StartedMember {
-  readonly member: Member;
-  readonly conformance: ConformanceCheck;
-}
-
-async function startMember(run: ServedRun, master: Master): Promise<StartedMember> {
-  const { system, logger, kubernetes, served, identity, scope, inBackground } = run;
+/** Starts the tasks of a pod, and stops a master that an earlier run has left. */
+async function preparePod(run: ServedRun, master: Master): Promise<true> {
+  const { system, logger, kubernetes, served, scope, inBackground } = run;
   const { container } = run.master;
   const pod = kubernetes && watchPod(run, kubernetes.pod);
   if (pod !== undefined) {
@@ -253,29 +277,7 @@ async function startMember(run: ServedRun, master: Master): Promise<StartedMembe
     );
     if (run.config.gate !== "HoldStart") container.containerGate.open();
   }
-  const bucket = await connectBucket(run, scope.signal);
-  const { history, conformance } = bucket;
-  const made = makeMember({
-    ...run,
-    ...bucket,
-    run: identity,
-    master,
-    board: served.board,
-    onMasterStarting: (isTailDurable) => served.syncServer?.masterStarting(isTailDurable),
-    onMasterStopping: async () => {
-      await Promise.all(served.proxies.map((proxy) => proxy.quiesce()));
-    },
-  });
-  const { member, verifier } = made;
-  inBackground((signal) => verifier.run(signal));
-  const warning = (): string | undefined => history.store.warning() ?? kubernetes?.warning();
-  inBackground((signal) => reportFilesWarning({ ...system, logger, served, warning }, signal));
-  served.start({
-    ...made,
-    clusterUid: history.cluster.uid,
-    bucketError: () => conformance.lastError ?? history.store.lastError(),
-  });
-  run.onMade(member, master);
+  const { member } = served;
   if (pod !== undefined && container !== undefined) {
     const { gate, isDatabaseOpen } = container;
     inBackground((signal) =>
@@ -285,7 +287,7 @@ async function startMember(run: ServedRun, master: Master): Promise<StartedMembe
       ),
     );
   }
-  return { member, conformance };
+  return true;
 }
 
 /** Undefined: `signal` aborted before `work` was done. */

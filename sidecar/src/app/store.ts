@@ -1,12 +1,10 @@
-import { exponentialBackoff } from "../base/concurrency/backoff.ts";
 import { hasCode, isKind, messageWithHint } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
-import type { Random } from "../base/random.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { hedged } from "../bucket/hedged-bucket.ts";
 import { observed, type BucketObserver } from "../bucket/observed-bucket.ts";
 import { openBucket, type OpenDeps } from "../bucket/open.ts";
-import { retrying, type Retry } from "../bucket/retrying-bucket.ts";
+import { retrying, type Retry, type RetryPolicy } from "../bucket/retrying-bucket.ts";
 import type { CallInfo } from "../bucket/wrapped-bucket.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { repeatAfterMs } from "../election/lease-times.ts";
@@ -24,7 +22,7 @@ export interface Store {
   /** Why calls are being retried; undefined after one has succeeded. */
   readonly lastError: () => string | undefined;
   /** Why earlier credentials, keys or an earlier CA are in use. */
-  readonly warning: () => string | undefined;
+  readonly warning?: () => string | undefined;
 }
 
 /** A few failed attempts are normal and only logged as debug. */
@@ -42,6 +40,42 @@ export async function openStore(
   logger: Logger,
   watcher?: StoreWatcher,
 ): Promise<Store> {
+  const onRejected = (key: string): void =>
+    logger.warn(
+      { key },
+      `Ignoring the content of ${key} in ${config.bucket.url}, because it was not encrypted with this cluster's keys or was changed since. Restore the object from the bucket's versions.`,
+    );
+  const sources: { readonly warning: string | undefined }[] = [];
+  const onFiles: OpenDeps["onFiles"] = (files) => void sources.push(files);
+  // A folder has one connection. Each call that hangs there blocks a thread of this process.
+  const isFolder = config.bucket.url.startsWith("file:");
+  const store = await storeOf(
+    { repeatMsMax: isFolder ? undefined : repeatAfterMs(config.election.lease) },
+    { system, logger, watcher },
+    (onRetry) => openBucket(bucketConfigOf(config), { ...system, onRetry, onRejected, onFiles }),
+  );
+  const warning = (): string | undefined => sources.find((each) => each.warning)?.warning;
+  return { ...store, warning };
+}
+
+interface StoreConfig {
+  /** A request without an answer is sent again after at most this time. Undefined: never. */
+  readonly repeatMsMax: number | undefined;
+  readonly policy?: RetryPolicy | undefined;
+}
+
+interface StoreDeps {
+  readonly system: System;
+  readonly logger: Logger;
+  readonly watcher?: StoreWatcher | undefined;
+}
+
+/** Adds metrics, repeated requests and retries to the bucket that `open` returns. */
+export async function storeOf(
+  { repeatMsMax, policy }: StoreConfig,
+  { system, logger, watcher }: StoreDeps,
+  open: (onRetry: Store["onRetry"]) => Promise<Bucket>,
+): Promise<Store> {
   const { clock, random } = system;
   let lastError: string | undefined;
   const onRetry = ({ operation, key, attempt, pauseMs, error }: Retry): void => {
@@ -53,15 +87,7 @@ export async function openStore(
       `${error.message} Retrying.`,
     );
   };
-  const onRejected = (key: string): void =>
-    logger.warn(
-      { key },
-      `Ignoring the content of ${key} in ${config.bucket.url}, because it was not encrypted with this cluster's keys or was changed since. Restore the object from the bucket's versions.`,
-    );
-  const sources: { readonly warning: string | undefined }[] = [];
-  const onFiles: OpenDeps["onFiles"] = (files) => void sources.push(files);
-  const deps = { clock, random, onRetry, onRejected, onFiles };
-  const opened = await openBucket(bucketConfigOf(config), deps);
+  const opened = await open(onRetry);
   const observer: BucketObserver = {
     onCall: (call) => {
       if (successes.has(call.outcome)) lastError = undefined;
@@ -73,17 +99,14 @@ export async function openStore(
     watcher?.repeated(operation);
     logger.debug({ operation, key }, "The store has not answered yet, sending the request again.");
   };
-  const repeatMsMax = repeatAfterMs(config.election.lease);
-  // A folder has one connection. Each call that hangs there blocks a thread of this process.
-  const isFolder = config.bucket.url.startsWith("file:");
-  const prompt = isFolder ? single : hedged(single, { clock, repeatMsMax, onRepeat });
+  const prompt =
+    repeatMsMax === undefined ? single : hedged(single, { clock, repeatMsMax, onRepeat });
   return {
     single,
     hedged: prompt,
-    steady: retrying(prompt, { clock, random, onRetry }),
+    steady: retrying(prompt, { clock, random, onRetry, policy }),
     onRetry,
     lastError: () => lastError,
-    warning: () => sources.map(({ warning }) => warning).find((each) => each !== undefined),
   };
 }
 
@@ -104,9 +127,4 @@ export function isRetryable(
     hasCode(error, "BucketEncryptionKeyMissing") || hasCode(error, "BucketEncryptionKeyInvalid");
   if (encryptionKeysDirectory !== undefined && needsKey) return true;
   return credentialsDirectory !== undefined && hasCode(error, "BucketAccessDenied");
-}
-
-/** Between attempts to start with a store that is unreachable. */
-export function storeBackoff(random: Random): (attempt: number) => number {
-  return exponentialBackoff({ minMs: 1000, maxMs: 10_000 }, random);
 }

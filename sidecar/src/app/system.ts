@@ -1,15 +1,19 @@
 import { readFileSync } from "node:fs";
+import type { Clock } from "../base/clock.ts";
+import type { Compression } from "../base/compression.ts";
+import type { FileSystem } from "../base/file-system.ts";
+import type { Random } from "../base/random.ts";
 import { NodeFileSystem } from "../base/system/node-file-system.ts";
 import { SystemClock } from "../base/system/system-clock.ts";
 import { SystemRandom } from "../base/system/system-random.ts";
 import { ZstdCompression } from "../base/system/zstd-compression.ts";
 
-/** The real implementations that the simulator replaces. */
+/** What the simulator replaces. */
 export interface System {
-  readonly fs: NodeFileSystem;
-  readonly clock: SystemClock;
-  readonly random: SystemRandom;
-  readonly compression: ZstdCompression;
+  readonly fs: FileSystem;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly compression: Compression;
 }
 
 export function openSystem(): System {

@@ -87,8 +87,12 @@ export class MemberView implements ServedMember {
   }
 
   /** `checkRequest` refuses these calls from other machines. */
-  readonly started = unavailable;
-  readonly resume = unavailable;
+  readonly control = {
+    barrier: unavailable,
+    checkpoint: unavailable,
+    switchover: unavailable,
+    resume: unavailable,
+  };
 
   /** Rejects with the signal's reason. */
   ask(question: Question, signal?: AbortSignal): Promise<Answer> {

@@ -76,17 +76,13 @@ export function json(status: number, body: unknown): Answer {
 
 async function barrier({ member, query, within }: RouteCall): Promise<Answer> {
   const seconds = secondsOf(query, "timeoutSeconds", BARRIER_SECONDS);
-  const { position, waitedMs } = await within(seconds, (signal) =>
-    member.started().barrier(signal),
-  );
+  const { position, waitedMs } = await within(seconds, (signal) => member.control.barrier(signal));
   return json(200, { slot: position.slot, chain: position.chain, waitedMs });
 }
 
 async function checkpoint({ member, query, within }: RouteCall): Promise<Answer> {
   const seconds = secondsOf(query, "timeoutSeconds", CHECKPOINT_SECONDS);
-  const position = await within(seconds, (signal) =>
-    member.started().checkpoint("OnDemand", signal),
-  );
+  const position = await within(seconds, (signal) => member.control.checkpoint("OnDemand", signal));
   return json(200, { slot: position.slot, chain: position.chain });
 }
 
@@ -99,7 +95,7 @@ async function switchover({ member, request, query, within }: RouteCall): Promis
   }
   const seconds = secondsOf(query, "timeoutSeconds", SWITCHOVER_SECONDS);
   const done = await within(seconds, (signal) =>
-    member.started().switchover({ to, maxLagBytes }, signal),
+    member.control.switchover({ to, maxLagBytes }, signal),
   );
   return json(200, done);
 }
@@ -110,7 +106,7 @@ async function resume({ member, request }: RouteCall): Promise<Answer> {
     throw requestInvalid(
       "`reason` must be the reason of the halt, as `metamaster status` shows it",
     );
-  member.resume(reason);
+  member.control.resume(reason);
   return json(200, { resumed: reason });
 }
 

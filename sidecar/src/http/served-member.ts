@@ -22,9 +22,7 @@ export interface ServedMember {
   readonly preStop: ((signal: AbortSignal) => Promise<void>) | undefined;
   /** Only in another thread than the member's. Updates the fields above. */
   readonly refresh?: (signal: AbortSignal) => Promise<void>;
-  /** Throws `NotPrimary` while the member is starting. */
-  started(): Pick<Member, "barrier" | "checkpoint" | "switchover">;
-  resume(reason: string): void;
+  readonly control: Pick<Member, "barrier" | "checkpoint" | "switchover" | "resume">;
   status(): StatusDocument | Promise<StatusDocument>;
   /** In Prometheus' text format. */
   metrics(): Promise<{ readonly contentType: string; readonly text: string }>;

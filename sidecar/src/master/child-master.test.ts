@@ -55,7 +55,7 @@ function makeMaster(
       args: ["-c", script],
       cwd: directory,
       env: process.env,
-      url: "http://127.0.0.1:1",
+      url: () => "http://127.0.0.1:1",
       member: "m1",
       cluster: "c1",
       lockDirectories: [directory],

@@ -26,7 +26,7 @@ export interface ChildMasterConfig {
    * The master reads these three from METAMASTER_URL, METAMASTER_MEMBER and METAMASTER_CLUSTER, and
    * its epoch from METAMASTER_EPOCH.
    */
-  readonly url: string;
+  readonly url: () => string;
   readonly member: string;
   readonly cluster: string;
   /** The databases' directories. While a process holds a `LOCK` there the master has not ended. */
@@ -240,7 +240,7 @@ export class ChildMaster implements Master {
       stdio: ["ignore", ...output.stdio, "pipe"],
       env: {
         ...env,
-        METAMASTER_URL: url,
+        METAMASTER_URL: url(),
         METAMASTER_MEMBER: member,
         METAMASTER_CLUSTER: cluster,
         METAMASTER_EPOCH: `${epoch}`,

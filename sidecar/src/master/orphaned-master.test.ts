@@ -38,7 +38,7 @@ function makeMaster(script: string): ChildMaster {
       args: ["-c", script],
       cwd: directory,
       env: process.env,
-      url: "",
+      url: () => "",
       lockDirectories: [directory],
     },
     { clock, logger: silent, probe: async () => ({ ok: true, reason: "" }) },

@@ -51,14 +51,14 @@ export async function announce(context: MemberContext, handover: Handover): Prom
  * reason if leadership is lost, and with `MasterWillNotDie`.
  */
 export async function stopAndRelease(context: MemberContext, handover: Handover): Promise<boolean> {
-  const { deps, config, forceStop, memory } = context;
+  const { deps, config, forceStop, status } = context;
   const { term, to, failed } = handover;
   const { graceMs, shipTimeoutMs } = config.stop;
   term.renewFor(graceMs + 2 * config.killWithinMs + 2 * shipTimeoutMs);
   const stopNow = new Scope(forceStop, term.signal);
   try {
     await deps.hooks?.masterStopping?.();
-    memory.masterExit = await deps.master.stop({
+    status.masterExit = await deps.master.stop({
       graceMs,
       killWithinMs: config.killWithinMs,
       forceStop: stopNow.signal,

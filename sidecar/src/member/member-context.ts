@@ -19,6 +19,7 @@ import type { DuplicateIdentityDetector } from "./duplicate-identity.ts";
 import type { Master, MasterExit } from "../master/master.ts";
 import type { BucketConformance } from "./conformance.ts";
 import type { PrimaryTask } from "./primary-task.ts";
+import type { StatusRecord } from "./status-record.ts";
 import type { MemberRecords } from "./records.ts";
 import type { RepeatedFailures, Resync } from "./repeated-failures.ts";
 import type { RoleBoard } from "./role-board.ts";
@@ -33,13 +34,28 @@ export interface MemberDeps {
   readonly random: Random;
   readonly logger: Logger;
   readonly records: MemberRecords;
+  readonly election: Election;
+  readonly master: Master;
+  /**
+   * One attempt to open this member's cluster in the bucket, or to create it. After a success it is
+   * not called again.
+   */
+  readonly connect: (signal: AbortSignal) => Promise<Replication>;
+  /** Whether `connect` may succeed later without a restart of this process. */
+  readonly isRetryable: (error: unknown) => boolean;
+  readonly damage: Pick<KnownDamage, "error" | "isOnlyTables" | "wait">;
+  /** A sentence with figures of the databases on this disk. Never rejects. */
+  readonly describeData?: (() => Promise<string>) | undefined;
+  readonly hooks?: MemberHooks | undefined;
+}
+
+/** The parts that need the cluster's identity from the bucket. */
+export interface Replication {
   readonly reader: LogReader;
   readonly claim: Claim;
   /** Must pass before this member claims. */
   readonly conformance: BucketConformance;
   readonly standbyAnswers: StandbyAnswers;
-  readonly election: Election;
-  readonly master: Master;
   readonly reconcile: (signal: AbortSignal) => Promise<Reconciled>;
   /** Whether the log ends at this position: `LocalReplica.findEnd`. */
   readonly findEnd: (end: Position, signal: AbortSignal) => Promise<PositionFound>;
@@ -55,11 +71,7 @@ export interface MemberDeps {
     isShipped: boolean,
     signal: AbortSignal,
   ) => Promise<void>;
-  readonly damage: Pick<KnownDamage, "error" | "isOnlyTables" | "wait">;
   readonly makeShipper: (input: ShipperInput) => Shipping | Promise<Shipping>;
-  /** A sentence with figures of the databases on this disk. Never rejects. */
-  readonly describeData?: (() => Promise<string>) | undefined;
-  readonly hooks?: MemberHooks | undefined;
 }
 
 export interface ShipperInput {
@@ -76,7 +88,7 @@ export interface Shipping {
 }
 
 /** They must be fast and must not throw. */
-interface MemberHooks {
+export interface MemberHooks {
   readonly failover?: (record: FailoverRecord) => void;
   readonly acknowledged?: (waitedMs: number) => void;
   readonly quarantined?: (directory: string) => void;
@@ -112,7 +124,9 @@ export type Next =
   | { readonly to: "Primary"; readonly term: Term }
   | { readonly to: "Fencing"; readonly reason: string; readonly after: Next }
   | { readonly to: "Halted"; readonly halt: Halt }
-  | { readonly to: "End"; readonly end: MemberEnd };
+  | { readonly to: "End"; readonly end: MemberEnd }
+  /** The member can't start with its configuration. */
+  | { readonly to: "Failed"; readonly error: unknown };
 
 /** Shared by all states. */
 export interface MemberContext {
@@ -127,9 +141,15 @@ export interface MemberContext {
   readonly forceStop: AbortSignal;
   /** Passed from state to state. */
   readonly memory: MemberMemory;
+  readonly status: StatusRecord;
+  /** Every role but Syncing and Halted may rely on it. */
+  readonly replication: Replication;
 }
 
+/** What decisions read. What only a person reads is in `StatusRecord`. */
 export interface MemberMemory {
+  /** Undefined until the member has connected to the bucket. */
+  replication: Replication | undefined;
   /** The member that wrote the newest claim. */
   lastPrimary: { readonly member: string; readonly epoch: number } | undefined;
   /** This run gave up leadership, so it lets other members go first. */
@@ -146,28 +166,19 @@ export interface MemberMemory {
         readonly isError: boolean;
       }
     | undefined;
-  /** This standby takes part in the election. */
-  canTakeOver: boolean;
   readonly failures: RepeatedFailures;
   term: Term | undefined;
-  tracker: LogTracker | undefined;
   halt: Halt | undefined;
-  /** Shown in the status while the member retries. */
-  lastError: string | undefined;
   /** Why the master failed last, until it is healthy again. */
   masterFailure: string | undefined;
   /** How the master's container ended, as the kubelet reports it. */
   containerExit: string | undefined;
-  failovers: FailoverRecord[];
-  masterExit: MasterExit | undefined;
-  restarts: number;
-  fencedTotal: number;
 }
 
 export function stopped(context: MemberContext, unshipped = false): Next {
   return {
     to: "End",
-    end: { reason: "Stopped", masterExit: context.memory.masterExit, unshipped },
+    end: { reason: "Stopped", masterExit: context.status.masterExit, unshipped },
   };
 }
 

@@ -1,10 +1,9 @@
 import { messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
 import type { Standstill } from "./standstill.ts";
-import type { CheckpointReason, ShipStatus } from "../replica/ship/ship-types.ts";
+import type { CheckpointReason } from "../replica/ship/ship-types.ts";
 import type { Position } from "../formats/entry.ts";
 import { notPrimary, type Barrier, type BarrierScope } from "./acknowledgement.ts";
 import type { AdoptionPhase } from "./adoption.ts";
-import { ineligibleText } from "./ineligible.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import {
   stopped,
@@ -18,46 +17,20 @@ import { switchoverRefusal } from "./decisions.ts";
 import { killMaster, runFencing } from "./roles/fencing.ts";
 import { Resumption, resumeRefusal, runHalted } from "./roles/halted.ts";
 import { FailedTerms } from "./failed-terms.ts";
-import type { FailoverRecord } from "./failover-record.ts";
-import { isClearedByRestart, haltFor, haltReasons, type Halt } from "./halt-reasons.ts";
+import { isClearedByRestart, haltFor, type Halt } from "./halt-reasons.ts";
 import { DuplicateIdentityDetector } from "./duplicate-identity.ts";
 import { runPromoting } from "./roles/promoting.ts";
 import { runPrimary } from "./roles/primary.ts";
 import { RepeatedFailures } from "./repeated-failures.ts";
-import { RoleBoard, roleText, type RoleState } from "./role-board.ts";
+import { RoleBoard, roleText } from "./role-board.ts";
 import { pause, untilAborted } from "../base/concurrency/scope.ts";
 import type { MemberConfig } from "./member-config.ts";
 import { runStandby } from "./roles/standby.ts";
 import { Switchovers, type SwitchoverRequest, type SwitchoverResult } from "./switchover.ts";
 import { runSyncing } from "./roles/syncing.ts";
-import { Term } from "./term.ts";
-
-export interface MemberStatus {
-  readonly member: string;
-  readonly role: RoleState;
-  readonly history: readonly RoleState[];
-  /** The member that wrote the newest claim. */
-  readonly primary: { readonly member: string; readonly epoch: number } | undefined;
-  /** The last position that was applied (standby) or is durable (primary). */
-  readonly position: Position | undefined;
-  readonly ship: ShipStatus | undefined;
-  readonly halt: (Halt & { readonly meaning: string; readonly remedy: string }) | undefined;
-  /** The last error, while the member retries. */
-  readonly lastError: string | undefined;
-  /** Why the newest entry of this primary is not durable yet. Until it is, no barrier succeeds. */
-  readonly writeError: string | undefined;
-  readonly failovers: readonly FailoverRecord[];
-  readonly restarts: number;
-  readonly fencedTotal: number;
-  readonly masterRunning: boolean;
-  /**
-   * False for a standby that would not become primary now: the bucket is still being checked, or
-   * its master can't be started.
-   */
-  readonly canTakeOver: boolean;
-  /** The code of the error that keeps this standby from becoming primary. */
-  readonly ineligibleReason: string | undefined;
-}
+import { statusOf, type MemberStatus } from "./member-status.ts";
+import { StatusRecord } from "./status-record.ts";
+import type { Term } from "./term.ts";
 
 /**
  * One member of a cluster. `run` moves it from role to role; each role has its own file:
@@ -71,17 +44,13 @@ export class Member {
   readonly #resumption = new Resumption();
   readonly #forceStop = new AbortController();
   readonly #memory: MemberMemory;
+  readonly #status = new StatusRecord();
   #hasStarted = false;
 
-  /** `board`: pass the one that already shows the start-up. */
-  constructor(
-    config: MemberConfig,
-    deps: MemberDeps,
-    board: RoleBoard = new RoleBoard(deps.clock),
-  ) {
+  constructor(config: MemberConfig, deps: MemberDeps) {
     this.#config = config;
     this.#deps = deps;
-    this.#board = board;
+    this.#board = new RoleBoard(deps.clock);
     this.#switchovers = new Switchovers(deps.clock);
     this.#memory = emptyMemory(config, deps);
     this.#board.onRole((state, previous) => {
@@ -109,36 +78,12 @@ export class Member {
   }
 
   get status(): MemberStatus {
-    const { term, tracker, halt } = this.#memory;
-    const ineligibleReason = this.#ineligibleReason;
-    return {
-      member: this.#config.member,
-      role: this.#board.state,
-      history: this.#board.history,
-      primary: this.#memory.lastPrimary,
-      position: term?.writer.position ?? tracker?.image.position,
-      ship: term?.shipStatus,
-      halt: halt === undefined ? undefined : { ...halt, ...haltReasons[halt.reason] },
-      writeError: writeError(term),
-      lastError:
-        this.#memory.lastError ??
-        this.#deps.damage.error?.message ??
-        writeError(term) ??
-        this.#electionError() ??
-        this.#repeatedError(),
-      failovers: this.#memory.failovers,
-      restarts: this.#memory.restarts,
-      fencedTotal: this.#memory.fencedTotal,
-      masterRunning: this.#deps.master.running,
-      canTakeOver: this.#board.state.role === "Standby" && this.#memory.canTakeOver,
-      ineligibleReason:
-        ineligibleReason instanceof MetaMasterError ? ineligibleReason.code : undefined,
-    };
+    return statusOf(this.#shared);
   }
 
   /**
    * Runs once, until the master has ended. `signal` stops it gracefully in any role; `forceStop`
-   * shortens that.
+   * shortens that. Rejects if no retry can connect it to the bucket.
    */
   async run(signal: AbortSignal): Promise<MemberEnd> {
     if (this.#hasStarted)
@@ -147,6 +92,7 @@ export class Member {
     const context = await this.#readRecords(signal);
     let next = this.#firstState(context);
     while (next.to !== "End") {
+      if (next.to === "Failed") throw next.error;
       try {
         next = await this.#runState(context, next);
       } catch (error) {
@@ -218,25 +164,14 @@ export class Member {
     this.#resumption.resume();
   }
 
-  get #ineligibleReason(): Error | undefined {
-    if (this.#board.state.role !== "Standby") return undefined;
-    return this.#memory.ineligible?.reason ?? this.#deps.election.ineligibleReason;
-  }
-
-  #electionError(): string | undefined {
-    const { failedTerms, ineligible } = this.#memory;
-    if (this.#ineligibleReason !== undefined && ineligible?.isError !== false)
-      return ineligibleText(this.#ineligibleReason);
-    if (this.#board.state.role === "Standby") {
-      const nowMs = this.#deps.clock.monotonicMs();
-      if (failedTerms.pauseMs(nowMs) > 0) return failedTerms.text(nowMs);
-    }
-    return electionErrorText(this.#deps.election.lastError);
-  }
-
-  /** A primary that serves has overcome it, for now. */
-  #repeatedError(): string | undefined {
-    return this.#board.state.role === "Primary" ? undefined : this.#memory.failures.lastError;
+  get #shared(): Pick<MemberContext, "config" | "deps" | "board" | "memory" | "status"> {
+    return {
+      config: this.#config,
+      deps: this.#deps,
+      board: this.#board,
+      memory: this.#memory,
+      status: this.#status,
+    };
   }
 
   /** Every cycle of roles that a failure causes passes through Syncing. */
@@ -249,7 +184,7 @@ export class Member {
       return { to: "Halted", halt: haltFor(next.cause, decided.reason, clock.wallMs()) };
     if (decided.pauseMs === 0) return next;
     // It says more than the error alone.
-    this.#memory.lastError = undefined;
+    this.#status.lastError = undefined;
     logger.error({ err: next.cause, pauseMs: decided.pauseMs }, failures.lastError ?? next.reason);
     return { ...next, pauseMs: decided.pauseMs };
   }
@@ -270,16 +205,17 @@ export class Member {
     const backoff = new Backoff(this.#config.retry, this.#deps.random);
     const { records, clock, logger } = this.#deps;
     const { member, nonce } = this.#config;
+    const memory = this.#memory;
     let earlier: readonly string[] = [];
     while (!stop.aborted) {
       try {
         this.#memory.halt = await this.#lastingHalt();
-        this.#memory.failovers = [...(await records.readFailovers())];
+        this.#status.failovers = [...(await records.readFailovers())];
         earlier = await records.beginRun(nonce);
-        this.#memory.lastError = undefined;
+        this.#status.lastError = undefined;
         break;
       } catch (error) {
-        this.#memory.lastError = messageWithHint(error);
+        this.#status.lastError = messageWithHint(error);
         logger.warn(
           { err: error },
           `Can't read or write the records of earlier runs, retrying: ${messageOf(error)}`,
@@ -288,14 +224,15 @@ export class Member {
       }
     }
     return {
-      config: this.#config,
-      deps: this.#deps,
-      board: this.#board,
+      ...this.#shared,
       identity: new DuplicateIdentityDetector({ member, nonce }, earlier),
       switchovers: this.#switchovers,
       stop,
       forceStop: this.#forceStop.signal,
-      memory: this.#memory,
+      get replication() {
+        if (memory.replication === undefined) throw new Error("The member has not connected yet.");
+        return memory.replication;
+      },
     };
   }
 
@@ -318,7 +255,10 @@ export class Member {
     return halt === undefined ? { to: "Syncing", reason: "starting" } : { to: "Halted", halt };
   }
 
-  async #runState(context: MemberContext, next: Exclude<Next, { to: "End" }>): Promise<Next> {
+  async #runState(
+    context: MemberContext,
+    next: Exclude<Next, { to: "End" | "Failed" }>,
+  ): Promise<Next> {
     switch (next.to) {
       case "Syncing":
         return await runSyncing(context, next.reason, next.pauseMs ?? 0);
@@ -345,7 +285,7 @@ export class Member {
       { err: error },
       `Unexpected error as ${this.#board.state.role}, stopping the master and starting again: ${messageOf(error)}`,
     );
-    this.#memory.lastError = reason;
+    this.#status.lastError = reason;
     if (this.#memory.halt !== undefined) {
       await pause(this.#deps.clock, this.#config.retry.maxMs, context.forceStop);
       if (context.forceStop.aborted && (await killMaster(context, 1)) !== undefined) {
@@ -364,16 +304,6 @@ export class Member {
 /** The election lasts from Standby to Primary. All other states end it. */
 const electionStates: ReadonlySet<Next["to"]> = new Set(["Standby", "Promoting", "Primary"]);
 
-function electionErrorText(error: unknown): string | undefined {
-  return error === undefined ? undefined : `Election error: ${messageWithHint(error)}`;
-}
-
-/** Why the newest entry is not durable yet. */
-function writeError(term: Term | undefined): string | undefined {
-  if (term?.writer.lastError === undefined) return undefined;
-  return `Slot ${term.writer.position.slot + 1} is not durable yet: ${messageWithHint(term.writer.lastError)}`;
-}
-
 function emptyMemory(config: MemberConfig, { clock }: MemberDeps): MemberMemory {
   const { member, switchover, failover } = config;
   const failedTerms = new FailedTerms({
@@ -383,22 +313,16 @@ function emptyMemory(config: MemberConfig, { clock }: MemberDeps): MemberMemory 
     triesAfterRestart: failover.triesAfterRestart === true,
   });
   return {
+    replication: undefined,
     lastPrimary: undefined,
     steppedDown: false,
     failedTerms,
     diskRejectsWrites: false,
     ineligible: undefined,
-    canTakeOver: false,
     failures: new RepeatedFailures(config, clock, failedTerms),
     term: undefined,
-    tracker: undefined,
     halt: undefined,
-    lastError: undefined,
     masterFailure: undefined,
     containerExit: undefined,
-    failovers: [],
-    masterExit: undefined,
-    restarts: 0,
-    fencedTotal: 0,
   };
 }

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import type { MemberDeps } from "./member-context.ts";
+import type { Replication } from "./member-context.ts";
 import { World, type Machine } from "./testing/member-world.ts";
 import { ModelShipper } from "./testing/model-replica.ts";
 
@@ -28,7 +28,7 @@ async function restartAhead(
   a.write("tail");
   a.crash();
   world.log.cutOff.delete("a");
-  const makeShipper: MemberDeps["makeShipper"] = async ({ image, writer }) => {
+  const makeShipper: Replication["makeShipper"] = async ({ image, writer }) => {
     const shipper = new ModelShipper(a.disk, image.files.size, writer, a.clock);
     return { shipper: Object.assign(shipper, { checkpoint: checkpointOf(shipper) }), tasks: [] };
   };

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import type { MemberDeps } from "./member-context.ts";
+import type { Replication } from "./member-context.ts";
 import { memoryClaim, memoryReader } from "./testing/memory-log.ts";
 import { modelReconcile } from "./testing/model-replica.ts";
 import { World, type Machine } from "./testing/member-world.ts";
@@ -23,7 +23,7 @@ afterEach(() => {
   for (const { failure } of [a, b, c]) expect(failure).toBeUndefined();
 });
 
-async function cluster(settings = {}, deps: Partial<MemberDeps> = {}): Promise<void> {
+async function cluster(settings = {}, deps: Partial<Replication> = {}): Promise<void> {
   a.start(settings, deps);
   await world.until(() => a.role === "Primary");
   b.start();
@@ -75,7 +75,7 @@ describe("switchover", () => {
 
   test("returns at the next claim, while the old primary still compares its disk", async () => {
     let comparisons = 0;
-    const reconcile: MemberDeps["reconcile"] = async (signal) => {
+    const reconcile: Replication["reconcile"] = async (signal) => {
       if (comparisons++ > 0) await a.clock.sleep(16_000, signal);
       return await modelReconcile(a.disk, memoryReader(world.log, "a", a.clock), signal);
     };

@@ -15,7 +15,7 @@ export async function pollLog(
   context: MemberContext,
   tracker: LogTracker,
 ): Promise<readonly ReadEntry[]> {
-  const { deps, identity, stop, memory } = context;
+  const { deps, identity, stop, status } = context;
   const { clock, election } = deps;
   const sentMs = clock.monotonicMs();
   const entries = await tracker.poll(stop);
@@ -31,7 +31,7 @@ export async function pollLog(
     identity.arm();
     election.observedEnd(sentMs);
   }
-  memory.lastError = undefined;
+  status.lastError = undefined;
   return entries;
 }
 
@@ -52,7 +52,7 @@ export function afterPollError(
   tracker: LogTracker,
   error: unknown,
 ): Next | undefined {
-  const { deps, memory } = context;
+  const { deps, status } = context;
   const { slot } = tracker.end;
   const decided = afterFollowError(error);
   switch (decided.action) {
@@ -72,7 +72,7 @@ export function afterPollError(
     case "Retry":
       break;
   }
-  memory.lastError = messageWithHint(error);
+  status.lastError = messageWithHint(error);
   deps.logger.warn(
     { err: error, slot, kind: error instanceof MetaMasterError ? error.kind : "unexpected" },
     `Can't follow the log at slot ${slot}, retrying: ${messageOf(error)}`,

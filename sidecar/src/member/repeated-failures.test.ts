@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import type { MemberDeps } from "./member-context.ts";
+import type { Replication } from "./member-context.ts";
 import { World, type Machine } from "./testing/member-world.ts";
 import { memoryReader } from "./testing/memory-log.ts";
 import { ModelFollower, ModelShipper } from "./testing/model-replica.ts";
@@ -21,7 +21,7 @@ afterEach(() => {
 /** Throws while the failure lasts. */
 type Fail = () => void;
 
-function followerWith(change: (follower: ModelFollower) => object): Partial<MemberDeps> {
+function followerWith(change: (follower: ModelFollower) => object): Partial<Replication> {
   return {
     makeFollower: () => {
       const follower = new ModelFollower(a.disk, memoryReader(world.log, "a", a.clock));
@@ -30,12 +30,12 @@ function followerWith(change: (follower: ModelFollower) => object): Partial<Memb
   };
 }
 
-function shipperOf({ image, writer }: Parameters<MemberDeps["makeShipper"]>[0]): ModelShipper {
+function shipperOf({ image, writer }: Parameters<Replication["makeShipper"]>[0]): ModelShipper {
   return new ModelShipper(a.disk, image.files.size, writer, a.clock);
 }
 
 /** The steps of a member's way from Syncing to Primary (docs/decisions/0027). */
-const steps: Readonly<Record<string, (fail: Fail) => Partial<MemberDeps>>> = {
+const steps: Readonly<Record<string, (fail: Fail) => Partial<Replication>>> = {
   "comparing the disk": (fail) => ({
     reconcile: async () => {
       fail();

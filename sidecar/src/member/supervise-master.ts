@@ -41,7 +41,7 @@ export async function superviseMaster(
   term: Term,
   signal: AbortSignal,
 ): Promise<MasterFailure | undefined> {
-  const { deps, config, memory } = context;
+  const { deps, config, memory, status } = context;
   const { clock, logger, master } = deps;
   const { restartGraceMs, openTimeoutMs } = config.failover;
   const backoff = new Backoff(config.retry, deps.random);
@@ -69,8 +69,8 @@ export async function superviseMaster(
     const reason = lastExit ?? run.failure;
     // When a pod is deleted, the kubelet stops the master before the sidecar. That is no failure.
     memory.masterFailure = isFirst && run.healthyForMs > 0 ? undefined : reason;
-    memory.lastError = `The master failed: ${reason}`;
-    logger.error({ epoch: term.epoch, running: master.running }, memory.lastError);
+    status.lastError = `The master failed: ${reason}`;
+    logger.error({ epoch: term.epoch, running: master.running }, status.lastError);
     const isHopeless = runs >= hopelessRuns && memory.failedTerms.hasFailedElsewhere(reason);
     if (isHopeless || afterMasterFailure({ nowMs, failingSinceMs, restartGraceMs }) === "StepDown")
       return { reason, canShip: true };
@@ -87,14 +87,14 @@ export async function superviseMaster(
       return { reason: `its database is gone: ${messageOf(shipError)}`, canShip: false };
     if (!(await pause(clock, backoff.nextMs(), signal))) return undefined;
     try {
-      await deps.checkBeforeRestart(term.shipper.image, term.isTailDurable, signal);
+      await context.replication.checkBeforeRestart(term.shipper.image, term.isTailDurable, signal);
       if (deps.damage.error !== undefined) throw deps.damage.error;
     } catch (error) {
       if (signal.aborted) return undefined;
       return { reason: messageOf(error), canShip: false };
     }
-    memory.restarts += 1;
-    logger.warn({ epoch: term.epoch, restarts: memory.restarts }, "Restarting the master in place");
+    status.restarts += 1;
+    logger.warn({ epoch: term.epoch, restarts: status.restarts }, "Restarting the master in place");
   }
 }
 
@@ -136,7 +136,7 @@ async function runMasterOnce(
   const life = new Scope(signal);
   const endOfLife = async (): Promise<void> => {
     const exit = await master.exited();
-    if (!life.signal.aborted) context.memory.masterExit = exit;
+    if (!life.signal.aborted) context.status.masterExit = exit;
     life.abort(new Error("the master has ended"));
   };
   void endOfLife();
@@ -154,11 +154,11 @@ async function runMasterOnce(
 }
 
 function markServing(context: MemberContext, term: Term): void {
-  const { board, memory } = context;
+  const { board, memory, status } = context;
   if (board.state.role !== "Primary") {
     board.enter("Primary", `serving in epoch ${term.epoch}`, { epoch: term.epoch, writable: true });
   }
-  memory.lastError = undefined;
+  status.lastError = undefined;
   memory.masterFailure = undefined;
   memory.containerExit = undefined;
   memory.steppedDown = false;
@@ -171,7 +171,7 @@ async function waitUntilHealthy(
   untilMs: number,
   life: AbortSignal,
 ): Promise<string | undefined> {
-  const { deps, config, memory } = context;
+  const { deps, config, status } = context;
   const { clock, logger } = deps;
   const sinceMs = clock.monotonicMs();
   let isLogged = false;
@@ -181,8 +181,8 @@ async function waitUntilHealthy(
     const nowMs = clock.monotonicMs();
     if (nowMs >= untilMs) return `it did not become healthy in time: ${failure}`;
     if (nowMs - sinceMs >= openLogAfterMs) {
-      memory.lastError = `The master is not healthy yet: ${failure}`;
-      if (!isLogged) logger.warn({}, memory.lastError);
+      status.lastError = `The master is not healthy yet: ${failure}`;
+      if (!isLogged) logger.warn({}, status.lastError);
       isLogged = true;
     }
     await pause(deps.clock, Math.min(openCheckIntervalMs, config.health.intervalMs), life);
@@ -242,7 +242,7 @@ async function stopBeforeRestart(
   const { deps, config, forceStop } = context;
   const { clock, logger, master } = deps;
   if (signal.aborted) return undefined;
-  context.memory.masterExit = await master.stop({
+  context.status.masterExit = await master.stop({
     graceMs,
     killWithinMs: config.killWithinMs,
     forceStop,

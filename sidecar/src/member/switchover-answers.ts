@@ -20,7 +20,8 @@ export async function answerHandover(
   entries: readonly ReadEntry[],
 ): Promise<void> {
   const { deps, config, stop, memory } = context;
-  const { clock, standbyAnswers, logger } = deps;
+  const { clock, logger } = deps;
+  const { standbyAnswers } = context.replication;
   const last = entries.findLast(({ header }) => header.kind === "handover");
   if (last === undefined || last.header.writer.member === config.member) return;
   if (!last.operations.some((operation) => operation.type === "handover" && operation.to !== ""))
@@ -55,7 +56,8 @@ export async function waitForAnswer(
   signal: AbortSignal,
 ): Promise<void> {
   const { deps, config } = context;
-  const { clock, standbyAnswers } = deps;
+  const { clock } = deps;
+  const { standbyAnswers } = context.replication;
   const ms = config.switchover.answerMs;
   const untilMs = clock.monotonicMs() + ms;
   await withDeadline({ clock, ms: 2 * ms, signal, what: `the answer of ${to}` }, async (inner) => {

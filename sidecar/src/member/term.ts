@@ -119,7 +119,7 @@ export class Term implements Primary {
     const ahead = tracker.reconciled === "Ahead";
     const isAhead = ahead || tracker.reconciled === "Adoptable";
     const input = { writer: this.writer, image, ahead: isAhead };
-    const { shipper, tasks } = await deps.makeShipper(input);
+    const { shipper, tasks } = await this.#context.replication.makeShipper(input);
     this.#shipper = shipper;
     this.#checkShipping();
     if (isAhead && image.files.size === 0 && config.settings.durability !== "Async")
@@ -220,7 +220,7 @@ export class Term implements Primary {
 
   /** The master is healthy: the failover is complete. */
   opened(): void {
-    const { memory, config, deps } = this.#context;
+    const { status, config, deps } = this.#context;
     this.#origin.timer.opened();
     if (this.#record !== undefined) return;
     this.#record = this.#origin.timer.record({
@@ -229,7 +229,7 @@ export class Term implements Primary {
       epoch: this.epoch,
       slot: this.claim.slot,
     });
-    memory.failovers = [...memory.failovers.slice(-19), this.#record];
+    status.failovers = [...status.failovers.slice(-19), this.#record];
     deps.logger.info({ ...this.#record }, `Primary of epoch ${this.epoch}`);
     this.#publish(this.#record);
   }
@@ -331,8 +331,8 @@ export class Term implements Primary {
   /** Ends the term because leadership is lost. */
   lose(reason: string, cause: unknown): void {
     if (this.signal.aborted) return;
-    const { memory, deps } = this.#context;
-    memory.fencedTotal += 1;
+    const { status, deps } = this.#context;
+    status.fencedTotal += 1;
     const why = cause === undefined ? reason : `${reason} (${messageOf(cause)})`;
     deps.logger.error(
       { err: cause, epoch: this.epoch },
@@ -365,22 +365,22 @@ export class Term implements Primary {
 
   #wrote(): void {
     if (this.#record === undefined || !this.#origin.timer.wrote()) return;
-    const { memory } = this.#context;
+    const { status } = this.#context;
     const { from, to, epoch, slot } = this.#record;
     const record = {
       ...this.#origin.timer.record({ from, to, epoch, slot }),
       atWallMs: this.#record.atWallMs,
     };
-    memory.failovers = memory.failovers.map((each) => (each === this.#record ? record : each));
+    status.failovers = status.failovers.map((each) => (each === this.#record ? record : each));
     this.#record = record;
     this.#publish(record);
   }
 
   #publish(record: FailoverRecord): void {
-    const { deps, memory } = this.#context;
+    const { deps, status } = this.#context;
     deps.hooks?.failover?.(record);
     void this.track(
-      deps.records.writeFailovers(memory.failovers).catch((error: unknown) => {
+      deps.records.writeFailovers(status.failovers).catch((error: unknown) => {
         deps.logger.warn({ err: error }, `Can't record the failover: ${messageOf(error)}`);
       }),
     );

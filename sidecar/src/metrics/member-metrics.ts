@@ -3,7 +3,7 @@ import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from "prom
 import { standardError, standardOutput } from "../base/output.ts";
 import type { BucketObserver, ObservedCall } from "../bucket/observed-bucket.ts";
 import type { FailoverRecord } from "../member/failover-record.ts";
-import type { MemberStatus } from "../member/member.ts";
+import type { MemberStatus } from "../member/member-status.ts";
 import type { CheckpointReason } from "../replica/ship/ship-types.ts";
 import type { ShipMetrics } from "../replica/ship/ship-config.ts";
 import { failoverParts } from "./failover-parts.ts";

@@ -1,7 +1,7 @@
 import { randomBytes } from "node:crypto";
 import { cpSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { layoutOf, reconcileConfigOf } from "../../app/layer-config.ts";
+import { layoutOf } from "../../app/layer-config.ts";
 import { openHistory, replicaDeps, type History } from "../../app/open-history.ts";
 import { openSystem } from "../../app/system.ts";
 import { EncryptedBucket } from "../../bucket/encryption/encrypted-bucket.ts";
@@ -158,6 +158,6 @@ export class StoredCluster {
       run: { member: directory, nonce: "ab".repeat(16), bootId: "boot-1" },
       untilConformant: async () => undefined,
     };
-    return { history, logger, disk: new LocalReplica(deps, reconcileConfigOf(config)) };
+    return { history, logger, disk: new LocalReplica(deps, { bootstrap: config.bootstrap }) };
   }
 }

@@ -26,7 +26,7 @@ class StubMember implements ServedMember {
   barrierWork: (signal: AbortSignal) => Promise<Barrier> = () =>
     Promise.resolve({ position, waitedMs: 1.5 });
 
-  started(): this {
+  get control(): this {
     return this;
   }
 

@@ -44,7 +44,7 @@ export function resumeRefusal(
   return undefined;
 }
 
-export function logHalt(halt: Halt, logger: Logger): void {
+function logHalt(halt: Halt, logger: Logger): void {
   const { meaning, remedy } = haltReasons[halt.reason];
   logger.error(
     { halt, meaning, remedy },
@@ -67,7 +67,8 @@ export async function runHalted(
   context.switchovers.fail(
     new MetaMasterError("SwitchoverFailed", `This member is halted because of ${halt.reason}.`),
   );
-  await recordHalt(context, halt);
+  // Every start connects again, and so checks the cause of a halt before that.
+  if (memory.replication !== undefined) await recordHalt(context, halt);
   if (!(await killMasterForever(context))) {
     return {
       to: "End",

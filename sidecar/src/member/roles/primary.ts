@@ -224,7 +224,7 @@ async function reportSuccessor(
   let { position } = writer;
   while (switchovers.pending === pending && !context.stop.aborted) {
     try {
-      const entry = await deps.reader.next(position, context.stop);
+      const entry = await context.replication.reader.next(position, context.stop);
       if (entry !== undefined) {
         position = entry.position;
         notePrimary(context, entry.header.writer.member, entry.header.epoch);

@@ -139,7 +139,7 @@ async function tryClaim(
     // them, and to one that had not. A claim behind or in the gap would make a second primary.
     if ((await findEnd(context, tracker, signal)) === "trimmed")
       return { next: afterTrim(tracker) };
-    const result = await deps.claim(tracker.end, tracker.epoch + 1, signal);
+    const result = await context.replication.claim(tracker.end, tracker.epoch + 1, signal);
     timer.claimTried();
     if (result.outcome === "lost") return undefined;
     const confirmed = await confirm(context, tracker.end, result.writer, signal);
@@ -164,12 +164,12 @@ function afterTrim({ end: { slot } }: LogTracker): Next {
  * comparison would take them for damage.
  */
 async function findEnd(
-  { deps }: MemberContext,
+  context: MemberContext,
   tracker: LogTracker,
   signal: AbortSignal,
 ): Promise<PositionFound> {
   try {
-    return await deps.findEnd(tracker.end, signal);
+    return await context.replication.findEnd(tracker.end, signal);
   } catch (error) {
     if (hasCode(error, "HistoryMismatch")) await tracker.save();
     throw error;
@@ -232,8 +232,9 @@ async function confirm(
   writer: LogWriter,
   signal: AbortSignal,
 ): Promise<Claimed> {
-  const { deps, config, memory } = context;
-  const { reader, logger, clock } = deps;
+  const { deps, config, status } = context;
+  const { logger, clock } = deps;
+  const { reader } = context.replication;
   const backoff = new Backoff(config.retry, deps.random);
   const lost = (reason: string, cause?: unknown): Claimed => {
     logger.error(
@@ -247,7 +248,7 @@ async function confirm(
     try {
       const [next] = await Promise.all([
         reader.next(writer.position, signal),
-        deps.findEnd(end, signal),
+        context.replication.findEnd(end, signal),
       ]);
       if (next !== undefined) return lost("another claim followed at once");
       if ((await reader.findGap(writer.position.slot + 1, signal)) === undefined) return { writer };
@@ -260,7 +261,7 @@ async function confirm(
       // succeed.
       if (reason !== undefined)
         return { next: { to: "Halted", halt: haltFor(error, reason, clock.wallMs()) } };
-      memory.lastError = messageWithHint(error);
+      status.lastError = messageWithHint(error);
       logger.warn({ err: error }, `Can't confirm the claim, retrying: ${messageOf(error)}`);
       await pause(clock, backoff.nextMs(), signal);
     }

@@ -22,10 +22,10 @@ export async function runStandby(
   tracker: LogTracker,
   reason: string,
 ): Promise<Next> {
-  const { deps, board, config, stop, memory } = context;
+  const { deps, board, config, stop, status } = context;
   const { clock, election } = deps;
   board.enter("Standby", reason);
-  memory.tracker = tracker;
+  status.tracker = tracker;
   const backoff = new Backoff(config.retry, deps.random);
   const roleAware = new RoleAwareRunner(context);
   const handovers: ReadEntry[] = [];
@@ -37,11 +37,11 @@ export async function runStandby(
     try {
       if (await becameIneligible(context, tracker)) hasJoined = false;
       if (!hasJoined) {
-        memory.canTakeOver = false;
+        status.canTakeOver = false;
         await startElection(context, tracker, handovers);
       }
       hasJoined = true;
-      memory.canTakeOver = isCandidate(context) && election.ineligibleReason === undefined;
+      status.canTakeOver = isCandidate(context) && election.ineligibleReason === undefined;
       if (tracker.stale) return afterStale(tracker);
       const entries = await pollLog(context, tracker);
       if (tracker.stale) return afterStale(tracker);
@@ -86,7 +86,10 @@ async function startElection(
   const { deps, identity, memory, stop } = context;
   let last = (await readToEnd(context, tracker)).at(-1);
   identity.arm();
-  while (!tracker.stale && !(await deps.conformance.within(CONFORMANCE_POLL_MS, stop))) {
+  while (
+    !tracker.stale &&
+    !(await context.replication.conformance.within(CONFORMANCE_POLL_MS, stop))
+  ) {
     const entries = await readToEnd(context, tracker);
     last = entries.at(-1) ?? last;
     handovers.push(...entries.filter(({ header }) => header.kind === "handover"));
@@ -97,7 +100,7 @@ async function startElection(
   handovers.length = 0;
   const { slot } = tracker.end;
   if (last === undefined && slot >= 0) {
-    const entry = await readUnlessDamaged(deps.reader, slot, stop);
+    const entry = await readUnlessDamaged(context.replication.reader, slot, stop);
     if (entry !== "damaged") last = entry;
   }
   if (last !== undefined) noteEntry(context, last);
@@ -131,9 +134,9 @@ async function readToEnd(
  * A claim that can't be opened blocks all other members for a lease. So after one, the disk must
  * accept a write before the next.
  */
-async function checkDiskWritable({ deps, memory }: MemberContext): Promise<void> {
+async function checkDiskWritable({ deps, memory, status }: MemberContext): Promise<void> {
   if (!memory.diskRejectsWrites) return;
-  await deps.records.writeFailovers(memory.failovers);
+  await deps.records.writeFailovers(status.failovers);
   memory.diskRejectsWrites = false;
 }
 
@@ -144,9 +147,9 @@ function isCandidate({ memory, deps }: MemberContext): boolean {
 
 /** Saves what was applied, so that the next start need not apply it again. */
 export async function stopStandby(context: MemberContext, tracker: LogTracker): Promise<Next> {
-  const { deps, config, forceStop, memory } = context;
+  const { deps, config, forceStop, status } = context;
   if (deps.master.running) {
-    memory.masterExit = await deps.master.stop({
+    status.masterExit = await deps.master.stop({
       graceMs: config.stop.graceMs,
       killWithinMs: config.killWithinMs,
       forceStop,

@@ -7,25 +7,29 @@ import { haltFor } from "../halt-reasons.ts";
 import { pause, untilAborted } from "../../base/concurrency/scope.ts";
 import { FollowingTracker, AheadTracker, type LogTracker } from "../log-tracker.ts";
 
-/** Kills a leftover master, compares the disk with the log and repairs it. Retries forever. */
+/**
+ * Connects to the bucket, kills a leftover master, compares the disk with the log and repairs it.
+ * Retries forever.
+ */
 export async function runSyncing(
   context: MemberContext,
   reason: string,
   pauseMs: number,
 ): Promise<Next> {
-  const { deps, board, config, stop, memory } = context;
+  const { deps, board, config, stop, memory, status } = context;
   board.enter("Syncing", reason);
   // The position from before the term no longer applies.
-  memory.tracker = undefined;
+  status.tracker = undefined;
   const backoff = new Backoff(config.retry, deps.random);
   await pause(deps.clock, pauseMs, stop);
   for (;;) {
     if (stop.aborted) return stopped(context);
     try {
+      memory.replication ??= await deps.connect(stop);
       // No process may have the databases open while files are compared or replaced.
       await deps.master.kill(config.killWithinMs);
       const { tracker, how } = await prepare(context);
-      memory.lastError = undefined;
+      status.lastError = undefined;
       return {
         to: "Standby",
         tracker,
@@ -39,11 +43,15 @@ export async function runSyncing(
       if (decided.action === "Halt" && decided.reason !== "MasterWillNotDie") {
         return { to: "Halted", halt: haltFor(error, decided.reason, deps.clock.wallMs()) };
       }
-      memory.lastError = messageWithHint(error);
+      const isConnected = memory.replication !== undefined;
+      if (!isConnected && !deps.isRetryable(error)) return { to: "Failed", error };
+      status.lastError = messageWithHint(error);
       const retryMs = backoff.nextMs();
       deps.logger.warn(
         { err: error, retryMs: Math.round(retryMs) },
-        `Can't reconcile the disk with the log, retrying: ${messageOf(error)}`,
+        isConnected
+          ? `Can't reconcile the disk with the log, retrying: ${messageOf(error)}`
+          : `Can't connect to the bucket, retrying: ${status.lastError}`,
       );
       await pause(deps.clock, retryMs, stop);
     }
@@ -54,13 +62,13 @@ export async function runSyncing(
 async function prepare(
   context: MemberContext,
 ): Promise<{ readonly tracker: LogTracker; readonly how: string }> {
-  const { deps, stop } = context;
-  const { logger, reader } = deps;
-  const reconciled = await untilAborted(deps.reconcile(stop), stop);
+  const { deps, replication, stop } = context;
+  const { logger } = deps;
+  const reconciled = await untilAborted(replication.reconcile(stop), stop);
   switch (reconciled.state) {
     case "Empty":
       return {
-        tracker: new FollowingTracker("Empty", await deps.makeFollower(EMPTY_IMAGE)),
+        tracker: new FollowingTracker("Empty", await replication.makeFollower(EMPTY_IMAGE)),
         how: "empty",
       };
     case "Following":
@@ -81,7 +89,10 @@ async function prepare(
         `The disk equals the log at slot ${reconciled.image.position.slot}`,
       );
       return {
-        tracker: new FollowingTracker("Following", await deps.makeFollower(reconciled.image)),
+        tracker: new FollowingTracker(
+          "Following",
+          await replication.makeFollower(reconciled.image),
+        ),
         how: reconciled.how === "Followed" ? "in line with the log" : reconciled.how.toLowerCase(),
       };
     case "Adoptable":
@@ -90,7 +101,7 @@ async function prepare(
   }
   const { state, image } = reconciled;
   return {
-    tracker: new AheadTracker(state, image, reader, deps.prepareAhead),
+    tracker: new AheadTracker(state, image, replication.reader, replication.prepareAhead),
     how: state.toLowerCase(),
   };
 }

@@ -7,11 +7,13 @@ import { MachineClock, SimulatedClock } from "../../../sim/environment/sim-clock
 import { SimulatedProcess } from "../../../sim/environment/sim-process.ts";
 import { SeededRandom } from "../../../sim/environment/seeded-random.ts";
 import { Scheduler } from "../../../sim/environment/scheduler.ts";
-import type { MemberDeps, MemberEnd } from "../member-context.ts";
+import type { MemberDeps, MemberEnd, Replication } from "../member-context.ts";
 import type { FailoverRecord } from "../failover-record.ts";
 import type { Halt } from "../halt-reasons.ts";
 import { LogElection } from "../../election/log-election.ts";
 import { Member } from "../member.ts";
+import { isKind } from "../../base/errors.ts";
+import type { PrimaryTask } from "../primary-task.ts";
 import type { MemberRecords } from "../records.ts";
 import { defaultMemberConfig, type MemberConfig } from "../member-config.ts";
 import { memoryClaim, MemoryLog, memoryReader, memoryRollCall } from "./memory-log.ts";
@@ -72,6 +74,8 @@ export class Machine {
   failure: unknown;
   self!: WriterId;
   runs = 0;
+  connectError: Error | undefined;
+  tasks: readonly PrimaryTask[] = [];
 
   constructor(world: World, name: string) {
     this.#world = world;
@@ -83,7 +87,10 @@ export class Machine {
     });
   }
 
-  start(config: Partial<MemberConfig> = {}, override: Partial<MemberDeps> = {}): this {
+  start(
+    config: Partial<MemberConfig> = {},
+    override: Partial<MemberDeps & Replication> = {},
+  ): this {
     const { scheduler, log, random } = this.#world;
     this.runs += 1;
     this.self = { member: this.name, nonce: `${this.name}#${this.runs}` };
@@ -99,7 +106,12 @@ export class Machine {
       ...config,
     };
     const logger = this.#logger();
-    const deps: MemberDeps = {
+    const deps: MemberDeps & Replication = {
+      connect: async () => {
+        if (this.connectError !== undefined) throw this.connectError;
+        return deps;
+      },
+      isRetryable: (error) => isKind(error, "transient"),
       clock: this.clock,
       random: random.stream(this.self.nonce),
       logger,
@@ -124,7 +136,7 @@ export class Machine {
       damage: new KnownDamage(logger),
       makeShipper: ({ writer, image }) => {
         this.shipper = new ModelShipper(this.disk, image.files.size, writer, this.clock);
-        return { shipper: this.shipper, tasks: [] };
+        return { shipper: this.shipper, tasks: this.tasks };
       },
       ...override,
     };

@@ -1,0 +1,85 @@
+import type { LayerConfig } from "../../src/app/layer-config.ts";
+import type { RetryPolicy } from "../../src/bucket/retrying-bucket.ts";
+import { putDefaults, type PutConfig } from "../../src/log/slot-put.ts";
+import { defaultMemberConfig, type MemberConfig } from "../../src/member/member-config.ts";
+import type { Layout } from "../../src/replica/disk/files/layout.ts";
+import type { CloneSource } from "../../src/replica/restore/clone.ts";
+import type { Profile } from "../profile.ts";
+
+interface Simulated {
+  readonly name: string;
+  readonly nonce: string;
+  readonly profile: Profile;
+  readonly layout: Layout;
+  readonly bootstrapFrom: { readonly source: CloneSource } | undefined;
+}
+
+/** Sizes and times are small, so that a short run reaches every limit. */
+export function simulatedConfig(deps: Simulated): LayerConfig {
+  const { profile, layout } = deps;
+  const { ship, retention, leaseMs } = profile;
+  const { snapshots, windowMs, graceMs, intervalMs } = retention;
+  return {
+    member: memberConfigOf(deps),
+    onBucketLoss: profile.onBucketLoss,
+    location: undefined,
+    bootstrapFrom: deps.bootstrapFrom?.source,
+    ship: {
+      layout,
+      wal: { maxDelayMs: ship.maxDelayMs, maxRetainedBytes: ship.maxRetainedBytes },
+      checkpoint: { intervalMs: ship.checkpointIntervalMs, walBytes: ship.checkpointWalBytes },
+      transfer: { parallel: ship.parallel },
+      entryBodyBytesMax: ship.entryBodyBytesMax,
+      baseAfterSlots: ship.baseAfterSlots,
+      baseAfterBytes: ship.baseAfterBytes,
+    },
+    put: putConfigOf(profile),
+    fetch: { rangeBytes: 4096, parallelRanges: 4, parallelFiles: 2 },
+    collector: {
+      retention: { snapshots, windowMs, gracePeriodMs: graceMs },
+      intervalMs,
+      sweepIntervalMs: 4 * intervalMs,
+      deletesPerRound: 20,
+      parallelDeletes: 2,
+    },
+    verifier: { bytesPerSecond: 50_000, passMsMin: 2 * leaseMs, passMsMax: 2 * leaseMs },
+  };
+}
+
+function memberConfigOf(deps: Simulated): MemberConfig {
+  const { name, nonce, profile } = deps;
+  const { leaseMs } = profile;
+  const defaults = defaultMemberConfig({ member: name, nonce }, leaseMs);
+  const adopts = profile.adoption !== undefined || deps.bootstrapFrom !== undefined;
+  // Only a master that waits for barriers makes the primary track its adoption.
+  const durability = adopts ? "OnSync" : "Async";
+  return {
+    ...defaults,
+    bootstrap: adopts ? "Adopt" : "New",
+    settings: { ...defaults.settings, election: profile.election, durability },
+    health: { intervalMs: leaseMs / 8, timeoutMs: leaseMs / 8, failureThreshold: 3 },
+    failover: { restartGraceMs: 2 * leaseMs, openTimeoutMs: 8 * leaseMs },
+    stop: { graceMs: leaseMs, shipTimeoutMs: 2 * leaseMs },
+    switchover: { reservedMs: leaseMs, answerMs: leaseMs },
+    killWithinMs: leaseMs / 2,
+    saveIntervalMs: leaseMs,
+    repeatedFailures: { minMs: leaseMs / 15, maxMs: 4 * leaseMs, forgetAfterMs: 4 * leaseMs },
+    retry: { minMs: 20, maxMs: leaseMs },
+    haltRetry: { minMs: 2 * leaseMs, maxMs: 4 * leaseMs },
+  };
+}
+
+function putConfigOf({ scenario }: Profile): PutConfig {
+  if (scenario === "Hanging") return putDefaults;
+  return { ...putDefaults, tryMs: 400, backoff: { ...putDefaults.backoff, maxMs: 200 } };
+}
+
+/** Undefined: the run tests the deadlines of production. */
+export function retryPolicyOf({ scenario, leaseMs }: Profile): RetryPolicy | undefined {
+  if (scenario === "Hanging") return undefined;
+  return {
+    attempt: { callMs: 600, minBytesPerSecond: 1_000_000 },
+    totalMs: 2 * leaseMs,
+    backoff: { minMs: 10, maxMs: 300, jitter: 1 },
+  };
+}

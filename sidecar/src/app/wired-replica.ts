@@ -1,0 +1,168 @@
+import type { Logger } from "../base/logger.ts";
+import type { ImagePath } from "../formats/entry.ts";
+import { makeClaim } from "../log/claim.ts";
+import { Collector } from "../log/collector.ts";
+import { DeletionCheck } from "../log/deletion-check.ts";
+import type { Claim } from "../log/log-types.ts";
+import type { PutFailure } from "../log/slot-put.ts";
+import { BucketStandbyAnswers } from "../log/standby-answers.ts";
+import { untilConformant } from "../member/conformance.ts";
+import type { Replication, ShipperInput, Shipping } from "../member/member-context.ts";
+import { checkDirectories } from "../replica/disk/files/check-directories.ts";
+import type { KnownDamage } from "../replica/disk/known-damage.ts";
+import { StateStore } from "../replica/disk/local-state.ts";
+import { PrimaryState } from "../replica/disk/primary-state.ts";
+import type { ReplicaDeps } from "../replica/disk/replica-deps.ts";
+import type { Follower } from "../replica/follow/follower.ts";
+import { LocalReplica } from "../replica/reconcile/local-replica.ts";
+import { PrimaryShipper } from "../replica/ship/shipper.ts";
+import { BucketRepair, type Verification } from "../replica/verify/bucket-repair.ts";
+import { DiskVerifier } from "../replica/verify/disk-verifier.ts";
+import { primaryDisk } from "../replica/verify/primary-disk.ts";
+import { replicaDeps } from "./open-history.ts";
+import { wrapped, type ConnectedBucket, type Wiring } from "./wiring.ts";
+
+/** Connects this member's disk with its cluster in the bucket. */
+export class WiredReplica {
+  readonly bucket: ConnectedBucket;
+  readonly replication: Replication;
+  /** Must run as long as the member. */
+  readonly verifier: DiskVerifier;
+  readonly #wiring: Wiring;
+  readonly #replica: ReplicaDeps;
+  readonly #bucketRepair: BucketRepair;
+  readonly #onDiffers = (path: ImagePath): void => this.verifier.suspect(path);
+  #follower: Follower | undefined;
+
+  constructor(wiring: Wiring, bucket: ConnectedBucket, damage: KnownDamage) {
+    const { config, system } = wiring;
+    const { history } = bucket;
+    const replica = {
+      ...replicaDeps(history, config.ship.layout, wiring),
+      fetch: config.fetch,
+      damage,
+    };
+    this.bucket = bucket;
+    this.#wiring = wiring;
+    this.#replica = replica;
+    this.verifier = new DiskVerifier(config.verifier, replica);
+    this.#bucketRepair = new BucketRepair(
+      { intervalMs: config.ship.checkpoint.intervalMs },
+      { replica, snapshots: history.snapshots, random: system.random, onDiffers: this.#onDiffers },
+    );
+    this.replication = wrapped(wiring, "replication", this.#makeReplication());
+  }
+
+  get verification(): Verification {
+    const { damagedObjects, lostObjects, lastLoss } = this.#bucketRepair;
+    return { ...this.verifier.status, damagedObjects, lostObjects, lastLoss };
+  }
+
+  /** Why calls to the bucket fail at the moment. */
+  get bucketError(): string | undefined {
+    return this.bucket.conformance.lastError ?? this.bucket.history.store.lastError();
+  }
+
+  /** Size of the WAL that a takeover would replay; undefined unless this is a standby. */
+  get followedWalBytes(): number | undefined {
+    if (this.#follower === undefined) return undefined;
+    let bytes = 0;
+    for (const [path, file] of this.#follower.image.files)
+      if (file.kind === "append" && path.endsWith(".log")) bytes += file.size;
+    return bytes;
+  }
+
+  #makeReplication(): Replication {
+    const { config, bootId } = this.#wiring;
+    const { history, conformance } = this.bucket;
+    const { member, nonce, bootstrap } = config.member;
+    const replica = this.#replica;
+    const local = new LocalReplica(
+      {
+        replica,
+        snapshots: history.snapshots,
+        store: new StateStore(replica.fs, replica.folders),
+        run: { member, nonce, bootId },
+        untilConformant: (signal) => untilConformant(conformance, signal),
+      },
+      { bootstrap },
+    );
+    return {
+      reader: history.reader,
+      claim: this.#makeClaim(),
+      conformance,
+      standbyAnswers: new BucketStandbyAnswers(history.store.steady),
+      reconcile: async (signal) => {
+        this.#follow(undefined);
+        await checkDirectories(replica.fs, config.ship.layout);
+        return await local.reconcile(signal);
+      },
+      makeFollower: (image) => this.#follow(local.makeFollower(image)),
+      findEnd: (...given) => local.findEnd(...given),
+      prepareAhead: (...given) => local.prepareAhead(...given),
+      checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
+      makeShipper: (input) => this.#makeShipper(input),
+    };
+  }
+
+  #follow<T extends ReturnType<LocalReplica["makeFollower"]> | undefined>(follower: T): T {
+    this.#follower = follower;
+    this.verifier.use(follower);
+    return follower;
+  }
+
+  #makeClaim(): Claim {
+    const { config, system, logger } = this.#wiring;
+    const { member, nonce, settings } = config.member;
+    const { cluster, store } = this.bucket.history;
+    const deps = wrapped(this.#wiring, "writerDeps", {
+      ...system,
+      bucket: store.hedged,
+      onError: (lastError) => reportError(logger, lastError),
+      deletionCheck: new DeletionCheck({ bucket: store.hedged, clock: system.clock, cluster }),
+    });
+    return makeClaim(
+      { cluster: cluster.uid, writer: { member, nonce }, settings },
+      deps,
+      config.put,
+    );
+  }
+
+  async #makeShipper({ writer, image, ahead }: ShipperInput): Promise<Shipping> {
+    const { config, system, metrics, isLocked } = this.#wiring;
+    const replica = this.#replica;
+    const { fs, bucket, clock, logger, progress, damage } = replica;
+    const shared = { bucket, clock, logger, snapshots: this.bucket.history.snapshots, writer };
+    const shipper = new PrimaryShipper(config.ship, {
+      ...shared,
+      fs,
+      random: system.random,
+      progress,
+      metrics,
+      image,
+      state: new PrimaryState(replica, new StateStore(fs, replica.folders)),
+      damage,
+      onDiffers: this.#onDiffers,
+      isLocked,
+    });
+    this.#follower = undefined;
+    this.verifier.use(primaryDisk(replica, shipper));
+    const collectorDeps = wrapped(this.#wiring, "collectorDeps", {
+      ...shared,
+      image: () => shipper.image,
+      pinnedKeys: () => shipper.pinnedKeys(),
+    });
+    if (!ahead) await shipper.diskEqualsImage();
+    const tasks = [new Collector(config.collector, collectorDeps), this.#bucketRepair.of(shipper)];
+    return { shipper, tasks };
+  }
+}
+
+function reportError(logger: Logger, lastError: PutFailure | undefined): void {
+  if (lastError === undefined) return;
+  const { slot, error, tries, pauseMs } = lastError;
+  logger[tries < 3 ? "debug" : "warn"](
+    { slot, tries, pauseMs: Math.round(pauseMs), code: error.code },
+    `slot ${slot} is not durable yet: ${error.message}`,
+  );
+}

@@ -1,0 +1,89 @@
+import { messageWithHint, MetaMasterError } from "../base/errors.ts";
+import type { Position } from "../formats/entry.ts";
+import type { ShipStatus } from "../replica/ship/ship-types.ts";
+import type { FailoverRecord } from "./failover-record.ts";
+import { haltReasons, type Halt } from "./halt-reasons.ts";
+import { ineligibleText } from "./ineligible.ts";
+import type { MemberContext } from "./member-context.ts";
+import type { RoleState } from "./role-board.ts";
+
+export interface MemberStatus {
+  readonly member: string;
+  readonly role: RoleState;
+  readonly history: readonly RoleState[];
+  /** The member that wrote the newest claim. */
+  readonly primary: { readonly member: string; readonly epoch: number } | undefined;
+  /** The last position that was applied (standby) or is durable (primary). */
+  readonly position: Position | undefined;
+  readonly ship: ShipStatus | undefined;
+  readonly halt: (Halt & { readonly meaning: string; readonly remedy: string }) | undefined;
+  /** The last error, while the member retries. */
+  readonly lastError: string | undefined;
+  /** Why the newest entry of this primary is not durable yet. Until it is, no barrier succeeds. */
+  readonly writeError: string | undefined;
+  readonly failovers: readonly FailoverRecord[];
+  readonly restarts: number;
+  readonly fencedTotal: number;
+  readonly masterRunning: boolean;
+  /**
+   * False for a standby that would not become primary now: the bucket is still being checked, or
+   * its master can't be started.
+   */
+  readonly canTakeOver: boolean;
+  /** The code of the error that keeps this standby from becoming primary. */
+  readonly ineligibleReason: string | undefined;
+}
+
+type Shown = Pick<MemberContext, "config" | "deps" | "board" | "memory" | "status">;
+
+export function statusOf(shown: Shown): MemberStatus {
+  const { config, deps, board, memory, status } = shown;
+  const { term, halt } = memory;
+  const { role } = board.state;
+  const ineligible = ineligibleReason(shown);
+  return {
+    member: config.member,
+    role: board.state,
+    history: board.history,
+    primary: memory.lastPrimary,
+    position: term?.writer.position ?? status.tracker?.image.position,
+    ship: term?.shipStatus,
+    halt: halt && { ...halt, ...haltReasons[halt.reason] },
+    writeError: writeError(shown),
+    lastError:
+      status.lastError ??
+      deps.damage.error?.message ??
+      writeError(shown) ??
+      electionError(shown) ??
+      // A primary that serves has overcome it, for now.
+      (role === "Primary" ? undefined : memory.failures.lastError),
+    failovers: status.failovers,
+    restarts: status.restarts,
+    fencedTotal: status.fencedTotal,
+    masterRunning: deps.master.running,
+    canTakeOver: role === "Standby" && status.canTakeOver,
+    ineligibleReason: ineligible instanceof MetaMasterError ? ineligible.code : undefined,
+  };
+}
+
+function ineligibleReason({ board, memory, deps }: Shown): Error | undefined {
+  if (board.state.role !== "Standby") return undefined;
+  return memory.ineligible?.reason ?? deps.election.ineligibleReason;
+}
+
+function electionError(shown: Shown): string | undefined {
+  const { board, memory, deps } = shown;
+  const reason = ineligibleReason(shown);
+  if (reason !== undefined && memory.ineligible?.isError !== false) return ineligibleText(reason);
+  const nowMs = deps.clock.monotonicMs();
+  if (board.state.role === "Standby" && memory.failedTerms.pauseMs(nowMs) > 0)
+    return memory.failedTerms.text(nowMs);
+  const error = deps.election.lastError;
+  return error === undefined ? undefined : `Election error: ${messageWithHint(error)}`;
+}
+
+/** Why the newest entry is not durable yet. */
+function writeError({ memory: { term } }: Shown): string | undefined {
+  if (term?.writer.lastError === undefined) return undefined;
+  return `Slot ${term.writer.position.slot + 1} is not durable yet: ${messageWithHint(term.writer.lastError)}`;
+}
