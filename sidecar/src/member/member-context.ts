@@ -168,6 +168,7 @@ export interface MemberMemory {
     | undefined;
   readonly failures: RepeatedFailures;
   term: Term | undefined;
+  tracker: LogTracker | undefined;
   halt: Halt | undefined;
   /** Why the master failed last, until it is healthy again. */
   masterFailure: string | undefined;

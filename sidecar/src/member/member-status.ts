@@ -46,7 +46,7 @@ export function statusOf(shown: Shown): MemberStatus {
     role: board.state,
     history: board.history,
     primary: memory.lastPrimary,
-    position: term?.writer.position ?? status.tracker?.image.position,
+    position: term?.writer.position ?? memory.tracker?.image.position,
     ship: term?.shipStatus,
     halt: halt && { ...halt, ...haltReasons[halt.reason] },
     writeError: writeError(shown),

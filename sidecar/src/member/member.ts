@@ -321,6 +321,7 @@ function emptyMemory(config: MemberConfig, { clock }: MemberDeps): MemberMemory 
     ineligible: undefined,
     failures: new RepeatedFailures(config, clock, failedTerms),
     term: undefined,
+    tracker: undefined,
     halt: undefined,
     masterFailure: undefined,
     containerExit: undefined,

@@ -1,13 +1,10 @@
 import type { MasterExit } from "../master/master.ts";
 import type { FailoverRecord } from "./failover-record.ts";
-import type { LogTracker } from "./log-tracker.ts";
 
 /** What the roles report for the status. No decision reads it. */
 export class StatusRecord {
   /** The last error, while the member retries. */
   lastError: string | undefined;
-  /** Has the position of a standby. */
-  tracker: Pick<LogTracker, "image"> | undefined;
   /** This standby takes part in the election. */
   canTakeOver = false;
   failovers: readonly FailoverRecord[] = [];

@@ -25,7 +25,7 @@ export async function runStandby(
   const { deps, board, config, stop, status } = context;
   const { clock, election } = deps;
   board.enter("Standby", reason);
-  status.tracker = tracker;
+  memory.tracker = tracker;
   const backoff = new Backoff(config.retry, deps.random);
   const roleAware = new RoleAwareRunner(context);
   const handovers: ReadEntry[] = [];

@@ -19,7 +19,7 @@ export async function runSyncing(
   const { deps, board, config, stop, memory, status } = context;
   board.enter("Syncing", reason);
   // The position from before the term no longer applies.
-  status.tracker = undefined;
+  memory.tracker = undefined;
   const backoff = new Backoff(config.retry, deps.random);
   await pause(deps.clock, pauseMs, stop);
   for (;;) {
