@@ -4,7 +4,6 @@ import { join } from "node:path";
 import type { Bucket } from "../../sidecar/src/bucket/bucket.ts";
 import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { open } from "../../e2e/servers/stores.ts";
-import { withBareBarrier } from "./bare-barrier.ts";
 import { BenchMember } from "./bench-member.ts";
 import { DISTANT_MS, withLatePuts } from "./distant-store.ts";
 import { LoadGenerator } from "./load-generator.ts";
@@ -22,8 +21,6 @@ interface Subject {
   readonly flags?: readonly string[];
   /** Beside the upload. */
   readonly localWrite?: (bytes: Uint8Array) => void;
-  /** `rows`: how many the threads have written in the round. */
-  readonly afterRound?: (rows: number) => Promise<unknown>;
 }
 
 /** Milliseconds. */
@@ -38,7 +35,7 @@ interface Times {
  * conditions of the store.
  */
 async function measure(
-  { name, config, flags = [], localWrite, afterRound }: Subject,
+  { name, config, flags = [], localWrite }: Subject,
   root: string,
   bucket: BucketConfig,
   total: number,
@@ -55,7 +52,6 @@ async function measure(
         puts.push(await timed(() => put(store, `peer/${round}-${i}`, localWrite)));
       one.push(...(await load.write(1, total / ROUNDS)));
       many.push(...(await load.write(THREADS, (total / ROUNDS) * 10)));
-      await afterRound?.((total / ROUNDS) * 10);
     }
     return { puts, one, many };
   } finally {
@@ -71,30 +67,11 @@ async function put(store: Bucket, key: string, localWrite?: Subject["localWrite"
 }
 
 export async function barrier(root: string, bucket: BucketConfig, total: number): Promise<Row[]> {
-  const store = await open(bucket);
-  const bare: number[] = [];
-  let slot = 0;
-  try {
-    const { puts, one, many } = await withBareBarrier(
-      join(root, "bare"),
-      () => put(store, `bare/${slot++}`),
-      (load) => {
-        const afterRound = async (rows: number): Promise<number> =>
-          bare.push(...(await load.write(THREADS, rows)));
-        return measure({ name: "barrier", afterRound }, root, bucket, total);
-      },
-    );
-    return [
-      row("1 thread", one, puts, 1.3),
-      row(`${THREADS} threads`, many, puts, 2),
-      row(`${THREADS} threads, a server that only puts and answers`, bare, puts),
-    ];
-  } finally {
-    await store.close();
-  }
+  const { puts, one, many } = await measure({ name: "barrier" }, root, bucket, total);
+  return [row("1 thread", one, puts, 1.3), row(`${THREADS} threads`, many, puts, 2)];
 }
 
-function row(who: string, times: readonly number[], puts: readonly number[], bound?: number): Row {
+function row(who: string, times: readonly number[], puts: readonly number[], bound: number): Row {
   const [p50, p99, put50, put99] = [
     quantile(times, 0.5),
     quantile(times, 0.99),
@@ -105,8 +82,8 @@ function row(who: string, times: readonly number[], puts: readonly number[], bou
     what: `barrier p50 / p99, ${who}`,
     against: `one upload of the same size (p50 ${put50.toFixed(1)} ms, p99 ${put99.toFixed(1)} ms)`,
     measured: `${(p50 / put50).toFixed(2)} / ${(p99 / put99).toFixed(2)} (${p50.toFixed(1)} ms, ${p99.toFixed(1)} ms)`,
-    bound: bound === undefined ? "-" : `<= ${bound} / <= 3`,
-    holds: bound === undefined ? undefined : p50 / put50 <= bound && p99 / put99 <= 3,
+    bound: `<= ${bound} / <= 3`,
+    holds: p50 / put50 <= bound && p99 / put99 <= 3,
     figures: { p50, p99, put50, put99 },
   };
 }

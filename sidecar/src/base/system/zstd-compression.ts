@@ -1,7 +1,6 @@
 import {
   constants,
   zstdCompress,
-  zstdCompressSync,
   zstdDecompress,
   zstdDecompressSync,
   type ZstdOptions,
@@ -13,8 +12,8 @@ import { MetaMasterError, messageOf } from "../errors.ts";
 import { errnoOf } from "./node-file-errors.ts";
 
 /**
- * Inputs up to this size run in the main thread: a round trip to the thread pool takes 0.25 ms, and
- * 16 KiB take 0.09 ms to compress and 0.05 ms to decompress (Node 24, 2 cores).
+ * Frames up to this size are decompressed in the main thread, which takes 0.05 ms instead of 0.3 ms
+ * (Node 24, 2 cores). A restore reads many of them.
  */
 const SYNC_BYTES_MAX = 16 * 1024;
 
@@ -69,7 +68,6 @@ export class ZstdCompression implements Compression {
   }
 
   async compress(bytes: Uint8Array): Promise<Uint8Array> {
-    if (bytes.length <= SYNC_BYTES_MAX) return zstdCompressSync(bytes, this.#options);
     return new Promise((resolve, reject) => {
       zstdCompress(
         bytes,
@@ -82,11 +80,6 @@ export class ZstdCompression implements Compression {
   async compressInto(parts: readonly Uint8Array[], target: Uint8Array): Promise<number> {
     const bytes = parts.reduce((sum, { length }) => sum + length, 0);
     if (bytes < COMPRESSED_BYTES_MIN) return storeFrame(parts, target);
-    if (bytes <= SYNC_BYTES_MAX) {
-      const frame = zstdCompressSync(Buffer.concat(parts), this.#options);
-      target.set(frame);
-      return frame.length;
-    }
     if (this.#toStore > 0) {
       this.#toStore--;
       return storeFrame(parts, target);
