@@ -14,13 +14,16 @@ test("a standby that sleeps while its prefix is emptied halts, and stores nothin
   const alpha = await cluster.start("alpha", "Primary");
   const beta = await cluster.start("beta", "Standby");
   await put(await alpha.masterUrl(), "row", "1");
-  beta.signal("SIGSTOP");
-  alpha.signal("SIGTERM");
-  await alpha.ended;
+  // A former primary has finished its conformance check, which the deletion would disturb.
+  expect(await alpha.cli("switchover")).toMatchObject({ code: 0 });
+  await alpha.untilRole("Standby");
+  alpha.signal("SIGSTOP");
+  beta.signal("SIGTERM");
+  await beta.ended;
   for (const name of readdirSync(folder)) rmSync(join(folder, name), { recursive: true });
 
-  beta.signal("SIGCONT");
-  const { halt } = (await beta.untilRole("Halted")) as { halt?: object };
+  alpha.signal("SIGCONT");
+  const { halt } = (await alpha.untilRole("Halted")) as { halt?: object };
   expect(halt).toMatchObject({ reason: "ClusterDeleted", code: "ClusterDeleted" });
   expect(new BucketFolder(folder).keys("")).toEqual([]);
 });
