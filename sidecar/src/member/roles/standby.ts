@@ -22,7 +22,7 @@ export async function runStandby(
   tracker: LogTracker,
   reason: string,
 ): Promise<Next> {
-  const { deps, board, config, stop, status } = context;
+  const { deps, board, config, memory, stop, status } = context;
   const { clock, election } = deps;
   board.enter("Standby", reason);
   memory.tracker = tracker;
