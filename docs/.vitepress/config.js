@@ -17,6 +17,7 @@ const SECTIONS = {
     "guides/barrier",
     "guides/unmodified-master",
     "guides/existing-data",
+    "guides/reads-on-standbys",
     "guides/*",
   ],
   Operations: ["guarantees", "operations/failover", "operations/*", "limits"],
