@@ -17,7 +17,7 @@ COPY e2e/package.json e2e/
 RUN npm ci --no-audit --no-fund --loglevel=error --ignore-scripts
 RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev make
 COPY . .
-RUN make native && (cd dist/sidecar/app && ls sync-barrier.so hold hold-replies trim-memory.node) && npx tsc -p tsconfig.json && node scripts/bundle.js && node scripts/app-tree.js /out sidecar operator
+RUN make native && (cd dist/sidecar/app && ls sync-barrier.so hold hold-replies) && npx tsc -p tsconfig.json && node scripts/bundle.js && node scripts/app-tree.js /out sidecar operator
 
 FROM gcr.io/distroless/cc-debian12:nonroot@sha256:9dac0a79194e45a7da0158a9c6da57b217585af0786db3845d1f0ec1a0dd182f
 ARG VERSION=dev

@@ -98,7 +98,7 @@ build: install native ## compile to dist, and the kubectl plugin to dist/bin/kub
 	@echo '{ "type": "commonjs" }' >dist/bin/package.json
 
 # Little depends on them, so a missing compiler is no error.
-native: $(addprefix $(NATIVE)/,sync-barrier.so hold hold-replies trim-memory.node)
+native: $(addprefix $(NATIVE)/,sync-barrier.so hold hold-replies)
 
 WITHOUT_CC = echo "Without a C compiler, \`durability: OnSync\`, \`durability: OnReply\` and \`gate: HoldProcess\` are not available. Everything else works."
 
@@ -114,11 +114,6 @@ $(NATIVE)/hold-replies: sidecar/native/hold-replies.c
 $(NATIVE)/hold: sidecar/native/hold.c
 	@mkdir -p $(@D)
 	@$(CC) -Os -Wall -Wextra -static -s -o $@ $< || $(WITHOUT_CC)
-
-# The sidecar and its watchdog load it if it is there.
-$(NATIVE)/trim-memory.node: sidecar/native/trim-memory.c
-	@mkdir -p $(@D)
-	@$(CC) -O2 -Wall -fPIC -shared -nostdlib -o $@ $< || echo "Without a C compiler, the sidecar needs 10 MB more memory."
 
 images: build ## images of MetaMaster and the example master in .cache/images, without Docker
 	@node dist/e2e/scenarios/save-images.js .cache/images

@@ -85,22 +85,3 @@ test("a member loads only the modules that it needs", () => {
     rmSync(root, { recursive: true, force: true });
   }
 });
-
-/** Allocates 50 MB, frees most of it and prints how much `trim` returns to the kernel. */
-const TRIM = `
-const module = { exports: {} };
-process.dlopen(module, "dist/sidecar/app/trim-memory.node");
-let buffers = Array.from({ length: 50_000 }, () => Buffer.allocUnsafeSlow(1000).fill(1));
-globalThis.kept = buffers.filter((_, index) => index % 50 === 0);
-buffers = [];
-setTimeout(gc);
-setTimeout(() => {
-  const before = process.memoryUsage.rss();
-  module.exports();
-  console.log(before - process.memoryUsage.rss());
-}, 500);`;
-
-test("a member can return free memory to the kernel", () => {
-  const { stdout } = spawnSync(process.execPath, ["--expose-gc", "-e", TRIM], { encoding: "utf8" });
-  expect(Number(stdout)).toBeGreaterThan(20e6);
-});

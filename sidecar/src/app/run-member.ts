@@ -2,7 +2,6 @@ import { Scope } from "../base/concurrency/scope.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { readProcFile } from "../base/system/proc-file.ts";
-import { returnFreeMemory } from "../base/system/return-free-memory.ts";
 import { hasManualWalFlush } from "../durability/manual-wal-flush.ts";
 import { checkReplyProgram, REPLY_PROGRAM } from "../durability/native-replies.ts";
 import { ReplyProxy } from "../durability/reply-proxy.ts";
@@ -90,7 +89,6 @@ interface ServedRun extends RunDeps {
 
 /** The HTTP API comes first and goes last, so that status and metrics are always there. */
 async function runServed(deps: RunDeps): Promise<MemberEnd> {
-  returnFreeMemory();
   const { config, system, logger, kubernetes } = deps;
   const metrics = new MemberMetrics(productVersion());
   const facts = {

@@ -6,7 +6,6 @@ import { DatabaseLockout } from "./database-lockout.ts";
 import { Watchdog } from "./watchdog.ts";
 import { ConnectionLimit } from "../base/serving/connection-limit.ts";
 import { standardError } from "../base/output.ts";
-import { returnFreeMemory } from "../base/system/return-free-memory.ts";
 import { uptimeHundredths } from "../base/system/uptime.ts";
 
 /**
@@ -76,7 +75,6 @@ const databases = database.map((each) => {
 
 // Like the sidecar's: the master must be able to remove the directories of the lockout.
 if (process.getuid?.() === 0) process.umask(0o002);
-returnFreeMemory();
 const watchdog = new Watchdog({
   lockout: new DatabaseLockout(databases, displacedLocks),
   table: new LinuxProcessTable(),
