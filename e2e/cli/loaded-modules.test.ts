@@ -65,7 +65,7 @@ test("a member loads only the modules that it needs", () => {
     const rest = `member: a\nbucket:\n  url: s3://b\n  endpoint: http://127.0.0.1:1\n${databases}\nhttp:\n  address: 256.0.0.1:0`;
     writeFileSync(
       config,
-      `cluster: test\ndataDirectory: data\nwatchdogSocket: watchdog.sock\n${rest}\n`,
+      `cluster: test\ndataDirectory: data\nwatchdogSocket: watchdog.sock\nsyncDirectory: .\n${rest}\n`,
     );
     const { files, builtins } = modulesLoadedBy("sidecar", "--config", config);
     const isLoaded = (part: string): boolean => files.some((file) => file.includes(part));

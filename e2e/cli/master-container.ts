@@ -1,9 +1,12 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { spawn, type ChildProcess } from "node:child_process";
-import { closeSync, openSync } from "node:fs";
+import { closeSync, openSync, readlinkSync } from "node:fs";
+import { join } from "node:path";
 import { KV_MASTER, type MemberProcess } from "./member-process.ts";
 
 const RESTART_MS = 100;
+
+export type PodGate = "HoldProcess" | "HoldStart";
 
 /**
  * Runs the example master next to `metamaster sidecar` the way a kubelet does: it starts the master
@@ -11,6 +14,8 @@ const RESTART_MS = 100;
  */
 export class MasterContainer {
   readonly #member: MemberProcess;
+  /** What the operator puts before the command of the master. */
+  readonly #hold: readonly string[];
   readonly #over = new AbortController();
   readonly #running: Promise<void>;
   #child: ChildProcess | undefined;
@@ -18,13 +23,24 @@ export class MasterContainer {
   /** The number of starts so far. */
   starts = 0;
 
-  constructor(member: MemberProcess) {
+  constructor(member: MemberProcess, gate: PodGate = "HoldProcess") {
     this.#member = member;
+    this.#hold = gate === "HoldProcess" ? [join(member.syncDirectory, "hold"), "master"] : [];
     this.#running = this.#run();
   }
 
   get pid(): number | undefined {
     return this.#child?.pid;
+  }
+
+  /** The container runs, and its process waits until the member is primary. */
+  get isHeld(): boolean {
+    try {
+      return readlinkSync(`/proc/${this.pid}/exe`).startsWith(this.#member.syncDirectory);
+    } catch {
+      // It has not started, or has ended.
+      return false;
+    }
   }
 
   /** Sends SIGTERM and does not restart the master, as when a pod is deleted. */
@@ -70,14 +86,12 @@ export class MasterContainer {
 
   #life(): Promise<void> {
     const log = openSync(this.#member.log, "a");
-    const child = spawn(
-      process.execPath,
-      [KV_MASTER, "--db", this.#member.database, "--port", "0"],
-      {
-        stdio: ["ignore", log, log],
-        env: { ...process.env, METAMASTER_URL: this.#sidecar() },
-      },
-    );
+    const master = [process.execPath, KV_MASTER, "--db", this.#member.database, "--port", "0"];
+    const [program = "", ...args] = [...this.#hold, ...master];
+    const child = spawn(program, args, {
+      stdio: ["ignore", log, log],
+      env: { ...process.env, METAMASTER_URL: this.#sidecar() },
+    });
     closeSync(log);
     this.#child = child;
     this.starts += 1;

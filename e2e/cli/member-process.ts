@@ -69,7 +69,7 @@ export class MemberProcess {
     this.directory = join(root, name);
     this.config = join(this.directory, "metamaster.yaml");
     this.log = join(this.directory, "log");
-    mkdirSync(this.directory, { recursive: true });
+    mkdirSync(this.syncDirectory, { recursive: true });
     if (store === undefined) mkdirSync(bucket, { recursive: true });
     const lines = [
       "cluster: test",
@@ -106,9 +106,18 @@ export class MemberProcess {
     return join(this.directory, "watchdog.sock");
   }
 
+  /** The volume that the sidecar shares with the master's container. */
+  get syncDirectory(): string {
+    return join(this.directory, "sync");
+  }
+
   /** The command line of the sidecar in its pod. */
   get sidecarArguments(): readonly string[] {
-    return ["sidecar", "--config", this.config, `--set=watchdogSocket=${this.watchdogSocket}`];
+    const settings = [
+      `watchdogSocket=${this.watchdogSocket}`,
+      `syncDirectory=${this.syncDirectory}`,
+    ];
+    return ["sidecar", "--config", this.config, ...settings.map((each) => `--set=${each}`)];
   }
 
   /** The output of all its processes so far. */

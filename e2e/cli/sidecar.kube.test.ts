@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, expect, jest, test } from "@jest/globals";
 import { startApiServer, type ApiServer } from "../cluster/api-server.ts";
 import { listKeys, put } from "./key-value.ts";
-import { MasterContainer } from "./master-container.ts";
+import { MasterContainer, type PodGate } from "./master-container.ts";
 import { type MemberProcess } from "./member-process.ts";
 import { PodObjects, type Rule } from "./pod-objects.ts";
 import { TestCluster } from "./test-cluster.ts";
@@ -58,11 +58,12 @@ interface Pod {
   readonly uid: string;
 }
 
-async function run(name: string, role: string, lease = "4s"): Promise<Pod> {
+async function run(name: string, role: string, lease = "4s", gate?: PodGate): Promise<Pod> {
   const member = cluster.add(await pods.member(cluster.root, name, lease));
+  member.environment = { ...member.environment, METAMASTER_GATE: gate };
   cluster.endsWithTest(new WatchdogContainer(member));
   member.startSidecar();
-  const master = cluster.endsWithTest(new MasterContainer(member));
+  const master = cluster.endsWithTest(new MasterContainer(member, gate));
   await member.untilRole(role);
   return { member, master, uid: await pods.uidOf(name) };
 }
@@ -71,10 +72,29 @@ function annotate(pod: string, value: string): Promise<string> {
   return server.kubectl(["annotate", "--overwrite", "pod", pod, `${SWITCHOVER_TO}=${value}`]);
 }
 
-test("the switchover annotation moves the leadership and replaces the pod of the old primary", async () => {
+test("the switchover annotation moves the leadership, and the old primary keeps its pod", async () => {
   const alpha = await run("alpha", "Primary", "60s");
   await put(await alpha.member.masterUrl(), "a", "1");
   const beta = await run("beta", "Standby", "60s");
+  await until(
+    "beta can take over",
+    async () => (await beta.member.status())?.["canTakeOver"] === true,
+  );
+  await annotate("alpha", "beta");
+  await beta.member.untilRole("Primary");
+  expect(await listKeys(await beta.member.masterUrl())).toEqual(["a"]);
+  await until("the old master waits again", () => alpha.master.isHeld);
+  await until(
+    "the annotation is removed",
+    async () => !(SWITCHOVER_TO in (await pods.annotations("alpha"))),
+  );
+  expect(await pods.uidOf("alpha")).toBe(alpha.uid);
+});
+
+test("with HoldStart, the switchover annotation moves the leadership and replaces the pod of the old primary", async () => {
+  const alpha = await run("alpha", "Primary", "60s", "HoldStart");
+  await put(await alpha.member.masterUrl(), "a", "1");
+  const beta = await run("beta", "Standby", "60s", "HoldStart");
   await annotate("alpha", "beta");
   await beta.member.untilRole("Primary");
   await pods.untilDeleted("alpha", alpha.uid, () => alpha.member.output);
@@ -110,11 +130,11 @@ test("a refused switchover is reported on the pod and changes nothing", async ()
   await put(await alpha.member.masterUrl(), "a", "1");
 });
 
-test("a fenced member names the missing permission to delete its pod and retries", async () => {
+test("with HoldStart, a fenced member names the missing permission to delete its pod and retries", async () => {
   await pods.allow(withoutDelete);
-  const alpha = await run("alpha", "Primary");
+  const alpha = await run("alpha", "Primary", "4s", "HoldStart");
   await put(await alpha.member.masterUrl(), "a", "1");
-  const beta = await run("beta", "Standby");
+  const beta = await run("beta", "Standby", "4s", "HoldStart");
   const { pid } = alpha.master;
   if (pid === undefined) throw new Error("no master");
   alpha.member.signal("SIGSTOP");
@@ -166,8 +186,8 @@ function report(pod: string, status: object): Promise<string> {
   return server.kubectl(["patch", "pod", pod, "--subresource=status", "--type=merge", "-p", patch]);
 }
 
-test("a sidecar that restarts next to its running master ships the last writes and replaces its pod", async () => {
-  const alpha = await run("alpha", "Primary", "60s");
+test("with HoldStart, a sidecar that restarts next to its running master ships the last writes and replaces its pod", async () => {
+  const alpha = await run("alpha", "Primary", "60s", "HoldStart");
   await put(await alpha.member.masterUrl(), "a", "1");
   await report("alpha", {
     restartCount: 0,
@@ -182,9 +202,9 @@ test("a sidecar that restarts next to its running master ships the last writes a
   expect(alpha.member.output).toContain("won epoch 2");
 });
 
-test("a restarted sidecar whose master has ended too replaces its pod, but not that of the new primary", async () => {
-  const alpha = await run("alpha", "Primary");
-  const beta = await run("beta", "Standby");
+test("with HoldStart, a restarted sidecar whose master has ended too replaces its pod, but not that of the new primary", async () => {
+  const alpha = await run("alpha", "Primary", "4s", "HoldStart");
+  const beta = await run("beta", "Standby", "4s", "HoldStart");
   alpha.member.signal("SIGKILL");
   await alpha.member.ended;
   await alpha.master.end();

@@ -1,13 +1,5 @@
 import { spawn, spawnSync, type ChildProcess } from "node:child_process";
-import {
-  closeSync,
-  existsSync,
-  openSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-} from "node:fs";
+import { closeSync, openSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, jest, test } from "@jest/globals";
@@ -16,6 +8,7 @@ import { MasterContainer } from "./master-container.ts";
 import { KV_MASTER, MemberProcess, METAMASTER, type MemberOptions } from "./member-process.ts";
 import { WatchdogContainer } from "./watchdog-container.ts";
 import { TestCluster } from "./test-cluster.ts";
+import { freePort } from "../tools/free-port.ts";
 import { untilExited } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
 
@@ -40,6 +33,10 @@ function startMaster(member: MemberProcess): MasterContainer {
   return cluster.endsWithTest(new MasterContainer(member));
 }
 
+async function untilHeld({ member, master }: Pod): Promise<void> {
+  await until("the master's process waits", () => master.isHeld, { details: () => member.output });
+}
+
 async function write(member: MemberProcess, ...rows: string[]): Promise<void> {
   const url = await member.masterUrl();
   for (const row of rows) await put(url, row, "v");
@@ -55,7 +52,7 @@ test("a standby locks its database against every master until it takes over", as
   await write(a.member, "a", "b");
   const b = pod("beta");
   await b.member.untilRole("Standby");
-  expect(b.master.starts).toBe(0);
+  await untilHeld(b);
   const forced = spawnSync(
     process.execPath,
     [KV_MASTER, "--db", b.member.database, "--port", "0"],
@@ -88,8 +85,8 @@ test("the watchdog stops the master of a sidecar that is frozen for longer than 
   await write(b.member, "b");
   a.member.signal("SIGCONT");
   await a.member.untilRole("Standby");
-  // The start-up probe has succeeded before, so the container restarts, but the database is locked.
-  expect(a.master.starts).toBeGreaterThan(1);
+  // The container restarts, and its process waits again.
+  await untilHeld(a);
   expect(await listKeys(await b.member.masterUrl())).toEqual(["a", "b"]);
 });
 
@@ -110,7 +107,8 @@ const isLockedOut = (member: MemberProcess): boolean =>
   statSync(join(member.database, "LOCK")).isDirectory();
 
 test("the watchdog stops the master of a killed sidecar, which ships the last writes when it restarts", async () => {
-  const a = await primary("alpha", { lease: "60s" });
+  // As in a pod, the port stays: the master's process gets it before the new sidecar starts.
+  const a = await primary("alpha", { lease: "60s", address: `127.0.0.1:${await freePort()}` });
   a.member.signal("SIGKILL");
   await untilExited(a.pid);
   expect(isLockedOut(a.member)).toBe(true);
@@ -186,7 +184,7 @@ test("a standby without a watchdog is ineligible until the watchdog is back", as
   await b.member.untilLogs("Lost the watchdog");
   await sleep(10_000);
   expect(await b.member.status()).toMatchObject({ role: "Standby", epoch: 1 });
-  expect(b.master.starts).toBe(0);
+  expect(b.master.isHeld).toBe(true);
   b.watchdog.start();
   expect(await rowsOf(b.member)).toEqual(["a"]);
 });
@@ -286,14 +284,21 @@ asRoot(
   },
 );
 
-test("the start-up probe of the master succeeds only on the primary", async () => {
-  const a = pod("alpha");
+test("with HoldStart, the master's container starts only on the primary, and is locked out after its term", async () => {
+  const start = (name: string): Omit<Pod, "watchdog"> => {
+    const member = cluster.member(name, { more: "gate: HoldStart", lease: "60s" });
+    cluster.endsWithTest(new WatchdogContainer(member));
+    member.startSidecar();
+    return { member, master: cluster.endsWithTest(new MasterContainer(member, "HoldStart")) };
+  };
+  const a = start("alpha");
   await a.member.untilRole("Primary");
+  await write(a.member, "a");
   expect(await (await fetch(`${a.member.url}/v1/gate`)).json()).toMatchObject({
     open: true,
     role: "Primary",
   });
-  const b = pod("beta");
+  const b = start("beta");
   await b.member.untilRole("Standby");
   const refused = await fetch(`${b.member.url}/v1/gate?waitSeconds=0`);
   expect([refused.status, await refused.json()]).toMatchObject([
@@ -301,7 +306,12 @@ test("the start-up probe of the master succeeds only on the primary", async () =
     { open: false, role: "Standby" },
   ]);
   expect((await fetch(`${b.member.url}/livez`)).status).toBe(200);
-  expect(existsSync(join(b.member.database, "CURRENT"))).toBe(true);
+  expect(b.master.starts).toBe(0);
+  expect(await a.member.cli("switchover", "--to", "beta")).toMatchObject({ code: 0 });
+  expect(await rowsOf(b.member)).toEqual(["a"]);
+  // The start-up probe has succeeded before, so the container restarts, and fails each time.
+  await until("the old master has failed to start", () => a.master.starts > 2);
+  expect(isLockedOut(a.member)).toBe(true);
 });
 
 asRoot(

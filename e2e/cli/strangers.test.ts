@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { request as httpRequest } from "node:http";
 import { request as httpsRequest } from "node:https";
 import type { AddressInfo } from "node:net";
@@ -68,8 +68,8 @@ const sockets = {
     from: () => "127.0.0.1",
     waiting: nextRole(),
   }),
-  "sync.sock": ({ directory, database }) => ({
-    at: join(directory, "sync/sync.sock"),
+  "sync.sock": ({ syncDirectory, database }) => ({
+    at: join(syncDirectory, "sync.sock"),
     limit: 512,
     request: `${database}/000001.log\0`,
   }),
@@ -104,10 +104,8 @@ describe.each([false, true])("a primary in a pod (HTTPS: %s)", (isTls) => {
       "  remoteAddress: 127.0.0.1:0",
       ...(isTls ? ["  tlsDirectory: tls"] : []),
       "durability: OnSync",
-      "syncDirectory: sync",
     ].join("\n");
     member = new MemberProcess({ name: "a", root, lease: "15s", more });
-    mkdirSync(join(member.directory, "sync"));
     member.startSidecar();
     containers = [new MasterContainer(member), member, new WatchdogContainer(member)];
     master = await member.masterUrl();

@@ -149,7 +149,7 @@ describe("config", () => {
     const json = await run("config", "explain", "-o", "json");
     expect(JSON.parse(json.out)).toMatchObject({
       settings: expect.arrayContaining([
-        { path: "gate", value: "HoldStart", source: "default", advanced: true },
+        { path: "gate", value: "HoldProcess", source: "default", advanced: true },
       ]),
     });
   });

@@ -233,7 +233,7 @@ export const configSchema = z.strictObject({
     choice(
       "Where the master runs. `HoldStart` and `HoldProcess`: on the primary only. With `HoldProcess` its container also runs on standbys, where its process waits. `RoleAware`: on every member.",
       ["HoldStart", "HoldProcess", "RoleAware"],
-    ).prefault("HoldStart"),
+    ).prefault("HoldProcess"),
   ),
   probes: operatorOnly(probes),
   watchdogSocket: operatorOnly(

@@ -46,7 +46,7 @@ test("the shortest configuration gets every default, and absolute paths", () => 
     election: { lease: 15_000, onBucketLoss: "Fence" },
     retention: { snapshots: 3, window: 86_400_000, gracePeriod: 3_600_000 },
     http: { address: { host: "127.0.0.1", port: 8401 } },
-    gate: "HoldStart",
+    gate: "HoldProcess",
     bootstrap: "New",
   });
 });

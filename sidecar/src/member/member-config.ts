@@ -80,7 +80,7 @@ export function defaultMemberConfig(
   return {
     ...identity,
     bootstrap: "New",
-    gate: "HoldStart",
+    gate: "HoldProcess",
     leaseMs,
     settings: { election: "Log", leaseMs, durability: "Async" },
     health: { intervalMs: 2000, timeoutMs: 2000, failureThreshold: 3 },
