@@ -833,7 +833,7 @@ spec:
                     watchdogResources:
                       type: object
                       properties: {}
-                      description: watchdogResources are the watchdog's resource requirements, as in a Container. It uses about 55 MB, most of it shared with the sidecar. If unset, its memory is limited to 128Mi.
+                      description: watchdogResources are the watchdog's resource requirements, as in a Container. It uses about 70 MB, most of it shared with the sidecar. If unset, its memory is limited to 128Mi.
                       x-kubernetes-preserve-unknown-fields: true
                     logLevel:
                       default: Info

@@ -12,7 +12,7 @@ export const sidecar = section("sidecar configures the container that replicates
     "resources are the sidecar's resource requirements, as in a Container. If unset, it requests 100m and 192Mi, and its memory is limited to 1Gi.",
   ).optional(),
   watchdogResources: opaque(
-    "watchdogResources are the watchdog's resource requirements, as in a Container. It uses about 55 MB, most of it shared with the sidecar. If unset, its memory is limited to 128Mi.",
+    "watchdogResources are the watchdog's resource requirements, as in a Container. It uses about 70 MB, most of it shared with the sidecar. If unset, its memory is limited to 128Mi.",
   ).optional(),
   logLevel: z.enum(["Debug", "Info", "Warn", "Error"]).default("Info").meta({
     description: "logLevel is the lowest level that the sidecar logs.",

@@ -25,8 +25,8 @@ const KEYS_VOLUME = "metamaster-keys";
 const TEMPORARY_VOLUME = "metamaster-tmp";
 
 /**
- * The sidecar needs up to 225 MB (docs/performance.md). Without a limit of its own, it would get
- * the default of the namespace's LimitRange, which may be too small for it.
+ * The request is the 200 MB that the sidecar may use. Short peaks are higher. Without a limit of
+ * its own, it would get the default of the namespace's LimitRange, which may be too small for it.
  */
 const RESOURCES: V1ResourceRequirements = {
   requests: { cpu: "100m", memory: "192Mi" },
