@@ -56,9 +56,10 @@ bench: test-tools ## measure the figures of docs/performance.md
 	@node dist/bench/src/main.js $(ARGS)
 
 ##@ Before you commit
-lint: install words ## types, oxlint, words, format, unused exports
+lint: install words ## types, oxlint, layers, words, format, unused exports
 	@tsc -p tsconfig.json --noEmit
 	@oxlint --deny-warnings
+	@node scripts/check-layout.js
 	@oxfmt --check
 	@knip
 
