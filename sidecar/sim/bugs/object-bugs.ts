@@ -1,6 +1,6 @@
 import type { ReadEntry } from "../../src/formats/entry.ts";
 import { Strays } from "../../src/log/strays.ts";
-import { RepeatedFailures } from "../../src/member/repeated-failures.ts";
+import { RepeatedFailures } from "../../src/member/failures/repeated-failures.ts";
 import { TableKeys } from "../../src/replica/ship/checkpoint/table-keys.ts";
 import { withBrokenMember, withControlPlanes } from "../draw-profile.ts";
 import { overriding, patched } from "./patching.ts";

@@ -6,7 +6,7 @@ import type { ImageState } from "../../src/formats/image-state.ts";
 import type { LeaseStore } from "../../src/kube/lease-store.ts";
 import type { Claim, ClusterIdentity, LogReader, LogWriter } from "../../src/log/log-types.ts";
 import type { DeletionCheck, DeletionCheckDeps } from "../../src/log/deletion-check.ts";
-import type { Replication } from "../../src/member/member-context.ts";
+import type { Replication } from "../../src/member/member-deps.ts";
 import type { HolderCheck } from "../../src/election/lease-candidate.ts";
 import type { Election } from "../../src/election/election.ts";
 import type { Master } from "../../src/master/master.ts";

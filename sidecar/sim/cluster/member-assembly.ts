@@ -24,7 +24,7 @@ import { isRetryable, storeOf } from "../../src/app/store.ts";
 import type { System } from "../../src/app/system.ts";
 import type { Wiring } from "../../src/app/wiring.ts";
 import { repeatAfterMs } from "../../src/election/lease-times.ts";
-import type { Replication } from "../../src/member/member-context.ts";
+import type { Replication } from "../../src/member/member-deps.ts";
 import { retryPolicyOf, simulatedConfig } from "./simulated-config.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 

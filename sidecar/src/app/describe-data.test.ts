@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { haltFor, withDataAtRisk } from "../member/halt-reasons.ts";
+import { haltFor, withDataAtRisk } from "../member/failures/halt-reasons.ts";
 import { World } from "../replica/testing/replica-world.ts";
 import { describeData } from "./describe-data.ts";
 

@@ -7,7 +7,7 @@ import type { Claim } from "../log/log-types.ts";
 import type { PutFailure } from "../log/slot-put.ts";
 import { BucketStandbyAnswers } from "../log/standby-answers.ts";
 import { untilConformant } from "../member/conformance.ts";
-import type { Replication, ShipperInput, Shipping } from "../member/member-context.ts";
+import type { Replication, ShipperInput, Shipping } from "../member/member-deps.ts";
 import { checkDirectories } from "../replica/disk/files/check-directories.ts";
 import type { KnownDamage } from "../replica/disk/known-damage.ts";
 import { StateStore } from "../replica/disk/local-state.ts";

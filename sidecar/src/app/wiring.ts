@@ -4,7 +4,7 @@ import type { LeaseElectionDeps } from "../election/lease-election.ts";
 import type { CollectorDeps } from "../log/collector.ts";
 import type { LogWriterDeps } from "../log/log-writer.ts";
 import type { Master } from "../master/master.ts";
-import type { MemberHooks, Replication } from "../member/member-context.ts";
+import type { MemberHooks, Replication } from "../member/member-deps.ts";
 import type { KnownDamage } from "../replica/disk/known-damage.ts";
 import type { Progress } from "../replica/disk/progress.ts";
 import type { clone } from "../replica/restore/clone.ts";

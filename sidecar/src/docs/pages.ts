@@ -1,6 +1,6 @@
 import { Command, type Option } from "commander";
 import { errorCodesByPart } from "../base/error-codes.ts";
-import { haltCodes, haltReasons } from "../member/halt-reasons.ts";
+import { haltCodes, haltReasons } from "../member/failures/halt-reasons.ts";
 import { buildProgram, addCommonOptions } from "../cli/program.ts";
 import { exitCodes } from "../cli/exit-codes.ts";
 import { schemaRoot, type SchemaNode } from "../config/schema-walk.ts";

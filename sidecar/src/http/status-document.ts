@@ -1,6 +1,6 @@
 import type { Position } from "../formats/entry.ts";
-import type { FailoverRecord } from "../member/failover-record.ts";
-import type { MemberStatus } from "../member/member-status.ts";
+import type { FailoverRecord } from "../member/status/failover-record.ts";
+import type { MemberStatus } from "../member/status/member-status.ts";
 import type { BucketLoss, Verification } from "../replica/verify/bucket-repair.ts";
 import type { ShipStatus } from "../replica/ship/ship-types.ts";
 

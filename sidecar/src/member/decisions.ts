@@ -1,6 +1,6 @@
 import { MetaMasterError, hasCode, isKind } from "../base/errors.ts";
 import type { Reconciled } from "../replica/reconcile/reconciled.ts";
-import { haltReasonFor, type HaltReason } from "./halt-reasons.ts";
+import { haltReasonFor, type HaltReason } from "./failures/halt-reasons.ts";
 
 /**
  * The member's critical decisions as pure functions. decisions.test.ts has a table of cases for

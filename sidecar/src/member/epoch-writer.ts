@@ -1,7 +1,7 @@
 import { MetaMasterError } from "../base/errors.ts";
 import type { Position, WriterId } from "../formats/entry.ts";
 import type { Appended, Draft, LogWriter } from "../log/log-types.ts";
-import type { FailedMember } from "./failed-terms.ts";
+import type { FailedMember } from "./failures/failed-terms.ts";
 
 /**
  * The log writer that all parts of a term share (shipper, heartbeats, handover). Reports what

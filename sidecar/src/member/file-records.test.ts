@@ -4,9 +4,9 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import type { Logger } from "../base/logger.ts";
 import { NodeFileSystem } from "../base/system/node-file-system.ts";
-import type { FailoverRecord } from "./failover-record.ts";
+import type { FailoverRecord } from "./status/failover-record.ts";
 import { FileRecords } from "./file-records.ts";
-import type { Halt } from "./halt-reasons.ts";
+import type { Halt } from "./failures/halt-reasons.ts";
 
 let folder: string;
 const warnings: string[] = [];

@@ -2,8 +2,8 @@ import { isErrorCode } from "../base/error-codes.ts";
 import { hasCode, messageOf } from "../base/errors.ts";
 import type { FileSystem } from "../base/file-system.ts";
 import type { Logger } from "../base/logger.ts";
-import type { FailoverRecord } from "./failover-record.ts";
-import { isHaltReason, type Halt } from "./halt-reasons.ts";
+import type { FailoverRecord } from "./status/failover-record.ts";
+import { isHaltReason, type Halt } from "./failures/halt-reasons.ts";
 import type { MemberRecords } from "./records.ts";
 
 const bytesMax = 1024 * 1024;

@@ -1,102 +1,18 @@
-import { KnownDamage } from "../replica/disk/known-damage.ts";
-import type { Clock } from "../base/clock.ts";
 import { MetaMasterError } from "../base/errors.ts";
-import type { Logger } from "../base/logger.ts";
-import type { Random } from "../base/random.ts";
-import type { Position, ReadEntry } from "../formats/entry.ts";
-import type { ImageState } from "../formats/image-state.ts";
-import type { Claim, LogReader, LogWriter } from "../log/log-types.ts";
-import type { StandbyAnswers } from "../log/standby-answers.ts";
-import type { PositionFound } from "../log/log-positions.ts";
-import type { Follower } from "../replica/follow/follower.ts";
-import type { Reconciled } from "../replica/reconcile/reconciled.ts";
-import type { Shipper } from "../replica/ship/ship-types.ts";
-import type { Candidacy, Election } from "../election/election.ts";
-import type { FailoverRecord } from "./failover-record.ts";
-import type { FailedTerms } from "./failed-terms.ts";
-import type { Halt } from "./halt-reasons.ts";
-import type { DuplicateIdentityDetector } from "./duplicate-identity.ts";
-import type { Master, MasterExit } from "../master/master.ts";
-import type { BucketConformance } from "./conformance.ts";
-import type { PrimaryTask } from "./primary-task.ts";
-import type { StatusRecord } from "./status-record.ts";
-import type { MemberRecords } from "./records.ts";
-import type { RepeatedFailures, Resync } from "./repeated-failures.ts";
+import type { ReadEntry } from "../formats/entry.ts";
+import type { Candidacy } from "../election/election.ts";
+import type { FailedTerms } from "./failures/failed-terms.ts";
+import type { Halt } from "./failures/halt-reasons.ts";
+import type { DuplicateIdentityDetector } from "./failures/duplicate-identity.ts";
+import type { MasterExit } from "../master/master.ts";
+import type { StatusRecord } from "./status/status-record.ts";
+import type { RepeatedFailures, Resync } from "./failures/repeated-failures.ts";
 import type { RoleBoard } from "./role-board.ts";
 import type { MemberConfig } from "./member-config.ts";
-import type { Switchovers } from "./switchover.ts";
+import type { Switchovers } from "./switchover/switchover.ts";
 import type { Term } from "./term.ts";
-import type { LogTracker, PrepareAhead } from "./log-tracker.ts";
-
-/** Everything a member uses; the simulator passes simulated ones. */
-export interface MemberDeps {
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
-  readonly records: MemberRecords;
-  readonly election: Election;
-  readonly master: Master;
-  /**
-   * One attempt to open this member's cluster in the bucket, or to create it. After a success it is
-   * not called again.
-   */
-  readonly connect: (signal: AbortSignal) => Promise<Replication>;
-  /** Whether `connect` may succeed later without a restart of this process. */
-  readonly isRetryable: (error: unknown) => boolean;
-  readonly damage: Pick<KnownDamage, "error" | "isOnlyTables" | "wait">;
-  /** A sentence with figures of the databases on this disk. Never rejects. */
-  readonly describeData?: (() => Promise<string>) | undefined;
-  readonly hooks?: MemberHooks | undefined;
-}
-
-/** The parts that need the cluster's identity from the bucket. */
-export interface Replication {
-  readonly reader: LogReader;
-  readonly claim: Claim;
-  /** Must pass before this member claims. */
-  readonly conformance: BucketConformance;
-  readonly standbyAnswers: StandbyAnswers;
-  readonly reconcile: (signal: AbortSignal) => Promise<Reconciled>;
-  /** Whether the log ends at this position: `LocalReplica.findEnd`. */
-  readonly findEnd: (end: Position, signal: AbortSignal) => Promise<PositionFound>;
-  readonly makeFollower: (image: ImageState) => Follower | Promise<Follower>;
-  /**
-   * Prepares a disk that is ahead of `image` for a master: breaks hard links to files that the
-   * master appends to, and records the claim.
-   */
-  readonly prepareAhead: PrepareAhead;
-  /** `LocalReplica.checkBeforeRestart`. */
-  readonly checkBeforeRestart: (
-    image: ImageState,
-    isShipped: boolean,
-    signal: AbortSignal,
-  ) => Promise<void>;
-  readonly makeShipper: (input: ShipperInput) => Shipping | Promise<Shipping>;
-}
-
-export interface ShipperInput {
-  readonly writer: LogWriter;
-  /** The state of the log at the claim. */
-  readonly image: ImageState;
-  /** The disk holds data that the log lacks, from before this epoch. */
-  readonly ahead: boolean;
-}
-
-export interface Shipping {
-  readonly shipper: Shipper;
-  readonly tasks: readonly PrimaryTask[];
-}
-
-/** They must be fast and must not throw. */
-export interface MemberHooks {
-  readonly failover?: (record: FailoverRecord) => void;
-  readonly acknowledged?: (waitedMs: number) => void;
-  readonly quarantined?: (directory: string) => void;
-  /** `isTailDurable`: everything that an earlier run in this term wrote is in the log. */
-  readonly masterStarting?: (isTailDurable: boolean) => void;
-  /** Before the master is stopped at the planned end of a term, which waits for it. */
-  readonly masterStopping?: () => Promise<void>;
-}
+import type { LogTracker } from "./log-tracker.ts";
+import type { MemberDeps, Replication } from "./member-deps.ts";
 
 export type MemberEnd =
   /**

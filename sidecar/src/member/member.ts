@@ -7,29 +7,33 @@ import type { AdoptionPhase } from "./adoption.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import {
   stopped,
-  type MemberDeps,
   type MemberContext,
   type MemberEnd,
   type MemberMemory,
   type Next,
 } from "./member-context.ts";
+import type { MemberDeps } from "./member-deps.ts";
 import { switchoverRefusal } from "./decisions.ts";
 import { killMaster, runFencing } from "./roles/fencing.ts";
 import { Resumption, resumeRefusal, runHalted } from "./roles/halted.ts";
-import { FailedTerms } from "./failed-terms.ts";
-import { isClearedByRestart, haltFor, type Halt } from "./halt-reasons.ts";
-import { DuplicateIdentityDetector } from "./duplicate-identity.ts";
+import { FailedTerms } from "./failures/failed-terms.ts";
+import { isClearedByRestart, haltFor, type Halt } from "./failures/halt-reasons.ts";
+import { DuplicateIdentityDetector } from "./failures/duplicate-identity.ts";
 import { runPromoting } from "./roles/promoting.ts";
 import { runPrimary } from "./roles/primary.ts";
-import { RepeatedFailures } from "./repeated-failures.ts";
+import { RepeatedFailures } from "./failures/repeated-failures.ts";
 import { RoleBoard, roleText } from "./role-board.ts";
 import { pause, untilAborted } from "../base/concurrency/scope.ts";
 import type { MemberConfig } from "./member-config.ts";
 import { runStandby } from "./roles/standby.ts";
-import { Switchovers, type SwitchoverRequest, type SwitchoverResult } from "./switchover.ts";
+import {
+  Switchovers,
+  type SwitchoverRequest,
+  type SwitchoverResult,
+} from "./switchover/switchover.ts";
 import { runSyncing } from "./roles/syncing.ts";
-import { statusOf, type MemberStatus } from "./member-status.ts";
-import { StatusRecord } from "./status-record.ts";
+import { statusOf, type MemberStatus } from "./status/member-status.ts";
+import { StatusRecord } from "./status/status-record.ts";
 import type { Term } from "./term.ts";
 
 /**

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import type { Replication } from "./member-context.ts";
+import type { Replication } from "./member-deps.ts";
 import { memoryClaim, memoryReader } from "./testing/memory-log.ts";
 import { modelReconcile } from "./testing/model-replica.ts";
 import { World, type Machine } from "./testing/member-world.ts";

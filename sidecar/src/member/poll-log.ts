@@ -3,8 +3,8 @@ import type { ReadEntry } from "../formats/entry.ts";
 import { noteEntry, type MemberContext, type Next } from "./member-context.ts";
 import { compareSettings } from "./compare-settings.ts";
 import { afterFollowError } from "./decisions.ts";
-import { haltFor } from "./halt-reasons.ts";
-import { answerHandover } from "./switchover-answers.ts";
+import { haltFor } from "./failures/halt-reasons.ts";
+import { answerHandover } from "./switchover/switchover-answers.ts";
 import type { LogTracker } from "./log-tracker.ts";
 
 /**

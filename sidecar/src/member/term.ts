@@ -3,13 +3,16 @@ import type { Position } from "../formats/entry.ts";
 import type { Appended, Draft, LogWriter } from "../log/log-types.ts";
 import type { ShippedCut, Shipper, ShipStatus } from "../replica/ship/ship-types.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
-import type { MemberContext } from "./member-context.ts";
+import type { MemberConfig } from "./member-config.ts";
+import type { MemberDeps, Replication } from "./member-deps.ts";
+import type { RoleBoard } from "./role-board.ts";
+import type { StatusRecord } from "./status/status-record.ts";
 import { isClusterGone } from "../log/deletion-check.ts";
 import { barrier, type Barrier, type BarrierScope } from "./acknowledgement.ts";
 import type { Primary, PrimaryFacts } from "./acknowledgement.ts";
 import { Adoption } from "./adoption.ts";
 import type { PrimaryTask } from "./primary-task.ts";
-import type { FailoverRecord, FailoverTimer } from "./failover-record.ts";
+import type { FailoverRecord, FailoverTimer } from "./status/failover-record.ts";
 import { EpochWriter } from "./epoch-writer.ts";
 import { pause, Scope } from "../base/concurrency/scope.ts";
 import type { Standstill } from "./standstill.ts";
@@ -20,6 +23,16 @@ import type { LogTracker } from "./log-tracker.ts";
  * without an error.
  */
 const silentTimeouts = 10;
+
+/** The part of `MemberContext` that a term uses. */
+interface TermContext {
+  readonly config: MemberConfig;
+  readonly deps: MemberDeps;
+  readonly board: RoleBoard;
+  readonly memory: { term: Term | undefined };
+  readonly status: StatusRecord;
+  readonly replication: Replication;
+}
 
 export interface TermOrigin {
   readonly timer: FailoverTimer;
@@ -35,7 +48,7 @@ export interface TermOrigin {
 export class Term implements Primary {
   readonly writer: EpochWriter;
   readonly claim: Position;
-  readonly #context: MemberContext;
+  readonly #context: TermContext;
   readonly #origin: TermOrigin;
   readonly #scope = new Scope();
   readonly #tasks = new Set<Promise<unknown>>();
@@ -55,7 +68,7 @@ export class Term implements Primary {
   /** Set if this term begins the history with databases whose master waits for barriers. */
   adoption: Adoption | undefined;
 
-  constructor(context: MemberContext, writer: LogWriter, origin: TermOrigin) {
+  constructor(context: TermContext, writer: LogWriter, origin: TermOrigin) {
     this.#context = context;
     this.#origin = origin;
     this.claim = writer.position;

@@ -1,4 +1,4 @@
-import type { FailoverRecord } from "../member/failover-record.ts";
+import type { FailoverRecord } from "../member/status/failover-record.ts";
 
 /** The known phases of a promotion in order, with their duration in milliseconds. */
 export function failoverParts(record: FailoverRecord): [part: string, ms: number][] {

@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
-import type { FailoverRecord } from "../member/failover-record.ts";
-import type { MemberStatus } from "../member/member-status.ts";
+import type { FailoverRecord } from "../member/status/failover-record.ts";
+import type { MemberStatus } from "../member/status/member-status.ts";
 import { MemberMetrics } from "./member-metrics.ts";
 
 const base: MemberStatus = {

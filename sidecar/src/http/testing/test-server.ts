@@ -3,7 +3,7 @@ import { MetaMasterError } from "../../base/errors.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import type { Position } from "../../formats/entry.ts";
 import { RoleBoard } from "../../member/role-board.ts";
-import type { SwitchoverRequest, SwitchoverResult } from "../../member/switchover.ts";
+import type { SwitchoverRequest, SwitchoverResult } from "../../member/switchover/switchover.ts";
 import type { Gate } from "../../pod/gate.ts";
 import type { Barrier } from "../../member/acknowledgement.ts";
 import type { ServedMember } from "../served-member.ts";

@@ -1,6 +1,6 @@
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { stopped, type MemberContext, type Next } from "../member-context.ts";
-import { haltFor } from "../halt-reasons.ts";
+import { haltFor } from "../failures/halt-reasons.ts";
 
 /** Attempts before the member halts. It continues to try as `Halted`. */
 const attempts = 3;

@@ -2,7 +2,12 @@ import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import { stopped, type MemberContext, type Next } from "../member-context.ts";
 import { killMaster } from "./fencing.ts";
-import { haltReasons, mayEndByItself, withDataAtRisk, type Halt } from "../halt-reasons.ts";
+import {
+  haltReasons,
+  mayEndByItself,
+  withDataAtRisk,
+  type Halt,
+} from "../failures/halt-reasons.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 

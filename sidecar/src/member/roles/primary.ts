@@ -1,9 +1,9 @@
 import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
 import { notePrimary, stopped, type MemberContext, type Next } from "../member-context.ts";
-import { announce, releaseFailed, stopAndRelease, type Handover } from "../handover.ts";
+import { announce, releaseFailed, stopAndRelease, type Handover } from "../switchover/handover.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { superviseMaster, type MasterFailure } from "../supervise-master.ts";
-import { switchoverFailed, type PendingSwitchover } from "../switchover.ts";
+import { switchoverFailed, type PendingSwitchover } from "../switchover/switchover.ts";
 import type { Term } from "../term.ts";
 
 const successorPollMs = 100;

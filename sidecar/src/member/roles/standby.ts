@@ -8,7 +8,7 @@ import { noteEntry, stopped, type MemberContext, type Next } from "../member-con
 import { isOwnEpoch } from "../decisions.ts";
 import { pollLog, afterPollError, afterStale, observeIdentity } from "../poll-log.ts";
 import { RoleAwareRunner } from "../role-aware.ts";
-import { answerHandover } from "../switchover-answers.ts";
+import { answerHandover } from "../switchover/switchover-answers.ts";
 import { sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import type { LogTracker } from "../log-tracker.ts";

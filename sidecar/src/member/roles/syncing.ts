@@ -3,7 +3,7 @@ import { EMPTY_IMAGE } from "../../formats/image-state.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { stopped, type MemberContext, type Next } from "../member-context.ts";
 import { afterSyncError } from "../decisions.ts";
-import { haltFor } from "../halt-reasons.ts";
+import { haltFor } from "../failures/halt-reasons.ts";
 import { pause, untilAborted } from "../../base/concurrency/scope.ts";
 import { FollowingTracker, AheadTracker, type LogTracker } from "../log-tracker.ts";
 

@@ -7,9 +7,10 @@ import { MachineClock, SimulatedClock } from "../../../sim/environment/sim-clock
 import { SimulatedProcess } from "../../../sim/environment/sim-process.ts";
 import { SeededRandom } from "../../../sim/environment/seeded-random.ts";
 import { Scheduler } from "../../../sim/environment/scheduler.ts";
-import type { MemberDeps, MemberEnd, Replication } from "../member-context.ts";
-import type { FailoverRecord } from "../failover-record.ts";
-import type { Halt } from "../halt-reasons.ts";
+import type { MemberEnd } from "../member-context.ts";
+import type { MemberDeps, Replication } from "../member-deps.ts";
+import type { FailoverRecord } from "../status/failover-record.ts";
+import type { Halt } from "../failures/halt-reasons.ts";
 import { LogElection } from "../../election/log-election.ts";
 import { Member } from "../member.ts";
 import { isKind } from "../../base/errors.ts";

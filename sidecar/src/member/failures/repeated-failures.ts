@@ -1,10 +1,10 @@
-import type { Clock } from "../base/clock.ts";
-import { Backoff, exponentialBackoff } from "../base/concurrency/backoff.ts";
-import { MetaMasterError } from "../base/errors.ts";
+import type { Clock } from "../../base/clock.ts";
+import { Backoff, exponentialBackoff } from "../../base/concurrency/backoff.ts";
+import { MetaMasterError } from "../../base/errors.ts";
 import type { FailedTerms } from "./failed-terms.ts";
 import type { HaltReason } from "./halt-reasons.ts";
-import type { MemberConfig } from "./member-config.ts";
-import type { Role } from "./role-board.ts";
+import type { MemberConfig } from "../member-config.ts";
+import type { Role } from "../role-board.ts";
 
 /** Why a member goes back to Syncing. */
 export interface Resync {

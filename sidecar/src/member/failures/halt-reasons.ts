@@ -1,6 +1,6 @@
-import { unreadableObjectCodes } from "../replica/disk/unreadable-object.ts";
-import { MetaMasterError, messageOf, type ErrorCode } from "../base/errors.ts";
-import { ONLY_COPY, startEmpty } from "../base/only-copy.ts";
+import { unreadableObjectCodes } from "../../replica/disk/unreadable-object.ts";
+import { MetaMasterError, messageOf, type ErrorCode } from "../../base/errors.ts";
+import { ONLY_COPY, startEmpty } from "../../base/only-copy.ts";
 
 /** Why a member waits for a person. The names are stable: `metamaster resume --reason NAME`. */
 export const haltReasons = {

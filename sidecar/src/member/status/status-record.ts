@@ -1,4 +1,4 @@
-import type { MasterExit } from "../master/master.ts";
+import type { MasterExit } from "../../master/master.ts";
 import type { FailoverRecord } from "./failover-record.ts";
 
 /** What the roles report for the status. No decision reads it. */

@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
-import { SystemClock } from "../base/system/system-clock.ts";
+import { SystemClock } from "../../base/system/system-clock.ts";
 import { DuplicateIdentityDetector } from "./duplicate-identity.ts";
-import { MemoryLog } from "./testing/memory-log.ts";
+import { MemoryLog } from "../testing/memory-log.ts";
 
 const self = { member: "me", nonce: "now" };
 type Write = readonly [member: string, nonce: string];

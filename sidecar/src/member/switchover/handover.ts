@@ -1,10 +1,10 @@
-import { messageOf } from "../base/errors.ts";
-import type { FailedMember } from "./failed-terms.ts";
-import type { MemberContext } from "./member-context.ts";
+import { messageOf } from "../../base/errors.ts";
+import type { FailedMember } from "../failures/failed-terms.ts";
+import type { MemberContext } from "../member-context.ts";
 import { waitForAnswer } from "./switchover-answers.ts";
-import { withDeadline, withGrace } from "../base/concurrency/deadline.ts";
-import { Scope } from "../base/concurrency/scope.ts";
-import type { Term } from "./term.ts";
+import { withDeadline, withGrace } from "../../base/concurrency/deadline.ts";
+import { Scope } from "../../base/concurrency/scope.ts";
+import type { Term } from "../term.ts";
 
 export interface Handover {
   /** Empty: any standby may take over. */

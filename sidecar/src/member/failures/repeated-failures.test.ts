@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { MetaMasterError } from "../base/errors.ts";
-import type { Replication } from "./member-context.ts";
-import { World, type Machine } from "./testing/member-world.ts";
-import { memoryReader } from "./testing/memory-log.ts";
-import { ModelFollower, ModelShipper } from "./testing/model-replica.ts";
+import { MetaMasterError } from "../../base/errors.ts";
+import type { Replication } from "../member-deps.ts";
+import { World, type Machine } from "../testing/member-world.ts";
+import { memoryReader } from "../testing/memory-log.ts";
+import { ModelFollower, ModelShipper } from "../testing/model-replica.ts";
 
 let world: World;
 let a: Machine;

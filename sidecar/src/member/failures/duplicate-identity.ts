@@ -1,5 +1,5 @@
-import type { ReadEntry, WriterId } from "../formats/entry.ts";
-import { MetaMasterError } from "../base/errors.ts";
+import type { ReadEntry, WriterId } from "../../formats/entry.ts";
+import { MetaMasterError } from "../../base/errors.ts";
 
 /**
  * Detects another process that writes under this member's name. A single foreign entry may be the

@@ -1,10 +1,10 @@
-import { messageOf, MetaMasterError } from "../base/errors.ts";
-import type { ReadEntry } from "../formats/entry.ts";
-import { whyIneligible } from "./ineligible.ts";
-import type { MemberContext } from "./member-context.ts";
-import { withDeadline } from "../base/concurrency/deadline.ts";
-import { pause } from "../base/concurrency/scope.ts";
-import type { LogTracker } from "./log-tracker.ts";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import type { ReadEntry } from "../../formats/entry.ts";
+import { whyIneligible } from "../ineligible.ts";
+import type { MemberContext } from "../member-context.ts";
+import { withDeadline } from "../../base/concurrency/deadline.ts";
+import { pause } from "../../base/concurrency/scope.ts";
+import type { LogTracker } from "../log-tracker.ts";
 
 const pollMs = 100;
 /** Following the log waits for the answer, and a later one would be useless. */

@@ -1,11 +1,11 @@
-import { messageWithHint, MetaMasterError } from "../base/errors.ts";
-import type { Position } from "../formats/entry.ts";
-import type { ShipStatus } from "../replica/ship/ship-types.ts";
+import { messageWithHint, MetaMasterError } from "../../base/errors.ts";
+import type { Position } from "../../formats/entry.ts";
+import type { ShipStatus } from "../../replica/ship/ship-types.ts";
 import type { FailoverRecord } from "./failover-record.ts";
-import { haltReasons, type Halt } from "./halt-reasons.ts";
-import { ineligibleText } from "./ineligible.ts";
-import type { MemberContext } from "./member-context.ts";
-import type { RoleState } from "./role-board.ts";
+import { haltReasons, type Halt } from "../failures/halt-reasons.ts";
+import { ineligibleText } from "../ineligible.ts";
+import type { MemberContext } from "../member-context.ts";
+import type { RoleState } from "../role-board.ts";
 
 export interface MemberStatus {
   readonly member: string;

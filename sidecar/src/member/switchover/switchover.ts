@@ -1,6 +1,6 @@
-import type { Clock } from "../base/clock.ts";
-import { MetaMasterError } from "../base/errors.ts";
-import { Notify } from "../base/concurrency/notify.ts";
+import type { Clock } from "../../base/clock.ts";
+import { MetaMasterError } from "../../base/errors.ts";
+import { Notify } from "../../base/concurrency/notify.ts";
 
 export interface SwitchoverRequest {
   /** Undefined: any standby. */

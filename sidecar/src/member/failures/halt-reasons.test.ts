@@ -1,5 +1,5 @@
 import { describe, expect, test } from "@jest/globals";
-import { MetaMasterError, type ErrorCode } from "../base/errors.ts";
+import { MetaMasterError, type ErrorCode } from "../../base/errors.ts";
 import { isClearedByRestart, haltFor, haltReasonFor } from "./halt-reasons.ts";
 
 describe("a halt cleared by a restart", () => {
