@@ -89,7 +89,7 @@ test("a member halts at the bucket of another cluster until its configuration is
   await expectPrimary(alpha, 2);
 });
 
-test("a member halts at an emptied bucket and resumes once the objects are back", async () => {
+test("a member halts at an emptied bucket and continues by itself once the objects are back", async () => {
   const alpha = cluster.member("alpha");
   await writeRowAndStop(alpha);
   const [bucket, aside] = [join(cluster.root, "bucket"), join(cluster.root, "aside")];
@@ -99,7 +99,6 @@ test("a member halts at an emptied bucket and resumes once the objects are back"
   await expectHalted(alpha, "ForeignCluster", "ClusterMissing");
   rmSync(bucket, { recursive: true });
   renameSync(aside, bucket);
-  expect(await alpha.cli("resume", "--reason", "ForeignCluster")).toMatchObject({ code: 0 });
   await expectPrimary(alpha, 2);
 });
 

@@ -51,6 +51,13 @@ test.each(["resume", "restart"])("a halt before the connection ends with a %s", 
   await world.until(() => a.role === "Primary");
 });
 
+test("a member that starts while `cluster.json` is lost continues once it is back", async () => {
+  const repair = startFailing(new MetaMasterError("ClusterMissing", "It is missing."));
+  await world.until(() => a.role === "Halted");
+  repair();
+  await world.until(() => a.role === "Primary");
+});
+
 test("a stop ends a member that has not connected", async () => {
   startFailing(new MetaMasterError("BucketUnavailable", "No answer."));
   await world.pass(1000);

@@ -119,7 +119,7 @@ export function isClearedByRestart({ code }: Halt): boolean {
  */
 export function mayEndByItself({ code }: Halt): boolean {
   if (code === undefined) return false;
-  if (code === "ClusterFileCorrupt") return true;
+  if (code === "ClusterFileCorrupt" || code === "ClusterMissing") return true;
   return code === "LogGap" || code === "HistoryMismatch" || unreadableObjectCodes.has(code);
 }
 
