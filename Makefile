@@ -27,7 +27,7 @@ cluster: build ## the quick start on a Kubernetes cluster of its own, until Ctrl
 	@node dist/e2e/cluster/by-hand.js
 
 ##@ Test
-test: test-tools ## every test that needs no Kubernetes; installs what it needs
+test: build ## every test that needs no Kubernetes; installs what it needs
 	@node scripts/test.js $(SUITES)
 
 unit: install ## the tests next to the code (ARGS="path -t 'name of a test'")
@@ -123,6 +123,7 @@ clean: ## delete what was built
 	rm -rf dist .cache
 
 node_modules/.installed: package-lock.json
+	@echo "Installing the npm packages ..."
 	@$(NPM_INSTALL)
 	@touch $@
 

@@ -1,12 +1,16 @@
 /**
  * Runs test suites one after the other: `node scripts/test.js unit e2e+sim`. A suite after a `+`
  * runs in the background of the one before it. It gets only the CPU time that the other leaves, and
- * its output follows at the end.
+ * its output follows when the other has ended.
+ *
+ * The unit tests need no tools, so missing ones are installed while they run. Every other suite
+ * waits for that.
  *
  * The last line is `N passed, N failed` for all suites. Under CI=true a skipped test counts as
  * failed.
  */
 import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { mkdirSync, readFileSync, rmSync } from "node:fs";
 import { constants, setPriority } from "node:os";
 import { cells } from "../sidecar/sim/damage-table.ts";
@@ -120,30 +124,56 @@ function slowestFilesOf(report) {
 }
 
 /**
- * @param {string} name
+ * Starts a script. In the background its output is kept until `finish` is called, which shows it
+ * and waits for the end. So two outputs never mix, and the terminal always shows one that is
+ * running.
+ *
+ * @param {string[]} command
  * @param {boolean} inBackground
- * @returns {Promise<Result & { summary: string }>}
  */
-async function run(name, inBackground) {
-  const suite = suites[name];
-  if (suite === undefined) throw new Error(`Unknown suite ${name}`);
+function start(command, inBackground) {
   const startMs = performance.now();
   const output = inBackground ? "pipe" : "inherit";
-  const child = spawn(process.execPath, suite.command, { stdio: ["ignore", output, output] });
-  if (inBackground && child.pid !== undefined)
-    setPriority(child.pid, constants.priority.PRIORITY_LOW);
-  let text = "";
+  const child = spawn(process.execPath, command, { stdio: ["ignore", output, output] });
+  /** @type {Buffer[] | undefined} */
+  let kept = [];
   for (const stream of [child.stdout, child.stderr])
-    stream?.on("data", (/** @type {Buffer} */ chunk) => (text += chunk.toString()));
-  const code = await new Promise((resolve, reject) => {
-    child.once("error", reject);
-    child.once("close", resolve);
-  });
-  const result = resultOf(suite, code);
-  const seconds = Math.round((performance.now() - startMs) / 1000);
-  const { passed, failed, slowest = [] } = result;
-  const summary = [`== ${name}: ${passed} passed, ${failed} failed in ${seconds} s`, ...slowest];
-  return { ...result, summary: `${text}\n${summary.join("\n")}\n` };
+    stream?.on("data", (/** @type {Buffer} */ chunk) => {
+      if (kept === undefined) process.stdout.write(chunk);
+      else kept.push(chunk);
+    });
+  const ended = once(child, "close").then(([/** @type {number | null} */ code]) => ({
+    code,
+    seconds: Math.round((performance.now() - startMs) / 1000),
+  }));
+  const finish = () => {
+    process.stdout.write(Buffer.concat(kept ?? []));
+    kept = undefined;
+    return ended;
+  };
+  return { pid: child.pid, finish };
+}
+
+/**
+ * Starts a suite. The returned function shows its output, and waits for its result.
+ *
+ * @param {string} name
+ * @param {boolean} inBackground
+ * @returns {() => Promise<Result>}
+ */
+function startSuite(name, inBackground) {
+  const suite = suites[name];
+  if (suite === undefined) throw new Error(`Unknown suite ${name}`);
+  const { pid, finish } = start(suite.command, inBackground);
+  if (inBackground && pid !== undefined) setPriority(pid, constants.priority.PRIORITY_LOW);
+  return async () => {
+    const { code, seconds } = await finish();
+    const result = resultOf(suite, code);
+    const { passed, failed, slowest = [] } = result;
+    const summary = [`== ${name}: ${passed} passed, ${failed} failed in ${seconds} s`, ...slowest];
+    process.stdout.write(`\n${summary.join("\n")}\n`);
+    return result;
+  };
 }
 
 /** @param {Suite} suite @param {number | null} code @returns {Result} */
@@ -161,8 +191,6 @@ function resultOf(suite, code) {
   }
 }
 
-// Kubernetes, etcd and the stores then collect garbage less often, which costs memory.
-process.env.GOGC ??= "400";
 rmSync(RESULTS, { recursive: true, force: true });
 mkdirSync(RESULTS, { recursive: true });
 const groups = process.argv.length > 2 ? process.argv.slice(2) : ["unit", "e2e+sim+damage"];
@@ -172,18 +200,28 @@ if (unknown.length > 0)
 const total = { passed: 0, failed: 0, skipped: 0 };
 /** @type {string[]} */
 const failures = [];
+// It keeps its priority, because apt-get has a time limit.
+const tools = start(["dist/e2e/tools/main.js"], true);
+// Kubernetes, etcd and the stores then collect garbage less often, which costs memory.
+process.env.GOGC ??= "400";
 for (const group of groups) {
-  process.stdout.write(`\n== ${group}\n`);
+  if (group !== "unit") await tools.finish();
+  const note = group === "unit" ? " (missing tools are installed in the meantime)" : "";
+  process.stdout.write(`\n== ${group}${note}\n`);
   const names = group.split("+");
-  const results = await Promise.all(names.map((name, index) => run(name, index > 0)));
-  for (const [index, result] of results.entries()) {
-    process.stdout.write(result.summary);
+  const started = names.map((name, index) => startSuite(name, index > 0));
+  for (const [index, finish] of started.entries()) {
+    const result = await finish();
     total.passed += result.passed;
     total.failed += result.failed;
     total.skipped += result.skipped;
     for (const failure of result.failures ?? [])
       failures.push(`${names[index]}: ${failure.slice(0, FAILURE_CHARACTERS_MAX)}`);
   }
+}
+if ((await tools.finish()).code !== 0) {
+  total.failed += 1;
+  failures.push("tools: not all of them could be installed. `make test-tools` shows why.");
 }
 for (const failure of failures) process.stdout.write(`\nFAILED ${failure}\n`);
 if (total.skipped > 0) {

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { GO_ENV, GO_FLAGS } from "../tools/go.ts";
 import { micromambaInstall } from "../tools/micromamba.ts";
+import { withProgress } from "../tools/progress.ts";
 import { binaryPath, cacheFolder, catalog, serverNames, type ServerName } from "./catalog.ts";
 
 const run = promisify(execFile);
@@ -13,7 +14,7 @@ const run = promisify(execFile);
  * Builds each server that is missing or has another version. Returns a message for each server that
  * is not available.
  */
-export async function buildServers(say: (line: string) => void): Promise<string[]> {
+export async function buildServers(): Promise<string[]> {
   const go = await run("go", ["version"]).then(
     () => true,
     () => false,
@@ -27,11 +28,8 @@ export async function buildServers(say: (line: string) => void): Promise<string[
       continue;
     }
     if (present && (await isCurrent(name))) continue;
-    const started = performance.now();
-    say(`building ${name} ${catalog[name].version} (takes minutes, only the first time) ...`);
     try {
-      await build(name);
-      say(`built ${name} in ${Math.round((performance.now() - started) / 1000)} s`);
+      await withProgress(`the object store ${name}`, build(name));
     } catch (error) {
       problems.push(`${name}: ${firstLines(error)}`);
     }
@@ -67,7 +65,8 @@ async function build(name: ServerName): Promise<void> {
       return;
     }
     const options = [...GO_FLAGS, "-ldflags=-s -w", `-tags=${tags}`];
-    await run("go", ["install", ...options, `${goPackage}@${version}`], {
+    // With a low priority, because `make test` runs the unit tests at the same time.
+    await run("nice", ["go", "install", ...options, `${goPackage}@${version}`], {
       env: { ...process.env, ...GO_ENV, GOBIN: folder },
       maxBuffer: 1 << 24,
     });

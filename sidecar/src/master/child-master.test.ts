@@ -10,8 +10,9 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
+import { afterEach, beforeEach, describe, expect, jest, test } from "@jest/globals";
 import type { Logger } from "../base/logger.ts";
+import { standardError } from "../base/output.ts";
 import { SystemClock } from "../base/system/system-clock.ts";
 import { ChildMaster, type ChildMasterConfig, type ChildMasterSystem } from "./child-master.ts";
 import { watchdogScript } from "./child-watchdog-script.ts";
@@ -31,6 +32,9 @@ const logger: Logger = {
   warn: (_fields, message) => lines.push(message),
   error: (_fields, message) => lines.push(message),
 };
+
+// A master's errors are passed on, and would appear among the results of the tests.
+jest.spyOn(standardError, "write").mockReturnValue();
 
 beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), "mm-child-"));
