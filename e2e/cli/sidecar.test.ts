@@ -284,21 +284,22 @@ asRoot(
   },
 );
 
+function podWithHoldStart(name: string): Omit<Pod, "watchdog"> {
+  const member = cluster.member(name, { more: "gate: HoldStart", lease: "60s" });
+  cluster.endsWithTest(new WatchdogContainer(member));
+  member.startSidecar();
+  return { member, master: cluster.endsWithTest(new MasterContainer(member, "HoldStart")) };
+}
+
 test("with HoldStart, the master's container starts only on the primary, and is locked out after its term", async () => {
-  const start = (name: string): Omit<Pod, "watchdog"> => {
-    const member = cluster.member(name, { more: "gate: HoldStart", lease: "60s" });
-    cluster.endsWithTest(new WatchdogContainer(member));
-    member.startSidecar();
-    return { member, master: cluster.endsWithTest(new MasterContainer(member, "HoldStart")) };
-  };
-  const a = start("alpha");
+  const a = podWithHoldStart("alpha");
   await a.member.untilRole("Primary");
   await write(a.member, "a");
   expect(await (await fetch(`${a.member.url}/v1/gate`)).json()).toMatchObject({
     open: true,
     role: "Primary",
   });
-  const b = start("beta");
+  const b = podWithHoldStart("beta");
   await b.member.untilRole("Standby");
   const refused = await fetch(`${b.member.url}/v1/gate?waitSeconds=0`);
   expect([refused.status, await refused.json()]).toMatchObject([
