@@ -8,7 +8,7 @@ import type { Address } from "../config/address.ts";
 import { listen, type ListenTexts } from "../config/listen.ts";
 import { guardConnections, SERVER_OPTIONS } from "../base/serving/guarded-connections.ts";
 import { HttpsConnections } from "./https-connections.ts";
-import { toProblem } from "./problem.ts";
+import { requestInvalid, toProblem } from "./problem.ts";
 import { checkRequest, isCertified, type Access } from "./request-guard.ts";
 import { checkQuery, json, routes, type Answer, type RouteCall } from "./routes.ts";
 import type { ServedMember } from "./served-member.ts";
@@ -130,11 +130,8 @@ export class MemberHttp {
     const method = request.method === "HEAD" ? "GET" : request.method;
     if (method !== route.method) {
       response.setHeader("allow", route.method);
-      return json(405, {
-        code: "HttpRequestInvalid",
-        kind: "invalid",
-        message: `${path} needs ${route.method}, not ${request.method}.`,
-      });
+      const error = requestInvalid(`${path} needs ${route.method}, not ${request.method}.`);
+      return json(405, toProblem(error).body);
     }
     checkRequest(request, route, this.#config.access);
     const query = new URLSearchParams(mark < 0 ? "" : target.slice(mark + 1));
