@@ -791,7 +791,7 @@ spec:
                         - url
                 deletionPolicy:
                   default: Retain
-                  description: deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. The data in the bucket always stays. Defaults to "Retain".
+                  description: deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. The data in the bucket always stays. Defaults to "Retain".
                   type: string
                   enum:
                     - Retain

@@ -68,7 +68,7 @@ export const spec = z
     bootstrap,
     deletionPolicy: z.enum(["Retain", "Delete"]).default("Retain").meta({
       description:
-        "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. The data in the bucket always stays.",
+        "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. The data in the bucket always stays.",
     }),
     gate: z.enum(["HoldStart", "HoldProcess", "RoleAware"]).default("HoldProcess").meta({
       description:

@@ -9,12 +9,22 @@
  *
  * - At `stopMs` barriers fail and `hold-replies` lets no reply pass. The loop in leadership.ts ends
  *   the term, and member/roles/fencing.ts kills the master.
- * - At `deadMs` a watchdog kills it, in case this process is frozen or dead: pod/watchdog.ts in a
+ * - By `deadMs` a watchdog kills it, in case this process is frozen or dead: pod/watchdog.ts in a
  *   pod, master/child-watchdog.ts elsewhere. The margin is for the kill, and for clocks that run at
  *   different speeds.
  *
- * The term ends sooner if another member has claimed or holds the Lease. A primary whose master is
- * unhealthy makes no new proofs. All times are monotonic ms of this process.
+ * While its master is unhealthy, a primary writes no heartbeats and doesn't renew the Lease. All
+ * times are monotonic ms of this process.
+ *
+ * These end a master before its deadline:
+ *
+ * - Another member has claimed or holds the Lease, the cluster is gone, or shipping can't continue
+ *   (the calls of `lose` in member/term.ts).
+ * - It fails its health checks (member/supervise-master.ts).
+ * - Its disk is damaged, or a switchover or a stop is requested (member/roles/primary.ts).
+ * - The member enters Syncing or Halted, or finds the master of an earlier run
+ *   (pod/stop-left-master.ts).
+ * - The watchdog has lost its connection to this process.
  */
 export interface Deadlines {
   /** The watchdog counts from here. */

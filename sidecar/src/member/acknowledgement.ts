@@ -6,9 +6,22 @@ import type { ShippedCut } from "../replica/ship/ship-types.ts";
 import type { RoleState } from "./role-board.ts";
 
 /**
- * May this write be acknowledged? `POST /v1/barrier`, `OnSync` and `OnReply` all ask `barrier`. It
- * waits until the log has every write that was on the disk at the call. Then `barrierRefusal`
- * decides.
+ * May this write be acknowledged? `POST /v1/barrier`, `OnSync` and `OnReply` ask `barrier`:
+ *
+ * 1. It waits until the log has every write that was on the disk at the call
+ *    (`AppendQueue.acknowledged`). If the disk has not changed, that needs no request. After a long
+ *    silence, an entry counts only if the cluster still exists (`DeletionCheck`).
+ * 2. Then `barrierRefusal` decides.
+ *
+ * Three paths don't ask:
+ *
+ * - `hold-replies` repeats the last answer while no file has changed and the leadership lasts
+ *   (standstill.ts).
+ * - Nothing waits during the first upload of adopted databases (adoption.ts).
+ * - The sync of an extra file returns early while the master replaces a database
+ *   (durability/sync-server.ts).
+ *
+ * In the last two cases the status says that acknowledged writes are not durable.
  */
 
 /**
@@ -32,7 +45,7 @@ export interface PrimaryFacts {
   readonly isFenced: boolean;
   /** How much longer no other member can claim; see election/deadlines.ts. */
   readonly leadershipMs: number;
-  /** The bucket lacks objects that a restore needs, so a new entry would be useless. */
+  /** `BucketRepair` misses objects that a restore needs, so a new entry would be useless. */
   readonly bucketProblem: Error | undefined;
 }
 

@@ -1,5 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
+import { EMPTY_IMAGE } from "../formats/image-state.ts";
 import type { Replication } from "./member-deps.ts";
 import { World, type Machine } from "./testing/member-world.ts";
 import { ModelShipper } from "./testing/model-replica.ts";
@@ -34,6 +35,17 @@ async function restartAhead(
   };
   a.start({ failover: { restartGraceMs: 4000, openTimeoutMs: 6000 } }, { makeShipper });
 }
+
+test("if the first upload ends before the master starts, its syncs wait from the start", async () => {
+  const phases: unknown[] = [];
+  const hooks = { masterStarting: () => void phases.push(a.member.adoption) };
+  const settings = { election: "Log", leaseMs: 3000, durability: "OnSync" } as const;
+  a.disk.rows.push("from before the cluster");
+  a.start({ settings }, { hooks, reconcile: async () => ({ state: "Ahead", image: EMPTY_IMAGE }) });
+  await world.until(() => a.role === "Primary");
+  expect(phases).toHaveLength(1);
+  expect(phases).not.toContain("Uploading");
+});
 
 test("an epoch that can't be opened is released after the time limit, and a healthy standby takes over at once", async () => {
   await restartAhead((shipper) => {

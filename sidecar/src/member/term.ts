@@ -136,7 +136,7 @@ export class Term implements Primary {
     this.#shipper = shipper;
     this.#checkShipping();
     if (isAhead && image.files.size === 0 && config.settings.durability !== "Async")
-      this.adoption = new Adoption(deps.clock, (signal) => barrier(this, "Existing", signal));
+      this.adoption = new Adoption(deps.clock, (signal) => this.#catchUp(signal));
     this.#primaryTasks = this.adoption === undefined ? tasks : [...tasks, this.adoption];
     void this.track(this.#shipWithTasks(shipper));
     if (ahead) {
@@ -285,6 +285,12 @@ export class Term implements Primary {
       end.reason === "Fenced" ? "another member claimed" : "the lease could not be renewed in time",
       end.cause,
     );
+  }
+
+  /** A barrier that acknowledges nothing, so it can succeed before the master may write. */
+  async #catchUp(signal: AbortSignal): Promise<void> {
+    await this.ship(signal);
+    if (this.#problem !== undefined) throw this.#problem;
   }
 
   async #shipWithTasks(shipper: Shipper): Promise<void> {
