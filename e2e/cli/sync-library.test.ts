@@ -24,9 +24,9 @@ let questions: { readonly question: string; readonly confirm: () => void }[];
 const run = promisify(execFile);
 
 /** Builds `DIR/program`, and returns its path. */
-async function compile(compiler: string): Promise<string> {
+async function compile(compiler: string, source = "syncing-program.c"): Promise<string> {
   const program = join(directory, "program");
-  await run(compiler, ["-pthread", "-o", program, resolve("e2e/cli/syncing-program.c")]);
+  await run(compiler, ["-pthread", "-o", program, resolve("e2e/cli", source)]);
   return program;
 }
 
@@ -104,6 +104,34 @@ test("all syncs of a WAL wait, in each thread and process, and a signal fails no
   const wal = join(directory, "db/000012.log");
   expect(questions.map(({ question }) => question)).toEqual(Array(100).fill(wal));
 });
+
+/** `FILE` is the open file. With 0, a move is found also before the file's first sync. */
+const moves: readonly (readonly [syncsBefore: number, from: string, to?: string])[] = [
+  [0, "FILE"],
+  [1, "FILE"],
+  [0, "FILE", "FILE.1"],
+  [1, "FILE", "DIR/db/old"],
+  [1, "FILE", "DIR/elsewhere"],
+  [1, "DIR/db", "DIR/moved"],
+];
+
+test.each(
+  ["000012.log", "MANIFEST-000004"].flatMap((name) => moves.map((move) => ({ name, move }))),
+)(
+  "the sync of $name waits for a barrier after the move $move",
+  async ({ name, move: [syncs, ...paths] }) => {
+    await compile("cc", "moving-program.c");
+    const file = join(directory, "db", name);
+    const given = paths.map((path = "") => path.replace("FILE", file));
+    const ended = start("DIR/program", file, String(syncs), ...given);
+    for (let count = 1; count <= syncs + 1; count++) {
+      await asked(count);
+      questions.at(-1)?.confirm();
+    }
+    expect(await ended).toEqual({ exit: 0, output: "synced\n" });
+    expect(questions.map(({ question }) => question)).toEqual([...Array(syncs).fill(file), "/"]);
+  },
+);
 
 /** The program syncs a WAL in two processes. */
 const SYNC_WAL = ["DIR/program", "1", "DIR/db/000012.log"];

@@ -1,6 +1,7 @@
 import { execFile } from "node:child_process";
-import { mkdirSync, rmSync } from "node:fs";
+import { copyFileSync, mkdirSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { setTimeout } from "node:timers/promises";
 import { promisify } from "node:util";
 import { beforeAll, expect, jest, test } from "@jest/globals";
 import type { MemberProcess } from "../cli/member-process.ts";
@@ -100,6 +101,28 @@ test("no row is lost with two machines if the master syncs before it acknowledge
     expect(progressOf(standby).opens.at(-1)).toBeGreaterThanOrEqual(acknowledged);
     primary = standby;
   }
+});
+
+const displacements: Readonly<Record<string, (wal: string) => void>> = {
+  removed: (wal) => rmSync(wal),
+  "moved away": (wal) => renameSync(wal, join(cluster.root, "rotated")),
+  "replaced by a copy": (wal) => {
+    copyFileSync(wal, `${wal}.copy`);
+    renameSync(`${wal}.copy`, wal);
+  },
+};
+
+test.each(Object.keys(displacements))("no row is lost if the live WAL is %s", async (how) => {
+  if (program === undefined) return;
+  const [primary, standby] = await startPair();
+  const wals = readdirSync(primary.database).filter((name) => name.endsWith(".log"));
+  displacements[how]?.(join(primary.database, wals.toSorted().at(-1) ?? ""));
+  await setTimeout(1000);
+  killTree(primary.pid);
+  await primary.ended;
+  const { acknowledged } = progressOf(primary);
+  await untilAcknowledged(standby, acknowledged + 1);
+  expect(progressOf(standby).opens[0]).toBeGreaterThanOrEqual(acknowledged);
 });
 
 const small = "--write-buffer=65536 --table-bytes=32768";

@@ -25,11 +25,14 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/un.h>
 #include <time.h>
 
 enum { PATH_BYTES = 4096, REQUEST_BYTES = 2 * PATH_BYTES, ENVIRONMENT_BYTES = 1 << 20 };
+/* Linux allows no more open files by default. Only pages that are used take memory. */
+enum { DESCRIPTORS = 1 << 20 };
 /* Fields of /proc/self/stat. */
 enum { ENVIRONMENT_START = 50, ENVIRONMENT_END = 51 };
 
@@ -154,16 +157,57 @@ static long path_of(long file, char path[PATH_BYTES]) {
   return size;
 }
 
-/*
- * True for a WAL, a MANIFEST, and the directory itself, whose sync makes a new CURRENT or OPTIONS
- * durable. On btrfs RocksDB syncs these two files instead.
- */
-static int is_relevant(const char *name) {
+/* The rest of `name` after a WAL's name; null if it doesn't start with one. */
+static const char *after_wal(const char *name) {
   const char *at = name;
   while (*at >= '0' && *at <= '9') at++;
-  const char *rest = at > name ? after(at, ".log") : 0;
-  return *name == 0 || after(name, "MANIFEST-") || after(name, "CURRENT") ||
-         after(name, "OPTIONS-") || (rest && *rest == 0);
+  return at > name ? after(at, ".log") : 0;
+}
+
+/* The rest of `name` after a MANIFEST's name; null if it doesn't start with one. */
+static const char *after_manifest(const char *name) {
+  const char *at = after(name, "MANIFEST-");
+  while (at && *at >= '0' && *at <= '9') at++;
+  return at;
+}
+
+enum kind {
+  /* Not replicated, or a table. */
+  OTHER,
+  /*
+   * An extra file, or the directory of a database, whose sync makes a new CURRENT or OPTIONS
+   * durable. On btrfs RocksDB syncs these two files instead.
+   */
+  REPLICATED,
+  WAL_OR_MANIFEST,
+  /*
+   * A WAL or MANIFEST that was removed or renamed while the master has it open. Its writes may
+   * reach no bucket, so the sidecar must decide.
+   */
+  DISPLACED
+};
+
+/* `name` is relative to the directory of a database. The kernel appends " (deleted)" to it. */
+static enum kind kind_of(const char *name) {
+  const char *rest = after_wal(name) ? after_wal(name) : after_manifest(name);
+  if (rest) return *rest ? DISPLACED : WAL_OR_MANIFEST;
+  return *name == 0 || after(name, "CURRENT") || after(name, "OPTIONS-") ? REPLICATED : OTHER;
+}
+
+/*
+ * True if this descriptor was synced as a WAL or MANIFEST before, and still has that file. Its path
+ * can't tell that after a move. Inodes are reused at once, so the time of creation counts too.
+ */
+static int was_wal_or_manifest(int file, int is_now) {
+  static unsigned long known[DESCRIPTORS];
+  struct statx status;
+  if (file >= DESCRIPTORS || (!is_now && !known[file])) return 0;
+  if (call6(SYS_statx, file, (long)"", AT_EMPTY_PATH, STATX_INO | STATX_BTIME, (long)&status, 0))
+    return 0;
+  const unsigned long born = status.stx_btime.tv_sec * 1000000000ul + status.stx_btime.tv_nsec;
+  const unsigned long identity = (status.stx_ino << 32 | status.stx_ino >> 32) ^ born;
+  if (is_now) known[file] = identity;
+  return known[file] == identity;
 }
 
 /* The real path of a directory, without a final slash. */
@@ -186,14 +230,15 @@ static void resolve(const char *directory, char path[PATH_BYTES]) {
  * in the sidecar, because this process may see it through other links or mounts. Returns the number
  * of bytes including the final 0; 0 for any other file.
  */
-static long request_for(const char *path, char request[REQUEST_BYTES]) {
+static long request_for(const char *path, char request[REQUEST_BYTES], enum kind *kind) {
   char resolved[PATH_BYTES];
   for (const char *known = directories; known < directories_end; known += length(known) + 1) {
     resolve(known, resolved);
     const char *name = *resolved ? after(path, resolved) : 0;
     if (!name || (*name && *name++ != '/')) continue;
     const int takes_all = known[length(known) - 1] == '/' && *name;
-    if (!takes_all && !is_relevant(name)) continue;
+    *kind = takes_all ? REPLICATED : kind_of(name);
+    if (*kind == OTHER) continue;
     long bytes = 0;
     for (const char *from = known; *from; from++) request[bytes++] = *from;
     request[bytes++] = '/';
@@ -285,11 +330,23 @@ __attribute__((constructor)) static void on_load(void) {
   if (starts.sun_path[0]) wait_for_start();
 }
 
+/* Like `request_for`. The question "/" names no file, and waits for a barrier. */
+static long question_for(int file, char request[REQUEST_BYTES]) {
+  char path[PATH_BYTES];
+  enum kind kind = OTHER;
+  if (!directories || file < 0) return 0;
+  const long size = path_of(file, path) > 0 ? request_for(path, request, &kind) : 0;
+  const int was = was_wal_or_manifest(file, kind == WAL_OR_MANIFEST);
+  if (kind == WAL_OR_MANIFEST || (kind != DISPLACED && !was)) return size;
+  request[0] = '/';
+  request[1] = 0;
+  return 2;
+}
+
 /* `number` is the system call, SYS_fsync or SYS_fdatasync. */
 static int sync_and_wait(int file, long number) {
-  char path[PATH_BYTES], request[REQUEST_BYTES];
-  const int is_known = directories && file >= 0 && path_of(file, path) > 0;
-  const long size = is_known ? request_for(path, request) : 0;
+  char request[REQUEST_BYTES];
+  const long size = question_for(file, request);
   const long connection = size > 0 ? ask(&syncs, request, size) : -1;
   /* The disk syncs while the sidecar uploads. */
   const long result = CALL(number, file, 0, 0, 0);

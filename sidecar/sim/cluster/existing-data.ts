@@ -1,3 +1,4 @@
+import { TRIAL_FILE } from "../../src/replica/disk/files/check-directories.ts";
 import type { Disk } from "../environment/disk.ts";
 import { RowChecker } from "../checks/row-checker.ts";
 import type { Step } from "../master/model-files.ts";
@@ -55,13 +56,13 @@ export function checkUnchanged(
   for (const path of now.keys()) if (!data.files.has(path)) throw bad(`${path} was added`);
 }
 
-/** Without MetaMaster's own folder. */
+/** Without MetaMaster's own folder, and the empty file with which it tries each directory. */
 function filesBelow(disk: Disk, directory: string): Map<string, Uint8Array> {
   const found = new Map<string, Uint8Array>();
   const walk = (folder: string): void => {
     for (const { name, kind } of disk.list(folder)) {
       const path = `${folder}/${name}`;
-      if (name === ".metamaster") continue;
+      if (name === ".metamaster" || name === TRIAL_FILE) continue;
       if (kind === "directory") walk(path);
       else found.set(path, disk.file(path).data.view().slice());
     }

@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { chmod, rm } from "node:fs/promises";
+import { chmod, lstat, rm } from "node:fs/promises";
 import { createServer, type Server, type Socket } from "node:net";
 import { CANCELLED, Scope } from "../base/concurrency/scope.ts";
 import { ConnectionLimit } from "../base/serving/connection-limit.ts";
@@ -73,11 +73,29 @@ export class LibraryServer {
     this.#server = server;
   }
 
+  /** If a cleaner has removed the socket, every question would wait forever. Never rejects. */
+  async listenAgainIfGone(): Promise<void> {
+    if ((await lstat(this.#socket).catch(() => undefined))?.isSocket() === true) return;
+    const { logger } = this.#deps;
+    // First, because closing removes the path. Open connections stay.
+    this.#server?.close();
+    this.#server = undefined;
+    try {
+      await this.listen();
+      logger.warn(
+        {},
+        `${this.#socket} was removed, and is created again. Find out what removed it.`,
+      );
+    } catch (error) {
+      logger.error({ err: error }, `The master can't reach the sidecar: ${messageOf(error)}`);
+    }
+  }
+
   /** Serves until `signal` aborts. Questions that still wait then get no answer. */
   async run(signal: AbortSignal): Promise<void> {
     if (!signal.aborted) await once(signal, "abort");
     this.#ended.abort(new Error("the member has ended"));
-    await new Promise((resolve) => this.#server?.close(resolve));
+    await new Promise((resolve) => this.#server?.close(resolve) ?? resolve(undefined));
   }
 
   #connected(socket: Socket): void {

@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { connect, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -304,4 +304,19 @@ test("idle connections are closed before those of syncs that wait", async () => 
   }
   await until(() => closed >= 600 - 511);
   expect(barriers[0]?.signal.aborted).toBe(false);
+});
+
+test("a socket that was removed is created again", async () => {
+  clock.speed = 50;
+  rmSync(join(directory, "sync.sock"));
+  await until(() => warnings.some((text) => text.includes("was removed")));
+  expect(existsSync(join(directory, "sync.sock"))).toBe(true);
+  sync("000012.log");
+  await until(() => barriers.length === 1);
+});
+
+test("the sync of a WAL that was moved waits for a barrier", async () => {
+  ask("/");
+  await until(() => barriers.length === 1);
+  expect(barriers).toHaveLength(1);
 });

@@ -111,15 +111,18 @@ export class SyncServer {
   /** Serves until `signal` aborts, and checks once per second whether syncs arrive. */
   async run(signal: AbortSignal): Promise<void> {
     const { clock, walBytes, isServing } = this.#deps;
-    const serving = this.#server.run(signal);
+    const ticking = new AbortController();
+    const serving = this.#server.run(ticking.signal);
     let catchingUp: Promise<void> | undefined;
     while (await pause(clock, TICK_MS, signal)) {
+      await this.#server.listenAgainIfGone();
       const isOpening = isServing() && (await this.#isOpening());
       this.#evidence.tick({ walBytes: walBytes(), isServing: isServing(), isOpening });
       this.#logProtection();
       if (this.#earlyReturns > 0)
         catchingUp ??= this.#catchUp(signal).finally(() => (catchingUp = undefined));
     }
+    ticking.abort();
     await catchingUp;
     await serving;
   }

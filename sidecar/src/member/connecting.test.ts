@@ -32,6 +32,14 @@ test("a member retries an unreachable bucket, and its status says why it waits",
   expect(a.member.status.lastError).toBeUndefined();
 });
 
+test("a master of an earlier run is killed although the bucket is unreachable", async () => {
+  startFailing(new MetaMasterError("BucketUnavailable", "No answer."));
+  void a.master.start(1, Infinity);
+  await world.pass(1000);
+  expect(a.master.starts).toBe(1);
+  expect(a.master.running).toBe(false);
+});
+
 test("an error that no retry can fix ends the member", async () => {
   const error = new MetaMasterError("BucketAccessDenied", "The key is wrong.");
   startFailing(error);

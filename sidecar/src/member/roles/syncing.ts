@@ -8,7 +8,7 @@ import { pause, untilAborted } from "../../base/concurrency/scope.ts";
 import { FollowingTracker, AheadTracker, type LogTracker } from "../log-tracker.ts";
 
 /**
- * Connects to the bucket, kills a leftover master, compares the disk with the log and repairs it.
+ * Kills a leftover master, connects to the bucket, compares the disk with the log and repairs it.
  * Retries forever.
  */
 export async function runSyncing(
@@ -24,10 +24,13 @@ export async function runSyncing(
   await pause(deps.clock, pauseMs, stop);
   for (;;) {
     if (stop.aborted) return stopped(context);
+    let isConnecting = false;
     try {
-      memory.replication ??= await deps.connect(stop);
-      // No process may have the databases open while files are compared or replaced.
+      // Another member may lead by now, and files may be replaced. That needs no bucket.
       await deps.master.kill(config.killWithinMs);
+      isConnecting = true;
+      memory.replication ??= await deps.connect(stop);
+      isConnecting = false;
       const { tracker, how } = await prepare(context);
       status.lastError = undefined;
       return {
@@ -43,13 +46,12 @@ export async function runSyncing(
       if (decided.action === "Halt" && decided.reason !== "MasterWillNotDie") {
         return { to: "Halted", halt: haltFor(error, decided.reason, deps.clock.wallMs()) };
       }
-      const isConnected = memory.replication !== undefined;
-      if (!isConnected && !deps.isRetryable(error)) return { to: "Failed", error };
+      if (isConnecting && !deps.isRetryable(error)) return { to: "Failed", error };
       status.lastError = messageWithHint(error);
       const retryMs = backoff.nextMs();
       deps.logger.warn(
         { err: error, retryMs: Math.round(retryMs) },
-        isConnected
+        !isConnecting
           ? `Can't reconcile the disk with the log, retrying: ${messageOf(error)}`
           : `Can't connect to the bucket, retrying: ${status.lastError}`,
       );

@@ -53,6 +53,8 @@ export interface LocalState {
   readonly identities: ReadonlyMap<ImagePath, FileIdentity>;
   /** Only for a `primary`: see `Expectation` in damage.ts. */
   readonly shippedThroughMs?: number;
+  /** Only for a `primary`: the inode of `.metamaster`. A copy of the directory has another one. */
+  readonly inode?: string;
 }
 
 /** The identities of a state that are valid for another image: those of the same tables. */
@@ -105,8 +107,23 @@ export class StateStore {
   /** Atomic: after a crash the file has the old or the new content. */
   async write(state: LocalState): Promise<void> {
     if (!this.#pathSynced) await this.#syncPath();
+    const inode = state.role === "primary" ? await this.#inode() : undefined;
+    const bytes = encodeState(inode === undefined ? state : { ...state, inode });
     // It holds the content of small extra files.
-    await this.#fs.writeFileAtomic(this.#folders.state, encodeState(state), PRIVATE_FILE);
+    await this.#fs.writeFileAtomic(this.#folders.state, bytes, PRIVATE_FILE);
+  }
+
+  /**
+   * True if a primary has saved this state in another directory. A clone of the whole volume keeps
+   * its inodes, and is recognized by another member's name on another machine.
+   */
+  async isCopy(state: LocalState, run: Pick<LocalState, "member" | "bootId">): Promise<boolean> {
+    if (state.member !== run.member && state.bootId !== run.bootId) return true;
+    return state.inode !== (await this.#inode());
+  }
+
+  async #inode(): Promise<string | undefined> {
+    return (await this.#fs.stat(this.#folders.root))?.inode.toString();
   }
 
   /** Makes the path to the state durable. A power failure could remove the directory otherwise. */
@@ -196,6 +213,7 @@ export function decodeState(bytes: Uint8Array, path: string): LocalState {
     bootId: text("bootId"),
     image: imageFromJson(raw["image"], fail),
     identities: identitiesOf(raw["identities"], fail),
+    ...(isDigits(raw["inode"]) ? { inode: raw["inode"] } : {}),
     ...(typeof shipped === "number"
       ? { shippedThroughMs: shipped === ALL_SHIPPED.shippedThroughMs ? Infinity : shipped }
       : {}),

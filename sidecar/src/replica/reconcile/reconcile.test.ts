@@ -263,6 +263,19 @@ describe("a primary's disk", () => {
     expect(await codeOf(renamed.reconcile())).toBe("DatabaseNotConfigured");
   });
 
+  test("is not ahead as a copy, because the original may still lead", async () => {
+    const { member, database } = await world.primary();
+    await member.die();
+    await database.put(7);
+    await cp(member.directory, `${member.directory}.copy`, { recursive: true });
+    const copy = world.member("a", { directory: `${member.directory}.copy` });
+    expect(await copy.reconcile()).toMatchObject({
+      state: "Following",
+      quarantine: { databases: [{ records: 7 }] },
+    });
+    expect(await world.differencesFromLog(copy)).toEqual([]);
+  });
+
   test("is still ahead after an unused claim of its own", async () => {
     const { member, database } = await world.primary();
     await member.die();

@@ -192,6 +192,9 @@ export class Reconciler {
     const fork = await findFork(replica.reader, image.claims, state, signal);
     // The other member has checked the bucket before its claim.
     if (fork !== undefined) return await this.#reconcileDiverged(state, fork, image, signal);
+    // Without files in the bucket, even a copy may be the only one.
+    if (image.files.size > 0 && (await this.#deps.store.isCopy(state, this.#deps.run)))
+      return await this.#reconcileCopy(state, image, signal);
     const found = await this.#findDamage(state, image, signal);
     const [first] = found;
     if (first === undefined && replica.damage.error === undefined) {
@@ -205,6 +208,23 @@ export class Reconciler {
     const { position } = image;
     return await this.#quarantineAndRestore(
       { image, forkedAt: position, state, how: "Repaired", trustTables: false, isOwn: true },
+      signal,
+    );
+  }
+
+  /** The original may still lead, or may have written more. So the epoch is not this disk's own. */
+  async #reconcileCopy(
+    state: Primary,
+    image: ImageState,
+    signal: AbortSignal,
+  ): Promise<ReconcileResult> {
+    this.#deps.replica.logger.warn(
+      { member: state.member, epoch: state.epoch },
+      `This data directory is a copy of that of the primary ${state.member}, so it follows the log`,
+    );
+    await this.#deps.untilConformant(signal);
+    return await this.#quarantineAndRestore(
+      { image, forkedAt: image.position, state, how: "Rewound", trustTables: false },
       signal,
     );
   }

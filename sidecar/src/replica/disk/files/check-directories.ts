@@ -5,7 +5,7 @@ import { directoriesOf, type Layout } from "./layout.ts";
 import { LocalFolders } from "./local-folders.ts";
 
 /** RocksDB ignores and removes files of this kind, and never uses the number 0. */
-const TRIAL_FILE = "000000.dbtmp";
+export const TRIAL_FILE = "000000.dbtmp";
 
 /** The system has the call, but not for this file system. */
 const UNSUPPORTED: ReadonlySet<unknown> = new Set([
