@@ -8,6 +8,7 @@ import { encodeSnapshot, SNAPSHOT_BYTES_MAX } from "../formats/snapshot.ts";
 import { makeClaim } from "../log/claim.ts";
 import { encodeCluster, restoreIdentity } from "../log/cluster-identity.ts";
 import { Collector, collectorDefaults } from "../log/collector.ts";
+import { findObjectsAhead } from "../log/list-objects.ts";
 import { DOUBT_SLOTS } from "../log/log-reader.ts";
 import { BucketStandbyAnswers } from "../log/standby-answers.ts";
 import { compression, draft, header, won } from "../log/testing/log-harness.ts";
@@ -293,4 +294,33 @@ test("a snapshot whose name a stray has taken does not count as stored", async (
   const { snapshots } = (await cluster.open("standby")).history;
   const put = snapshots.put({ ...cluster.snapshots[1], position: cluster.end }, deadline());
   await expect(put).rejects.toThrow(key);
+});
+
+async function placeSnapshotOfCopy(slot: number): Promise<string> {
+  cluster.reset(false);
+  const snapshot = { ...cluster.snapshots[1], position: { slot, chain: "c".repeat(64) } };
+  cluster.poke(snapshotKey(slot), await encodeSnapshot(snapshot, compression));
+  return snapshotKey(slot);
+}
+
+test.each([0, 1])("a snapshot of a diverged copy, %i before the end, is skipped", async (back) => {
+  const key = await placeSnapshotOfCopy(cluster.end.slot - back);
+  expect(await outcomes()).toEqual(forAll("ok"));
+  expect(await cluster.cli("verify")).toEqual({ code: 0, text: expect.stringContaining(key) });
+});
+
+test("verify and the primary name a snapshot of a diverged copy ahead of the log", async () => {
+  const { slot } = cluster.end;
+  const key = await placeSnapshotOfCopy(slot + 9);
+  expect(await cluster.cli("verify")).toEqual({ code: 5, text: expect.stringContaining(key) });
+  expect(findObjectsAhead([logKey(slot), snapshotKey(slot), key], slot)).toEqual([key]);
+  expect(findObjectsAhead([logKey(slot + 1), key], slot)).toEqual([]);
+});
+
+test("a snapshot is ours if the next entry follows it, whatever took its slot", async () => {
+  cluster.reset(false);
+  const { position } = cluster.snapshots[1];
+  cluster.poke(logKey(position.slot), await intact(logKey(position.slot), ours()));
+  const { snapshots } = (await cluster.open("standby")).history;
+  expect(await snapshots.read(position.slot, deadline())).toMatchObject({ position });
 });

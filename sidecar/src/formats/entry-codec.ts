@@ -179,8 +179,16 @@ async function unpack(
 
 /** Decodes only the header, but verifies the sha256 of the whole entry. */
 export function decodeEntryHeader(bytes: Uint8Array, key: string): EntryHeader {
+  return decodeEntryLinks(bytes, key).header;
+}
+
+/** What links an entry to its neighbors. Its body is not decoded. */
+export function decodeEntryLinks(
+  bytes: Uint8Array,
+  key: string,
+): { readonly header: EntryHeader; readonly chain: Digest } {
   const frame = openFrame(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength), key);
-  return decodeHeader(frame.header, (reason) => corrupt(key, reason));
+  return { header: decodeHeader(frame.header, (why) => corrupt(key, why)), chain: frame.chain };
 }
 
 export interface DecodedEntry extends Entry {

@@ -1,4 +1,5 @@
 import { describe, expect, test } from "@jest/globals";
+import { MetaMasterError } from "../base/errors.ts";
 import { logKey, snapshotKey } from "../formats/entry.ts";
 import { objectKeysOf } from "../formats/image.ts";
 import { EMPTY_IMAGE, type ImageFile } from "../formats/image-state.ts";
@@ -144,6 +145,36 @@ describe("a round", () => {
     const oldest = await primary.snapshots.read(3, never);
     const present = keys(store, "");
     for (const key of objectKeysOf(oldest ?? EMPTY_IMAGE)) expect(present).toContain(key);
+  });
+
+  test("deletes nothing while a snapshot that the store refuses may be kept", async () => {
+    const { store, clock, primary } = setUp();
+    await primary.claim();
+    await grow(primary, 3);
+    const get = store.get.bind(store);
+    store.get = async (key, call) => {
+      if (key === snapshotKey(9)) throw new MetaMasterError("BucketAccessDenied", "Denied.");
+      return await get(key, call);
+    };
+    const collector = primary.collector();
+    await expect(collector.round(never)).rejects.toThrow(snapshotKey(9));
+    await grow(primary, 2);
+    expect(await collector.round(never)).toMatchObject({ trimmed: true });
+    clock.spend(graceMs);
+    await collector.round(never);
+    expect(keys(store, "snapshots/")).toEqual([snapshotKey(12), snapshotKey(15)]);
+  });
+
+  test("does not count a snapshot ahead of the log as kept", async () => {
+    const { store, clock, primary } = setUp();
+    await primary.claim();
+    await grow(primary, 3);
+    await primary.snapshots.put({ ...EMPTY_IMAGE, position: { slot: 99, chain: digest } }, never);
+    const collector = primary.collector();
+    await collector.round(never);
+    clock.spend(graceMs);
+    await collector.round(never);
+    expect(keys(store, "snapshots/")).toEqual([6, 9, 99].map((slot) => snapshotKey(slot)));
   });
 
   test("deletes a snapshot that a former primary wrote after it slept", async () => {

@@ -1,6 +1,6 @@
 import type { Clock } from "../base/clock.ts";
 import { eachParallel } from "../base/concurrency/each-parallel.ts";
-import { MetaMasterError, hasCode, isKind, messageOf } from "../base/errors.ts";
+import { MetaMasterError, isKind, messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
@@ -11,6 +11,7 @@ import type { LogWriter } from "./log-types.ts";
 import { slotOfLogKey } from "./log-reader.ts";
 import type { Snapshots } from "./snapshots.ts";
 import { StoreClock } from "./store-clock.ts";
+import { isUnusableObject } from "./strays.ts";
 import {
   keptSnapshots,
   planTrim,
@@ -73,6 +74,8 @@ export class Collector {
   readonly #deps: CollectorDeps;
   /** By slot; undefined for snapshots that can't be read. */
   readonly #summaries = new Map<number, SnapshotSummary | undefined>();
+  /** Why the store has refused to return a snapshot in this round, by slot. */
+  readonly #refused = new Map<number, MetaMasterError>();
   /** Monotonic ms at which a `trim` entry was first seen, by its slot. */
   readonly #seenMs = new Map<number, number>();
   readonly #storeClock: StoreClock;
@@ -109,10 +112,30 @@ export class Collector {
   async round(signal: AbortSignal): Promise<Round> {
     await this.#readNewSnapshots(signal);
     this.#compareClocks();
+    this.#checkRefused();
     const deleted = await this.#executeTrims(signal);
     const trimmed = await this.#appendTrim(signal);
     this.#pendingTrims();
     return { trimmed, deleted };
+  }
+
+  /**
+   * A snapshot that the store refuses may be ours, and what it needs is unknown. So nothing is
+   * deleted until it can be read, or has left the retention. Throws `TrimRefused` (conflict).
+   */
+  #checkRefused(): void {
+    const { snapshots } = this.#snapshotLists();
+    const facts = { image: this.#deps.image(), snapshots, now: this.#now() };
+    const [oldest] = keptSnapshots(facts, this.#config.retention);
+    for (const [slot, cause] of this.#refused) {
+      if (oldest !== undefined && slot < oldest.slot) continue;
+      const key = snapshotKey(slot);
+      throw new MetaMasterError(
+        "TrimRefused",
+        `The store refuses to return ${key} (${cause.code}), so nothing is deleted until it has left the retention. Make it readable, or remove it if this cluster did not write it.`,
+        { cause, details: { key } },
+      );
+    }
   }
 
   /** The trims that are not executed yet. Records when each was first seen. */
@@ -166,10 +189,14 @@ export class Collector {
   async #readNewSnapshots(signal: AbortSignal): Promise<void> {
     const { snapshots, image } = this.#deps;
     const times = await snapshots.listTimes(signal, image().position.slot);
+    this.#refused.clear();
     this.#storeClock.observe([...times.values()].at(-1) ?? -Infinity);
     for (const slot of this.#summaries.keys()) if (!times.has(slot)) this.#summaries.delete(slot);
+    // One ahead of the log is not this primary's, and only the log's entries can show that.
+    const end = image().position.slot;
     for (const [slot, storedMs] of times)
-      if (!this.#summaries.has(slot)) await this.#readSnapshot(slot, storedMs, signal);
+      if (slot <= end && !this.#summaries.has(slot))
+        await this.#readSnapshot(slot, storedMs, signal);
   }
 
   async #readSnapshot(slot: number, storedMs: number, signal: AbortSignal): Promise<void> {
@@ -187,7 +214,11 @@ export class Collector {
         bases,
       });
     } catch (error) {
-      if (!isKind(error, "corrupt") && !hasCode(error, "BucketEncryptionKeyMissing")) throw error;
+      if (!isUnusableObject(error)) throw error;
+      if (["BucketAccessDenied", "BucketRequestInvalid"].includes(error.code)) {
+        this.#refused.set(slot, error);
+        return;
+      }
       logger.error(
         { err: error, slot },
         `The snapshot at slot ${slot} can't be restored and does not count as kept: ${messageOf(error)}`,
@@ -198,7 +229,7 @@ export class Collector {
 
   #snapshotLists(): { snapshots: SnapshotSummary[]; damaged: number[] } {
     const snapshots: SnapshotSummary[] = [];
-    const damaged: number[] = [];
+    const damaged = [...this.#refused.keys()];
     for (const [slot, facts] of this.#summaries) {
       if (facts === undefined) damaged.push(slot);
       else snapshots.push(facts);

@@ -1,6 +1,12 @@
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
-import { LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX, logKey } from "../formats/entry.ts";
+import {
+  LOG_PREFIX,
+  SNAPSHOT_PREFIX,
+  TABLE_PREFIX,
+  logKey,
+  snapshotKey,
+} from "../formats/entry.ts";
 
 /** In the order of their keys. */
 const PREFIXES = [LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX] as const;
@@ -30,10 +36,12 @@ export async function listObjects(
 }
 
 /**
- * The first listed object in a slot that a primary at `slot` has not reached. None if the next slot
- * is taken: the primary itself or its successor may have written it.
+ * The first listed entry and the first snapshot in slots that a primary at `slot` has not reached.
+ * None if the next slot is taken: the primary itself or its successor may have written it.
  */
-export function findObjectAhead(keys: Iterable<string>, slot: number): string | undefined {
-  const ahead = [...keys].find((key) => key.startsWith(LOG_PREFIX) && key > logKey(slot));
-  return ahead === logKey(slot + 1) ? undefined : ahead;
+export function findObjectsAhead(keys: readonly string[], slot: number): readonly string[] {
+  const entry = keys.find((key) => key.startsWith(LOG_PREFIX) && key > logKey(slot));
+  if (entry === logKey(slot + 1)) return [];
+  const snapshot = keys.find((key) => key.startsWith(SNAPSHOT_PREFIX) && key > snapshotKey(slot));
+  return [entry, snapshot].filter((key) => key !== undefined);
 }

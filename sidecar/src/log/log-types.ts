@@ -56,7 +56,7 @@ export interface SnapshotReader {
   list(signal: AbortSignal, knownSlot?: number): Promise<readonly number[]>;
   /**
    * Undefined if there is none. A corrupt snapshot is fetched a second time, then throws
-   * `SnapshotCorrupt` (corrupt), as does one of another cluster or slot. Also throws
+   * `SnapshotCorrupt` (corrupt), as does one of another cluster, slot or log. Also throws
    * `FormatTooNew`.
    */
   read(slot: number, signal: AbortSignal): Promise<Snapshot | undefined>;

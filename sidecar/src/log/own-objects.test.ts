@@ -79,3 +79,21 @@ test("foreign objects below log/ are neither a gap nor the end of the log", asyn
   const snapshots = new Snapshots({ cluster: CLUSTER, bucket: own, clock, compression });
   expect(await snapshots.list(never)).toEqual([]);
 });
+
+test.each([LOG_PREFIX, "snapshots/", ""])(
+  "a listing of '%s' does not page through foreign names around the slots",
+  async (prefix) => {
+    const names = ["log/0-", "log/2026-", "snapshots/0-", "snapshots/2026-"];
+    const many = names.flatMap((name) => Array.from({ length: 10_000 }, (_, at) => name + at));
+    const ours = [logKey(0), logKey(Number.MAX_SAFE_INTEGER), snapshotKey(0)];
+    const { store, own, reported } = bucketWith([...many, ...ours]);
+    const list = store.list.bind(store);
+    let requests = 0;
+    store.list = (folder, call) => (requests++, list(folder, call));
+    const keys: string[] = [];
+    for await (const page of pagesOf(own, prefix, never)) keys.push(...page.map(({ key }) => key));
+    expect(keys).toEqual(ours.filter((key) => key.startsWith(prefix)));
+    expect(requests).toBeLessThanOrEqual(prefix === "" ? 7 : 2);
+    expect(reported).not.toEqual([]);
+  },
+);

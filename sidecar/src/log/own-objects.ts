@@ -39,6 +39,19 @@ export function slotIn(key: string): number | undefined {
 }
 
 /**
+ * Where a listing continues after `key`. Foreign names before the first and after the last possible
+ * slot are skipped: there may be millions, and a failover waits for these listings.
+ */
+function continueAfter(key: string): string {
+  const folder = [LOG_PREFIX, SNAPSHOT_PREFIX].find((prefix) => key.startsWith(prefix));
+  if (folder === undefined) return key;
+  // "0" follows "/", so this sorts after the whole folder.
+  if (key >= `${folder}0001`) return `${folder.slice(0, -1)}0`;
+  const beforeFirst = folder + "0".repeat(19);
+  return key < beforeFirst ? beforeFirst : key;
+}
+
+/**
  * A bucket whose listings hold only names that MetaMaster uses. Access logs, folder markers and
  * files that a person left below the prefix must not look like log entries or snapshots.
  */
@@ -59,10 +72,12 @@ export class OwnObjects extends WrappedBucket {
       if (own.length < page.objects.length)
         for (const { key } of page.objects)
           if (!isOurs(key)) this.#strays.report(key, "MetaMaster creates no object of this name.");
-      startAfter = page.objects.at(-1)?.key;
-      if (own.length > 0 || !page.more || startAfter === undefined) {
+      const last = page.objects.at(-1)?.key;
+      startAfter = last === undefined ? undefined : continueAfter(last);
+      const more = page.more && startAfter?.startsWith(prefix) !== false;
+      if (own.length > 0 || !more || startAfter === undefined) {
         const objects = own.slice(0, call.limit);
-        return { objects, more: page.more || objects.length < own.length };
+        return { objects, more: more || objects.length < own.length };
       }
       // The caller wanted few objects, but there may be thousands of foreign ones before them.
       limit = undefined;

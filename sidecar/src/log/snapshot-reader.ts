@@ -2,12 +2,13 @@ import type { Compression } from "../base/compression.ts";
 import { MetaMasterError, isKind } from "../base/errors.ts";
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
-import { SNAPSHOT_PREFIX, snapshotKey } from "../formats/entry.ts";
+import { ENTRY_OBJECT_BYTES_MAX, decodeEntryLinks } from "../formats/entry-codec.ts";
+import { SNAPSHOT_PREFIX, logKey, snapshotKey, type Position } from "../formats/entry.ts";
 import { SNAPSHOT_BYTES_MAX, decodeSnapshot, type Snapshot } from "../formats/snapshot.ts";
 import type { SnapshotReader } from "./log-types.ts";
 import { slotIn } from "./own-objects.ts";
 import { putDefaults, readSlot } from "./slot-put.ts";
-import { isMisplaced, Strays } from "./strays.ts";
+import { isMisplaced, isUnusableObject, Strays } from "./strays.ts";
 
 export interface SnapshotReaderDeps {
   /** uid. */
@@ -95,8 +96,41 @@ export class BucketSnapshotReader implements SnapshotReader {
       throw misplaced(key, `a snapshot of the cluster ${snapshot.cluster}, not ${cluster}`);
     if (snapshot.position.slot !== slot)
       throw misplaced(key, `the snapshot of slot ${snapshot.position.slot}`);
+    if (await this.#isOfAnotherLog(snapshot.position, signal))
+      throw misplaced(key, "a snapshot of another log, for example of a copy of this cluster");
     this.#readSlot = slot;
     return snapshot;
+  }
+
+  /**
+   * The entry in the slot and the next one both name the position's digest. One that agrees is
+   * enough: the other may be a void claim in a slot that was trimmed or lost.
+   */
+  async #isOfAnotherLog({ slot, chain }: Position, signal: AbortSignal): Promise<boolean> {
+    const own = (await this.#linksOf(slot, signal))?.chain;
+    if (own === chain) return false;
+    const named = (await this.#linksOf(slot + 1, signal))?.previous ?? own;
+    return named !== undefined && named !== chain;
+  }
+
+  /** Undefined unless the slot holds an intact entry of this cluster. */
+  async #linksOf(
+    slot: number,
+    signal: AbortSignal,
+  ): Promise<{ readonly previous: string; readonly chain: string } | undefined> {
+    const { bucket, cluster } = this.#deps;
+    const key = logKey(slot);
+    try {
+      const bytes = await bucket.get(key, { maxBytes: ENTRY_OBJECT_BYTES_MAX, signal });
+      if (bytes === undefined) return undefined;
+      const { header, chain } = decodeEntryLinks(bytes, key);
+      const isOurs = header.cluster === cluster && header.slot === slot;
+      return isOurs ? { previous: header.previous, chain } : undefined;
+    } catch (error) {
+      // The log reader reports it if the entry is needed.
+      if (isUnusableObject(error)) return undefined;
+      throw error;
+    }
   }
 }
 

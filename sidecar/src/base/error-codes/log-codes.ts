@@ -79,6 +79,6 @@ export const logErrorCodes = {
     kind: "conflict",
     meaning: "Garbage collection kept objects, because a snapshot or a member still needs them.",
     remedy:
-      "MetaMaster tries again later. If this persists and you have not raised `retention`, please report it with the log.",
+      "MetaMaster tries again later. If the message names a snapshot that the store refuses, make it readable or remove it. Otherwise, if this persists and you have not raised `retention`, please report it with the log.",
   },
 } satisfies Catalog;

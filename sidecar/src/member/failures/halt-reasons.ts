@@ -21,7 +21,7 @@ export const haltReasons = {
   LogGap: {
     meaning: "An entry in the middle of the log is missing, and no snapshot covers the gap.",
     remedy:
-      "A running primary repairs this within `checkpoint.interval`, and this member then continues. Without one, restore the missing object from the bucket's versions or from a backup, or restore the cluster into a new prefix, which loses the writes after the gap. Then resume.",
+      "If a snapshot was copied into the bucket from a copy of this cluster, remove it: `metamaster verify` names a snapshot that is ahead of the log. If entries were lost, a running primary repairs this within `checkpoint.interval`, and this member then continues. Without one, restore the missing object from the bucket's versions or from a backup, or restore the cluster into a new prefix, which loses the writes after the gap. Then resume.",
   },
   FormatTooNew: {
     meaning: "The bucket holds entries in a format that this release does not support.",

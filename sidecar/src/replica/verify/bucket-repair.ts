@@ -19,7 +19,7 @@ import { oldestSlotNeeded } from "../../formats/image.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import { restoreIdentity } from "../../log/cluster-identity.ts";
 import { isClusterGone } from "../../log/deletion-check.ts";
-import { findObjectAhead, listObjects } from "../../log/list-objects.ts";
+import { findObjectsAhead, listObjects } from "../../log/list-objects.ts";
 import { slotOfLogKey } from "../../log/log-reader.ts";
 import type { LogWriter, SnapshotReader, NewestSnapshot } from "../../log/log-types.ts";
 import { isUnusableObject } from "../../log/strays.ts";
@@ -212,11 +212,10 @@ export class BucketRepair {
     const fromSlot = firstSlotNeeded(shipper);
     const needed = neededObjects(shipper, fromSlot);
     const found = await listObjects(bucket, fromSlot, signal);
-    const ahead = findObjectAhead(found.keys(), shipper.writer.position.slot);
-    if (ahead !== undefined)
+    for (const ahead of findObjectsAhead([...found.keys()], shipper.writer.position.slot))
       this.#replica.logger.warn(
         { key: ahead },
-        `${ahead} is in a slot that this primary has not written yet. Remove it: the log can't continue past it.`,
+        `${ahead} is in a slot that this primary has not written yet. Remove it: ${isLogKey(ahead) ? "the log can't continue past it" : "if it comes from a copy of this cluster, no standby can take over"}.`,
       );
     const isThere = (key: string, size: number | undefined): boolean =>
       size !== undefined && size === (needed.get(key)?.size ?? size);

@@ -103,6 +103,12 @@ describe("verifyBucket", () => {
     expect(found(await verify())).toEqual([`LogGap log/${slot - 1}`]);
   });
 
+  test("reports a log that ends before a snapshot", async () => {
+    const slot = (await world.snapshots.list(deadline())).at(-1)!;
+    for (const key of keys("log/")) if (key >= logKey(slot)) await world.bucket.delete(key, {});
+    expect(found(await verify())).toContain(`LogGap log/${slot}`);
+  });
+
   test("reports a flipped bit in a table only with `digests`", async () => {
     const [table] = keys(TABLE_PREFIX);
     flip(table!);

@@ -87,6 +87,8 @@ class BucketCheck {
   #end: Position = { slot: -1, chain: "" };
   /** For the progress. */
   #lastSlot = -1;
+  /** Why the log can't be replayed from the newest snapshot. */
+  #replayError: MetaMasterError | undefined;
 
   constructor(replica: ReplicaDeps, snapshots: SnapshotReader) {
     this.#replica = replica;
@@ -132,8 +134,8 @@ class BucketCheck {
       end = await replayFrom(this.#replica, undefined, base, { kind: "end" }, signal);
       this.#lastSlot = end.position.slot;
     } catch (error) {
-      // Errors of the log are reported by `log`.
       if (!(error instanceof MetaMasterError) || error.kind === "transient") throw error;
+      this.#replayError = error;
     }
     for (const { keys } of end.trims) for (const key of keys) this.#trimmed.add(key);
     for (const key of end.garbage.keys()) this.#garbage.add(key);
@@ -150,7 +152,9 @@ class BucketCheck {
       oldest === undefined ? 0 : Math.min(oldestSlotNeeded(oldest), oldest.position.slot + 1);
     let image = oldest === undefined ? new Image(EMPTY_IMAGE) : undefined;
     let previous: ReadEntry | undefined;
-    for (let slot = first; ; slot++) {
+    const known = this.#findings.length;
+    let slot = first;
+    for (; ; slot++) {
       const before = this.#findings.length;
       const entry = await this.#try(`log/${slot}`, () => this.#replica.reader.read(slot, signal));
       if (entry === undefined) {
@@ -176,6 +180,22 @@ class BucketCheck {
       this.#replica.progress.report("log", slot - first + 1, last - first + 1);
     }
     if (image !== undefined) this.#addNeeded(image.state(), "the log's end");
+    this.#checkEnd(slot);
+    // Usually the findings above name the cause more exactly.
+    if (this.#replayError !== undefined && this.#findings.length === known)
+      this.#error(this.#replayError.code, LOG_PREFIX, this.#replayError.message);
+  }
+
+  /** The snapshots were listed before the log was read, so a running primary can't cause this. */
+  #checkEnd(empty: number): void {
+    for (const slot of this.#snapshots.keys()) {
+      if (slot < empty) continue;
+      this.#error(
+        "LogGap",
+        `log/${empty}`,
+        `the log ends before this slot, but ${snapshotKey(slot)} was made later. Restore the lost entries from the bucket's versions. If the snapshot comes from a copy of this cluster, remove it`,
+      );
+    }
   }
 
   async objects({ digests }: VerifyConfig, signal: AbortSignal): Promise<void> {
