@@ -39,6 +39,15 @@ export const misbehaviors = {
     connections: 64,
     act: (socket, { request }) => socket.write(request.repeat(2 ** 18 / request.length)),
   },
+  "sends many requests without a Host at once": {
+    connections: 1900,
+    act: (socket) => socket.resume().write("GET / HTTP/1.1\r\n\r\n".repeat(220)),
+  },
+  "sends many barriers with an unknown Expect at once": {
+    connections: 1900,
+    act: (socket) =>
+      socket.resume().write("POST /v1/barrier HTTP/1.1\r\nHost:a\r\nExpect:a\r\n\r\n".repeat(80)),
+  },
   "asks again after each answer": {
     connections: 300,
     act: (socket, { request }) => socket.on("data", () => socket.write(request)).write(request),

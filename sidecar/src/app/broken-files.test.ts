@@ -97,7 +97,9 @@ const sources: Record<string, Source> = {
       const keys = await EncryptionKeys.open(folder, clock);
       const value = async (): Promise<unknown> => {
         // An object with an unknown key makes the member read the directory again.
-        if (release === undefined) await keys.find(randomBytes(8), "stray").catch(() => undefined);
+        await expect(keys.find(randomBytes(8), "stray")).rejects.toMatchObject({
+          code: "BucketEncryptionKeyMissing",
+        });
         return await keys.find(id, "object");
       };
       return { value, warning: () => keys.warning };
@@ -144,7 +146,7 @@ test.each(cells)("$what: the last good version stays if the file $how", async (c
       clock.advance(5000);
       const asked = value();
       await sleep(2);
-      clock.advance(200);
+      clock.advance(2000);
       expect(await asked).toEqual(good);
     } while (!isExpected(warning()));
   };

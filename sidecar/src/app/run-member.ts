@@ -4,6 +4,7 @@ import type { Logger } from "../base/logger.ts";
 import { readProcFile } from "../base/system/proc-file.ts";
 import { hasManualWalFlush } from "../durability/manual-wal-flush.ts";
 import { checkReplyProgram, REPLY_PROGRAM } from "../durability/native-replies.ts";
+import { isDirectoryBelow } from "../durability/directory-below.ts";
 import { ReplyProxy } from "../durability/reply-proxy.ts";
 import { SyncServer } from "../durability/sync-server.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
@@ -41,6 +42,7 @@ import { warnOfUnreplicatedFiles } from "./unreplicated-files.ts";
 
 export interface RunMemberDeps {
   readonly config: LoadedConfig["config"];
+  readonly directoryAliases: LoadedConfig["directoryAliases"];
   readonly master: MasterMaker;
   readonly system: System;
   readonly logger: Logger;
@@ -210,6 +212,7 @@ function makeProxies({ config, system, logger, served }: ServedRun): readonly Re
 
 function makeSyncServer({
   config,
+  directoryAliases,
   system,
   logger,
   metrics,
@@ -222,11 +225,12 @@ function makeSyncServer({
     logger,
     barrier: (signal) => served.member.barrier(signal, "Existing"),
     directories: directoriesOf(config.databases),
+    aliases: directoryAliases,
     manifestOf: (directory) => new CurrentFile(system.fs, directory).mark(),
     holdsExtraFile: async (path) =>
       extraFiles.some((glob) => glob.matches(path)) ||
       (extraFiles.some((glob) => glob.mayMatchBelow(path)) &&
-        (await system.fs.stat([config.dataDirectory, ...path].join("/")))?.kind === "directory"),
+        (await isDirectoryBelow(system.fs, config.dataDirectory, path))),
     adoption: () => served.member.adoption,
     walBytes: () =>
       new Map(config.databases.map(({ name }) => [name, metrics.walShippedBytes(name)])),

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync } from "node:
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { parseConfig } from "./load-config.ts";
+import { parseConfig, type LoadedConfig } from "./load-config.ts";
 
 let root: string;
 
@@ -14,19 +14,29 @@ beforeEach(() => {
 
 afterEach(() => rmSync(root, { recursive: true }));
 
-function pathsOf(database: string): readonly string[] {
+function load(database: string): LoadedConfig {
   const text = `cluster: a
 bucket: { url: "s3://bucket", region: x }
 dataDirectory: data
 databases: [{ name: meta, path: ${database} }]
 `;
   const source = { file: join(root, "metamaster.yaml"), assignments: [], environment: {} };
-  const { dataDirectory, databases } = parseConfig(text, source).config;
+  return parseConfig(text, source);
+}
+
+function pathsOf(database: string): readonly string[] {
+  const { dataDirectory, databases } = load(database).config;
   return [dataDirectory, ...databases.map(({ path }) => path)];
 }
 
 test("a data directory behind a symbolic link, and what is below it, has its real path", () => {
   expect(pathsOf("meta")).toEqual([join(root, "volume"), join(root, "volume", "meta")]);
+});
+
+test("the path of a database as it was written is an alias of the real one", () => {
+  expect([...load("meta").directoryAliases]).toEqual([
+    [join(root, "data", "meta"), join(root, "volume", "meta")],
+  ]);
 });
 
 test("a database that is a symbolic link itself keeps its path, so that the member refuses it", () => {

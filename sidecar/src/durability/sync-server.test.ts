@@ -1,4 +1,4 @@
-import { existsSync, mkdtempSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
 import { connect, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -56,6 +56,7 @@ beforeEach(async () => {
     barrier: (signal) =>
       new Promise<void>((resolve, reject) => void barriers.push({ resolve, reject, signal })),
     directories: ["/db", directory],
+    aliases: new Map([["/spec/db", "/db"]]),
     manifestOf: async () => {
       if (manifest instanceof Error) throw manifest;
       return manifest === undefined
@@ -291,6 +292,14 @@ test("a file in a stranger's directory is never read, and its sync only waits fo
   ask("/stranger/MANIFEST-000001");
   await until(() => barriers.length === 1);
   expect(warnings).toEqual([]);
+});
+
+test("a directory is known by its name in the spec, and no other path is resolved", async () => {
+  expect(await ask("/spec/db/MANIFEST-000001").returned).toBe(true);
+  symlinkSync(directory, join(directory, "link"));
+  ask(join(directory, "link/MANIFEST-000001"));
+  ask("/");
+  await until(() => barriers.length === 2);
 });
 
 test("idle connections are closed before those of syncs that wait", async () => {

@@ -1,4 +1,3 @@
-import { realpath } from "node:fs/promises";
 import { isDeepStrictEqual } from "node:util";
 import type { Clock } from "../base/clock.ts";
 import { retry } from "../base/concurrency/retry.ts";
@@ -31,6 +30,8 @@ export interface SyncServerDeps {
   readonly barrier: (signal: AbortSignal) => Promise<unknown>;
   /** Those of the databases and their WALs. */
   readonly directories: readonly string[];
+  /** Other names of `directories`. In a pod, the master has those of the spec, with their links. */
+  readonly aliases: ReadonlyMap<string, string>;
   /** The MANIFEST that the database in a directory uses; undefined: there is none. */
   readonly manifestOf: (directory: string) => Promise<ManifestFile | undefined>;
   /**
@@ -170,7 +171,7 @@ export class SyncServer {
     const name = path.slice(at + 1);
     const below = path.indexOf(BELOW_DATA);
     const isWal = below < 0 && name.endsWith(".log");
-    const directory = below < 0 ? await this.#knownDirectory(path.slice(0, at)) : "";
+    const directory = below < 0 ? this.#knownDirectory(path.slice(0, at)) : "";
     // Any local user can ask. Opening a file in that user's directory could block a thread forever.
     if (directory === undefined) return await this.#durable(signal);
     const ended = below < 0 ? this.#evidence.began(directory, name) : (): undefined => undefined;
@@ -183,14 +184,10 @@ export class SyncServer {
     }
   }
 
-  /** In a pod, the master knows the directories by the names in the spec, which may have links. */
-  async #knownDirectory(name: string): Promise<string | undefined> {
-    const { directories } = this.#deps;
-    if (directories.includes(name)) return name;
-    const [asked, ...known] = await Promise.all(
-      [name, ...directories].map((path) => realpath(path).catch(() => path)),
-    );
-    return directories.find((_, index) => known[index] === asked);
+  /** Only compares names: a few paths with many links would keep all threads for files busy. */
+  #knownDirectory(name: string): string | undefined {
+    const { directories, aliases } = this.#deps;
+    return directories.includes(name) ? name : aliases.get(name);
   }
 
   /**

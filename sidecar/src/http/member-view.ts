@@ -70,8 +70,11 @@ export class MemberView implements ServedMember {
   }
 
   readonly probes: ServedMember["probes"] = {
-    check: async (type, host, signal) =>
-      (await this.ask({ ask: "probe", type, host }, signal)).probe,
+    check: async (type, called, signal) => {
+      // Each address has its own calls. A machine has only a few, except in 127.0.0.0/8.
+      const host = called.startsWith("127.") ? "127.0.0.1" : called;
+      return (await this.ask({ ask: "probe", type, host }, signal)).probe;
+    },
   };
 
   readonly preStop = async (signal: AbortSignal): Promise<void> => {

@@ -102,6 +102,22 @@ test("many callers share a few answers of the member's thread", async () => {
   expect(status.mock.calls.length).toBeLessThan(2 + (clock.monotonicMs() - startMs) / 90);
 });
 
+test("probes at many loopback addresses share their answers", async () => {
+  await listener.close();
+  listener = new RemoteListener(
+    { host: "*", port: 0 },
+    { clock, logger: silent, member: local.member, certificate: undefined },
+  );
+  ({ port } = await listener.listen());
+  const hosts: string[] = [];
+  local.member.probes = { check: async (_, host) => (hosts.push(host), { ok: true, reason: "" }) };
+  const startMs = clock.monotonicMs();
+  const urls = Array.from({ length: 40 }, (_, index) => `http://127.0.1.${index + 1}:${port}`);
+  await Promise.all(urls.map((url) => get("/v1/probe?type=startup", url)));
+  expect(new Set(hosts)).toEqual(new Set(["127.0.0.1"]));
+  expect(hosts.length).toBeLessThan(2 + (clock.monotonicMs() - startMs) / 90);
+});
+
 test("a client that doesn't wait for its answers is disconnected", async () => {
   for (const at of [port, Number(new URL(local.url).port)]) {
     const socket = connect(at, "127.0.0.1").on("error", () => undefined);

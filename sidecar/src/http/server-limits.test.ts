@@ -96,6 +96,34 @@ describe("rejects", () => {
   });
 });
 
+/** Sends a request again after each answer, until the connection ends or has had 300 KB. */
+async function repeated(request: string): Promise<string> {
+  const socket = connect(Number(new URL(server.url).port), "127.0.0.1");
+  socket.write(request);
+  let answers = "";
+  for await (const bytes of socket) {
+    answers += String(bytes);
+    if (/connection: close/i.test(String(bytes)) || answers.length > 300_000) break;
+    socket.write(request);
+  }
+  return answers;
+}
+
+test.each([
+  ["GET /livez HTTP/1.1", 403, true],
+  ["GET /livez HTTP/1.1\r\nHost: localhost\r\nExpect: more", 417, true],
+  ["POST /v1/barrier HTTP/1.1\r\nHost: stranger", 403, true],
+  ["POST /v1/barrier HTTP/1.1\r\nHost: localhost", 200, false],
+])(
+  "%j gets %d, and its connection ends after many answers: %s",
+  async (head, status, ends) => {
+    const answers = await repeated(`${head}\r\n\r\n`);
+    expect(answers.slice(0, 12)).toBe(`HTTP/1.1 ${status}`);
+    expect(/connection: close/i.test(answers)).toBe(ends);
+  },
+  60_000,
+);
+
 describe("for other machines", () => {
   const outside = { address: { host: "*", port: 0 }, access: { from: "Anywhere" } } as const;
 

@@ -49,7 +49,7 @@ export class ProcessHold {
       this.#held.delete(pid);
     }
     const all = this.#table.all();
-    const before = stillRunning(this.#released, all);
+    const before = stillRunning(this.#released, all).filter((each) => each.pid !== pid);
     this.#released = [...before, ...all.filter((each) => each.pid === pid)];
     writeFileSync(`${this.#releasedFile}.new`, this.#released.map(textOf).join("\n"));
     renameSync(`${this.#releasedFile}.new`, this.#releasedFile);

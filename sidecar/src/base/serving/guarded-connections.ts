@@ -13,6 +13,8 @@ export const SERVER_OPTIONS: ServerOptions = {
   // Longer than most clients keep an idle connection, so that the client closes it, not the server.
   keepAliveTimeout: 75_000,
   noDelay: true,
+  // Node.js would answer such a request itself, without the limits of `guardConnections`.
+  requireHostHeader: false,
 };
 
 export interface GuardConfig extends Pick<ConnectionLimitConfig, "total" | "perAddress"> {
@@ -42,12 +44,19 @@ export function guardConnections(
   server.on("connection", (socket: Socket) => {
     connections.set(socket, new PacedConnection(socket, { queue, servesMaster, open }));
   });
-  server.on("request", (request, response) => {
-    const connection = connectionOf(request);
-    if (connection?.begin(response) !== true) return;
-    limit.used(connection.socket);
-    serve(request, response);
-  });
+  const guarded =
+    (answer: RequestListener): RequestListener =>
+    (request, response) => {
+      const connection = connectionOf(request);
+      if (connection?.begin(response) !== true) return;
+      limit.used(connection.socket);
+      answer(request, response);
+    };
+  server.on("request", guarded(serve));
+  server.on(
+    "checkExpectation",
+    guarded((_request, response) => response.writeHead(417).end()),
+  );
   return limit;
 }
 

@@ -1,4 +1,4 @@
-import type { ServerResponse } from "node:http";
+import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { Duplex } from "node:stream";
 import { dropConnection } from "./connection-limit.ts";
@@ -14,6 +14,11 @@ const READ_BYTES_MIN = 256;
 const ANSWERED_BYTES_MAX = 256 * 1024;
 /** For the header and the body of one request. */
 const FREE_SLICES = 2;
+const BARRIER = "POST /v1/barrier";
+/** One ends the header of a request, and one a body in chunks. */
+const EMPTY_LINES_MAX = 2;
+/** A request right behind another one. `begin` would refuse it, but only after many slow turns. */
+const PIPELINED = /\r\n\r\n[A-Z]+ \S+ HTTP\//;
 /** Before the first byte, and after our last one. */
 const SILENT_MS_MAX = 75_000;
 const HALF_CLOSED_MS_MAX = 1000;
@@ -21,8 +26,8 @@ const HALF_CLOSED_MS_MAX = 1000;
 export interface PacedConnectionDeps {
   readonly queue: FairQueue;
   /**
-   * The master calls the barrier here. So the first request of a connection doesn't wait for a
-   * turn, and neither does a request after a successful POST.
+   * The master calls the barrier here. So a barrier doesn't wait for a turn if it is the first
+   * request of a connection, or follows a successful one.
    */
   readonly servesMaster: boolean;
   /** Hands the connection to the server, right before its first bytes. */
@@ -37,6 +42,8 @@ export class PacedConnection extends Duplex {
   #unread: Buffer[] = [];
   #freeSlices: number;
   #response: ServerResponse | undefined;
+  /** `#freeSlices` were set for the request after `#response`. */
+  #isGranted = true;
   #isOpen = false;
   #isQueued = false;
 
@@ -64,8 +71,11 @@ export class PacedConnection extends Duplex {
     const { socket } = this;
     if (this.#response?.writableEnded === false || socket.writableLength > 0) this.#drop();
     if (this.destroyed) return false;
+    // The master keeps its connection for any number of barriers.
+    const isExempt = isBarrier(response.req) && isSuccessfulBarrier(this.#response);
     this.#response = response;
-    if (response.req.method !== "POST" && socket.bytesWritten > ANSWERED_BYTES_MAX)
+    this.#isGranted = false;
+    if (!isExempt && socket.bytesWritten > ANSWERED_BYTES_MAX)
       response.setHeader("connection", "close");
     return true;
   }
@@ -82,12 +92,11 @@ export class PacedConnection extends Duplex {
       (sum, { length }) => sum + Math.max(READ_BYTES_MIN, length),
       this.readableLength,
     );
-    if (counted > UNREAD_BYTES_MAX) return this.#drop();
-    const last = this.#response;
-    if (last?.writableEnded === true) {
-      const hasSucceeded = last.req.method === "POST" && last.statusCode === 200;
-      this.#freeSlices = hasSucceeded && this.#deps.servesMaster ? FREE_SLICES : 0;
-      this.#response = undefined;
+    if (counted > UNREAD_BYTES_MAX || PIPELINED.test(bytes.toString("latin1"))) return this.#drop();
+    if (!this.#isGranted && this.#response?.writableEnded === true) {
+      const isMaster = this.#deps.servesMaster && isSuccessfulBarrier(this.#response);
+      this.#freeSlices = isMaster ? FREE_SLICES : 0;
+      this.#isGranted = true;
     }
     this.#advance();
   }
@@ -96,13 +105,22 @@ export class PacedConnection extends Duplex {
     if (this.#isQueued || this.destroyed) return;
     if (this.#unread.length === 0) {
       if (this.socket.readableEnded) this.#passEnd();
-    } else if (this.#freeSlices > 0) {
+    } else if (this.#isNextSliceFree()) {
       this.#freeSlices--;
       this.#passSlice();
     } else {
+      this.#freeSlices = 0;
       this.#isQueued = true;
       this.#deps.queue.add(this.#address, () => this.#passSlice());
     }
+  }
+
+  /** A slice can hold a hundred requests, and the parser reads them all. */
+  #isNextSliceFree(): boolean {
+    if (this.#freeSlices === 0) return false;
+    const text = this.#unread[0]?.toString("latin1", 0, SLICE_BYTES) ?? "";
+    if (this.#freeSlices === FREE_SLICES && !text.startsWith(BARRIER)) return false;
+    return (text.match(/\n\r?\n/g)?.length ?? 0) <= EMPTY_LINES_MAX;
   }
 
   #passSlice(): boolean {
@@ -157,4 +175,12 @@ export class PacedConnection extends Duplex {
     this.socket.destroy();
     done(error);
   }
+}
+
+function isBarrier({ method, url }: IncomingMessage): boolean {
+  return `${method} ${url}`.startsWith(BARRIER);
+}
+
+function isSuccessfulBarrier(response: ServerResponse | undefined): boolean {
+  return response?.writableEnded === true && response.statusCode === 200 && isBarrier(response.req);
 }

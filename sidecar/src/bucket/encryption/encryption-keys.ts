@@ -20,7 +20,9 @@ export class EncryptionKeys {
   readonly #directory: string;
   readonly newest: EncryptionKey;
   #all: readonly EncryptionKey[];
-  /** Finds out whether this member would have its keys after a restart. */
+  /** The result of the last read that succeeded. */
+  #inFiles: readonly EncryptionKey[] = [];
+  /** Reads the files again, and finds out whether this member would have its keys after a restart. */
   readonly #check: LastGood<true>;
 
   private constructor(
@@ -35,6 +37,7 @@ export class EncryptionKeys {
     const read = async (previous: true | undefined): Promise<true> => {
       if (previous === undefined) return true;
       const found = await readKeys(directory);
+      this.#inFiles = found;
       const lost = this.#all.find((key) => !has(found, key));
       if (lost === undefined) return true;
       throw new Error(`the key ${Buffer.from(lost.id).toString("hex")} is gone from ${directory}`);
@@ -47,7 +50,10 @@ export class EncryptionKeys {
     const all = await readKeys(directory);
     const newest = all.at(-1);
     if (newest === undefined) throw invalid(directory, "it has no files");
-    return new EncryptionKeys(directory, newest, all, clock);
+    const keys = new EncryptionKeys(directory, newest, all, clock);
+    // From now on no read fails or stalls its caller.
+    await keys.#check.current();
+    return keys;
   }
 
   /** The result of the last check of the files. Starts the next one if it is due. */
@@ -56,23 +62,22 @@ export class EncryptionKeys {
     return this.#check.warning;
   }
 
-  /**
-   * Throws `BucketEncryptionKeyMissing`, and `BucketEncryptionKeyInvalid` if a file was added that
-   * has no key. `object`: what needs the key.
-   */
+  /** Throws `BucketEncryptionKeyMissing`, also if the files are broken. `object` needs the key. */
   async find(id: Uint8Array, object: string): Promise<EncryptionKey> {
     const find = (): EncryptionKey | undefined =>
       this.#all.find((key) => Buffer.compare(key.id, id) === 0);
     const known = find();
     if (known !== undefined) return known;
-    const found = await readKeys(this.#directory);
-    this.#all = [...this.#all, ...found.filter((key) => !has(this.#all, key))];
+    await this.#check.reload();
+    this.#all = [...this.#all, ...this.#inFiles.filter((key) => !has(this.#all, key))];
     const added = find();
     if (added !== undefined) return added;
     const hex = Buffer.from(id).toString("hex");
+    const { warning } = this.#check;
+    const why = warning === undefined ? "" : ` ${warning}`;
     throw new MetaMasterError(
       "BucketEncryptionKeyMissing",
-      `${object} is encrypted with the key ${hex}, which is not in ${this.#directory}.`,
+      `${object} is encrypted with the key ${hex}, which is not in ${this.#directory}.${why}`,
       { details: { key: hex, directory: this.#directory } },
     );
   }
