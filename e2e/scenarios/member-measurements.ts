@@ -26,7 +26,8 @@ export async function measureNewMember(meta: MetaCluster, name: string): Promise
   const [before, standby] = [history[at - 1], history[at]];
   if (standby === undefined || before?.role !== "Syncing")
     throw new Error(`${name} was never a standby: ${JSON.stringify(history)}`);
-  const [, disk = ""] = /^the disk is (.+) at slot /.exec(standby.reason) ?? [];
+  const [, disk = ""] =
+    /^the disk is (.+) (?:at slot|before the first entry)/.exec(standby.reason) ?? [];
   const startedMs = Date.parse(started);
   return {
     name,

@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import { adapt, pinoLogger } from "./pino-logger.ts";
+import { adapt, pinoLogger, prettyStream } from "./pino-logger.ts";
 
 function capture(): { logger: ReturnType<typeof adapt>; lines: Record<string, unknown>[] } {
   const lines: Record<string, unknown>[] = [];
@@ -55,4 +55,11 @@ test("an error is logged without the fields that an HTTP client adds", () => {
   expect(lines[1]).toMatchObject({ err: { message: expect.stringContaining("denied") } });
   const all = JSON.stringify(lines);
   for (const secret of ["deadbeef", "secret-header", "abcdef"]) expect(all).not.toContain(secret);
+});
+
+test("readable lines have rounded numbers", async () => {
+  let text = "";
+  const stream = await prettyStream({ write: (line) => void (text += line) }, false);
+  stream.write(JSON.stringify({ msg: "promoted", phases: { claimMs: 0.2745589999999538 } }));
+  expect(text).toContain('promoted {"phases":{"claimMs":0.275}}');
 });

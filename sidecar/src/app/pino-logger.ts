@@ -2,7 +2,7 @@ import { pino, type Logger as PinoLogger, type DestinationStream } from "pino";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { standardError } from "../base/output.ts";
-import { redact } from "../bucket/store-errors.ts";
+import { redact, withoutSecrets } from "../bucket/store-errors.ts";
 import { plainDetails } from "../http/problem.ts";
 
 export interface LoggerConfig {
@@ -33,7 +33,7 @@ export function pinoLogger(config: LoggerConfig, output: DestinationStream): Pin
 }
 
 /** Loaded on demand, because pods log JSON. */
-async function prettyStream(
+export async function prettyStream(
   destination: DestinationStream,
   colorize: boolean,
 ): Promise<DestinationStream> {
@@ -44,15 +44,22 @@ async function prettyStream(
     ignore: "pid,hostname,member,version",
     singleLine: true,
   });
-  return { write: (line) => destination.write(format(line)) };
+  return { write: (line) => destination.write(format(JSON.parse(line, rounded))) };
 }
+
+function rounded(_key: string, value: unknown): unknown {
+  return typeof value === "number" && !Number.isInteger(value) ? Number(value.toFixed(3)) : value;
+}
+
+/** Longer than other lines, because an error ends with what to do. */
+const ERROR_MAX = 2000;
 
 export function adapt(logger: PinoLogger): Logger {
   return {
     debug: (fields, message) => logger.debug(fields, redact(message)),
     info: (fields, message) => logger.info(fields, redact(message)),
     warn: (fields, message) => logger.warn(fields, redact(message)),
-    error: (fields, message) => logger.error(fields, redact(message)),
+    error: (fields, message) => logger.error(fields, withoutSecrets(message).slice(0, ERROR_MAX)),
   };
 }
 

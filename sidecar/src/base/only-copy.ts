@@ -7,5 +7,5 @@ export const ONLY_COPY =
  * `purpose`: the start of a sentence, such as "To join that cluster".
  */
 export function startEmpty(purpose: string): string {
-  return `${ONLY_COPY} ${purpose}, keep a copy of it and use an empty data directory.`;
+  return `${ONLY_COPY} ${purpose}, keep a copy of the old directory and use an empty data directory.`;
 }

@@ -142,7 +142,9 @@ function addMemberCommands(program: Command, invoke: Invoke): void {
   program
     .command("status")
     .summary("show the member's role, position and errors")
-    .description("Shows the role, position, lag and last error of the member on this machine.")
+    .description(
+      "Shows the role, position and last error of the member on this machine. A primary also shows its lag and durability.",
+    )
     .action(action<object>(async (context) => (await commands.member()).statusCommand(context)));
   program
     .command("checkpoint")
@@ -160,7 +162,7 @@ function addMemberCommands(program: Command, invoke: Invoke): void {
     .command("switchover")
     .summary("make another member primary without losing a write")
     .description(
-      "Stops the master, uploads the rest of its WAL and hands over to a standby. Returns once the standby is primary. The member must be primary.",
+      "Stops the master, uploads the rest of its WAL and hands over to a standby. Returns once a standby has claimed the next epoch; its master may still be starting. The member must be primary.",
     )
     .option("--to <member>", "the standby to hand over to; default: the first one that is ready")
     .option("--max-lag <size>", "refuse if more than this is not uploaded yet, e.g. 16MiB", size)

@@ -10,15 +10,17 @@ type Fields = Record<string, unknown>;
  */
 export function statusText(status: Fields): string {
   const running = status["masterRunning"] === true ? "running" : "not running";
+  // The rows of a halt have its reason.
+  const reason = isPlainObject(status["halt"]) ? "" : `: ${word(status["reason"])}`;
   const rows: [name: string, value: string][] = [
     ["cluster", `${word(status["cluster"])} in ${word(status["bucket"])}`],
     ["member", word(status["member"])],
-    ["role", `${word(status["role"])} since ${word(status["since"])}: ${word(status["reason"])}`],
+    ["role", `${word(status["role"])} since ${word(status["since"])}${reason}`],
     ["primary", `${word(status["primary"])}, epoch ${word(status["epoch"])}`],
     ["master", `${running}, ${word(status["masterRestarts"])} restarts`],
     ...positionRows(status),
-    ...protectionRows(status["acknowledgedWrites"]),
-    ...promotionRows(status["lastFailover"]),
+    ...protectionRows(status),
+    ...promotionRows(status),
     ...verificationRows(status["verification"]),
   ];
   if (typeof status["lastError"] === "string") rows.push(["error", status["lastError"]]);
@@ -27,15 +29,16 @@ export function statusText(status: Fields): string {
   return rows.map(([name, value]) => `${name.padEnd(10)} ${value}`).join("\n");
 }
 
-function positionRows({ position, ship }: Fields): [string, string][] {
+function positionRows({ position, ship, bucketError }: Fields): [string, string][] {
   const rows: [string, string][] = [];
   if (isPlainObject(position)) rows.push(["position", `slot ${word(position["slot"])}`]);
   if (!isPlainObject(ship)) return rows;
   const lagBytes = Number(ship["durableLagBytes"] ?? 0);
   const lagSeconds = Number(ship["durableLagSeconds"] ?? 0);
+  const noLag = bucketError === undefined ? "none" : "no writes are waiting, but the bucket fails";
   const lag =
     lagBytes === 0
-      ? "none"
+      ? noLag
       : `${approximateSize(lagBytes)} not uploaded yet, for ${approximateDuration(lagSeconds)}`;
   const retainedBytes = Number(ship["retainedBytes"] ?? 0);
   const checkpoint = ship["lastCheckpointSlot"];
@@ -46,10 +49,11 @@ function positionRows({ position, ship }: Fields): [string, string][] {
   return rows;
 }
 
-/** A master that calls the barrier is safe with `Async`, which this process can't know. */
-function protectionRows(writes: unknown): [string, string][] {
-  if (!isPlainObject(writes) || writes["reason"] === "Async") return [];
+function protectionRows({ acknowledgedWrites: writes }: Fields): [string, string][] {
+  if (!isPlainObject(writes)) return [];
   const { durable, reason } = writes;
+  // A master that calls the barrier is safe with `Async`, which this process can't know.
+  if (reason === "Async") return [["durability", "Async: only writes with a barrier are safe"]];
   // Whether the master syncs before it acknowledges is not known.
   const safe = reason === "OnSync" ? "synced" : "acknowledged";
   if (durable === true)
@@ -59,13 +63,14 @@ function protectionRows(writes: unknown): [string, string][] {
   return [["NOT PROTECTED", advice === undefined ? problem : `${problem}. ${advice}`]];
 }
 
-function promotionRows(failover: unknown): [string, string][] {
+function promotionRows({ lastFailover: failover, role }: Fields): [string, string][] {
   if (!isPlainObject(failover)) return [];
   const phases = ["detect", "lease", "drain", "claim", "open", "firstWrite"].flatMap((phase) => {
     const ms = failover[`${phase}Ms`];
     return typeof ms === "number" ? [`${phase} ${Math.round(ms)} ms`] : [];
   });
-  return [["promotion", `epoch ${word(failover["epoch"])}: ${phases.join(", ")}`]];
+  const label = role === "Primary" ? "" : "when this member last became primary, in ";
+  return [["promotion", `${label}epoch ${word(failover["epoch"])}: ${phases.join(", ")}`]];
 }
 
 /** `DAMAGED` and `LOST` need attention. */
@@ -75,7 +80,7 @@ export function verificationRows(verification: unknown): [string, string][] {
   const rows: [string, string][] = [
     ["files", completed === undefined ? "not verified yet" : `verified ${word(completed)}`],
   ];
-  if (Number(repaired) > 0) rows.push(["", `${word(repaired)} damaged files were repaired`]);
+  if (Number(repaired) > 0) rows.push(["", `damaged files repaired: ${word(repaired)}`]);
   if (Array.isArray(damaged) && damaged.length > 0)
     rows.push(["DAMAGED", `${damaged.slice(0, 5).map(word).join(", ")} (${damaged.length} files)`]);
   if (isPlainObject(lastLoss)) rows.push(["LOST", lossText(lastLoss)]);
@@ -93,9 +98,7 @@ function haltRows(halt: unknown): [string, string][] {
   if (!isPlainObject(halt)) return [];
   return [
     ["HALTED", `${word(halt["reason"])}: ${word(halt["message"])}`],
-    ["", word(halt["meaning"])],
-    ...(typeof halt["hint"] === "string" ? [["", halt["hint"]] satisfies [string, string]] : []),
-    ["", `what to do: ${word(halt["remedy"])}`],
+    ["", `what to do: ${word(halt["advice"] ?? halt["remedy"])}`],
   ];
 }
 

@@ -253,7 +253,16 @@ describe("environment variables and flags", () => {
     ).toEqual([
       "--set wal.maxDela: unknown setting; did you mean wal.maxDelay?",
       "--set wal: expected --set path=value, like --set wal.maxDelay=200ms",
-      '--set retention.snapshots: retention.snapshots: expected an integer, 1 to 1000, found "many"',
+      '--set retention.snapshots: expected an integer, 1 to 1000, found "many"',
+    ]);
+  });
+
+  test("a suggestion is never an unrelated setting", () => {
+    expect(problemsOf(good, { assignments: ["bucket.log=x"] })).toEqual([
+      expect.stringMatching(/^--set bucket.log: unknown setting; bucket can have url, /),
+    ]);
+    expect(problemsOf(`${good}failover:\n  leaseDuration: 5s\n`)).toEqual([
+      expect.stringContaining("did you mean election.lease?"),
     ]);
   });
 

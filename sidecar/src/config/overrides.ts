@@ -1,7 +1,7 @@
 import { parse as parseYaml } from "yaml";
 import { messageOf } from "../base/errors.ts";
 import { isPlainObject } from "./document.ts";
-import type { Problem } from "./problems.ts";
+import { unknownKey, type Problem } from "./problems.ts";
 import { nodeAt, pathText, settingsBelow, type SchemaNode } from "./schema-walk.ts";
 import { nearest } from "./suggest.ts";
 
@@ -93,15 +93,13 @@ export function fromFlags(assignments: readonly string[]): Overrides {
     }
     const node = nodeAt(path);
     if (node === undefined) {
-      const near = nearest(
-        name,
-        settingsBelow().map((each) => each.path),
-      );
+      // Only the unknown part is compared: as a whole, bucket.log is close to bucket.url.
+      const at = path.findIndex((_, index) => nodeAt(path.slice(0, index + 1)) === undefined);
       problems.push({
         path: "",
         line: undefined,
         source,
-        message: `unknown setting${near === undefined ? "" : `; did you mean ${near}?`}`,
+        message: unknownKey(path.slice(0, at), String(path[at])),
       });
       continue;
     }

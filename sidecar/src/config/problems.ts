@@ -50,13 +50,17 @@ function keysText(node: SchemaNode | undefined): string {
   return `${keys.slice(0, 4).join(", ")}${keys.length > 4 ? " ..." : ""}`;
 }
 
-function unknownKey(parent: readonly PropertyKey[], key: string): string {
+export function unknownKey(parent: readonly PropertyKey[], key: string): string {
+  // A MetaMasterCluster has this setting under another name.
+  if (key === "leaseDuration" || (key === "failover" && parent.length === 0))
+    return "unknown setting; did you mean election.lease? Only a MetaMasterCluster has failover.leaseDuration";
   const keys = nodeAt(parent)?.children.map((child) => child.key) ?? [];
   const near = nearest(key, keys);
   if (near !== undefined) return `unknown setting; did you mean ${pathText([...parent, near])}?`;
   const elsewhere = settingsBelow().filter((each) => each.key.toLowerCase() === key.toLowerCase());
   if (elsewhere.length > 0)
     return `unknown setting; did you mean ${elsewhere.map(({ path }) => path).join(" or ")}?`;
+  if (keys.length === 0) return "unknown setting";
   return `unknown setting; ${parent.length === 0 ? "the file" : pathText(parent)} can have ${keys.join(", ")}`;
 }
 
@@ -93,5 +97,7 @@ function hintFor(found: unknown, node: SchemaNode | undefined): string {
 /** `metamaster.yaml:5: bucket.url: expected ..., found ...`. */
 export function problemText({ path, line, source, message }: Problem, file: string): string {
   const where = source ?? (line === undefined ? file : `${file}:${line}`);
-  return [where, path, message].filter((part) => part !== "").join(": ");
+  return [where, where === `--set ${path}` ? "" : path, message]
+    .filter((part) => part !== "")
+    .join(": ");
 }

@@ -96,3 +96,7 @@ export const EMPTY_IMAGE: ImageState = {
   trimmedThrough: -1,
   trims: [],
 };
+
+export function hasDatabase({ files }: Pick<ImageState, "files">, name: string): boolean {
+  return files.has(`${name}/CURRENT`);
+}

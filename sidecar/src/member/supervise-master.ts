@@ -126,7 +126,9 @@ async function runMasterOnce(
   const { role } = board.state;
   const roleNow = config.gate === "RoleAware" ? "Primary" : role;
   if (role !== roleNow || !board.state.writable) {
-    board.enter(roleNow, `opening the databases in epoch ${term.epoch}`, {
+    // A role-aware master keeps this reason while it serves.
+    const what = config.gate === "RoleAware" ? "the master may write" : "opening the databases";
+    board.enter(roleNow, `${what} in epoch ${term.epoch}`, {
       epoch: term.epoch,
       writable: true,
     });

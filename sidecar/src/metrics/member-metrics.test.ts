@@ -152,6 +152,7 @@ test("the phases of a promotion, and the reason of a halt", async () => {
     atWallMs: 0,
     meaning: "",
     remedy: "",
+    advice: "",
   } as const;
   const lines = await linesOf({ ...base, halt }, (metrics) => metrics.becamePrimary(record));
   expect(lines).toEqual(

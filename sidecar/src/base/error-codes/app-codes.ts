@@ -10,8 +10,7 @@ export const appErrorCodes = {
   ConfigInvalid: {
     kind: "invalid",
     meaning: "The configuration has errors. The message lists all of them.",
-    remedy:
-      "Correct the listed settings; docs/reference/config.md describes all of them. `metamaster config validate` checks them without starting.",
+    remedy: "Correct the listed settings; docs/reference/config.md describes all of them.",
   },
   ConfigMissing: {
     kind: "invalid",

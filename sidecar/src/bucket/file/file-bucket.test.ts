@@ -66,6 +66,12 @@ describe("file bucket", () => {
   });
   const temporaries = (): Promise<string[]> => readdir(join(root, "~tmp"));
 
+  test("a folder that vanishes gets no advice to create a new one", async () => {
+    await rm(root, { recursive: true });
+    const gone = await failure(bucket.putIfAbsent("a", new Uint8Array(1), {}));
+    expect(hasCode(gone, "BucketNotFound") && gone.hint).toMatch(/mounted\. If it was moved/);
+  });
+
   test("a missing folder is BucketNotFound, with a hint", async () => {
     const missing = await failure(FileBucket.open(settings(join(base, "nothing")), components));
     expect(hasCode(missing, "BucketNotFound") && missing.hint).toContain("mkdir -p");

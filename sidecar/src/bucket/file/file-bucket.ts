@@ -92,7 +92,10 @@ export class FileBucket implements Bucket {
       if (errnoOf(error) === "ENOENT") return undefined;
       throw fileBucketError(error, { url: pathToFileURL(config.root).href, operation: "list" });
     });
-    if (found?.isDirectory() !== true) throw rootMissing(config.root, found === undefined);
+    if (found?.isDirectory() !== true) {
+      const advice = `To start a new bucket, run: mkdir -p ${config.root}`;
+      throw rootMissing(config.root, found === undefined, advice);
+    }
     return new FileBucket(config, deps, found.ino);
   }
 
@@ -327,15 +330,15 @@ export class FileBucket implements Bucket {
       if (errnoOf(error) === "ENOENT") return undefined;
       throw error;
     });
-    if (found === undefined) throw rootMissing(root, true);
+    if (found === undefined) throw rootMissing(root, true, "If it was moved, move it back.");
     if (found.ino !== this.#rootInode) throw rootReplaced(this.url, root);
   }
 }
 
-function rootMissing(root: string, absent: boolean): MetaMasterError {
+function rootMissing(root: string, absent: boolean, advice: string): MetaMasterError {
   const what = absent ? "does not exist" : "is not a directory";
   return new MetaMasterError("BucketNotFound", `The bucket folder ${root} ${what}.`, {
-    hint: `Check that its file system is mounted. To start a new bucket, run: mkdir -p ${root}`,
+    hint: `Check that its file system is mounted. ${advice}`,
     details: { path: root },
   });
 }

@@ -1,5 +1,6 @@
 import { resolve } from "node:path";
 import { MetaMasterError } from "../../base/errors.ts";
+import { hasDatabase } from "../../formats/image-state.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { restoreForMaster } from "../../replica/restore/restore.ts";
 import type { RestoreTarget } from "../../replica/restore/restore-target.ts";
@@ -49,6 +50,7 @@ export async function restoreCommand(
       name,
       path,
       sequence: image.sequences.get(name),
+      restored: hasDatabase(image, name),
     }));
     const result = {
       directory,
@@ -63,16 +65,27 @@ export async function restoreCommand(
     context.console.result(result, () =>
       [
         `restored to slot ${image.position.slot} (epoch ${image.epoch}) in ${approximateDuration(seconds)}: downloaded ${approximateSize(fetchedBytes + logBytes)}, reused ${approximateSize(reusedBytes)}`,
-        ...databases.map(
-          ({ name, path, sequence }) => `  ${name}: ${path}, up to sequence ${sequence ?? "-"}`,
+        ...databases.map(({ name, path, sequence, restored }) =>
+          restored
+            ? `  ${name}: ${path}, up to sequence ${sequence ?? "-"}`
+            : `  ${name}: not restored, because the log doesn't have it at this slot`,
         ),
       ].join("\n"),
     );
+    const missing = databases.filter(({ restored }) => !restored).map(({ name }) => name);
+    // An earlier target may be before the master created a database.
+    if (target.kind === "end" && missing.length > 0) throw notInLog(missing);
     return exitCodes.ok.code;
   } finally {
     progress.end();
     await history.store.single.close();
   }
+}
+
+function notInLog(names: readonly string[]): MetaMasterError {
+  return new MetaMasterError("HistoryMissing", `The log has no database ${names.join(" or ")}.`, {
+    hint: "Check that `databases` has the cluster's names, and the paths that the master opens. Any other databases were restored.",
+  });
 }
 
 function targetOf({ slot, sequence, time }: RestoreOptions): RestoreTarget {

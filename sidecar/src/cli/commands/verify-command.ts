@@ -2,6 +2,7 @@ import { MetaMasterError } from "../../base/errors.ts";
 import {
   strayFinding,
   verifyBucket,
+  type Finding,
   type VerifyReport,
 } from "../../replica/verify/verify-bucket.ts";
 import { openHistory, replicaDeps } from "../../app/open-history.ts";
@@ -59,6 +60,13 @@ function counted(count: number, what: string): string {
   return `${count} ${what}${count === 1 ? "" : "s"}`;
 }
 
+const REPAIR_ADVICE =
+  "Let the member run. Its next pass over the files restores them from the bucket; a primary steps down first. `metamaster status` shows the repair.";
+
+function isDamagedFile({ severity, code }: Finding): boolean {
+  return severity === "error" && (code === "FileDiffers" || code === "FileMissing");
+}
+
 function reportText(
   subject: string,
   report: VerifyReport,
@@ -80,5 +88,6 @@ function reportText(
         `${severity === "error" ? "PROBLEM" : "note"} ${where}: ${message} (${code})`,
     ),
     problems === 0 ? noProblems : counted(problems, "problem"),
+    ...(findings.some(isDamagedFile) ? [`what to do: ${REPAIR_ADVICE}`] : []),
   ].join("\n");
 }

@@ -1,4 +1,5 @@
 import { unreadableObjectCodes } from "../../replica/disk/unreadable-object.ts";
+import { errorCodes } from "../../base/error-codes.ts";
 import { MetaMasterError, messageOf, type ErrorCode } from "../../base/errors.ts";
 import { ONLY_COPY, startEmpty } from "../../base/only-copy.ts";
 
@@ -145,6 +146,21 @@ export function haltFor(error: unknown, reason: HaltReason, atWallMs: number): H
     details,
     atWallMs,
   };
+}
+
+/**
+ * The one remedy to print. The error's hint wins if it says more than the reason's remedy: it has
+ * facts of this case, or the reason has several causes.
+ */
+export function haltAdvice(halt: Halt): string {
+  const { reason, code, hint } = halt;
+  if (code === undefined || hint === undefined) return haltReasons[reason].remedy;
+  // The hints of damaged objects are written for commands and for members that still run.
+  if ((reason === "CorruptHistory" || reason === "LogGap") && code !== "HistoryMismatch")
+    return haltReasons[reason].remedy;
+  if (code === reason && hint === errorCodes[code].remedy) return haltReasons[reason].remedy;
+  if (/\b(resume|restart)\b/i.test(hint)) return hint;
+  return `${hint} Then ${isClearedByRestart(halt) ? "restart this member" : "resume"}.`;
 }
 
 /** Adds what is on the disk, if the advice is one that loses it. */

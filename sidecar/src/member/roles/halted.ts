@@ -3,6 +3,7 @@ import type { Logger } from "../../base/logger.ts";
 import { stopped, type MemberContext, type Next } from "../member-context.ts";
 import { killMaster } from "./fencing.ts";
 import {
+  haltAdvice,
   haltReasons,
   mayEndByItself,
   withDataAtRisk,
@@ -50,10 +51,10 @@ export function resumeRefusal(
 }
 
 function logHalt(halt: Halt, logger: Logger): void {
-  const { meaning, remedy } = haltReasons[halt.reason];
+  const { reason, code, details, message } = halt;
   logger.error(
-    { halt, meaning, remedy },
-    `Halted because of ${halt.reason}: ${halt.message.replace(/\.$/, "")}. ${meaning} ${remedy}`,
+    { halt: { reason, code, details } },
+    `Halted because of ${reason}: ${message.replace(/\.$/, "")}. ${haltAdvice(halt)}`,
   );
 }
 

@@ -33,10 +33,11 @@ export async function runSyncing(
       isConnecting = false;
       const { tracker, how } = await prepare(context);
       status.lastError = undefined;
+      const { slot } = tracker.image.position;
       return {
         to: "Standby",
         tracker,
-        reason: `the disk is ${how} at slot ${tracker.image.position.slot}`,
+        reason: `the disk is ${how} ${slot < 0 ? "before the first entry" : `at slot ${slot}`}`,
       };
     } catch (error) {
       if (stop.aborted) return stopped(context);

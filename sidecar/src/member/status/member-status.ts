@@ -2,7 +2,7 @@ import { messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import type { Position } from "../../formats/entry.ts";
 import type { ShipStatus } from "../../replica/ship/ship-types.ts";
 import type { FailoverRecord } from "./failover-record.ts";
-import { haltReasons, type Halt } from "../failures/halt-reasons.ts";
+import { haltAdvice, haltReasons, type Halt } from "../failures/halt-reasons.ts";
 import { ineligibleText } from "../ineligible.ts";
 import type { MemberContext } from "../member-context.ts";
 import type { RoleState } from "../role-board.ts";
@@ -16,7 +16,8 @@ export interface MemberStatus {
   /** The last position that was applied (standby) or is durable (primary). */
   readonly position: Position | undefined;
   readonly ship: ShipStatus | undefined;
-  readonly halt: (Halt & { readonly meaning: string; readonly remedy: string }) | undefined;
+  /** `remedy` is that of the reason, `advice` the one to print for this case. */
+  readonly halt: (Halt & Readonly<Record<"meaning" | "remedy" | "advice", string>>) | undefined;
   /** The last error, while the member retries. */
   readonly lastError: string | undefined;
   /** Why the newest entry of this primary is not durable yet. Until it is, no barrier succeeds. */
@@ -48,7 +49,7 @@ export function statusOf(shown: Shown): MemberStatus {
     primary: memory.lastPrimary,
     position: term?.writer.position ?? memory.tracker?.image.position,
     ship: term?.shipStatus,
-    halt: halt && { ...halt, ...haltReasons[halt.reason] },
+    halt: halt && { ...halt, ...haltReasons[halt.reason], advice: haltAdvice(halt) },
     writeError: writeError(shown),
     lastError:
       status.lastError ??

@@ -1,3 +1,4 @@
+import { hasDatabase } from "../../formats/image-state.ts";
 import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import { startEmpty } from "../../base/only-copy.ts";
@@ -219,7 +220,7 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
     );
     // A log that is being deleted may seem to end early.
     await checkNotDeleted(replica.bucket, replica.reader.cluster, signal);
-    const missing = layout.databases.filter(({ name }) => !image.files.has(`${name}/CURRENT`));
+    const missing = layout.databases.filter(({ name }) => !hasDatabase(image, name));
     if (missing.length > 0)
       throw databasesMissing(
         source,

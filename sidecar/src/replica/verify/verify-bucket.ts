@@ -11,7 +11,12 @@ import {
   type ReadEntry,
 } from "../../formats/entry.ts";
 import { Image, oldestSlotNeeded, partsOf } from "../../formats/image.ts";
-import { EMPTY_IMAGE, type ImageFile, type ImageState } from "../../formats/image-state.ts";
+import {
+  EMPTY_IMAGE,
+  hasDatabase,
+  type ImageFile,
+  type ImageState,
+} from "../../formats/image-state.ts";
 import type { Snapshot } from "../../formats/snapshot.ts";
 import { digestOfObject } from "./object-digest.ts";
 import { replayFrom } from "../restore/restore.ts";
@@ -184,6 +189,17 @@ class BucketCheck {
     // Usually the findings above name the cause more exactly.
     if (this.#replayError !== undefined && this.#findings.length === known)
       this.#error(this.#replayError.code, LOG_PREFIX, this.#replayError.message);
+    if (image !== undefined) this.#checkDatabases(image);
+  }
+
+  #checkDatabases(end: Image): void {
+    // After a gap or a damaged entry, the end of the log is not known.
+    if (this.#findings.some(({ severity }) => severity === "error")) return;
+    for (const { name, path } of this.#replica.layout.layout.databases) {
+      if (hasDatabase(end.state(), name)) continue;
+      const message = `the database ${name} is not in the log. Check that the master opens it at this path`;
+      this.#error("DatabaseMissing", path, message);
+    }
   }
 
   /** The snapshots were listed before the log was read, so a running primary can't cause this. */

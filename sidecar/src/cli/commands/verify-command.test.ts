@@ -1,0 +1,46 @@
+import { existsSync, writeFileSync } from "node:fs";
+import { afterAll, beforeAll, expect, test } from "@jest/globals";
+import { StoredCluster } from "../testing/stored-cluster.ts";
+
+let cluster: StoredCluster;
+beforeAll(async () => {
+  cluster = await StoredCluster.create();
+  cluster.reset(false);
+});
+afterAll(() => cluster.world.close());
+
+const withTypo = ["--set", "databases=[{name: db, path: db}, {name: meta, path: mtea}]"];
+
+test("verify names a configured database that is not in the log", async () => {
+  expect(await cluster.cli("verify")).toMatchObject({ code: 0 });
+  expect(await cluster.cli("verify", ...withTypo)).toEqual({
+    code: 5,
+    text: expect.stringMatching(/PROBLEM \S+mtea: the database meta is not in the log/),
+  });
+});
+
+test("a restore of the newest state fails without that database, but restores the others", async () => {
+  const target = cluster.path("case/newest");
+  expect(await cluster.cli("restore", "--to", target, ...withTypo)).toEqual({
+    code: 1,
+    text: expect.stringContaining("error: The log has no database meta."),
+  });
+  expect(existsSync(`${target}/db/CURRENT`)).toBe(true);
+});
+
+test("a restore of an earlier state only names it, because it may be younger", async () => {
+  const target = ["--to", cluster.path("case/early"), "--slot", String(cluster.end.slot - 1)];
+  expect(await cluster.cli("restore", ...target, ...withTypo)).toEqual({
+    code: 0,
+    text: expect.stringContaining("meta: not restored"),
+  });
+});
+
+test("verify --local says what to do about a damaged file", async () => {
+  const directory = cluster.path("standby");
+  writeFileSync(`${directory}/db/CURRENT`, "damaged");
+  expect(await cluster.cli("verify", "--local", "--set", `dataDirectory=${directory}`)).toEqual({
+    code: 5,
+    text: expect.stringMatching(/\(FileDiffers\)[^]*what to do: Let the member run/),
+  });
+});
