@@ -116,7 +116,7 @@ test("a bootstrap does not overwrite existing databases", async () => {
   writeFileSync(join(beta.database, "CURRENT"), "MANIFEST-000001\n");
   beta.startKeyValueMaster();
   await beta.untilRole("Halted");
-  expect(beta.output).toMatch(
+  await beta.untilLogs(
     /data\/meta\/CURRENT already exists.*only copy.*use an empty data directory/,
   );
 });

@@ -100,7 +100,9 @@ async function expectHalt(
   expect((await alpha.status())?.["role"]).toBe("Primary");
 
   putBack();
-  expect(await beta.cli("resume", "--reason", reason)).toMatchObject({ code: 0 });
+  // Such a halt also ends by itself, which can happen before `resume` arrives.
+  const resumed = await beta.cli("resume", "--reason", reason);
+  expect(resumed.code === 0 ? "resumed" : resumed.err).toMatch(/^resumed$|code: NotHalted/);
   await beta.untilRole("Standby");
   await untilSameFiles(beta, alpha);
   expect(await alpha.cli("restore", "--to", target)).toMatchObject({ code: 0 });
@@ -228,7 +230,7 @@ test("a member halts at log entries and buckets that a later release has written
     expect(await alpha.cli(...args)).toMatchObject({
       code: 1,
       err: expect.stringMatching(
-        /has format 4\. This release supports formats up to 3\.\n +what to do: Upgrade this member/,
+        /has format 4\. This release supports formats up to 1\.\n +what to do: Upgrade this member/,
       ),
     });
   }
@@ -239,7 +241,7 @@ test("a member halts at log entries and buckets that a later release has written
   expect(await alpha.cli("status")).toMatchObject({
     code: 3,
     out: expect.stringMatching(
-      /^HALTED +FormatTooNew: [^]*has format 4\. This release supports formats up to 3/m,
+      /^HALTED +FormatTooNew: [^]*has format 4\. This release supports formats up to 1/m,
     ),
   });
   await alpha.stop();
