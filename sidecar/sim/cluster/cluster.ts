@@ -61,7 +61,8 @@ export class Cluster {
   readonly faults: FaultInjector;
   readonly leases = new LeaseServer();
   /** Machines that are not restarted. */
-  readonly retired = new Set<Machine>();
+  /** No member starts any more, not even a new one. */
+  #isRetired = false;
   readonly #letter: string;
   readonly #environment: Environment;
   readonly #machineDeps: MachineDeps<Machine>;
@@ -285,8 +286,8 @@ export class Cluster {
 
   /** Ends all members for good. */
   retire(how: "Stopped" | "Killed"): void {
+    this.#isRetired = true;
     for (const machine of this.machines) {
-      this.retired.add(machine);
       if (how === "Stopped") machine.stopGracefully();
       else machine.crash();
     }
@@ -346,7 +347,7 @@ export class Cluster {
 
   /** A member with an empty disk would join the next cluster under this prefix. */
   #mayStart(machine: Machine): boolean {
-    if (this.retired.has(machine)) return false;
+    if (this.#isRetired) return false;
     return !this.isBeingDeleted || machine.disk.exists(new LocalFolders(dataDirectory).state);
   }
 

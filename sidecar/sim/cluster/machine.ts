@@ -329,11 +329,11 @@ export class Machine {
       random: random.stream("api"),
       route: this.apiRoute,
     };
-    const bucketOf = (of: ObjectStore, stream: string, route: Route): Bucket => {
+    const bucketOf = (of: ObjectStore, stream: string, route: Route): (() => Bucket) => {
       const end = { scheduler, machine: this.clock, process, random: random.stream(stream), route };
-      return new SimulatedBucket({ ...end, store: of });
+      return () => new SimulatedBucket({ ...end, store: of });
     };
-    const bucket = bucketOf(store, "bucket", this.route);
+    const open = bucketOf(store, "bucket", this.route);
     const { bootstrapFrom } = this.#deps;
     const simulated = new SimulatedMember({
       name: this.name,
@@ -358,13 +358,13 @@ export class Machine {
             effect: async () => hasEnded(holder),
           }),
       },
-      bucket: this.foreign ? withForeignIdentity(bucket) : bucket,
+      openBucket: () => (this.foreign ? withForeignIdentity(open()) : open()),
       master,
       logger,
       bug: profile.brokenMember && this.name === "m1" ? failingToOpen(bug) : bug,
       bootstrapFrom: bootstrapFrom && {
         source: bootstrapFrom.source,
-        bucket: bucketOf(bootstrapFrom.store, "source", bootstrapFrom.route),
+        openBucket: bucketOf(bootstrapFrom.store, "source", bootstrapFrom.route),
       },
       onCloned: () => {
         if (process.alive) bootstrapFrom?.onCloned(this);

@@ -39,7 +39,7 @@ export interface AssemblyDeps {
   readonly random: SeededRandom;
   readonly fs: FileSystem;
   /** Without retries. */
-  readonly bucket: Bucket;
+  readonly openBucket: () => Bucket;
   /** Pod UID. */
   readonly uid: string;
   readonly leases: LeaseStore;
@@ -48,7 +48,9 @@ export interface AssemblyDeps {
   readonly logger: Logger;
   readonly bug: PlantedBug;
   /** The cluster to copy the state from. */
-  readonly bootstrapFrom: { readonly source: CloneSource; readonly bucket: Bucket } | undefined;
+  readonly bootstrapFrom:
+    | { readonly source: CloneSource; readonly openBucket: () => Bucket }
+    | undefined;
   /** Called once the directory has the copied state. */
   readonly onCloned: () => void;
   /** Called when the follower is at the end of the log: the disk equals the image at `position`. */
@@ -81,7 +83,11 @@ export class SimulatedMember {
     this.#deps = deps;
     this.#system = system;
     const config = simulatedConfig(deps);
-    const bucket = bug.bucket?.(deps.bucket) ?? deps.bucket;
+    const open = async (url: string | undefined): Promise<Bucket> => {
+      if (url !== undefined && bootstrapFrom !== undefined) return bootstrapFrom.openBucket();
+      const bucket = deps.openBucket();
+      return bug.bucket?.(bucket) ?? bucket;
+    };
     const storeConfig = {
       repeatMsMax: bug.hedges === false ? undefined : repeatAfterMs(profile.leaseMs),
       policy: retryPolicyOf(profile),
@@ -98,10 +104,7 @@ export class SimulatedMember {
       hooks: {},
       master: bug.master?.(deps.master, this.#bugDeps) ?? deps.master,
       bootId: deps.bootId,
-      openStore: (url) =>
-        storeOf(storeConfig, { system, logger }, async () =>
-          url === undefined ? bucket : (bootstrapFrom?.bucket ?? bucket),
-        ),
+      openStore: (url) => storeOf(storeConfig, { system, logger }, () => open(url)),
       isRetryable: (error) => isRetryable(error, {}),
       isLocked: deps.isLocked,
       lease: profile.election === "Log" ? undefined : { store, holderCheck, podUid: deps.uid },
@@ -126,10 +129,10 @@ export class SimulatedMember {
   }
 
   get #bugDeps(): PlantedBugDeps {
-    const { bucket, profile, random } = this.#deps;
+    const { openBucket, profile, random } = this.#deps;
     const { clock } = this.#system;
     return {
-      bucket: this.#history?.store.steady ?? bucket,
+      bucket: this.#history?.store.steady ?? openBucket(),
       clock,
       leaseMs: profile.leaseMs,
       random,
