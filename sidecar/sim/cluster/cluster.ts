@@ -61,7 +61,8 @@ export class Cluster {
   readonly faults: FaultInjector;
   readonly leases = new LeaseServer();
   /** Machines that are not restarted. */
-  /** No member starts any more, not even a new one. */
+  readonly retired = new Set<Machine>();
+  /** No machine is added any more. */
   #isRetired = false;
   readonly #letter: string;
   readonly #environment: Environment;
@@ -138,7 +139,7 @@ export class Cluster {
       random: random.stream(letter === "m" ? "faults" : `faults of ${letter}`),
       profile,
       machines: this.machines,
-      addMachine: () => this.addMachine(),
+      addMachine: () => void (this.#isRetired || this.addMachine()),
       canLoseDisk: ({ existingData }) =>
         !this.isBeingDeleted &&
         (existingData === undefined || this.logChecker.filesAt(this.logChecker.lastSlot).size > 0),
@@ -288,6 +289,7 @@ export class Cluster {
   retire(how: "Stopped" | "Killed"): void {
     this.#isRetired = true;
     for (const machine of this.machines) {
+      this.retired.add(machine);
       if (how === "Stopped") machine.stopGracefully();
       else machine.crash();
     }
@@ -347,7 +349,7 @@ export class Cluster {
 
   /** A member with an empty disk would join the next cluster under this prefix. */
   #mayStart(machine: Machine): boolean {
-    if (this.#isRetired) return false;
+    if (this.retired.has(machine)) return false;
     return !this.isBeingDeleted || machine.disk.exists(new LocalFolders(dataDirectory).state);
   }
 

@@ -362,7 +362,7 @@ export class ModelDatabase {
     await this.#fs.writeFileAtomic(`${this.path}/CURRENT`, formatCurrent(this.#manifestNumber));
     const twoPhase = this.#options.twoPhase === true ? "[DBOptions]\n  allow_2pc=true\n" : "";
     const options = `${this.path}/${optionsFileName(this.#nextFile++)}`;
-    await this.#append(options, Buffer.from(`[Version]\n${twoPhase}`));
+    await this.#fs.writeFileAtomic(options, Buffer.from(`[Version]\n${twoPhase}`));
   }
 
   async #edit(edit: Edit, family = 0): Promise<void> {
