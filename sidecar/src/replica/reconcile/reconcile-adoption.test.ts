@@ -89,8 +89,8 @@ describe("an interrupted adoption", () => {
     expect(await codeOf(member.reconcile())).toBe("NotInHistory");
     expect(rowCount(await member.disk())).toBe(10n);
     // That member then creates another database.
+    await writeFile(`${member.directory}/db/IDENTITY`, "another");
     await empty.create();
-    await writeFile(`${empty.directory}/db/IDENTITY`, "another");
     await empty.checkpoint();
     expect(await codeOf(member.reconcile())).toBe("ForeignDatabase");
     expect(rowCount(await member.disk())).toBe(10n);

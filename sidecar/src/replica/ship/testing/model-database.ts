@@ -80,7 +80,7 @@ export class ModelDatabase {
     for (const directory of new Set([database.path, database.walPath]))
       await fs.makeDirectory(directory);
     if (options.archive === true) await fs.makeDirectory(`${database.walPath}/archive`);
-    await database.#append(`${database.path}/IDENTITY`, Buffer.from("model"));
+    await database.#fs.writeFileAtomic(`${database.path}/IDENTITY`, Buffer.from("model"));
     await database.#startManifest();
     await database.#append(
       `${database.walPath}/${walFileName(database.#wal.fileNumber)}`,
