@@ -101,7 +101,7 @@ test("a member that lost the copied state copies it again only when an operator 
     if (name !== "cloned.json") rmSync(join(own, name), { recursive: true });
   beta.startKeyValueMaster();
   await beta.untilStatusShows(
-    /held the restored state of file:.*databases are gone.*remove .*seeded\.json/s,
+    /held the restored state of file:.*databases are gone.*remove .*cloned\.json/s,
   );
   expect(await beta.status()).toMatchObject({ role: "Syncing", masterRunning: false, epoch: 0 });
   rmSync(join(own, "cloned.json"));
