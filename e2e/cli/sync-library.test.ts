@@ -105,11 +105,11 @@ test("all syncs of a WAL wait, in each thread and process, and a signal fails no
   expect(questions.map(({ question }) => question)).toEqual(Array(100).fill(wal));
 });
 
-/** `FILE` is the open file. With 0, a move is found also before the file's first sync. */
+/** `FILE` is the open file. Without a target it is removed. */
 const moves: readonly (readonly [syncsBefore: number, from: string, to?: string])[] = [
   [0, "FILE"],
   [1, "FILE"],
-  [0, "FILE", "FILE.1"],
+  [1, "FILE", "FILE.1"],
   [1, "FILE", "DIR/db/old"],
   [1, "FILE", "DIR/elsewhere"],
   [1, "DIR/db", "DIR/moved"],

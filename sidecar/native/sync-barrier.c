@@ -181,16 +181,17 @@ enum kind {
   REPLICATED,
   WAL_OR_MANIFEST,
   /*
-   * A WAL or MANIFEST that was removed or renamed while the master has it open. Its writes may
-   * reach no bucket, so the sidecar must decide.
+   * A WAL or MANIFEST that was removed while the master has it open. Its writes may reach no
+   * bucket, so the sidecar must decide.
    */
-  DISPLACED
+  REMOVED
 };
 
 /* `name` is relative to the directory of a database. The kernel appends " (deleted)" to it. */
 static enum kind kind_of(const char *name) {
   const char *rest = after_wal(name) ? after_wal(name) : after_manifest(name);
-  if (rest) return *rest ? DISPLACED : WAL_OR_MANIFEST;
+  /* Not any suffix: a master may download 000012.log.part while no barrier can succeed. */
+  if (rest) return !*rest ? WAL_OR_MANIFEST : after(rest, " (deleted)") ? REMOVED : OTHER;
   return *name == 0 || after(name, "CURRENT") || after(name, "OPTIONS-") ? REPLICATED : OTHER;
 }
 
@@ -204,6 +205,7 @@ static int was_wal_or_manifest(int file, int is_now) {
   if (file >= DESCRIPTORS || (!is_now && !known[file])) return 0;
   if (call6(SYS_statx, file, (long)"", AT_EMPTY_PATH, STATX_INO | STATX_BTIME, (long)&status, 0))
     return 0;
+  if (!(status.stx_mask & STATX_BTIME)) return 0;
   const unsigned long born = status.stx_btime.tv_sec * 1000000000ul + status.stx_btime.tv_nsec;
   const unsigned long identity = (status.stx_ino << 32 | status.stx_ino >> 32) ^ born;
   if (is_now) known[file] = identity;
@@ -337,7 +339,7 @@ static long question_for(int file, char request[REQUEST_BYTES]) {
   if (!directories || file < 0) return 0;
   const long size = path_of(file, path) > 0 ? request_for(path, request, &kind) : 0;
   const int was = was_wal_or_manifest(file, kind == WAL_OR_MANIFEST);
-  if (kind == WAL_OR_MANIFEST || (kind != DISPLACED && !was)) return size;
+  if (kind == WAL_OR_MANIFEST || (kind != REMOVED && !was)) return size;
   request[0] = '/';
   request[1] = 0;
   return 2;

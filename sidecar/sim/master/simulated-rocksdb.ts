@@ -372,7 +372,8 @@ export class SimulatedRocksDb {
     this.#wal?.file.data.sync();
     const { walPath, walStyle } = this.config;
     const path = `${walPath}/${names.wal(number)}`;
-    const spare = this.#spare.shift();
+    // A fault may have removed it.
+    const spare = this.#spare.splice(0, 1).find((each) => this.#disk.exists(each));
     if (spare !== undefined) this.#disk.rename(spare, path);
     const file = spare === undefined ? this.#disk.create(path) : this.#disk.file(path);
     const records = new WalWriter(number, {

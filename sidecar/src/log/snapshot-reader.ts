@@ -107,17 +107,20 @@ export class BucketSnapshotReader implements SnapshotReader {
    * enough: the other may be a void claim in a slot that was trimmed or lost.
    */
   async #isOfAnotherLog({ slot, chain }: Position, signal: AbortSignal): Promise<boolean> {
-    const own = (await this.#linksOf(slot, signal))?.chain;
-    if (own === chain) return false;
-    const named = (await this.#linksOf(slot + 1, signal))?.previous ?? own;
+    const own = await this.#linksOf(slot, signal);
+    const ownChain = own === "unreadable" ? undefined : own?.chain;
+    if (ownChain === chain) return false;
+    const next = await this.#linksOf(slot + 1, signal);
+    if (next === "unreadable") return false;
+    const named = next?.previous ?? ownChain;
     return named !== undefined && named !== chain;
   }
 
-  /** Undefined unless the slot holds an intact entry of this cluster. */
+  /** Undefined if the slot holds no entry of this cluster. An unreadable one might agree. */
   async #linksOf(
     slot: number,
     signal: AbortSignal,
-  ): Promise<{ readonly previous: string; readonly chain: string } | undefined> {
+  ): Promise<{ readonly previous: string; readonly chain: string } | "unreadable" | undefined> {
     const { bucket, cluster } = this.#deps;
     const key = logKey(slot);
     try {
@@ -128,7 +131,7 @@ export class BucketSnapshotReader implements SnapshotReader {
       return isOurs ? { previous: header.previous, chain } : undefined;
     } catch (error) {
       // The log reader reports it if the entry is needed.
-      if (isUnusableObject(error)) return undefined;
+      if (isUnusableObject(error)) return "unreadable";
       throw error;
     }
   }

@@ -1,7 +1,7 @@
-import { writeFile } from "node:fs/promises";
+import { cp, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { codeOf } from "../../base/testing/error-code.ts";
-import { LOG_PREFIX, logKey } from "../../formats/entry.ts";
+import { LOG_PREFIX, logKey, snapshotKey } from "../../formats/entry.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { LocalReplica } from "./local-replica.ts";
 import { deadline, rowCount, World, type Member } from "../testing/replica-world.ts";
@@ -31,6 +31,18 @@ test("a former primary whose own claim is lost still continues its epoch", async
   await world.bucket.delete(logKey(claims[0]!), {});
   await primary.restart();
   expect(await primary.reconcile()).toMatchObject({ state: "Ahead" });
+});
+
+test("a copy of the primary's directory ships again what the log has lost", async () => {
+  const { slot } = primary.writer!.position;
+  await database.put(7);
+  await primary.shipper!.finish(deadline());
+  await loseFrom(slot + 1);
+  for (const newer of await world.snapshots.list(deadline()))
+    if (newer > slot) await world.bucket.delete(snapshotKey(newer), {});
+  await cp(primary.directory, `${primary.directory}.copy`, { recursive: true });
+  const copy = world.member("a", { directory: `${primary.directory}.copy` });
+  expect(await copy.reconcile()).toMatchObject({ state: "Ahead" });
 });
 
 test.each([

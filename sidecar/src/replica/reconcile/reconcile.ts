@@ -192,8 +192,9 @@ export class Reconciler {
     const fork = await findFork(replica.reader, image.claims, state, signal);
     // The other member has checked the bucket before its claim.
     if (fork !== undefined) return await this.#reconcileDiverged(state, fork, image, signal);
-    // Without files in the bucket, even a copy may be the only one.
-    if (image.files.size > 0 && (await this.#deps.store.isCopy(state, this.#deps.run)))
+    // If the bucket has no files yet or has lost entries, even a copy may be the only one.
+    const hasBucketAll = image.files.size > 0 && state.image.position.slot <= image.position.slot;
+    if (hasBucketAll && (await this.#deps.store.isCopy(state, this.#deps.run)))
       return await this.#reconcileCopy(state, image, signal);
     const found = await this.#findDamage(state, image, signal);
     const [first] = found;
@@ -220,7 +221,7 @@ export class Reconciler {
   ): Promise<ReconcileResult> {
     this.#deps.replica.logger.warn(
       { member: state.member, epoch: state.epoch },
-      `This data directory is a copy of that of the primary ${state.member}, so it follows the log`,
+      `This data directory is a copy of that of the primary ${state.member}, so it follows the log. If it is no copy, give the member a name that survives a reboot`,
     );
     await this.#deps.untilConformant(signal);
     return await this.#quarantineAndRestore(
