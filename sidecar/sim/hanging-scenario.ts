@@ -10,9 +10,9 @@ const QUIET_LEASES = 25;
 const HUNG_UPLOAD_MS = 7000;
 /**
  * From a crash of the primary until another member leads. Without hung requests it takes a lease
- * and about a second.
+ * and about a second. In rare runs a second request hangs right after the first.
  */
-const failoverMs = (leaseMs: number): number => 1.1 * leaseMs + 3000;
+const failoverMs = (leaseMs: number): number => 1.1 * leaseMs + 5000;
 
 /**
  * Some requests never get an answer. Such a request costs a healthy primary nothing, and delays a

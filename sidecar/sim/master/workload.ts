@@ -271,7 +271,9 @@ export class Workload {
     const { prepared } = this.#journal;
     for (const xid of prepared.xids.filter((each) => each.startsWith(rowsXid))) {
       const rows = prepared.rowsOf(xid);
-      const commits = this.#binlog?.has(rows[0]?.value ?? "") ?? random.chance(0.5);
+      // A full disk may leave only some rows of a transaction in the binlog.
+      const binlog = this.#binlog;
+      const commits = binlog ? rows.every(({ value }) => binlog.has(value)) : random.chance(0.5);
       if (commits) {
         for (const { value } of rows) {
           rowChecker.writes(who, epoch, ++this.#rows, value);
