@@ -253,7 +253,7 @@ test("a damaged last entry after a lost one is not the end of the log", async ()
   expect(await outcomes()).toMatchObject({ new: named, stale: named, restore: named });
 });
 
-test("a trimmed log that goes on far ahead with another key is not taken for strays", async () => {
+test("a trimmed log that continues far ahead with another key is not taken for strays", async () => {
   cluster.reset(true);
   for (const key of cluster.objects.keys())
     if (key !== CLUSTER_KEY && key !== logKey(0)) rmSync(cluster.fileOf(key));

@@ -1,11 +1,8 @@
 import type { Clock } from "../base/clock.ts";
-import { exponentialBackoff } from "../base/concurrency/backoff.ts";
 import { retry } from "../base/concurrency/retry.ts";
 import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
-
-/** The pauses between the attempts of a barrier that must succeed. */
-export const BARRIER_RETRY = exponentialBackoff({ minMs: 20, maxMs: 1000 });
+import { BARRIER_RETRY } from "../member/acknowledgement.ts";
 
 export interface BarrierRetryDeps {
   readonly clock: Clock;

@@ -7,7 +7,8 @@ import type { Logger } from "../base/logger.ts";
 import { isDatabaseGone } from "../member/decisions.ts";
 import { adviceFor } from "./advice.ts";
 import type { AdoptionPhase } from "../member/adoption.ts";
-import { BARRIER_RETRY, BarrierRetry } from "./barrier-retry.ts";
+import { BARRIER_RETRY } from "../member/acknowledgement.ts";
+import { BarrierRetry } from "./barrier-retry.ts";
 import { LibraryServer } from "./library-server.ts";
 import { SyncEvidence, type WalBytes } from "./sync-evidence.ts";
 

@@ -1,3 +1,4 @@
+import { exponentialBackoff } from "../base/concurrency/backoff.ts";
 import { Scope } from "../base/concurrency/scope.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Position } from "../formats/entry.ts";
@@ -35,6 +36,9 @@ export interface Barrier {
   readonly position: Position;
   readonly waitedMs: number;
 }
+
+/** The pauses between the attempts of a barrier that must succeed. */
+export const BARRIER_RETRY = exponentialBackoff({ minMs: 20, maxMs: 1000 });
 
 /** What a primary knows at one moment. */
 export interface PrimaryFacts {

@@ -1,6 +1,6 @@
 import type { Clock } from "../base/clock.ts";
-import { exponentialBackoff } from "../base/concurrency/backoff.ts";
 import { retry } from "../base/concurrency/retry.ts";
+import { BARRIER_RETRY } from "./acknowledgement.ts";
 import type { PrimaryTask } from "./primary-task.ts";
 
 /**
@@ -8,8 +8,6 @@ import type { PrimaryTask } from "./primary-task.ts";
  * were acknowledged before may not be durable yet.
  */
 export type AdoptionPhase = "Uploading" | "CatchingUp";
-
-const RETRY = exponentialBackoff({ minMs: 20, maxMs: 1000 });
 
 /**
  * The first upload of databases from before the cluster can take hours, and the master serves in
@@ -29,7 +27,12 @@ export class Adoption implements PrimaryTask {
 
   async run(signal: AbortSignal): Promise<void> {
     // The shipper reports its errors.
-    const options = { clock: this.#clock, signal, pauseMs: RETRY, onError: () => undefined };
+    const options = {
+      clock: this.#clock,
+      signal,
+      pauseMs: BARRIER_RETRY,
+      onError: () => undefined,
+    };
     await retry(options, () => this.#barrier(signal));
     this.phase = "CatchingUp";
     await retry(options, () => this.#barrier(signal));

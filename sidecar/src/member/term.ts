@@ -130,12 +130,12 @@ export class Term implements Primary {
     const image = await this.track(tracker.prepareForOpen(this.claim, this.epoch, this.signal));
     this.#checkShipping();
     const ahead = tracker.reconciled === "Ahead";
-    const isAhead = ahead || tracker.reconciled === "Adoptable";
-    const input = { writer: this.writer, image, ahead: isAhead };
+    const hasMoreThanLog = ahead || tracker.reconciled === "Adoptable";
+    const input = { writer: this.writer, image, ahead: hasMoreThanLog };
     const { shipper, tasks } = await this.#context.replication.makeShipper(input);
     this.#shipper = shipper;
     this.#checkShipping();
-    if (isAhead && image.files.size === 0 && config.settings.durability !== "Async")
+    if (hasMoreThanLog && image.files.size === 0 && config.settings.durability !== "Async")
       this.adoption = new Adoption(deps.clock, (signal) => this.#catchUp(signal));
     this.#primaryTasks = this.adoption === undefined ? tasks : [...tasks, this.adoption];
     void this.track(this.#shipWithTasks(shipper));
