@@ -103,18 +103,19 @@ native: $(addprefix $(NATIVE)/,sync-barrier.so hold hold-replies)
 
 WITHOUT_CC = echo "Without a C compiler, \`durability: OnSync\`, \`durability: OnReply\` and \`gate: HoldProcess\` are not available. Everything else works."
 
-$(NATIVE)/sync-barrier.so: sidecar/native/sync-barrier.c
-	@mkdir -p $(@D)
-	@$(CC) -O2 -Wall -Wextra -fPIC -shared -nostdlib -ffreestanding -fno-stack-protector -o $@ $< \
-	  || $(WITHOUT_CC)
+HARDENED = -Wall -Wextra -fstack-protector-strong -fstack-clash-protection -Wl,-z,relro,-z,now,-z,noexecstack
+# Static, because they run in the master's image.
+PROGRAM_FLAGS = $(HARDENED) -O2 -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2 -fPIE -static-pie -s
+# It is linked with no libc, so that it loads with each. FORTIFY would have no calls to check.
+LIBRARY_FLAGS = $(HARDENED) -O2 -U_FORTIFY_SOURCE -fPIC -shared -nostdlib -ffreestanding
 
-$(NATIVE)/hold-replies: sidecar/native/hold-replies.c
+$(NATIVE)/sync-barrier.so: sidecar/native/sync-barrier.c Makefile
 	@mkdir -p $(@D)
-	@$(CC) -O2 -Wall -Wextra -static -s -o $@ $< || $(WITHOUT_CC)
+	@$(CC) $(LIBRARY_FLAGS) -o $@ $< || $(WITHOUT_CC)
 
-$(NATIVE)/hold: sidecar/native/hold.c
+$(NATIVE)/hold $(NATIVE)/hold-replies: $(NATIVE)/%: sidecar/native/%.c Makefile
 	@mkdir -p $(@D)
-	@$(CC) -Os -Wall -Wextra -static -s -o $@ $< || $(WITHOUT_CC)
+	@$(CC) $(PROGRAM_FLAGS) -o $@ $< || $(WITHOUT_CC)
 
 images: build ## images of MetaMaster and the example master in .cache/images, without Docker
 	@node dist/e2e/scenarios/save-images.js .cache/images
