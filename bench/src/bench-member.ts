@@ -68,6 +68,7 @@ export class BenchMember {
       "http:",
       `  address: ${new URL(member.sidecarUrl).host}`,
       ...more,
+      ...(more.some((line) => line.startsWith("bootstrap")) ? [] : ["bootstrap: New"]),
       "",
     );
     writeFileSync(member.config, lines.join("\n"));

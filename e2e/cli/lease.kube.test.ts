@@ -37,6 +37,8 @@ afterAll(async () => {
 });
 
 afterEach(async () => {
+  // A member would create the Lease again, and the next test could found no cluster.
+  await cluster.end();
   await pods.clear();
 });
 

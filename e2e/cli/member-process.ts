@@ -20,6 +20,8 @@ export interface MemberOptions {
   readonly root: string;
   /** YAML that is appended to the configuration. */
   readonly more?: string;
+  /** False: the configuration has no `bootstrap`. By default it has `New`, or that of `more`. */
+  readonly founds?: boolean;
   /** Folder of a `file://` bucket. */
   readonly bucket?: string;
   /** A store to use instead of a folder. */
@@ -56,6 +58,7 @@ export class MemberProcess {
       name,
       root,
       more = "",
+      founds = !/^bootstrap/m.test(more),
       bucket = join(root, "bucket"),
       address = "127.0.0.1:0",
       databases = ["meta"],
@@ -83,6 +86,7 @@ export class MemberProcess {
         `    path: ${database}`,
         ...(walPath === undefined ? [] : [`    walPath: ${walPath}`]),
       ]),
+      ...(founds ? ["bootstrap: New"] : []),
       "election:",
       `  lease: ${lease}`,
       `  onBucketLoss: ${onBucketLoss}`,

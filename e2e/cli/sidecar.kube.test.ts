@@ -49,6 +49,8 @@ afterAll(async () => {
 
 afterEach(async () => {
   await pods.allow(rules);
+  // A member would create the Lease again, and the next test could found no cluster.
+  await cluster.end();
   await pods.clear();
 });
 

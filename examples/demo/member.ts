@@ -54,6 +54,7 @@ export class DemoMember {
         "databases:",
         "  - name: meta",
         "    path: meta",
+        "bootstrap: New",
         "election:",
         `  lease: ${LEASE}`,
         "health:",

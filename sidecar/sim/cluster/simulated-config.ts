@@ -20,6 +20,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
   const { ship, retention, leaseMs } = profile;
   const { snapshots, windowMs, graceMs, intervalMs } = retention;
   return {
+    cluster: "simulated",
     member: memberConfigOf(deps),
     onBucketLoss: profile.onBucketLoss,
     location: undefined,

@@ -4,13 +4,14 @@ import { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import { StateStore } from "../replica/disk/local-state.ts";
 import { clone, type CloneDeps } from "../replica/restore/clone.ts";
 import { ConformanceCheck } from "./conformance-check.ts";
+import { checkMayFound, isFounder } from "./founding.ts";
 import { historyOf, readHistory, replicaDeps, type History } from "./open-history.ts";
 import type { Store } from "./store.ts";
 import { wrapped, type ConnectedBucket, type Wiring } from "./wiring.ts";
 
 /**
- * One attempt to open this member's cluster in the bucket. Creates the cluster if the bucket is
- * empty, and copies the cluster of `bootstrapFrom`.
+ * One attempt to open this member's cluster in the bucket. Founds the cluster if the prefix is
+ * empty and `bootstrap` allows it, and copies the cluster of `bootstrapFrom`.
  */
 export async function connectBucket(wiring: Wiring, signal: AbortSignal): Promise<ConnectedBucket> {
   const { config, system, logger } = wiring;
@@ -22,14 +23,19 @@ export async function connectBucket(wiring: Wiring, signal: AbortSignal): Promis
     if (config.bootstrapFrom !== undefined) await check(signal);
     const folders = new LocalFolders(config.ship.layout.dataDirectory);
     const local = await new StateStore(system.fs, folders).read();
+    const beforeCreation = async (inner: AbortSignal): Promise<void> => {
+      await checkMayFound(wiring, store.steady.url, inner);
+      await check(inner);
+    };
+    const uid = local.found === "state" ? local.state.cluster : undefined;
     const cluster = await openCluster(
-      { ...system, bucket: store.steady, beforeCreation: check },
-      { uid: local.found === "state" ? local.state.cluster : undefined, location: config.location },
+      { ...system, bucket: store.steady, beforeCreation },
+      { name: config.cluster, uid, location: config.location },
       signal,
     );
     const history = historyOf(store, cluster, system, logger);
     await wrapped(wiring, "clone", clone)(cloneDepsOf(wiring, history), signal);
-    return { history, conformance };
+    return { history, conformance, isFounder: await isFounder(system.fs, folders, cluster) };
   } catch (error) {
     await store.single.close();
     throw error;

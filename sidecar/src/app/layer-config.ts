@@ -17,6 +17,8 @@ type Config = LoadedConfig["config"];
 
 /** The configuration of each layer of a member. */
 export interface LayerConfig {
+  /** The cluster's name. */
+  readonly cluster: string;
   readonly member: MemberConfig;
   readonly onBucketLoss: Config["election"]["onBucketLoss"];
   /** Only for an encrypted cluster. */
@@ -32,6 +34,7 @@ export interface LayerConfig {
 /** `nonce` identifies this run of the process. */
 export function layerConfigOf(config: Config, nonce: string): LayerConfig {
   return {
+    cluster: config.cluster,
     member: memberConfigOf(config, nonce),
     onBucketLoss: config.election.onBucketLoss,
     location: locationOf(config),

@@ -60,7 +60,7 @@ async function expectCluster({ steady }: Store, signal: AbortSignal): Promise<Cl
   const cluster = await readCluster(steady, signal);
   if (cluster === undefined) {
     throw new MetaMasterError("HistoryMissing", `${steady.url} holds no cluster.`, {
-      hint: "Check `bucket.url`. The first `metamaster run` creates the cluster.",
+      hint: "Check `bucket.url`. `metamaster init` founds a cluster.",
     });
   }
   return cluster;

@@ -74,7 +74,7 @@ export class WiredReplica {
 
   #makeReplication(): Replication {
     const { config, bootId } = this.#wiring;
-    const { history, conformance } = this.bucket;
+    const { history, conformance, isFounder } = this.bucket;
     const { member, nonce, bootstrap } = config.member;
     const replica = this.#replica;
     const local = new LocalReplica(
@@ -85,11 +85,12 @@ export class WiredReplica {
         run: { member, nonce, bootId },
         untilConformant: (signal) => untilConformant(conformance, signal),
       },
-      { bootstrap },
+      { bootstrap: isFounder ? "Adopt" : bootstrap },
     );
     return {
       reader: history.reader,
       claim: this.#makeClaim(),
+      isFounder,
       conformance,
       standbyAnswers: new BucketStandbyAnswers(history.store.steady),
       reconcile: async (signal) => {

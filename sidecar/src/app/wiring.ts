@@ -43,6 +43,8 @@ export interface Wiring {
 export interface ConnectedBucket {
   readonly history: History;
   readonly conformance: ConformanceCheck;
+  /** `foundCluster` has founded the cluster for this data directory. */
+  readonly isFounder: boolean;
 }
 
 interface Parts {

@@ -190,7 +190,7 @@ const probes = z
  * durations in milliseconds, sizes in bytes.
  */
 export const configSchema = z.strictObject({
-  cluster: name("Name of the cluster, and of its Kubernetes Lease."),
+  cluster: name("Name of the cluster, and of its Kubernetes Lease; it can't be changed later."),
   member: name("Name of this member, unique in the cluster; default: the host name.").optional(),
   dataDirectory: path(
     "Directory with the databases and, in `.metamaster/`, the member's own files.",
@@ -202,9 +202,9 @@ export const configSchema = z.strictObject({
     expected: "a list of paths or globs",
   }),
   bootstrap: choice(
-    "`Adopt` starts a new cluster with the databases on the disk; set it on every member.",
+    "Founds a cluster if the prefix is empty: `New` without data, `Adopt` with the data on the disk. Set it for one start of one member.",
     ["New", "Adopt"],
-  ).prefault("New"),
+  ).optional(),
   bootstrapFrom,
   durability: choice(
     "What waits until the master's writes are in the bucket: its fsync (`OnSync`), its replies (`OnReply`) or nothing (`Async`).",

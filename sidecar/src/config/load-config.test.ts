@@ -47,7 +47,6 @@ test("the shortest configuration gets every default, and absolute paths", () => 
     retention: { snapshots: 3, window: 86_400_000, gracePeriod: 3_600_000 },
     http: { address: { host: "127.0.0.1", port: 8401 } },
     gate: "HoldProcess",
-    bootstrap: "New",
   });
 });
 

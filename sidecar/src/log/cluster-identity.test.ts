@@ -24,8 +24,13 @@ function parts(
   };
 }
 
-const none = { uid: undefined };
-const identity = { formatVersion: 1, uid: "abc", createdAt: "2026-01-01T00:00:00.000Z" };
+const none = { name: "test", uid: undefined };
+const identity = {
+  formatVersion: 1,
+  name: "test",
+  uid: "abc",
+  createdAt: "2026-01-01T00:00:00.000Z",
+};
 
 test("members that start together create one identity", async () => {
   const first = parts();
@@ -36,7 +41,7 @@ test("members that start together create one identity", async () => {
   ]);
   expect(one).toEqual(two);
   expect(one.uid).toMatch(/^[0-9a-f]{32}$/);
-  expect(await openCluster(parts(first.store, 3), { uid: one.uid }, never)).toEqual(one);
+  expect(await openCluster(parts(first.store, 3), { ...none, uid: one.uid }, never)).toEqual(one);
   expect(await readCluster(first.bucket, never)).toEqual(one);
 });
 
@@ -67,16 +72,25 @@ test("refuses a bucket with another uid than expected", async () => {
   const { uid } = await openCluster(parts(), none, never);
   const other = parts();
   other.store.poke(CLUSTER_KEY, encodeCluster(identity));
-  await expect(openCluster(other, { uid }, never)).rejects.toMatchObject({
+  await expect(openCluster(other, { ...none, uid }, never)).rejects.toMatchObject({
     code: "ForeignCluster",
     kind: "invalid",
     details: { found: "abc", expected: uid },
   });
 });
 
+test("refuses a cluster with another name", async () => {
+  const each = parts();
+  await openCluster(each, none, never);
+  await expect(openCluster(each, { ...none, name: "other" }, never)).rejects.toMatchObject({
+    code: "ClusterNameDiffers",
+    details: { found: "test", expected: "other" },
+  });
+});
+
 test("a member that belongs to a cluster never creates a new one in an empty bucket", async () => {
   const empty = parts();
-  await expect(openCluster(empty, { uid: "abc" }, never)).rejects.toMatchObject({
+  await expect(openCluster(empty, { ...none, uid: "abc" }, never)).rejects.toMatchObject({
     code: "ClusterMissing",
     kind: "invalid",
   });

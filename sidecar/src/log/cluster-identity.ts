@@ -25,11 +25,13 @@ export interface ClusterDeps {
   readonly bucket: Bucket;
   readonly clock: Clock;
   readonly random: Random;
-  /** Awaited before the first put. */
+  /** Awaited before the first put. Throws if the caller may not found a cluster. */
   readonly beforeCreation?: (signal: AbortSignal) => Promise<void>;
 }
 
 export interface ClusterExpectation {
+  /** The setting `cluster`. */
+  readonly name: string;
   /** The uid of the cluster that this member's disk belongs to, if any. */
   readonly uid: string | undefined;
   /** Only with encryption. */
@@ -39,8 +41,8 @@ export interface ClusterExpectation {
 /**
  * Reads the cluster's identity from the bucket, or creates it. Throws `ForeignCluster` (invalid) if
  * the uid is not the expected one, `ClusterMissing` (invalid) if one is expected or the bucket has
- * a log, and there is none, `ClusterCopied` (invalid), `ClusterFileCorrupt`, `FormatTooNew`, and
- * the bucket's own errors.
+ * a log, and there is none, `ClusterCopied` and `ClusterNameDiffers` (invalid),
+ * `ClusterFileCorrupt`, `FormatTooNew`, and the bucket's own errors.
  */
 export async function openCluster(
   deps: ClusterDeps,
@@ -49,8 +51,15 @@ export async function openCluster(
 ): Promise<ClusterIdentity> {
   const found =
     (await readCluster(deps.bucket, signal, expected.uid)) ??
-    (await create(deps, expected, signal));
+    (await createCluster(deps, expected, signal)).cluster;
   checkLocation(found, expected.location);
+  if (found.name !== expected.name) {
+    throw new MetaMasterError(
+      "ClusterNameDiffers",
+      `${deps.bucket.url} belongs to the cluster ${found.name}, but this member's cluster is named ${expected.name}.`,
+      { details: { found: found.name, expected: expected.name } },
+    );
+  }
   return found;
 }
 
@@ -95,11 +104,12 @@ async function readIdentity(
   }
 }
 
-async function create(
+/** `isNew`: false if another process was faster. */
+export async function createCluster(
   { bucket, clock, random, beforeCreation }: ClusterDeps,
-  { uid: expected, location }: ClusterExpectation,
+  { name, uid: expected, location }: ClusterExpectation,
   signal: AbortSignal,
-): Promise<ClusterIdentity> {
+): Promise<{ readonly cluster: ClusterIdentity; readonly isNew: boolean }> {
   if (expected !== undefined) {
     throw new MetaMasterError(
       "ClusterMissing",
@@ -112,11 +122,12 @@ async function create(
   const known = await findHistory(bucket, signal);
   if (known !== undefined) {
     const found = await readCluster(bucket, signal);
-    if (found !== undefined) return found;
+    if (found !== undefined) return { cluster: found, isNew: false };
     throw identityLost(bucket, known);
   }
   const mine: ClusterIdentity = {
     formatVersion: CLUSTER_FORMAT,
+    name,
     uid: Buffer.from(random.bytes(16)).toString("hex"),
     createdAt: new Date(clock.wallMs()).toISOString(),
     ...(location === undefined ? {} : { url: canonicalUrl(location.url) }),
@@ -124,7 +135,7 @@ async function create(
   // Another member may have been faster, so the stored identity counts.
   await bucket.putIfAbsent(CLUSTER_KEY, encodeCluster(mine), { signal });
   const found = await readCluster(bucket, signal);
-  if (found !== undefined) return found;
+  if (found !== undefined) return { cluster: found, isNew: found.uid === mine.uid };
   throw new MetaMasterError(
     "SlotVanished",
     `${CLUSTER_KEY} in ${bucket.url} existed, and was gone a moment later.`,
@@ -217,16 +228,16 @@ export function clusterGone({ url }: Bucket): MetaMasterError {
   );
 }
 
-function digestOf({ formatVersion, uid, createdAt, url }: ClusterIdentity): string {
+function digestOf({ formatVersion, name, uid, createdAt, url }: ClusterIdentity): string {
   const location = url === undefined ? "" : `url ${url}\n`;
-  return sha256Hex(`${formatVersion}\n${uid}\n${createdAt}\n${location}`);
+  return sha256Hex(`${formatVersion}\n${name}\n${uid}\n${createdAt}\n${location}`);
 }
 
 export function encodeCluster(identity: ClusterIdentity): Uint8Array {
-  const { formatVersion, uid, createdAt, url } = identity;
+  const { formatVersion, name, uid, createdAt, url } = identity;
   const sha256 = digestOf(identity);
   return Buffer.from(
-    `${JSON.stringify({ metamaster: "cluster", formatVersion, uid, createdAt, url, sha256 })}\n`,
+    `${JSON.stringify({ metamaster: "cluster", formatVersion, name, uid, createdAt, url, sha256 })}\n`,
   );
 }
 
@@ -240,6 +251,7 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
   if (raw["metamaster"] !== "cluster") throw fail("it was not written by MetaMaster");
   const identity = {
     formatVersion: check.count(raw["formatVersion"], "formatVersion", 1),
+    name: check.text(raw["name"], "name", /^[A-Za-z0-9._-]{1,63}$/),
     uid: check.text(raw["uid"], "uid", /^[\x21-\x7e]{1,128}$/),
     createdAt: check.text(raw["createdAt"], "createdAt", /^[0-9TZ:.+-]{1,40}$/),
     ...(raw["url"] === undefined ? {} : { url: check.text(raw["url"], "url", URL_PATTERN) }),

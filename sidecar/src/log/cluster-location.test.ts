@@ -28,6 +28,8 @@ test.each<[ClusterLocation | undefined, ClusterLocation | undefined, string]>([
     clock: new JumpingClock(),
     random: new SmallRandom(1),
   };
-  await openCluster(deps, { uid: undefined, location: first }, never);
-  expect(await codeOf(openCluster(deps, { uid: undefined, location: second }, never))).toBe(code);
+  await openCluster(deps, { name: "test", uid: undefined, location: first }, never);
+  expect(
+    await codeOf(openCluster(deps, { name: "test", uid: undefined, location: second }, never)),
+  ).toBe(code);
 });

@@ -16,7 +16,12 @@ import {
   type TestMember,
 } from "./testing/log-harness.ts";
 
-const identity = { formatVersion: 1, uid: CLUSTER, createdAt: "2026-01-01T00:00:00.000Z" };
+const identity = {
+  formatVersion: 1,
+  name: "test",
+  uid: CLUSTER,
+  createdAt: "2026-01-01T00:00:00.000Z",
+};
 
 interface Setup {
   readonly store: MemoryBucket;

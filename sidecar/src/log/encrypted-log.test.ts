@@ -41,7 +41,7 @@ async function encrypted(...keys: readonly string[]): Promise<EncryptedBucket> {
 
 async function open(bucket: Bucket): Promise<string> {
   const deps = { bucket, clock: new JumpingClock(), random: new SmallRandom(1) };
-  return await codeOf(openCluster(deps, { uid: undefined }, never));
+  return await codeOf(openCluster(deps, { name: "test", uid: undefined }, never));
 }
 
 test("a writer recognizes its own encrypted entries after lost answers", async () => {

@@ -9,7 +9,7 @@ const never = new AbortController().signal;
 
 /** A log whose listings are counted. They cost more than ten times as much as reads. */
 class CountingReader implements LogReader {
-  readonly cluster = { formatVersion: 1, uid: "c", createdAt: "" };
+  readonly cluster = { formatVersion: 1, name: "test", uid: "c", createdAt: "" };
   slots = 0;
   listings = 0;
 

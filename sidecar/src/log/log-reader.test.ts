@@ -26,7 +26,12 @@ interface Setup {
   readonly positions: Position[];
 }
 
-const cluster = { formatVersion: 1, uid: CLUSTER, createdAt: "2026-01-01T00:00:00.000Z" };
+const cluster = {
+  formatVersion: 1,
+  name: "test",
+  uid: CLUSTER,
+  createdAt: "2026-01-01T00:00:00.000Z",
+};
 
 /** A log with `count` entries: a claim, then heartbeats. */
 async function setUp(count: number): Promise<Setup> {

@@ -14,6 +14,8 @@ import type { Snapshot } from "../formats/snapshot.ts";
 /** `cluster.json`, created once with put-if-absent. */
 export interface ClusterIdentity {
   readonly formatVersion: number;
+  /** The setting `cluster` of its founder. */
+  readonly name: string;
   readonly uid: string;
   readonly createdAt: string;
   /** The URL at which the cluster was created, if it is encrypted. */

@@ -71,7 +71,7 @@ test("an own object behind more foreign ones than fit a page is found", async ()
 test("foreign objects below log/ are neither a gap nor the end of the log", async () => {
   const { store, own } = bucketWith(FOREIGN);
   const end = await poke(store, { header: header(), operations: [] });
-  const cluster = { formatVersion: 1, uid: CLUSTER, createdAt: "" };
+  const cluster = { formatVersion: 1, name: "test", uid: CLUSTER, createdAt: "" };
   const reader = new BucketLogReader({ cluster, bucket: own, compression });
   expect(await readAll(reader, START)).toHaveLength(1);
   expect(await reader.findGap(end.slot + 1, never)).toBeUndefined();

@@ -89,6 +89,9 @@ describe("eligibility", () => {
     ["Empty", "Adopt", 0, false],
     ["Following", "Adopt", 0, false],
     ["Following", "Adopt", 1, true],
+    ["Empty", undefined, 0, false],
+    ["Following", undefined, 0, false],
+    ["Following", undefined, 1, true],
     ["Adoptable", "Adopt", 0, true],
     ["Ahead", "Adopt", 0, true],
   ] as const)("%s, bootstrap %s, %i files: %s", (reconciled, bootstrap, imageFiles, expected) => {

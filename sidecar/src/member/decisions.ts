@@ -47,14 +47,14 @@ export function isUnusable(error: unknown): boolean {
 
 export interface CandidateFacts {
   readonly reconciled: Reconciled["state"];
-  readonly bootstrap: "New" | "Adopt";
+  readonly bootstrap: "New" | "Adopt" | undefined;
   /** Files in the image that this member would start from. */
   readonly imageFiles: number;
 }
 
 /**
- * Whether this member may ever claim. With `bootstrap: Adopt` the history must begin with the
- * adopted databases, so a member without databases may not claim until they are in the bucket.
+ * Whether this member may ever claim. Only with `bootstrap: New` may the history begin empty.
+ * Otherwise a member without databases may not claim until another member's are in the bucket.
  */
 export function isEligible(facts: CandidateFacts): boolean {
   if (facts.bootstrap === "New") return true;

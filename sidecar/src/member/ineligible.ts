@@ -16,7 +16,7 @@ export function whyIneligible(
   { config, deps, memory }: MemberContext,
   { reconciled, image }: LogTracker,
 ): Error | undefined {
-  const { bootstrap } = config;
+  const bootstrap = memory.replication?.isFounder === true ? "New" : config.bootstrap;
   if (isOwnEpoch(reconciled, memory.steppedDown)) return undefined;
   return isEligible({ reconciled, bootstrap, imageFiles: image.files.size })
     ? deps.master.ineligibleReason
@@ -26,7 +26,7 @@ export function whyIneligible(
 function adoptionPending(): MetaMasterError {
   return new MetaMasterError(
     "AdoptionPending",
-    "This cluster starts with existing databases. This member has none, and they are not in the bucket yet.",
+    "This cluster starts with the data of another member, which is not in the bucket yet.",
   );
 }
 

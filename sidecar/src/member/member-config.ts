@@ -8,9 +8,9 @@ export interface MemberConfig {
   readonly nonce: string;
   /**
    * `Adopt`: only a member with databases on its disk may begin the history, and it begins with
-   * them.
+   * them. Undefined: this member neither founds a cluster nor begins its history.
    */
-  readonly bootstrap: "New" | "Adopt";
+  readonly bootstrap: "New" | "Adopt" | undefined;
   /**
    * `HoldStart`, `HoldProcess`: the master runs only on the primary. `RoleAware`: it also runs on
    * standbys and asks for its role itself.

@@ -43,6 +43,8 @@ export interface MemberDeps {
 export interface Replication {
   readonly reader: LogReader;
   readonly claim: Claim;
+  /** The cluster was founded for this data directory, so the history begins with its contents. */
+  readonly isFounder?: boolean;
   /** Must pass before this member claims. */
   readonly conformance: BucketConformance;
   readonly standbyAnswers: StandbyAnswers;

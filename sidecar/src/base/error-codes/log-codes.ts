@@ -20,6 +20,12 @@ export const logErrorCodes = {
     meaning: "The cluster's prefix was emptied, or the bucket has lost its objects.",
     remedy: `If you deleted the cluster, stop the member. Otherwise restore the bucket's objects. ${startEmpty("For a new cluster under the same prefix")}`,
   },
+  ClusterExists: {
+    kind: "invalid",
+    meaning: "A cluster can't be founded, because the prefix already holds one.",
+    remedy:
+      "To join it, copy the configuration of one of its members and use `metamaster run`. For a new cluster, use another prefix.",
+  },
   ClusterFileCorrupt: {
     kind: "corrupt",
     meaning: "The object `cluster.json` is damaged, or MetaMaster did not write it.",
@@ -32,6 +38,18 @@ export const logErrorCodes = {
       "This member's data belongs to a cluster, or the bucket has a log, but `cluster.json` is missing.",
     remedy:
       "Check `bucket.url`. If only `cluster.json` is lost, a running primary stores it again within about 30 s; otherwise restore it from the bucket's versions. If all contents are lost, move `.metamaster/state.json` away and start one member with `bootstrap: Adopt`.",
+  },
+  ClusterNameDiffers: {
+    kind: "invalid",
+    meaning: "The prefix belongs to a cluster with another name.",
+    remedy:
+      "Check `bucket.url`. To join that cluster, use its name as `cluster`, or as the name of the resource. To copy its data into a cluster with a new name, use another prefix and `bootstrapFrom`.",
+  },
+  ClusterNotFounded: {
+    kind: "transient",
+    meaning: "The prefix holds no cluster, and this member may not found one.",
+    remedy:
+      "Check `bucket.url`, and that a shared folder is mounted. To found a new cluster, use `metamaster init`, or start one member once with `--set bootstrap=New`.",
   },
   Fenced: {
     kind: "fenced",

@@ -5,9 +5,9 @@ export const memberErrorCodes = {
   AdoptionPending: {
     kind: "transient",
     meaning:
-      "The cluster starts with existing databases. They are not in the bucket yet, and this member has none.",
+      "The cluster starts with the data of another member. That data is not in the bucket yet.",
     remedy:
-      "Nothing to do while the member that has them runs. If it is lost, start the cluster with an empty prefix and another copy of the databases.",
+      "Start the member that founded the cluster. If it is lost, found the cluster again in an empty prefix.",
   },
   AlreadyPrimary: {
     kind: "invalid",

@@ -163,7 +163,12 @@ export function testMember(
 ): TestMember {
   const bucket = new FaultyBucket(store);
   const errors: (PutFailure | undefined)[] = [];
-  const cluster = { formatVersion: 1, uid: CLUSTER, createdAt: "2026-01-01T00:00:00.000Z" };
+  const cluster = {
+    formatVersion: 1,
+    name: "test",
+    uid: CLUSTER,
+    createdAt: "2026-01-01T00:00:00.000Z",
+  };
   const nonce = Buffer.from(member.padEnd(16, "-").slice(0, 16)).toString("hex");
   const random = new SmallRandom(seed);
   const onError = (lastError: PutFailure | undefined): unknown =>

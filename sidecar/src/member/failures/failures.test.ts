@@ -348,7 +348,7 @@ describe("a claim", () => {
       {},
       {
         reader: {
-          cluster: { formatVersion: 1, uid: "test", createdAt: "" },
+          cluster: { formatVersion: 1, name: "test", uid: "test", createdAt: "" },
           next: (position, signal) => reader(a).next(position, signal),
           read: (slot, signal) => reader(a).read(slot, signal),
           findGap: async () => (orphans-- > 0 ? "trimmed" : undefined),

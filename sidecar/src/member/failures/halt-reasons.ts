@@ -93,6 +93,7 @@ export const haltCodes: Readonly<Partial<Record<ErrorCode, HaltCode>>> = {
   ForeignCluster: { reason: "ForeignCluster", clearedByRestart: false },
   ClusterMissing: { reason: "ForeignCluster", clearedByRestart: false },
   ClusterCopied: { reason: "ForeignCluster", clearedByRestart: true },
+  ClusterNameDiffers: { reason: "ForeignCluster", clearedByRestart: true },
   ClusterDeleted: { reason: "ClusterDeleted", clearedByRestart: false },
   DuplicateIdentity: { reason: "DuplicateIdentity", clearedByRestart: false },
   LogGap: { reason: "LogGap", clearedByRestart: false },

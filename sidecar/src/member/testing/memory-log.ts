@@ -87,7 +87,7 @@ export function memoryRollCall(log: MemoryLog, member: string, clock: Clock): St
 
 export function memoryReader(log: MemoryLog, member: string, clock: Clock): LogReader {
   return {
-    cluster: { formatVersion: 1, uid: "test", createdAt: "" },
+    cluster: { formatVersion: 1, name: "test", uid: "test", createdAt: "" },
     next: async (position: Position, signal: AbortSignal) => {
       await log.travel(member, clock, signal);
       const entry = log.entries[position.slot + 1];

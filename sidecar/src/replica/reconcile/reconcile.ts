@@ -25,7 +25,7 @@ import { findSequenceGap } from "./sequence-gap.ts";
 import { RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-state.ts";
 
 export interface ReconcileConfig {
-  readonly bootstrap: "New" | "Adopt";
+  readonly bootstrap: "New" | "Adopt" | undefined;
 }
 
 export interface ReconcileDeps extends RestoreDeps {
@@ -204,7 +204,7 @@ export class Reconciler {
     }
 
     if (first !== undefined) replica.damage.report(first, ...found.slice(1));
-    if (image.files.size === 0 && this.#config.bootstrap === "Adopt") this.#refuseDamagedAdoption();
+    if (image.files.size === 0 && this.#config.bootstrap !== "New") this.#refuseDamagedAdoption();
     await this.#deps.untilConformant(signal);
     const { position } = image;
     return await this.#quarantineAndRestore(
@@ -256,7 +256,7 @@ export class Reconciler {
     const isAtClaim = newer.position.slot === forkedAt.slot + 1;
     const shared = isAtClaim ? newer : await this.#imageAt(forkedAt.slot, state, signal);
     // The log has none of the adopted files, so the disk is compared with the other member's.
-    if (shared?.files.size === 0 && this.#config.bootstrap === "Adopt") {
+    if (shared?.files.size === 0 && this.#config.bootstrap !== "New") {
       const end = await this.#imageAtEnd(signal);
       if (end.files.size === 0)
         throw notInHistory(

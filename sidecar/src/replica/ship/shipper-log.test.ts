@@ -54,7 +54,7 @@ async function claim(end: Position, epoch: number, member = "a"): Promise<LogWri
 }
 
 async function readAll(): Promise<ReadEntry[]> {
-  const cluster = { formatVersion: 1, uid, createdAt: "" };
+  const cluster = { formatVersion: 1, name: "test", uid, createdAt: "" };
   const reader = new BucketLogReader({ cluster, bucket, compression: parts.compression });
   const entries: ReadEntry[] = [];
   for (let position: Position = { slot: -1, chain: "" }; ;) {

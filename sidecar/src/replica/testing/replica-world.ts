@@ -68,7 +68,12 @@ export class World {
   readonly root: string;
   readonly bucket: MemoryBucket;
   readonly snapshots: SnapshotReader;
-  readonly cluster = { formatVersion: 1, uid: "c0ffee", createdAt: "2026-01-01T00:00:00Z" };
+  readonly cluster = {
+    formatVersion: 1,
+    name: "test",
+    uid: "c0ffee",
+    createdAt: "2026-01-01T00:00:00Z",
+  };
   readonly compression = new ZstdCompression();
   readonly clock = new SystemClock();
   readonly random = new SystemRandom();

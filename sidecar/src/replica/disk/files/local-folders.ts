@@ -3,6 +3,8 @@ export class LocalFolders {
   readonly root: string;
   /** The local state (local-state.ts). */
   readonly state: string;
+  /** The uid of the cluster that was founded for this directory. */
+  readonly founder: string;
   /** Socket of the process that uses the directory (`InstanceLock`). */
   readonly alive: string;
   /** Downloaded tables by digest. Kept over a restart, so that nothing is downloaded twice. */
@@ -22,6 +24,7 @@ export class LocalFolders {
   constructor(dataDirectory: string) {
     this.root = `${dataDirectory}/.metamaster`;
     this.state = `${this.root}/state.json`;
+    this.founder = `${this.root}/founder`;
     this.alive = `${this.root}/alive`;
     this.incoming = `${this.root}/incoming`;
     this.staging = `${this.root}/staging`;
