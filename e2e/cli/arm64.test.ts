@@ -6,7 +6,8 @@ import { join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "@jest/globals";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
-import { LibraryServer } from "../../sidecar/src/durability/library-server.ts";
+import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
+import { syncListener } from "../../sidecar/src/durability/sync-listener.ts";
 import {
   ARM64_COMPILER,
   ARM64_EMULATOR,
@@ -45,12 +46,16 @@ suite("on arm64", () => {
     mkdirSync(database);
     await run(ARM64_COMPILER, ["-pthread", "-o", program, resolve("e2e/cli/syncing-program.c")]);
     const questions: string[] = [];
-    const confirmed = Promise.withResolvers<"Continue">();
-    const server = new LibraryServer(socket, {
+    const confirmed = Promise.withResolvers<void>();
+    const server = syncListener(socket, {
       logger: silent,
-      answer: (question) => {
-        questions.push(question);
-        return confirmed.promise;
+      fs: new NodeFileSystem(),
+      dataDirectory: database,
+      isReplicated: (path) => path !== "LOG",
+      onSync: async (sync) => {
+        if (sync?.place !== "Replicated") return;
+        questions.push(join(database, sync.path));
+        await confirmed.promise;
       },
     });
     await server.listen();
@@ -58,7 +63,7 @@ suite("on arm64", () => {
     const serving = server.run(stop.signal);
     const wal = join(database, "000012.log");
     const options = ["-L", ARM64_ROOT, "-E", `LD_PRELOAD=${directory}/sync-barrier.so`];
-    const env = { ...process.env, METAMASTER_SYNC: `${socket}\n${database}` };
+    const env = { ...process.env, METAMASTER_SYNC: socket };
     const ended = run(ARM64_EMULATOR, [...options, program, "2", join(database, "LOG"), wal], {
       env,
     });
@@ -66,7 +71,7 @@ suite("on arm64", () => {
       await until("two threads of two processes ask", () => questions.length >= 4);
       expect(ended.child.exitCode).toBeNull();
     } finally {
-      confirmed.resolve("Continue");
+      confirmed.resolve();
       await ended.finally(() => stop.abort());
       await serving;
     }

@@ -71,7 +71,7 @@ const sockets = {
   "sync.sock": ({ syncDirectory, database }) => ({
     at: join(syncDirectory, "sync.sock"),
     limit: 512,
-    request: `${database}/000001.log\0`,
+    request: `File 1 1 1 1 0 ${database}/000001.log\0`,
   }),
   "the watchdog's socket": ({ watchdogSocket }) => ({
     at: watchdogSocket,

@@ -6,7 +6,8 @@ import { join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
-import { LibraryServer } from "../../sidecar/src/durability/library-server.ts";
+import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
+import { syncListener } from "../../sidecar/src/durability/sync-listener.ts";
 import { onPath } from "../tools/apt.ts";
 import { until } from "../tools/wait.ts";
 
@@ -18,7 +19,7 @@ let stop: AbortController;
 let running: Promise<void>;
 /** The program's processes. */
 let group = 0;
-/** What the program asks, and how to let it continue. */
+/** The syncs that must wait: the replicated file or the place, and how to let it continue. */
 let questions: { readonly question: string; readonly confirm: () => void }[];
 
 const run = promisify(execFile);
@@ -32,17 +33,23 @@ async function compile(compiler: string, source = "syncing-program.c"): Promise<
 
 beforeEach(async () => {
   directory = mkdtempSync(join(tmpdir(), "mm-syncs-"));
-  mkdirSync(join(directory, "db"));
-  for (const path of [directory, join(directory, "db")]) chmodSync(path, 0o777);
+  mkdirSync(join(directory, "data/db"), { recursive: true });
+  for (const path of ["", "data", "data/db"]) chmodSync(join(directory, path), 0o777);
   for (const name of ["hold", "sync-barrier.so"])
     copyFileSync(resolve("dist/sidecar/app", name), join(directory, name));
   questions = [];
   group = 0;
   stop = new AbortController();
-  const server = new LibraryServer(join(directory, "sync.sock"), {
+  const server = syncListener(join(directory, "sync.sock"), {
     logger: silent,
-    answer: (question) =>
-      new Promise((answer) => void questions.push({ question, confirm: () => answer("Continue") })),
+    fs: new NodeFileSystem(),
+    dataDirectory: join(directory, "data"),
+    isReplicated: (path) => path !== "db/LOG",
+    onSync: async (sync) => {
+      if (sync?.place === "Excluded" || sync?.place === "Outside") return;
+      const question = sync?.place === "Replicated" ? sync.path : (sync?.place ?? "All");
+      await new Promise<void>((confirm) => void questions.push({ question, confirm }));
+    },
   });
   await server.listen();
   running = server.run(stop.signal);
@@ -77,7 +84,7 @@ function startAs(
   const args = command.map((each) => each.replaceAll("DIR", directory));
   const [program = "", ...rest] = [...launcher, join(directory, "hold"), "preload", ...args];
   const child = spawn(program, rest, {
-    env: { METAMASTER_SYNC: [join(directory, "sync.sock"), join(directory, "db")].join("\n") },
+    env: { METAMASTER_SYNC: join(directory, "sync.sock") },
     stdio: ["ignore", "pipe", "inherit"],
     detached: true,
     ...user,
@@ -96,13 +103,18 @@ const asked = async (count: number): Promise<void> =>
 
 test("all syncs of a WAL wait, in each thread and process, and a signal fails none", async () => {
   await compile("cc");
-  const ended = start("DIR/program", "50", "DIR/db/LOG", "DIR/000012.log", "DIR/db/000012.log");
+  const ended = start(
+    "DIR/program",
+    "50",
+    "DIR/data/db/LOG",
+    "DIR/000012.log",
+    "DIR/data/db/000012.log",
+  );
   await asked(100);
   signalGroup("SIGUSR1");
   for (const { confirm } of questions) confirm();
   expect(await ended).toEqual({ exit: 0, output: "synced\n" });
-  const wal = join(directory, "db/000012.log");
-  expect(questions.map(({ question }) => question)).toEqual(Array(100).fill(wal));
+  expect(questions.map(({ question }) => question)).toEqual(Array(100).fill("db/000012.log"));
 });
 
 /** `FILE` is the open file. Without a target it is removed. */
@@ -110,9 +122,9 @@ const moves: readonly (readonly [syncsBefore: number, from: string, to?: string]
   [0, "FILE"],
   [1, "FILE"],
   [1, "FILE", "FILE.1"],
-  [1, "FILE", "DIR/db/old"],
+  [1, "FILE", "DIR/data/db/old"],
   [1, "FILE", "DIR/elsewhere"],
-  [1, "DIR/db", "DIR/moved"],
+  [1, "DIR/data/db", "DIR/moved"],
 ];
 
 test.each(
@@ -121,7 +133,7 @@ test.each(
   "the sync of $name waits for a barrier after the move $move",
   async ({ name, move: [syncs, ...paths] }) => {
     await compile("cc", "moving-program.c");
-    const file = join(directory, "db", name);
+    const file = join(directory, "data/db", name);
     const given = paths.map((path = "") => path.replace("FILE", file));
     const ended = start("DIR/program", file, String(syncs), ...given);
     for (let count = 1; count <= syncs + 1; count++) {
@@ -129,17 +141,20 @@ test.each(
       questions.at(-1)?.confirm();
     }
     expect(await ended).toEqual({ exit: 0, output: "synced\n" });
-    expect(questions.map(({ question }) => question)).toEqual([...Array(syncs).fill(file), "/"]);
+    expect(questions.map(({ question }) => question)).toEqual([
+      ...Array(syncs).fill(`db/${name}`),
+      "Displaced",
+    ]);
   },
 );
 
 /** The program syncs a WAL in two processes. */
-const SYNC_WAL = ["DIR/program", "1", "DIR/db/000012.log"];
+const SYNC_WAL = ["DIR/program", "1", "DIR/data/db/000012.log"];
 
 async function expectHeldSyncs(ended: ReturnType<typeof start>): Promise<void> {
   await asked(2);
   for (const { question, confirm } of questions) {
-    expect(question).toBe(join(directory, "db/000012.log"));
+    expect(question).toBe("db/000012.log");
     confirm();
   }
   expect(await ended).toEqual({ exit: 0, output: "synced\n" });
@@ -190,8 +205,52 @@ testWithMounts("a setuid program doesn't connect to a socket that its caller nam
   expect(questions).toEqual([]);
 });
 
-test("a directory with a name longer than any path doesn't crash the program", async () => {
+test("a socket with a name longer than any path doesn't crash the program", async () => {
   await compile("cc");
-  const setting = `METAMASTER_SYNC=DIR/sync.sock\n/${"x".repeat(50_000)}`;
+  const setting = `METAMASTER_SYNC=/${"x".repeat(50_000)}`;
   expect(await start("env", setting, ...SYNC_WAL)).toEqual({ exit: 0, output: "synced\n" });
 });
+
+/** What each call of calling-program.c waits for; `FILE` is its file. */
+const CALLS: Readonly<Record<string, readonly string[]>> = {
+  fsync: ["FILE"],
+  fdatasync: ["FILE"],
+  msync: ["FILE"],
+  "msync-async": [],
+  "msync-private": [],
+  sync_file_range: [],
+  syncfs: ["All"],
+};
+
+/** Shell commands that give the file data/db/journal another name, `$file`. */
+const ROUTES: Readonly<Record<string, string>> = {
+  "its own name": "file=data/db/journal",
+  "a symbolic link": "ln -s data/db link; file=link/journal",
+  "a hard link outside": "ln data/db/journal hard; file=hard",
+  "a hard link that is excluded": "ln data/db/journal data/db/LOG; file=data/db/LOG",
+  "a second mount": "mkdir sub; mount --bind data/db sub; file=sub/journal",
+  "a mount of the file": "touch one; mount --bind data/db/journal one; file=one",
+};
+
+for (const [route, script] of Object.entries(ROUTES)) {
+  const mounts = script.includes("mount");
+  (mounts ? testWithMounts : test)(
+    `each sync finds a replicated file through ${route}`,
+    async () => {
+      await compile("cc", "calling-program.c");
+      writeFileSync(join(directory, "data/db/journal"), "");
+      const calls = Object.keys(CALLS).join(" ");
+      const command = ["sh", "-ec", `cd DIR; ${script}; exec ./program $file ${calls}`];
+      const ended = startAs({}, command, mounts ? ["unshare", "--mount"] : []);
+      const expected = Object.values(CALLS).flat();
+      for (let count = 1; count <= expected.length; count++) {
+        await asked(count);
+        questions.at(-1)?.confirm();
+      }
+      expect(await ended).toEqual({ exit: 0, output: "synced\n" });
+      expect(questions.map(({ question }) => question.replace("db/journal", "FILE"))).toEqual(
+        expected,
+      );
+    },
+  );
+}

@@ -1,44 +1,39 @@
 /*
  * Preloaded into the master. It asks the sidecar two kinds of questions.
  *
- * `durability: OnSync`: may this sync return? fsync and fdatasync of RocksDB's WAL and MANIFEST
- * return only when everything that was written before is in the bucket.
+ * `durability: OnSync`: may this sync return? The sync of a replicated file returns only when
+ * everything that was written before is in the bucket. METAMASTER_SYNC has the sidecar's socket.
+ * The library asks about every file, because a path doesn't tell what a file is: it may be a second
+ * mount or a link. sidecar/src/durability/sync-request.ts has the format.
  *
  * `gate: HoldProcess`: may this process start? It waits before `main` until its member is primary.
  * METAMASTER_HOLD has the sidecar's socket. Programs that the process starts later don't ask again.
  *
- * METAMASTER_SYNC has the sidecar's socket and the directories of the databases, one per line. A
- * directory that ends in '/' stands for all files below it, such as a binlog in the data directory.
- * The sidecar knows which of them are replicated.
- *
- * Each question opens one connection, sends the path of the file, and waits for one byte. With no
+ * Each question opens one connection, sends its text, and waits for one byte. With no
  * connection kept open, threads, forks and processes that close all their files are safe. A
  * connection costs far less than a put.
  *
  * A sync never fails because of the sidecar: RocksDB would become read-only. It retries until it
  * succeeds or the process is killed. A sidecar that stops kills its master.
  *
- * The code calls no libc function except __errno_location: the same file works with glibc and musl,
- * and the constructor runs before libc is ready.
+ * Of libc the code needs only __errno_location and the stack protector: the same file works with
+ * glibc and musl, and the constructor runs before libc is ready.
  */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
+#include <sys/mman.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/un.h>
 #include <time.h>
 
-enum { PATH_BYTES = 4096, REQUEST_BYTES = 2 * PATH_BYTES, ENVIRONMENT_BYTES = 1 << 20 };
-/* Linux allows no more open files by default. Only pages that are used take memory. */
-enum { DESCRIPTORS = 1 << 20 };
+enum { PATH_BYTES = 4096, LINE_BYTES = PATH_BYTES + 256, ENVIRONMENT_BYTES = 1 << 20 };
 /* Fields of /proc/self/stat. */
 enum { ENVIRONMENT_START = 50, ENVIRONMENT_END = 51 };
 
 static struct sockaddr_un syncs = {.sun_family = AF_UNIX};
-/* Strings that end in 0, one after the other. Both pointers are null without METAMASTER_SYNC. */
-static const char *directories, *directories_end;
 static struct sockaddr_un starts = {.sun_family = AF_UNIX};
 
 extern int *__errno_location(void);
@@ -82,23 +77,11 @@ static const char *after(const char *text, const char *start) {
   return text;
 }
 
-/* False if the path of the socket is too long. */
-static int set_address(struct sockaddr_un *address, const char *path) {
+/* Ignores a path that is too long. */
+static void set_address(struct sockaddr_un *address, const char *path) {
   const long size = length(path);
-  if (size >= (long)sizeof address->sun_path) return 0;
-  for (long i = 0; i < size; i++) address->sun_path[i] = path[i];
-  return 1;
-}
-
-static void read_directories(char *value) {
-  char *end = value;
-  for (; *end; end++)
-    if (*end == '\n') *end = 0;
-  for (const char *line = value; line < end; line += length(line) + 1)
-    if (length(line) >= PATH_BYTES) return;
-  if (!set_address(&syncs, value)) return;
-  directories = value + length(value) + 1;
-  directories_end = end;
+  if (size >= (long)sizeof address->sun_path) return;
+  for (long i = 0; i <= size; i++) address->sun_path[i] = path[i];
 }
 
 /* Connects to the sidecar and sends the question. Returns the connection, or a negative number. */
@@ -133,8 +116,8 @@ static void wait_for(const struct sockaddr_un *address, const char *question, lo
   }
 }
 
-/* Writes the digits of a number that isn't negative. Returns the position behind them. */
-static char *write_number(char *at, long number) {
+/* Writes the digits and a final 0. Returns the position of that 0. */
+static char *write_number(char *at, unsigned long number) {
   char digits[20];
   int count = 0;
   do digits[count++] = (char)('0' + number % 10);
@@ -144,111 +127,23 @@ static char *write_number(char *at, long number) {
   return at;
 }
 
-/* The path of an open file. Read at each sync, because RocksDB renames recycled WALs. */
-static long path_of(long file, char path[PATH_BYTES]) {
-  /* Not /proc/self: that is empty once the main thread has exited. */
-  const char *files = "/proc/thread-self/fd/";
-  char link[64];
-  long start = 0;
-  for (; files[start]; start++) link[start] = files[start];
-  write_number(link + start, file);
-  const long size = CALL(SYS_readlinkat, AT_FDCWD, link, path, PATH_BYTES - 1);
-  path[size > 0 ? size : 0] = 0;
-  return size;
-}
-
-/* The rest of `name` after a WAL's name; null if it doesn't start with one. */
-static const char *after_wal(const char *name) {
-  const char *at = name;
-  while (*at >= '0' && *at <= '9') at++;
-  return at > name ? after(at, ".log") : 0;
-}
-
-/* The rest of `name` after a MANIFEST's name; null if it doesn't start with one. */
-static const char *after_manifest(const char *name) {
-  const char *at = after(name, "MANIFEST-");
-  while (at && *at >= '0' && *at <= '9') at++;
+/* Like `write_number`, for at most PATH_BYTES of a text. */
+static char *write_text(char *at, const char *text) {
+  for (long i = 0; text[i] && i < PATH_BYTES; i++) *at++ = text[i];
+  *at = 0;
   return at;
 }
 
-enum kind {
-  /* Not replicated, or a table. */
-  OTHER,
-  /*
-   * An extra file, or the directory of a database, whose sync makes a new CURRENT or OPTIONS
-   * durable. On btrfs RocksDB syncs these two files instead.
-   */
-  REPLICATED,
-  WAL_OR_MANIFEST,
-  /*
-   * A WAL or MANIFEST that was removed while the master has it open. Its writes may reach no
-   * bucket, so the sidecar must decide.
-   */
-  REMOVED
-};
-
-/* `name` is relative to the directory of a database. The kernel appends " (deleted)" to it. */
-static enum kind kind_of(const char *name) {
-  const char *rest = after_wal(name) ? after_wal(name) : after_manifest(name);
-  /* Not any suffix: a master may download 000012.log.part while no barrier can succeed. */
-  if (rest) return !*rest ? WAL_OR_MANIFEST : after(rest, " (deleted)") ? REMOVED : OTHER;
-  return *name == 0 || after(name, "CURRENT") || after(name, "OPTIONS-") ? REPLICATED : OTHER;
-}
-
-/*
- * True if this descriptor was synced as a WAL or MANIFEST before, and still has that file. Its path
- * can't tell that after a move. Inodes are reused at once, so the time of creation counts too.
- */
-static int was_wal_or_manifest(int file, int is_now) {
-  static unsigned long known[DESCRIPTORS];
-  struct statx status;
-  if (file >= DESCRIPTORS || (!is_now && !known[file])) return 0;
-  if (call6(SYS_statx, file, (long)"", AT_EMPTY_PATH, STATX_INO | STATX_BTIME, (long)&status, 0))
-    return 0;
-  if (!(status.stx_mask & STATX_BTIME)) return 0;
-  const unsigned long born = status.stx_btime.tv_sec * 1000000000ul + status.stx_btime.tv_nsec;
-  const unsigned long identity = (status.stx_ino << 32 | status.stx_ino >> 32) ^ born;
-  if (is_now) known[file] = identity;
-  return known[file] == identity;
-}
-
-/* The real path of a directory, without a final slash. */
-static void resolve(const char *directory, char path[PATH_BYTES]) {
-  const long folder = CALL(SYS_openat, AT_FDCWD, directory, O_PATH | O_DIRECTORY | O_CLOEXEC, 0);
-  if (folder >= 0) {
-    path_of(folder, path);
-    CALL(SYS_close, folder, 0, 0, 0);
-    return;
+/* Reads a number in lower case, and moves `at` behind the character that ends it. */
+static unsigned long read_number(const char **at, int base) {
+  unsigned long number = 0;
+  for (char digit; (digit = **at);) {
+    ++*at;
+    const int is_letter = digit >= 'a' && digit <= 'f';
+    if (!is_letter && (digit < '0' || digit > '9')) break;
+    number = number * base + (is_letter ? digit - 'a' + 10 : digit - '0');
   }
-  /* This process may have too many files open. The sidecar has resolved its links already. */
-  long size = length(directory);
-  for (long i = 0; i < size; i++) path[i] = directory[i];
-  while (size > 0 && path[size - 1] == '/') size--;
-  path[size] = 0;
-}
-
-/*
- * Writes the question about a replicated file into `request`: its path, with the directory's name
- * in the sidecar, because this process may see it through other links or mounts. Returns the number
- * of bytes including the final 0; 0 for any other file.
- */
-static long request_for(const char *path, char request[REQUEST_BYTES], enum kind *kind) {
-  char resolved[PATH_BYTES];
-  for (const char *known = directories; known < directories_end; known += length(known) + 1) {
-    resolve(known, resolved);
-    const char *name = *resolved ? after(path, resolved) : 0;
-    if (!name || (*name && *name++ != '/')) continue;
-    const int takes_all = known[length(known) - 1] == '/' && *name;
-    *kind = takes_all ? REPLICATED : kind_of(name);
-    if (*kind == OTHER) continue;
-    long bytes = 0;
-    for (const char *from = known; *from; from++) request[bytes++] = *from;
-    request[bytes++] = '/';
-    for (; *name; name++) request[bytes++] = *name;
-    request[bytes++] = 0;
-    return bytes;
-  }
-  return 0;
+  return number;
 }
 
 struct range {
@@ -324,43 +219,141 @@ __attribute__((constructor)) static void on_load(void) {
   const long size = copy_environment(environment);
   for (char *line = environment, *next; line < environment + size; line = next) {
     next = line + length(line) + 1;
-    const char *directories_value = after(line, "METAMASTER_SYNC=");
+    const char *sync = after(line, "METAMASTER_SYNC=");
     const char *hold = after(line, "METAMASTER_HOLD=");
-    if (directories_value) read_directories(line + (directories_value - line));
+    if (sync) set_address(&syncs, sync);
     if (hold) set_address(&starts, hold);
   }
   if (starts.sun_path[0]) wait_for_start();
 }
 
-/* Like `request_for`. The question "/" names no file, and waits for a barrier. */
-static long question_for(int file, char request[REQUEST_BYTES]) {
-  char path[PATH_BYTES];
-  enum kind kind = OTHER;
-  if (!directories || file < 0) return 0;
-  const long size = path_of(file, path) > 0 ? request_for(path, request, &kind) : 0;
-  const int was = was_wal_or_manifest(file, kind == WAL_OR_MANIFEST);
-  if (kind == WAL_OR_MANIFEST || (kind != REMOVED && !was)) return size;
-  request[0] = '/';
-  request[1] = 0;
-  return 2;
+struct identity {
+  unsigned long device, inode, links;
+  /* In nanoseconds, 0 if unknown. Inodes are reused at once, so this tells their files apart. */
+  unsigned long born;
+};
+
+static const struct identity UNKNOWN = {0, 0, 0, 0};
+
+/* Like fstatat. Returns the type of the file, such as S_IFREG; 0 after an error. */
+static int identify(long file, const char *path, struct identity *identity) {
+  struct stat status;
+  struct statx more;
+  /* Older seccomp profiles forbid statx. */
+  if (CALL(SYS_newfstatat, file, path, &status, AT_EMPTY_PATH) < 0) return 0;
+  *identity = (struct identity){status.st_dev, status.st_ino, status.st_nlink, 0};
+  if (call6(SYS_statx, file, (long)path, AT_EMPTY_PATH, STATX_BTIME, (long)&more, 0) == 0 &&
+      (more.stx_mask & STATX_BTIME))
+    identity->born = more.stx_btime.tv_sec * 1000000000ul + more.stx_btime.tv_nsec;
+  return status.st_mode & S_IFMT;
+}
+
+/* Writes a question up to the path, and returns the position of the path. */
+static char *begin_question(char *at, const char *kind, const struct identity *file) {
+  const unsigned long numbers[] = {CALL(SYS_getpid, 0, 0, 0, 0), file->device, file->inode,
+                                   file->links, file->born};
+  at = write_text(at, kind);
+  for (unsigned i = 0; i < sizeof numbers / sizeof *numbers; i++)
+    at = write_number(write_text(at, " "), numbers[i]);
+  return write_text(at, " ");
+}
+
+static void wait_for_sync(const char *kind, const struct identity *file, const char *path) {
+  char question[LINE_BYTES];
+  const long size = write_text(begin_question(question, kind, file), path) - question + 1;
+  wait_for(&syncs, question, size, ask(&syncs, question, size));
+}
+
+/* Returns the number of bytes including the final 0; 0 if there is nothing to ask. */
+static long question_for(int file, char question[LINE_BYTES]) {
+  struct identity identity = UNKNOWN;
+  char link[64];
+  if (!syncs.sun_path[0] || file < 0) return 0;
+  const int type = identify(file, "", &identity);
+  if (type != 0 && type != S_IFREG && type != S_IFDIR) return 0;
+  const char *kind = type == 0 ? "All" : type == S_IFDIR ? "Directory" : "File";
+  char *path = begin_question(question, kind, &identity);
+  /* Not /proc/self: that is empty once the main thread has exited. */
+  write_number(write_text(link, "/proc/thread-self/fd/"), file);
+  const long size = CALL(SYS_readlinkat, AT_FDCWD, link, path, PATH_BYTES);
+  if (size > 0) path += size;
+  *path = 0;
+  return path - question + 1;
+}
+
+/* `line` is from /proc/self/maps. Waits if it is a shared mapping of a file within `synced`. */
+static void wait_for_mapping(const char *line, struct range synced) {
+  const unsigned long start = read_number(&line, 16), end = read_number(&line, 16);
+  if (end <= (unsigned long)synced.start || start >= (unsigned long)synced.end) return;
+  if (length(line) < 5 || line[3] != 's') return;
+  line += 5;
+  /* The offset. */
+  read_number(&line, 16);
+  const unsigned long major = read_number(&line, 16), minor = read_number(&line, 16);
+  const unsigned long device = (minor & 0xff) | major << 8 | (minor & ~0xfful) << 12;
+  const struct identity mapped = {device, read_number(&line, 10), 0, 0};
+  struct identity named;
+  while (*line == ' ') line++;
+  /* On btrfs and overlayfs, stat reports another device than this list. */
+  const int is_named = identify(AT_FDCWD, line, &named) && named.inode == mapped.inode;
+  wait_for_sync("Mapping", is_named ? &named : &mapped, line);
+}
+
+/* False if the mappings can't be read. */
+static int wait_for_mappings(struct range synced) {
+  char text[1024], line[LINE_BYTES];
+  long got, size = 0;
+  const long maps = CALL(SYS_openat, AT_FDCWD, "/proc/thread-self/maps", O_RDONLY | O_CLOEXEC, 0);
+  if (maps < 0) return 0;
+  while ((got = CALL(SYS_read, maps, text, sizeof text, 0)) > 0)
+    for (long i = 0; i < got; i++) {
+      if (text[i] == '\n') {
+        line[size] = 0;
+        size = 0;
+        wait_for_mapping(line, synced);
+      } else if (size < LINE_BYTES - 1) {
+        line[size++] = text[i];
+      }
+    }
+  CALL(SYS_close, maps, 0, 0, 0);
+  return got == 0;
+}
+
+/* Turns the result of a system call into that of libc. */
+static int finish(long result) {
+  if (result >= 0) return 0;
+  *__errno_location() = (int)-result;
+  return -1;
 }
 
 /* `number` is the system call, SYS_fsync or SYS_fdatasync. */
 static int sync_and_wait(int file, long number) {
-  char request[REQUEST_BYTES];
-  const long size = question_for(file, request);
-  const long connection = size > 0 ? ask(&syncs, request, size) : -1;
+  char question[LINE_BYTES];
+  const long size = question_for(file, question);
+  const long connection = size > 0 ? ask(&syncs, question, size) : -1;
   /* The disk syncs while the sidecar uploads. */
   const long result = CALL(number, file, 0, 0, 0);
-  if (result < 0) {
-    if (connection >= 0) CALL(SYS_close, connection, 0, 0, 0);
-    *__errno_location() = (int)-result;
-    return -1;
-  }
-  if (size == 0) return 0;
-  wait_for(&syncs, request, size, connection);
-  return 0;
+  if (result < 0 && connection >= 0) CALL(SYS_close, connection, 0, 0, 0);
+  if (result >= 0 && size > 0) wait_for(&syncs, question, size, connection);
+  return finish(result);
 }
 
+static int sync_all_and_wait(int file, long number) {
+  const long result = CALL(number, file, 0, 0, 0);
+  if (result >= 0 && syncs.sun_path[0]) wait_for_sync("All", &UNKNOWN, "");
+  return finish(result);
+}
+
+/* sync_file_range and MS_ASYNC don't wait: they make nothing durable on a disk, either. */
 int fsync(int file) { return sync_and_wait(file, SYS_fsync); }
 int fdatasync(int file) { return sync_and_wait(file, SYS_fdatasync); }
+int syncfs(int file) { return sync_all_and_wait(file, SYS_syncfs); }
+void sync(void) { sync_all_and_wait(0, SYS_sync); }
+
+int msync(void *start, size_t size, int flags) {
+  const long result = CALL(SYS_msync, start, size, flags, 0);
+  if (result >= 0 && syncs.sun_path[0] && (flags & MS_SYNC) &&
+      !wait_for_mappings((struct range){start, (char *)start + size}))
+    wait_for_sync("All", &UNKNOWN, "");
+  return finish(result);
+}

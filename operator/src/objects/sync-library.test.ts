@@ -27,7 +27,7 @@ test("with OnSync the master preloads the library from a volume that it shares w
       { name: "LD_PRELOAD", value: "/run/metamaster-sync/sync-barrier.so" },
       {
         name: "METAMASTER_SYNC",
-        value: "/run/metamaster-sync/sync.sock\n/data/meta\n/data/wal",
+        value: "/run/metamaster-sync/sync.sock",
       },
     ]),
   );

@@ -1,4 +1,3 @@
-import { posix } from "node:path";
 import type { V1Container, V1EnvVar, V1Volume, V1VolumeMount } from "@kubernetes/client-node";
 import type { Spec } from "../../../crds/src/index.ts";
 
@@ -42,7 +41,9 @@ export function syncDirectory(spec: Spec): string | undefined {
 export function withSyncLibrary(spec: Spec, container: V1Container): readonly V1EnvVar[] {
   const env = container.env ?? [];
   const sync =
-    spec.durability === "OnSync" ? [{ name: "METAMASTER_SYNC", value: syncSetting(spec) }] : [];
+    spec.durability === "OnSync"
+      ? [{ name: "METAMASTER_SYNC", value: `${DIRECTORY}/sync.sock` }]
+      : [];
   // `hold` preloads the library itself, and also keeps the libraries that the image preloads.
   if (!isShared(spec) || hasCommand(container)) return [...env, ...sync];
   const isHeld = spec.gate === "HoldProcess";
@@ -55,15 +56,4 @@ export function withSyncLibrary(spec: Spec, container: V1Container): readonly V1
     ...sync,
     ...(isHeld ? [{ name: "METAMASTER_HOLD", value: `${DIRECTORY}/hold.sock` }] : []),
   ];
-}
-
-/** The sidecar's socket and the directories whose syncs wait. */
-function syncSetting({ databases, dataDirectory, extraFiles }: Spec): string {
-  const paths = databases.flatMap(({ path, walPath }) =>
-    walPath === undefined ? [path] : [path, walPath],
-  );
-  const directories = paths.map((path) => posix.resolve(dataDirectory, path));
-  // The final slash stands for all files below.
-  if (extraFiles.length > 0) directories.push(posix.join(dataDirectory, "/"));
-  return [`${DIRECTORY}/sync.sock`, ...directories].join("\n");
 }

@@ -7,7 +7,6 @@ import {
   HOLD_PROGRAM,
   SYNC_LIBRARY,
   withSyncLibrary,
-  type SyncPaths,
 } from "../durability/preload.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { ChildMaster } from "../master/child-master.ts";
@@ -19,7 +18,6 @@ import { DatabaseLockout } from "../pod/database-lockout.ts";
 import { Gate } from "../pod/gate.ts";
 import { ProcessHold } from "../pod/process-hold.ts";
 import { WatchdogClient } from "../pod/watchdog-client.ts";
-import { directoriesOf } from "../replica/disk/files/layout.ts";
 import { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import { healthCheck } from "./layer-config.ts";
 import type { System } from "./system.ts";
@@ -59,7 +57,9 @@ export function childMaster(
   const environment = { env: process.env, cwd: process.cwd() };
   const isOnSync = config.durability === "OnSync";
   if (isOnSync) checkSyncLibrary(SYNC_LIBRARY);
-  const env = isOnSync ? withSyncLibrary(process.env, syncPaths(config)) : process.env;
+  const env = isOnSync
+    ? withSyncLibrary(process.env, { library: SYNC_LIBRARY, socket: syncSocketOf(config) })
+    : process.env;
   const { member, cluster } = config;
   const lockDirectories = config.databases.map(({ path }) => path);
   const probe = healthProbe(healthCheck(config), environment);
@@ -69,16 +69,6 @@ export function childMaster(
         { command, args, ...environment, env, url, member, cluster, lockDirectories },
         { clock: system.clock, logger, probe },
       ),
-  };
-}
-
-function syncPaths(config: MakeMasterDeps["config"]): SyncPaths {
-  const { databases, dataDirectory, extraFiles } = config;
-  const directories = directoriesOf(databases);
-  return {
-    library: SYNC_LIBRARY,
-    socket: syncSocketOf(config),
-    directories: extraFiles.length === 0 ? directories : [...directories, `${dataDirectory}/`],
   };
 }
 

@@ -1,12 +1,13 @@
+import { dirname, join } from "node:path";
 import { Scope } from "../base/concurrency/scope.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { readProcFile } from "../base/system/proc-file.ts";
 import { hasManualWalFlush } from "../durability/manual-wal-flush.ts";
 import { checkReplyProgram, REPLY_PROGRAM } from "../durability/native-replies.ts";
-import { isDirectoryBelow } from "../durability/directory-below.ts";
 import { ReplyProxy } from "../durability/reply-proxy.ts";
 import { SyncServer } from "../durability/sync-server.ts";
+import { parseFileName } from "../formats/rocksdb/file-names.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import type { Master } from "../master/master.ts";
 import type { MemberEnd } from "../member/member-context.ts";
@@ -19,7 +20,7 @@ import { PodWatch } from "../pod/pod-watch.ts";
 import { keepRoleLabel } from "../pod/role-label.ts";
 import { stopLeftMaster } from "../pod/stop-left-master.ts";
 import { parseGlob } from "../replica/disk/files/glob.ts";
-import { directoriesOf } from "../replica/disk/files/layout.ts";
+import { directoriesOf, type Layout } from "../replica/disk/files/layout.ts";
 import { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import type { Progress } from "../replica/disk/progress.ts";
 import type { Standstill } from "../member/standstill.ts";
@@ -42,7 +43,6 @@ import { warnOfUnreplicatedFiles } from "./unreplicated-files.ts";
 
 export interface RunMemberDeps {
   readonly config: LoadedConfig["config"];
-  readonly directoryAliases: LoadedConfig["directoryAliases"];
   readonly master: MasterMaker;
   readonly system: System;
   readonly logger: Logger;
@@ -212,31 +212,38 @@ function makeProxies({ config, system, logger, served }: ServedRun): readonly Re
 
 function makeSyncServer({
   config,
-  directoryAliases,
   system,
   logger,
   metrics,
   served,
 }: ServedRun): SyncServer | undefined {
   if (config.durability !== "OnSync") return undefined;
-  const extraFiles = config.extraFiles.map(parseGlob);
   return new SyncServer(syncSocketOf(config), {
     ...system,
     logger,
     barrier: (signal) => served.member.barrier(signal, "Existing"),
-    directories: directoriesOf(config.databases),
-    aliases: directoryAliases,
+    directories: () => config.databases.map(({ path }) => path),
+    dataDirectory: config.dataDirectory,
+    isReplicated: replicatedPaths(config),
     manifestOf: (directory) => new CurrentFile(system.fs, directory).mark(),
-    holdsExtraFile: async (path) =>
-      extraFiles.some((glob) => glob.matches(path)) ||
-      (extraFiles.some((glob) => glob.mayMatchBelow(path)) &&
-        (await isDirectoryBelow(system.fs, config.dataDirectory, path))),
     adoption: () => served.member.adoption,
     walBytes: () =>
       new Map(config.databases.map(({ name }) => [name, metrics.walShippedBytes(name)])),
     isServing: () => served.board.state.role === "Primary",
     isStandby: () => served.board.state.role === "Standby",
   });
+}
+
+function replicatedPaths(layout: Layout): (path: string, isDirectory: boolean) => boolean {
+  const globs = layout.extraFiles.map(parseGlob);
+  const directories = new Set(directoriesOf(layout.databases));
+  return (path, isDirectory) => {
+    const [local, names] = [join(layout.dataDirectory, path), path.split("/")];
+    if (globs.some((glob) => glob.matches(names))) return true;
+    if (isDirectory)
+      return directories.has(local) || globs.some((glob) => glob.mayMatchBelow(names));
+    return directories.has(dirname(local)) && parseFileName(names.at(-1) ?? "") !== undefined;
+  };
 }
 
 /** `gate: HoldProcess` */

@@ -24,8 +24,6 @@ export interface ConfigSource {
 export interface LoadedConfig {
   /** With the member's name and absolute paths. */
   readonly config: Config & { readonly member: string };
-  /** From the absolute path of a database or WAL as it was written to that in `config`. */
-  readonly directoryAliases: ReadonlyMap<string, string>;
   readonly file: string;
   readonly document: ConfigDocument;
   readonly overrides: readonly Override[];
@@ -89,16 +87,8 @@ export function parseConfig(text: string, source: ConfigSource): LoadedConfig {
   problems.push(...locate(crossCheck(result.data, base)));
   if (problems.length > 0) throw new ConfigInvalid(file, inOrder(problems));
   const config = withAbsolutePaths(result.data, base);
-  const directoryAliases = aliasesOf(result.data, base);
   const warnings = configWarnings(config);
-  return { config, directoryAliases, file, document, overrides, input, warnings };
-}
-
-function aliasesOf({ databases, dataDirectory }: Config, base: string): Map<string, string> {
-  const written = databases
-    .flatMap(({ path, walPath }) => [path, walPath ?? path])
-    .map((path) => resolve(base, dataDirectory, path));
-  return new Map(written.map((path) => [path, inRealDirectory(path)]));
+  return { config, file, document, overrides, input, warnings };
 }
 
 function inOrder(problems: readonly Problem[]): Problem[] {

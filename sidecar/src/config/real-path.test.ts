@@ -33,12 +33,6 @@ test("a data directory behind a symbolic link, and what is below it, has its rea
   expect(pathsOf("meta")).toEqual([join(root, "volume"), join(root, "volume", "meta")]);
 });
 
-test("the path of a database as it was written is an alias of the real one", () => {
-  expect([...load("meta").directoryAliases]).toEqual([
-    [join(root, "data", "meta"), join(root, "volume", "meta")],
-  ]);
-});
-
 test("a database that is a symbolic link itself keeps its path, so that the member refuses it", () => {
   symlinkSync(join(root, "volume", "other"), join(root, "volume", "linked"));
   expect(pathsOf("linked")).toEqual([join(root, "volume"), join(root, "volume", "linked")]);

@@ -13,11 +13,11 @@ beforeEach(() => {
 afterEach(() => rmSync(directory, { recursive: true }));
 
 test("the master gets the library in front of what the user preloads", () => {
-  const paths = { library: "/lib/sync.so", socket: "/s", directories: ["/a", "/b"] };
+  const paths = { library: "/lib/sync.so", socket: "/s" };
   expect(withSyncLibrary({ HOME: "/root" }, paths)).toEqual({
     HOME: "/root",
     LD_PRELOAD: "/lib/sync.so",
-    METAMASTER_SYNC: "/s\n/a\n/b",
+    METAMASTER_SYNC: "/s",
   });
   expect(withSyncLibrary({ LD_PRELOAD: "jemalloc.so" }, paths)["LD_PRELOAD"]).toBe(
     "/lib/sync.so:jemalloc.so",

@@ -10,20 +10,18 @@ export interface SyncPaths {
   readonly library: string;
   /** The sidecar's Unix socket. */
   readonly socket: string;
-  /** The directories with WALs and MANIFESTs. */
-  readonly directories: readonly string[];
 }
 
 /** The master's environment with the library. Keeps the libraries that the user preloads. */
 export function withSyncLibrary(
   env: NodeJS.ProcessEnv,
-  { library, socket, directories }: SyncPaths,
+  { library, socket }: SyncPaths,
 ): NodeJS.ProcessEnv {
   const { LD_PRELOAD: preloaded = "" } = env;
   return {
     ...env,
     LD_PRELOAD: preloaded === "" ? library : `${library}:${preloaded}`,
-    METAMASTER_SYNC: [socket, ...directories].join("\n"),
+    METAMASTER_SYNC: socket,
   };
 }
 

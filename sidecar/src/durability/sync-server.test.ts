@@ -1,9 +1,18 @@
-import { existsSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
+import {
+  appendFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  renameSync,
+  rmSync,
+  statSync,
+} from "node:fs";
 import { connect, type Socket } from "node:net";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
+import { NodeFileSystem } from "../base/system/node-file-system.ts";
 import { SystemClock } from "../base/system/system-clock.ts";
 import { silent } from "../base/testing/silent-logger.ts";
 import type { AdoptionPhase } from "../member/adoption.ts";
@@ -41,6 +50,7 @@ const sockets: Socket[] = [];
 
 beforeEach(async () => {
   directory = mkdtempSync(join(tmpdir(), "mm-sync-"));
+  for (const name of ["db", "state"]) mkdirSync(join(directory, "data", name), { recursive: true });
   clock = new FastClock();
   ticks = 0;
   barriers = [];
@@ -55,15 +65,16 @@ beforeEach(async () => {
     logger: { ...silent, warn: (_fields, message) => void warnings.push(message) },
     barrier: (signal) =>
       new Promise<void>((resolve, reject) => void barriers.push({ resolve, reject, signal })),
-    directories: ["/db", directory],
-    aliases: new Map([["/spec/db", "/db"]]),
+    fs: new NodeFileSystem(),
+    dataDirectory: join(directory, "data"),
+    isReplicated: (path) => !path.startsWith("other") && path !== "state/lock",
+    directories: () => [join(directory, "data/db")],
     manifestOf: async () => {
       if (manifest instanceof Error) throw manifest;
       return manifest === undefined
         ? undefined
         : { name: manifest, size: manifestBytes, inode: 1n };
     },
-    holdsExtraFile: async (path) => ["", "state", "state/binlog.000001"].includes(path.join("/")),
     adoption: () => adoption,
     walBytes: () => {
       ticks++;
@@ -87,9 +98,18 @@ async function until(isDone: () => boolean): Promise<void> {
   while (!isDone()) await clock.sleep(2);
 }
 
-/** Syncs a file of the database in /db, like the library. */
+/** Syncs a file of the database, like the library. A name that starts with "/" is below `data`. */
 function sync(name: string): Asked {
-  return ask(`/db/${name}`);
+  return ask(questionFor(join(directory, name.startsWith("/") ? "data" : "data/db", name)));
+}
+
+/** Creates the file if it is missing. */
+function questionFor(path: string): string {
+  mkdirSync(dirname(path), { recursive: true });
+  if (!existsSync(path)) appendFileSync(path, "");
+  const stat = statSync(path, { bigint: true });
+  const kind = stat.isDirectory() ? "Directory" : "File";
+  return [kind, process.pid, stat.dev, stat.ino, stat.nlink, 1, path].join(" ");
 }
 
 interface Asked {
@@ -286,20 +306,25 @@ test("syncs pass while existing databases are uploaded for the first time", asyn
   await until(() => barriers.length === 2);
 });
 
-test("a file in a stranger's directory is never read, and its sync only waits for a barrier", async () => {
+test("a file outside the data directory is never read, and only its first sync waits", async () => {
   // Reading CURRENT would fail forever.
   manifest = new Error("it must not be read");
-  ask("/stranger/MANIFEST-000001");
+  const question = questionFor(join(directory, "stranger/MANIFEST-000001"));
+  const first = ask(question);
   await until(() => barriers.length === 1);
-  expect(warnings).toEqual([]);
+  barriers[0]?.resolve();
+  expect([await first.returned, await ask(question).returned]).toEqual([true, true]);
 });
 
-test("a directory is known by its name in the spec, and no other path is resolved", async () => {
-  expect(await ask("/spec/db/MANIFEST-000001").returned).toBe(true);
-  symlinkSync(directory, join(directory, "link"));
-  ask(join(directory, "link/MANIFEST-000001"));
-  ask("/");
-  await until(() => barriers.length === 2);
+test("the directory of a database waits once after an extra file in it was synced", async () => {
+  expect(await sync("MANIFEST-000001").returned).toBe(true);
+  for (const name of ["marker.new", ""]) {
+    const { returned } = sync(name);
+    await until(() => barriers.length > 0);
+    barriers.pop()?.resolve();
+    expect(await returned).toBe(true);
+  }
+  expect(await sync("").returned).toBe(true);
 });
 
 test("idle connections are closed before those of syncs that wait", async () => {
@@ -324,8 +349,16 @@ test("a socket that was removed is created again", async () => {
   await until(() => barriers.length === 1);
 });
 
-test("the sync of a WAL that was moved waits for a barrier", async () => {
-  ask("/");
+test("a WAL that was moved before its first sync is known by the link that retains it", async () => {
+  isStandby = true;
+  const question = questionFor(join(directory, "moved"));
+  mkdirSync(join(directory, "data/.metamaster/links/db"), { recursive: true });
+  renameSync(join(directory, "moved"), join(directory, "data/.metamaster/links/db/000012.log"));
+  ask(question);
   await until(() => barriers.length === 1);
-  expect(barriers).toHaveLength(1);
+});
+
+test("a sync of all files waits for a barrier", async () => {
+  ask("All 1 0 0 0 0 ");
+  await until(() => barriers.length === 1);
 });

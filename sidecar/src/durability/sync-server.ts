@@ -1,19 +1,21 @@
+import { posix } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import type { Clock } from "../base/clock.ts";
 import { retry } from "../base/concurrency/retry.ts";
 import { pause } from "../base/concurrency/scope.ts";
 import { isKind } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
+import { parseFileName } from "../formats/rocksdb/file-names.ts";
 import { isDatabaseGone } from "../member/decisions.ts";
 import { adviceFor } from "./advice.ts";
 import type { AdoptionPhase } from "../member/adoption.ts";
 import { BARRIER_RETRY } from "../member/acknowledgement.ts";
 import { BarrierRetry } from "./barrier-retry.ts";
-import { LibraryServer } from "./library-server.ts";
+import type { LibraryServer } from "./library-server.ts";
 import { SyncEvidence, type WalBytes } from "./sync-evidence.ts";
+import { syncListener, type Sync } from "./sync-listener.ts";
+import { isWalOrManifest, type SyncedFilesDeps } from "./synced-files.ts";
 
-/** Separates the data directory from the path of an extra file. */
-const BELOW_DATA = "//";
 const TICK_MS = 1000;
 /** How long the sync of an extra file waits for a database that the master replaces. */
 const REPLACEMENT_MS = 1000;
@@ -24,23 +26,15 @@ interface ManifestFile {
   readonly inode: bigint;
 }
 
-export interface SyncServerDeps {
+export interface SyncServerDeps extends SyncedFilesDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   /** Resolves when everything that the master wrote before the call is durable. */
   readonly barrier: (signal: AbortSignal) => Promise<unknown>;
-  /** Those of the databases and their WALs. */
-  readonly directories: readonly string[];
-  /** Other names of `directories`. In a pod, the master has those of the spec, with their links. */
-  readonly aliases: ReadonlyMap<string, string>;
+  /** The directories of the databases, absolute. */
+  readonly directories: () => readonly string[];
   /** The MANIFEST that the database in a directory uses; undefined: there is none. */
   readonly manifestOf: (directory: string) => Promise<ManifestFile | undefined>;
-  /**
-   * Whether this is a file that is replicated beside the databases, or a directory that may have
-   * some: programs replace small files and then sync the directory. `path` is relative to the data
-   * directory.
-   */
-  readonly holdsExtraFile: (path: readonly string[]) => Promise<boolean>;
   /** Undefined unless databases from before the cluster are being uploaded for the first time. */
   readonly adoption: () => AdoptionPhase | undefined;
   readonly walBytes: () => WalBytes;
@@ -51,14 +45,18 @@ export interface SyncServerDeps {
 }
 
 /**
- * Answers the syncs of the master: that of a WAL or MANIFEST returns once everything that the
- * master had written is durable.
+ * Answers the syncs of the master: that of a WAL, a MANIFEST or an extra file returns once
+ * everything that the master had written is durable.
  */
 export class SyncServer {
   readonly #server: LibraryServer;
   readonly #deps: SyncServerDeps;
   readonly #evidence = new SyncEvidence();
   readonly #retry: BarrierRetry;
+  /** Directories in which the master has synced a file that only databases have. */
+  readonly #databases = new Set<string>();
+  /** Those of them in which an extra file was synced after the directory. It may have a new name. */
+  readonly #withExtraFile = new Set<string>();
   /** Directories whose database this run of the master has opened. */
   readonly #opened = new Set<string>();
   /** By directory: the new MANIFEST of an open database, until CURRENT names it and is durable. */
@@ -76,12 +74,9 @@ export class SyncServer {
       waits: "The master's syncs wait",
       continues: "The master's syncs return again",
     });
-    this.#server = new LibraryServer(socket, {
-      logger: deps.logger,
-      answer: async (path, signal) => {
-        await this.#synced(path, signal);
-        return "Continue";
-      },
+    this.#server = syncListener(socket, {
+      ...deps,
+      onSync: (sync, signal) => this.#synced(sync, signal),
     });
   }
 
@@ -137,7 +132,7 @@ export class SyncServer {
   /** The current MANIFEST of each directory. The shipper reports if one can't be read. */
   #manifests(): Promise<readonly (ManifestFile | undefined)[]> {
     const { directories, manifestOf } = this.#deps;
-    return Promise.all(directories.map((each) => manifestOf(each).catch(() => undefined)));
+    return Promise.all(directories().map((each) => manifestOf(each).catch(() => undefined)));
   }
 
   #logProtection(): void {
@@ -167,28 +162,47 @@ export class SyncServer {
   }
 
   /** Resolves when the sync of this file may return. Rejects only with `signal`. */
-  async #synced(path: string, signal: AbortSignal): Promise<void> {
-    const at = path.lastIndexOf("/");
-    const name = path.slice(at + 1);
-    const below = path.indexOf(BELOW_DATA);
-    const isWal = below < 0 && name.endsWith(".log");
-    const directory = below < 0 ? this.#knownDirectory(path.slice(0, at)) : "";
-    // Any local user can ask. Opening a file in that user's directory could block a thread forever.
-    if (directory === undefined) return await this.#durable(signal);
-    const ended = below < 0 ? this.#evidence.began(directory, name) : (): undefined => undefined;
+  async #synced(sync: Sync | undefined, signal: AbortSignal): Promise<void> {
+    if (sync === undefined) return await this.#syncedExtra(undefined, signal);
+    switch (sync.place) {
+      case "Replicated":
+        return await this.#syncedReplicated(sync.path, sync.kind === "Directory", signal);
+      case "Displaced":
+        return await this.#durable(signal);
+      case "Outside":
+        if (!sync.isCertain) await this.#syncedExtra(undefined, signal);
+        return;
+      case "Excluded":
+      case "Removed":
+        return;
+    }
+  }
+
+  async #syncedReplicated(path: string, isDirectory: boolean, signal: AbortSignal): Promise<void> {
+    const local = posix.join(this.#deps.dataDirectory, path);
+    if (isDirectory) {
+      if (!this.#databases.has(local)) return await this.#syncedExtra(path, signal);
+      await this.#syncedManifest(local, "", signal);
+      if (!this.#withExtraFile.has(local)) return;
+      await this.#syncedExtra(path, signal);
+      return void this.#withExtraFile.delete(local);
+    }
+    const [directory, name] = [posix.dirname(local), posix.basename(local)];
+    const type = parseFileName(name)?.type;
+    if (type === undefined) {
+      if (this.#databases.has(directory)) this.#withExtraFile.add(directory);
+      return await this.#syncedExtra(path, signal);
+    }
+    if (type !== "wal") this.#databases.add(directory);
+    // On btrfs RocksDB syncs CURRENT and OPTIONS in place of the directory.
+    if (!isWalOrManifest(name) && type !== "current" && type !== "options") return;
+    const ended = this.#evidence.began(directory, name);
     try {
-      if (below >= 0) await this.#syncedExtra(path.slice(below + BELOW_DATA.length), signal);
-      else if (isWal) await this.#durable(signal);
+      if (type === "wal") await this.#durable(signal);
       else await this.#syncedManifest(directory, name, signal);
     } finally {
       ended();
     }
-  }
-
-  /** Only compares names: a few paths with many links would keep all threads for files busy. */
-  #knownDirectory(name: string): string | undefined {
-    const { directories, aliases } = this.#deps;
-    return directories.includes(name) ? name : aliases.get(name);
   }
 
   /**
@@ -225,11 +239,9 @@ export class SyncServer {
     }
   }
 
-  /** `path`: relative to the data directory. */
-  async #syncedExtra(path: string, signal: AbortSignal): Promise<void> {
-    const { holdsExtraFile, isStandby, clock } = this.#deps;
-    const names = path.split("/").filter((name) => name !== "");
-    if (names.includes("..") || !(await holdsExtraFile(names))) return;
+  /** `path`: relative to the data directory; undefined if it may be any file. */
+  async #syncedExtra(path: string | undefined, signal: AbortSignal): Promise<void> {
+    const { isStandby, clock } = this.#deps;
     const untilMs = clock.monotonicMs() + REPLACEMENT_MS;
     await this.#durable(signal, async () => {
       // A standby's files are not replicated, and a barrier would never succeed.
@@ -253,7 +265,7 @@ export class SyncServer {
     }
   }
 
-  #returnedEarly(path: string): void {
+  #returnedEarly(path: string | undefined): void {
     if (this.#earlyReturns++ > 0) return;
     this.#deps.logger.warn(
       { path },

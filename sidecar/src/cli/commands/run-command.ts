@@ -58,7 +58,7 @@ async function runUntilStopped(
   signals: RunSignals,
   masterOf: (deps: MakeMasterDeps) => MasterMaker,
 ): Promise<number> {
-  const { config, directoryAliases, warnings } = await context.config();
+  const { config, warnings } = await context.config();
   const { isTerminal } = context.console;
   const logger = await createLogger({ ...config.logging, member: config.member }, isTerminal);
   for (const warning of warnings) logger.warn({}, warning);
@@ -82,7 +82,6 @@ async function runUntilStopped(
     const end = await runMember(
       {
         config,
-        directoryAliases,
         master: masterOf({ config, system: context.system, logger }),
         system: context.system,
         logger,
