@@ -9,7 +9,7 @@ NPM_INSTALL = npm install --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
 .PHONY: help demo dev cluster test unit integration sim damage kube e2e bench lint words format docs install.yaml native \
-  recording site site-dev install build test-tools images kube-programs clean
+  recording site site-dev install build test-tools images release kube-programs clean
 
 # A comment `##` at a target becomes its line here, `##@` a heading.
 help:
@@ -42,7 +42,7 @@ sim: build ## whole clusters in the simulator (SEEDS=10000; ARGS="--seed 42" rep
 damage: test-tools ## every damaged file with real RocksDB (three hours; CELLS="Wal .* Primary")
 	@METAMASTER_CELLS="$(or $(CELLS),.)" $(JEST) --selectProjects=e2e --runInBand failover/damage
 
-kube: build ## the tests with a real Kubernetes API server (Go; ten minutes the first time)
+kube: test-tools ## the tests with a real Kubernetes API server (Go; ten minutes the first time)
 	@node dist/e2e/cluster/main.js kube
 	@$(JEST) --selectProjects=kube --testTimeout=120000 --runInBand $(ARGS)
 
@@ -94,7 +94,7 @@ build: install native ## compile to dist, and the kubectl plugin to dist/bin/kub
 	@tsc -p tsconfig.json
 	@node scripts/bundle.js
 	@esbuild kubectl/src/main.ts --bundle --platform=node --target=node20 --log-level=warning \
-	  --banner:js="#!/usr/bin/env node" --outfile=dist/bin/kubectl-metamaster
+	  --banner:js="#!/usr/bin/env node" --outfile=dist/bin/kubectl-metamaster --metafile=dist/bin/parts.json
 	@chmod +x dist/bin/kubectl-metamaster
 	@echo '{ "type": "commonjs" }' >dist/bin/package.json
 
@@ -119,6 +119,9 @@ $(NATIVE)/hold $(NATIVE)/hold-replies: $(NATIVE)/%: sidecar/native/%.c Makefile
 
 images: build ## images of MetaMaster and the example master in .cache/images, without Docker
 	@node dist/e2e/scenarios/save-images.js .cache/images
+
+release: build ## the files of a release in dist/releases (Debian or Ubuntu, Go; IMAGE=repository@digest)
+	@node release/main.ts --out="$(or $(OUT),dist/releases)" --image="$(IMAGE)" --homepage="$(HOMEPAGE)"
 
 clean: ## delete what was built
 	rm -rf dist .cache

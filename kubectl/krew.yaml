@@ -1,4 +1,4 @@
-# The release workflow replaces VERSION, URL and SHA256. To install a release:
+# `make release` replaces VERSION, HOMEPAGE, URL and SHA256. To install a release:
 #   kubectl krew install --manifest-url=https://github.com/OWNER/REPOSITORY/releases/download/vVERSION/krew.yaml
 apiVersion: krew.googlecontainertools.github.com/v1alpha2
 kind: Plugin

@@ -30,6 +30,7 @@ function isCode(path) {
 function isNeeded(path) {
   const [, platform] = /\/prebuilds\/([^/]+)/.exec(path) ?? [];
   if (platform !== undefined && platform !== `${process.platform}-${process.arch}`) return false;
+  if (/\/(licen[cs]e|notice)[^/]*$/i.test(path)) return true;
   return !/\.(map|md|ts|flow)$/.test(path) || /\.[mc]?js$/.test(path);
 }
 
@@ -106,7 +107,7 @@ for (const at of [...packages].toSorted((a, b) => a.length - b.length)) {
 // Scanners find the parts of a bundle by these files.
 for (const at of parts)
   for (const name of readdirSync(at).filter((each) =>
-    /^(package\.json|licen[cs]e.*)$/i.test(each),
+    /^(package\.json|licen[cs]e.*|notice.*)$/i.test(each),
   )) {
     const to = join(app, relative(project, at), name);
     if (!existsSync(to)) copy(join(at, name), to, () => true);

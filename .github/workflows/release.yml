@@ -1,4 +1,4 @@
-# A tag v1.2.3 becomes a multi-arch image with provenance and a bill of materials, signed without a key, and a release with the chart and install.yaml.
+# A tag v1.2.3 becomes a multi-arch image with provenance and a bill of materials, signed without a key, and a release with the files of `make release`.
 name: Release
 on:
   push:
@@ -60,7 +60,7 @@ jobs:
   release:
     needs: image
     runs-on: ubuntu-24.04
-    timeout-minutes: 15
+    timeout-minutes: 30
     permissions:
       contents: write
     env:
@@ -69,25 +69,17 @@ jobs:
       GH_TOKEN: ${{ secrets.GITHUB_TOKEN }}
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
-      - uses: azure/setup-helm@1a275c3b69536ee54be43f2070a358922e12c8d4 # v4.3.1
-      - name: The chart names this image
-        run: |
-          sed -i "s|^  repository: metamaster$|  repository: $IMAGE|; s|^  digest: \"\"$|  digest: $DIGEST|" charts/metamaster/values.yaml
-          grep -q "repository: $IMAGE" charts/metamaster/values.yaml
-          grep -q "digest: $DIGEST" charts/metamaster/values.yaml
-          helm lint charts/metamaster
-          helm package charts/metamaster --version "$VERSION" --app-version "$VERSION" --destination out
-          helm template metamaster charts/metamaster -n metamaster-system --include-crds > out/install.yaml
       - uses: actions/setup-node@53b83947a5a98c8d113130e565377fae1a50d02f # v6.3.0
         with:
           node-version: 24
-      - name: The kubectl plugin and its manifest for krew
-        run: |
-          make build
-          archive=kubectl-metamaster.tar.gz
-          tar -czf "out/$archive" -C dist/bin kubectl-metamaster -C "$PWD" LICENSE
-          home="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
-          sum=$(sha256sum "out/$archive" | cut -d ' ' -f 1)
-          sed "/^#/d; s|HOMEPAGE|$home|; s|URL|$home/releases/download/v$VERSION/$archive|; s|SHA256|$sum|; s|VERSION|$VERSION|" kubectl/krew.yaml > out/krew.yaml
-          grep -q "sha256: $sum" out/krew.yaml
-      - run: gh release create "v$VERSION" out/* --verify-tag --generate-notes --title "v$VERSION"
+      - uses: actions/setup-go@4b73464bb391d4059bd26b0524d20df3927bd417 # v6.3.0
+        with:
+          go-version: stable
+          cache: false
+      # As root it installs the compiler for arm64.
+      - run: >-
+          sudo -E env "PATH=$PATH" make release IMAGE="$IMAGE@$DIGEST"
+          HOMEPAGE="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+      - run: >-
+          gh release create "v$VERSION" "dist/releases/$VERSION"/* --verify-tag --generate-notes
+          --title "v$VERSION"

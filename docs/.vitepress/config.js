@@ -11,7 +11,13 @@ const EXCLUDED = ["plan.md"];
 
 /** The reading order. `*` stands for the folder's other pages, by name. */
 const SECTIONS = {
-  Start: ["README", "concepts", "guides/quick-start", "guides/without-kubernetes"],
+  Start: [
+    "README",
+    "concepts",
+    "guides/install",
+    "guides/quick-start",
+    "guides/without-kubernetes",
+  ],
   Guides: [
     "guides/bring-your-own-master",
     "guides/barrier",

@@ -57,11 +57,12 @@ export class Helm {
   async template(
     values: Readonly<Record<string, unknown>> = {},
     release = "metamaster",
+    source = chart,
   ): Promise<string> {
     const args = [
       "template",
       release,
-      chart,
+      source,
       "-n",
       "metamaster-system",
       "--kube-version",
@@ -75,8 +76,9 @@ export class Helm {
   async manifests(
     values: Readonly<Record<string, unknown>> = {},
     release = "metamaster",
+    source = chart,
   ): Promise<Manifest[]> {
-    return manifestsOf(await this.template(values, release));
+    return manifestsOf(await this.template(values, release, source));
   }
 }
 

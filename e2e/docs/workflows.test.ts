@@ -9,8 +9,8 @@ function makeTargetsOf(path: string): string[] {
   );
 }
 
-test("the GitHub workflows call only make targets that .ci/run also runs", () => {
-  const tested = new Set(makeTargetsOf(".ci/run"));
+test("the GitHub workflows call only make targets that CI also runs", () => {
+  const tested = new Set([".ci/run", "e2e/release/release.kube.test.ts"].flatMap(makeTargetsOf));
   const called = filesOf(".github/workflows/*.{yml,yaml}").flatMap((path) =>
     makeTargetsOf(path).map((target) => ({ path, target })),
   );

@@ -12,7 +12,12 @@ import { rocksdbTools } from "../rocksdb/rocksdb-tools.ts";
 import { buildServers } from "../servers/build-servers.ts";
 
 /** The Debian package of each program. */
-const PACKAGES = { openssl: "openssl", "musl-gcc": "musl-tools", setcap: "libcap2-bin" };
+const PACKAGES = {
+  openssl: "openssl",
+  "musl-gcc": "musl-tools",
+  setcap: "libcap2-bin",
+  "systemd-analyze": "systemd",
+};
 
 /** One after the other, because they share apt-get. Returns the problems. */
 async function installPackages(): Promise<string[]> {

@@ -1,0 +1,158 @@
+/** The command `metamaster`: an archive for each architecture, and an npm package for both. */
+import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { cp, mkdir, rename, rm, writeFile } from "node:fs/promises";
+import { basename, join } from "node:path";
+import { root } from "../e2e/chart/helm.ts";
+import { aptInstall, onPath } from "../e2e/tools/apt.ts";
+import { downloadPackage, manifestOf, run, VERSION, writeArchive } from "./files.ts";
+import { glibcNotice, noticesOf, writeLicenses, type Notice } from "./licenses.ts";
+
+/** `cpu` is Node's name, `node` the checksum of its npm package, which no lock file lists. */
+const ARCHITECTURES = [
+  {
+    name: "amd64",
+    cpu: "x64",
+    compiler: "x86_64-linux-gnu-gcc",
+    node: "sha512-3nULszZ5X0fciYpG0t6TrdApJzAn8+FlINP6OiMX7V8HrvpATPN936U1LlReOJriLRa4e8yEqQBYCnLyPNAs7Q==",
+  },
+  {
+    name: "arm64",
+    cpu: "arm64",
+    compiler: "aarch64-linux-gnu-gcc",
+    node: "sha512-FpJRPEz2OvvTLfjIOlNGFY9JLPMKgl5m+d4oGYBLg24kJ1mmvN1Zl/HPJgF4HDaJ51ISev1l1cRZ/DM+keXW5g==",
+  },
+] as const;
+type Architecture = (typeof ARCHITECTURES)[number];
+
+const NATIVE_PROGRAMS = ["sync-barrier.so", "hold", "hold-replies"];
+
+interface AppTree {
+  readonly architecture: Architecture;
+  readonly folder: string;
+  readonly notices: readonly Notice[];
+}
+
+/** `work` is an empty folder for temporary files. */
+export async function releasePrograms(out: string, work: string): Promise<void> {
+  for (const architecture of ARCHITECTURES) await requireCompiler(architecture);
+  const trees = await Promise.all(ARCHITECTURES.map((each) => layOut(each, work)));
+  await writeNpmPackage(trees, out, work);
+  await Promise.all(trees.map((tree) => writeTarball(tree, out, work)));
+}
+
+async function requireCompiler({ name, compiler }: Architecture): Promise<void> {
+  if (onPath(compiler) !== undefined) return;
+  const triple = compiler.replace("-gcc", "").replace("_", "-");
+  const packages = [`gcc-${triple}`, `libc6-dev-${name}-cross`];
+  const problem = await aptInstall(packages);
+  if (problem !== undefined)
+    throw new Error(`${compiler} is missing and ${problem}. Install ${packages.join(" and ")}.`);
+}
+
+/** The same files as in the container image, without the operator. */
+async function layOut(architecture: Architecture, work: string): Promise<AppTree> {
+  const target = join(work, architecture.name);
+  await run(process.execPath, ["scripts/app-tree.js", target, "sidecar"], { cwd: root });
+  const folder = join(target, "app");
+  await compile(architecture, join(folder, "dist/sidecar/app"));
+  if (architecture.cpu !== process.arch) await replaceNativeModules(architecture, folder);
+  const paths = readdirSync(folder, { recursive: true, encoding: "utf8" });
+  return { architecture, folder, notices: [...noticesOf(folder, paths), glibcNotice()] };
+}
+
+async function compile({ compiler }: Architecture, folder: string): Promise<void> {
+  for (const name of NATIVE_PROGRAMS) await rm(join(folder, name), { force: true });
+  // The programs have no symbols, so only this record shows how they are hardened.
+  const variables = [`CC=${compiler} -frecord-gcc-switches`, `NATIVE=${folder}`];
+  const options = { cwd: root, env: { ...process.env, MAKEFLAGS: "" } };
+  const { stderr } = await run("make", ["native", ...variables], options);
+  // `make native` succeeds without them.
+  const missing = NATIVE_PROGRAMS.filter((name) => !existsSync(join(folder, name)));
+  if (missing.length > 0)
+    throw new Error(`${compiler} can't compile ${missing.join(", ")}:\n${stderr}`);
+}
+
+type LockedPackages = Record<string, { version: string; integrity: string; cpu?: string[] }>;
+
+/** npm has installed those of this machine. The lock file also lists the others. */
+async function replaceNativeModules({ cpu }: Architecture, folder: string): Promise<void> {
+  const lockFile = readFileSync(join(root, "package-lock.json"), "utf8");
+  const { packages } = JSON.parse(lockFile) as { packages: LockedPackages };
+  const installed = Object.keys(packages).filter(
+    (path) => packages[path]?.cpu !== undefined && existsSync(join(folder, path)),
+  );
+  for (const path of installed) {
+    const other = path.replace(`-${process.arch}`, `-${cpu}`);
+    const locked = packages[other];
+    if (locked?.cpu?.includes(cpu) !== true)
+      throw new Error(`package-lock.json has no package like ${path} for ${cpu}.`);
+    await rm(join(folder, path), { recursive: true });
+    const name = `${other.split("node_modules/").at(-1)}@${locked.version}`;
+    await downloadPackage(name, locked.integrity, join(folder, other));
+  }
+}
+
+async function addSources(folder: string): Promise<void> {
+  await cp(join(root, "sidecar/native"), join(folder, "src"), { recursive: true });
+}
+
+/** It contains Node.js, so that a restore after a disaster needs nothing else. */
+async function writeTarball(tree: AppTree, out: string, work: string): Promise<void> {
+  const { name, cpu, node: integrity } = tree.architecture;
+  const top = `metamaster-${VERSION}-linux-${name}`;
+  const folder = join(work, top);
+  const node = join(work, `node-${name}`);
+  const nodeVersion = manifestOf(root).devDependencies?.["node"];
+  await downloadPackage(`node-linux-${cpu}@${nodeVersion}`, integrity, node);
+  await mkdir(join(folder, "lib"), { recursive: true });
+  await rename(join(node, "bin/node"), join(folder, "lib/node"));
+  await rename(tree.folder, join(folder, "lib/app"));
+  await cp(join(root, "release/launcher.sh"), join(folder, "bin/metamaster"));
+  await cp(join(root, "release/metamaster.service"), join(folder, "metamaster.service"));
+  await addSources(folder);
+  const text = readFileSync(join(node, "LICENSE"), "utf8");
+  await writeLicenses(folder, [{ title: `Node.js ${nodeVersion}`, text }, ...tree.notices]);
+  await writeArchive(join(out, `${top}.tar.gz`), work, [top]);
+}
+
+const isOurs = (path: string): boolean => basename(path) !== "node_modules";
+
+function versionOf(name: string): string {
+  const folders = ["sidecar/node_modules", "node_modules"].map((at) => join(root, at, name));
+  return manifestOf(folders.find((each) => existsSync(each)) ?? name).version;
+}
+
+/** It has a tree for each architecture, so that its installation runs no script. */
+async function writeNpmPackage(
+  trees: readonly AppTree[],
+  out: string,
+  work: string,
+): Promise<void> {
+  const folder = join(work, "package");
+  for (const tree of trees)
+    await cp(tree.folder, join(folder, tree.architecture.cpu), { recursive: true, filter: isOurs });
+  const { NOT_BUNDLED } = (await import(join(root, "scripts/bundle.js"))) as {
+    NOT_BUNDLED: string[];
+  };
+  const manifest = {
+    name: "metamaster",
+    version: VERSION,
+    description: "High availability for RocksDB-backed services through an object store",
+    license: "Apache-2.0",
+    type: "module",
+    bin: { metamaster: "metamaster.js" },
+    os: ["linux"],
+    cpu: trees.map(({ architecture }) => architecture.cpu),
+    engines: { node: "^22.15 || >=23.11" },
+    dependencies: Object.fromEntries(NOT_BUNDLED.map((name) => [name, versionOf(name)])),
+  };
+  await writeFile(join(folder, "package.json"), `${JSON.stringify(manifest, undefined, 2)}\n`);
+  const launcher = 'await import("./" + process.arch + "/sidecar/bin/metamaster.js");';
+  await writeFile(join(folder, "metamaster.js"), `#!/usr/bin/env node\n${launcher}\n`, {
+    mode: 0o755,
+  });
+  await addSources(folder);
+  const notices = trees.flatMap((tree) => tree.notices);
+  await writeLicenses(folder, notices);
+  await writeArchive(join(out, `metamaster-npm-${VERSION}.tgz`), work, ["package"]);
+}
