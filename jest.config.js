@@ -22,6 +22,9 @@ const common = {
 const kube = "[./]kube\\.test\\.ts$";
 const cluster = "[./]cluster\\.test\\.ts$";
 const timing = "/timing\\.cluster\\.test\\.ts$";
+/** It tests the faults of the test cluster itself. The scenarios notice a fault without effect. */
+const slow =
+  process.env.METAMASTER_ALL_TESTS === "true" ? [] : ["/provider\\.cluster\\.test\\.ts$"];
 
 export default {
   projects: [
@@ -48,7 +51,7 @@ export default {
       ...common,
       displayName: "cluster",
       testRegex: cluster,
-      testPathIgnorePatterns: ["/node_modules/", timing],
+      testPathIgnorePatterns: ["/node_modules/", timing, ...slow],
     },
     { ...common, displayName: "timing", testRegex: timing },
   ],

@@ -8,8 +8,8 @@ import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { hedged } from "../../sidecar/src/bucket/hedged-bucket.ts";
 import { probeBucket } from "../../sidecar/src/bucket/probe.ts";
 import { retrying, type Retry } from "../../sidecar/src/bucket/retrying-bucket.ts";
-import { serverNames, type ServerName } from "../servers/catalog.ts";
-import { describeStore } from "../servers/describe-store.ts";
+import type { ServerName } from "../servers/catalog.ts";
+import { describeStore, sampledStores } from "../servers/describe-store.ts";
 import { FaultProxy } from "../servers/fault-proxy.ts";
 import { StoreServer, secretKey } from "../servers/server.ts";
 import { newBucket, open, bucketDeps, useTestCredentials } from "../servers/stores.ts";
@@ -42,7 +42,7 @@ function textOf(error: MetaMasterError): string {
   return JSON.stringify([seen, error.details, error.hint]);
 }
 
-for (const name of serverNames) testFaults(name);
+for (const name of sampledStores) testFaults(name);
 
 function testFaults(name: ServerName): void {
   describeStore(name, `${name} behind a faulty network`, () => {

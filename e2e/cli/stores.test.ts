@@ -1,8 +1,8 @@
 import { copyFileSync, cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, jest, test } from "@jest/globals";
-import { serverNames, type ServerName } from "../servers/catalog.ts";
-import { describeStore } from "../servers/describe-store.ts";
+import type { ServerName } from "../servers/catalog.ts";
+import { describeStore, sampledStores } from "../servers/describe-store.ts";
 import { accessKey, secretKey, StoreServer } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
 import { TlsProxy } from "../servers/tls-proxy.ts";
@@ -66,7 +66,7 @@ async function expectFailure(
   }
 }
 
-for (const name of serverNames)
+for (const name of sampledStores)
   describeStore(name, `the command line with ${name}`, () => testStore(name));
 
 function testStore(name: ServerName): void {

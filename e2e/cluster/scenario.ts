@@ -1,6 +1,7 @@
 import { test } from "@jest/globals";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
+import { ALL_TESTS } from "../tools/all-tests.ts";
 import type { Cluster } from "./cluster.ts";
 
 const SCENARIO_MS_MAX = 15 * 60_000;
@@ -15,6 +16,8 @@ export interface ScenarioFunction extends Define {
    * affect each other. They all run in place of the first one, so define them next to each other.
    */
   readonly concurrent: Define;
+  /** Defines a scenario that only `make all-tests` runs. No other scenario may depend on it. */
+  readonly slow: Define;
 }
 
 export function scenariosOn(cluster: () => Cluster): ScenarioFunction {
@@ -22,7 +25,10 @@ export function scenariosOn(cluster: () => Cluster): ScenarioFunction {
     test(name, () => run(cluster, name, body), SCENARIO_MS_MAX);
   const concurrent: Define = (name, body) =>
     test.concurrent(name, () => run(cluster, name, body), SCENARIO_MS_MAX);
-  return Object.assign(sequential, { concurrent });
+  const slow: Define = (name, body) => {
+    if (ALL_TESTS) sequential(name, body);
+  };
+  return Object.assign(sequential, { concurrent, slow });
 }
 
 async function run(cluster: () => Cluster, name: string, body: () => Promise<void>): Promise<void> {

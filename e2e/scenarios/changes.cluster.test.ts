@@ -126,28 +126,31 @@ async function lagSecondsOf(name: string): Promise<number> {
   return status?.members?.find((member) => member.name === name)?.lagSeconds ?? 0;
 }
 
-scenario("volumes of another cluster halt the members until the bucket is corrected", async () => {
-  const writer = new RowWriter(meta);
-  await writer.untilAcknowledged();
-  await writer.stop();
-  const other = await MetaCluster.create(cluster, store, "other", { replicas: 1 });
-  await other.apply();
-  await other.untilStable(1);
-  await other.delete();
-  const ownBucket = meta.bucket;
-  await meta.delete(false);
+scenario.slow(
+  "volumes of another cluster halt the members until the bucket is corrected",
+  async () => {
+    const writer = new RowWriter(meta);
+    await writer.untilAcknowledged();
+    await writer.stop();
+    const other = await MetaCluster.create(cluster, store, "other", { replicas: 1 });
+    await other.apply();
+    await other.untilStable(1);
+    await other.delete();
+    const ownBucket = meta.bucket;
+    await meta.delete(false);
 
-  meta.change({ bucket: other.bucket });
-  await meta.apply();
-  const message = await meta.untilCondition("Degraded", "True MemberHalted");
-  expect(message).toMatch(
-    /meta-\d is Halted: .*belongs to .* Point `bucket` at this cluster's prefix/,
-  );
-  expect(await meta.labelledPrimaries()).toEqual([]);
-  await meta.delete(false);
+    meta.change({ bucket: other.bucket });
+    await meta.apply();
+    const message = await meta.untilCondition("Degraded", "True MemberHalted");
+    expect(message).toMatch(
+      /meta-\d is Halted: .*belongs to .* Point `bucket` at this cluster's prefix/,
+    );
+    expect(await meta.labelledPrimaries()).toEqual([]);
+    await meta.delete(false);
 
-  meta.change({ bucket: ownBucket });
-  await meta.apply();
-  await meta.untilStable(2);
-  expect(await writer.findLostRows("bucket corrected")).toEqual([]);
-});
+    meta.change({ bucket: ownBucket });
+    await meta.apply();
+    await meta.untilStable(2);
+    expect(await writer.findLostRows("bucket corrected")).toEqual([]);
+  },
+);

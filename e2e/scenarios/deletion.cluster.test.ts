@@ -3,7 +3,7 @@ import { readCluster } from "../../sidecar/src/log/cluster-identity.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 import type { StoreServer } from "../servers/server.ts";
 import { open } from "../servers/stores.ts";
-import { whileWriting } from "./row-writer.ts";
+import { readRows, whileWriting } from "./row-writer.ts";
 import { installOperator, MetaCluster } from "./meta-cluster.ts";
 import { setUpTestBed } from "./test-bed.ts";
 import { eventually } from "../tools/wait.ts";
@@ -49,6 +49,7 @@ async function expectNothingLeft(): Promise<void> {
 
 scenario("deletion removes the volumes, and the next cluster restores the data", async () => {
   await whileWriting(meta, "before the deletion", async () => undefined);
+  const rows = await readRows(meta);
   const before = await uidInBucket();
   expect(before).toBeDefined();
   await cluster.kubectl(["delete", "mmc", "meta", "--timeout=240s"]);
@@ -56,5 +57,7 @@ scenario("deletion removes the volumes, and the next cluster restores the data",
   await meta.apply();
   await meta.untilStable(2);
   expect(await uidInBucket()).toBe(before);
+  const restored = await readRows(meta);
+  expect([...rows].filter((key) => !restored.has(key))).toEqual([]);
   await whileWriting(meta, "after the deletion", async () => undefined);
 });

@@ -75,7 +75,7 @@ scenario("a primary without the bucket and the API server stops its master", asy
   await meta.untilStable(3);
 });
 
-scenario("a frozen kubelet causes no failover before its node is NotReady", async () => {
+scenario.slow("a frozen kubelet causes no failover before its node is NotReady", async () => {
   const { name, node } = await meta.primaryAndNode();
   const primaries: string[] = [];
   await whileWriting(meta, "kubelet frozen", async (writer) => {
@@ -142,7 +142,7 @@ async function findStandby(): Promise<string> {
   return standby;
 }
 
-scenario("the watchdog stops the master of a sidecar in a crash loop", async () => {
+scenario.slow("the watchdog stops the master of a sidecar in a crash loop", async () => {
   const name = await findStandby();
   const before = await meta.pods();
   for (let crash = 1; crash <= CRASHES; crash++) {

@@ -94,7 +94,7 @@ async function isEvicted(name: string): Promise<boolean> {
     });
 }
 
-scenario("a deleted cluster without volumes gets all rows back from the bucket", async () => {
+scenario.slow("a deleted cluster without volumes gets all rows back from the bucket", async () => {
   const writer = new RowWriter(meta);
   await writer.untilAcknowledged();
   await writer.stop();
@@ -104,7 +104,7 @@ scenario("a deleted cluster without volumes gets all rows back from the bucket",
   expect(await writer.findLostRows("applied again")).toEqual([]);
 });
 
-scenario("reinstalling the operator restarts no member", async () => {
+scenario.slow("reinstalling the operator restarts no member", async () => {
   const before = await meta.pods();
   await whileWriting(meta, "operator reinstalled", async (writer) => {
     await cluster.helm(["uninstall", "metamaster", "-n", "metamaster-system", "--wait"]);

@@ -60,7 +60,7 @@ scenario("a frozen primary is replaced, and its unshipped rows are quarantined",
   expect(await isQuarantined(name, UNSHIPPED)).toBe(true);
 });
 
-scenario("a primary without the API server is replaced", async () => {
+scenario.slow("a primary without the API server is replaced", async () => {
   const { name, node } = await meta.primaryAndNode();
   await whileWriting(meta, "primary without API server", async (writer) => {
     await whileDisconnected(node, ["api-server"], async () => {
@@ -84,7 +84,7 @@ scenario("a primary without the bucket remains primary and reports it", async ()
   await meta.untilStable(3);
 });
 
-scenario("no pod restarts while the bucket is down for two minutes", async () => {
+scenario.slow("no pod restarts while the bucket is down for two minutes", async () => {
   const before = await meta.pods();
   await whileWriting(meta, "bucket down", async (writer) => {
     for (const index of NODES) await cluster.node(index).disconnect("host");

@@ -57,7 +57,7 @@ const rows: readonly Row[] = [
       Object.values(megabytes),
   },
   {
-    what: "operator with 300 resources, MB",
+    what: "operator with 300 resources (make all-tests), MB",
     scenario: "300 resources",
     goal: "200 MB",
     limit: 200,

@@ -1,6 +1,7 @@
 import { expect } from "@jest/globals";
 import { setTimeout as sleep } from "node:timers/promises";
 import { whileDisconnected, type Cluster } from "../cluster/cluster.ts";
+import { ALL_TESTS } from "../tools/all-tests.ts";
 import { eventually } from "../tools/wait.ts";
 import { killProcesses } from "./kill-processes.ts";
 import { recordMeasurement } from "./measurements.ts";
@@ -12,7 +13,7 @@ import { setUpTestBed } from "./test-bed.ts";
 // These scenarios measure how long writes are interrupted and what an idle operator does. Other tests
 // on the same machine would distort the results, so this file runs alone.
 const NODES = [1, 2, 3];
-const RESOURCES = 300;
+const RESOURCES = ALL_TESTS ? 300 : 30;
 const RECONCILE_MS_MAX = 600_000;
 const SETTLE_MS = 10_000;
 const IDLE_MS = 20_000;
@@ -102,7 +103,7 @@ scenario("new members restore their databases from the bucket", async () => {
   for (const [name, member] of before) expect([name, after.get(name)]).toEqual([name, member]);
 });
 
-scenario("an operator with 300 resources makes no requests while nothing changes", async () => {
+scenario("an operator with many resources makes no requests while nothing changes", async () => {
   const items = Array.from({ length: RESOURCES }, (_, index) => {
     const bucket = { url: `s3://unused/many-${index}` };
     const manifest = meta.manifest({ replicas: 0, bucket });
@@ -127,7 +128,12 @@ scenario("an operator with 300 resources makes no requests while nothing changes
   const [after, versionsAfter] = [await operatorMetrics(cluster), await resourceVersions()];
   const rssMb = Math.round((after.get("process_resident_memory_bytes") ?? 0) / 1e6);
   const requests = requestsBetween(before, after);
-  await recordMeasurement("300 resources", { reconciledMs, rssMb, idleMs: IDLE_MS, requests });
+  await recordMeasurement(`${RESOURCES} resources`, {
+    reconciledMs,
+    rssMb,
+    idleMs: IDLE_MS,
+    requests,
+  });
 
   // The status of a cluster with members contains the size of its log, which is updated every minute.
   const changed = [...versionsAfter].filter(

@@ -1,0 +1,5 @@
+/**
+ * `make all-tests` also runs slow tests of behavior that a faster test covers in part. Other runs
+ * don't define them, because CI counts a skipped test as failed.
+ */
+export const ALL_TESTS = process.env["METAMASTER_ALL_TESTS"] === "true";
