@@ -238,10 +238,14 @@ export const status = z
         requestedAt: z.string().max(64).optional().meta({
           description: "requestedAt is the value that was requested.",
         }),
-        time: time("time is when the operator first saw the target as primary."),
+        time: time("time is when the operator saw the result."),
+        error: z.string().max(1024).optional().meta({
+          description:
+            "error is set if the old primary has stopped, but the target did not become primary. The operator does not try again.",
+        }),
       })
       .optional()
-      .meta({ description: "switchover is the latest completed switchover of the spec." }),
+      .meta({ description: "switchover is the result of the latest switchover of the spec." }),
   })
   .meta({ description: "status is the observed state of the cluster." });
 

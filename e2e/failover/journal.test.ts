@@ -62,7 +62,10 @@ test("a master with a journal loses no acknowledged row in kills and switchovers
       // The watchdog stops the master.
       leader.signal("SIGKILL");
       await leader.ended;
-    } else expect(await leader.cli("switchover")).toMatchObject({ code: 0 });
+    } else {
+      await other.untilRole("Standby");
+      expect(await leader.cli("switchover")).toMatchObject({ code: 0 });
+    }
     await until(
       "the other member's master opens",
       async () => progressOf(other).opens.length > opens,

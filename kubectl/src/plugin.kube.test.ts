@@ -33,7 +33,7 @@ test("promote waits until the operator has switched over", async () => {
   pods.setRole(1, "Primary", 9, 2);
   expect(await promoted).toMatchObject({
     code: 0,
-    out: expect.stringMatching(/-1 is primary after \d+ s\.\n$/),
+    out: expect.stringMatching(/-1 is primary after \d+ s\. .*its master.*\n$/i),
   });
   expect(await plugin.run("promote", name, `${name}-7`)).toEqual({
     code: 1,

@@ -93,7 +93,7 @@ function addChanges(program: Command, invoke: Invoke): void {
     .command("promote")
     .summary("make a standby the primary without losing a write")
     .description(
-      "Sets `spec.switchover` and waits until the operator has switched over. The old primary uploads its last writes first.",
+      "Sets `spec.switchover` and waits until the new master serves. The old primary uploads its last writes first. If the new master doesn't start, the old primary takes over again and the command fails.",
     )
     .argument(...name)
     .argument("<member>", "the standby's pod, such as meta-1")

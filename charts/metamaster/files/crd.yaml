@@ -1086,7 +1086,7 @@ spec:
                     - milliseconds
                   description: lastFailover describes the latest change of the primary.
                 switchover:
-                  description: switchover is the latest completed switchover of the spec.
+                  description: switchover is the result of the latest switchover of the spec.
                   type: object
                   properties:
                     target:
@@ -1100,8 +1100,12 @@ spec:
                     time:
                       type: string
                       maxLength: 64
-                      description: time is when the operator first saw the target as primary.
+                      description: time is when the operator saw the result.
                       format: date-time
+                    error:
+                      description: error is set if the old primary has stopped, but the target did not become primary. The operator does not try again.
+                      type: string
+                      maxLength: 1024
                   required:
                     - target
                     - time

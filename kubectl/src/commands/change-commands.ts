@@ -44,10 +44,13 @@ export async function promoteCommand(
   while (clock.monotonicMs() - sinceMs < timeout * 1000) {
     const { status } = await findCluster(api, name);
     if (status?.switchover?.requestedAt === requestedAt) {
+      const { error } = status.switchover;
+      if (error !== undefined)
+        throw new Failure(error, `See: kubectl metamaster logs ${name} ${api.flags}`);
       const seconds = Math.round((clock.monotonicMs() - sinceMs) / 1000);
       context.result(
         { primary: target, changed: true },
-        () => `${target} is primary after ${seconds} s.`,
+        () => `${target} is primary after ${seconds} s. ${evidenceText(cluster)}`,
       );
       return exitCodes.ok;
     }
@@ -60,6 +63,12 @@ export async function promoteCommand(
     `${target} is not primary after ${timeout} s.${shown === "" ? " The operator has not reacted." : ` ${shown}`}`,
     `The request stays in spec.switchover. To withdraw it: kubectl ${api.flags} patch mmc ${name} --type=merge -p '{"spec":{"switchover":null}}'`,
   );
+}
+
+function evidenceText({ spec: { health } }: MetaMasterCluster): string {
+  return (health?.http ?? health?.tcp) === undefined
+    ? "The process of its master runs; set spec.health to check that it serves."
+    : "Its master has passed the health check.";
 }
 
 function progressMessage(conditions: readonly Condition[] = []): string | undefined {

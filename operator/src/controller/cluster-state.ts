@@ -19,6 +19,8 @@ export interface ClusterState {
   readonly resize?: ResizeState;
   /** The image of the members' sidecars, if this operator would use another one. */
   readonly outdatedSidecar?: string | undefined;
+  /** Why the switchover of the spec has failed. */
+  readonly switchoverError?: string | undefined;
   /** What the deletion of the cluster waits for. */
   readonly deletion?: string;
   readonly nowMs: number;

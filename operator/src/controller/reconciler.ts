@@ -31,6 +31,8 @@ import { requeueInterval, type RequeueIntervals } from "./requeue-interval.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
 import { changeOf, eventsOf } from "./status-changes.ts";
 import { statusOf } from "./status.ts";
+import { pendingSwitchover } from "./switchover.ts";
+import { SwitchoverAttempt } from "./switchover-attempt.ts";
 import { SwitchoverRequests } from "./switchover-requests.ts";
 import { specError } from "./validate.ts";
 import { podNameOf, resizeStateOf, VolumeUpdater } from "./volumes.ts";
@@ -63,6 +65,7 @@ interface Memory {
   readonly podCreation: PodCreation;
   readonly volumes: VolumeUpdater;
   readonly switchovers: SwitchoverRequests;
+  readonly attempt: SwitchoverAttempt;
   readonly applyBackoff: RetryBackoff;
   readonly essentials: EssentialObjects;
   statusUpdatedMs: number;
@@ -133,6 +136,7 @@ export class Reconciler {
       podCreation: new PodCreation(this.#deps),
       volumes: new VolumeUpdater(this.#deps),
       switchovers: new SwitchoverRequests(this.#deps),
+      attempt: new SwitchoverAttempt(),
       applyBackoff: new RetryBackoff(clock),
       essentials: new EssentialObjects(this.#deps),
       statusUpdatedMs: -Infinity,
@@ -155,8 +159,11 @@ export class Reconciler {
     if (rejection !== undefined)
       return await this.#maintain(context, { reason: "ApplyRejected", message: rejection });
     await this.#addFinalizer(cluster);
+    const requested = pendingSwitchover(cluster);
+    const switchoverError = memory.attempt.errorOf(requested, members);
+    // The next step is chosen once the status has the error.
     const next =
-      set === undefined
+      set === undefined || switchoverError !== undefined
         ? nothing
         : nextAction(members, goalOf(cluster, set, this.#hasOpenNode(cluster)));
     const rendering = currentRendering(cluster, set, members.length);
@@ -170,6 +177,7 @@ export class Reconciler {
     }
     applyBackoff.reset();
     const { action, shown } = switchovers.pace(next, primaryOf(members));
+    memory.attempt.note(requested, action, members);
     // After a change the next action may be another one.
     if (!changed || action.type === "SetReplicas") await this.#act(context, action, shown);
     const resize = await this.#updateVolumes(context);
@@ -180,6 +188,7 @@ export class Reconciler {
       replicas: cluster.spec.replicas,
       podCreationError: await this.#podCreationError(context),
       resize,
+      switchoverError,
       outdatedSidecar: rendering && outdatedSidecar(cluster, rendering, this.#config.image),
     });
     const isBusy = changed || action.type !== "Nothing";

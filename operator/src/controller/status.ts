@@ -40,6 +40,10 @@ export function statusOf(state: ClusterState): Status {
   const primary = primaryOf(members);
   const ship = primary?.report?.ship;
   const current = conditionTypes.map((type) => conditionOf(type, state));
+  const result = {
+    primary: primary?.report?.isCompletingSwitchover === true ? undefined : primary?.name,
+    error: state.switchoverError?.slice(0, MESSAGE_CHARS_MAX),
+  };
   return {
     conditions: current,
     phase: phaseOf(current, before, nowMs),
@@ -60,10 +64,7 @@ export function statusOf(state: ClusterState): Status {
     members: members.map(memberStatus),
     ...given("lastSnapshot", snapshotOf(ship) ?? before?.lastSnapshot),
     ...given("lastFailover", latestFailover(members, before)),
-    ...given(
-      "switchover",
-      completedSwitchover(spec.switchover, before?.switchover, primary?.name, nowMs),
-    ),
+    ...given("switchover", completedSwitchover(spec.switchover, before?.switchover, result, nowMs)),
   };
 }
 

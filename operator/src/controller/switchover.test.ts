@@ -50,16 +50,27 @@ test.each([
 
 test("a requested switchover is made once, and not repeated after a later failover", () => {
   const switchover = { target: "m-1", maxLag: "10s" };
-  expect(completedSwitchover(switchover, undefined, "m-0", 0)).toBeUndefined();
+  expect(completedSwitchover(switchover, undefined, { primary: "m-0" }, 0)).toBeUndefined();
   expect(pendingSwitchover({ spec: { switchover } })).toEqual(switchover);
-  const completed = completedSwitchover(switchover, undefined, "m-1", 0);
+  const completed = completedSwitchover(switchover, undefined, { primary: "m-1" }, 0);
   expect(completed).toEqual({ target: "m-1", time: "1970-01-01T00:00:00.000Z" });
   const status = { switchover: completed };
   expect(pendingSwitchover({ spec: { switchover }, status })).toBeUndefined();
-  expect(completedSwitchover(switchover, completed, "m-0", 9)).toBe(completed);
-  expect(completedSwitchover(undefined, completed, "m-1", 9)).toBeUndefined();
+  expect(completedSwitchover(switchover, completed, { primary: "m-0" }, 9)).toBe(completed);
+  expect(completedSwitchover(undefined, completed, { primary: "m-1" }, 9)).toBeUndefined();
   const repeated = { ...switchover, requestedAt: "noon" };
   expect(pendingSwitchover({ spec: { switchover: repeated }, status })).toEqual(repeated);
-  expect(completedSwitchover(repeated, completed, "m-0", 9)).toBeUndefined();
-  expect(completedSwitchover(repeated, completed, "m-1", 9)).toMatchObject({ requestedAt: "noon" });
+  expect(completedSwitchover(repeated, completed, { primary: "m-0" }, 9)).toBeUndefined();
+  expect(completedSwitchover(repeated, completed, { primary: "m-1" }, 9)).toMatchObject({
+    requestedAt: "noon",
+  });
+});
+
+test("a switchover that has failed is recorded with its error, and not repeated", () => {
+  const switchover = { target: "m-1", maxLag: "10s" };
+  const failed = completedSwitchover(switchover, undefined, { primary: "m-0", error: "why" }, 0);
+  expect(failed).toMatchObject({ target: "m-1", error: "why" });
+  expect(
+    pendingSwitchover({ spec: { switchover }, status: { switchover: failed } }),
+  ).toBeUndefined();
 });

@@ -90,21 +90,22 @@ export function pendingSwitchover({
 
 /**
  * What the status records, so that a switchover is made once: after a later failover the operator
- * must not switch back.
+ * must not switch back. `primary`: the member whose master serves.
  */
 export function completedSwitchover(
   requested: Requested | undefined,
   completed: Completed | undefined,
-  primary: string | undefined,
+  { primary, error }: { readonly primary: string | undefined; readonly error?: string | undefined },
   nowMs: number,
 ): Completed | undefined {
   if (requested === undefined || isSame(requested, completed)) return requested && completed;
-  if (primary !== requested.target) return undefined;
+  if (primary !== requested.target && error === undefined) return undefined;
   const { target, requestedAt } = requested;
   return {
     target,
     ...(requestedAt === undefined ? {} : { requestedAt }),
     time: new Date(nowMs).toISOString(),
+    ...(error === undefined ? {} : { error }),
   };
 }
 

@@ -44,6 +44,7 @@ const report = z.looseObject({
   bucketError: z.string().optional(),
   warning: z.string().optional(),
   canTakeOver: z.boolean().optional(),
+  isCompletingSwitchover: z.boolean().optional(),
   ineligibleReason: z.string().optional(),
   acknowledgedWrites: z.looseObject({ durable: z.boolean(), reason: z.string() }).optional(),
   lastFailover: failover.optional(),

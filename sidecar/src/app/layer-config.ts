@@ -82,6 +82,7 @@ function memberConfigOf(config: Config, nonce: string): MemberConfig {
       intervalMs: health.interval,
       timeoutMs: health.timeout,
       failureThreshold: health.failureThreshold,
+      hasNoCheck: healthCheck(config).type === "None",
     },
     failover: {
       restartGraceMs: failover.restartGrace,

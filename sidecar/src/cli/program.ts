@@ -162,11 +162,11 @@ function addMemberCommands(program: Command, invoke: Invoke): void {
     .command("switchover")
     .summary("make another member primary without losing a write")
     .description(
-      "Stops the master, uploads the rest of its WAL and hands over to a standby. Returns once a standby has claimed the next epoch; its master may still be starting. The member must be primary.",
+      "Stops the master, uploads the rest of its WAL and hands over to a standby. Succeeds once the new master passes its health check, or without one has run for `health.interval`. If it doesn't start, this member takes over again and the command fails. The member must be primary.",
     )
     .option("--to <member>", "the standby to hand over to; default: the first one that is ready")
     .option("--max-lag <size>", "refuse if more than this is not uploaded yet, e.g. 16MiB", size)
-    .addOption(timeoutOption(120))
+    .addOption(timeoutOption(300))
     .action(
       action<SwitchoverOptions>(async (context, options) =>
         (await commands.member()).switchoverCommand(context, options),

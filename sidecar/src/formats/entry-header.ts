@@ -12,6 +12,8 @@ const KINDS: ReadonlySet<string> = new Set<EntryKind>([
   "heartbeat",
   "handover",
   "release",
+  "healthy",
+  "running",
   "trim",
 ]);
 const HEX_DIGEST = /^[0-9a-f]{64}$/;

@@ -48,6 +48,10 @@ export type EntryKind =
    * or any member, may claim at once.
    */
   | "release"
+  /** After a switchover: the master of the new primary has passed its health check. */
+  | "healthy"
+  /** After a switchover, without a health check: the process of the master has kept running. */
+  | "running"
   /** Schedules slots and objects for deletion after a grace period. */
   | "trim";
 
@@ -134,7 +138,8 @@ export type Operation =
   /**
    * In `handover` and `release` entries. `to` is the member that should take over, or "" for any.
    * For `untilMs` milliseconds after reading it, followers poll more often, and the others leave
-   * the claim to `to`.
+   * the claim to `to`. Standbys answer a `handover` entry unless `to` is "". With "*" the primary
+   * chooses one of those that answer.
    */
   | { readonly type: "handover"; readonly to: string; readonly untilMs: number }
   /**

@@ -307,6 +307,8 @@ function decodeOne(reader: Reader): Operation {
 const ALLOWED: Readonly<Record<EntryKind, ReadonlySet<Operation["type"]>>> = {
   claim: new Set(),
   heartbeat: new Set(),
+  healthy: new Set(),
+  running: new Set(),
   wal: new Set(["append", "write", "table", "directory", "remove"]),
   checkpoint: new Set(["append", "write", "table", "directory", "remove"]),
   handover: new Set(["handover"]),

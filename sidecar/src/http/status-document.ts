@@ -90,6 +90,8 @@ export interface StatusDocument extends Omit<StartedFacts, "verification"> {
   readonly masterRunning: boolean;
   /** Would this standby become primary if the current one ended now? */
   readonly canTakeOver: boolean;
+  /** A switchover to this member may still go back, because its master is only starting. */
+  readonly isCompletingSwitchover: boolean;
   /** The code of the error that keeps this standby from becoming primary. */
   readonly ineligibleReason: string | undefined;
   readonly masterRestarts: number;
@@ -141,6 +143,7 @@ export function statusDocument(
     },
     masterRunning: status.masterRunning,
     canTakeOver: status.canTakeOver,
+    isCompletingSwitchover: status.isCompletingSwitchover,
     ineligibleReason: status.ineligibleReason,
     masterRestarts: status.restarts,
     fencedTotal: status.fencedTotal,

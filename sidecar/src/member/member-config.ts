@@ -71,6 +71,8 @@ interface HealthConfig {
   readonly timeoutMs: number;
   /** Consecutive failures after which the master counts as unhealthy. */
   readonly failureThreshold: number;
+  /** No health check is configured, so the master counts as healthy while its process runs. */
+  readonly hasNoCheck?: boolean;
 }
 
 export function defaultMemberConfig(

@@ -9,7 +9,7 @@ import type { StatusRecord } from "./status/status-record.ts";
 import type { RepeatedFailures, Resync } from "./failures/repeated-failures.ts";
 import type { RoleBoard } from "./role-board.ts";
 import type { MemberConfig } from "./member-config.ts";
-import type { Switchovers } from "./switchover/switchover.ts";
+import { switchedOverBy, type Switchovers } from "./switchover/switchover.ts";
 import type { Term } from "./term.ts";
 import type { LogTracker } from "./log-tracker.ts";
 import type { MemberDeps, Replication } from "./member-deps.ts";
@@ -68,6 +68,8 @@ export interface MemberMemory {
   replication: Replication | undefined;
   /** The member that wrote the newest claim. */
   lastPrimary: { readonly member: string; readonly epoch: number } | undefined;
+  /** The newest entry is a release in which that member switches over to this one. */
+  switchedOverBy: string | undefined;
   /** This run gave up leadership, so it lets other members go first. */
   steppedDown: boolean;
   readonly failedTerms: FailedTerms;
@@ -111,9 +113,15 @@ export function notePrimary(context: MemberContext, member: string, epoch: numbe
 }
 
 export function noteEntry(context: MemberContext, entry: ReadEntry): void {
-  const { header } = entry;
   context.memory.failedTerms.observe(entry, context.deps.clock.monotonicMs());
-  notePrimary(context, header.writer.member, header.epoch);
+  context.memory.switchedOverBy = switchedOverBy(entry, context.config.member);
+  noteSuccessor(context, entry);
+}
+
+/** The part of `noteEntry` that completes a switchover. */
+export function noteSuccessor(context: MemberContext, entry: ReadEntry): void {
+  notePrimary(context, entry.header.writer.member, entry.header.epoch);
+  context.switchovers.observe(entry);
 }
 
 export function codeOf(error: unknown): string {

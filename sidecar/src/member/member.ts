@@ -140,7 +140,7 @@ export class Member {
   }
 
   /**
-   * Resolves when the next claim is in the log. Aborting ends only the wait, not the switchover.
+   * Resolves when the new master serves. Aborting ends only the wait, not the switchover.
    */
   async switchover(request: SwitchoverRequest, signal: AbortSignal): Promise<SwitchoverResult> {
     const refusal = switchoverRefusal({
@@ -319,6 +319,7 @@ function emptyMemory(config: MemberConfig, { clock }: MemberDeps): MemberMemory 
   return {
     replication: undefined,
     lastPrimary: undefined,
+    switchedOverBy: undefined,
     steppedDown: false,
     failedTerms,
     diskRejectsWrites: false,

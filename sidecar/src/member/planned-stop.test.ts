@@ -73,7 +73,7 @@ describe("switchover", () => {
     expect(primary).toBe("b");
   });
 
-  test("returns at the next claim, while the old primary still compares its disk", async () => {
+  test("returns while the old primary still compares its disk", async () => {
     let comparisons = 0;
     const reconcile: Replication["reconcile"] = async (signal) => {
       if (comparisons++ > 0) await a.clock.sleep(16_000, signal);
@@ -82,18 +82,6 @@ describe("switchover", () => {
     await cluster({}, { reconcile });
     const { primary } = await world.settle(a.member.switchover({ to: "b" }, never), 2000);
     expect([primary, a.role]).toEqual(["b", "Syncing"]);
-  });
-
-  test("another member takes over if the named one does not claim in time", async () => {
-    await cluster({ switchover: { reservedMs: 4000, answerMs: 5000 } });
-    const startedMs = world.scheduler.nowMs;
-    const switchover = a.member.switchover({ to: "c" }, never);
-    await world.until(() => world.log.answers.some(({ name }) => name === "c"));
-    c.crash();
-    const { primary, claimMs } = await world.settle(switchover);
-    expect(["a", "b"]).toContain(primary);
-    expect(claimMs).toBeGreaterThanOrEqual(3900);
-    expect(world.scheduler.nowMs - startedMs).toBeLessThan(7000);
   });
 
   test.each([
@@ -116,21 +104,6 @@ describe("switchover", () => {
       });
     },
   );
-
-  test("without a name no standby answers", async () => {
-    await cluster();
-    await world.settle(a.member.switchover({}, never));
-    expect(world.log.answers).toEqual([]);
-  });
-
-  test("a lone member becomes primary again after the reserved time", async () => {
-    await cluster({ switchover: { reservedMs: 4000, answerMs: 5000 } });
-    b.crash();
-    c.crash();
-    const { primary, epoch } = await world.settle(a.member.switchover({}, never));
-    expect({ primary, epoch }).toEqual({ primary: "a", epoch: 2 });
-    await world.until(() => a.role === "Primary");
-  });
 
   test.each([
     ["not on the primary", "b", {}, "NotPrimary"],

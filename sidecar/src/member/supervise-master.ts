@@ -71,6 +71,7 @@ export async function superviseMaster(
     memory.masterFailure = isFirst && run.healthyForMs > 0 ? undefined : reason;
     status.lastError = `The master failed: ${reason}`;
     logger.error({ epoch: term.epoch, running: master.running }, status.lastError);
+    if (term.fallback !== undefined) return { reason, canShip: true };
     const isHopeless = runs >= hopelessRuns && memory.failedTerms.hasFailedElsewhere(reason);
     if (isHopeless || afterMasterFailure({ nowMs, failingSinceMs, restartGraceMs }) === "StepDown")
       return { reason, canShip: true };
@@ -201,15 +202,18 @@ async function waitUntilUnhealthy(
   life: AbortSignal,
 ): Promise<string> {
   const { deps, config } = context;
-  const { intervalMs, timeoutMs, failureThreshold } = config.health;
+  const { intervalMs, timeoutMs, failureThreshold, hasNoCheck = false } = config.health;
   let failures = 0;
-  for (;;) {
+  for (let checks = 1; ; checks++) {
     const failure = await checkHealth(context, life);
     if (life.aborted) return failure ?? "the member is stopping";
     failures = failure === undefined ? 0 : failures + 1;
     if (failure === undefined) term.renewFor((failureThreshold + 1) * (intervalMs + timeoutMs));
     else if (failures >= failureThreshold)
       return `it failed ${failures} health checks in a row: ${failure}`;
+    // Without a health check, only time shows that the master has survived its start.
+    if (failure === undefined && (!hasNoCheck || checks > 1))
+      term.reportServing(hasNoCheck ? "running" : "healthy");
     await pause(deps.clock, intervalMs, life);
   }
 }

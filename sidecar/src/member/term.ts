@@ -65,6 +65,11 @@ export class Term implements Primary {
   #progressMs = -Infinity;
   /** Everything that the last run of the master wrote in this term is in the log. */
   isTailDurable = true;
+  /**
+   * After a switchover, until the master serves: the previous primary. A failure of the term goes
+   * back to that member at once.
+   */
+  fallback: string | undefined;
   /** Set if this term begins the history with databases whose master waits for barriers. */
   adoption: Adoption | undefined;
 
@@ -245,6 +250,15 @@ export class Term implements Primary {
     status.failovers = [...status.failovers.slice(-19), this.#record];
     deps.logger.info({ ...this.#record }, `Primary of epoch ${this.epoch}`);
     this.#publish(this.#record);
+  }
+
+  /** Completes the switchover that began this term, if one did. */
+  reportServing(kind: "healthy" | "running"): void {
+    if (this.fallback === undefined) return;
+    this.fallback = undefined;
+    const draft = { kind, operations: [], sequences: [], more: false };
+    // The writer retries for as long as the term lasts.
+    this.track(this.writer.append(draft, this.signal)).catch(() => undefined);
   }
 
   /** Lets `settled` wait for this work, even if its caller no longer does. */

@@ -34,6 +34,7 @@ const base: MemberStatus = {
   restarts: 2,
   fencedTotal: 3,
   masterRunning: true,
+  isCompletingSwitchover: false,
   canTakeOver: false,
   ineligibleReason: undefined,
 };

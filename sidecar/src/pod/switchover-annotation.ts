@@ -11,7 +11,7 @@ const SWITCHOVER_TO = "metamaster.io/switchover-to";
 /** The sidecar replaces the request with this one if it refuses: the reason. */
 const SWITCHOVER_REFUSED = "metamaster.io/switchover-refused";
 
-const SWITCHOVER_MS_MAX = 120_000;
+const SWITCHOVER_MS_MAX = 300_000;
 const REASON_LENGTH_MAX = 500;
 
 interface SwitchoverDeps {

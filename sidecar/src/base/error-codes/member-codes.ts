@@ -127,13 +127,13 @@ export const memberErrorCodes = {
   },
   SwitchoverFailed: {
     kind: "transient",
-    meaning: "A switchover started but did not complete.",
+    meaning: "A switchover started, but the new master does not serve.",
     remedy:
       "The cluster recovers by itself. Check the member's log, and try again when the cluster is healthy.",
   },
   SwitchoverRefused: {
     kind: "conflict",
-    meaning: "Another switchover is running, or the target does not answer as a standby.",
+    meaning: "Another switchover is running, or no standby answers that could take over.",
     remedy: "Try again when `metamaster status` shows no running switchover.",
   },
   TermEnded: {

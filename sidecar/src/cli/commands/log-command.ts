@@ -167,7 +167,7 @@ function operationText(operation: Operation): string {
     case "remove":
       return `${operation.type.padEnd(9)} ${operation.file}`;
     case "handover":
-      return `handover  to ${operation.to === "" ? "any member" : operation.to}, for ${operation.untilMs} ms`;
+      return `handover  to ${["", "*"].includes(operation.to) ? "any member" : operation.to}, for ${operation.untilMs} ms`;
     case "failure":
       return `failure   of the master on ${operation.member}, ${operation.terms} times: ${operation.reason}`;
     case "trim":

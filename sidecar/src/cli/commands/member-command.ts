@@ -1,4 +1,3 @@
-import { MetaMasterError } from "../../base/errors.ts";
 import { memberEndpoint, MemberClient } from "../../http/member-client.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
@@ -50,15 +49,6 @@ export async function switchoverCommand(
     await client(context)
   ).post(`/v1/switchover?timeoutSeconds=${timeout}`, request, timeout + GRACE_SECONDS);
   context.console.result(done, () => switchoverText(done));
-  if (to !== undefined && done["primary"] !== to) {
-    throw new MetaMasterError(
-      "SwitchoverFailed",
-      `${String(done["primary"])} took over, not ${to}.`,
-      {
-        hint: `Check with \`metamaster status\` on ${to} that it runs and is Standby.`,
-      },
-    );
-  }
   return exitCodes.ok.code;
 }
 
@@ -66,7 +56,10 @@ function switchoverText(done: Record<string, unknown>): string {
   const ms = (name: string): string => `${Math.round(Number(done[name]))} ms`;
   return [
     `${String(done["primary"])} is primary in epoch ${String(done["epoch"])}`,
-    `  prepare ${ms("prepareMs")}, stop ${ms("stopMs")}, ship ${ms("shipMs")}, claim ${ms("claimMs")}`,
+    `  prepare ${ms("prepareMs")}, stop ${ms("stopMs")}, ship ${ms("shipMs")}, claim ${ms("claimMs")}, open ${ms("openMs")}`,
+    done["master"] === "Healthy"
+      ? "  its master has passed the health check"
+      : "  the process of its master runs; set `health` to check that it serves",
   ].join("\n");
 }
 

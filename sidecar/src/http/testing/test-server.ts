@@ -47,6 +47,8 @@ class StubMember implements ServedMember {
       stopMs: 2,
       shipMs: 3,
       claimMs: 4,
+      openMs: 5,
+      master: "Healthy",
     });
   }
 

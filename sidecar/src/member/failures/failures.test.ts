@@ -372,7 +372,7 @@ describe("a claim", () => {
     b.start({ bootstrap: "Adopt" });
     await world.pass(30_000);
     expect(b.role).toBe("Standby");
-    expect(b.member.status.lastError).toMatch(/can't become primary: .*existing databases/);
+    expect(b.member.status.lastError).toMatch(/can't become primary: .*data of another member/);
     expect(world.log.entries).toHaveLength(0);
     a.disk.rows.push("mine");
     a.start({ bootstrap: "Adopt" });

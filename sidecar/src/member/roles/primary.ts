@@ -1,8 +1,9 @@
 import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
-import { notePrimary, stopped, type MemberContext, type Next } from "../member-context.ts";
+import { noteSuccessor, stopped, type MemberContext, type Next } from "../member-context.ts";
 import { announce, releaseFailed, stopAndRelease, type Handover } from "../switchover/handover.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { superviseMaster, type MasterFailure } from "../supervise-master.ts";
+import { ANY_STANDBY } from "../switchover/switchover-answers.ts";
 import { switchoverFailed, type PendingSwitchover } from "../switchover/switchover.ts";
 import type { Term } from "../term.ts";
 
@@ -123,7 +124,8 @@ async function stepDown(
   memory.steppedDown = true;
   const failed = memory.failedTerms.add(failure);
   const isReleased =
-    canShip && (await stopAndRelease(context, { to: "", term, failed, lap: () => {} }));
+    canShip &&
+    (await stopAndRelease(context, { to: term.fallback ?? "", term, failed, lap: () => {} }));
   // After a release all members take turns, with the growing pauses of `FailedTerms`.
   const isPlanned = isReleased || (await releaseFailed(context, term, failed));
   return fencing(context, term, reason, isPlanned);
@@ -164,20 +166,17 @@ async function switchOver(
   endSupervision: () => Promise<void>,
 ): Promise<Next | undefined> {
   const { deps, switchovers, memory } = context;
-  const to = pending.request.to ?? "";
-  const handover: Handover = {
-    to,
-    waitFor: pending.request.to,
-    term,
-    lap: (step) => pending.lap(step),
-  };
+  const { to: named = "" } = pending.request;
+  const to = named === "" ? ANY_STANDBY : named;
+  const handover: Handover = { to, term, lap: (step) => pending.lap(step) };
   pending.taken = true;
   deps.logger.info(
     { epoch: term.epoch, to },
-    `Switching over to ${to === "" ? "the first standby that claims" : to}`,
+    `Switching over to ${to === ANY_STANDBY ? "the first standby that answers" : to}`,
   );
+  let successor: string;
   try {
-    await announce(context, handover);
+    successor = await announce(context, handover);
   } catch (error) {
     term.signal.throwIfAborted();
     if (hasCode(error, "SwitchoverRefused")) {
@@ -191,9 +190,9 @@ async function switchOver(
     return undefined;
   }
   await endSupervision();
-  const shipped = await stopAndRelease(context, handover);
+  const shipped = await stopAndRelease(context, { ...handover, to: successor });
   if (shipped) {
-    pending.released = true;
+    pending.release = { epoch: term.epoch, to: successor };
     memory.steppedDown = true;
     void reportSuccessor(context, term, pending);
   } else {
@@ -212,7 +211,7 @@ async function switchOver(
 }
 
 /**
- * Looks for the next claim while this member still compares its disk with the log, so that the
+ * Reads the successor's entries while this member still compares its disk with the log, so that the
  * caller of the switchover need not wait for that. Never rejects.
  */
 async function reportSuccessor(
@@ -227,11 +226,14 @@ async function reportSuccessor(
       const entry = await context.replication.reader.next(position, context.stop);
       if (entry !== undefined) {
         position = entry.position;
-        notePrimary(context, entry.header.writer.member, entry.header.epoch);
+        noteSuccessor(context, entry);
         continue;
       }
     } catch (error) {
-      deps.logger.debug({ err: error }, `Can't look for the next claim: ${messageOf(error)}`);
+      deps.logger.debug(
+        { err: error },
+        `Can't read the entries of the successor: ${messageOf(error)}`,
+      );
     }
     await pause(deps.clock, successorPollMs, context.stop);
   }

@@ -42,6 +42,8 @@ export async function runPromoting(
     `Claimed epoch ${writer.epoch}`,
   );
   const term = new Term(context, writer, { timer, from });
+  term.fallback = memory.switchedOverBy;
+  memory.switchedOverBy = undefined;
   board.enter("Promoting", `won epoch ${writer.epoch}`, { epoch: writer.epoch });
   try {
     await term.open(tracker);
@@ -56,7 +58,8 @@ export async function runPromoting(
     const isHopeless =
       after.to === "Halted" || hasCode(error, "PromotionStalled") || isKind(error, "corrupt");
     const isRepeated = after.to === "Syncing" && memory.failures.has(after);
-    if ((isHopeless || isRepeated || memory.diskRejectsWrites) && !term.signal.aborted)
+    const mustRelease = isHopeless || isRepeated || memory.diskRejectsWrites;
+    if ((mustRelease || term.fallback !== undefined) && !term.signal.aborted)
       await releaseFailed(context, term, memory.failedTerms.add(reason));
     term.abort(reason);
     return { to: "Fencing", reason, after };

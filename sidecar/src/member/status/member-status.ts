@@ -31,6 +31,8 @@ export interface MemberStatus {
    * its master can't be started.
    */
   readonly canTakeOver: boolean;
+  /** A switchover to this member is not complete, because its master has not shown that it serves. */
+  readonly isCompletingSwitchover: boolean;
   /** The code of the error that keeps this standby from becoming primary. */
   readonly ineligibleReason: string | undefined;
 }
@@ -63,6 +65,7 @@ export function statusOf(shown: Shown): MemberStatus {
     fencedTotal: status.fencedTotal,
     masterRunning: deps.master.running,
     canTakeOver: role === "Standby" && status.canTakeOver,
+    isCompletingSwitchover: term?.fallback !== undefined,
     ineligibleReason: ineligible instanceof MetaMasterError ? ineligible.code : undefined,
   };
 }

@@ -9,8 +9,6 @@ import type { Term } from "../term.ts";
 export interface Handover {
   /** Empty: any standby may take over. */
   readonly to: string;
-  /** Wait until this standby has answered before the master stops; undefined: don't wait. */
-  readonly waitFor?: string | undefined;
   readonly term: Term;
   /** The members on which the master failed, if that is why the term ends. */
   readonly failed?: readonly FailedMember[] | undefined;
@@ -20,11 +18,12 @@ export interface Handover {
 
 /**
  * Tells the standbys that this primary will stop, and ships a checkpoint while the master still
- * runs. So little is left to ship afterwards.
+ * runs. So little is left to ship afterwards. Unless `to` is empty, it waits for the answer of a
+ * standby. Returns the member that takes over.
  */
-export async function announce(context: MemberContext, handover: Handover): Promise<void> {
+export async function announce(context: MemberContext, handover: Handover): Promise<string> {
   const { deps, config } = context;
-  const { term, to, waitFor } = handover;
+  const { term, to } = handover;
   const { clock } = deps;
   const pollOftenMs = config.stop.graceMs + 2 * config.stop.shipTimeoutMs;
   const ms = config.stop.shipTimeoutMs;
@@ -34,11 +33,13 @@ export async function announce(context: MemberContext, handover: Handover): Prom
       { clock, ms, signal: scope.signal, what: "the announcement of the handover" },
       (inner) => term.track(term.writer.announce(to, pollOftenMs, inner)),
     );
-    if (waitFor !== undefined) await waitForAnswer(context, waitFor, position.slot, scope.signal);
+    const successor =
+      to === "" ? to : await waitForAnswer(context, to, position.slot, scope.signal);
     await withDeadline(
       { clock, ms, signal: scope.signal, what: "the checkpoint before the handover" },
       (inner) => term.track(term.shipper.checkpoint("Stop", inner)),
     );
+    return successor;
   } finally {
     scope.close();
     handover.lap("prepareMs");
@@ -71,7 +72,7 @@ export async function stopAndRelease(context: MemberContext, handover: Handover)
   try {
     await ship(context, handover, (signal) => term.track(term.shipper.finish(signal)));
     await ship(context, handover, (signal) =>
-      term.track(term.writer.release(to, reservedMs(context, failed), signal, failed)),
+      term.track(term.writer.release(to, reservedMs(context, to, failed), signal, failed)),
     );
     deps.election.released();
     return true;
@@ -88,8 +89,12 @@ export async function stopAndRelease(context: MemberContext, handover: Handover)
 }
 
 /** After a release the standbys poll the log often for as long as it reserves the next claim. */
-function reservedMs({ config }: MemberContext, failed: readonly FailedMember[] = []): number {
-  return failed.some(({ terms }) => terms > 1) ? 0 : config.switchover.reservedMs;
+function reservedMs(
+  { config }: MemberContext,
+  to: string,
+  failed: readonly FailedMember[] = [],
+): number {
+  return to === "" && failed.some(({ terms }) => terms > 1) ? 0 : config.switchover.reservedMs;
 }
 
 /**
@@ -104,13 +109,14 @@ export async function releaseFailed(
 ): Promise<boolean> {
   const { deps, config, memory } = context;
   const { clock, logger } = deps;
+  const to = term.fallback ?? "";
   const ms = Math.min(config.stop.shipTimeoutMs, config.leaseMs);
   term.renewFor(ms + config.killWithinMs);
   try {
     await deps.master.kill(config.killWithinMs);
     await withDeadline({ clock, ms, signal: term.signal, what: "the release" }, async (signal) => {
       await term.endShipping();
-      await term.track(term.writer.release("", reservedMs(context, failed), signal, failed));
+      await term.track(term.writer.release(to, reservedMs(context, to, failed), signal, failed));
     });
   } catch (error) {
     logger.warn(

@@ -6,6 +6,9 @@ import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import type { LogTracker } from "../log-tracker.ts";
 
+/** In a `handover` entry: the first standby that answers takes over. */
+export const ANY_STANDBY = "*";
+
 const pollMs = 100;
 /** Following the log waits for the answer, and a later one would be useless. */
 const answerWithinMs = 2000;
@@ -46,25 +49,27 @@ export async function answerHandover(
 }
 
 /**
- * On the primary, while its master still runs. Throws `SwitchoverRefused` with the names of the
- * standbys that have answered.
+ * On the primary, while its master still runs. Returns the member that takes over. Throws
+ * `SwitchoverRefused` with the names of the standbys that have answered.
  */
 export async function waitForAnswer(
   context: MemberContext,
   to: string,
   slot: number,
   signal: AbortSignal,
-): Promise<void> {
+): Promise<string> {
   const { deps, config } = context;
   const { clock } = deps;
   const { standbyAnswers } = context.replication;
   const ms = config.switchover.answerMs;
   const untilMs = clock.monotonicMs() + ms;
-  await withDeadline({ clock, ms: 2 * ms, signal, what: `the answer of ${to}` }, async (inner) => {
+  const what = `the answer of ${to === ANY_STANDBY ? "a standby" : to}`;
+  return await withDeadline({ clock, ms: 2 * ms, signal, what }, async (inner) => {
     await standbyAnswers.clearBefore(slot, inner);
     for (;;) {
       const present = await standbyAnswers.present(slot, inner);
-      if (present.includes(to)) return;
+      const successor = present.find((member) => to === ANY_STANDBY || member === to);
+      if (successor !== undefined) return successor;
       if (clock.monotonicMs() >= untilMs) throw noSuchStandby(to, present);
       await pause(clock, pollMs, inner);
       inner.throwIfAborted();
@@ -73,6 +78,11 @@ export async function waitForAnswer(
 }
 
 function noSuchStandby(to: string, present: readonly string[]): MetaMasterError {
+  if (to === ANY_STANDBY) {
+    return new MetaMasterError("SwitchoverRefused", "No standby answers that could take over.", {
+      hint: "The master kept running. Start another member, and wait until its `metamaster status` says Standby.",
+    });
+  }
   const known =
     present.length === 0 ? "no standby answers" : `these standbys do: ${present.join(", ")}`;
   return new MetaMasterError(

@@ -1,5 +1,6 @@
 import type { Clock } from "../../base/clock.ts";
 import { MetaMasterError } from "../../base/errors.ts";
+import type { ReadEntry } from "../../formats/entry.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 
 export interface SwitchoverRequest {
@@ -10,20 +11,24 @@ export interface SwitchoverRequest {
 }
 
 export interface SwitchoverResult {
-  /** The new primary. This member itself if no other one took over in time. */
+  /** The new primary. */
   readonly primary: string;
   readonly epoch: number;
+  /** What it has observed. `Running`: it has no health check, and the process has kept running. */
+  readonly master: "Healthy" | "Running";
   /** Milliseconds for the announcement and the checkpoint, while the master still runs ... */
   readonly prepareMs: number;
   /** ... for stopping the master ... */
   readonly stopMs: number;
   /** ... for shipping its last writes and the release ... */
   readonly shipMs: number;
-  /** ... and until the next claim. */
+  /** ... until the next claim ... */
   readonly claimMs: number;
+  /** ... and until the new primary has reported on its master. */
+  readonly openMs: number;
 }
 
-/** The current switchover, from the request to the next claim. There is at most one. */
+/** The current switchover, from the request until the new master serves. There is at most one. */
 export class Switchovers {
   readonly #clock: Clock;
   readonly #changes = new Notify();
@@ -51,17 +56,40 @@ export class Switchovers {
     }
   }
 
-  /** A claim completes a switchover whose release is written. */
+  /** Only the successor's first epoch after the release can complete the switchover. */
   claimed(primary: string, epoch: number): void {
     const pending = this.#pending;
-    if (pending === undefined || !pending.released) return;
-    this.#pending = undefined;
-    pending.resolve(primary, epoch);
+    if (pending?.release === undefined || epoch <= pending.release.epoch) return;
+    const { to } = pending.release;
+    if (epoch > pending.release.epoch + 1) {
+      const why = `The term of ${to} ended before it reported that its master serves.`;
+      this.fail(switchoverFailed(`${why} ${primary} has claimed epoch ${epoch}.`));
+    } else if (primary === to) pending.lap("claimMs");
+    else
+      this.fail(switchoverFailed(`${to} did not claim in time. ${primary} has claimed instead.`));
+  }
+
+  /** Entries may come twice, and from before the release. */
+  observe({ header: { kind, epoch, writer }, operations }: ReadEntry): void {
+    const pending = this.#pending;
+    if (pending?.release === undefined || epoch !== pending.release.epoch + 1) return;
+    if (kind === "healthy" || kind === "running") {
+      this.#pending = undefined;
+      pending.resolve(writer.member, epoch, kind === "healthy" ? "Healthy" : "Running");
+    }
+    if (kind !== "release") return;
+    const failure = operations.findLast((operation) => operation.type === "failure");
+    const next = operations.find((operation) => operation.type === "handover")?.to ?? "";
+    const who = next === "" ? "Any member may take over" : `Going back to ${next}`;
+    const why = failure?.member === writer.member ? failure.reason : "its member stopped it";
+    this.fail(
+      switchoverFailed(`The master did not start on ${writer.member}. ${who}. Cause: ${why}`),
+    );
   }
 
   /** Leadership was lost before the release was written. */
   failUnreleased(error: Error): void {
-    if (this.#pending?.released === false) this.fail(error);
+    if (this.#pending?.release === undefined) this.fail(error);
   }
 
   fail(error: Error): void {
@@ -71,16 +99,23 @@ export class Switchovers {
   }
 }
 
-type Lap = "prepareMs" | "stopMs" | "shipMs" | "claimMs";
+type Lap = "prepareMs" | "stopMs" | "shipMs" | "claimMs" | "openMs";
 
 export class PendingSwitchover {
   readonly request: SwitchoverRequest;
   readonly result: Promise<SwitchoverResult>;
   taken = false;
-  released = false;
+  /** Set once this member has released its epoch to the successor. */
+  release: { readonly epoch: number; readonly to: string } | undefined;
   readonly #clock: Clock;
   readonly #settle: PromiseWithResolvers<SwitchoverResult>;
-  readonly #laps: Record<Lap, number> = { prepareMs: 0, stopMs: 0, shipMs: 0, claimMs: 0 };
+  readonly #laps: Record<Lap, number> = {
+    prepareMs: 0,
+    stopMs: 0,
+    shipMs: 0,
+    claimMs: 0,
+    openMs: 0,
+  };
   #lastMs: number;
 
   constructor(request: SwitchoverRequest, clock: Clock) {
@@ -99,9 +134,9 @@ export class PendingSwitchover {
     this.#lastMs = nowMs;
   }
 
-  resolve(primary: string, epoch: number): void {
-    this.lap("claimMs");
-    this.#settle.resolve({ primary, epoch, ...this.#laps });
+  resolve(primary: string, epoch: number, master: SwitchoverResult["master"]): void {
+    this.lap("openMs");
+    this.#settle.resolve({ primary, epoch, master, ...this.#laps });
   }
 
   reject(error: Error): void {
@@ -111,4 +146,19 @@ export class PendingSwitchover {
 
 export function switchoverFailed(message: string, cause?: unknown): MetaMasterError {
   return new MetaMasterError("SwitchoverFailed", message, { cause });
+}
+
+/**
+ * The primary that has switched over to `member` with this entry. A release that lists failures
+ * goes back to an earlier primary, which has no member to return to.
+ */
+export function switchedOverBy(
+  { header, operations }: ReadEntry,
+  member: string,
+): string | undefined {
+  const isSwitchover =
+    header.kind === "release" &&
+    operations.some((operation) => operation.type === "handover" && operation.to === member) &&
+    !operations.some(({ type }) => type === "failure");
+  return isSwitchover ? header.writer.member : undefined;
 }

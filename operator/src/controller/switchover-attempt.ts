@@ -1,0 +1,38 @@
+import { primaryOf, type Member } from "../members/member.ts";
+import type { Action } from "./action.ts";
+
+interface Requested {
+  readonly target: string;
+  readonly requestedAt?: string | undefined;
+}
+
+/**
+ * Finds out that the switchover of the spec has failed: a later epoch has another primary than the
+ * target. Each attempt interrupts the service, so the operator makes no second one.
+ */
+export class SwitchoverAttempt {
+  #attempt: (Requested & { readonly epoch: number }) | undefined;
+
+  /** Call it with the action that is carried out. */
+  note(requested: Requested | undefined, action: Action, members: readonly Member[]): void {
+    const epoch = primaryOf(members)?.report?.epoch;
+    if (action.type === "Switchover" && action.target === requested?.target && epoch !== undefined)
+      this.#attempt = { ...requested, epoch };
+  }
+
+  /** `requested`: undefined once the status has its result. */
+  errorOf(requested: Requested | undefined, members: readonly Member[]): string | undefined {
+    if (
+      requested?.target !== this.#attempt?.target ||
+      requested?.requestedAt !== this.#attempt?.requestedAt
+    )
+      this.#attempt = undefined;
+    const primary = primaryOf(members);
+    if (this.#attempt === undefined || primary === undefined) return undefined;
+    const { target, epoch } = this.#attempt;
+    if (primary.name === target || (primary.report?.epoch ?? 0) <= epoch) return undefined;
+    const cause = members.find(({ name }) => name === target)?.report?.lastError;
+    const what = `${target} did not take over, and ${primary.name} is primary.`;
+    return cause === undefined ? what : `${what} ${target} reports: ${cause}`;
+  }
+}
