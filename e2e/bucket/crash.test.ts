@@ -9,7 +9,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, beforeAll, expect, jest, test } from "@jest/globals";
 import { isKind } from "../../sidecar/src/base/errors.ts";
 import { bytesSource } from "../../sidecar/src/bucket/byte-source.ts";
-import { serverNames, type ServerName } from "../servers/catalog.ts";
+import { goServerNames, type ServerName } from "../servers/catalog.ts";
 import { describeStore } from "../servers/describe-store.ts";
 import { GuardedProcess } from "../servers/guarded-process.ts";
 import { StoreServer } from "../servers/server.ts";
@@ -70,7 +70,8 @@ describeStore("fake-gcs-server", "fake-gcs-server", () => {
   });
 });
 
-for (const storeName of serverNames)
+// Azurite saves its list of objects only every few seconds.
+for (const storeName of goServerNames)
   describeStore(storeName, `${storeName} that is killed`, () => testCrash(storeName));
 
 function testCrash(name: ServerName): void {

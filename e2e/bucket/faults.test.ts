@@ -239,7 +239,7 @@ function testFaults(name: ServerName): void {
       }
     });
 
-    if (name !== "fake-gcs-server") {
+    if (name === "minio" || name === "versitygw") {
       test("the store checks the body against the sha256 of the caller", async () => {
         const bytes = text("original");
         const sha256 = createHash("sha256").update(bytes).digest("hex");
@@ -297,7 +297,7 @@ function testFaults(name: ServerName): void {
       expect((await direct.list("probe/", {})).objects).toEqual([]);
     }, 60_000);
 
-    if (name !== "fake-gcs-server") {
+    if (name === "minio" || name === "versitygw") {
       test("wrong credentials are BucketAccessDenied, and no error contains a secret", async () => {
         for (const [id, secret] of [
           ["metamastertest", "an-invalid-secret"],

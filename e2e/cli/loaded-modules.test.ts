@@ -1,8 +1,11 @@
-import { spawnSync } from "node:child_process";
+import { spawn } from "node:child_process";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
+import { text } from "node:stream/consumers";
 import { expect, test } from "@jest/globals";
+import { listenLocally } from "../tools/local-server.ts";
 import { METAMASTER } from "./member-process.ts";
 
 /** Prints at exit which files were loaded and which modules of Node.js. */
@@ -20,12 +23,14 @@ interface LoadedModules {
 }
 
 /** Runs `metamaster <args>`, which may fail. */
-function modulesLoadedBy(...args: readonly string[]): LoadedModules {
+async function modulesLoadedBy(args: readonly string[], variables = {}): Promise<LoadedModules> {
   const hook = `data:text/javascript,${encodeURIComponent(HOOK)}`;
-  const { stdout } = spawnSync(process.execPath, ["--import", hook, METAMASTER, ...args], {
-    encoding: "utf8",
+  const child = spawn(process.execPath, ["--import", hook, METAMASTER, ...args], {
+    env: { ...process.env, ...variables },
+    stdio: ["ignore", "pipe", "ignore"],
     timeout: 60_000,
   });
+  const stdout = await text(child.stdout);
   const loaded = JSON.parse(stdout.slice(stdout.lastIndexOf("LOADED ") + 7)) as LoadedModules;
   const names = new Set(loaded.files.map((file) => basename(file)));
   const files = Object.entries(parts)
@@ -56,7 +61,7 @@ test("packages that are imported later work in the bundle", () => {
 });
 
 // Every loaded module costs memory and delays a failover.
-test("a member loads only the modules that it needs", () => {
+test("a member loads only the modules that it needs", async () => {
   const root = mkdtempSync(join(tmpdir(), "metamaster-e2e-loaded-"));
   try {
     const config = join(root, "metamaster.yaml");
@@ -67,7 +72,7 @@ test("a member loads only the modules that it needs", () => {
       config,
       `cluster: test\ndataDirectory: data\nwatchdogSocket: watchdog.sock\nsyncDirectory: .\n${rest}\n`,
     );
-    const { files, builtins } = modulesLoadedBy("sidecar", "--config", config);
+    const { files, builtins } = await modulesLoadedBy(["sidecar", "--config", config]);
     const isLoaded = (part: string): boolean => files.some((file) => file.includes(part));
     const needed = ["/app/run-member.ts", "/member/member.ts", "node_modules/pino/"];
     expect(needed.filter(isLoaded)).toEqual(needed);
@@ -79,9 +84,37 @@ test("a member loads only the modules that it needs", () => {
     ];
     expect(unneeded.filter(isLoaded)).toEqual([]);
     expect(builtins.filter((name) => /undici|http2/.test(name))).toEqual([]);
-    const status = modulesLoadedBy("status", "--config", config);
+    const status = await modulesLoadedBy(["status", "--config", config]);
     expect(status.files.filter((file) => file.includes("/replica/ship/"))).toEqual([]);
   } finally {
+    rmSync(root, { recursive: true, force: true });
+  }
+});
+
+const CLIENTS = ["@aws-sdk/", "google-auth-library/", "@azure/storage-blob/", "@azure/identity/"];
+const AZURE = "az://account.blob.core.windows.net/meta";
+
+test.each([
+  ["file:///missing", [], {}],
+  ["s3://bucket", ["@aws-sdk/"], { AWS_ACCESS_KEY_ID: "a", AWS_SECRET_ACCESS_KEY: "b" }],
+  ["gs://bucket", ["google-auth-library/"], {}],
+  [AZURE, ["@azure/storage-blob/"], { AZURE_STORAGE_KEY: "a2V5" }],
+  [AZURE, ["@azure/storage-blob/", "@azure/identity/"], { AZURE_FEDERATED_TOKEN_FILE: "missing" }],
+])("%s loads the clients %j and no others", async (url, expected, variables) => {
+  const root = mkdtempSync(join(tmpdir(), "metamaster-e2e-loaded-"));
+  // The member ends at once, because this server has no TLS.
+  const store = createServer();
+  try {
+    const address = await listenLocally(store);
+    const endpoint = url.startsWith("file:") ? "" : `, endpoint: "https://${address}"`;
+    const config = join(root, "metamaster.yaml");
+    const rest = "cluster: test\nmember: a\ndataDirectory: data\ndatabases: [{ name: a, path: a }]";
+    writeFileSync(config, `${rest}\nbucket: { url: "${url}"${endpoint} }\n`);
+    const { files } = await modulesLoadedBy(["run", "--config", config, "--", "true"], variables);
+    expect(files).toContain("sidecar/src/bucket/open.ts");
+    expect(CLIENTS.filter((name) => files.some((file) => file.includes(name)))).toEqual(expected);
+  } finally {
+    store.close();
     rmSync(root, { recursive: true, force: true });
   }
 });

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, jest, test } from "@jest/globals";
 import type { ServerName } from "../servers/catalog.ts";
 import { describeStore, sampledStores } from "../servers/describe-store.ts";
-import { accessKey, secretKey, StoreServer } from "../servers/server.ts";
+import { accessKey, accountKey, secretKey, StoreServer } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
 import { TlsProxy } from "../servers/tls-proxy.ts";
 import { listKeys, put, untilSameFiles } from "./key-value.ts";
@@ -26,8 +26,8 @@ beforeEach(() => {
 afterEach(async () => {
   await cluster.end();
   const all = [...printed, ...cluster.members.map((member) => logOf(member))].join("\n");
-  for (const secret of [secretKey, ...OTHER_SECRETS]) expect(all).not.toContain(secret);
-  expect(all).not.toMatch(/Signature=|AWS4-HMAC|X-Amz-Signature/);
+  for (const secret of [secretKey, accountKey, ...OTHER_SECRETS]) expect(all).not.toContain(secret);
+  expect(all).not.toMatch(/Signature=|AWS4-HMAC|X-Amz-Signature|SharedKey /);
 });
 
 const cluster = new TestCluster();
@@ -129,7 +129,7 @@ function testStore(name: ServerName): void {
   test("names a missing bucket", async () => {
     const { url, endpoint } = await store();
     const absent = cluster.member("absent", {
-      store: { url: url.replace("//mm-", "//no-"), endpoint },
+      store: { url: url.replace("/mm-", "/no-"), endpoint },
     });
     await expectFailure(
       absent,
@@ -138,6 +138,9 @@ function testStore(name: ServerName): void {
       /what to do: Create the bucket, or correct its name/,
     );
   });
+
+  // A killed Azurite forgets its newest containers. azure.test.ts has the credentials.
+  if (name === "azurite") return;
 
   test("reports an unreachable endpoint and continues once the store is up", async () => {
     const { url } = await store();

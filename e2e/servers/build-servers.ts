@@ -6,7 +6,15 @@ import { promisify } from "node:util";
 import { GO_ENV, GO_FLAGS } from "../tools/go.ts";
 import { micromambaInstall } from "../tools/micromamba.ts";
 import { withProgress } from "../tools/progress.ts";
-import { binaryPath, cacheFolder, catalog, serverNames, type ServerName } from "./catalog.ts";
+import {
+  AZURITE_VERSION,
+  azuriteFolder,
+  binaryPath,
+  cacheFolder,
+  catalog,
+  goServerNames,
+  type GoServerName,
+} from "./catalog.ts";
 
 const run = promisify(execFile);
 
@@ -20,7 +28,7 @@ export async function buildServers(): Promise<string[]> {
     () => false,
   );
   const problems: string[] = [];
-  for (const name of serverNames) {
+  for (const name of goServerNames) {
     const present = existsSync(binaryPath(name));
     if (!go) {
       // A binary that was installed by other means is used as it is.
@@ -34,11 +42,28 @@ export async function buildServers(): Promise<string[]> {
       problems.push(`${name}: ${firstLines(error)}`);
     }
   }
+  if (!existsSync(binaryPath("azurite"))) {
+    await withProgress("the object store azurite", installAzurite()).catch((error: unknown) =>
+      problems.push(`azurite: ${firstLines(error)}`),
+    );
+  }
   return problems;
 }
 
+async function installAzurite(): Promise<void> {
+  await mkdir(cacheFolder(), { recursive: true });
+  const folder = await mkdtemp(join(cacheFolder(), ".build-azurite-"));
+  try {
+    const options = ["--prefix", folder, "--ignore-scripts", "--no-audit", "--no-fund"];
+    await run("nice", ["npm", "install", ...options, `azurite@${AZURITE_VERSION}`]);
+    await rename(folder, azuriteFolder());
+  } finally {
+    await rm(folder, { recursive: true, force: true });
+  }
+}
+
 /** Compares the version that Go writes into every binary. An installed one has no version there. */
-async function isCurrent(name: ServerName): Promise<boolean> {
+async function isCurrent(name: GoServerName): Promise<boolean> {
   const { stdout } = await run("go", ["version", "-m", binaryPath(name)]).catch(() => ({
     stdout: "",
   }));
@@ -55,7 +80,7 @@ async function isCurrent(name: ServerName): Promise<boolean> {
 }
 
 /** Builds into a temporary folder and renames, so that a killed build leaves no partial binary. */
-async function build(name: ServerName): Promise<void> {
+async function build(name: GoServerName): Promise<void> {
   const { package: goPackage, version, installed, tags = "" } = catalog[name];
   await mkdir(cacheFolder(), { recursive: true });
   const folder = await mkdtemp(join(cacheFolder(), `.build-${name}-`));

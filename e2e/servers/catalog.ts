@@ -2,7 +2,8 @@ import { existsSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 
-export type ServerName = "minio" | "versitygw" | "fake-gcs-server";
+export type GoServerName = "minio" | "versitygw" | "fake-gcs-server";
+export type ServerName = GoServerName | "azurite";
 
 interface Recipe {
   /** The Go package of the server. */
@@ -16,7 +17,7 @@ interface Recipe {
 }
 
 /** The servers of the tests. MinIO has the AGPL licence, so it must never be shipped. */
-export const catalog: Readonly<Record<ServerName, Recipe>> = {
+export const catalog: Readonly<Record<GoServerName, Recipe>> = {
   minio: {
     package: "github.com/minio/minio",
     version: "v0.0.0-20260212201848-7aac2a2c5b7c",
@@ -31,7 +32,11 @@ export const catalog: Readonly<Record<ServerName, Recipe>> = {
   },
 };
 
-export const serverNames: readonly ServerName[] = ["versitygw", "fake-gcs-server", "minio"];
+/** From npm. It has 230 MB, so it is no dependency of the repository. */
+export const AZURITE_VERSION = "3.37.0";
+
+export const goServerNames: readonly GoServerName[] = ["versitygw", "fake-gcs-server", "minio"];
+export const serverNames: readonly ServerName[] = [...goServerNames, "azurite"];
 
 /** The binaries take minutes to build, so they are kept outside of the repository. */
 export function cacheFolder(): string {
@@ -39,7 +44,12 @@ export function cacheFolder(): string {
 }
 
 export function binaryPath(name: ServerName): string {
-  return join(cacheFolder(), name);
+  if (name !== "azurite") return join(cacheFolder(), name);
+  return join(azuriteFolder(), "node_modules/.bin/azurite-blob");
+}
+
+export function azuriteFolder(): string {
+  return join(cacheFolder(), `azurite-${AZURITE_VERSION}`);
 }
 
 /**

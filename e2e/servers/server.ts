@@ -9,6 +9,8 @@ import { completeHalfPuts } from "./half-put.ts";
 
 export const accessKey = "metamastertest";
 export const secretKey = "metamaster-test-secret";
+/** The key of the Azure account `accessKey`. */
+export const accountKey = Buffer.from(secretKey).toString("base64");
 
 interface Launch {
   readonly command: readonly string[];
@@ -20,6 +22,8 @@ const healthPaths: Readonly<Record<ServerName, string>> = {
   minio: "/minio/health/ready",
   versitygw: "/health",
   "fake-gcs-server": "/_internal/healthcheck",
+  // It has no such path, and refuses this request.
+  azurite: "/",
 };
 
 /** An object store on a free port with a temporary folder. */
@@ -155,7 +159,16 @@ const launches: Readonly<
       args: [...storage, ...where, "-external-url", `http://${address}`, "-public-host", address],
     };
   },
+  azurite: async (address, port, folder) =>
+    azuriteLaunch(address.split(":")[0] ?? "", port, folder),
 };
+
+export function azuriteLaunch(host: string, port: string, folder: string): Awaited<Arguments> {
+  const where = ["--blobHost", host, "--blobPort", port, "--location", folder];
+  // The SDK is usually one version of the API ahead.
+  const options = ["--silent", "--disableTelemetry", "--skipApiVersionCheck"];
+  return { args: [...where, ...options], env: { AZURITE_ACCOUNTS: `${accessKey}:${accountKey}` } };
+}
 
 async function ready(
   name: ServerName,
@@ -170,7 +183,8 @@ async function ready(
     }).catch(() => undefined);
     await answer?.body?.cancel();
     // Otherwise the response may be from another server that uses the port.
-    if (answer?.ok === true && (await staysUp(running))) return;
+    if (answer !== undefined && (answer.ok || name === "azurite") && (await staysUp(running)))
+      return;
     await sleep(30);
   }
   throw new Error(

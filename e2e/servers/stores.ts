@@ -1,10 +1,11 @@
 import { randomBytes } from "node:crypto";
 import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
+import { ContainerClient, StorageSharedKeyCredential } from "@azure/storage-blob";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { SystemRandom } from "../../sidecar/src/base/system/system-random.ts";
 import type { Bucket } from "../../sidecar/src/bucket/bucket.ts";
 import { openBucket, type BucketConfig, type OpenDeps } from "../../sidecar/src/bucket/open.ts";
-import { accessKey, secretKey, type StoreServer } from "./server.ts";
+import { accessKey, accountKey, secretKey, type StoreServer } from "./server.ts";
 
 export const bucketDeps: OpenDeps = {
   clock: new SystemClock(),
@@ -13,11 +14,12 @@ export const bucketDeps: OpenDeps = {
   onRejected: () => undefined,
 };
 
-/** The AWS SDK reads these variables. */
+/** The clients of S3 and Azure read these variables. */
 const credentialsEnv = {
   AWS_ACCESS_KEY_ID: accessKey,
   AWS_SECRET_ACCESS_KEY: secretKey,
   AWS_EC2_METADATA_DISABLED: "true",
+  AZURE_STORAGE_KEY: accountKey,
 } as const;
 
 export function useTestCredentials(): void {
@@ -41,11 +43,20 @@ export async function newBucket(server: StoreServer): Promise<BucketConfig> {
     return { url: `gs://${name}/some/prefix`, endpoint };
   }
   useTestCredentials();
+  if (server.name === "azurite") {
+    await azureContainer(endpoint, name).create();
+    return { url: `az://${accessKey}.blob.core.windows.net/${name}/some/prefix`, endpoint };
+  }
   const credentials = { accessKeyId: accessKey, secretAccessKey: secretKey };
   const client = new S3Client({ endpoint, region: "us-east-1", forcePathStyle: true, credentials });
   await client.send(new CreateBucketCommand({ Bucket: name }));
   client.destroy();
   return { url: `s3://${name}/some/prefix`, endpoint };
+}
+
+export function azureContainer(endpoint: string, name: string): ContainerClient {
+  const key = new StorageSharedKeyCredential(accessKey, accountKey);
+  return new ContainerClient(`${endpoint}/${accessKey}/${name}`, key);
 }
 
 export async function open(config: BucketConfig): Promise<Bucket> {

@@ -91,8 +91,8 @@ spec:
                     url:
                       type: string
                       maxLength: 512
-                      pattern: ^(s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}(\/[A-Za-z0-9._/-]*)?$
-                      description: "url is the bucket and prefix that store the cluster's log and snapshots: `s3://bucket/prefix` or `gs://bucket/prefix`. Each cluster needs its own prefix. Immutable."
+                      pattern: ^((s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}|az:\/\/[a-z0-9]{3,24}\.[a-z0-9.-]+\/[a-z0-9-]{3,63})(\/[A-Za-z0-9._/-]*)?$
+                      description: "url is the bucket and prefix that store the cluster's log and snapshots: `s3://bucket/prefix`, `gs://bucket/prefix` or `az://account.blob.core.windows.net/container/prefix`. Each cluster needs its own prefix. Immutable."
                       x-kubernetes-validations:
                         - rule: self == oldSelf
                           message: is immutable, because the cluster's log is stored there; to use another prefix, create a new MetaMasterCluster with bootstrap.from
@@ -101,15 +101,15 @@ spec:
                       type: string
                       maxLength: 64
                     endpoint:
-                      description: endpoint is the address of an S3-compatible store, such as `https://minio.storage:9000`. It must not contain credentials. If unset, the cloud provider's own endpoint is used.
+                      description: endpoint is the address of a compatible store, such as `https://minio.storage:9000`. It must not contain credentials. If unset, the cloud provider's own endpoint is used.
                       type: string
                       maxLength: 512
                       pattern: ^https?:\/\/[^\s/@]+$
                     forcePathStyle:
-                      description: forcePathStyle puts the bucket's name into the path of S3 requests instead of the host name. Defaults to true if endpoint is set.
+                      description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set.
                       type: boolean
                     credentials:
-                      description: credentials refers to a Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`, or `credentials.json` for Google Cloud Storage. If unset, the pods use workload identity; see serviceAccount.annotations.
+                      description: credentials refers to a Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`, `credentials.json` for Google Cloud Storage, or `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN` for Azure. If unset, the pods use workload identity; see serviceAccount.annotations.
                       type: object
                       properties:
                         secretRef:
@@ -148,7 +148,7 @@ spec:
                       description: originalUrl is the URL at which an encrypted cluster was created, if you have copied its objects to url. Members refuse a copy without it.
                       type: string
                       maxLength: 512
-                      pattern: ^(s3|gs|file):\/\/\S+$
+                      pattern: ^(s3|gs|az|file):\/\/\S+$
                     ca:
                       description: ca refers to a Secret with the PEM certificate of the authority that signed the store's certificate.
                       type: object
@@ -781,7 +781,7 @@ spec:
                         url:
                           type: string
                           maxLength: 512
-                          pattern: ^(s3|gs):\/\/\S+$
+                          pattern: ^(s3|gs|az):\/\/\S+$
                           description: url is the bucket and prefix of the other cluster. It must be in the same store and readable with the same credentials. It is never written to.
                         slot:
                           description: slot is the log position to copy. If unset, the newest state is copied.

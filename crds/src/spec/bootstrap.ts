@@ -13,7 +13,7 @@ export const bootstrap = section(
         url: z
           .string()
           .max(512)
-          .regex(/^(s3|gs):\/\/\S+$/)
+          .regex(/^(s3|gs|az):\/\/\S+$/)
           .meta({
             description:
               "url is the bucket and prefix of the other cluster. It must be in the same store and readable with the same credentials. It is never written to.",

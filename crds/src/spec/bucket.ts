@@ -6,10 +6,12 @@ export const bucket = z
     url: z
       .string()
       .max(512)
-      .regex(/^(s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}(\/[A-Za-z0-9._/-]*)?$/)
+      .regex(
+        /^((s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}|az:\/\/[a-z0-9]{3,24}\.[a-z0-9.-]+\/[a-z0-9-]{3,63})(\/[A-Za-z0-9._/-]*)?$/,
+      )
       .meta({
         description:
-          "url is the bucket and prefix that store the cluster's log and snapshots: `s3://bucket/prefix` or `gs://bucket/prefix`. Each cluster needs its own prefix. Immutable.",
+          "url is the bucket and prefix that store the cluster's log and snapshots: `s3://bucket/prefix`, `gs://bucket/prefix` or `az://account.blob.core.windows.net/container/prefix`. Each cluster needs its own prefix. Immutable.",
         ...rules({
           rule: "self == oldSelf",
           message:
@@ -27,15 +29,15 @@ export const bucket = z
       .optional()
       .meta({
         description:
-          "endpoint is the address of an S3-compatible store, such as `https://minio.storage:9000`. It must not contain credentials. If unset, the cloud provider's own endpoint is used.",
+          "endpoint is the address of a compatible store, such as `https://minio.storage:9000`. It must not contain credentials. If unset, the cloud provider's own endpoint is used.",
       }),
     forcePathStyle: z.boolean().optional().meta({
       description:
-        "forcePathStyle puts the bucket's name into the path of S3 requests instead of the host name. Defaults to true if endpoint is set.",
+        "forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set.",
     }),
     credentials: z.object({ secretRef }).optional().meta({
       description:
-        "credentials refers to a Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`, or `credentials.json` for Google Cloud Storage. If unset, the pods use workload identity; see serviceAccount.annotations.",
+        "credentials refers to a Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`, `credentials.json` for Google Cloud Storage, or `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN` for Azure. If unset, the pods use workload identity; see serviceAccount.annotations.",
     }),
     encryption: z.object({ secretRef }).optional().meta({
       description:
@@ -44,7 +46,7 @@ export const bucket = z
     originalUrl: z
       .string()
       .max(512)
-      .regex(/^(s3|gs|file):\/\/\S+$/)
+      .regex(/^(s3|gs|az|file):\/\/\S+$/)
       .optional()
       .meta({
         description:

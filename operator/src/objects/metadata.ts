@@ -23,6 +23,15 @@ export function selectorLabels(cluster: MetaMasterCluster): Record<string, strin
   return { [CLUSTER_LABEL]: cluster.metadata.name };
 }
 
+/** AKS gives a pod the identity of its ServiceAccount only if the pod has this label. */
+export function identityLabels({
+  serviceAccount,
+}: MetaMasterCluster["spec"]): Record<string, string> {
+  return serviceAccount.annotations["azure.workload.identity/client-id"] === undefined
+    ? {}
+    : { "azure.workload.identity/use": "true" };
+}
+
 export function labelsOf(cluster: MetaMasterCluster): Record<string, string> {
   return { ...labelsWithoutOwner(cluster), "app.kubernetes.io/instance": cluster.metadata.name };
 }

@@ -324,3 +324,14 @@ test("the keys of an encrypted cluster are mounted for the sidecar and not for t
   expect(mountedBy.map(({ name }) => name)).toEqual(["metamaster"]);
   expect(sidecarConfig(cluster())).not.toContain("encryption");
 });
+
+test("a workload identity of AKS labels the pods, also those of a running cluster", () => {
+  const annotations = { "azure.workload.identity/client-id": "id" };
+  const [without, withIdentity] = [cluster(), cluster({ serviceAccount: { annotations } })];
+  const labels = [without, withIdentity].map(
+    (of) =>
+      find("StatefulSet", of).spec?.template.metadata?.labels?.["azure.workload.identity/use"],
+  );
+  expect(labels).toEqual([undefined, "true"]);
+  expect(inputsOf(withIdentity)).not.toBe(inputsOf(without));
+});

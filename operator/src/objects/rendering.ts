@@ -6,6 +6,7 @@ import {
   type MetaMasterCluster,
 } from "../../../crds/src/index.ts";
 import { canonical, digestOf, isRecord } from "../base/digest.ts";
+import { identityLabels } from "./metadata.ts";
 
 /** On the StatefulSet: the current `Rendering`. */
 const RENDERED_ANNOTATION = `${GROUP}/rendered`;
@@ -54,6 +55,8 @@ export function inputsOf({ spec, metadata }: MetaMasterCluster): string {
   return digestOf([
     canonical(withoutDefaults(Object.fromEntries(relevant), defaults)),
     restartedAt(metadata),
+    // Of serviceAccount, only this reaches the pods.
+    ...Object.keys(identityLabels(spec)),
   ]);
 }
 

@@ -19,7 +19,7 @@ import { CONFIG_ANNOTATION, MASTER_ANNOTATION } from "../base/labels.ts";
 import type { Manifest } from "../base/object.ts";
 import { affinityOf } from "./affinity.ts";
 import { heldCommands } from "./held-master.ts";
-import { labelsOf, ownedMetadata, selectorLabels } from "./metadata.ts";
+import { identityLabels, labelsOf, ownedMetadata, selectorLabels } from "./metadata.ts";
 import {
   sidecarMounts,
   sidecarVolumes,
@@ -89,7 +89,12 @@ export function podTemplate(cluster: MetaMasterCluster, config: TemplateConfig):
   const { restartedAt } = config;
   return {
     metadata: {
-      labels: { ...spec.template.metadata?.labels, ...labelsOf(cluster), ...proxyLabels(spec) },
+      labels: {
+        ...identityLabels(spec),
+        ...spec.template.metadata?.labels,
+        ...labelsOf(cluster),
+        ...proxyLabels(spec),
+      },
       annotations: {
         ...spec.template.metadata?.annotations,
         [CONFIG_ANNOTATION]: sidecarConfig(cluster),

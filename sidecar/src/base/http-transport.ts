@@ -4,7 +4,7 @@ import { http } from "./system/node-http.ts";
 import { SLICE_BYTES, slicedBody } from "./sliced-body.ts";
 
 export interface HttpRequest {
-  readonly method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
+  readonly method: "GET" | "HEAD" | "POST" | "PUT" | "PATCH" | "DELETE";
   readonly url: URL;
   readonly headers: Readonly<Record<string, string>>;
   /** Sent one after the other, without copying them into one buffer. */

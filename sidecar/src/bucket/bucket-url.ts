@@ -15,14 +15,23 @@ export function bucketUrlFault(text: string): string | undefined {
   if (!isDecodable(url))
     return "a % in its path must be written as %25, and a folder's name can't contain %2F";
   if (url.protocol === "file:") return undefined;
-  if (url.protocol !== "s3:" && url.protocol !== "gs:")
-    return `the scheme ${url.protocol} is unknown`;
+  if (!["s3:", "gs:", "az:"].includes(url.protocol)) return `the scheme ${url.protocol} is unknown`;
   if (url.port !== "") return "a bucket has no port; set the address of the store in `endpoint`";
+  if (url.protocol === "az:") return azureFault(url);
   const bucket = url.hostname;
   if (bucket === "") return "it has no bucket name";
   return /^[A-Za-z0-9][A-Za-z0-9._-]{1,220}[A-Za-z0-9]$/.test(bucket)
     ? undefined
     : `${JSON.stringify(bucket)} is not a valid bucket name`;
+}
+
+function azureFault({ hostname, pathname }: URL): string | undefined {
+  const container = pathname.split("/")[1] ?? "";
+  if (!/^[a-z0-9]{3,24}(\.[a-z0-9-]+){2,}$/.test(hostname) || container === "")
+    return "the form for Azure is az://ACCOUNT.blob.core.windows.net/CONTAINER/PREFIX";
+  return /^(?=.{3,63}$)[a-z0-9]+(-[a-z0-9]+)*$/.test(container)
+    ? undefined
+    : `${JSON.stringify(container)} is not a valid container name`;
 }
 
 function isDecodable(url: URL): boolean {

@@ -1,11 +1,14 @@
 import { fileURLToPath } from "node:url";
 import type { Clock } from "../base/clock.ts";
 import { MetaMasterError } from "../base/errors.ts";
+import type { HttpTransport } from "../base/http-transport.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "./bucket.ts";
 import { CaFile } from "./credentials/ca-file.ts";
 import { CredentialsDirectory, type CredentialFiles } from "./credentials/credentials-directory.ts";
 import {
+  AZURE_CREDENTIAL_FILES,
+  azureSecretOf,
   GCS_CREDENTIAL_FILES,
   gcsCredentialsOf,
   S3_CREDENTIAL_FILES,
@@ -27,14 +30,21 @@ import { transferDefaults } from "./transfer.ts";
  * `credentialsDirectory`.
  */
 export interface BucketConfig {
-  /** `s3://bucket/prefix`, `gs://bucket/prefix` or `file:///absolute/folder`. */
+  /**
+   * `s3://bucket/prefix`, `gs://bucket/prefix`, `az://host/container/prefix` or
+   * `file:///absolute/folder`.
+   */
   readonly url: string;
   /** Appended to the URL's prefix. */
   readonly prefix?: string | undefined;
   readonly region?: string | undefined;
   /** `http(s)://host:port` of a store outside the cloud. */
   readonly endpoint?: string | undefined;
-  /** S3: use `endpoint/bucket/key`, not `bucket.endpoint/key`. Default: true with an endpoint. */
+  /**
+   * S3: use `endpoint/bucket/key`, not `bucket.endpoint/key`. Azure: use
+   * `endpoint/account/container/key`, not `endpoint/container/key`. Default: true with an
+   * endpoint.
+   */
   readonly forcePathStyle?: boolean | undefined;
   /** Files with the credentials, which replace the SDK's chain. See credential-files.ts. */
   readonly credentialsDirectory?: string | undefined;
@@ -79,6 +89,7 @@ export async function openBucket(config: BucketConfig, deps: OpenDeps): Promise<
 async function openPlain(config: BucketConfig, deps: OpenDeps): Promise<Bucket> {
   const url = parseBucketUrl(config.url);
   if (url.protocol === "file:") return openFile(config, url, deps);
+  if (url.protocol === "az:") return openAzure(config, url, deps);
   return url.protocol === "s3:" ? openS3(config, url, deps) : openGcs(config, url, deps);
 }
 
@@ -118,11 +129,10 @@ async function openS3(config: BucketConfig, url: URL, deps: OpenDeps): Promise<B
 async function openGcs(config: BucketConfig, url: URL, deps: OpenDeps): Promise<Bucket> {
   const { bucket, prefix } = storePlace(config, url);
   const endpoint = checkedEndpoint(config);
-  const [{ openGcsAuth }, { GcsApi }, { GcsBucket }, { HttpTransport }] = await Promise.all([
+  const [{ openGcsAuth }, { GcsApi }, { GcsBucket }] = await Promise.all([
     import("./gcs/gcs-auth.ts"),
     import("./gcs/gcs-api.ts"),
     import("./gcs/gcs-bucket.ts"),
-    import("../base/http-transport.ts"),
   ]);
   const credentials = credentialsOf(config, GCS_CREDENTIAL_FILES, gcsCredentialsOf, deps);
   const { authenticateCustomEndpoint = false } = config;
@@ -133,17 +143,47 @@ async function openGcs(config: BucketConfig, url: URL, deps: OpenDeps): Promise<
     clock: deps.clock,
   });
   const ca = await caOf(config, deps);
-  const transport = new HttpTransport({
-    ca: ca?.pem,
-    maxSockets: config.maxSockets ?? MAX_SOCKETS,
-  });
-  ca?.attach((pem) => transport.trust(pem));
+  const transport = await transportOf(config, ca);
   const settings = { url: `gs://${bucket}/${prefix}`, prefix, ...transferDefaults, ...parts };
   return guarded(
     new GcsBucket(settings, deps, new GcsApi(bucket, auth, transport)),
     ca,
     credentials,
   );
+}
+
+async function openAzure(config: BucketConfig, url: URL, deps: OpenDeps): Promise<Bucket> {
+  const { bucket: host, prefix: path } = storePlace(config, url);
+  const [account = ""] = host.split(".");
+  const [container = ""] = path.split("/");
+  const endpoint = checkedEndpoint(config);
+  const isPathStyle = endpoint !== undefined && config.forcePathStyle !== false;
+  const accountUrl = isPathStyle ? `${endpoint}/${account}` : (endpoint ?? `https://${host}`);
+  const [{ azureAuth }, { AzureApi }, { S3Bucket }] = await Promise.all([
+    import("./azure/azure-auth.ts"),
+    import("./azure/azure-api.ts"),
+    import("./s3/s3-bucket.ts"),
+  ]);
+  const credentials = credentialsOf(config, AZURE_CREDENTIAL_FILES, azureSecretOf, deps);
+  const ca = await caOf(config, deps);
+  const api = new AzureApi(
+    { account, containerUrl: `${accountUrl}/${container}` },
+    {
+      credentials: await azureAuth(credentials, accountUrl, deps.clock),
+      transport: await transportOf(config, ca),
+    },
+  );
+  const prefix = path.slice(container.length + 1);
+  const settings = { url: `az://${host}/${path}`, prefix, ...transferDefaults, ...parts };
+  return guarded(new S3Bucket(settings, deps, api), ca, credentials);
+}
+
+async function transportOf(config: BucketConfig, ca: CaFile | undefined): Promise<HttpTransport> {
+  const http = await import("../base/http-transport.ts");
+  const maxSockets = config.maxSockets ?? MAX_SOCKETS;
+  const transport = new http.HttpTransport({ ca: ca?.pem, maxSockets });
+  ca?.attach((pem) => transport.trust(pem));
+  return transport;
 }
 
 function credentialsOf<T>(

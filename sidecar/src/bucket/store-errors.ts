@@ -11,6 +11,17 @@ export interface StoreFailure {
   readonly requestId?: string | undefined;
 }
 
+/** A failed request, before `storeError` adds what the request was for. */
+export class StoreRejection extends Error {
+  readonly failure: StoreFailure;
+
+  constructor(failure: StoreFailure) {
+    super(failure.message);
+    this.name = "StoreRejection";
+    this.failure = failure;
+  }
+}
+
 /**
  * A successful status without the rest of the store's confirmation. A proxy may have sent it, so
  * the effect of the request is unknown, as without a response.
@@ -40,6 +51,7 @@ export function redact(text: string): string {
 export function withoutSecrets(text: string): string {
   return text
     .replaceAll(/(Bearer\s+)\S+/gi, "$1***")
+    .replaceAll(/\b(sig=|AccountKey=|SharedKey \w+:)[^\s&;"<>]+/g, "$1***")
     .replaceAll(
       /(\w*(?:signature|credential|token|secret|password|api_?key|access_?key(?:_?id)?)"?\s*[=:]\s*"?)[^\s&,;"<>]+/gi,
       (found, label: string) => (errorCodePattern.test(label) ? found : `${label}***`),
@@ -55,7 +67,10 @@ function cleaned({ code, message }: StoreFailure): Error {
   return error;
 }
 
-const permissions: Readonly<Record<"s3" | "gs", Readonly<Record<Operation, string>>>> = {
+const AZURE_READER = "in a SAS, or the role Storage Blob Data Reader";
+const AZURE_WRITER = "in a SAS, or the role Storage Blob Data Contributor";
+
+const permissions: Readonly<Record<"s3" | "gs" | "az", Readonly<Record<Operation, string>>>> = {
   s3: {
     putIfAbsent: "s3:PutObject",
     put: "s3:PutObject and s3:AbortMultipartUpload",
@@ -71,6 +86,14 @@ const permissions: Readonly<Record<"s3" | "gs", Readonly<Record<Operation, strin
     head: "storage.objects.get and storage.objects.list",
     list: "storage.objects.list",
     delete: "storage.objects.delete",
+  },
+  az: {
+    putIfAbsent: `Write ${AZURE_WRITER}`,
+    put: `Write ${AZURE_WRITER}`,
+    get: `Read ${AZURE_READER}`,
+    head: `Read ${AZURE_READER}`,
+    list: `List ${AZURE_READER}`,
+    delete: `Delete ${AZURE_WRITER}`,
   },
 };
 
@@ -89,6 +112,33 @@ const transientCodes = new Set([
   "NoSuchUpload",
   "InternalError",
   "ServiceUnavailable",
+  "Md5Mismatch",
+  // Another upload of the same key has finished, which discards the blocks of this one.
+  "InvalidBlockList",
+]);
+
+/** Azure's codes whose status would lead to the wrong remedy. */
+const azureCodes = new Map<string, Classification>([
+  ["BlobArchived", ["ObjectArchived"]],
+  ["BlobBeingRehydrated", ["ObjectArchived"]],
+  [
+    "AuthorizationFailure",
+    [
+      "BucketAccessDenied",
+      "Check the credentials, and that the network rules of the storage account admit this machine.",
+    ],
+  ],
+  [
+    "KeyBasedAuthenticationNotPermitted",
+    [
+      "BucketAccessDenied",
+      "Remove the account key or SAS, and use a workload or managed identity.",
+    ],
+  ],
+  [
+    "HierarchicalNamespace",
+    ["BucketRequestInvalid", "Use a storage account without a hierarchical namespace."],
+  ],
 ]);
 
 const expiredCodes = new Set(["ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired"]);
@@ -120,7 +170,7 @@ export function storeError(failure: StoreFailure, context: ErrorContext): MetaMa
   const [ourCode, hint] =
     status === undefined
       ? withoutAnswer(code, message)
-      : withAnswer(status, code, message, context);
+      : (azureCodes.get(code) ?? withAnswer(status, code, message, context));
   return bucketError(ourCode, context, why, {
     cause: cleaned(failure),
     hint,
@@ -157,7 +207,7 @@ function withoutAnswer(code: string, message: string): Classification {
   if (code === "ENOTFOUND" || code === "EAI_AGAIN") {
     return [
       "BucketUnavailable",
-      `${retried} If this persists, check the host name in \`bucket.endpoint\`, the region, and DNS.`,
+      `${retried} If this persists, check the host name in \`bucket.endpoint\` or \`bucket.url\`, the region, and DNS.`,
     ];
   }
   if (code === "ECONNREFUSED") {
@@ -210,7 +260,7 @@ function withAnswer(
   }
   if (code === "InvalidObjectState") return ["ObjectArchived"];
   if (status === 401 || status === 403 || isUserUnknown || code === "InvalidToken") {
-    const scheme = context.url.startsWith("gs:") ? "gs" : "s3";
+    const scheme = (["gs", "az"] as const).find((each) => context.url.startsWith(each)) ?? "s3";
     return [
       "BucketAccessDenied",
       `Check the credentials. The operation needs the permission ${permissions[scheme][context.operation]}.`,
@@ -235,6 +285,7 @@ export function isUploadLost(error: MetaMasterError): boolean {
 
 /** Extracts the failure from an error of a client or of Node. */
 export function failureOf(error: unknown): StoreFailure {
+  if (error instanceof StoreRejection) return error.failure;
   if (typeof error !== "object" || error === null)
     return { status: undefined, code: "Error", message: String(error) };
   const status = numberAt(error, "$metadata", "httpStatusCode");

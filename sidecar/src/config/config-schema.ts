@@ -42,8 +42,8 @@ const webUrl = (description: string) =>
 const bucketUrl = (description: string) =>
   text(
     description,
-    "s3://bucket/prefix, gs://bucket/prefix or file:///absolute/path",
-    (value) => URL.canParse(value) && /^(s3|gs|file):$/.test(new URL(value).protocol),
+    "s3://bucket/prefix, gs://bucket/prefix, az://account.blob.core.windows.net/container/prefix or file:///absolute/path",
+    (value) => URL.canParse(value) && /^(s3|gs|az|file):$/.test(new URL(value).protocol),
   );
 
 const bucket = z.strictObject({
@@ -52,11 +52,11 @@ const bucket = z.strictObject({
     /^[a-z0-9-]{1,40}$/.test(value),
   ).optional(),
   endpoint: webUrl(
-    "Endpoint of a store that speaks S3's or GCS's API, such as MinIO or Ceph.",
+    "Endpoint of a store that speaks the API of S3, GCS or Azure, such as MinIO, Ceph or Azurite.",
   ).optional(),
   forcePathStyle: advanced(
     boolean(
-      "S3: puts the bucket's name into the path instead of the host name; default: true with an `endpoint`.",
+      "Puts the name of the S3 bucket or Azure account into the path instead of the host name; default: true with an `endpoint`.",
     ).optional(),
   ),
   credentialsDirectory: advanced(

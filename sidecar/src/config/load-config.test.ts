@@ -114,7 +114,7 @@ describe("each mistake gets one clear line:", () => {
     [
       "an empty value",
       good.replace("url: s3://bucket/demo", "url:"),
-      "f:5: bucket.url: expected s3://bucket/prefix, gs://bucket/prefix or file:///absolute/path, found nothing",
+      "f:5: bucket.url: expected s3://bucket/prefix, gs://bucket/prefix, az://account.blob.core.windows.net/container/prefix or file:///absolute/path, found nothing",
     ],
     [
       "text instead of a section",

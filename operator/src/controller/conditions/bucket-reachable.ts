@@ -121,6 +121,6 @@ function unreachable(
 /** Ignores names in the bucket, which may contain any of these words. */
 function isDenied(error: string): boolean {
   return /denied|credentials|forbidden|(?:^|: )40[13] /i.test(
-    error.replaceAll(/(s3|gs):\/\/\S+/g, ""),
+    error.replaceAll(/(s3|gs|az):\/\/\S+/g, ""),
   );
 }

@@ -94,7 +94,7 @@ export const bucketErrorCodes = {
     kind: "invalid",
     meaning: "`bucket.url` or `bucket.endpoint` is invalid.",
     remedy:
-      "Use s3://bucket/prefix, gs://bucket/prefix or file:///absolute/folder, without credentials in the URL.",
+      "Use s3://bucket/prefix, gs://bucket/prefix, az://account.blob.core.windows.net/container/prefix or file:///absolute/folder, without credentials in the URL.",
   },
   ObjectArchived: {
     kind: "corrupt",

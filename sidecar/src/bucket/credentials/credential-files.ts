@@ -13,6 +13,7 @@ export const S3_CREDENTIAL_FILES = [
 ];
 const GCS_FILE = "credentials.json";
 export const GCS_CREDENTIAL_FILES = [GCS_FILE];
+export const AZURE_CREDENTIAL_FILES = ["AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN"];
 
 export interface S3Credentials {
   readonly accessKeyId: string;
@@ -37,6 +38,31 @@ export function s3CredentialsOf(
     secretAccessKey,
     ...(sessionToken === undefined || sessionToken === "" ? {} : { sessionToken }),
   };
+}
+
+export interface AzureSecret {
+  readonly type: "key" | "sas";
+  readonly value: string;
+}
+
+export function azureSecretOf(
+  { path }: Pick<CredentialsDirectory, "path">,
+  { AZURE_STORAGE_KEY: key = "", AZURE_STORAGE_SAS_TOKEN: sas = "" }: CredentialFiles,
+): AzureSecret {
+  if (key === "" && sas === "")
+    throw new NoCredentials(`AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN in ${path} is missing.`);
+  if (key !== "" && sas !== "")
+    throw new NoCredentials(`There is both an account key and a SAS in ${path}. Remove one.`);
+  if (key !== "") {
+    if (/^[A-Za-z0-9+/]+={0,2}$/.test(key)) return { type: "key", value: key };
+    throw new NoCredentials(`AZURE_STORAGE_KEY in ${path} is not an account key in base64.`);
+  }
+  const query = sas.replace(/^\?/, "");
+  if (/^\w+=[^\s?#;]+$/.test(query) && new URLSearchParams(query).has("sig"))
+    return { type: "sas", value: query };
+  throw new NoCredentials(
+    `AZURE_STORAGE_SAS_TOKEN in ${path} is not a SAS. Use only the part of its URL after the "?".`,
+  );
 }
 
 export type GcsCredentials = ServiceAccount | AuthorizedUser | ExternalAccount;

@@ -4,18 +4,7 @@ import type { ListPage } from "../bucket.ts";
 import type { Download } from "../download.ts";
 import type { GcsAuth } from "./gcs-auth.ts";
 import type { HttpRequest, HttpTransport } from "../../base/http-transport.ts";
-import { UnexpectedResponse, type StoreFailure } from "../store-errors.ts";
-
-/** An error response of GCS. gcs-bucket.ts converts it into a MetaMasterError. */
-export class GcsFailure extends Error {
-  readonly failure: StoreFailure;
-
-  constructor(failure: StoreFailure) {
-    super(failure.message);
-    this.name = "GcsFailure";
-    this.failure = failure;
-  }
-}
+import { StoreRejection, UnexpectedResponse, type StoreFailure } from "../store-errors.ts";
 
 const answerBytesMax = 4 << 20;
 const errorBytesMax = 64 << 10;
@@ -80,7 +69,7 @@ export class GcsApi {
     answer.resume();
     const { location } = answer.headers;
     if (location === undefined)
-      throw new GcsFailure(unexpectedAnswer("a session without a location"));
+      throw new StoreRejection(unexpectedAnswer("a session without a location"));
     return new URL(location);
   }
 
@@ -144,7 +133,7 @@ export class GcsApi {
     url.searchParams.set("fields", "size");
     const size = Number(at(await this.#json({ method: "GET", url, headers: {}, signal }), "size"));
     if (!Number.isSafeInteger(size))
-      throw new GcsFailure(unexpectedAnswer("an object without a size"));
+      throw new StoreRejection(unexpectedAnswer("an object without a size"));
     return size;
   }
 
@@ -163,7 +152,8 @@ export class GcsApi {
     const answer = await this.#json({ method: "GET", url, headers: {}, signal });
     if (at(answer, "kind") !== "storage#objects") throw new UnexpectedResponse("is not a listing");
     const items: unknown = at(answer, "items") ?? [];
-    if (!Array.isArray(items)) throw new GcsFailure(unexpectedAnswer("a listing without items"));
+    if (!Array.isArray(items))
+      throw new StoreRejection(unexpectedAnswer("a listing without items"));
     const objects = items.map((item: unknown) => ({
       key: String(at(item, "name")),
       size: Number(at(item, "size") ?? 0),
@@ -202,9 +192,9 @@ export class GcsApi {
 
   async #sessionAnswer(request: HttpRequest, size: number): Promise<number> {
     const answer = await this.#send(request, 308).catch((error: unknown) => {
-      const status = error instanceof GcsFailure ? error.failure.status : undefined;
+      const status = error instanceof StoreRejection ? error.failure.status : undefined;
       throw status === 404 || status === 410
-        ? new GcsFailure(lostUpload(status, "the upload session no longer exists"))
+        ? new StoreRejection(lostUpload(status, "the upload session no longer exists"))
         : error;
     });
     if (answer.statusCode !== 308) {
@@ -212,7 +202,7 @@ export class GcsApi {
       // object from the bytes it has.
       const made = Number(at(parseJson(await readAnswer(answer, answerBytesMax)), "size"));
       if (made !== size)
-        throw new GcsFailure(
+        throw new StoreRejection(
           lostUpload(410, `the store completed it after ${made} of ${size} bytes`),
         );
       return size;
@@ -227,7 +217,7 @@ export class GcsApi {
     return parseJson(await readAnswer(await this.#send(request), answerBytesMax));
   }
 
-  /** Throws GcsFailure unless the status is 2xx or `also`. */
+  /** Throws StoreRejection unless the status is 2xx or `also`. */
   async #send(request: HttpRequest, also?: number): Promise<IncomingMessage> {
     const authorization = await this.#auth.headers().catch((error: unknown) => {
       throw authFailure(error);
@@ -239,7 +229,7 @@ export class GcsApi {
     const status = answer.statusCode ?? 0;
     if ((status >= 200 && status < 300) || status === also) return answer;
     const text = await readAnswer(answer, errorBytesMax);
-    throw new GcsFailure(failureFrom(status, text, answer.headers["x-guploader-uploadid"]));
+    throw new StoreRejection(failureFrom(status, text, answer.headers["x-guploader-uploadid"]));
   }
 }
 
@@ -247,7 +237,7 @@ export class GcsApi {
 function authFailure(error: unknown): unknown {
   const message = error instanceof Error ? error.message : String(error);
   if (/credentials|authenticat|invalid_grant/i.test(message)) {
-    return new GcsFailure({ status: undefined, code: "CredentialsProviderError", message });
+    return new StoreRejection({ status: undefined, code: "CredentialsProviderError", message });
   }
   return error;
 }
@@ -302,7 +292,7 @@ async function readAnswer(answer: IncomingMessage, maxBytes: number): Promise<st
   const source: AsyncIterable<Buffer> = answer;
   for await (const chunk of source) {
     size += chunk.length;
-    if (size > maxBytes) throw new GcsFailure(unexpectedAnswer(`more than ${maxBytes} bytes`));
+    if (size > maxBytes) throw new StoreRejection(unexpectedAnswer(`more than ${maxBytes} bytes`));
     chunks.push(chunk);
   }
   return Buffer.concat(chunks).toString();

@@ -14,13 +14,13 @@ import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { SLICE_BYTES } from "../../base/sliced-body.ts";
 import { download } from "../download.ts";
 import { bucketClosed, bucketError, bucketTimeout, type ErrorContext } from "../bucket-errors.ts";
-import { GcsFailure, type GcsApi } from "./gcs-api.ts";
+import type { GcsApi } from "./gcs-api.ts";
 import { checkKeyPrefix, fullKey } from "../keys.ts";
 import { checkGet, listLimit } from "../limits.ts";
 import { ProgressWatch } from "../progress-watch.ts";
 import { retryCall, type RetryDeps } from "../retrying-bucket.ts";
 import { Semaphore } from "../../base/concurrency/semaphore.ts";
-import { failureOf, isUploadLost, storeError } from "../store-errors.ts";
+import { failureOf, isUploadLost, storeError, StoreRejection } from "../store-errors.ts";
 import { transferMs, type TransferConfig } from "../transfer.ts";
 
 export interface GcsBucketConfig extends TransferConfig {
@@ -197,7 +197,7 @@ export class GcsBucket implements Bucket {
     } catch (error) {
       signal.throwIfAborted();
       if (error instanceof MetaMasterError) throw error;
-      throw storeError(error instanceof GcsFailure ? error.failure : failureOf(error), context);
+      throw storeError(failureOf(error), context);
     }
   }
 
@@ -206,7 +206,7 @@ export class GcsBucket implements Bucket {
    * text doesn't tell, a listing does.
    */
   async #absent(error: unknown, signal: AbortSignal): Promise<undefined> {
-    if (!(error instanceof GcsFailure) || error.failure.status !== 404) throw error;
+    if (!(error instanceof StoreRejection) || error.failure.status !== 404) throw error;
     if (/no such object/i.test(error.failure.message)) return undefined;
     await this.#api.list(this.#config.prefix, undefined, 1, signal);
     return undefined;
@@ -230,7 +230,7 @@ export class GcsBucket implements Bucket {
           this.#sendChunk(context, session, source, start, signal),
         );
         if (offset <= start)
-          throw new GcsFailure({
+          throw new StoreRejection({
             status: 503,
             code: "NoProgress",
             message: "the store accepted no data",
@@ -296,5 +296,5 @@ export class GcsBucket implements Bucket {
 }
 
 function statusOf(error: unknown): number | undefined {
-  return error instanceof GcsFailure ? error.failure.status : undefined;
+  return error instanceof StoreRejection ? error.failure.status : undefined;
 }

@@ -68,3 +68,6 @@ export interface S3Upload {
   readonly key: string;
   readonly id: string;
 }
+
+/** What `S3Bucket` needs. Azure Blob Storage has the same calls under other names. */
+export type ObjectApi = Omit<S3Api, "listFolder">;

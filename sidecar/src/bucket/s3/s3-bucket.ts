@@ -19,7 +19,7 @@ import { checkKeyPrefix, fullKey } from "../keys.ts";
 import { checkGet, listLimit } from "../limits.ts";
 import { ProgressWatch, type Transfer } from "../progress-watch.ts";
 import { retryCall, type RetryDeps } from "../retrying-bucket.ts";
-import type { S3Api, S3Upload } from "./s3-api.ts";
+import type { ObjectApi, S3Upload } from "./s3-api.ts";
 import { Semaphore } from "../../base/concurrency/semaphore.ts";
 import { failureOf, isUploadLost, storeError, type StoreFailure } from "../store-errors.ts";
 import { storeWorkMs, transferMs, type TransferConfig } from "../transfer.ts";
@@ -48,12 +48,15 @@ const partTriesMs = 60_000;
 const abortUploadMs = 10_000;
 const COMPLETION_MS = 60_000;
 
-/** Implements the rules of S3 on top of S3Api, without knowing the SDK. */
+/**
+ * Implements the rules of S3 on top of ObjectApi, without knowing the SDK. Azure has the same
+ * rules.
+ */
 export class S3Bucket implements Bucket {
   readonly url: string;
   readonly #config: S3BucketConfig;
   readonly #deps: S3BucketDeps;
-  readonly #api: S3Api;
+  readonly #api: ObjectApi;
   readonly #parts: Semaphore;
   readonly #watch: ProgressWatch;
   /** Aborts of unfinished uploads. They continue after their put has failed. */
@@ -65,7 +68,7 @@ export class S3Bucket implements Bucket {
   #everAnswered = false;
   #closed = false;
 
-  constructor(config: S3BucketConfig, deps: S3BucketDeps, api: S3Api) {
+  constructor(config: S3BucketConfig, deps: S3BucketDeps, api: ObjectApi) {
     this.url = config.url;
     this.#config = config;
     this.#deps = deps;
@@ -281,7 +284,8 @@ export class S3Bucket implements Bucket {
     const code = error.details["storeCode"];
     if (code === "NoSuchBucket") return false;
     const probe = { prefix: this.#config.prefix, startAfter: undefined, limit: 1, signal };
-    if (code !== "NoSuchKey") await this.#request(context, () => this.#api.listObjects(probe));
+    if (code !== "NoSuchKey" && code !== "BlobNotFound")
+      await this.#request(context, () => this.#api.listObjects(probe));
     return true;
   }
 

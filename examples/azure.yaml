@@ -1,0 +1,39 @@
+# Azure Blob Storage with a workload identity of AKS. The managed identity needs the role
+# Storage Blob Data Contributor on the container, and a federated credential for the subject
+# system:serviceaccount:<namespace>:meta. The operator adds the label that AKS needs to the pods.
+#
+# To use an account key or a SAS instead, store it as AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN
+# in a Secret and set `bucket.credentials.secretRef`.
+apiVersion: metamaster.io/v1alpha1
+kind: MetaMasterCluster
+metadata:
+  name: meta
+spec:
+  replicas: 3
+  bucket:
+    url: az://myaccount.blob.core.windows.net/my-container/meta
+  serviceAccount:
+    annotations:
+      azure.workload.identity/client-id: 00000000-0000-0000-0000-000000000000
+  template:
+    spec:
+      securityContext:
+        runAsUser: 65532
+        runAsGroup: 65532
+        runAsNonRoot: true
+        fsGroup: 65532
+      containers:
+        - name: master
+          image: registry.example.com/my-master:1.0
+          args: ["--db", "/data/meta"]
+          ports:
+            - name: rpc
+              containerPort: 8080
+  databases:
+    - name: meta
+      path: meta
+  volumeClaimTemplate:
+    spec:
+      resources:
+        requests:
+          storage: 10Gi
