@@ -2,8 +2,9 @@ import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 import { ContainerSASPermissions, type ContainerClient } from "@azure/storage-blob";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, jest, test } from "@jest/globals";
-import { MetaMasterError } from "../../sidecar/src/base/errors.ts";
+import { isKind, MetaMasterError } from "../../sidecar/src/base/errors.ts";
 import type { Bucket } from "../../sidecar/src/bucket/bucket.ts";
+import { bytesSource } from "../../sidecar/src/bucket/byte-source.ts";
 import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { describeStore } from "../servers/describe-store.ts";
 import { FaultProxy } from "../servers/fault-proxy.ts";
@@ -140,6 +141,17 @@ describeStore("azurite", "Azure Blob Storage", () => {
     const error = await errorOf((await openAt(proxy.endpoint)).putIfAbsent("a", body, {}));
     expect([error.code, proxy.hits]).toEqual([code, 1]);
     expect(error.message).not.toContain("hidden");
+  });
+
+  // The same table has other bytes each time it is encrypted.
+  test("two uploads of one key never mix their blocks", async () => {
+    const bucket = await openAt(server.endpoint);
+    const versions = [1, 2].map((fill) => Buffer.alloc(9 << 20, fill));
+    const puts = versions.map((bytes) => bucket.put("table", bytesSource(bytes), {}));
+    for (const result of await Promise.allSettled(puts))
+      expect(result.status === "fulfilled" || isKind(result.reason, "transient")).toBe(true);
+    const stored = (await bucket.get("table", { maxBytes: 9 << 20 })) ?? body;
+    expect(versions.some((bytes) => bytes.equals(stored))).toBe(true);
   });
 
   test("a listing after a key doesn't fetch the keys before it", async () => {

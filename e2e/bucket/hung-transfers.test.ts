@@ -11,6 +11,7 @@ import { describeStore } from "../servers/describe-store.ts";
 import { FaultProxy, type Fault } from "../servers/fault-proxy.ts";
 import { StoreServer } from "../servers/server.ts";
 import { bucketDeps, newBucket, open } from "../servers/stores.ts";
+import { ALL_TESTS } from "../tools/all-tests.ts";
 
 // Every store x every transfer x where it hangs (docs/decisions/0028).
 
@@ -37,7 +38,11 @@ const hangs: Record<string, Fault> = {
   "before its answer": { kind: "stall" },
 };
 
-for (const name of ["versitygw", "fake-gcs-server"] as const) {
+for (const name of [
+  "versitygw",
+  "fake-gcs-server",
+  ...(ALL_TESTS ? ["azurite" as const] : []),
+] as const) {
   describeStore(name, name, () => {
     let server: StoreServer;
     let config: BucketConfig;
