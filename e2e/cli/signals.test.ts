@@ -1,8 +1,10 @@
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { spawn } from "node:child_process";
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, jest, test } from "@jest/globals";
+import { until } from "../tools/wait.ts";
 import { listKeys, put } from "./key-value.ts";
-import { MemberProcess, type MemberOptions } from "./member-process.ts";
+import { MemberProcess, METAMASTER, type MemberOptions } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
 
 // roles.test.ts covers the other roles.
@@ -65,4 +67,34 @@ describe.each(Object.entries(cases))("a member that is %s", (_name, testCase) =>
       expect(await listKeys(await member.masterUrl())).toEqual(["key"]);
     },
   );
+});
+
+test("a member without a terminal ignores SIGHUP", async () => {
+  const member = await cluster.start("alpha", "Primary");
+  const url = await member.masterUrl();
+  member.signal("SIGHUP");
+  await member.untilLogs("Ignoring SIGHUP");
+  await put(url, "key", "value");
+  expect(await member.stop()).toEqual({ code: 0, signal: null });
+});
+
+test("a member whose terminal is closed stops gracefully, and exits with 129", async () => {
+  const member = cluster.member("alpha");
+  const result = join(cluster.root, "code");
+  const run = `${process.execPath} ${METAMASTER} run --config ${member.config} -- sleep 1000`;
+  // The shell passes the signal to its job, as an interactive one does, and records the exit code.
+  const shell = `trap 'kill -HUP $job; kill -HUP $job' HUP; ${run} & job=$!; wait; wait $job; echo $? > ${result}`;
+  const terminal = spawn("script", ["-qc", shell, "/dev/null"], {
+    stdio: ["pipe", "ignore", "ignore"],
+    env: { ...process.env, SHELL: "/bin/sh" },
+  });
+  try {
+    await member.untilRole("Primary");
+  } finally {
+    terminal.kill("SIGKILL");
+  }
+  const code = (): string => (existsSync(result) ? readFileSync(result, "utf8") : "");
+  await until("the member has ended", () => code() !== "");
+  expect(code()).toBe("129\n");
+  expect((await member.cli("log", "list")).out).toContain("release");
 });

@@ -29,6 +29,7 @@ export const exitCodes = {
     meaning: "The data directory or the HTTP address is in use by another process.",
   },
   defect: { code: 70, meaning: "An unexpected error: please report it with the log." },
+  hungUp: { code: 129, meaning: "`run` stopped, because its terminal was closed (SIGHUP)." },
   interrupted: {
     code: 130,
     meaning: "Interrupted by SIGINT, SIGTERM or SIGHUP.",

@@ -89,7 +89,7 @@ function addRun(program: Command, invoke: Invoke, signals: RunSignals): void {
     .command("run")
     .summary("run a member and its master")
     .description(
-      "Runs one member of the cluster. While it is primary, COMMAND runs as its child process and is replicated; otherwise the member follows the primary. COMMAND finds METAMASTER_URL, METAMASTER_EPOCH, METAMASTER_MEMBER and METAMASTER_CLUSTER in its environment.\n\nSIGTERM and SIGINT stop the member without losing anything; a second signal stops it at once. The exit code is the master's if the master exited by itself.",
+      "Runs one member of the cluster. While it is primary, COMMAND runs as its child process and is replicated; otherwise the member follows the primary. COMMAND finds METAMASTER_URL, METAMASTER_EPOCH, METAMASTER_MEMBER and METAMASTER_CLUSTER in its environment.\n\nSIGTERM and SIGINT stop the member without losing anything; a second signal stops it at once. SIGHUP stops it only if it logs to a terminal, and is otherwise ignored. The exit code is the master's if the master exited by itself.",
     )
     .argument("[command...]", "the master's command line, after --")
     .option(

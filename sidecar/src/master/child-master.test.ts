@@ -209,16 +209,6 @@ describe("a child", () => {
     expect(master.running).toBe(false);
   });
 
-  test("receives forwarded signals", async () => {
-    const master = makeMaster(
-      `trap 'echo hup > hup.txt' HUP; echo up > up.txt; while :; do sleep 0.05; done`,
-    );
-    await master.start(1, 60_000);
-    await until(() => read("up.txt") !== "");
-    master.forward("SIGHUP");
-    await until(() => read("hup.txt") === "hup\n");
-  });
-
   test("that can't be killed is reported with its process IDs", async () => {
     const master = makeMaster(`sleep 1000`, {}, { signalGroup: () => {} });
     await master.start(1, 60_000);

@@ -227,11 +227,6 @@ export class ChildMaster implements Master {
     return this.#config.lockDirectories.map((directory) => join(directory, "LOCK"));
   }
 
-  /** Forwards a signal that the sidecar does not handle (SIGHUP ...) to the first process. */
-  forward(signal: NodeJS.Signals): void {
-    this.#run?.child.kill(signal);
-  }
-
   #launch(epoch: number, output: MasterOutput): ChildProcess {
     const { command, args, cwd, env, url, member, cluster } = this.#config;
     const child = spawn("/bin/sh", ["-c", launchScript, "metamaster-launch", command, ...args], {

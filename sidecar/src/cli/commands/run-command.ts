@@ -17,6 +17,8 @@ import { exitCodes } from "../exit-codes.ts";
 import { ProgressView } from "../progress-view.ts";
 
 const KILL_MS = 5000;
+const HANGUP_IGNORED =
+  "Ignoring SIGHUP. To apply a new configuration, restart this member; to stop it, send SIGTERM";
 
 /** The first signal stops the member gracefully, the second one at once. */
 export interface RunSignals {
@@ -66,8 +68,15 @@ async function runUntilStopped(
   context.signal.throwIfAborted();
   const stop = new AbortController();
   let running: { readonly member: Member; readonly master: Master } | undefined;
+  let isHungUp = false;
   signals.onStop((name) => {
     const again = stop.signal.aborted;
+    if (name === "SIGHUP") {
+      // To a service this signal means "reload". A terminal that is closed may send it twice.
+      if (!isTerminal) logger.warn({ signal: name }, HANGUP_IGNORED);
+      if (!isTerminal || again) return;
+      isHungUp = true;
+    }
     logger.info(
       { signal: name },
       again ? `received ${name} again: stopping at once` : `received ${name}: stopping`,
@@ -90,7 +99,8 @@ async function runUntilStopped(
       },
       stop.signal,
     );
-    return exitCodeOfEnd(end, logger);
+    const code = exitCodeOfEnd(end, logger);
+    return isHungUp && code === exitCodes.ok.code ? exitCodes.hungUp.code : code;
   } finally {
     await flushOutput();
   }
