@@ -16,15 +16,15 @@ export async function verifyLocal(
   logger: Logger,
   signal: AbortSignal,
 ): Promise<VerifyReport> {
-  await replica.fs.makeDirectory(replica.folders.root);
-  await replica.fs.makeDirectory(replica.folders.alive);
+  // A folder that root creates here would lock the member out.
+  const hasRun = (await replica.fs.stat(replica.folders.alive)) !== undefined;
   const deps = {
     replica,
     snapshots: history.snapshots,
     store: new StateStore(system.fs, replica.folders),
-    isRunning: await isLocked(replica.folders.alive),
+    isRunning: hasRun && (await isLocked(replica.folders.alive)),
   };
-  if (deps.isRunning) return await verifyDirectory(deps, signal);
+  if (!hasRun || deps.isRunning) return await verifyDirectory(deps, signal);
   const { folders } = replica;
   const lock = await lockDirectory({ system, logger, folders, waitsForOthers: false }, signal);
   try {

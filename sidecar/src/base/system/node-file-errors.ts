@@ -20,6 +20,12 @@ const meanings: Readonly<Record<string, Meaning>> = {
     hint: "MetaMaster does not follow symbolic links. Configure the real file or directory.",
   },
   EXDEV: { code: "CrossDevice", what: "the two paths are on different file systems" },
+  // Node's own text for it ends with "on socket".
+  ENOTSUP: {
+    code: "FileSystemFailure",
+    what: "the file system does not support this",
+    hint: "Use a file system with hard links, such as ext4 or XFS.",
+  },
   EEXIST: { code: "FileExists", what: "it already exists" },
 };
 

@@ -1,5 +1,5 @@
 import { constants } from "node:fs";
-import { mkdir, open } from "node:fs/promises";
+import { mkdir, open, stat } from "node:fs/promises";
 import { dirname } from "node:path";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 
@@ -8,6 +8,19 @@ export async function syncDirectory(directory: string): Promise<void> {
   const handle = await open(directory, constants.O_RDONLY | constants.O_DIRECTORY);
   try {
     await handle.sync();
+  } finally {
+    await handle.close();
+  }
+}
+
+/** Members that run as another user must be able to write in a folder that root has created. */
+async function inheritAccess(directory: string): Promise<void> {
+  const { uid, gid, mode } = await stat(dirname(directory));
+  const flags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW;
+  const handle = await open(directory, flags);
+  try {
+    await handle.chown(uid, gid);
+    await handle.chmod(mode & 0o7777);
   } finally {
     await handle.close();
   }
@@ -32,6 +45,8 @@ export class DurableDirectories {
     await this.ensure(parent);
     try {
       await mkdir(directory);
+      // A share may refuse this, and then maps root to another user.
+      if (process.geteuid?.() === 0) await inheritAccess(directory).catch(() => undefined);
     } catch (error) {
       if (errnoOf(error) !== "EEXIST") throw error;
     }

@@ -12,6 +12,9 @@ import { approximateDuration, approximateSize } from "../../config/units.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 
+/** File systems create these. */
+const OF_FRESH_VOLUMES: ReadonlySet<string> = new Set(["lost+found", ".snapshot"]);
+
 export interface RestoreOptions {
   readonly to: string;
   readonly slot?: number;
@@ -125,7 +128,7 @@ async function checkTarget(
   const stat = await fs.stat(directory);
   if (stat === undefined) return;
   if (stat.kind !== "directory") throw notEmpty(directory, "it is not a directory");
-  const entries = await fs.list(directory);
+  const entries = (await fs.list(directory)).filter(({ name }) => !OF_FRESH_VOLUMES.has(name));
   if (entries.length === 0) return;
   const found = await store.read();
   if (found.found === "state" && found.state.role === "restoring") return;

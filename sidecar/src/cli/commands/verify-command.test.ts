@@ -1,4 +1,4 @@
-import { existsSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { afterAll, beforeAll, expect, test } from "@jest/globals";
 import { StoredCluster } from "../testing/stored-cluster.ts";
 
@@ -34,6 +34,23 @@ test("a restore of an earlier state only names it, because it may be younger", a
     code: 0,
     text: expect.stringContaining("meta: not restored"),
   });
+});
+
+test("a restore accepts a fresh volume, and keeps its lost+found", async () => {
+  const volume = cluster.path("case/volume");
+  mkdirSync(`${volume}/lost+found`, { recursive: true });
+  expect(await cluster.cli("restore", "--to", volume)).toMatchObject({ code: 0 });
+  expect(readdirSync(volume)).toEqual(expect.arrayContaining(["db", "lost+found"]));
+});
+
+test("verify --local leaves nothing in a directory that no member has used", async () => {
+  const directory = cluster.path("case/unused");
+  mkdirSync(directory, { recursive: true });
+  expect(await cluster.cli("verify", "--local", "--set", `dataDirectory=${directory}`)).toEqual({
+    code: 5,
+    text: expect.stringContaining("StateMissing"),
+  });
+  expect(readdirSync(directory)).toEqual([]);
 });
 
 test("verify --local says what to do about a damaged file", async () => {
