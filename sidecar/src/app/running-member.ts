@@ -80,6 +80,10 @@ export class RunningMember implements ServedMember {
     });
   }
 
+  suspect(files: readonly string[]): void {
+    for (const file of files) this.#replica()?.verifier.suspect(file);
+  }
+
   get control(): Member {
     return this.member;
   }

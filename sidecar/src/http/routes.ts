@@ -58,6 +58,7 @@ export const routes: Readonly<Record<string, Route>> = {
   "/v1/role": { method: "GET", parameters: ["version", "waitSeconds"], handle: role },
   "/v1/status": { method: "GET", handle: async ({ member }) => json(200, await member.status()) },
   "/v1/switchover": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: switchover },
+  "/v1/verify": { method: "POST", needs: "Token", parameters: [], handle: verify },
   "/healthz": { method: "GET", isProbe: true, handle: healthz },
   "/livez": { method: "GET", isProbe: true, handle: () => json(200, { status: "ok" }) },
   "/metrics": { method: "GET", handle: metrics },
@@ -98,6 +99,14 @@ async function switchover({ member, request, query, within }: RouteCall): Promis
     member.control.switchover({ to, maxLagBytes }, signal),
   );
   return json(200, done);
+}
+
+async function verify({ member, request }: RouteCall): Promise<Answer> {
+  const { files } = await readJson(request, ["files"]);
+  if (!Array.isArray(files) || !files.every((file) => typeof file === "string"))
+    throw requestInvalid("`files` must be a list of file names, as the log has them");
+  member.suspect?.(files);
+  return json(202, { files });
 }
 
 async function resume({ member, request }: RouteCall): Promise<Answer> {

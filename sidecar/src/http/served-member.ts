@@ -23,6 +23,8 @@ export interface ServedMember {
   /** Only in another thread than the member's. Updates the fields above. */
   readonly refresh?: (signal: AbortSignal) => Promise<void>;
   readonly control: Pick<Member, "barrier" | "checkpoint" | "switchover" | "resume">;
+  /** Only in the member's thread. Compares these files with the log before all others. */
+  readonly suspect?: (files: readonly string[]) => void;
   status(): StatusDocument | Promise<StatusDocument>;
   /** In Prometheus' text format. */
   metrics(): Promise<{ readonly contentType: string; readonly text: string }>;

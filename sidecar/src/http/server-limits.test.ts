@@ -139,7 +139,13 @@ describe("for other machines", () => {
       expect((await fetch(`http://${host}:${port}/livez`)).status).toBe(200);
       expect((await fetch(`http://${host}:${port}/v1/role`)).status).toBe(200);
     }
-    for (const path of ["/v1/barrier", "/v1/checkpoint", "/v1/switchover", "/v1/resume"])
+    for (const path of [
+      "/v1/barrier",
+      "/v1/checkpoint",
+      "/v1/switchover",
+      "/v1/resume",
+      "/v1/verify",
+    ])
       expect(await server.call(path, { method: "POST" })).toMatchObject({
         status: 403,
         body: { code: "HttpForbidden" },
@@ -170,7 +176,7 @@ test.each([
   ["a wrong token", { authorization: "Bearer 0123abce" }],
   ["a longer token", { authorization: "Bearer 0123abcd0" }],
 ])("a change with %s is refused, a barrier isn't", async (_what, headers) => {
-  for (const path of ["/v1/checkpoint", "/v1/switchover", "/v1/resume"])
+  for (const path of ["/v1/checkpoint", "/v1/switchover", "/v1/resume", "/v1/verify"])
     expect((await server.call(path, { method: "POST", headers })).status).toBe(403);
   expect((await server.call("/v1/barrier", { method: "POST", headers })).status).toBe(200);
 });

@@ -32,10 +32,15 @@ export function fileBucketError(error: unknown, context: ErrorContext): MetaMast
         hint: "The whole bucket folder must be on one file system, without mount points below it.",
       });
     case "ENOTSUP":
-      return bucketError("BucketRequestInvalid", context, "its file system does not support this.", {
-        ...options,
-        hint: "Put the bucket's folder on a file system with hard links, such as ext4, XFS or NFS.",
-      });
+      return bucketError(
+        "BucketRequestInvalid",
+        context,
+        "its file system does not support this.",
+        {
+          ...options,
+          hint: "Put the bucket's folder on a file system with hard links, such as ext4, XFS or NFS.",
+        },
+      );
     case undefined:
     default:
       return bucketError("BucketUnavailable", context, why, {

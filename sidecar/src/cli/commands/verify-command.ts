@@ -9,9 +9,14 @@ import { openHistory, replicaDeps } from "../../app/open-history.ts";
 import { layoutOf } from "../../app/layer-config.ts";
 import { verifyLocal } from "../../app/verify-local.ts";
 import type { System } from "../../app/system.ts";
+import { memberEndpoint, MemberClient } from "../../http/member-client.ts";
 import { approximateSize } from "../../config/units.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
+
+/** One damaged file starts a repair, which compares all files. */
+const REPORTED_FILES_MAX = 8;
+const REPORT_SECONDS = 5;
 
 export interface VerifyOptions {
   readonly deep?: boolean;
@@ -37,13 +42,35 @@ export async function verifyCommand(
     const report = { ...checked, findings: [...checked.findings, ...strays] };
     const subject = local ? config.dataDirectory : history.store.steady.url;
     const problems = report.findings.filter(({ severity }) => severity === "error");
+    const isReported = local && (await reportToMember(context, report.findings));
     context.console.result({ subject, deep, ...report, problems: problems.length }, () =>
-      reportText(subject, report, problems.length, { deep, local }),
+      reportText(subject, report, problems.length, { deep, local, isReported }),
     );
     return problems.length === 0 ? exitCodes.ok.code : exitCodes.corrupt.code;
   } finally {
     progress.end();
     await history.store.single.close();
+  }
+}
+
+/** False if there is no damaged file, or if no member takes the report. */
+async function reportToMember(
+  context: CommandContext,
+  findings: readonly Finding[],
+): Promise<boolean> {
+  const damaged = findings.filter(isDamagedFile).slice(0, REPORTED_FILES_MAX);
+  const files = damaged.flatMap(({ file }) => file ?? []);
+  if (files.length === 0) return false;
+  const { config } = await context.config();
+  try {
+    const client = new MemberClient(
+      await memberEndpoint(config.dataDirectory, config.http.address),
+    );
+    await client.post("/v1/verify", { files }, REPORT_SECONDS);
+    return true;
+  } catch (error) {
+    context.logger.debug({ err: error }, "Can't report the damaged files to a running member");
+    return false;
   }
 }
 
@@ -63,6 +90,9 @@ function counted(count: number, what: string): string {
 const REPAIR_ADVICE =
   "Let the member run. Its next pass over the files restores them from the bucket; a primary steps down first. `metamaster status` shows the repair.";
 
+const REPORTED_ADVICE =
+  "The running member checks these files now, and restores them from the bucket; a primary steps down first. `metamaster status` shows the repair.";
+
 function isDamagedFile({ severity, code }: Finding): boolean {
   return severity === "error" && (code === "FileDiffers" || code === "FileMissing");
 }
@@ -71,7 +101,7 @@ function reportText(
   subject: string,
   report: VerifyReport,
   problems: number,
-  { deep, local }: VerifyOptions,
+  { deep, local, isReported }: VerifyOptions & { readonly isReported: boolean },
 ): string {
   const { entries, snapshots, objects, bytes, end, findings } = report;
   const how = deep ? "read and compared" : "with the right size; --deep also reads them";
@@ -88,6 +118,8 @@ function reportText(
         `${severity === "error" ? "PROBLEM" : "note"} ${where}: ${message} (${code})`,
     ),
     problems === 0 ? noProblems : counted(problems, "problem"),
-    ...(findings.some(isDamagedFile) ? [`what to do: ${REPAIR_ADVICE}`] : []),
+    ...(findings.some(isDamagedFile)
+      ? [`what to do: ${isReported ? REPORTED_ADVICE : REPAIR_ADVICE}`]
+      : []),
   ].join("\n");
 }

@@ -31,6 +31,8 @@ export interface Finding {
   readonly code: string;
   /** A key in the bucket or a path on the disk. */
   readonly subject: string;
+  /** For a file on the disk: its name in the log. */
+  readonly file?: string;
   readonly message: string;
 }
 

@@ -76,6 +76,7 @@ async function compare(
     severity: fault === MAY_BE_FLUSHED ? "warning" : "error",
     code: fault === MISSING || fault === MAY_BE_FLUSHED ? "FileMissing" : "FileDiffers",
     subject: replica.layout.toLocal(path),
+    file: path,
     message: `it ${fault}`,
   }));
   if (!isAhead && !isRunning) findings.push(...(await findUnknownFiles(replica, image)));
