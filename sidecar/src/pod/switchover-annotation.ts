@@ -1,6 +1,6 @@
 import type { Clock } from "../base/clock.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
-import { messageOf, messageWithHint } from "../base/errors.ts";
+import { hasCode, messageOf, messageWithHint } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Member } from "../member/member.ts";
 import type { OwnPod, PodView } from "./own-pod.ts";
@@ -70,7 +70,7 @@ async function whyNotStandby(
   return `The pod ${to} is not a standby: it lacks the label ${ROLE_LABEL}=standby. ${rest}`;
 }
 
-/** Undefined: done; otherwise why it failed. */
+/** Undefined: done, or this member has stopped; otherwise why it failed. */
 async function switchOver(
   { member, clock, logger }: SwitchoverDeps,
   to: string,
@@ -84,6 +84,8 @@ async function switchOver(
     return undefined;
   } catch (error) {
     signal.throwIfAborted();
+    // With `HoldStart` this pod ends before the new master serves. The operator sees the result.
+    if (hasCode(error, "MemberStopped")) return undefined;
     logger.warn({ err: error, to }, `The switchover to ${to} failed: ${messageOf(error)}`);
     return messageWithHint(error);
   }
