@@ -51,13 +51,18 @@ export const conditionReasons = {
     Unknown: "No member reports whether it can reach the bucket.",
   },
   AcknowledgedWritesDurable: {
-    OnReply: "Clients get no reply before everything that the master has written is in the bucket.",
+    OnReply:
+      "Clients get no reply before everything that the master has written is in the bucket. This assumes that it writes before it answers.",
     OnSync:
       "Each fsync of the master returns only when everything that it has written is in the bucket.",
     LibraryNotLoaded:
       "The master's syncs don't reach the sidecar: the master was started without LD_PRELOAD, has file capabilities, or is statically linked. The message says what to do.",
-    NoSyncYet: "The master has written since its start, but synced no write yet.",
-    NeverSyncs: "The master writes, but doesn't sync its writes. Use `OnReply`.",
+    NoSyncYet:
+      "No synced write was seen since the master started, or since it last changed a file without a sync.",
+    NoReplyYet: "No reply of the master has passed the sidecar yet.",
+    NeverSyncs:
+      "The master changes replicated files without a sync. The message names them, and says what to do.",
+    WritesOutside: "The master keeps data outside the data directory. The message names the files.",
     ManualWalFlush:
       "With `manual_wal_flush`, the master may answer before it writes to the WAL, so its replies can't be held until a write is in the bucket. Use `OnSync`, with a dynamically linked master.",
     Adopting:
@@ -67,7 +72,8 @@ export const conditionReasons = {
     Async: "With `durability: Async`, only writes for which the master calls the barrier are safe.",
     NotInForce:
       "`durability` is `OnSync` or `OnReply`, but the primary's pod is older than this setting.",
-    MasterStarting: "The primary's master is starting.",
+    MasterStarting:
+      "The primary's master is starting, or has opened no database in the data directory.",
     NoPrimary: "There is no primary.",
     PrimaryUnreachable: "The operator can't reach the primary.",
   },

@@ -133,13 +133,13 @@ export function proxyTests(program: () => string): void {
     const { socket, received } = await client();
     socket.write("one");
     await until(() => barriers.length === 1);
-    expect(barriers[0]?.sent).toBe(3);
+    expect([barriers[0]?.sent, proxy.hasReplied]).toEqual([3, false]);
     socket.write("two");
     await until(() => barriers.length === 2);
     barriers[0]?.resolve();
     await until(() => received() === "ONE");
     await clock.sleep(20);
-    expect(received()).toBe("ONE");
+    expect([received(), proxy.hasReplied]).toEqual(["ONE", true]);
     barriers[1]?.resolve();
     await until(() => received() === "ONETWO");
   });

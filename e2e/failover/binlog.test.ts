@@ -42,7 +42,7 @@ async function primaryOf(members: readonly MemberProcess[], usr: string): Promis
     return undefined;
   };
   const details = (): string => members.map(({ output }) => output.slice(-4000)).join("\n---\n");
-  return await until("a primary answers", answers, { details, timeoutMs: 60_000 });
+  return await until("a primary answers", answers, { details, timeoutMs: 180_000 });
 }
 
 /** A connection that ends with the test. */
@@ -112,30 +112,41 @@ test("with OnSync no client needs the barrier, because MariaDB syncs RocksDB and
   const acknowledged: string[] = [];
   // With this delay, a second of acknowledged rows would be lost without OnSync.
   const more = `extraFiles: ${JSON.stringify(MARIADB_EXTRA_FILES)}\nwal:\n  maxDelay: 1s\ndurability: OnSync`;
-  const members = ["alpha", "beta"].map((name) =>
-    cluster.member(name, { databases: ["rocksdb"], lease: "4s", more }),
-  );
+  const members = ["alpha", "beta"].map((name) => {
+    // Without a health check, what the installation doesn't sync would count against the server.
+    const check = JSON.stringify(["test", "-S", join(cluster.root, name, "sql.sock")]);
+    const health = `health: { exec: ${check}, interval: 200ms, startupTimeout: 4m }`;
+    return cluster.member(name, {
+      databases: ["rocksdb"],
+      lease: "4s",
+      more: `${more}\n${health}`,
+    });
+  });
   for (const member of members) startMariadb(usr, member);
   const leader = await primaryOf(members, usr);
   const table = "TABLE meta.t (id VARCHAR(40) PRIMARY KEY) ENGINE=RocksDB";
   await connect(usr, leader).query(`CREATE DATABASE meta; CREATE ${table}`);
-  const write = async (writer: number): Promise<void> => {
-    const connection = connect(usr, leader);
+  const write = async (member: MemberProcess, writer: number): Promise<void> => {
+    const connection = connect(usr, member);
     for (let n = 1; ; n++) {
       const row = `${writer}-${n}`;
       if ((await connection.query(`INSERT INTO meta.t VALUES ('${row}')`)) === undefined) break;
       acknowledged.push(row);
     }
   };
-  const writers = Array.from({ length: WRITERS }, (_, writer) => write(writer));
+  const writers = Array.from({ length: WRITERS }, (_, writer) => write(leader, writer));
   const details = (): string => leader.output.slice(-4000);
   await until("rows are written", () => acknowledged.length >= ROWS, { details });
+  await leader.untilStatusShows(/^durability OnSync/m);
   killTree(leader.pid);
   await leader.ended;
   await Promise.all(writers);
   const left = members.filter((member) => member !== leader);
-  const found = new Set(
-    await connect(usr, await primaryOf(left, usr)).query("SELECT id FROM meta.t"),
-  );
+  const next = await primaryOf(left, usr);
+  const found = new Set(await connect(usr, next).query("SELECT id FROM meta.t"));
   expect(acknowledged.filter((row) => !found.has(row))).toEqual([]);
+  // This is MariaDB's default.
+  await connect(usr, next).query("SET GLOBAL sync_binlog = 0");
+  void write(next, WRITERS);
+  await next.untilStatusShows(/NOT PROTECTED NeverSyncs: The master changes binlog\.\d+ without/);
 });

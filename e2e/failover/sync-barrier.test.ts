@@ -182,7 +182,20 @@ test("the status says why acknowledged writes are not protected", async () => {
   careless.start(program, "write", careless.database, "--rate=50");
   const bare = cluster.member("bare", { ...options, bucket: join(cluster.root, "b2") });
   bare.start("env", "-u", "LD_PRELOAD", program, "write", bare.database, "--sync");
+  const mixed = cluster.member("mixed", {
+    ...options,
+    more: `${more}\nextraFiles: [journal]`,
+    bucket: join(cluster.root, "b3"),
+  });
+  const journaling =
+    'while sleep 0.3; do echo row >>"$2"; done & exec "$0" write "$1" --sync --rate=5';
+  mixed.start("sh", "-c", journaling, program, mixed.database, join(mixed.data, "journal"));
   await untilProtected(careless, "NeverSyncs");
+  await untilProtected(mixed, "NeverSyncs");
+  expect(await mixed.cli("status")).toMatchObject({
+    code: 11,
+    out: expect.stringMatching(/NOT PROTECTED +NeverSyncs: The master changes journal without/),
+  });
   await untilProtected(bare, "LibraryNotLoaded");
   expect((await bare.cli("status")).out).toMatch(/NOT PROTECTED +.*LibraryNotLoaded.*LD_PRELOAD/);
   await until("the log says why", () => /can be lost.*LD_PRELOAD/.test(bare.output));

@@ -6,7 +6,7 @@
 #
 # - If the master crashes, fails its liveness probe or loses its machine, the writes of the last
 #   milliseconds can be lost, with any setting of `durability`. MetaMaster can't detect that, so
-#   AcknowledgedWritesDurable is still True. Async can lose more.
+#   AcknowledgedWritesDurable is still True, and only names its assumption. Async can lose more.
 # - Before a switchover, a drain, a rolling update or the deletion of its pod, OnReply passes no more
 #   requests on and gives the master 50 ms to write. End a preStop hook of your own with
 #   `curl -s $METAMASTER_URL/v1/pre-stop`, or a deletion loses writes.

@@ -14,7 +14,7 @@
 # With --log-bin=binlog, also:
 #
 # --sync_binlog=1
-#     With 0, the default, OnSync doesn't protect the writes, and MetaMaster can't detect that.
+#     With 0, the default, OnSync doesn't protect the writes, and the status names the binlog.
 # --max_binlog_size=100M, or less
 #     A commit uploads only the new bytes. But when a server starts or begins a new binlog, the old
 #     one is uploaded once more.

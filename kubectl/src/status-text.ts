@@ -95,17 +95,16 @@ function details(view: StatusView, { nowMs }: TextOptions): [label: string, valu
   const { bucket, durability, restorable, lastFailover } = view;
   return [
     ["Durability", durabilityText(durability)],
+    ...durability.cautions.map((each): [string, string] => ["Caution", each]),
     ["Bucket", `${bucket.url}, ${bucketText(bucket)}`],
     ["Restorable", restorableText(restorable, nowMs)],
     ...failoverRows(lastFailover, nowMs),
   ];
 }
 
-function durabilityText({ mode, isInForce }: StatusView["durability"]): string {
+function durabilityText({ mode, isInForce, message = "" }: StatusView["durability"]): string {
   if (mode === "Async") return "Async: a write is safe once the master has called the barrier";
-  if (!isInForce) return `${mode} is set, but not known to be in force`;
-  // Whether the master syncs before it acknowledges is not known.
-  return `${mode}: every ${mode === "OnSync" ? "synced" : "acknowledged"} write is in the bucket`;
+  return `${mode}${isInForce ? " is proven." : " is set, but not proven."} ${message}`;
 }
 
 function bucketText({ lagSeconds, unreachableFrom }: StatusView["bucket"]): string {

@@ -48,7 +48,13 @@ export interface StatusView {
   readonly primary: string | undefined;
   readonly epoch: number | undefined;
   readonly members: readonly MemberView[];
-  readonly durability: { readonly mode: string; readonly isInForce: boolean };
+  readonly durability: {
+    readonly mode: string;
+    readonly isInForce: boolean;
+    /** What was observed, and what it assumes. */
+    readonly message: string | undefined;
+    readonly cautions: readonly string[];
+  };
   /** The age of the oldest write that is not in the bucket yet; undefined: unknown. */
   readonly bucket: {
     readonly url: string;
@@ -111,6 +117,10 @@ export function statusView(observation: Observation): StatusView {
     durability: {
       mode: spec.durability,
       isInForce: conditionOf(status, "AcknowledgedWritesDurable")?.status === "True",
+      message: conditionOf(status, "AcknowledgedWritesDurable")?.message,
+      cautions: observation.members.flatMap(
+        ({ report }) => report?.acknowledgedWrites?.cautions ?? [],
+      ),
     },
     bucket: { url: spec.bucket.url, lagSeconds: ship?.durableLagSeconds, unreachableFrom },
     restorable: restorableOf(observation),

@@ -46,7 +46,14 @@ const report = z.looseObject({
   canTakeOver: z.boolean().optional(),
   isCompletingSwitchover: z.boolean().optional(),
   ineligibleReason: z.string().optional(),
-  acknowledgedWrites: z.looseObject({ durable: z.boolean(), reason: z.string() }).optional(),
+  acknowledgedWrites: z
+    .looseObject({
+      durable: z.boolean(),
+      reason: z.string(),
+      message: z.string().optional(),
+      cautions: z.array(z.string()).optional(),
+    })
+    .optional(),
   lastFailover: failover.optional(),
 });
 

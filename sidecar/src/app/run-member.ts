@@ -3,7 +3,7 @@ import { Scope } from "../base/concurrency/scope.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { readProcFile } from "../base/system/proc-file.ts";
-import { hasManualWalFlush } from "../durability/manual-wal-flush.ts";
+import { MasterInspector, type MasterInspectorDeps } from "../durability/master-inspector.ts";
 import { checkReplyProgram, REPLY_PROGRAM } from "../durability/native-replies.ts";
 import { ReplyProxy } from "../durability/reply-proxy.ts";
 import { SyncServer } from "../durability/sync-server.ts";
@@ -33,6 +33,7 @@ import { makeHoldServer, makeProbes } from "./hold-server.ts";
 import { makeMember, type MadeMember } from "./make-member.ts";
 import { MemberListeners } from "./member-listeners.ts";
 import { makePreStop } from "./pre-stop.ts";
+import { ProtectionLogger } from "./protection-logger.ts";
 import { RunningMember } from "./running-member.ts";
 import { holdersOf } from "../master/lock-holders.ts";
 import { layerConfigOf } from "./layer-config.ts";
@@ -51,8 +52,6 @@ export interface RunMemberDeps {
   readonly onMade: (member: Member, master: Master) => void;
 }
 
-/** A restarted master can have other options. */
-const OPTIONS_CHECK_MS = 10_000;
 const stoppedEarly: MemberEnd = { reason: "Stopped", masterExit: undefined, unshipped: false };
 
 /** Runs one member until `signal` aborts, which stops it gracefully, or until it can't continue. */
@@ -109,7 +108,10 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
       failover: (record) => metrics.becamePrimary(record),
       acknowledged: (waitedMs) => metrics.barrierServed(waitedMs),
       quarantined: () => metrics.quarantined(),
-      masterStarting: (isTailDurable) => served.syncServer?.masterStarting(isTailDurable),
+      masterStarting: (isTailDurable) => {
+        served.syncServer?.masterStarting(isTailDurable);
+        served.inspector?.masterStarting();
+      },
       masterStopping: async () => {
         await Promise.all(served.proxies.map((proxy) => proxy.quiesce()));
       },
@@ -168,6 +170,7 @@ async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
   await syncServer?.listen();
   served.syncServer = syncServer;
   if (syncServer !== undefined) inBackground((signal) => syncServer.run(signal));
+  inspectMaster(run);
   await holdProcesses(run);
   const isReady = await unlessAborted(scope.signal, () => preparePod(run, master));
   if (isReady === undefined) return stoppedEarly;
@@ -185,23 +188,10 @@ async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
 function makeProxies({ config, system, logger, served }: ServedRun): readonly ReplyProxy[] {
   if (config.proxy.length === 0) return [];
   checkReplyProgram(REPLY_PROGRAM);
-  let checkedMs = -Infinity;
   const barrier = async (signal: AbortSignal): Promise<Standstill> => {
     const { member } = served;
     await member.barrier(signal);
-    checkOptions();
     return member.standstill();
-  };
-  const checkOptions = (): void => {
-    const nowMs = system.clock.monotonicMs();
-    if (nowMs - checkedMs < OPTIONS_CHECK_MS) return;
-    checkedMs = nowMs;
-    const directories = config.databases.map(({ path }) => path);
-    const wasFound = served.hasManualWalFlush;
-    // No reply waits for this.
-    void hasManualWalFlush(directories, { ...system, logger }, wasFound).then(
-      (isFound) => (served.hasManualWalFlush = isFound),
-    );
   };
   const isAdopting = (): boolean => served.member.adoption === "Uploading";
   return config.proxy.map(
@@ -210,28 +200,35 @@ function makeProxies({ config, system, logger, served }: ServedRun): readonly Re
   );
 }
 
-function makeSyncServer({
-  config,
-  system,
-  logger,
-  metrics,
-  served,
-}: ServedRun): SyncServer | undefined {
+function makeSyncServer(run: ServedRun): SyncServer | undefined {
+  const { config, system, served } = run;
   if (config.durability !== "OnSync") return undefined;
   return new SyncServer(syncSocketOf(config), {
+    ...masterFilesOf(run),
+    barrier: (signal) => served.member.barrier(signal, "Existing"),
+    manifestOf: (directory) => new CurrentFile(system.fs, directory).mark(),
+    adoption: () => served.member.adoption,
+    isStandby: () => served.board.state.role === "Standby",
+  });
+}
+
+function inspectMaster(run: ServedRun): void {
+  const { logger, served, inBackground } = run;
+  const inspector = new MasterInspector(masterFilesOf(run));
+  const protection = new ProtectionLogger(logger);
+  served.inspector = inspector;
+  inBackground((signal) => inspector.run(() => protection.log(served.acknowledgedWrites), signal));
+}
+
+function masterFilesOf({ config, system, logger, served }: ServedRun): MasterInspectorDeps {
+  return {
     ...system,
     logger,
-    barrier: (signal) => served.member.barrier(signal, "Existing"),
     directories: () => config.databases.map(({ path }) => path),
     dataDirectory: config.dataDirectory,
     isReplicated: replicatedPaths(config),
-    manifestOf: (directory) => new CurrentFile(system.fs, directory).mark(),
-    adoption: () => served.member.adoption,
-    walBytes: () =>
-      new Map(config.databases.map(({ name }) => [name, metrics.walShippedBytes(name)])),
     isServing: () => served.board.state.role === "Primary",
-    isStandby: () => served.board.state.role === "Standby",
-  });
+  };
 }
 
 function replicatedPaths(layout: Layout): (path: string, isDirectory: boolean) => boolean {

@@ -1,5 +1,7 @@
 import type { Clock } from "../base/clock.ts";
 import { sharedCall } from "../base/concurrency/shared-call.ts";
+import type { MasterInspector } from "../durability/master-inspector.ts";
+import { protectionOf, type Verdict } from "../durability/protection.ts";
 import type { ReplyProxy } from "../durability/reply-proxy.ts";
 import type { SyncServer } from "../durability/sync-server.ts";
 import type { ServedMember } from "../http/served-member.ts";
@@ -36,12 +38,12 @@ export class RunningMember implements ServedMember {
   readonly #metricsText: () => Promise<string>;
   readonly #facts: ProcessFacts;
   readonly #replica: MadeMember["replica"];
-  /** See manual-wal-flush.ts. */
-  hasManualWalFlush = false;
   /** Set before the member starts. */
-  proxies: readonly Pick<ReplyProxy, "isListening" | "lastError" | "quiesce">[] = [];
+  inspector: Pick<MasterInspector, "latest" | "masterStarting"> | undefined;
+  /** Set before the member starts. */
+  proxies: readonly Pick<ReplyProxy, "isListening" | "hasReplied" | "lastError" | "quiesce">[] = [];
   /** Set before the member starts, with `durability: OnSync`. */
-  syncServer: Pick<SyncServer, "protection" | "masterStarting"> | undefined;
+  syncServer: Pick<SyncServer, "verdict" | "masterStarting"> | undefined;
   /** Set before the member starts, with `durability: OnReply` in a pod. */
   preStop: ServedMember["preStop"];
   /** Set before the member starts, with `gate: HoldProcess`. */
@@ -72,10 +74,11 @@ export class RunningMember implements ServedMember {
       status: () => this.memberStatus,
       followedWalBytes: () => made.replica()?.followedWalBytes,
       verification: () => made.replica()?.verification,
-      protectsWrites: () =>
-        ["Async", "NoSyncYet"].includes(this.#acknowledgedWrites?.reason ?? "")
-          ? undefined
-          : this.#acknowledgedWrites?.durable,
+      protectsWrites: () => {
+        const { reason = "Async", durable } = this.acknowledgedWrites ?? {};
+        // An idle master gives no proof, which is no reason for an alert.
+        return ["Async", "NoSyncYet", "NoReplyYet"].includes(reason) ? undefined : durable;
+      },
       wallMs: () => clock.wallMs(),
     });
   }
@@ -125,21 +128,24 @@ export class RunningMember implements ServedMember {
       bucketError: memberStatus.writeError ?? replica?.bucketError,
       warning: this.filesWarning,
       verification: replica?.verification,
-      acknowledgedWrites: this.#acknowledgedWrites,
+      acknowledgedWrites: this.acknowledgedWrites,
     });
   }
 
-  get #replyProtection(): AcknowledgedWrites["reason"] {
-    if (!this.proxies.every(({ isListening }) => isListening)) return "MasterStarting";
-    if (this.member.adoption !== undefined) return "Adopting";
-    return this.hasManualWalFlush ? "ManualWalFlush" : "OnReply";
+  get #replyVerdict(): Verdict {
+    const { proxies } = this;
+    if (proxies.length === 0) return { reason: "Async" };
+    if (!proxies.every(({ isListening }) => isListening)) return { reason: "MasterStarting" };
+    if (this.member.adoption !== undefined) return { reason: "Adopting" };
+    return { reason: proxies.some(({ hasReplied }) => hasReplied) ? "OnReply" : "NoReplyYet" };
   }
 
-  get #acknowledgedWrites(): AcknowledgedWrites | undefined {
+  /** Undefined unless this member is primary. */
+  get acknowledgedWrites(): AcknowledgedWrites | undefined {
     if (this.board.state.role !== "Primary") return undefined;
-    const reason =
-      this.syncServer?.protection ?? (this.proxies.length === 0 ? "Async" : this.#replyProtection);
-    return { durable: reason === "OnReply" || reason === "OnSync", reason };
+    const mechanism = this.syncServer?.verdict ?? this.#replyVerdict;
+    const protection = protectionOf(mechanism, this.inspector?.latest);
+    return { durable: protection.state === "Protected", ...protection };
   }
 
   async metrics(): Promise<{ readonly contentType: string; readonly text: string }> {

@@ -28,6 +28,10 @@ export const exitCodes = {
     code: 10,
     meaning: "The data directory or the HTTP address is in use by another process.",
   },
+  unprotected: {
+    code: 11,
+    meaning: "`status`: `OnSync` or `OnReply` is set, but writes are not proven to be protected.",
+  },
   defect: { code: 70, meaning: "An unexpected error: please report it with the log." },
   hungUp: { code: 129, meaning: "`run` stopped, because its terminal was closed (SIGHUP)." },
   interrupted: {

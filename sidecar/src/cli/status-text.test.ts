@@ -4,7 +4,10 @@ import { haltAdvice, haltFor, haltReasons } from "../member/failures/halt-reason
 import { statusText } from "./status-text.ts";
 
 test.each([
-  [{ acknowledgedWrites: { durable: false, reason: "Async" } }, /^durability Async: only writes/m],
+  [{ acknowledgedWrites: { reason: "Async", message: "Only" } }, /^durability Async: Only/m],
+  [{ acknowledgedWrites: { state: "Unknown", reason: "NoSyncYet" } }, /^UNPROVEN +NoSyncYet/m],
+  [{ acknowledgedWrites: { reason: "NeverSyncs" } }, /^NOT PROTECTED NeverSyncs/m],
+  [{ acknowledgedWrites: { durable: true, cautions: ["Look."] } }, /^caution +Look.$/m],
   [{ ship: { durableLagBytes: 0 } }, /^lag +none$/m],
   [{ ship: { durableLagBytes: 0 }, bucketError: "403" }, /^lag .*the bucket fails$/m],
   [{ role: "Primary", lastFailover: { epoch: 1 } }, /^promotion +epoch 1/m],

@@ -1,5 +1,4 @@
 import { isPlainObject } from "../config/document.ts";
-import { adviceFor } from "../durability/advice.ts";
 import { approximateDuration, approximateSize } from "../config/units.ts";
 
 type Fields = Record<string, unknown>;
@@ -51,16 +50,20 @@ function positionRows({ position, ship, bucketError }: Fields): [string, string]
 
 function protectionRows({ acknowledgedWrites: writes }: Fields): [string, string][] {
   if (!isPlainObject(writes)) return [];
-  const { durable, reason } = writes;
-  // A master that calls the barrier is safe with `Async`, which this process can't know.
-  if (reason === "Async") return [["durability", "Async: only writes with a barrier are safe"]];
-  // Whether the master syncs before it acknowledges is not known.
-  const safe = reason === "OnSync" ? "synced" : "acknowledged";
-  if (durable === true)
-    return [["durability", `${word(reason)}: ${safe} writes are in the bucket`]];
-  const advice = adviceFor(word(reason));
-  const problem = `acknowledged writes can be lost: ${word(reason)}`;
-  return [["NOT PROTECTED", advice === undefined ? problem : `${problem}. ${advice}`]];
+  const { state, reason, message, cautions } = writes;
+  const text = `${word(reason)}: ${word(message)}`;
+  const name = state === "Unknown" ? "UNPROVEN" : "NOT PROTECTED";
+  const shown = Array.isArray(cautions) ? cautions : [];
+  return [
+    [lacksProof(writes) ? name : "durability", text],
+    ...shown.map((each): [string, string] => ["caution", word(each)]),
+  ];
+}
+
+/** False on a standby, and with `Async`, where the user has asked for no protection. */
+export function lacksProof(acknowledgedWrites: unknown): boolean {
+  if (!isPlainObject(acknowledgedWrites)) return false;
+  return acknowledgedWrites["durable"] !== true && acknowledgedWrites["reason"] !== "Async";
 }
 
 function promotionRows({ lastFailover: failover, role }: Fields): [string, string][] {

@@ -67,6 +67,7 @@ export class ReplyProxy {
   /** The master is being stopped, so no client is served again in this term. */
   #isQuiet = false;
   #lastError: string | undefined;
+  #hasReplied = false;
 
   constructor(config: ReplyProxyConfig, deps: ReplyProxyDeps) {
     this.#config = config;
@@ -88,6 +89,11 @@ export class ReplyProxy {
   /** Clients can connect. */
   get isListening(): boolean {
     return this.#isListening;
+  }
+
+  /** A reply of the master has passed since the proxy began to listen. */
+  get hasReplied(): boolean {
+    return this.#hasReplied;
   }
 
   /** Why clients can't connect, although this member is primary. */
@@ -144,6 +150,7 @@ export class ReplyProxy {
           throw new Error("the master is being stopped");
         }
         this.#isListening = true;
+        this.#hasReplied = false;
         this.#lastError = undefined;
         return server;
       }, scope.signal);
@@ -183,6 +190,7 @@ export class ReplyProxy {
     let standstill = UNKNOWN;
     if (isAdopting()) return standstill;
     await this.#retry.until(async () => (standstill = await barrier(signal)), signal);
+    this.#hasReplied = true;
     return standstill;
   }
 }

@@ -1,125 +1,192 @@
-import { beforeEach, expect, test } from "@jest/globals";
+import {
+  appendFileSync,
+  mkdirSync,
+  mkdtempSync,
+  renameSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  utimesSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { NodeFileSystem } from "../base/system/node-file-system.ts";
+import { FileChanges } from "./file-changes.ts";
 import { SyncEvidence } from "./sync-evidence.ts";
 
-let evidence: SyncEvidence;
-let walBytes: number;
-/** Of a second database. */
-let otherBytes: number;
-const tick = (isServing: boolean, isOpening = false): void =>
-  evidence.tick({
-    walBytes: new Map([
-      ["/db", walBytes],
-      ["/other", otherBytes],
-    ]),
-    isServing,
-    isOpening,
-  });
-const began = (name: string): (() => void) => evidence.began("/db", name);
+const WAL = "db/000012.log";
+const isReplicated = (path: string): boolean => path !== "excluded";
 
-beforeEach(() => {
+let root: string;
+let evidence: SyncEvidence;
+let changes: FileChanges;
+let seconds: number;
+
+beforeEach(async () => {
+  root = mkdtempSync(join(tmpdir(), "mm-evidence-"));
   evidence = new SyncEvidence();
-  walBytes = 0;
-  otherBytes = 0;
-  tick(false);
+  seconds = 1000;
+  changes = new FileChanges({ fs: new NodeFileSystem(), dataDirectory: root, isReplicated });
+  await changes.next();
 });
 
-function pass(seconds: number, second: (index: number) => void = () => undefined): void {
-  for (let index = 0; index < seconds; index++) {
-    second(index);
-    tick(true);
+afterEach(() => rmSync(root, { recursive: true }));
+
+function touch(path: string): void {
+  utimesSync(join(root, path), ++seconds, seconds);
+}
+
+function write(path: string, text = "row"): void {
+  mkdirSync(dirname(join(root, path)), { recursive: true });
+  appendFileSync(join(root, path), text);
+  touch(path);
+}
+
+function beginSync(path: string, kind: "File" | "Mapping" = "File"): () => void {
+  const { ino: inode } = statSync(join(root, path), { bigint: true });
+  return evidence.began({ place: "Replicated", path, kind, inode, pid: 1 });
+}
+
+function commit(path: string): void {
+  write(path);
+  beginSync(path)();
+}
+
+async function pass(ticks: number, each?: (index: number) => void, isServing = true) {
+  for (let index = 0; index < ticks; index++) {
+    each?.(index);
+    if (!evidence.takeIsStalled())
+      evidence.tick({ changes: await changes.next(), isServing, isOpening: false });
   }
 }
 
-test("a master that serves without a sync runs without the library", () => {
-  pass(9);
-  expect(evidence.protection).toBe("MasterStarting");
-  pass(1);
-  expect(evidence.protection).toBe("LibraryNotLoaded");
-  began("MANIFEST-000001")();
-  expect(evidence.protection).toBe("OnSync");
-  evidence.restart();
-  expect(evidence.protection).toBe("MasterStarting");
+/** What the master does each second beside a synced write, and the file that is named. */
+const HABITS: Readonly<Record<string, readonly [(index: number) => void, string?]>> = {
+  "nothing else": [() => undefined],
+  "syncs a journal": [() => commit("journal")],
+  "never syncs a journal": [() => write("journal"), "journal"],
+  "syncs a journal only when it rotates it": [
+    (index) => (index === 8 ? commit("journal") : write("journal")),
+    "journal",
+  ],
+  "changes a file in place without a sync": [
+    (index) => (index === 0 ? commit("pages") : touch("pages")),
+    "pages",
+  ],
+  "never syncs a second database": [() => write("other/000003.log"), "other/000003.log"],
+  "writes each row to a new file without a sync": [(index) => write(`rows/${index}`), "rows/9"],
+  "writes each row to a new file and syncs it": [(index) => commit(`rows/${index}`)],
+  "replaces a file without a sync": [
+    () => {
+      write("state.new");
+      renameSync(join(root, "state.new"), join(root, "state"));
+    },
+    "state",
+  ],
+  "syncs a file and then renames it": [
+    () => {
+      commit("state.new");
+      renameSync(join(root, "state.new"), join(root, "state"));
+    },
+  ],
+  "syncs with syncfs": [
+    () => {
+      write("journal");
+      evidence.began(undefined)();
+    },
+  ],
+  "writes a pid file once": [(index) => index === 0 && write("pid")],
+  "creates empty lock files": [(index) => write(`locks/${index}`, "")],
+  "writes an excluded file": [() => write("excluded")],
+  "lets RocksDB write its own files": [
+    (index) => ["db/LOG", "db/MANIFEST-000001", `db/00010${index}.sst`].forEach((n) => write(n)),
+  ],
+  "lets the sidecar write its own files": [() => write(".metamaster/state")],
+};
+
+test.each(Object.entries(HABITS))("a master that syncs its WAL and %s", async (_, [act, named]) => {
+  await pass(10, (index) => {
+    commit(WAL);
+    act(index);
+  });
+  await pass(100);
+  expect(evidence.verdict).toEqual(
+    named === undefined
+      ? { reason: "OnSync", files: [] }
+      : { reason: "NeverSyncs", files: [named] },
+  );
 });
 
-test("a master that writes without a sync runs without the library, even if it seems to start", () => {
-  for (let second = 0; second < 10; second++) {
-    walBytes += 100;
-    tick(true, true);
+test("a master that serves without a sync runs without the library", async () => {
+  await pass(9, () => write(WAL));
+  expect(evidence.verdict.reason).toBe("MasterStarting");
+  await pass(1);
+  expect(evidence.verdict.reason).toBe("LibraryNotLoaded");
+});
+
+test("nothing is proven before a client's write, and not by a marker file", async () => {
+  await pass(5, () => commit(WAL), false);
+  await pass(5, (index) => index === 2 && commit("marker"));
+  expect(evidence.verdict.reason).toBe("NoSyncYet");
+  await pass(2, (index) => index === 0 && commit(WAL));
+  expect(evidence.verdict.reason).toBe("OnSync");
+});
+
+test("a master that never syncs a journal is at no time shown as protected", async () => {
+  for (let index = 0; index < 40; index++) {
+    await pass(1, () => index % 7 === 0 && [commit(WAL), write("journal")]);
+    expect(evidence.verdict.reason).not.toBe("OnSync");
   }
-  expect(evidence.protection).toBe("LibraryNotLoaded");
 });
 
-test("a master whose WAL grows without syncs is not protected", () => {
-  began("MANIFEST-000001")();
-  pass(100);
-  expect(evidence.protection).toBe("OnSync");
-  pass(20, (index) => {
-    walBytes += 100;
-    // RocksDB syncs a WAL when it starts the next one.
-    if (index % 9 === 0) began("000012.log")();
-  });
-  expect(evidence.protection).toBe("NeverSyncs");
-  pass(3, () => {
-    walBytes += 100;
-    began("000012.log")();
-  });
-  expect(evidence.protection).toBe("OnSync");
+test("one change without a sync ends the proof, until the next synced write", async () => {
+  await pass(3, () => commit(WAL));
+  await pass(50, (index) => index === 3 && write("settings"));
+  expect(evidence.verdict).toEqual({ reason: "NoSyncYet", files: ["settings"] });
+  await pass(2, () => commit(WAL));
+  expect(evidence.verdict.reason).toBe("OnSync");
 });
 
-test("a write without a sync proves nothing yet", () => {
-  began("MANIFEST-000001")();
-  pass(1, () => (walBytes += 100));
-  expect(evidence.protection).toBe("NoSyncYet");
-  pass(1, () => {
-    walBytes += 100;
-    began("000012.log")();
-  });
-  expect(evidence.protection).toBe("OnSync");
+test("a file is cleared after thirty seconds of writes that sync it", async () => {
+  await pass(10, () => [commit(WAL), write("journal")]);
+  await pass(25, () => commit("journal"));
+  expect(evidence.verdict.reason).toBe("NeverSyncs");
+  await pass(10, () => commit("journal"));
+  expect(evidence.verdict.reason).toBe("OnSync");
 });
 
-test("the last writes of the run before prove nothing, and a late sync counts", () => {
-  began("MANIFEST-000001")();
-  evidence.restart();
-  began("MANIFEST-000002")();
-  pass(1, () => (walBytes += 100));
-  expect(evidence.protection).toBe("OnSync");
-  pass(1, () => (walBytes += 100));
-  expect(evidence.protection).toBe("NoSyncYet");
-  pass(1, () => began("000012.log")());
-  expect(evidence.protection).toBe("OnSync");
+test("a WAL that RocksDB closes is no change", async () => {
+  await pass(3, () => commit(WAL));
+  await pass(5);
+  write("db/000015.log", "");
+  truncateSync(join(root, WAL), 9);
+  await pass(5);
+  expect(evidence.verdict.reason).toBe("OnSync");
 });
 
-test("a sync that waits for a slow bucket counts in every second", () => {
-  began("MANIFEST-000001")();
-  const end = began("000012.log");
-  pass(20, () => (walBytes += 100));
-  expect(evidence.protection).toBe("OnSync");
-  end();
+test("a sync that waits for a slow bucket doesn't count against the next one", async () => {
+  await pass(3, () => [commit(WAL), commit("binlog")]);
+  for (const path of [WAL, "binlog"]) write(path);
+  const returned = beginSync(WAL);
+  await pass(20);
+  returned();
+  beginSync("binlog")();
+  await pass(5);
+  expect(evidence.verdict.reason).toBe("OnSync");
 });
 
-test("a process that writes its own database without the library is not protected", () => {
-  began("MANIFEST-000001")();
-  pass(20, () => {
-    walBytes += 100;
-    began("000012.log")();
-  });
-  expect(evidence.protection).toBe("OnSync");
-  pass(10, () => {
-    otherBytes += 100;
-    began("000012.log")();
-  });
-  expect(evidence.protection).toBe("LibraryNotLoaded");
-  evidence.began("/other", "MANIFEST-000001")();
-  expect(evidence.protection).toBe("OnSync");
+test("msync proves a write although the file's time stays the same", async () => {
+  await pass(1, () => write("mapped"), false);
+  await pass(2, () => beginSync("mapped", "Mapping")());
+  expect(evidence.verdict.reason).toBe("OnSync");
 });
 
-test("a WAL directory doesn't hide a second database that is not protected", () => {
-  began("MANIFEST-000001")();
-  pass(10, () => {
-    walBytes += 100;
-    otherBytes += 100;
-    evidence.began("/wal", "000012.log")();
-    evidence.began("/wal", "")();
+test("a master that syncs a file outside the data directory is not protected", async () => {
+  const path = "/elsewhere/journal";
+  await pass(5, () => {
+    commit(WAL);
+    evidence.began({ place: "Outside", path, isCertain: true, kind: "File", inode: 1n, pid: 1 })();
   });
-  expect(evidence.protection).toBe("LibraryNotLoaded");
+  expect(evidence.verdict).toEqual({ reason: "WritesOutside", files: [path] });
 });

@@ -1,104 +1,158 @@
+import { posix } from "node:path";
+import { walNumber, type FileChange } from "./file-changes.ts";
+import type { Sync } from "./sync-listener.ts";
+
 /** Ticks without a sync that must have come before the library counts as not loaded. */
 const SILENT_TICKS_MAX = 10;
-/** How many of the last ticks in which the WAL grew are considered. */
-const GROWING_TICKS = 10;
-/**
- * If fewer of them had a sync, the master doesn't sync its writes. A few syncs prove nothing,
- * because RocksDB itself syncs some WALs when it starts a new one.
- */
-const SYNCED_TICKS_MIN = 3;
+/** A file that breaks the rule in fewer ticks may be one that the master writes only once. */
+const LAPSES_MIN = 3;
+/** After so many ticks with synced writes and without a lapse, writes don't depend on a file. */
+const CLEAN_TICKS = 30;
+/** Any local user can name files. */
+const SUSPECTS_MAX = 1000;
 
-/** WAL bytes that were shipped, by database. */
-export type WalBytes = ReadonlyMap<string, number>;
-
-interface Tick {
-  readonly walBytes: WalBytes;
+export interface Tick {
+  /** Since the last tick. */
+  readonly changes: readonly FileChange[];
   /** The health check has succeeded, or there is none. */
   readonly isServing: boolean;
   /** No MANIFEST has changed yet. RocksDB writes a new one after it has replayed the WALs. */
   readonly isOpening: boolean;
 }
 
+export interface SyncVerdict {
+  readonly reason:
+    | "OnSync"
+    | "MasterStarting"
+    | "NoSyncYet"
+    | "LibraryNotLoaded"
+    | "NeverSyncs"
+    | "WritesOutside";
+  readonly files: readonly string[];
+}
+
+/** What happened between two ticks. */
+class Period {
+  /** Inodes, and the directories of WALs. `syncfs` adds `ALL`. */
+  readonly synced = new Set<bigint | string>();
+  readonly outside = new Set<string>();
+  changes: readonly FileChange[] = [];
+  /** The time of a mapped file doesn't show each change. */
+  hasMappedWrite = false;
+  hasReturned = false;
+}
+
+const ALL = "/";
+
+interface Suspect {
+  readonly path: string;
+  readonly reason: "NeverSyncs" | "WritesOutside";
+  readonly lapses: number;
+  cleanTicks: number;
+}
+
 /**
- * Collects proof that the master's syncs reach the sidecar. RocksDB syncs a MANIFEST whenever it
- * opens a database, so a master that serves and has synced nothing runs without the library. That
- * the library was loaded would prove less, because a shell that starts the master loads it, too.
- *
- * That holds for each database, because a process that the master has started may write one. But a
- * master may sync the writes of only one database and recover the others from it.
+ * Collects proof that the master syncs what it writes, and that its syncs reach the sidecar
+ * (docs/decisions/0032). A lapse is a change of a replicated file without a sync of that file in
+ * the same tick or one next to it, or the sync of a file outside the data directory. Proof is a
+ * tick with a synced write and no lapse, and each lapse ends it.
  */
 export class SyncEvidence {
-  /** Databases whose MANIFEST was synced since the master started, by directory. */
-  readonly #seen = new Set<string>();
-  /** Databases whose WAL has grown since then. */
-  readonly #grown = new Set<string>();
-  #silentTicks = 0;
-  /** Syncs of a WAL that have not returned. */
-  #waiting = 0;
-  /** A WAL was synced since the master started. */
+  /** What the syncs that have not returned are about. */
+  readonly #waiting = new Set<readonly (bigint | string)[]>();
+  readonly #suspects = new Map<string, Suspect>();
+  #before = new Period();
+  #judged = new Period();
+  #current = new Period();
   #hasSynced = false;
-  /** A WAL was synced since the last tick. */
-  #isSynced = false;
-  #walBytes: WalBytes = new Map();
-  /** Whether there was a sync, for each of the last ticks in which the WAL grew. */
-  #growing: boolean[] = [];
+  #silentTicks = 0;
+  #isProven = false;
+  /** Files with a lapse since the last proof. */
+  #lapsed: readonly string[] = [];
 
-  /** The master starts. */
-  restart(): void {
-    this.#seen.clear();
-    this.#grown.clear();
-    this.#silentTicks = 0;
-    this.#isSynced = false;
-    this.#hasSynced = false;
-    this.#growing = [];
-    // What the last run wrote may be shipped only now.
-    this.#walBytes = new Map();
-  }
-
-  /** A sync of this file has begun. Call the result when it has returned. */
-  began(directory: string, name: string): () => void {
-    // WALs can have a directory of their own, which isn't another database.
-    if (name.startsWith("MANIFEST-") && !this.#seen.has(directory)) {
-      this.#silentTicks = 0;
-      this.#seen.add(directory);
-    }
-    if (!name.endsWith(".log")) return () => undefined;
-    this.#waiting++;
+  /** A sync has begun. Call the result when it has returned. */
+  began(sync: Sync | undefined): () => void {
+    this.#hasSynced = true;
+    const period = this.#current;
+    if (sync?.place === "Outside" && sync.kind !== "Directory") {
+      if (period.outside.size < SUSPECTS_MAX) period.outside.add(sync.path);
+    } else if (sync?.place === "Replicated" && sync.kind === "Mapping")
+      period.hasMappedWrite = true;
+    const keys = keysOf(sync);
+    for (const key of keys) period.synced.add(key);
+    this.#waiting.add(keys);
     return () => {
-      this.#waiting--;
-      this.#isSynced = true;
-      this.#hasSynced = true;
+      this.#waiting.delete(keys);
+      this.#current.hasReturned = true;
     };
   }
 
-  /** Has the master synced a MANIFEST since it started? */
-  get hasSeenDatabase(): boolean {
-    return this.#seen.size > 0;
+  /** Has any sync reached the sidecar? */
+  get hasSynced(): boolean {
+    return this.#hasSynced;
   }
 
-  /** Call it once per second. */
-  tick({ walBytes, isServing, isOpening }: Tick): void {
-    const growing = [...walBytes.keys()].filter(
-      (database) => (walBytes.get(database) ?? 0) > (this.#walBytes.get(database) ?? Infinity),
-    );
-    for (const database of growing) this.#grown.add(database);
-    // Paths are not compared, because the master may see the directories under other names.
-    const isSilent =
-      (this.#seen.size === 0 && !isOpening) ||
-      (growing.length > 0 && this.#grown.size > this.#seen.size);
-    if (isServing && isSilent) this.#silentTicks++;
-    if (growing.length > 0)
-      this.#growing = [...this.#growing, this.#isSynced || this.#waiting > 0].slice(-GROWING_TICKS);
-    this.#walBytes = walBytes;
-    this.#isSynced = false;
+  /** The master waits for the bucket, and may sync its other changes afterwards. Don't tick. */
+  takeIsStalled(): boolean {
+    const isStalled = this.#waiting.size > 0 && !this.#current.hasReturned;
+    this.#current.hasReturned = false;
+    return isStalled;
   }
 
-  get protection(): "OnSync" | "MasterStarting" | "NoSyncYet" | "LibraryNotLoaded" | "NeverSyncs" {
-    if (this.#silentTicks >= SILENT_TICKS_MAX) return "LibraryNotLoaded";
-    if (this.#seen.size === 0) return "MasterStarting";
-    const synced = this.#growing.filter((isSynced) => isSynced).length;
-    if (this.#growing.length === GROWING_TICKS && synced < SYNCED_TICKS_MIN) return "NeverSyncs";
-    const isProven = this.#hasSynced || synced > 0 || this.#growing.length === 0;
-    return isProven ? "OnSync" : "NoSyncYet";
+  /** Call it about once per second. */
+  tick({ changes, isServing, isOpening }: Tick): void {
+    const [before, judged, after] = [this.#before, this.#judged, this.#current];
+    const isSynced = (key: bigint | string): boolean =>
+      [before, judged, after].some(({ synced }) => synced.has(key) || synced.has(ALL));
+    this.#judge(judged, isSynced);
+    if (isServing && (!isOpening || changes.some(({ isWal }) => isWal))) this.#silentTicks++;
+    // No client depends on what the master does before it serves.
+    this.#judged = isServing ? Object.assign(after, { changes }) : new Period();
+    this.#before = isServing ? judged : after;
+    this.#current = new Period();
+    for (const key of [...this.#waiting].flat()) this.#current.synced.add(key);
   }
+
+  #judge(period: Period, isSynced: (key: bigint | string) => boolean): void {
+    const lapses = new Map<string, Pick<Suspect, "path" | "reason">>();
+    let hasSyncedWrite = period.hasMappedWrite;
+    for (const { path, inode, isWal, isNew } of period.changes) {
+      const directory = posix.dirname(path);
+      // A new extra file that is synced may be a marker from the start.
+      if (isSynced(isWal ? directory : inode)) hasSyncedWrite ||= isWal || !isNew;
+      // WALs and new files count for their directory, because each name may occur only once.
+      else lapses.set(isWal || isNew ? `${directory}/` : path, { path, reason: "NeverSyncs" });
+    }
+    for (const path of period.outside)
+      lapses.set(`${posix.dirname(path)}//`, { path, reason: "WritesOutside" });
+    for (const [key, suspect] of this.#suspects)
+      if (hasSyncedWrite && ++suspect.cleanTicks > CLEAN_TICKS) this.#suspects.delete(key);
+    for (const [key, lapse] of lapses) {
+      const known = this.#suspects.get(key);
+      if (known !== undefined || this.#suspects.size < SUSPECTS_MAX)
+        this.#suspects.set(key, { ...lapse, lapses: (known?.lapses ?? 0) + 1, cleanTicks: 0 });
+    }
+    if (lapses.size === 0 && !hasSyncedWrite) return;
+    this.#isProven = lapses.size === 0;
+    this.#lapsed = [...lapses.values()].map(({ path }) => path);
+  }
+
+  get verdict(): SyncVerdict {
+    if (!this.#hasSynced) {
+      const isSilent = this.#silentTicks >= SILENT_TICKS_MAX;
+      return { reason: isSilent ? "LibraryNotLoaded" : "MasterStarting", files: [] };
+    }
+    const repeated = [...this.#suspects.values()].filter(({ lapses }) => lapses >= LAPSES_MIN);
+    const reason = repeated[0]?.reason;
+    if (reason === undefined)
+      return { reason: this.#isProven ? "OnSync" : "NoSyncYet", files: this.#lapsed };
+    const files = repeated.filter((each) => each.reason === reason).map(({ path }) => path);
+    return { reason, files: [...new Set(files)] };
+  }
+}
+
+function keysOf(sync: Sync | undefined): (bigint | string)[] {
+  if (sync === undefined) return [ALL];
+  if (sync.place !== "Replicated") return [];
+  return walNumber(sync.path) === undefined ? [sync.inode] : [posix.dirname(sync.path)];
 }

@@ -76,11 +76,10 @@ beforeEach(async () => {
         : { name: manifest, size: manifestBytes, inode: 1n };
     },
     adoption: () => adoption,
-    walBytes: () => {
+    isServing: () => {
       ticks++;
-      return new Map();
+      return true;
     },
-    isServing: () => true,
     isStandby: () => isStandby,
   });
   await server.listen();
@@ -209,7 +208,7 @@ test("a sync of an extra file or its directory waits, and that of a file that is
     barriers.pop()?.resolve();
     expect(await returned).toBe(true);
   }
-  expect(server.protection).toBe("MasterStarting");
+  expect(server.verdict.reason).toBe("NoSyncYet");
 });
 
 test("the sync of a directory returns on a standby", async () => {
@@ -231,7 +230,7 @@ test("the sync of an extra file waits for a database that is replaced quickly", 
   expect(socket.bytesRead).toBe(0);
   barriers[0]?.resolve();
   expect(await returned).toBe(true);
-  expect(server.protection).toBe("MasterStarting");
+  expect(server.verdict.reason).toBe("NoSyncYet");
   expect(warnings).toEqual([]);
 });
 
@@ -242,30 +241,29 @@ test("while a replaced database is missing, syncs of extra files return, and the
     while (database.isMissing) await databaseIsGone();
   })();
   expect(await first.returned).toBe(true);
-  expect(server.protection).toBe("ReplacingDatabase");
+  expect(server.verdict.reason).toBe("ReplacingDatabase");
   expect(await sync("/state").returned).toBe(true);
   expect(warnings).toHaveLength(1);
   // The server itself finds out when the files are durable.
   database.isMissing = false;
   await missing;
   await until(() => barriers.length === 1);
-  expect(server.protection).toBe("ReplacingDatabase");
+  expect(server.verdict.reason).toBe("ReplacingDatabase");
   barriers[0]?.resolve();
-  await until(() => server.protection === "MasterStarting");
+  await until(() => server.verdict.reason === "NoSyncYet");
 });
 
 test.each<[string, () => unknown]>([
   ["a new MANIFEST", () => (manifest = "MANIFEST-000005")],
   ["a flush", () => manifestBytes++],
-])("a slow start causes no warning, but %s without a sync does", async (_, change) => {
+])("a slow start is no fault, but %s without a sync is", async (_, change) => {
   clock.speed = 1000;
   manifest = "MANIFEST-000001";
   server.masterStarting(true);
-  await until(() => ticks > 20);
-  expect([server.protection, warnings]).toEqual(["MasterStarting", []]);
+  await until(() => ticks > 100);
+  expect([server.verdict.reason, warnings]).toEqual(["MasterStarting", []]);
   change();
-  await until(() => warnings.length > 0);
-  expect(server.protection).toBe("LibraryNotLoaded");
+  await until(() => server.verdict.reason === "LibraryNotLoaded");
 });
 
 test("a new MANIFEST waits also if the database was opened with its old one", async () => {
@@ -290,15 +288,15 @@ test("syncs pass while existing databases are uploaded for the first time", asyn
   adoption = "Uploading";
   expect(await sync("MANIFEST-000001").returned).toBe(true);
   expect(await sync("000012.log").returned).toBe(true);
-  expect(server.protection).toBe("Adopting");
+  expect(server.verdict.reason).toBe("Adopting");
   adoption = "CatchingUp";
   const { returned } = sync("000012.log");
   await until(() => barriers.length === 1);
   barriers[0]?.resolve();
   expect(await returned).toBe(true);
-  expect(server.protection).toBe("Adopting");
+  expect(server.verdict.reason).toBe("Adopting");
   adoption = undefined;
-  expect(server.protection).toBe("OnSync");
+  expect(server.verdict.reason).toBe("NoSyncYet");
   // The database was opened before, so this one replaces its MANIFEST.
   expect(await sync("MANIFEST-000005").returned).toBe(true);
   manifest = "MANIFEST-000005";

@@ -3,20 +3,23 @@ import { isDeepStrictEqual } from "node:util";
 import type { Clock } from "../base/clock.ts";
 import { retry } from "../base/concurrency/retry.ts";
 import { pause } from "../base/concurrency/scope.ts";
-import { isKind } from "../base/errors.ts";
+import { isKind, messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { parseFileName } from "../formats/rocksdb/file-names.ts";
 import { isDatabaseGone } from "../member/decisions.ts";
-import { adviceFor } from "./advice.ts";
 import type { AdoptionPhase } from "../member/adoption.ts";
 import { BARRIER_RETRY } from "../member/acknowledgement.ts";
 import { BarrierRetry } from "./barrier-retry.ts";
 import type { LibraryServer } from "./library-server.ts";
-import { SyncEvidence, type WalBytes } from "./sync-evidence.ts";
+import { FileChanges, type FileChange } from "./file-changes.ts";
+import type { Verdict } from "./protection.ts";
+import { SyncEvidence } from "./sync-evidence.ts";
 import { syncListener, type Sync } from "./sync-listener.ts";
-import { isWalOrManifest, type SyncedFilesDeps } from "./synced-files.ts";
+import type { SyncedFilesDeps } from "./synced-files.ts";
 
 const TICK_MS = 1000;
+/** With many files the ticks are further apart. */
+const TICK_MS_PER_FILE = 0.2;
 /** How long the sync of an extra file waits for a database that the master replaces. */
 const REPLACEMENT_MS = 1000;
 
@@ -37,7 +40,6 @@ export interface SyncServerDeps extends SyncedFilesDeps {
   readonly manifestOf: (directory: string) => Promise<ManifestFile | undefined>;
   /** Undefined unless databases from before the cluster are being uploaded for the first time. */
   readonly adoption: () => AdoptionPhase | undefined;
-  readonly walBytes: () => WalBytes;
   /** The master's health check has succeeded. */
   readonly isServing: () => boolean;
   /** The member is a standby, so no master that was started by a primary runs any more. */
@@ -51,7 +53,9 @@ export interface SyncServerDeps extends SyncedFilesDeps {
 export class SyncServer {
   readonly #server: LibraryServer;
   readonly #deps: SyncServerDeps;
-  readonly #evidence = new SyncEvidence();
+  #evidence = new SyncEvidence();
+  /** Undefined until the master serves. */
+  #changes: FileChanges | undefined;
   readonly #retry: BarrierRetry;
   /** Directories in which the master has synced a file that only databases have. */
   readonly #databases = new Set<string>();
@@ -65,8 +69,6 @@ export class SyncServer {
   #earlyReturns = 0;
   /** The result of `#manifests` before the master started. */
   #manifestsAtStart: Promise<readonly (ManifestFile | undefined)[]> | undefined;
-  /** The reason in the last warning, until the syncs are protected. */
-  #warnedOf: string | undefined;
 
   constructor(socket: string, deps: SyncServerDeps) {
     this.#deps = deps;
@@ -76,14 +78,17 @@ export class SyncServer {
     });
     this.#server = syncListener(socket, {
       ...deps,
-      onSync: (sync, signal) => this.#synced(sync, signal),
+      onSync: (sync, signal) => {
+        const returned = this.#evidence.began(sync);
+        return this.#synced(sync, signal).finally(returned);
+      },
     });
   }
 
   /** `OnSync` if the master's syncs wait for the bucket, otherwise the reason why they don't. */
-  get protection(): SyncEvidence["protection"] | "Adopting" | "ReplacingDatabase" {
-    if (this.#deps.adoption() !== undefined) return "Adopting";
-    return this.#earlyReturns > 0 ? "ReplacingDatabase" : this.#evidence.protection;
+  get verdict(): Verdict {
+    if (this.#deps.adoption() !== undefined) return { reason: "Adopting" };
+    return this.#earlyReturns > 0 ? { reason: "ReplacingDatabase" } : this.#evidence.verdict;
   }
 
   /**
@@ -96,7 +101,8 @@ export class SyncServer {
       this.#earlyReturns = 0;
     }
     this.#replaced.clear();
-    this.#evidence.restart();
+    this.#evidence = new SyncEvidence();
+    this.#changes = undefined;
     this.#manifestsAtStart = this.#manifests();
   }
 
@@ -105,17 +111,16 @@ export class SyncServer {
     await this.#server.listen();
   }
 
-  /** Serves until `signal` aborts, and checks once per second whether syncs arrive. */
+  /** Serves until `signal` aborts, and checks once per second which changes were synced. */
   async run(signal: AbortSignal): Promise<void> {
-    const { clock, walBytes, isServing } = this.#deps;
+    const { clock } = this.#deps;
     const ticking = new AbortController();
     const serving = this.#server.run(ticking.signal);
     let catchingUp: Promise<void> | undefined;
-    while (await pause(clock, TICK_MS, signal)) {
+    const pauseMs = (): number => Math.max(TICK_MS, TICK_MS_PER_FILE * (this.#changes?.count ?? 0));
+    while (await pause(clock, pauseMs(), signal)) {
       await this.#server.listenAgainIfGone();
-      const isOpening = isServing() && (await this.#isOpening());
-      this.#evidence.tick({ walBytes: walBytes(), isServing: isServing(), isOpening });
-      this.#logProtection();
+      await this.#tick();
       if (this.#earlyReturns > 0)
         catchingUp ??= this.#catchUp(signal).finally(() => (catchingUp = undefined));
     }
@@ -124,8 +129,25 @@ export class SyncServer {
     await serving;
   }
 
+  async #tick(): Promise<void> {
+    const { isServing, logger } = this.#deps;
+    const evidence = this.#evidence;
+    if (evidence.takeIsStalled()) return;
+    const hasServed = this.#changes !== undefined;
+    this.#changes = isServing() ? (this.#changes ?? new FileChanges(this.#deps)) : undefined;
+    let changes: readonly FileChange[];
+    try {
+      changes = (await this.#changes?.next()) ?? [];
+    } catch (error) {
+      // The shipper reads the same files, and reports the error.
+      return logger.debug({ err: error }, `Can't list the master's files: ${messageOf(error)}`);
+    }
+    const isOpening = isServing() && (await this.#isOpening());
+    evidence.tick({ changes, isServing: hasServed && isServing(), isOpening });
+  }
+
   async #isOpening(): Promise<boolean> {
-    if (this.#evidence.hasSeenDatabase) return false;
+    if (this.#evidence.hasSynced) return false;
     return isDeepStrictEqual(await this.#manifestsAtStart, await this.#manifests());
   }
 
@@ -133,19 +155,6 @@ export class SyncServer {
   #manifests(): Promise<readonly (ManifestFile | undefined)[]> {
     const { directories, manifestOf } = this.#deps;
     return Promise.all(directories().map((each) => manifestOf(each).catch(() => undefined)));
-  }
-
-  #logProtection(): void {
-    const { logger } = this.#deps;
-    const reason = this.#evidence.protection;
-    const advice = adviceFor(reason);
-    if (advice !== undefined && reason !== this.#warnedOf) {
-      logger.warn({ reason }, `Acknowledged writes can be lost. ${advice}`);
-      this.#warnedOf = reason;
-    } else if (reason === "OnSync" && this.#warnedOf !== undefined) {
-      logger.info({}, "The master's syncs wait for the bucket now");
-      this.#warnedOf = undefined;
-    }
   }
 
   /** Finds out whether the files of syncs that returned too early are durable by now. */
@@ -194,15 +203,10 @@ export class SyncServer {
       return await this.#syncedExtra(path, signal);
     }
     if (type !== "wal") this.#databases.add(directory);
+    if (type === "wal") await this.#durable(signal);
     // On btrfs RocksDB syncs CURRENT and OPTIONS in place of the directory.
-    if (!isWalOrManifest(name) && type !== "current" && type !== "options") return;
-    const ended = this.#evidence.began(directory, name);
-    try {
-      if (type === "wal") await this.#durable(signal);
-      else await this.#syncedManifest(directory, name, signal);
-    } finally {
-      ended();
-    }
+    else if (type === "manifest" || type === "current" || type === "options")
+      await this.#syncedManifest(directory, name, signal);
   }
 
   /**

@@ -16,25 +16,16 @@ export interface ProcessFacts {
 
 /** Whether the writes that this primary's master acknowledges are durable. */
 export interface AcknowledgedWrites {
+  /** True only with the state `Protected`. */
   readonly durable: boolean;
-  readonly reason:
-    | "Async"
-    | "OnReply"
-    | "OnSync"
-    /** The master is starting, or has not opened a database yet. */
-    | "MasterStarting"
-    /** `OnSync`: the master serves, but none of its syncs has reached the sidecar. */
-    | "LibraryNotLoaded"
-    /** `OnSync`: the master has written, and synced no WAL yet. */
-    | "NoSyncYet"
-    /** `OnSync`: the master writes, but doesn't sync its writes. */
-    | "NeverSyncs"
-    /** `OnReply`: the master may answer before it writes to the WAL. */
-    | "ManualWalFlush"
-    /** Databases from before the cluster are being uploaded for the first time. */
-    | "Adopting"
-    /** `OnSync`: a sync of an extra file returned early, because a database was missing. */
-    | "ReplacingDatabase";
+  /** `Unknown`: nothing speaks against it, but there is no proof yet. */
+  readonly state: "Protected" | "Unknown" | "Unprotected" | "Async";
+  /** sidecar/src/durability/protection.ts lists them. */
+  readonly reason: string;
+  /** What was observed, in which files, and what to do. */
+  readonly message: string;
+  /** What a failover may lose or change, although it may be harmless. */
+  readonly cautions: readonly string[];
 }
 
 interface StartedFacts {

@@ -32,7 +32,6 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
   readonly #described: { name: string; type: string; labels: readonly string[]; help: string }[] =
     [];
   readonly #walSinceCheckpoint = { bytes: 0 };
-  readonly #walBytesShipped = new Map<string, number>();
   readonly #bucketRequests = this.#counter(
     "bucket_requests_total",
     "Requests to the bucket, including retries",
@@ -146,7 +145,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     );
     this.#read(
       "acknowledged_writes_durable",
-      "1 if `durability: OnSync` or `OnReply` is in force on this primary, 0 if it is set but not in force",
+      "1 if `durability: OnSync` or `OnReply` is proven on this primary, 0 if it is not in force; absent until a write was seen",
       [],
       (gauge) => {
         const isDurable = deps.protectsWrites();
@@ -259,12 +258,6 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
   walShipped(database: string, bytes: number): void {
     this.#walBytes.inc({ database }, bytes);
     this.#walSinceCheckpoint.bytes += bytes;
-    this.#walBytesShipped.set(database, this.walShippedBytes(database) + bytes);
-  }
-
-  /** WAL bytes of a database that this process has shipped. */
-  walShippedBytes(database: string): number {
-    return this.#walBytesShipped.get(database) ?? 0;
   }
 
   tableUploaded(bytes: number, reused: boolean): void {

@@ -5,18 +5,24 @@ import { describeUnreachablePrimary } from "./member-text.ts";
 
 type Value = ConditionValue<"AcknowledgedWritesDurable">;
 
-/** What the sidecar reports if the setting is in force, but doesn't protect the master. */
-const PROBLEMS = {
-  LibraryNotLoaded:
-    "its syncs don't reach the sidecar. If the master is statically linked, set spec.durability to OnReply. If it is dynamically linked, make sure that its start script keeps LD_PRELOAD. If it has file capabilities, list the library in /etc/ld.so.preload. If nothing helps, use OnReply.",
-  NeverSyncs: "it doesn't sync its writes. Set spec.durability to OnReply.",
-  ManualWalFlush:
-    "with manual_wal_flush, it may answer before it writes to the WAL. Set spec.durability to OnSync. A statically linked master needs a dynamic build for that, or must call the barrier.",
-  Adopting:
-    "existing databases, or writes made during their first upload, are not in the bucket yet.",
-  ReplacingDatabase:
-    "it has removed a database, and until the new one is in the bucket, its syncs of extra files don't wait.",
-} as const;
+/** The reasons that a sidecar reports if the setting is in force. */
+const STATUS_BY_REASON = {
+  OnReply: "True",
+  OnSync: "True",
+  MasterStarting: "Unknown",
+  NoSyncYet: "Unknown",
+  NoReplyYet: "Unknown",
+  LibraryNotLoaded: "False",
+  NeverSyncs: "False",
+  WritesOutside: "False",
+  ManualWalFlush: "False",
+  Adopting: "False",
+  ReplacingDatabase: "False",
+} as const satisfies Partial<Record<Value["reason"], Value["status"]>>;
+
+function isInForce(reason: string): reason is keyof typeof STATUS_BY_REASON {
+  return Object.hasOwn(STATUS_BY_REASON, reason);
+}
 
 /** Depends on what the primary reports, not on what the spec says. */
 export function acknowledgedWritesDurable({ cluster, members }: ClusterState): Value {
@@ -33,42 +39,18 @@ export function acknowledgedWritesDurable({ cluster, members }: ClusterState): V
   const primary = primaryOf(members);
   if (primary === undefined)
     return { status: "Unknown", reason: "NoPrimary", message: "There is no primary." };
-  return valueOf(primary.name, primary.report?.acknowledgedWrites?.reason ?? "Async");
-}
-
-/** `reported`: from the sidecar of the primary. */
-function valueOf(name: string, reported: string): Value {
+  const { name, report } = primary;
+  const { reason = "Async", message = "" } = report?.acknowledgedWrites ?? {};
   const canBeLost = `Acknowledged writes of the master of ${name} can be lost`;
-  switch (reported) {
-    case "OnReply": {
-      const message = `${name} holds the master's replies back until its writes are in the bucket.`;
-      return { status: "True", reason: reported, message };
-    }
-    case "OnSync": {
-      const message = `Each sync of the master of ${name} waits until its writes are in the bucket.`;
-      return { status: "True", reason: reported, message };
-    }
-    case "NoSyncYet":
-      return {
-        status: "Unknown",
-        reason: reported,
-        message: `The master of ${name} has written, but synced no write yet.`,
-      };
-    case "MasterStarting":
-      return {
-        status: "Unknown",
-        reason: "MasterStarting",
-        message: `The master of ${name} is starting.`,
-      };
-    case "LibraryNotLoaded":
-    case "NeverSyncs":
-    case "ManualWalFlush":
-    case "Adopting":
-    case "ReplacingDatabase":
-      return { status: "False", reason: reported, message: `${canBeLost}: ${PROBLEMS[reported]}` };
-    default: {
-      const message = `${canBeLost} until its pod is replaced, because the pod is older than the change of spec.durability.`;
-      return { status: "False", reason: "NotInForce", message };
-    }
+  if (!isInForce(reason)) {
+    const why =
+      "until its pod is replaced, because the pod is older than the change of spec.durability";
+    return { status: "False", reason: "NotInForce", message: `${canBeLost} ${why}.` };
   }
+  const status = STATUS_BY_REASON[reason];
+  return {
+    status,
+    reason,
+    message: `${status === "False" ? `${canBeLost}.` : `${name}:`} ${message}`,
+  };
 }

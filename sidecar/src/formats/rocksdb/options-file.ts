@@ -81,6 +81,19 @@ export function flushesWalManually(bytes: Uint8Array): boolean {
   return isOn(bytes, "manual_wal_flush");
 }
 
+/** The names of the column families that have a compaction filter and a merge operator. */
+export function filteredMergeFamilies(bytes: Uint8Array): string[] {
+  return textOf(bytes)
+    .split(/^[ \t]*\[/m)
+    .flatMap((section) => {
+      const [, name] = /^CFOptions "(.*)"\]/.exec(section) ?? [];
+      const isSet = (option: string): boolean =>
+        new RegExp(`^[ \\t]*${option}[ \\t]*=[ \\t]*(?!nullptr\\s*$)\\S`, "m").test(section);
+      const isBoth = isSet("compaction_filter(_factory)?") && isSet("merge_operator");
+      return name !== undefined && isBoth ? [name] : [];
+    });
+}
+
 /** `TransactionDB` sets this option. */
 export function allowsTwoPhaseCommit(bytes: Uint8Array): boolean {
   return isOn(bytes, "allow_2pc");

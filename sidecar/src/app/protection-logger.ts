@@ -1,0 +1,33 @@
+import type { Logger } from "../base/logger.ts";
+import type { AcknowledgedWrites } from "../http/status-document.ts";
+
+/** They pass by themselves, and have log lines of their own. */
+const PASSING = new Set(["Adopting", "ReplacingDatabase"]);
+
+/** Logs once why acknowledged writes can be lost, when that ends, and each new caution. */
+export class ProtectionLogger {
+  readonly #logger: Logger;
+  /** The reason in the last warning, until the writes are protected. */
+  #warnedOf: string | undefined;
+  #cautions: readonly string[] = [];
+
+  constructor(logger: Logger) {
+    this.#logger = logger;
+  }
+
+  /** Undefined: this member is not primary. */
+  log(writes: AcknowledgedWrites | undefined): void {
+    if (writes === undefined) return;
+    const { state, reason, message, cautions } = writes;
+    if (state === "Unprotected" && reason !== this.#warnedOf && !PASSING.has(reason)) {
+      this.#logger.warn({ reason }, `Acknowledged writes can be lost. ${message}`);
+      this.#warnedOf = reason;
+    } else if (state === "Protected" && this.#warnedOf !== undefined) {
+      this.#logger.info({}, "Acknowledged writes are protected now");
+      this.#warnedOf = undefined;
+    }
+    for (const caution of cautions)
+      if (!this.#cautions.includes(caution)) this.#logger.warn({}, caution);
+    if (cautions.length > 0) this.#cautions = cautions;
+  }
+}

@@ -1,0 +1,67 @@
+import { constants } from "node:fs";
+import { readdir, readFile, readlink, stat } from "node:fs/promises";
+import type { SyncRequest } from "./sync-request.ts";
+
+/** Standard output and standard error are not data. */
+const FIRST_DESCRIPTOR = 3;
+const KERNEL_FILES = /^\/(dev|proc|sys)\//;
+
+export interface WrittenFile extends SyncRequest {
+  readonly descriptor: string;
+  /** `O_SYNC` or `O_DSYNC`: each write is a sync that the library can't hold. */
+  readonly syncsEachWrite: boolean;
+}
+
+export interface OpenFiles {
+  /** Regular files that have a name and are open for writing. */
+  readonly written: readonly WrittenFile[];
+  /** Syncs through io_uring bypass the library. Many programs use it only for other things. */
+  readonly hasIoUring: boolean;
+}
+
+/** Finds nothing if the process has ended or belongs to another user. */
+export async function openFilesOf(pid: number): Promise<OpenFiles> {
+  const written: WrittenFile[] = [];
+  let hasIoUring = false;
+  for (const descriptor of await readdir(`/proc/${pid}/fd`).catch(() => [])) {
+    if (Number(descriptor) < FIRST_DESCRIPTOR) continue;
+    // The process may close it at any time.
+    const path = await readlink(`/proc/${pid}/fd/${descriptor}`).catch(() => "");
+    hasIoUring ||= path === "anon_inode:[io_uring]";
+    // Most open files are tables.
+    if (!path.startsWith("/") || path.endsWith(".sst") || KERNEL_FILES.test(path)) continue;
+    const file = await writtenFile(pid, descriptor, path).catch(() => undefined);
+    if (file !== undefined) written.push(file);
+  }
+  return { written, hasIoUring };
+}
+
+/** False if the file was closed, renamed or removed in the meantime. */
+export async function isStillOpen({ pid, descriptor, path }: WrittenFile): Promise<boolean> {
+  return (await readlink(`/proc/${pid}/fd/${descriptor}`).catch(() => "")) === path;
+}
+
+async function writtenFile(
+  pid: number,
+  descriptor: string,
+  path: string,
+): Promise<WrittenFile | undefined> {
+  const info = await readFile(`/proc/${pid}/fdinfo/${descriptor}`, "utf8");
+  const flags = Number.parseInt(/^flags:\s*(\d+)$/m.exec(info)?.[1] ?? "0", 8);
+  if ((flags & (constants.O_WRONLY | constants.O_RDWR)) === 0) return undefined;
+  const found = await stat(`/proc/${pid}/fd/${descriptor}`, { bigint: true });
+  if (!found.isFile() || found.nlink === 0n || path.endsWith(" (deleted)")) return undefined;
+  return {
+    kind: "File",
+    pid,
+    descriptor,
+    device: found.dev,
+    inode: found.ino,
+    links: Number(found.nlink),
+    born: 0n,
+    path,
+    isDeleted: false,
+    // `O_SYNC` includes this bit.
+    syncsEachWrite: (flags & constants.O_DSYNC) !== 0,
+  };
+}

@@ -1,0 +1,127 @@
+import type { Inspection } from "./master-inspector.ts";
+
+const FILES_SHOWN_MAX = 5;
+const PATH_SHOWN_MAX = 200;
+
+type State = "Protected" | "Unknown" | "Unprotected" | "Async";
+
+/** What each reason means, and what to do. `FILES` stands for their names. */
+const REASONS = {
+  // A master that calls the barrier is safe with `Async`, which this process can't know.
+  Async: ["Async", "Only writes with a barrier are safe."],
+  OnSync: [
+    "Protected",
+    "Synced writes are in the bucket. This assumes that the master syncs before it answers.",
+  ],
+  OnReply: [
+    "Protected",
+    "Acknowledged writes are in the bucket. This assumes that the master writes to its files before it answers.",
+  ],
+  MasterStarting: [
+    "Unknown",
+    "The master is starting, or has opened no database in the data directory.",
+  ],
+  NoSyncYet: ["Unknown", "No synced write was seen yet. Send the master a write."],
+  NoReplyYet: [
+    "Unknown",
+    "No reply has passed the sidecar yet. Send the master a request, and check that clients don't connect to its own port.",
+  ],
+  LibraryNotLoaded: [
+    "Unprotected",
+    "No sync of the master has reached the sidecar. If the master is statically linked, use `durability: OnReply`. Otherwise start it directly, or keep LD_PRELOAD in its script. If it has file capabilities, list the library in /etc/ld.so.preload.",
+  ],
+  NeverSyncs: [
+    "Unprotected",
+    "The master changes FILES without a sync that reaches the sidecar. Turn syncing on in the master, or use `durability: OnReply`. If a failover doesn't need a file, such as a text log, add it to `exclude`.",
+  ],
+  WritesOutside: [
+    "Unprotected",
+    "The master keeps data in FILES, outside the data directory. Move it into the data directory. If a failover doesn't need it, also add it to `exclude`.",
+  ],
+  ManualWalFlush: [
+    "Unprotected",
+    "With manual_wal_flush, the master may answer before it writes to the WAL of FILES. Use `durability: OnSync`. A statically linked master needs a dynamic build for that, or must call the barrier.",
+  ],
+  Adopting: [
+    "Unprotected",
+    "Existing databases, or writes made during their first upload, are not in the bucket yet. Wait for the upload.",
+  ],
+  ReplacingDatabase: [
+    "Unprotected",
+    "The master has removed a database. Until the new one is in the bucket, its syncs of extra files don't wait.",
+  ],
+} as const satisfies Readonly<Record<string, readonly [State, string]>>;
+
+export interface Verdict {
+  readonly reason: keyof typeof REASONS;
+  readonly files?: readonly string[];
+}
+
+/** Whether the writes that this primary's master acknowledges are durable. */
+export interface Protection {
+  /** Only `Protected` has proof. With `Async` the user has asked for none. */
+  readonly state: State;
+  readonly reason: Verdict["reason"];
+  /** What was observed, in which files, and what to do. */
+  readonly message: string;
+  /** What a failover may lose or change, although it may be harmless. */
+  readonly cautions: readonly string[];
+}
+
+/**
+ * The only place that calls writes protected. `mechanism`: what the syncs or the replies show.
+ * `inspection`: undefined until this run of the master was inspected.
+ */
+export function protectionOf(mechanism: Verdict, inspection: Inspection | undefined): Protection {
+  const { reason, files = [] } = verdictOf(mechanism, inspection);
+  const [state, text] = REASONS[reason];
+  const message =
+    reason === "NoSyncYet" && files.length > 0
+      ? `No synced write was seen since the master changed ${listOf(files)} without protection. If it does that repeatedly, the status will say what to do.`
+      : text.replace("FILES", () => listOf(files));
+  const causes = reason === "NeverSyncs" && inspection ? unheldSyncs(inspection) : [];
+  const cautions = inspection === undefined ? [] : cautionsOf(inspection);
+  return { state, reason, message: [message, ...causes].join(" "), cautions };
+}
+
+function verdictOf(mechanism: Verdict, inspection: Inspection | undefined): Verdict {
+  const { reason } = mechanism;
+  const [state] = REASONS[reason];
+  if (state === "Async" || state === "Unprotected") return mechanism;
+  if (inspection === undefined) return { reason: "MasterStarting" };
+  const { outsideDatabases, manualWalFlush, hasDatabase } = inspection;
+  if (outsideDatabases.length > 0) return { reason: "WritesOutside", files: outsideDatabases };
+  if (reason !== "OnReply" && reason !== "NoReplyYet") return mechanism;
+  if (manualWalFlush.length > 0) return { reason: "ManualWalFlush", files: manualWalFlush };
+  return hasDatabase ? mechanism : { reason: "MasterStarting" };
+}
+
+function unheldSyncs({ syncEachWrite, hasIoUring }: Inspection): string[] {
+  const causes = [];
+  if (syncEachWrite.length > 0)
+    causes.push(`It opens ${listOf(syncEachWrite)} with O_SYNC or O_DSYNC, which can't be held.`);
+  if (hasIoUring) causes.push("It uses io_uring, whose syncs can't be held.");
+  return causes;
+}
+
+function cautionsOf({ outside, filteredMerges }: Inspection): string[] {
+  const cautions = [];
+  if (outside.length > 0)
+    cautions.push(
+      `The master writes ${listOf(outside)} outside the data directory. If a failover needs such a file, move it there.`,
+    );
+  if (filteredMerges.length > 0)
+    cautions.push(
+      `A compaction filter and a merge operator share the column family ${listOf(filteredMerges)}. After a failover, values that the filter has removed can come back and be merged with newer ones. Check that the master tolerates that.`,
+    );
+  return cautions;
+}
+
+/** Names come from the master and from any local user, and end up on terminals. */
+function listOf(names: readonly string[]): string {
+  const shown = names
+    .slice(0, FILES_SHOWN_MAX)
+    .map((name) => name.slice(0, PATH_SHOWN_MAX).replaceAll(/\p{C}/gu, "?"));
+  const more = names.length - shown.length;
+  return `${shown.join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
+}
