@@ -85,11 +85,8 @@ test("MariaDB with a binlog loses no row when two machines are lost in a row, an
       await connection.query(`CREATE DATABASE meta; CREATE ${table}`);
     }
     const noise = randomBytes(BINLOG_BYTES).toString("base64");
-    // The binlog is uploaded whole once more when it begins to grow.
-    for (const [id, value] of Object.entries({ noise, next: "" })) {
-      await connection.query(`INSERT INTO meta.t VALUES ('${id} ${round}', '${value}')`);
-      expect(await barrierError(leader)).toBeUndefined();
-    }
+    await connection.query(`INSERT INTO meta.t VALUES ('noise ${round}', '${noise}')`);
+    expect(await barrierError(leader)).toBeUndefined();
     const [bytes, rows] = [logBytes(), acknowledged.length];
     const writers = Array.from({ length: WRITERS }, (_, n) => write(leader, `${round}-${n}`));
     const details = (): string => leader.output.slice(-4000);

@@ -15,9 +15,6 @@
 #
 # --sync_binlog=1
 #     With 0, the default, OnSync doesn't protect the writes, and the status names the binlog.
-# --max_binlog_size=100M, or less
-#     A commit uploads only the new bytes. But when a server starts or begins a new binlog, the old
-#     one is uploaded once more.
 #
 # Keep the socket and the pid file out of the directories in extraFiles.
 cluster: mariadb

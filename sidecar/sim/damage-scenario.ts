@@ -43,6 +43,7 @@ export function withDamageCell(profile: Profile, cell: Cell, random: SeededRando
         note: workload.note || cell.file === "ExtraFile",
         noteBytes: cell.file === "ExtraFile" ? workload.noteBytes : 0,
         // The master of a file that grows may also change it anywhere.
+        ringBytes: cell.file === "ExtraFile" && cell.place === "Primary" ? 0 : workload.ringBytes,
         binlog: workload.binlog && (cell.file !== "ExtraFile" || cell.place !== "Primary"),
       },
       process: { ...process, writeEveryMs: 120, jobEveryMs: 400, barrierShare: 1 },

@@ -218,6 +218,7 @@ function plainProfile(random: SeededRandom): Profile {
       checkpointWalBytes: random.pick([2000, 20_000, 1e6]),
       parallel: random.pick([1, 4]),
       entryBodyBytesMax: random.pick([16_384, 65_536, 8 * 1024 * 1024]),
+      chunkBytes: random.stream("chunks").pick([1024, 4096, 65_536]),
       baseAfterSlots: random.pick([5, 50, 4096]),
       baseAfterBytes: random.pick([2000, 20_000, 1e9]),
     },

@@ -124,6 +124,7 @@ export interface Profile {
     readonly checkpointWalBytes: number;
     readonly parallel: number;
     readonly entryBodyBytesMax: number;
+    readonly chunkBytes: number;
     readonly baseAfterSlots: number;
     readonly baseAfterBytes: number;
   };

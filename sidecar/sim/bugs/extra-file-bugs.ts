@@ -5,7 +5,8 @@ import {
   type ExtraFileListing,
 } from "../../src/replica/disk/files/extra-files.ts";
 import { BusyFiles } from "../../src/replica/ship/source/busy-files.ts";
-import { GrowingFiles } from "../../src/replica/ship/source/growing-files.ts";
+import { FileChanges } from "../../src/replica/ship/source/file-changes.ts";
+import { AppendFiles } from "../../src/replica/disk/append-files.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
 import { overriding, patched } from "./patching.ts";
 import type { Profile } from "../profile.ts";
@@ -69,19 +70,46 @@ export function measureBinlogOnce(): PlantedBug {
 
 const alwaysTrue = (): (() => Promise<boolean>) => () => Promise.resolve(true);
 
-/** A file that is larger than before counts as grown, even if earlier bytes changed. */
-export function trustGrownFiles(): PlantedBug {
+/** Every file that is written counts as one that grows, so only its edges are compared. */
+export function compareOnlyEdges(): PlantedBug {
   return {
-    adjust: withBinlog,
-    install: () => {
-      const undo = [
-        patched(GrowingFiles.prototype, "beginsAsShipped", alwaysTrue),
-        patched(GrowingFiles.prototype, "beginsWith", alwaysTrue),
-      ];
-      return () => {
-        for (const each of undo) each();
-      };
-    },
+    adjust: withRing,
+    install: () =>
+      patched(
+        FileChanges.prototype,
+        "written",
+        () =>
+          function (this: FileChanges) {
+            this.hasGrown = true;
+            this.overwritten = () => undefined;
+          },
+      ),
+  };
+}
+
+/** A follower doesn't create the hole at the end of a file. */
+export function dropLastHole(): PlantedBug {
+  return {
+    adjust: withRing,
+    install: () =>
+      patched(
+        AppendFiles.prototype,
+        "resize",
+        () =>
+          async function (this: AppendFiles, path: string, size: number) {
+            await this.truncate(path, size);
+          },
+      ),
+  };
+}
+
+function withRing(profile: Profile): Profile {
+  const plain = withNotes(profile);
+  const workload = { ...plain.master.workload, note: false, ringBytes: 16_384 };
+  return {
+    ...plain,
+    ship: { ...plain.ship, chunkBytes: 1024 },
+    master: { ...plain.master, workload },
   };
 }
 

@@ -33,7 +33,8 @@ import {
   staleExtraFileListing,
   shipExtraFilesLate,
   measureBinlogOnce,
-  trustGrownFiles,
+  compareOnlyEdges,
+  dropLastHole,
 } from "./extra-file-bugs.ts";
 import {
   appendWithoutPutIfAbsent,
@@ -86,7 +87,8 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   staleExtraFileListing,
   shipExtraFilesLate,
   measureBinlogOnce,
-  trustGrownFiles,
+  compareOnlyEdges,
+  dropLastHole,
   trimClaims,
   gracePeriodByWallClock,
   retentionByWallClock,

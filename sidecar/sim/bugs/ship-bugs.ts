@@ -183,7 +183,13 @@ function withIngestedRows(profile: Profile): Profile {
     withMaster(onlyFaults(profile, { wipe: 3, crash: 1 }), { walStyle: "Plain", twoPhase: false }),
   );
   const { workload } = plain.master;
-  const ingesting = { ...workload, ingests: true, binlog: false, losesTailOnReopen: false };
+  const ingesting = {
+    ...workload,
+    ingests: true,
+    binlog: false,
+    ringBytes: 0,
+    losesTailOnReopen: false,
+  };
   const process = { ...plain.master.process, jobEveryMs: 100, writeEveryMs: 300 };
   return {
     ...plain,

@@ -46,8 +46,7 @@ export function checkDisk(check: DiskCheck): void {
     const path = localPath(layout, name);
     expected.add(path);
     const stat = disk.stat(path);
-    // A master may change the beginning of an extra file that grows.
-    const mayDiffer = stat === undefined || file.kind !== "bytes" || name.startsWith("@extra/");
+    const mayDiffer = stat === undefined || file.kind !== "bytes";
     if (how === "Ahead" && mayDiffer) continue;
     if (stat === undefined) throw bad(`${path} is missing`);
     if (file.kind === "directory") continue;

@@ -11,11 +11,11 @@ import {
   type Position,
   TABLE_PREFIX,
 } from "../../src/formats/entry.ts";
-import { partsOf } from "../../src/formats/image.ts";
+import { objectsIn, partsOf } from "../../src/formats/image.ts";
 import { decodeSnapshot, type Snapshot } from "../../src/formats/snapshot.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
 import { checkNameHidesContent } from "./name-checker.ts";
-import { ReferenceImage, type ImageFiles } from "./reference-image.ts";
+import { ReferenceImage, storedObjectsOf, type ImageFiles } from "./reference-image.ts";
 import type { ObjectStore, StoreChange } from "../environment/object-store.ts";
 import type { Trace } from "../trace.ts";
 import type { Slot } from "./slot.ts";
@@ -235,9 +235,9 @@ export class LogChecker {
       throw bad(`epoch ${epoch} of ${writer.member} ${writer.nonce}, without a claim`);
     }
     for (const operation of entry.operations) {
-      if (operation.type === "table" && this.#trimmed.has(operation.key)) {
-        throw new Violation("TrimIsSafe", `slot ${slot} refers to the trimmed ${operation.key}`);
-      }
+      const trimmed = objectsIn(operation).find((each) => this.#trimmed.has(each.key));
+      if (trimmed !== undefined)
+        throw new Violation("TrimIsSafe", `slot ${slot} refers to the trimmed ${trimmed.key}`);
       if (operation.type === "trim") this.#trim(operation, slot);
     }
     this.#image.push(entry);
@@ -254,8 +254,8 @@ export class LogChecker {
     for (let trimmed = fromSlot; trimmed <= throughSlot; trimmed++) {
       if (this.#slots[trimmed]?.entry.header.kind !== "claim") this.#recordTrim(logKey(trimmed));
     }
-    const used = new Set<string>();
-    for (const file of this.#image.files.values()) if (file.kind === "object") used.add(file.key);
+    const objects = [...this.#image.files.values()].flatMap(storedObjectsOf);
+    const used = new Set(objects.map(({ key }) => key));
     for (const key of keys) {
       if (used.has(key))
         throw new Violation("TrimIsSafe", `slot ${slot} trims ${key}, which is in use`);
@@ -332,6 +332,7 @@ function describe(entry: Entry): string {
           return `slots ${operation.fromSlot}-${operation.throughSlot}, ${operation.keys.length} keys, executed ${operation.executedThrough}`;
         case "write":
         case "table":
+        case "patch":
         case "directory":
         case "remove":
           break;

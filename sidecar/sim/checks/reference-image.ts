@@ -1,4 +1,4 @@
-import type { Entry, Operation } from "../../src/formats/entry.ts";
+import type { Entry, Operation, PatchOperation } from "../../src/formats/entry.ts";
 import { Violation } from "./violation.ts";
 
 /** One file. A growing file shares the bytes of its earlier versions. */
@@ -15,10 +15,26 @@ export type ImageFile =
       readonly key: string;
       readonly bytes: Uint8Array;
     }
+  | {
+      readonly kind: "chunked";
+      readonly bytes: Uint8Array;
+      /** By chunk. */
+      readonly objects: ReadonlyMap<number, { readonly key: string; readonly bytes: Uint8Array }>;
+    }
   | { readonly kind: "small"; readonly bytes: Uint8Array }
   | { readonly kind: "directory" };
 
 export type ImageFiles = ReadonlyMap<string, ImageFile>;
+
+const NEW_FILE: ImageFile = { kind: "chunked", bytes: new Uint8Array(0), objects: new Map() };
+
+/** The objects that a restore of the file reads, without bases. */
+export function storedObjectsOf(
+  file: ImageFile,
+): readonly { readonly key: string; readonly bytes: Uint8Array }[] {
+  if (file.kind === "chunked") return [...file.objects.values()];
+  return file.kind === "object" ? [file] : [];
+}
 
 const joined = new WeakMap<ImageFile, Uint8Array>();
 
@@ -103,6 +119,9 @@ export class ReferenceImage {
         });
         return;
       }
+      case "patch":
+        this.#files.set(operation.file, this.#patched(operation, bad));
+        return;
       case "directory":
         this.#files.set(operation.file, { kind: "directory" });
         return;
@@ -114,5 +133,29 @@ export class ReferenceImage {
       case "failure":
       case "trim":
     }
+  }
+
+  #patched(operation: PatchOperation, bad: (what: string) => Violation): ImageFile {
+    const { file, size, chunkBytes } = operation;
+    const before = operation.creates ? NEW_FILE : this.#files.get(file);
+    if (before?.kind !== "chunked") throw bad(`patches ${file}, which has no chunks`);
+    const bytes = new Uint8Array(size);
+    bytes.set(before.bytes.subarray(0, size));
+    const objects = new Map([...before.objects].filter(([index]) => index * chunkBytes < size));
+    for (const { index, replaces, object, patches } of operation.changes) {
+      const chunk = bytes.subarray(index * chunkBytes, (index + 1) * chunkBytes);
+      if (replaces) {
+        chunk.fill(0);
+        objects.delete(index);
+      }
+      if (object !== undefined) {
+        const stored = this.#objectOf(object.key);
+        if (stored?.length !== object.size) throw bad(`the store lacks ${object.key}`);
+        chunk.set(stored);
+        objects.set(index, { key: object.key, bytes: stored });
+      }
+      for (const patch of patches) chunk.set(patch.bytes, patch.offset);
+    }
+    return { kind: "chunked", bytes, objects };
   }
 }

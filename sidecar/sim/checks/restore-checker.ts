@@ -3,6 +3,7 @@ import { CLUSTER_KEY, logKey, SNAPSHOT_PREFIX } from "../../src/formats/entry.ts
 import { oldestSlotNeeded, partsOf } from "../../src/formats/image.ts";
 import type { ObjectStore } from "../environment/object-store.ts";
 import type { LogChecker } from "./log-checker.ts";
+import { storedObjectsOf } from "./reference-image.ts";
 
 /**
  * What a restore of the newest state would miss in the bucket. Undefined: it gets everything that
@@ -23,8 +24,7 @@ export function findMissingObject(store: ObjectStore, log: LogChecker): string |
     const entry = objects.get(logKey(slot));
     if (entry === undefined || sha256Hex(entry) !== log.slot(slot)?.chain) return logKey(slot);
   }
-  for (const file of log.filesAt(log.lastSlot).values()) {
-    if (file.kind !== "object") continue;
+  for (const file of [...log.filesAt(log.lastSlot).values()].flatMap(storedObjectsOf)) {
     const table = objects.get(file.key);
     if (table === undefined || Buffer.compare(table, file.bytes) !== 0) return file.key;
   }

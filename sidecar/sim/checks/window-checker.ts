@@ -2,6 +2,7 @@ import { logKey, snapshotKey } from "../../src/formats/entry.ts";
 import { objectKeysOf, oldestSlotNeeded } from "../../src/formats/image.ts";
 import type { Snapshot } from "../../src/formats/snapshot.ts";
 import type { Slot } from "./slot.ts";
+import { storedObjectsOf } from "./reference-image.ts";
 import { Violation } from "./violation.ts";
 
 /** Largest error of the members' clocks, as a share of the time since the start. */
@@ -62,7 +63,7 @@ export class WindowChecker {
       if (seen.has(files)) continue;
       seen.add(files);
       for (const file of files.values())
-        if (file.kind === "object" && this.#deleted.has(file.key)) return false;
+        if (storedObjectsOf(file).some(({ key }) => this.#deleted.has(key))) return false;
     }
     return true;
   }

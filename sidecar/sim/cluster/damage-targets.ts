@@ -1,5 +1,5 @@
 import type { Machine } from "./machine.ts";
-import { partsOf, oldestSlotNeeded } from "../../src/formats/image.ts";
+import { objectsOf, oldestSlotNeeded } from "../../src/formats/image.ts";
 import { SNAPSHOT_PREFIX, logKey } from "../../src/formats/entry.ts";
 import { recover } from "../master/recovery.ts";
 import { localPath } from "../checks/disk-checker.ts";
@@ -130,7 +130,7 @@ export function damageObject(
   const keys = [...snapshot.files].flatMap(([name, each]) => {
     if (!matches(name)) return [];
     if (each.kind === "small") return [snapshotKey];
-    return (each.kind === "table" ? [each] : partsOf(each)).map(({ key }) => key);
+    return objectsOf(each).map(({ key }) => key);
   });
   for (let slot = oldestSlotNeeded(snapshot); slot < read; slot++) {
     const { operations = [] } = logChecker.slot(slot)?.entry ?? {};

@@ -1,5 +1,5 @@
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
-import { BINLOG, type WorkloadConfig } from "../master/workload.ts";
+import { BINLOG, RING, type WorkloadConfig } from "../master/workload.ts";
 
 /** The files of the master that its sidecar replicates. */
 export function layoutOf(workload: WorkloadConfig): Layout {
@@ -15,6 +15,7 @@ export function layoutOf(workload: WorkloadConfig): Layout {
       ...(checkpoints ? ["checkpoint/*"] : []),
       ...(note ? ["NOTE"] : []),
       ...(binlog ? [BINLOG] : []),
+      ...(workload.ringBytes > 0 ? [RING] : []),
     ],
   };
 }

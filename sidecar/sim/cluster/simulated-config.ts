@@ -31,6 +31,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
       checkpoint: { intervalMs: ship.checkpointIntervalMs, walBytes: ship.checkpointWalBytes },
       transfer: { parallel: ship.parallel },
       entryBodyBytesMax: ship.entryBodyBytesMax,
+      chunkBytes: ship.chunkBytes,
       baseAfterSlots: ship.baseAfterSlots,
       baseAfterBytes: ship.baseAfterBytes,
     },

@@ -56,6 +56,7 @@ export function masterProfile(
       checkpoints: journalAndState && random.chance(0.7),
       note: !losesTail && random.chance(0.3),
       noteBytes: random.chance(0.1) ? 300_000 : 0,
+      ringBytes: random.stream("ring").chance(0.15) ? 16_384 : 0,
       binlog: random.stream("binlog").chance(twoPhase ? 0.5 : 0.05),
       refusesTornTail: random.chance(0.4),
       hugeShare: random.pick([0, 0, 0.02]),

@@ -3,6 +3,7 @@ import type { RowChecker } from "../checks/row-checker.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import { Violation } from "../checks/violation.ts";
 import { ModelBinlog } from "./model-binlog.ts";
+import { ModelRing } from "./model-ring.ts";
 import { ModelExtraFiles } from "./model-extra-files.ts";
 import type { DatabaseConfig } from "./database-config.ts";
 import { SimulatedRocksDb } from "./simulated-rocksdb.ts";
@@ -27,6 +28,8 @@ export interface WorkloadConfig {
   readonly noteBytes: number;
   /** Writes each row to a file that grows before it commits the row. */
   readonly binlog: boolean;
+  /** Size of a preallocated file in which each row is noted before it commits; 0: none. */
+  readonly ringBytes: number;
   /** Refuses to open a WAL with a torn tail that another process left, like MyRocks. */
   readonly refusesTornTail: boolean;
   /** Share of rows that are larger than a log entry. */
@@ -51,6 +54,8 @@ export interface WorkloadDeps {
 
 /** The name of the file that grows. */
 export const BINLOG = "BINLOG";
+/** The name of the file that changes in place. */
+export const RING = "RING";
 
 const rowKey = (number: number): string => `r${String(number).padStart(8, "0")}`;
 const trimKey = "trimmed-through";
@@ -76,6 +81,7 @@ export class Workload {
   #lastValue = "";
   readonly #extraFiles: ModelExtraFiles;
   readonly #binlog: ModelBinlog | undefined;
+  readonly #ring: ModelRing | undefined;
   /** Rows that are in the state. */
   #applied = 0;
   #trimmed = 0;
@@ -104,6 +110,8 @@ export class Workload {
       who: `${deps.who}, epoch ${deps.epoch}`,
       padBytes: config.noteBytes,
     });
+    if (config.ringBytes > 0)
+      this.#ring = new ModelRing(deps, `${config.dataDirectory}/${RING}`, config.ringBytes);
     if (config.binlog)
       this.#binlog = new ModelBinlog(
         deps.disk,
@@ -128,6 +136,7 @@ export class Workload {
     const openings = this.#recover();
     rowChecker.opened(who, epoch, this.#check(), lostTail);
     this.#binlog?.open();
+    this.#ring?.open();
     for (const opening of openings) yield* opening;
     this.#families = this.#journal.families.length;
     yield* this.#replayJournal();
@@ -345,6 +354,7 @@ export class Workload {
       ? random.between(1, this.#config.hugeBytes)
       : 0;
     const value = `${epoch}:${who}:${number}:${random.hex(4)}${"x".repeat(huge)}`;
+    this.#ring?.write(number);
     rowChecker.writes(who, epoch, number, value);
     this.#rows = number;
     this.#newestValue = value;
@@ -427,6 +437,7 @@ export class Workload {
     }
     this.#extraFiles.checkNote(Number(journal.get(noteKey) ?? 0), rows);
     this.#binlog?.check(rows);
+    this.#ring?.check(rows.length);
     this.#lastValue = rows.at(-1) ?? "";
     this.#newestValue = this.#lastValue;
     [this.#rows, this.#written] = [rows.length, rows.length];

@@ -206,6 +206,7 @@ function makeSyncServer(run: ServedRun): SyncServer | undefined {
   return new SyncServer(syncSocketOf(config), {
     ...masterFilesOf(run),
     barrier: (signal) => served.member.barrier(signal, "Existing"),
+    onFileSynced: (inode, isMapping) => served.member.fileSynced(inode, isMapping),
     manifestOf: (directory) => new CurrentFile(system.fs, directory).mark(),
     adoption: () => served.member.adoption,
     isStandby: () => served.board.state.role === "Standby",

@@ -81,6 +81,7 @@ beforeEach(async () => {
       return true;
     },
     isStandby: () => isStandby,
+    onFileSynced: () => undefined,
   });
   await server.listen();
   ended = server.run(stop.signal);

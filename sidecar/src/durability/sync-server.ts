@@ -34,6 +34,8 @@ export interface SyncServerDeps extends SyncedFilesDeps {
   readonly logger: Logger;
   /** Resolves when everything that the master wrote before the call is durable. */
   readonly barrier: (signal: AbortSignal) => Promise<unknown>;
+  /** A replicated file is synced, perhaps through a mapping. Called before the barrier. */
+  readonly onFileSynced: (inode: bigint, isMapping: boolean) => void;
   /** The directories of the databases, absolute. */
   readonly directories: () => readonly string[];
   /** The MANIFEST that the database in a directory uses; undefined: there is none. */
@@ -175,6 +177,7 @@ export class SyncServer {
     if (sync === undefined) return await this.#syncedExtra(undefined, signal);
     switch (sync.place) {
       case "Replicated":
+        this.#deps.onFileSynced(sync.inode, sync.kind === "Mapping");
         return await this.#syncedReplicated(sync.path, sync.kind === "Directory", signal);
       case "Displaced":
         return await this.#durable(signal);

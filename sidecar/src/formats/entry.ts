@@ -93,7 +93,48 @@ export interface Access {
   readonly owner?: Owner | undefined;
 }
 
+/** An object in the bucket with a part of a file. */
+export interface StoredPart {
+  readonly key: string;
+  readonly size: number;
+  readonly sha256: Digest;
+}
+
+export interface Patch {
+  /** From the start of the chunk. */
+  readonly offset: number;
+  readonly bytes: Uint8Array;
+}
+
+/** A part of an extra file: zeros, overwritten by `object` and then by each patch. */
+export interface Chunk {
+  /** Of the content, see `BlockDigests`. So a disk is compared without reading the object. */
+  readonly digest: Digest;
+  readonly object?: StoredPart | undefined;
+  readonly patches: readonly Patch[];
+}
+
+/** With `replaces` it is the new chunk. Otherwise it has no object, and its patches are added. */
+export interface ChunkChange extends Chunk {
+  readonly index: number;
+  readonly replaces: boolean;
+}
+
+/** Sets the size and the access of an extra file, and changes some of its chunks. */
+export interface PatchOperation {
+  readonly type: "patch";
+  readonly file: ImagePath;
+  readonly permissions: number;
+  readonly owner?: Owner | undefined;
+  /** Starts with a new file of zeros. */
+  readonly creates: boolean;
+  readonly size: number;
+  readonly chunkBytes: number;
+  readonly changes: readonly ChunkChange[];
+}
+
 export type Operation =
+  | PatchOperation
   /** Appends to a WAL or MANIFEST. `offset` is its current size; 0 creates the file. */
   | {
       readonly type: "append";
@@ -113,10 +154,7 @@ export type Operation =
       readonly owner?: Owner | undefined;
       readonly bytes: Uint8Array;
     }
-  /**
-   * Adds an immutable file with the content of the object `key` (a table, blob or large extra
-   * file).
-   */
+  /** Adds an immutable file with the content of the object `key`, such as a table or blob file. */
   | {
       readonly type: "table";
       readonly file: ImagePath;
@@ -182,7 +220,7 @@ export const MIB = 1024 * 1024;
 export const ENTRY_BODY_BYTES_MAX = 8 * MIB;
 /** The most content of a `write` operation. Enough for the OPTIONS of 900 column families. */
 export const WRITE_BYTES_MAX = 4 * MIB;
-/** Larger extra files are objects of their own. */
+/** Larger extra files are stored in chunks. */
 export const SMALL_FILE_BYTES_MAX = 256 * 1024;
 export const IMAGE_PATH_BYTES_MAX = 1024;
 

@@ -1,6 +1,13 @@
 import { decodeUtf8 } from "../base/utf8.ts";
 import type { MetaMasterError } from "../base/errors.ts";
-import { WRITE_BYTES_MAX, type Access, type ImagePath } from "./entry.ts";
+import { chunksFault } from "./chunks.ts";
+import {
+  WRITE_BYTES_MAX,
+  type Access,
+  type Chunk,
+  type ImagePath,
+  type StoredPart,
+} from "./entry.ts";
 import { imagePathFault } from "./image-path.ts";
 import type { Base, ImageFile, ImageState, PendingTrim } from "./image-state.ts";
 
@@ -52,18 +59,39 @@ function fileToJson(path: ImagePath, file: ImageFile): object {
       crc32c,
       firstSlot,
       ...access,
-      base: base.parts.map(({ key, size: bytes, sha256 }) => ({ key, size: bytes, sha256 })),
+      base: base.parts.map(partToJson),
     };
   }
   if (file.kind === "table") {
     const { kind, size, sha256, key, permissions } = file;
     return { path, kind, size, sha256, key, permissions, ...owned };
   }
+  if (file.kind === "chunked") {
+    const { kind, size, chunkBytes, permissions } = file;
+    const chunks = [...file.chunks].toSorted(([a], [b]) => a - b).map(chunkToJson);
+    return { path, kind, size, chunkBytes, permissions, ...owned, chunks };
+  }
   if (file.kind === "small") {
     const { kind, permissions, bytes } = file;
     return { path, kind, permissions, ...owned, bytes: Buffer.from(bytes).toString("base64") };
   }
   return { path, kind: file.kind, permissions: file.permissions, ...owned };
+}
+
+function chunkToJson([index, { digest, object, patches }]: readonly [number, Chunk]): object {
+  return {
+    index,
+    digest,
+    object: object && partToJson(object),
+    patches: patches.map(({ offset, bytes }) => ({
+      offset,
+      bytes: Buffer.from(bytes).toString("base64"),
+    })),
+  };
+}
+
+function partToJson({ key, size, sha256 }: StoredPart): object {
+  return { key, size, sha256 };
 }
 
 /** Checks every field strictly, but ignores unknown ones. `fail` creates the error. */
@@ -167,10 +195,22 @@ function fileFromJson(raw: Raw, path: string, check: Check, last: number): Image
         ...owned,
         permissions: permissions(),
       };
+    case "chunked": {
+      const chunks = check.list(raw["chunks"], `${path}: chunks`);
+      const file = {
+        kind: "chunked" as const,
+        ...owned,
+        permissions: permissions(),
+        size: count("size"),
+        chunkBytes: count("chunkBytes"),
+        chunks: new Map(chunks.map((item) => chunkFromJson(item, `${path}: chunks[]`, check))),
+      };
+      const fault = chunksFault(file, file.chunks);
+      if (fault !== undefined) throw check.fail(`${path} ${fault}`);
+      return file;
+    }
     case "small": {
-      const text = check.text(raw["bytes"], `${path}: bytes`, BASE64);
-      const bytes = Buffer.from(text, "base64");
-      if (bytes.toString("base64") !== text) throw check.fail(`${path}: bytes is not base64`);
+      const bytes = check.bytes(raw["bytes"], `${path}: bytes`);
       if (bytes.length > WRITE_BYTES_MAX) throw check.fail(`${path} has ${bytes.length} bytes`);
       return { kind: "small", ...owned, permissions: permissions(), bytes };
     }
@@ -181,15 +221,36 @@ function fileFromJson(raw: Raw, path: string, check: Check, last: number): Image
   }
 }
 
+function chunkFromJson(value: unknown, what: string, check: Check): [number, Chunk] {
+  const raw = check.object(value, what);
+  const digest = check.text(raw["digest"], `${what}.digest`, DIGEST);
+  const patches = check.list(raw["patches"], `${what}.patches`).map((item) => {
+    const patch = check.object(item, `${what}.patches[]`);
+    return {
+      offset: check.count(patch["offset"], `${what}.patches[].offset`),
+      bytes: new Uint8Array(check.bytes(patch["bytes"], `${what}.patches[].bytes`)),
+    };
+  });
+  const object =
+    raw["object"] === undefined
+      ? {}
+      : { object: partFromJson(raw["object"], `${what}.object`, check) };
+  return [check.count(raw["index"], `${what}.index`), { digest, ...object, patches }];
+}
+
+function partFromJson(value: unknown, what: string, check: Check, sizeMax?: number): StoredPart {
+  const raw = check.object(value, what);
+  return {
+    key: check.text(raw["key"], `${what}.key`, KEY),
+    size: check.count(raw["size"], `${what}.size`, 0, sizeMax),
+    sha256: check.text(raw["sha256"], `${what}.sha256`, DIGEST),
+  };
+}
+
 function baseFromJson(value: unknown, path: string, check: Check, sizeMax: number): Base {
   let size = 0;
   const parts = check.list(value, `${path}: base`).map((item) => {
-    const raw = check.object(item, `${path}: base[]`);
-    const part = {
-      key: check.text(raw["key"], `${path}: base[].key`, KEY),
-      size: check.count(raw["size"], `${path}: base[].size`, 0, sizeMax - size),
-      sha256: check.text(raw["sha256"], `${path}: base[].sha256`, DIGEST),
-    };
+    const part = partFromJson(item, `${path}: base[]`, check, sizeMax - size);
     size += part.size;
     return part;
   });
@@ -221,6 +282,13 @@ export class Check {
   text(value: unknown, what: string, pattern: RegExp): string {
     if (typeof value !== "string" || !pattern.test(value)) throw this.fail(`${what} is not valid`);
     return value;
+  }
+
+  bytes(value: unknown, what: string): Uint8Array {
+    const text = this.text(value, what, BASE64);
+    const bytes = Buffer.from(text, "base64");
+    if (bytes.toString("base64") !== text) throw this.fail(`${what} is not base64`);
+    return bytes;
   }
 
   count(value: unknown, what: string, least = 0, most = Number.MAX_SAFE_INTEGER): number {

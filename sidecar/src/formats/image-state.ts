@@ -1,12 +1,5 @@
 import type { Owner } from "../base/file-system.ts";
-import type { Digest, ImagePath, Position } from "./entry.ts";
-
-/** An object in the bucket with a part of a file. */
-export interface StoredPart {
-  readonly key: string;
-  readonly size: number;
-  readonly sha256: Digest;
-}
+import type { Chunk, Digest, ImagePath, Position, StoredPart } from "./entry.ts";
 
 /** The first bytes of a file: the objects `parts`, one after the other. */
 export interface Base {
@@ -18,8 +11,8 @@ export interface Base {
 /** A file of an image, which is the state of all databases at a position of the log. */
 export type ImageFile =
   /**
-   * A WAL, a MANIFEST, or an extra file that grows. Its content is `base`, if there is one,
-   * followed by the append operations from slot `firstSlot` on.
+   * A WAL or a MANIFEST. Its content is `base`, if there is one, followed by the append operations
+   * from slot `firstSlot` on.
    */
   | {
       readonly kind: "append";
@@ -40,6 +33,15 @@ export type ImageFile =
       readonly owner?: Owner | undefined;
     }
   | {
+      readonly kind: "chunked";
+      readonly permissions: number;
+      readonly owner?: Owner | undefined;
+      readonly size: number;
+      readonly chunkBytes: number;
+      /** By index. The others are zeros. */
+      readonly chunks: ReadonlyMap<number, Chunk>;
+    }
+  | {
       readonly kind: "small";
       readonly permissions: number;
       readonly owner?: Owner | undefined;
@@ -54,7 +56,10 @@ export type ImageFile =
 /** An immutable file, which is an object of its own in the bucket. */
 export type TableFile = Extract<ImageFile, { kind: "table" }>;
 
-/** A WAL, a MANIFEST, or an extra file that grows. */
+/** An extra file that is large, or that the master changes in place. */
+export type ChunkedFile = Extract<ImageFile, { kind: "chunked" }>;
+
+/** A WAL or a MANIFEST. */
 export type AppendFile = Extract<ImageFile, { kind: "append" }>;
 
 export interface ImageState {

@@ -1,7 +1,17 @@
 import { extendCrc, combineCrc } from "./rocksdb/crc32c.ts";
 import { MetaMasterError } from "../base/errors.ts";
-import type { Access, ImagePath, Operation, Position, ReadEntry } from "./entry.ts";
-import type { ImageFile, ImageState, PendingTrim, StoredPart } from "./image-state.ts";
+import { chunkCount, chunksFault, patchedChunks } from "./chunks.ts";
+import type {
+  Access,
+  Chunk,
+  ImagePath,
+  Operation,
+  PatchOperation,
+  Position,
+  ReadEntry,
+  StoredPart,
+} from "./entry.ts";
+import type { ImageFile, ImageState, PendingTrim } from "./image-state.ts";
 
 type OperationOf<T extends Operation["type"]> = Extract<Operation, { readonly type: T }>;
 
@@ -47,9 +57,8 @@ export class Image {
     this.#sequences = new Map(state.sequences);
     this.#garbage = new Map(state.garbage);
     for (const { keys } of state.trims) for (const key of keys) this.#trimmedKeys.add(key);
-    for (const file of this.#files.values()) {
-      if (file.kind === "table") this.#users.set(file.key, (this.#users.get(file.key) ?? 0) + 1);
-    }
+    for (const { key } of [...this.#files.values()].flatMap(trackedObjectsOf))
+      this.#users.set(key, (this.#users.get(key) ?? 0) + 1);
   }
 
   /** The last entry that took effect. It does not advance inside an open group. */
@@ -132,6 +141,8 @@ export class Image {
       }
       case "table":
         return this.#table(operation, slot);
+      case "patch":
+        return this.#patch(operation, slot);
       case "directory":
         return this.#replace(
           operation.file,
@@ -172,10 +183,41 @@ export class Image {
 
   #table(operation: OperationOf<"table">, slot: number): void {
     const { file, size, sha256, key } = operation;
-    if (this.#trimmedKeys.has(key))
-      throw invalid(slot, `it refers to ${key}, which is scheduled for deletion`);
     const table: ImageFile = { kind: "table", size, sha256, key, ...fullAccessOf(operation) };
     this.#replace(file, table, slot);
+    this.#use(key, slot);
+  }
+
+  #patch(operation: PatchOperation, slot: number): void {
+    const { file: path, creates, size, chunkBytes } = operation;
+    if (creates) {
+      const empty = { size: 0, chunkBytes, chunks: new Map(), ...fullAccessOf(operation) };
+      this.#replace(path, { kind: "chunked", ...empty }, slot);
+    }
+    const known = this.#files.get(path);
+    if (known?.kind !== "chunked" || known.chunkBytes !== chunkBytes)
+      throw invalid(slot, `it patches ${path}, which has no chunks of ${chunkBytes} bytes`);
+    const chunks = patchedChunks(known, operation);
+    const file = { kind: known.kind, size, chunkBytes, chunks, ...fullAccessOf(operation) };
+    const changed = new Set(operation.changes.map(({ index }) => index));
+    if (size < known.size)
+      for (const index of known.chunks.keys())
+        if (index >= chunkCount(file) - 1) changed.add(index);
+    const among = (all: ReadonlyMap<number, Chunk>): [number, Chunk][] =>
+      [...changed].flatMap((index) => {
+        const chunk = all.get(index);
+        return chunk === undefined ? [] : [[index, chunk]];
+      });
+    const fault = chunksFault(file, among(chunks));
+    if (fault !== undefined) throw invalid(slot, `${path} ${fault}`);
+    for (const [, { object }] of among(chunks)) if (object) this.#use(object.key, slot);
+    for (const [, { object }] of among(known.chunks)) if (object) this.#release(object.key, slot);
+    this.#put(this.#files, path, file);
+  }
+
+  #use(key: string, slot: number): void {
+    if (this.#trimmedKeys.has(key))
+      throw invalid(slot, `it refers to ${key}, which is scheduled for deletion`);
     this.#put(this.#users, key, (this.#users.get(key) ?? 0) + 1);
     this.#put(this.#garbage, key, undefined);
   }
@@ -190,10 +232,14 @@ export class Image {
   #drop(path: ImagePath, slot: number): void {
     const file = this.#files.get(path);
     this.#put(this.#files, path, undefined);
-    if (file?.kind !== "table") return;
-    const users = (this.#users.get(file.key) ?? 0) - 1;
-    this.#put(this.#users, file.key, users > 0 ? users : undefined);
-    if (users <= 0) this.#put(this.#garbage, file.key, slot);
+    for (const { key } of file === undefined ? [] : trackedObjectsOf(file))
+      this.#release(key, slot);
+  }
+
+  #release(key: string, slot: number): void {
+    const users = (this.#users.get(key) ?? 0) - 1;
+    this.#put(this.#users, key, users > 0 ? users : undefined);
+    if (users <= 0) this.#put(this.#garbage, key, slot);
   }
 
   #trim({ fromSlot, throughSlot, keys, executedThrough }: OperationOf<"trim">, slot: number): void {
@@ -283,17 +329,30 @@ export function oldestSlotNeeded(image: Pick<ImageState, "files" | "position">):
   return oldest;
 }
 
-/** The objects with the first bytes of a WAL, a MANIFEST or a growing extra file. */
+/** The objects with the first bytes of a WAL or a MANIFEST. */
 export function partsOf(file: ImageFile): readonly StoredPart[] {
   return file.kind === "append" ? (file.base?.parts ?? []) : [];
 }
 
+/** The objects of a file that entries refer to. The image counts their users. */
+export function trackedObjectsOf(file: ImageFile): readonly StoredPart[] {
+  if (file.kind === "table") return [file];
+  if (file.kind !== "chunked") return [];
+  return [...file.chunks.values()].flatMap(({ object }) => object ?? []);
+}
+
+/** The objects to which an operation refers. */
+export function objectsIn(operation: Operation): readonly StoredPart[] {
+  if (operation.type === "table") return [operation];
+  return operation.type === "patch" ? operation.changes.flatMap(({ object }) => object ?? []) : [];
+}
+
+/** All objects that a file uses. */
+export function objectsOf(file: ImageFile): readonly StoredPart[] {
+  return [...trackedObjectsOf(file), ...partsOf(file)];
+}
+
 /** The keys of all objects that the image's files use. */
 export function objectKeysOf(image: Pick<ImageState, "files">): Set<string> {
-  const keys = new Set<string>();
-  for (const file of image.files.values()) {
-    if (file.kind === "table") keys.add(file.key);
-    else for (const { key } of partsOf(file)) keys.add(key);
-  }
-  return keys;
+  return new Set([...image.files.values()].flatMap(objectsOf).map(({ key }) => key));
 }

@@ -6,8 +6,11 @@ import {
   SNAPSHOT_PREFIX,
   TABLE_PREFIX,
   type Access,
+  type ChunkChange,
   type EntryKind,
   type Operation,
+  type Patch,
+  type StoredPart,
 } from "./entry.ts";
 import { imagePathFault } from "./image-path.ts";
 
@@ -21,15 +24,18 @@ const TAG = {
   handover: 6,
   trim: 7,
   failure: 8,
+  patch: 9,
 } as const;
 const STRING_BYTES_MAX = 0xffff;
 /** In one `trim` operation. */
 export const TRIM_KEYS_MAX = 10_000;
 /**
- * Operations and trimmed keys of one entry. Each takes far more memory than bytes in the body. The
- * shipper counts 256 bytes for an operation, so it writes at most half as many.
+ * Operations, chunks, patches and trimmed keys of one entry. The shipper counts 256 bytes for each,
+ * so it writes at most half as many.
  */
 const ITEMS_MAX = 65_536;
+/** What a change of a chunk starts from. */
+const START = { kept: 0, zeros: 1, object: 2 } as const;
 const PERMISSIONS_MAX = 0o7777;
 /** As in chown(2): not given. */
 const NO_PERMISSIONS = 0xffff;
@@ -84,6 +90,10 @@ class Writer {
       .number(owner?.gid ?? NO_ID, 4);
   }
 
+  object({ size, sha256, key }: StoredPart): this {
+    return this.count(size).raw(Buffer.from(sha256, "hex")).text(key);
+  }
+
   finish(): readonly Uint8Array[] {
     this.#endPart();
     return this.#parts;
@@ -126,12 +136,17 @@ function encodeOne(writer: Writer, operation: Operation): void {
         .raw(operation.bytes);
       break;
     case "table":
+      writer.text(operation.file).access(operation).object(operation);
+      break;
+    case "patch":
       writer
         .text(operation.file)
         .access(operation)
+        .number(Number(operation.creates), 1)
         .count(operation.size)
-        .raw(Buffer.from(operation.sha256, "hex"))
-        .text(operation.key);
+        .number(operation.chunkBytes, 4)
+        .number(operation.changes.length, 2);
+      for (const change of operation.changes) encodeChange(writer, change);
       break;
     case "directory":
       writer.text(operation.file).access(operation);
@@ -157,6 +172,16 @@ function encodeOne(writer: Writer, operation: Operation): void {
   }
 }
 
+function encodeChange(writer: Writer, change: ChunkChange): void {
+  const { index, digest, replaces, object, patches } = change;
+  writer.number(index, 4).raw(Buffer.from(digest, "hex"));
+  if (object === undefined) writer.number(replaces ? START.zeros : START.kept, 1);
+  else writer.number(START.object, 1).object(object);
+  writer.number(patches.length, 1);
+  for (const { offset, bytes } of patches)
+    writer.number(offset, 4).number(bytes.length, 4).raw(bytes);
+}
+
 /** The parts of an entry's body. Larger ones are the operations' own bytes. */
 export function encodeOperations(operations: readonly Operation[]): readonly Uint8Array[] {
   const writer = new Writer();
@@ -168,6 +193,7 @@ class Reader {
   readonly #bytes: Buffer;
   readonly #fail: Fail;
   #at = 0;
+  #items = 0;
 
   constructor(bytes: Uint8Array, fail: Fail) {
     this.#bytes = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
@@ -224,6 +250,21 @@ class Reader {
     return { permissions, ...rest };
   }
 
+  digest(): string {
+    return Buffer.from(this.raw(32)).toString("hex");
+  }
+
+  object(): StoredPart {
+    return { size: this.count(), sha256: this.digest(), key: this.text() };
+  }
+
+  /** Counts what takes far more memory than bytes in the body. */
+  items(count: number): number {
+    this.#items += count;
+    if (this.#items > ITEMS_MAX) throw this.fail(`more than ${ITEMS_MAX} operations`);
+    return count;
+  }
+
   raw(length: number): Uint8Array {
     const at = this.#take(length);
     return this.#bytes.subarray(at, at + length);
@@ -257,6 +298,17 @@ function decodeTrim(reader: Reader): Operation {
   return { type: "trim", fromSlot, throughSlot: through - 1, keys, executedThrough: executed - 1 };
 }
 
+function decodeChange(reader: Reader): ChunkChange {
+  const [index, digest, start] = [reader.number(4), reader.digest(), reader.number(1)];
+  if (start > START.object) throw reader.fail(`a chunk that starts from ${start}`);
+  const object = start === START.object ? { object: reader.object() } : {};
+  const patches = Array.from({ length: reader.items(reader.number(1)) }, (): Patch => ({
+    offset: reader.number(4),
+    bytes: reader.raw(reader.number(4)),
+  }));
+  return { index, digest, replaces: start !== START.kept, ...object, patches };
+}
+
 function decodeOne(reader: Reader): Operation {
   const tag = reader.number(1);
   switch (tag) {
@@ -273,17 +325,18 @@ function decodeOne(reader: Reader): Operation {
       if (length > WRITE_BYTES_MAX) throw reader.fail(`a small file of ${length} bytes`);
       return { type: "write", file, ...access, bytes: reader.raw(length) };
     }
-    case TAG.table: {
-      const [file, access, size] = [reader.file(), reader.fullAccess(), reader.count()];
+    case TAG.table:
+      return { type: "table", file: reader.file(), ...reader.fullAccess(), ...reader.object() };
+    case TAG.patch:
       return {
-        type: "table",
-        file,
-        ...access,
-        size,
-        sha256: Buffer.from(reader.raw(32)).toString("hex"),
-        key: reader.text(),
+        type: "patch",
+        file: reader.file(),
+        ...reader.fullAccess(),
+        creates: reader.number(1) !== 0,
+        size: reader.count(),
+        chunkBytes: reader.number(4),
+        changes: Array.from({ length: reader.items(reader.number(2)) }, () => decodeChange(reader)),
       };
-    }
     case TAG.directory:
       return { type: "directory", file: reader.file(), ...reader.fullAccess() };
     case TAG.remove:
@@ -309,8 +362,8 @@ const ALLOWED: Readonly<Record<EntryKind, ReadonlySet<Operation["type"]>>> = {
   heartbeat: new Set(),
   healthy: new Set(),
   running: new Set(),
-  wal: new Set(["append", "write", "table", "directory", "remove"]),
-  checkpoint: new Set(["append", "write", "table", "directory", "remove"]),
+  wal: new Set(["append", "write", "table", "patch", "directory", "remove"]),
+  checkpoint: new Set(["append", "write", "table", "patch", "directory", "remove"]),
   handover: new Set(["handover"]),
   release: new Set(["handover", "failure"]),
   trim: new Set(["trim"]),
@@ -320,11 +373,9 @@ const ALLOWED: Readonly<Record<EntryKind, ReadonlySet<Operation["type"]>>> = {
 export function decodeOperations(kind: EntryKind, body: Uint8Array, fail: Fail): Operation[] {
   const reader = new Reader(body, fail);
   const operations: Operation[] = [];
-  let items = 0;
   while (!reader.done) {
     const operation = decodeOne(reader);
-    items += operation.type === "trim" ? 1 + operation.keys.length : 1;
-    if (items > ITEMS_MAX) throw reader.fail(`more than ${ITEMS_MAX} operations`);
+    reader.items(operation.type === "trim" ? 1 + operation.keys.length : 1);
     if (!ALLOWED[kind].has(operation.type))
       throw reader.fail(`an entry of kind ${kind} with ${operation.type}`);
     operations.push(operation);

@@ -1,4 +1,4 @@
-import type { StoredPart } from "../formats/image-state.ts";
+import type { StoredPart } from "../formats/entry.ts";
 import type {
   Digest,
   EntryHeader,

@@ -1,7 +1,7 @@
 import type { Clock } from "../base/clock.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import { snapshotKey, type ImagePath } from "../formats/entry.ts";
-import { oldestSlotNeeded, partsOf } from "../formats/image.ts";
+import { objectsOf, oldestSlotNeeded } from "../formats/image.ts";
 import type { ImageState } from "../formats/image-state.ts";
 import { encodeSnapshot } from "../formats/snapshot.ts";
 import { BucketSnapshotReader, type SnapshotReaderDeps } from "./snapshot-reader.ts";
@@ -56,7 +56,7 @@ export class Snapshots extends BucketSnapshotReader {
     }
     const trimmed = new Set(image.trims.flatMap(({ keys }) => keys));
     for (const [path, file] of image.files) {
-      for (const object of file.kind === "table" ? [file] : partsOf(file)) {
+      for (const object of objectsOf(file)) {
         if (trimmed.has(object.key))
           throw incomplete(slot, `${path} needs ${object.key}, which is marked for deletion`);
         if (file.kind === "append") await this.#checkPart(slot, path, object, signal);

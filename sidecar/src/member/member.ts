@@ -129,6 +129,11 @@ export class Member {
     return this.#memory.term?.adoption?.phase;
   }
 
+  /** Call it before the barrier of a sync. See `Shipper.fileSynced`. */
+  fileSynced(inode: bigint, isMapping: boolean): void {
+    this.#memory.term?.fileSynced(inode, isMapping);
+  }
+
   /** Call it after a successful barrier. Throws `NotPrimary`. */
   standstill(): Standstill {
     return this.#writingTerm().standstill;

@@ -97,6 +97,10 @@ export class Term implements Primary {
     return this.#shipper;
   }
 
+  fileSynced(inode: bigint, isMapping: boolean): void {
+    this.#shipper?.fileSynced(inode, isMapping);
+  }
+
   get shipStatus(): ShipStatus | undefined {
     const status = this.#shipper?.status;
     return status && { ...status, lastError: this.#problem?.message ?? status.lastError };

@@ -20,6 +20,7 @@ const base: MemberStatus = {
     durable: { slot: 41, chain: "aa" },
     durableLagSeconds: 1.25,
     durableLagBytes: 4096,
+    unprotectedFiles: [],
     retainedBytes: 99,
     lastCheckpointSlot: 40,
     lastCheckpointWallMs: 1_000_000,

@@ -130,12 +130,15 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     );
     this.#read(
       "durable_lag_seconds",
-      "Age of the oldest WAL byte that is not uploaded yet",
+      "Age of the oldest byte that is not uploaded yet",
       [],
       (gauge) => gauge.set(status().ship?.durableLagSeconds ?? 0),
     );
-    this.#read("durable_lag_bytes", "WAL bytes that are not uploaded yet", [], (gauge) =>
-      gauge.set(status().ship?.durableLagBytes ?? 0),
+    this.#read(
+      "durable_lag_bytes",
+      "Bytes of WALs and other files that are not uploaded yet",
+      [],
+      (gauge) => gauge.set(status().ship?.durableLagBytes ?? 0),
     );
     this.#read(
       "retained_bytes",

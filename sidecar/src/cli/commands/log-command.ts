@@ -1,3 +1,4 @@
+import { patchBytes } from "../../formats/chunks.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import { pagesOf } from "../../bucket/list-pages.ts";
 import { LOG_PREFIX, logKey, type Operation, type ReadEntry } from "../../formats/entry.ts";
@@ -163,6 +164,8 @@ function operationText(operation: Operation): string {
       return `write     ${operation.file}: ${operation.bytes.length} bytes`;
     case "table":
       return `table     ${operation.file}: ${operation.size} bytes, ${operation.key}`;
+    case "patch":
+      return `patch     ${operation.file}: ${operation.size} bytes, ${operation.changes.length} chunks changed`;
     case "directory":
     case "remove":
       return `${operation.type.padEnd(9)} ${operation.file}`;
@@ -179,6 +182,10 @@ function operationText(operation: Operation): string {
 
 /** With the number of bytes instead of the bytes. */
 function plainOperation(operation: Operation): object {
+  if (operation.type === "patch") {
+    const changes = operation.changes.map((each) => ({ ...each, patches: patchBytes(each) }));
+    return { ...operation, changes };
+  }
   const wal = walOf(operation);
   return "bytes" in operation
     ? {

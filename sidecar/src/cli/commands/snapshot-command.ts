@@ -93,10 +93,12 @@ function fileSize(file: ImageFile): number {
 }
 
 function plainFile(file: ImageFile): object {
+  if (file.kind === "chunked") return { ...file, chunks: file.chunks.size };
   return file.kind === "small" ? { ...file, bytes: file.bytes.length } : file;
 }
 
 function whereText(file: ImageFile): string {
   if (file.kind === "table") return file.key;
+  if (file.kind === "chunked") return `${file.chunks.size} chunks`;
   return file.kind === "append" ? `log from slot ${file.firstSlot}` : "in the snapshot";
 }

@@ -152,6 +152,8 @@ export class ModelShipper implements Shipper {
     return { position: this.writer.position, waitedMs, absent: undefined };
   }
 
+  fileSynced(): void {}
+
   changingFiles(): readonly ChangingFile[] {
     return [];
   }
@@ -183,6 +185,7 @@ export class ModelShipper implements Shipper {
       durable: this.writer.position,
       durableLagSeconds: 0,
       durableLagBytes: this.#disk.rows.length - this.#shipped,
+      unprotectedFiles: [],
       retainedBytes: 0,
       lastCheckpointSlot: undefined,
       lastCheckpointWallMs: undefined,

@@ -1,16 +1,16 @@
 import { dirname } from "node:path";
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
-import { MIB } from "../../formats/entry.ts";
+import { isZeros } from "../../formats/chunks.ts";
 import type { Directories } from "./files/directories.ts";
 import { PRIVATE_FILE, type FileAccess } from "./files/file-access.ts";
 import type { Staging } from "./staging.ts";
 
 const OPEN_MAX = 64;
-const COPY_BYTES = MIB;
+const COPY_BYTES = 256 * 1024;
 
 /**
- * Writes WALs and MANIFESTs in place. A file with a second hard link is copied first, because the
- * other name may belong to a backup or a checkpoint.
+ * Writes WALs, MANIFESTs and chunked files in place. A file with a second hard link is copied
+ * first, because the other name may belong to a backup or a checkpoint.
  */
 export class AppendFiles {
   readonly #fs: FileSystem;
@@ -63,6 +63,18 @@ export class AppendFiles {
     this.#unsynced.add(path);
     await file.truncate(size);
     return before;
+  }
+
+  /** Like `truncate`, but also extends the file with a hole. */
+  async resize(path: string, size: number): Promise<void> {
+    if ((await this.truncate(path, size)) >= size) return;
+    const file = await this.#file(path);
+    this.#unsynced.add(path);
+    await file.truncate(size);
+  }
+
+  async read(path: string, offset: number, target: Uint8Array): Promise<void> {
+    await (await this.#file(path)).read(target, offset);
   }
 
   /** Must be called when the file at `path` is replaced or removed. */
@@ -135,9 +147,10 @@ export async function breakLink(
       for (let offset = 0; offset < size;) {
         const got = await source.read(slice, offset);
         if (got === 0) break;
-        await copy.file.write(slice.subarray(0, got), offset);
+        if (!isZeros(slice.subarray(0, got))) await copy.file.write(slice.subarray(0, got), offset);
         offset += got;
       }
+      await copy.file.truncate(size);
       await access.apply(copy.path, { permissions, owner });
       await copy.file.sync();
     } finally {

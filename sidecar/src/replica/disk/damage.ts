@@ -172,10 +172,12 @@ async function faultInTime(
 ): Promise<string | undefined> {
   const { fs, clock, layout } = replica;
   const [path, file] = each;
-  const stat = file.kind === "table" ? await fs.stat(layout.toLocal(path)) : undefined;
   const known = identities?.get(path);
+  // Only a follower, which has written and synced a chunked file, knows its identity.
+  const mayWait = file.kind === "table" || (file.kind === "chunked" && known !== undefined);
+  const stat = mayWait ? await fs.stat(layout.toLocal(path)) : undefined;
   const isChanged = stat?.inode === known?.inode && stat?.modifiedNs !== known?.modifiedNs;
-  if (file.kind !== "table" || stat?.size !== file.size || isChanged)
+  if (!mayWait || stat?.size !== file.size || isChanged)
     return await faultOf(replica, each, signal);
   const checkTime = async (): Promise<void> => {
     if (clock.monotonicMs() >= untilMs) throw OUT_OF_TIME;
@@ -189,7 +191,7 @@ async function faultInTime(
   }
 }
 
-/** The sizes of the image's WALs, MANIFESTs and growing extra files. */
+/** The sizes of the image's WALs and MANIFESTs. */
 export function appendFileSizes({ files }: Pick<ImageState, "files">): Map<ImagePath, number> {
   const sizes = new Map<ImagePath, number>();
   for (const [path, file] of files) if (file.kind === "append") sizes.set(path, file.size);

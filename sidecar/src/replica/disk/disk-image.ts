@@ -1,8 +1,9 @@
 import { dirname } from "node:path";
 import type { FileStat } from "../../base/file-system.ts";
-import type { Digest, ImagePath, Operation } from "../../formats/entry.ts";
+import type { Digest, ImagePath, Operation, PatchOperation } from "../../formats/entry.ts";
 import type { ImageFile } from "../../formats/image-state.ts";
 import { AppendFiles } from "./append-files.ts";
+import { placeChunks } from "./chunked-files.ts";
 import { Directories } from "./files/directories.ts";
 import { FileAccess } from "./files/file-access.ts";
 import type { EffectiveEntry } from "./image-builder.ts";
@@ -25,7 +26,9 @@ export function fileIdentity({ inode, size, modifiedNs }: FileStat): FileIdentit
  *
  * A crash may bring back the last saved state, so nothing that it names may be lost before the next
  * state is saved. Files are removed only afterwards. A file that takes over a name gets a new
- * inode, and the old inode is kept aside, so that its number is not used again.
+ * inode, and the old inode is kept aside, so that its number is not used again. Chunked files are
+ * the exception: they change in place, and after a crash their digests show which chunks to
+ * repair.
  */
 export class DiskImage {
   readonly directories: Directories;
@@ -105,6 +108,8 @@ export class DiskImage {
     for (const operation of operations)
       if (operation.type === "directory" && isFinal(operation)) await this.#directory(operation);
     for (const operation of operations) {
+      if (operation.type === "patch" && last.get(operation.file)?.type === "patch")
+        await this.#patch(operation, signal);
       if (!isFinal(operation)) continue;
       if (operation.type === "table") await this.#table(operation, signal);
       else if (operation.type === "write" && operation.file.endsWith("/CURRENT"))
@@ -208,6 +213,30 @@ export class DiskImage {
     this.#changed(file, 0);
   }
 
+  async #patch(operation: PatchOperation, signal: AbortSignal): Promise<void> {
+    const { file, size, chunkBytes, changes } = operation;
+    const local = this.#replica.layout.toLocal(file);
+    if (operation.creates) await this.#create(file);
+    await this.appends.resize(local, size);
+    const chunks = changes.filter(({ replaces }) => replaces).map((it) => [it.index, it] as const);
+    let written = await placeChunks(this, local, { size, chunkBytes, chunks }, signal);
+    for (const { index, replaces, patches } of changes) {
+      for (const { offset, bytes } of replaces ? [] : patches) {
+        await this.appends.write(local, index * chunkBytes + offset, bytes);
+        written += bytes.length;
+      }
+    }
+    await this.access.apply(local, operation);
+    this.#changed(file, written);
+  }
+
+  /** Always a new inode: the saved state may still name a removed file of the same name. */
+  async #create(file: ImagePath): Promise<void> {
+    const local = await this.#clearPath(file);
+    this.#forgetTable(file);
+    if ((await this.#replica.fs.stat(local)) !== undefined) await this.#displace(file, local);
+  }
+
   async #appendAll(
     { operations }: { readonly operations: readonly Operation[] },
     last: ReadonlyMap<ImagePath, Operation>,
@@ -216,12 +245,7 @@ export class DiskImage {
       if (operation.type !== "append" || last.get(operation.file)?.type !== "append") continue;
       const { file, offset, bytes } = operation;
       const local = this.#replica.layout.toLocal(file);
-      if (offset === 0) {
-        await this.#clearPath(file);
-        this.#forgetTable(file);
-        // Always a new inode: the saved state may still name a removed file of the same name.
-        if ((await this.#replica.fs.stat(local)) !== undefined) await this.#displace(file, local);
-      }
+      if (offset === 0) await this.#create(file);
       await this.appends.write(local, offset, bytes);
       if (operation.permissions !== undefined) await this.access.apply(local, operation);
       this.#changed(file, bytes.length);

@@ -42,15 +42,10 @@ export class FileDigests {
     this.#known.set(identity, sha256);
     return { sha256, size: expected.size };
   }
-
-  /** The file has changed, and its modification time doesn't show it. */
-  forget(stat: FileStat): void {
-    this.#known.delete(identityOf(stat));
-  }
 }
 
 /** The sha256 of a file. Throws like `FileDigests.of`. */
-export async function readDigest(
+async function readDigest(
   fs: FileSystem,
   path: string,
   expected: FileStat,

@@ -2,12 +2,19 @@ import { separateWalPath } from "./files/layout.ts";
 import { rewriteOptions } from "../../formats/rocksdb/options-file.ts";
 import { ImageLayout } from "./files/image-layout.ts";
 import { extendCrc } from "../../formats/rocksdb/crc32c.ts";
+import { holdsChunks } from "./chunked-files.ts";
 import { slicesOf } from "./file-digests.ts";
 import { createHash } from "node:crypto";
 import type { FileSystem } from "../../base/file-system.ts";
 import { hasCode } from "../../base/errors.ts";
 import { holdsBytes } from "./local-files.ts";
-import type { ImageFile, AppendFile, TableFile, ImageState } from "../../formats/image-state.ts";
+import type {
+  ImageFile,
+  AppendFile,
+  ChunkedFile,
+  TableFile,
+  ImageState,
+} from "../../formats/image-state.ts";
 import type { ImagePath } from "../../formats/entry.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
@@ -60,12 +67,13 @@ const DIFFERS = "has other bytes than in the log";
 export async function hasChecksum(
   fs: FileSystem,
   local: string,
-  file: AppendFile | TableFile,
+  file: AppendFile | TableFile | ChunkedFile,
   signal: AbortSignal,
   pace?: Pace,
 ): Promise<boolean> {
   const handle = await fs.open(local, "read");
   try {
+    if (file.kind === "chunked") return await holdsChunks(handle, file, signal, pace);
     const hash = createHash("sha256");
     let crc = 0;
     for await (const slice of slicesOf(handle, { offset: 0, size: file.size }, signal)) {
@@ -91,7 +99,7 @@ function adapted(layout: ImageLayout, path: ImagePath, bytes: Uint8Array): Uint8
     : bytes;
 }
 
-/** The WALs, MANIFESTs and growing extra files that this disk has up to their size in the image. */
+/** The WALs and MANIFESTs that this disk has up to their size in the image. */
 export async function findIntactAppends(
   replica: Pick<ReplicaDeps, "fs" | "layout">,
   { files }: Pick<ImageState, "files">,

@@ -4,6 +4,7 @@ import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError, hasCode, isKind, messageOf } from "../../base/errors.ts";
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
 import { freeMemory } from "../../base/system/free-memory.ts";
+import { sha256Hex } from "../../base/sha256.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { MIB, type Digest } from "../../formats/entry.ts";
@@ -83,6 +84,20 @@ export class TableFetcher {
     );
     this.#running.set(wanted.sha256, mine);
     return mine;
+  }
+
+  /** Downloads a small object into memory. Throws like `fetch`. */
+  async read(wanted: FetchRequest, signal: AbortSignal): Promise<Uint8Array> {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        const bytes = await this.#range(wanted, 0, wanted.size, signal);
+        this.#pool.release();
+        if (sha256Hex(bytes) === wanted.sha256) return bytes;
+        throw corrupt(wanted, "its sha256 differs");
+      } catch (error) {
+        if (!isKind(error, "corrupt") || attempt === ATTEMPTS_MAX) throw error;
+      }
+    }
   }
 
   /** Downloads all of them, `parallelFiles` at a time. The first error aborts the others. */

@@ -9,10 +9,9 @@ import type { ImageState } from "../../formats/image-state.ts";
 import { type RestoreDeps, startsWithBase, replayFrom } from "../restore/restore.ts";
 
 /**
- * The WALs, MANIFESTs and growing extra files on the disk that have other bytes than the image.
- * Checksums decide, except for a file that is shorter than in the image. If the image was made from
- * this disk (`isOwn`), such a file has only lost its end. Otherwise it is compared with the
- * entries.
+ * The WALs and MANIFESTs on the disk that have other bytes than the image. Checksums decide, except
+ * for a file that is shorter than in the image. If the image was made from this disk (`isOwn`),
+ * such a file has only lost its end. Otherwise it is compared with the entries.
  */
 export async function findDifferentFiles(
   { replica, snapshots }: Pick<RestoreDeps, "replica" | "snapshots">,

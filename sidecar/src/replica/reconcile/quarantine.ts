@@ -9,6 +9,7 @@ import { findObsoleteFiles } from "./obsolete-files.ts";
 import { EXTRA_FILES } from "../disk/files/extra-files.ts";
 import { databaseFileKind } from "../disk/files/image-layout.ts";
 import type { QuarantineReport } from "./reconciled.ts";
+import { faultOf } from "../disk/file-fault.ts";
 import { FileDigests } from "../disk/file-digests.ts";
 import { holdsBytes, listLocalFiles, type LocalFile } from "../disk/local-files.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
@@ -124,6 +125,9 @@ export class Quarantine {
       if (known === undefined) keep(0);
       else if (known.kind === "append") {
         if (different.has(file.path)) keep(0);
+        else if (file.size > known.size) keep(known.size);
+      } else if (known.kind === "chunked") {
+        if ((await faultOf(this.#replica, [file.path, known], signal)) !== undefined) keep(0);
         else if (file.size > known.size) keep(known.size);
       } else if (known.kind === "small") {
         if (!(await holdsBytes(this.#replica, file, known)) && file.size !== 0) keep(0);

@@ -1,6 +1,6 @@
 import { MISSING, faultOf } from "../disk/file-fault.ts";
 import type { ImagePath } from "../../formats/entry.ts";
-import type { ImageFile } from "../../formats/image-state.ts";
+import type { AppendFile, ChunkedFile, ImageFile } from "../../formats/image-state.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
 import type { FileIdentity, LocalState } from "../disk/local-state.ts";
 import { holdsSmallFile, removeUnknownFiles } from "../disk/local-files.ts";
@@ -32,7 +32,7 @@ export async function rollBack(
     await disk.staging.clear();
     for (const [path, file] of image.files) {
       const local = replica.layout.toLocal(path);
-      if (file.kind === "append") await disk.appends.truncate(local, file.size);
+      if (isWrittenInPlace(file)) await disk.appends.truncate(local, file.size);
       else if (file.kind === "small" && !(await holdsSmallFile(replica, local, file))) {
         await disk.staging.replace(disk.directories, local, file.bytes, file);
       } else if (file.kind === "directory") await disk.directories.ensure(local);
@@ -44,14 +44,19 @@ export async function rollBack(
     await disk.sync();
     for (const [path, file] of image.files) {
       // Truncating a file with a second hard link gave it a new inode.
-      const stat =
-        file.kind === "append" ? await replica.fs.stat(replica.layout.toLocal(path)) : undefined;
+      const stat = isWrittenInPlace(file)
+        ? await replica.fs.stat(replica.layout.toLocal(path))
+        : undefined;
       if (stat !== undefined) found.set(path, fileIdentity(stat));
     }
     return found;
   } finally {
     await disk.close();
   }
+}
+
+function isWrittenInPlace(file: ImageFile): file is AppendFile | ChunkedFile {
+  return file.kind === "append" || file.kind === "chunked";
 }
 
 async function changeOf(
@@ -64,7 +69,7 @@ async function changeOf(
   const stat = await replica.fs.stat(replica.layout.toLocal(path));
   if (stat?.kind !== "file") return MISSING;
   if (stat.inode !== identity?.inode) return "was replaced";
-  if (file.kind === "append") return await faultOf(replica, [path, file], signal);
+  if (file.kind !== "table") return await faultOf(replica, [path, file], signal);
   const isSame = stat.size === file.size && stat.modifiedNs === identity.modifiedNs;
   return isSame ? undefined : "was changed";
 }

@@ -4,14 +4,10 @@ import { findDamage, EXACT, appendFileSizes } from "../disk/damage.ts";
 import { dirname } from "node:path";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
-import { MIB, type ImagePath } from "../../formats/entry.ts";
-import {
-  EMPTY_IMAGE,
-  type Base,
-  type ImageState,
-  type StoredPart,
-} from "../../formats/image-state.ts";
+import { MIB, type ImagePath, type StoredPart } from "../../formats/entry.ts";
+import { EMPTY_IMAGE, type Base, type ImageState } from "../../formats/image-state.ts";
 import { checkMatchesImage } from "../disk/database/consistency.ts";
+import { allChunks, placeChunks } from "../disk/chunked-files.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
 import { PRIVATE_DIRECTORY } from "../disk/files/file-access.ts";
 import { basesOf, LogReplay, type AppendSink } from "./log-replay.ts";
@@ -44,7 +40,7 @@ export interface Restored {
   readonly fetchedBytes: number;
   /** Bytes of tables that were on the disk. */
   readonly reusedBytes: number;
-  /** Bytes of WALs and MANIFESTs that were written. */
+  /** Bytes of WALs, MANIFESTs and chunked files that were written. */
   readonly logBytes: number;
 }
 
@@ -76,6 +72,7 @@ export async function restore(
     await tables.run(image, signal, () =>
       writeRestoring(deps, { image, identities: tables.placed }),
     );
+    const chunkBytes = await placeChunked(replica, disk, image, signal);
     await placeSmall(replica, disk, image);
     for (const [path, file] of image.files)
       await disk.access.apply(replica.layout.toLocal(path), file);
@@ -90,7 +87,13 @@ export async function restore(
     await disk.fetcher.clear();
     await disk.staging.clear();
     const { fetchedBytes, reusedBytes } = tables;
-    return { image, identities, fetchedBytes, reusedBytes, logBytes: sink.writtenBytes };
+    return {
+      image,
+      identities,
+      fetchedBytes,
+      reusedBytes,
+      logBytes: sink.writtenBytes + chunkBytes,
+    };
   } finally {
     await disk.close();
   }
@@ -269,7 +272,7 @@ async function makeRoots(
   }
 }
 
-/** Downloads the first bytes of WALs, MANIFESTs and growing files. The log continues from there. */
+/** Downloads the first bytes of WALs and MANIFESTs. The log continues from there. */
 async function placeBases(
   replica: ReplicaDeps,
   disk: DiskImage,
@@ -345,6 +348,26 @@ async function holdsPart(
   } finally {
     await file.close();
   }
+}
+
+/** Returns the bytes that it wrote. */
+async function placeChunked(
+  { fs, layout }: ReplicaDeps,
+  disk: DiskImage,
+  image: ImageState,
+  signal: AbortSignal,
+): Promise<number> {
+  let written = 0;
+  for (const [path, file] of image.files) {
+    if (file.kind !== "chunked") continue;
+    const local = layout.toLocal(path);
+    const stat = await fs.stat(local);
+    if (stat !== undefined && stat.kind !== "file")
+      await disk.staging.displace(disk.directories, local);
+    await disk.appends.resize(local, file.size);
+    written += await placeChunks(disk, local, { ...file, chunks: allChunks(file) }, signal);
+  }
+  return written;
 }
 
 async function placeSmall(replica: ReplicaDeps, disk: DiskImage, image: ImageState): Promise<void> {

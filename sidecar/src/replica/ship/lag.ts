@@ -8,8 +8,8 @@ interface Mark {
 }
 
 /**
- * How many WAL bytes on the disk are not durable yet, and since when. Counts are cumulative over
- * all WALs.
+ * How many bytes on the disk are not durable yet, and since when. Counts are cumulative over all
+ * WALs and extra files.
  */
 export class Lag {
   #marks: Mark[] = [];

@@ -29,6 +29,8 @@ export interface ShipConfig {
   readonly transfer: { readonly parallel: number };
   /** The most bytes in an entry's body before compression, up to ENTRY_BODY_BYTES_MAX. */
   readonly entryBodyBytesMax: number;
+  /** The size of the chunks of extra files, a multiple of 64. All their limits scale with it. */
+  readonly chunkBytes: number;
   /**
    * The next snapshot stores a WAL or MANIFEST as a base object if it began more than this many
    * slots ago. Then the log can be trimmed.
@@ -46,6 +48,7 @@ export const shipDefaults: Omit<ShipConfig, "layout"> = {
   checkpoint: { intervalMs: 300_000, walBytes: 256 * 1024 ** 2 },
   transfer: { parallel: 4 },
   entryBodyBytesMax: 8 * 1024 ** 2,
+  chunkBytes: 1024 ** 2,
   baseAfterSlots: 4096,
   baseAfterBytes: 16 * 1024 ** 2,
 };

@@ -1,6 +1,7 @@
 import type { MetaMasterError } from "../../base/errors.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import type { ChangingFile } from "./source/cut.ts";
+import type { UnprotectedFile } from "./source/shipped-extra-files.ts";
 import type { Position } from "../../formats/entry.ts";
 import type { Appended, Draft, LogWriter } from "../../log/log-types.ts";
 import type { CheckpointReason } from "./checkpoint/checkpoint-types.ts";
@@ -9,9 +10,10 @@ export type { CheckpointReason };
 
 export interface ShipStatus {
   readonly durable: Position;
-  /** Age of the oldest WAL byte seen on disk that is not yet durable; 0 if none. */
+  /** Age of the oldest byte seen on disk that is not yet durable; 0 if none. */
   readonly durableLagSeconds: number;
   readonly durableLagBytes: number;
+  readonly unprotectedFiles: readonly UnprotectedFile[];
   readonly retainedBytes: number;
   readonly lastCheckpointSlot: number | undefined;
   readonly lastCheckpointWallMs: number | undefined;
@@ -43,6 +45,8 @@ export interface Shipper {
    * Rejects with the reason. member/acknowledgement.ts decides whether they may be acknowledged.
    */
   barrier(signal: AbortSignal): Promise<ShippedCut>;
+  /** Call it before the barrier of a sync: a modification time may not show mapped writes. */
+  fileSynced(inode: bigint, isMapping: boolean): void;
   /** The files of a `Standstill` (member/standstill.ts). */
   changingFiles(): readonly ChangingFile[];
   checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position>;

@@ -105,6 +105,7 @@ export class PrimaryShipper implements Shipper {
     this.#files = new MasterFiles(layout, {
       ...shared,
       onError,
+      chunkBytes: config.chunkBytes,
       partBytesMax: EntryBatcher.operationBytesMax(bodyBytesMax),
       requireCheckpoint: (cause) => this.#required.require(cause),
       onSeen: (bytes) => this.#lag.saw(bytes, clock.monotonicMs()),
@@ -129,7 +130,6 @@ export class PrimaryShipper implements Shipper {
       ...deps,
       image: this.#image,
       toLocal: (file) => this.#files.toLocal(file),
-      extraFiles: this.#files.extraFiles,
     });
     this.#checkpoints = new Checkpoints(config.checkpoint, {
       ...shared,
@@ -216,6 +216,10 @@ export class PrimaryShipper implements Shipper {
     return !this.#required.cause && (await this.#files.isUnchanged(cut).catch(() => false));
   }
 
+  fileSynced(inode: bigint, isMapping: boolean): void {
+    this.#files.extraFiles.synced(inode, isMapping);
+  }
+
   changingFiles(): readonly ChangingFile[] {
     return this.#files.changingFiles(this.#durableCut.value?.cut);
   }
@@ -229,9 +233,9 @@ export class PrimaryShipper implements Shipper {
 
   async beforeRestart(signal: AbortSignal): Promise<void> {
     this.#restart = {};
+    this.#files.extraFiles.compareAll();
     const { absent } = await this.barrier(signal);
     if (absent !== undefined) throw barrierFailed(absent);
-    if (await this.#files.extraFiles.findChangedMiddles(signal)) await this.barrier(signal);
   }
 
   masterStarting(): void {
@@ -277,6 +281,7 @@ export class PrimaryShipper implements Shipper {
       durable: this.writer.position,
       durableLagSeconds: this.#lag.seconds(this.#deps.clock.monotonicMs()),
       durableLagBytes: this.#lag.bytes,
+      unprotectedFiles: this.#files.extraFiles.unprotected,
       retainedBytes: this.#walRetention.retainedBytes,
       lastCheckpointSlot: this.#checkpoints.lastSlot,
       lastCheckpointWallMs: this.#checkpoints.lastWallMs,
@@ -334,7 +339,9 @@ export class PrimaryShipper implements Shipper {
   }
 
   /** The next snapshot needs nothing that is in the bucket up to this slot, except tables. */
-  startOver(lostThrough: number): void {
+  startOver(lostThrough: number, lostKeys: ReadonlySet<string> = new Set()): void {
+    this.#uploader.lost = new Set(lostKeys);
+    this.#files.extraFiles.wantPlan();
     this.#snapshotter.startOver(lostThrough);
   }
 
@@ -434,6 +441,7 @@ export class PrimaryShipper implements Shipper {
     shipped: DurableCut,
     round: { readonly wallMs: number; readonly remember: (cut: DurableCut) => void },
   ): Promise<void> {
+    const extraBytes = this.#files.extraFiles.takeLag();
     try {
       // Both now, so that neither waits for the entries of later rounds.
       const stored = this.#appendQueue.stored().then(
@@ -441,6 +449,7 @@ export class PrimaryShipper implements Shipper {
         () => false,
       );
       await this.#appendQueue.acknowledged();
+      this.#lag.settled(extraBytes);
       round.remember(shipped);
       if (callers.length > 0) this.#groupCommit.answering(callers.length);
       resolveAll(callers, { position: this.writer.position, absent: shipped.absent });
@@ -455,15 +464,14 @@ export class PrimaryShipper implements Shipper {
   /** The master has ended: its last whole records, then a checkpoint if anything changed. */
   async #shipTheRest(): Promise<void> {
     await this.#files.prepare();
+    this.#files.extraFiles.compareAll();
     for (;;) {
       this.#files.masterEnded();
       const outcome = await this.#round();
-      if (outcome !== "failed" && this.#required.cause === undefined) {
-        await this.#appendQueue.stored();
-        if (!(await this.#files.extraFiles.findChangedMiddles(this.#life.signal))) break;
-      }
+      if (outcome !== "failed" && this.#required.cause === undefined) break;
       await this.#pacer.pause(outcome, this.#deps.clock.monotonicMs(), this.#life.signal);
     }
+    await this.#appendQueue.stored();
     if (this.#checkpoints.hasChanged) await this.#lastCheckpoint();
     await this.#appendQueue.stored();
     await this.#checkpoints.snapshotsStored();

@@ -15,7 +15,7 @@ import {
   snapshotKey,
   type ImagePath,
 } from "../../formats/entry.ts";
-import { oldestSlotNeeded } from "../../formats/image.ts";
+import { oldestSlotNeeded, trackedObjectsOf } from "../../formats/image.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import { restoreIdentity } from "../../log/cluster-identity.ts";
 import { isClusterGone } from "../../log/deletion-check.ts";
@@ -52,8 +52,11 @@ export interface RepairingShipper {
   readonly newestSnapshot: NewestSnapshot | undefined;
   readonly snapshotStored: Notify;
   entrySize(slot: number): number | undefined;
-  /** The next snapshot needs nothing that is in the bucket up to this slot, except tables. */
-  startOver(lostThrough: number): void;
+  /**
+   * The next snapshot needs nothing that is in the bucket up to this slot, except tables and
+   * chunks. Chunks in lost objects are stored again.
+   */
+  startOver(lostThrough: number, lostKeys: ReadonlySet<string>): void;
   checkpoint(reason: "Repair", signal: AbortSignal): Promise<unknown>;
 }
 
@@ -335,7 +338,8 @@ export class BucketRepair {
       await shipper.writer.append(heartbeat, signal);
       await this.#putTables(new Set(missing), shipper, signal);
       const last = missing.findLast(isLogKey);
-      shipper.startOver(last === undefined ? -1 : slotOfLogKey(last, this.#replica.bucket.url));
+      const through = last === undefined ? -1 : slotOfLogKey(last, this.#replica.bucket.url);
+      shipper.startOver(through, new Set(missing));
       await shipper.checkpoint("Repair", signal);
       missing = await this.#findLost(shipper, signal);
       if (missing.length > 0) throw this.#errorFor(missing);
@@ -385,7 +389,7 @@ function neededObjects(
   const needed = new Map<string, NeededObject>();
   for (let { slot } = writer.position; slot >= fromSlot; slot--)
     needed.set(logKey(slot), { size: shipper.entrySize(slot) });
-  const tables = [...image.files.values()].filter((file) => file.kind === "table");
+  const tables = [...image.files.values()].flatMap(trackedObjectsOf);
   for (const { key, size, sha256 } of [...tables, ...(newestSnapshot?.parts ?? [])])
     needed.set(key, { size, sha256 });
   if (newestSnapshot !== undefined)

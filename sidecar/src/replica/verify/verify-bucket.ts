@@ -10,7 +10,7 @@ import {
   type Position,
   type ReadEntry,
 } from "../../formats/entry.ts";
-import { Image, oldestSlotNeeded, partsOf } from "../../formats/image.ts";
+import { Image, objectsIn, objectsOf, oldestSlotNeeded } from "../../formats/image.ts";
 import {
   EMPTY_IMAGE,
   hasDatabase,
@@ -293,11 +293,8 @@ class BucketCheck {
       return snapshot === undefined ? undefined : this.#startAt(snapshot, entry);
     try {
       for (const { operations } of image.push(entry)) {
-        for (const operation of operations) {
-          if (operation.type !== "table") continue;
-          const { key, size, sha256 } = operation;
+        for (const { key, size, sha256 } of operations.flatMap(objectsIn))
           this.#needed.set(key, { size, sha256, by: `the entry in slot ${slot}` });
-        }
       }
     } catch (error) {
       this.#report(`log/${slot}`, error);
@@ -354,7 +351,7 @@ class BucketCheck {
 
   #addNeeded(image: ImageState, by: string): void {
     for (const file of image.files.values()) {
-      for (const { key, size, sha256 } of file.kind === "table" ? [file] : partsOf(file))
+      for (const { key, size, sha256 } of objectsOf(file))
         this.#needed.set(key, { size, sha256, by });
     }
   }
@@ -383,6 +380,10 @@ class BucketCheck {
 function describe(file: ImageFile): string {
   if (file.kind === "append") return `append ${file.size} ${file.crc32c}`;
   if (file.kind === "table") return `table ${file.size} ${file.sha256} ${file.permissions}`;
+  if (file.kind === "chunked") {
+    const chunks = [...file.chunks].map(([index, { digest }]) => `${index}:${digest}`);
+    return `chunked ${file.size} ${file.permissions} ${chunks.toSorted().join()}`;
+  }
   if (file.kind === "small")
     return `small ${file.permissions} ${Buffer.from(file.bytes).toString("base64")}`;
   return `directory ${file.permissions}`;

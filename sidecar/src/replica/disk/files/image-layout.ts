@@ -108,6 +108,7 @@ export class ImageLayout {
   checkOperations(operations: readonly Operation[]): void {
     for (const operation of operations) {
       if (operation.type === "remove") this.toLocal(operation.file);
+      else if (operation.type === "patch") this.#checkFile(operation.file, "chunked");
       else if ("file" in operation)
         this.#checkFile(operation.file, operation.type === "write" ? "small" : operation.type);
     }

@@ -1,4 +1,5 @@
 import type { EntryKind, Operation, SequenceRange } from "../../../formats/entry.ts";
+import { patchBytes } from "../../../formats/chunks.ts";
 import { MetaMasterError, messageOf } from "../../../base/errors.ts";
 import type { AppendQueue } from "./append-queue.ts";
 
@@ -133,9 +134,13 @@ function groupUnfinished(cause: unknown): MetaMasterError {
 }
 
 function sizeOf(operation: Operation): number {
+  const chunks = (operation.type === "patch" ? operation.changes : []).reduce(
+    (sum, chunk) => sum + (2 + chunk.patches.length) * OPERATION_BYTES + patchBytes(chunk),
+    0,
+  );
   const bytes =
     operation.type === "append" || operation.type === "write" ? operation.bytes.length : 0;
   const name = "file" in operation ? 3 * operation.file.length : 0;
   const key = operation.type === "table" ? 3 * operation.key.length : 0;
-  return OPERATION_BYTES + bytes + name + key;
+  return OPERATION_BYTES + bytes + chunks + name + key;
 }

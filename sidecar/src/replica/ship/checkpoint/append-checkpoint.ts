@@ -2,6 +2,7 @@ import { SecondRead } from "../source/second-read.ts";
 import type { BufferPool } from "../../../base/buffer-pool.ts";
 import type { FileHandle, FileStat } from "../../../base/file-system.ts";
 import type { ImagePath, Operation, SequenceRange } from "../../../formats/entry.ts";
+import { objectsIn } from "../../../formats/image.ts";
 import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
 import { appendGroup, EntryBatcher } from "../append/entry-batcher.ts";
 import { addChunk, type ShipWalDeps } from "../append/ship-wal.ts";
@@ -10,7 +11,7 @@ import type { ShippedDatabase } from "../source/shipped-database.ts";
 import type { ShippedExtraFiles } from "../source/shipped-extra-files.ts";
 import { hasAccess, type ShippedImage } from "../source/shipped-image.ts";
 import type { DatabasePlan, PlannedTable } from "./database-plan.ts";
-import type { ExtraFilePlan, PlannedGrowth } from "./extra-file-plan.ts";
+import type { ExtraFilePlan } from "./extra-file-plan.ts";
 import type { Uploaded, Uploader } from "./uploader.ts";
 
 /**
@@ -45,7 +46,6 @@ export function tablesOf(plan: CheckpointPlan): readonly PlannedTable[] {
 
 export async function closePlan(plan: CheckpointPlan): Promise<void> {
   for (const { manifestHandle } of plan.databases) await manifestHandle.close();
-  for (const { handle } of plan.extraFiles?.grown ?? []) await handle.close();
 }
 
 /**
@@ -60,7 +60,6 @@ export async function appendCheckpoint(
   const { appendQueue, bodyBytesMax } = deps;
   const kind = plan.kind === "dependent" ? "wal" : "checkpoint";
   const isAppended = await appendGroup(appendQueue, { kind, bodyBytesMax }, async (batcher) => {
-    await checkGrown(plan);
     checkPlan(plan, uploaded, deps);
     await addAll(plan, uploaded, batcher, deps);
   });
@@ -77,25 +76,19 @@ async function addAll(
   if (plan.kind !== "dependent") {
     for (const operation of removals(plan, deps.shipped)) await batcher.add(operation);
   }
-  for (const operation of plan.extraFiles?.operations ?? []) await batcher.add(operation);
+  for (const operation of plan.extraFiles?.operations ?? []) {
+    await batcher.add(operation);
+    for (const { sha256, key } of objectsIn(operation)) deps.uploader.referenced(sha256, key);
+  }
   const replaced = plan.databases.filter((each) => each.replaced).map(({ database }) => database);
   for (const table of tablesOf(plan)) {
     const isReplaced = replaced.some((database) => database.owns(table.file));
     await addTable(table, isReplaced, uploaded, batcher, deps);
   }
-  for (const growth of plan.extraFiles?.grown ?? []) await addGrowth(growth, batcher, deps);
   for (const database of plan.databases) await addManifest(database, batcher, deps);
   if (plan.kind !== "background") await addWal(plan, batcher, deps);
   for (const { small } of plan.databases) {
     for (const operation of small) await batcher.add(operation);
-  }
-}
-
-/** A file that was truncated since the cut would leave the group unfinished. */
-async function checkGrown(plan: CheckpointPlan): Promise<void> {
-  for (const { file, handle, stat } of plan.extraFiles?.grown ?? []) {
-    const { size } = await handle.stat();
-    if (size < stat.size) throw new CutOutdated(`${file} shrank`);
   }
 }
 
@@ -113,6 +106,10 @@ function checkPlan(
     if (object === undefined || !deps.uploader.valid(object))
       throw new CutOutdated(`${table.file} is no longer stored`);
   }
+  if (
+    !(plan.extraFiles?.operations ?? []).flatMap(objectsIn).every((it) => deps.uploader.valid(it))
+  )
+    throw new CutOutdated("a chunk is no longer stored");
   if (plan.kind === "background") return;
   for (const [index, database] of deps.databases.entries()) {
     const minimum = minimumOf(plan, database);
@@ -178,23 +175,6 @@ async function addManifest(
   );
 }
 
-async function addGrowth(
-  { file, handle, start, stat }: PlannedGrowth,
-  batcher: EntryBatcher,
-  deps: AppendCheckpointDeps,
-): Promise<void> {
-  const known = deps.shipped.files.get(file);
-  // An append without bytes sets the permissions.
-  if (start === stat.size && known !== undefined && !hasAccess(known, stat)) {
-    const { permissions, owner } = stat;
-    const bytes = new Uint8Array(0);
-    await batcher.add({ type: "append", file, permissions, owner, offset: start, bytes });
-  }
-  await addBytes({ file, handle, access: stat, start, end: stat.size }, batcher, deps, (...added) =>
-    deps.extraFiles.growing.append(file, stat, ...added),
-  );
-}
-
 interface Bytes {
   readonly file: ImagePath;
   readonly handle: FileHandle;
@@ -208,7 +188,7 @@ async function addBytes(
   { file, handle, access, start, end, sequences }: Bytes,
   batcher: EntryBatcher,
   { buffers, bodyBytesMax }: AppendCheckpointDeps,
-  onAdded: (offset: number, bytes: Uint8Array) => void = () => undefined,
+  onAdded: (offset: number, bytes: Uint8Array) => void,
 ): Promise<void> {
   const { permissions, owner } = access;
   const bytesMax = EntryBatcher.operationBytesMax(bodyBytesMax);

@@ -68,7 +68,12 @@ export class CheckpointJob {
       }
       if (request.extraFiles) {
         const { signal } = deps.appendQueue;
-        const extraDeps = { ...planDeps, extraFiles: deps.extraFiles, signal };
+        const extraDeps = {
+          ...planDeps,
+          extraFiles: deps.extraFiles,
+          uploader: deps.uploader,
+          signal,
+        };
         extraFiles = await planExtraFiles(cut.extraFiles, extraDeps);
       }
       // A checkpoint of some databases leaves the links that one of all databases needs.

@@ -1,139 +1,178 @@
+import { basename } from "node:path";
 import { hasCode } from "../../../base/errors.ts";
-import type { FileHandle, FileStat, FileSystem } from "../../../base/file-system.ts";
-import { SMALL_FILE_BYTES_MAX, type ImagePath, type Operation } from "../../../formats/entry.ts";
+import type { FileHandle, FileSystem } from "../../../base/file-system.ts";
+import { patchBytes } from "../../../formats/chunks.ts";
+import {
+  MIB,
+  SMALL_FILE_BYTES_MAX,
+  type ChunkChange,
+  type ImagePath,
+  type Operation,
+} from "../../../formats/entry.ts";
+import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
 import {
   EXTRA_FILES,
-  mayHaveGrown,
+  sameFile,
   type ExtraFile,
   type ExtraFileListing,
 } from "../../disk/files/extra-files.ts";
-import { hashOf } from "../../disk/file-digests.ts";
 import { CutOutdated } from "../source/cut.ts";
 import type { ShippedExtraFiles } from "../source/shipped-extra-files.ts";
 import { hasAccess, type ShippedFile } from "../source/shipped-image.ts";
+import { ChunkPlan } from "./chunk-plan.ts";
 import { sameSmall, type PlanDeps, type PlannedTable } from "./database-plan.ts";
+import type { Uploader } from "./uploader.ts";
 
-/** New bytes at the end of a file. */
-export interface PlannedGrowth {
-  readonly file: ImagePath;
-  /** Open, so that the bytes stay if the master deletes the file. */
-  readonly handle: FileHandle;
-  /** The bytes before it are in the image. */
-  readonly start: number;
-  /** The file at the cut. */
-  readonly stat: FileStat;
-}
+/**
+ * Every snapshot and every member's memory holds the patches of the image. Above the first number
+ * of chunks' worth, those with the most become objects. The second one is never exceeded.
+ */
+const PATCHED_CHUNKS = { usual: 4, max: 8 };
+/** A round uploads at most so many chunks to get rid of their patches. */
+const FOLDED_MAX = 16;
+const OPERATION_CHANGES_MAX = 128;
 
 export interface ExtraFilePlan {
-  /** Ordered: removals (deepest first), directories, small files. Larger files are in `tables`. */
+  /** Ordered: removals (deepest first), directories and small files, chunked files. */
   readonly operations: readonly Operation[];
   readonly tables: readonly PlannedTable[];
-  readonly grown: readonly PlannedGrowth[];
 }
 
 export interface ExtraFilePlanDeps extends PlanDeps {
   readonly extraFiles: ShippedExtraFiles;
+  readonly uploader: Uploader;
   readonly signal: AbortSignal;
 }
 
 interface MutablePlan {
   readonly operations: Operation[];
   readonly tables: PlannedTable[];
-  readonly grown: PlannedGrowth[];
+  /** Chunks that must become objects. */
+  readonly folded: ReadonlyMap<ImagePath, ReadonlySet<number>>;
+  readonly room: { bytes: number };
 }
 
 /**
- * The operations that turn the image's extra files into those of the listing. Throws `CutOutdated`
- * if one changed. The caller closes the files that have grown.
+ * The operations that turn the image's extra files into those of the listing. Uploads their chunks.
+ * Throws `CutOutdated` if a file changed.
  */
 export async function planExtraFiles(
   listing: ExtraFileListing,
   deps: ExtraFilePlanDeps,
 ): Promise<ExtraFilePlan> {
   const wanted = new Set(listing.map(({ path }) => imagePath(path)));
-  const plan: MutablePlan = { operations: removals(wanted, deps), tables: [], grown: [] };
-  for (const operation of plan.operations)
-    if (operation.type === "remove") deps.extraFiles.growing.forget(operation.file);
+  const plan: MutablePlan = { operations: removals(wanted, deps), tables: [], ...folding(deps) };
   if (listing.length > 0) await deps.extraFiles.reading();
-  try {
-    for (const extraFile of listing) await planOne(extraFile, plan, deps);
-    return plan;
-  } catch (error) {
-    for (const { handle } of plan.grown) await handle.close();
-    throw error;
+  const chunked: ExtraFile[] = [];
+  for (const extraFile of listing) {
+    const { stat } = extraFile;
+    const file = imagePath(extraFile.path);
+    const known = deps.shipped.files.get(file);
+    const kind = kindOf(extraFile, known, deps);
+    const isShipped = known !== undefined && deps.extraFiles.hasUnchanged(extraFile);
+    if (kind !== "directory" && isShipped && !plan.folded.has(file)) continue;
+    if (known !== undefined && known.kind !== kind) plan.operations.push({ type: "remove", file });
+    if (kind === "chunked") chunked.push(extraFile);
+    else if (kind !== "directory") await planFile(extraFile, file, plan, deps);
+    else if (known?.kind !== "directory" || !hasAccess(known, stat)) {
+      const { permissions, owner } = stat;
+      plan.operations.push({ type: "directory", file, permissions, owner });
+    }
   }
+  // They take longest, so they come last. All are read, so that they use up their tries together.
+  let outdated: string | undefined;
+  for (const each of chunked) if (!(await planChunks(each, plan, deps))) outdated = each.local;
+  if (outdated !== undefined) throw new CutOutdated(`${outdated} changed`);
+  return plan;
 }
 
-async function planOne(
-  extraFile: ExtraFile,
-  plan: MutablePlan,
-  deps: ExtraFilePlanDeps,
-): Promise<void> {
-  const { stat } = extraFile;
-  const file = imagePath(extraFile.path);
-  const known = deps.shipped.files.get(file);
-  const kind = kindOf(extraFile);
-  if (kind !== "directory" && known !== undefined && !deps.extraFiles.isDifferent(file)) {
-    if (deps.extraFiles.hasUnchanged(extraFile)) return;
-    if (await planGrowth(extraFile, file, known, plan, deps)) return;
-  }
-  if (kind !== "directory" && (await planFromStart(extraFile, file, plan, deps))) return;
-  if (known !== undefined && known.kind !== kind) plan.operations.push({ type: "remove", file });
-  if (kind !== "directory") {
-    deps.extraFiles.growing.forget(file);
-    await planFile(extraFile, file, plan, deps);
-  } else if (known?.kind !== "directory" || !hasAccess(known, stat)) {
-    const { permissions, owner } = stat;
-    plan.operations.push({ type: "directory", file, permissions, owner });
-  }
+/** A copy of a RocksDB table is stored like one, so that it shares the object of its original. */
+function kindOf(
+  { path, stat }: ExtraFile,
+  known: ShippedFile | undefined,
+  { extraFiles }: ExtraFilePlanDeps,
+): ShippedFile["kind"] {
+  if (stat.kind === "directory") return "directory";
+  if (known?.kind === "chunked" || extraFiles.isWritten(path)) return "chunked";
+  if (stat.size <= SMALL_FILE_BYTES_MAX) return "small";
+  const type = parseFileName(basename(path))?.type;
+  return type === "table" || type === "blob" ? "table" : "chunked";
 }
 
-/**
- * True if the file has the image's bytes at its beginning, so that only its new bytes are shipped.
- * A file that grows for the first time is shipped whole once more.
- */
-async function planGrowth(
+/** Chooses the chunks whose object is lost, and those with the most patches if there are too many. */
+function folding(deps: ExtraFilePlanDeps): Pick<MutablePlan, "folded" | "room"> {
+  const { shipped, uploader, extraFiles } = deps;
+  const folded = new Map<ImagePath, Set<number>>();
+  const fold = (file: ImagePath, index: number): unknown =>
+    folded.set(file, (folded.get(file) ?? new Set<number>()).add(index));
+  const patched: { file: ImagePath; index: number; bytes: number }[] = [];
+  for (const [file, known] of shipped.files) {
+    for (const [index, chunk] of known.kind === "chunked" ? known.chunks : []) {
+      if (chunk.object !== undefined && uploader.lost.has(chunk.object.key)) fold(file, index);
+      else if (chunk.patches.length > 0) patched.push({ file, index, bytes: patchBytes(chunk) });
+    }
+  }
+  let total = patched.reduce((sum, { bytes }) => sum + bytes, 0);
+  const usual = PATCHED_CHUNKS.usual * extraFiles.chunkBytes;
+  const largest = total > usual ? patched.toSorted((a, b) => b.bytes - a.bytes) : [];
+  for (const { file, index, bytes } of largest.slice(0, FOLDED_MAX)) {
+    if (total <= usual) break;
+    fold(file, index);
+    total -= bytes;
+  }
+  return { folded, room: { bytes: PATCHED_CHUNKS.max * extraFiles.chunkBytes - total } };
+}
+
+/** False if the file has changed since the cut, and another cut is worth a try. */
+async function planChunks(
   extraFile: ExtraFile,
-  file: ImagePath,
-  known: ShippedFile,
-  { operations, grown }: MutablePlan,
-  { fs, extraFiles, signal }: ExtraFilePlanDeps,
+  { operations, folded, room }: MutablePlan,
+  { fs, shipped, extraFiles, uploader, signal }: ExtraFilePlanDeps,
 ): Promise<boolean> {
-  const { path, stat } = extraFile;
-  const before = extraFiles.statOf(path);
-  if (known.kind === "directory") return false;
-  if (known.kind !== "append" && (before === undefined || !mayHaveGrown(before, stat)))
-    return false;
+  const { path, local, stat } = extraFile;
+  const file = imagePath(path);
+  const found = shipped.files.get(file);
+  const creates = found?.kind !== "chunked";
+  const known = creates ? { size: 0, chunkBytes: extraFiles.chunkBytes, chunks: new Map() } : found;
+  const changes = extraFiles.changesOf(path);
+  const state = creates ? "replaced" : extraFiles.stateOf(extraFile);
   const handle = await openOf(extraFile, fs);
-  let isKept = false;
   try {
-    const range = { offset: 0, size: before?.size ?? 0 };
-    isKept =
-      known.kind === "append"
-        ? await extraFiles.growing.beginsAsShipped(file, handle, stat, signal)
-        : (await hashOf(handle, range, signal)).digest("hex") === known.sha256;
-    if (!isKept) return false;
-    if (known.kind !== "append") operations.push({ type: "remove", file });
-    grown.push({ file, handle, start: known.kind === "append" ? known.size : 0, stat });
+    const input = { local, handle, stat, known, changes, state, room, uploader };
+    const plan = new ChunkPlan({ ...input, folded: folded.get(file) ?? new Set() });
+    const chunks = await plan.run(signal);
+    const after = await handle.stat();
+    // Bytes that the master has appended since the cut were not read.
+    const hasOnlyGrown = after.size > stat.size && !plan.isOverwritten && !changes.isOverwritten;
+    if (!changes.accepts(plan.isChanged && !hasOnlyGrown && !sameFile(stat, after))) return false;
+    if (!creates && chunks.length === 0 && found.size === stat.size && hasAccess(found, stat))
+      return true;
+    const { permissions, owner, size } = stat;
+    const patch = { type: "patch", file, permissions, owner, size } as const;
+    for (const [index, part] of split(chunks).entries()) {
+      const { chunkBytes } = known;
+      operations.push({ ...patch, chunkBytes, creates: creates && index === 0, changes: part });
+    }
     return true;
   } finally {
-    if (!isKept) await handle.close();
+    await handle.close();
   }
 }
 
-/** True if the file grows while it is read whole: its bytes up to the cut are appended instead. */
-async function planFromStart(
-  extraFile: ExtraFile,
-  file: ImagePath,
-  { operations, grown }: MutablePlan,
-  { fs, extraFiles, shipped }: ExtraFilePlanDeps,
-): Promise<boolean> {
-  const { local, stat } = extraFile;
-  if (!(await extraFiles.growing.growsWhileRead(file, local, stat))) return false;
-  const handle = await openOf(extraFile, fs);
-  if (shipped.files.has(file)) operations.push({ type: "remove", file });
-  grown.push({ file, handle, start: 0, stat });
-  return true;
+/** At least one part. Each fits into an entry. */
+function split(changes: readonly ChunkChange[]): ChunkChange[][] {
+  const parts: ChunkChange[][] = [[]];
+  let bytes = 0;
+  // The last chunk of a file that has shrunk must be cut with the first part.
+  for (const change of changes.toReversed()) {
+    if (bytes >= MIB || parts.at(-1)?.length === OPERATION_CHANGES_MAX) {
+      parts.push([]);
+      bytes = 0;
+    }
+    parts.at(-1)?.unshift(change);
+    bytes += patchBytes(change);
+  }
+  return parts;
 }
 
 async function openOf({ local, stat }: ExtraFile, fs: FileSystem): Promise<FileHandle> {
@@ -143,11 +182,6 @@ async function openOf({ local, stat }: ExtraFile, fs: FileSystem): Promise<FileH
   if ((await handle.stat()).inode === stat.inode) return handle;
   await handle.close();
   throw new CutOutdated(`${local} is another file`);
-}
-
-function kindOf({ stat }: ExtraFile): "directory" | "small" | "table" {
-  if (stat.kind === "directory") return "directory";
-  return stat.size <= SMALL_FILE_BYTES_MAX ? "small" : "table";
 }
 
 function imagePath(path: string): ImagePath {
@@ -189,11 +223,9 @@ async function planFile(
     const linked = await deps.fs.stat(link);
     if (linked?.inode !== stat.inode || linked.modifiedNs !== stat.modifiedNs)
       throw new CutOutdated(`${local} changed`);
-    const base = local.slice(local.lastIndexOf("/") + 1);
-    const mutable = { isSettled: deps.extraFiles.isSettled(stat) };
     into.tables.push({
       file,
-      upload: { folder: "_extra", file: base, local: link, stat, mutable },
+      upload: { folder: "_extra", file: basename(local), local: link, stat },
     });
   } catch (error) {
     if (hasCode(error, "FileNotFound") || hasCode(error, "FileTooLarge"))

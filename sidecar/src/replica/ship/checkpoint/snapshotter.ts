@@ -4,9 +4,9 @@ import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { retry } from "../../../base/concurrency/retry.ts";
 import { hasCode, isKind, messageOf, MetaMasterError } from "../../../base/errors.ts";
 import type { ByteSource } from "../../../bucket/bucket.ts";
-import type { ImagePath } from "../../../formats/entry.ts";
+import type { ImagePath, StoredPart } from "../../../formats/entry.ts";
 import { oldestSlotNeeded, partsOf } from "../../../formats/image.ts";
-import type { Base, ImageState, StoredPart, AppendFile } from "../../../formats/image-state.ts";
+import type { Base, ImageState, AppendFile } from "../../../formats/image-state.ts";
 import { hashOf } from "../../disk/file-digests.ts";
 import type { Appended, NewestSnapshot } from "../../../log/log-types.ts";
 import { LogBytes } from "./log-bytes.ts";
@@ -27,18 +27,8 @@ export interface SnapshotterDeps extends TransferDeps {
   readonly snapshots: SnapshotStore;
   /** Where a file of the image is on this disk; undefined if it is not configured. */
   readonly toLocal: (file: ImagePath) => string | undefined;
-  readonly extraFiles: GrowingFileChecks;
   /** A WAL or MANIFEST on the disk differs from the image. */
   readonly onDiffers: (file: ImagePath) => void;
-}
-
-/** Extra files that grow. Unlike WALs, the master may change bytes that are in the image. */
-interface GrowingFileChecks {
-  /**
-   * A check whether the disk still has the `size` bytes that the durable image has now. Undefined
-   * for WALs and MANIFESTs.
-   */
-  checkOf(file: ImagePath, size: number): ((signal: AbortSignal) => Promise<boolean>) | undefined;
 }
 
 /**
@@ -120,17 +110,8 @@ export class Snapshotter {
       // A database that was created again reuses the names, but its files begin in other slots.
       if (file?.kind !== "append" || file.firstSlot !== begunAt) this.#bases.delete(path);
     }
-    const appended = [...files].flatMap(([path, file]) =>
-      file.kind === "append"
-        ? [{ path, file, isKept: this.#deps.extraFiles.checkOf(path, file.size) }]
-        : [],
-    );
-    for (const { path, file, isKept } of appended) {
-      const based = await this.#withBase(path, file, state, signal);
-      // The base was read from the disk.
-      if (isKept === undefined || (await isKept(signal))) files.set(path, based);
-      else this.#bases.delete(path);
-    }
+    for (const [path, file] of state.files)
+      if (file.kind === "append") files.set(path, await this.#withBase(path, file, state, signal));
     const { slot } = state.position;
     const oldest = oldestSlotNeeded({ ...state, files });
     if (oldest <= this.#lostThrough) throw needsLostSlots(slot, oldest);

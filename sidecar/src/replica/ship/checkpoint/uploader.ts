@@ -4,12 +4,14 @@ import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { retry, type FailedAttempt } from "../../../base/concurrency/retry.ts";
 import { MetaMasterError, hasCode, isKind, messageWithHint } from "../../../base/errors.ts";
 import type { FileStat } from "../../../base/file-system.ts";
+import { sha256Hex } from "../../../base/sha256.ts";
+import { bytesSource } from "../../../bucket/byte-source.ts";
 import { putFile } from "../../../bucket/put-file.ts";
 import type { Digest, ImagePath } from "../../../formats/entry.ts";
-import { identityOf, readDigest, type FileDigests } from "../../disk/file-digests.ts";
+import { identityOf, type FileDigests } from "../../disk/file-digests.ts";
 import type { TransferDeps } from "./checkpoint-types.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
-import { TableKeys } from "./table-keys.ts";
+import { TableKeys, type StoredFile } from "./table-keys.ts";
 
 const BACKOFF = { minMs: 200, maxMs: 15_000 };
 
@@ -22,11 +24,6 @@ export interface Upload {
   readonly file: string;
   readonly local: string;
   readonly stat: FileStat;
-  /**
-   * Set if the master may write into the file, as into an extra file. `isSettled`: any change since
-   * `stat` shows in the modification time, except that of a very slow write.
-   */
-  readonly mutable?: { readonly isSettled: boolean };
   /** Set for a table or blob file, which must pass RocksDB's own checksums. */
   readonly checked?: { readonly path: ImagePath; readonly isBlockBased: boolean };
 }
@@ -43,10 +40,12 @@ export interface Uploaded {
  * depends on the digest, so each file is read twice, the second time from the page cache.
  */
 export class Uploader {
+  readonly parallel: number;
+  /** Keys of the image that the bucket has lost. */
+  lost = new Set<string>();
   readonly #deps: TransferDeps;
   readonly #digests: FileDigests;
   readonly #shipped: ShippedImage;
-  readonly #parallel: number;
   readonly #keys: TableKeys;
   /** Uploaded by this epoch, and no entry refers to it yet. */
   readonly #fresh = new Map<Digest, string>();
@@ -65,7 +64,7 @@ export class Uploader {
     this.#deps = deps;
     this.#digests = digests;
     this.#shipped = shipped;
-    this.#parallel = parallel;
+    this.parallel = parallel;
     this.#keys = new TableKeys(deps.writer.epoch, deps.random);
   }
 
@@ -111,7 +110,7 @@ export class Uploader {
         done(upload, uploaded);
       }
     };
-    const workers = Array.from({ length: Math.min(this.#parallel, uploads.length) }, work);
+    const workers = Array.from({ length: Math.min(this.parallel, uploads.length) }, work);
     try {
       await Promise.all(workers);
     } catch (error) {
@@ -121,9 +120,38 @@ export class Uploader {
     }
   }
 
+  /** Uploads a chunk of an extra file. Retries like `all`. */
+  chunk(bytes: Uint8Array, signal: AbortSignal): Promise<Uploaded> {
+    const content = { folder: "_extra", file: "chunk", sha256: sha256Hex(bytes) };
+    return this.#store(content, bytes.length, (key) =>
+      this.#retry(key, content, signal, () =>
+        // A request that was given up may still read its bytes.
+        this.#deps.bucket.put(key, bytesSource(bytes.slice()), { signal }),
+      ),
+    );
+  }
+
   async #one(upload: Upload, signal: AbortSignal): Promise<Uploaded> {
-    const { size } = upload.stat;
-    const sha256 = await this.#digestOf(upload, signal);
+    const { local: path, stat } = upload;
+    const { sha256, size } = await this.#digests.of(path, stat, signal);
+    return await this.#store({ ...upload, sha256 }, size, async (key) => {
+      await this.#retry(key, upload, signal, () =>
+        putFile(this.#deps, { key, path, size }, signal),
+      );
+      // Otherwise the object may differ from the digest.
+      const after = await this.#deps.fs.stat(path);
+      if (after === undefined || identityOf(after) !== identityOf(stat))
+        throw fileChanged(path, undefined);
+      await this.#check(upload, signal);
+    });
+  }
+
+  async #store(
+    content: StoredFile,
+    size: number,
+    putAt: (key: string) => Promise<void>,
+  ): Promise<Uploaded> {
+    const { sha256 } = content;
     // The same content may be in progress under another name.
     for (
       let other = this.#underWay.get(sha256);
@@ -133,14 +161,14 @@ export class Uploader {
       await other;
     const known = this.#shipped.keyOf(sha256) ?? this.#fresh.get(sha256);
     if (known !== undefined) {
+      if (this.lost.has(known)) await putAt(known);
+      this.lost.delete(known);
       this.#deps.metrics.tableUploaded(size, true);
       return { sha256, size, key: known };
     }
-    const key = this.#keyFor(upload, sha256);
+    const key = this.#keyFor(content);
     this.#putting.add(key);
-    const put = this.#putUntilThere({ key, sha256 }, upload, signal).then(() =>
-      this.#check(upload, signal),
-    );
+    const put = putAt(key);
     this.#underWay.set(
       sha256,
       put.catch(() => undefined),
@@ -172,47 +200,28 @@ export class Uploader {
     );
   }
 
-  /** A file that isn't settled is always read, because its cached digest could be outdated. */
-  async #digestOf({ local, stat, mutable }: Upload, signal: AbortSignal): Promise<Digest> {
-    if (mutable?.isSettled === false) return await readDigest(this.#deps.fs, local, stat, signal);
-    return (await this.#digests.of(local, stat, signal)).sha256;
-  }
-
-  #keyFor({ folder, file }: Upload, sha256: Digest): string {
+  #keyFor(content: StoredFile): string {
     for (let copy = 0; ; copy++) {
-      const key = this.#keys.of({ folder, file, sha256 }, copy);
+      const key = this.#keys.of(content, copy);
       if (!this.#used.has(key)) return key;
     }
   }
 
-  async #putUntilThere(
-    { key, sha256 }: { readonly key: string; readonly sha256: Digest },
-    upload: Upload,
+  async #retry(
+    key: string,
+    { folder, file }: Pick<Upload, "folder" | "file">,
     signal: AbortSignal,
+    put: () => Promise<void>,
   ): Promise<void> {
-    const { fs, bucket, clock, random, logger } = this.#deps;
+    const { bucket, clock, random, logger } = this.#deps;
     const onError = (error: unknown, { pauseMs }: FailedAttempt): void => {
       if (hasCode(error, "SourceChanged") || hasCode(error, "FileNotFound"))
-        throw fileChanged(upload.local, error);
+        throw fileChanged(`${folder}/${file}`, error);
       if (!isKind(error, "transient")) throw error;
-      this.lastError = `upload of ${upload.folder}/${upload.file} to ${bucket.url}: ${messageWithHint(error)}`;
+      this.lastError = `upload of ${folder}/${file} to ${bucket.url}: ${messageWithHint(error)}`;
       logger.warn({ key, err: error, pauseMs }, "Can't upload a table, retrying.");
     };
-    const pauseMs = exponentialBackoff(BACKOFF, random);
-    await retry({ clock, signal, pauseMs, onError }, () =>
-      putFile(this.#deps, { key, path: upload.local, size: upload.stat.size }, signal),
-    );
-    // An extra file may be written in place. Then the object may differ from the digest.
-    const after = await fs.stat(upload.local);
-    if (after === undefined || identityOf(after) !== identityOf(upload.stat))
-      throw fileChanged(upload.local, undefined);
-    if (
-      upload.mutable !== undefined &&
-      (await readDigest(fs, upload.local, after, signal)) !== sha256
-    ) {
-      this.#digests.forget(upload.stat);
-      throw fileChanged(upload.local, undefined);
-    }
+    await retry({ clock, signal, pauseMs: exponentialBackoff(BACKOFF, random), onError }, put);
     this.lastError = undefined;
   }
 }

@@ -1,10 +1,5 @@
 import type { FileStat, FileSystem } from "../../../base/file-system.ts";
-import {
-  mayHaveGrown,
-  sameFile,
-  type ExtraFile,
-  type ExtraFileListing,
-} from "../../disk/files/extra-files.ts";
+import { sameFile, type ExtraFile, type ExtraFileListing } from "../../disk/files/extra-files.ts";
 
 /** The master appends to a few files at a time. Those that it has finished are forgotten. */
 const FILES_MAX = 16;
@@ -13,7 +8,7 @@ const FILES_MAX = 16;
 export type Measured = ReadonlyMap<string, FileStat>;
 
 /**
- * Extra files to which the master appends all the time, such as a binlog. They grow while the
+ * Extra files to which the master writes all the time, such as a binlog. They change while the
  * others are listed, so a cut measures them separately.
  */
 export class BusyFiles {
@@ -46,7 +41,7 @@ export class BusyFiles {
 
   /**
    * All extra files when `measured` was true. Undefined if another file changed between the two
-   * listings. If it only grew, the next cut measures it separately.
+   * listings. If it kept its inode, the next cut measures it separately.
    */
   settle(
     before: ExtraFileListing,
@@ -69,7 +64,7 @@ export class BusyFiles {
         settled.push({ ...file, stat });
       else {
         isSettled = false;
-        if (mayHaveGrown(file.stat, later.stat)) this.#add(file);
+        if (file.stat.kind === "file" && file.stat.inode === later.stat.inode) this.#add(file);
       }
     }
     return isSettled ? settled : undefined;

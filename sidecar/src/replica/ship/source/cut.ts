@@ -67,7 +67,7 @@ const MEASUREMENTS_MAX = 20;
  * are measured from last to first: the cut never has a later write without an earlier one. Within a
  * database the newest WAL is measured first: if WAL N+1 has data, WAL N is complete when it is
  * measured after it. MANIFESTs and extra files are measured before and after the WALs, and must be
- * equal: then the whole cut is of one instant. See docs/decisions/0015-files-that-grow.md.
+ * equal: then the whole cut is of one instant. See docs/decisions/0031.
  */
 export async function takeCut(deps: CutDeps, clock: Clock, signal: AbortSignal): Promise<Cut> {
   const pauseMs = exponentialBackoff({ minMs: 1, maxMs: 50 });

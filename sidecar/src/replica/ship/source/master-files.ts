@@ -19,6 +19,7 @@ const COMPARED_MAX = 8;
 
 export interface MasterFilesDeps extends Omit<ShippedDatabaseDeps, "isAlone"> {
   readonly clock: Clock;
+  readonly chunkBytes: number;
 }
 
 /** Changes that must commit together with the WAL of their cut. */
@@ -89,6 +90,7 @@ export class MasterFiles {
     const extraFiles = (): Promise<ExtraFileListing> => this.#extraFileFinder.list();
     const cutDeps = { extraFiles, busy: this.#busy, databases: this.databases };
     const cut = await takeCut(cutDeps, this.#deps.clock, signal);
+    this.extraFiles.noticed(cut.extraFiles);
     for (const [index, database] of this.databases.entries()) {
       const part = cut.databases[index];
       if (part !== undefined) await database.follow(part, signal);
@@ -111,7 +113,7 @@ export class MasterFiles {
       if (part === undefined || !(await database.isUnchanged(part))) return false;
     }
     const extraFiles = await this.#extraFileFinder.list();
-    return sameListing(cut.extraFiles, extraFiles) && this.extraFiles.has(extraFiles);
+    return sameListing(cut.extraFiles, extraFiles) && this.extraFiles.isCurrent(extraFiles);
   }
 
   /**
@@ -119,7 +121,7 @@ export class MasterFiles {
    * after this cut. Empty if that isn't certain.
    */
   changingFiles(cut: Cut | undefined): readonly ChangingFile[] {
-    if (cut === undefined || !this.extraFiles.has(cut.extraFiles)) return [];
+    if (cut === undefined || !this.extraFiles.isCurrent(cut.extraFiles)) return [];
     const files = this.databases.map((each, index) => each.changingFiles(cut.databases[index]));
     if (files.some(({ length }) => length === 0)) return [];
     const { visited } = this.#extraFileFinder;
@@ -183,7 +185,6 @@ export class MasterFiles {
     let bytes = 0;
     for (const operation of operations) {
       if (operation.type !== "append") continue;
-      this.extraFiles.growing.durable(operation.file, operation.offset + operation.bytes.length);
       const database = this.databases.find((each) => each.owns(operation.file));
       const parsed = parseFileName(operation.file.slice(operation.file.indexOf("/") + 1));
       const wal = parsed?.type === "wal" ? database?.wals.get(parsed.number) : undefined;

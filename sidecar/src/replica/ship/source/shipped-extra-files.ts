@@ -3,6 +3,7 @@ import type { FileStat, FileSystem } from "../../../base/file-system.ts";
 import type { ImagePath } from "../../../formats/entry.ts";
 import {
   EXTRA_FILES,
+  mayHaveGrown,
   sameFile,
   sameListing,
   type ExtraFile,
@@ -10,9 +11,23 @@ import {
 } from "../../disk/files/extra-files.ts";
 import { settledAfterMs } from "../../disk/files/listing.ts";
 import { FileClock, isSettledAt } from "./file-clock.ts";
-import { GrowingFiles } from "./growing-files.ts";
+import { COMPARED_CHUNKS_MAX, FileChanges } from "./file-changes.ts";
 import type { Links } from "./links.ts";
-import type { ShippedImage } from "./shipped-image.ts";
+import { hasAccess, type ShippedImage } from "./shipped-image.ts";
+
+/** At most once in this time, a round also compares so many chunks of files that were written. */
+const SWEEP = { everyMs: 1_000, chunks: 32 };
+
+/** An extra file for which a barrier promises less than usual. See docs/decisions/0031. */
+export interface UnprotectedFile {
+  /** Relative to the data directory. */
+  readonly path: string;
+  /**
+   * - `TooLarge`: a barrier may miss a change, which then reaches the log later.
+   * - `ChangesWhileRead`: a copy may have bytes that are newer than the other files.
+   */
+  readonly reason: "TooLarge" | "ChangesWhileRead";
+}
 
 interface Seen {
   readonly stat: FileStat;
@@ -26,11 +41,14 @@ export interface ShippedExtraFilesDeps {
   readonly clock: Clock;
   readonly links: Links;
   readonly dataDirectory: string;
+  readonly chunkBytes: number;
+  /** So many more bytes on the disk are not in the log. */
+  readonly onSeen: (bytes: number) => void;
 }
 
 /** The extra files that the image has, as they were on the disk when they were read for it. */
 export class ShippedExtraFiles {
-  readonly growing: GrowingFiles;
+  readonly chunkBytes: number;
   readonly #deps: ShippedExtraFilesDeps;
   #listing: ExtraFileListing | undefined;
   #seen: ReadonlyMap<string, Seen> = new Map();
@@ -40,22 +58,39 @@ export class ShippedExtraFiles {
   #readMs = 0;
   /** The file system's time at the last call of `reading`. */
   #readAt: FileStat | undefined;
-  /** Growing files of which the disk has other bytes than the image, with their identity. */
-  readonly #different = new Map<ImagePath, object>();
+  /** The files of the last cut. */
+  #noticed: ExtraFileListing = [];
+  /** Of files that are chunked or were written. The next sweep begins with the first one. */
+  readonly #changes = new Map<string, FileChanges>();
+  #noticedInodes = new Set<bigint>();
+  /** The inodes that were synced since the last cut. True: through a mapping. */
+  readonly #synced = new Map<bigint, boolean>();
+  #isPlanWanted = false;
+  #isAllWanted = false;
+  #isPlanDue = false;
+  #sweptMs = -Infinity;
+  #lagBytes = 0;
 
   constructor(deps: ShippedExtraFilesDeps) {
     this.#deps = deps;
     this.#fileClock = new FileClock(deps.fs, deps.links.pathOf(EXTRA_FILES, "clock"));
-    this.growing = new GrowingFiles(deps.fs, this.#fileClock);
+    this.chunkBytes = deps.chunkBytes;
   }
 
   /** The disk holds exactly the image, and the master has not started yet. */
   async begin(image: ShippedImage): Promise<void> {
+    const listing: ExtraFile[] = [];
     for (const [file, known] of image.files) {
       const local = this.toLocal(file);
-      if (known.kind === "append" && local !== undefined)
-        await this.growing.begin(file, local, known.size);
+      if (known.kind !== "chunked" || local === undefined) continue;
+      const stat = await this.#deps.fs.stat(local);
+      if (stat?.size === known.size && hasAccess(known, stat))
+        listing.push({ path: file.slice(EXTRA_FILES.length + 1), local, stat });
     }
+    if (listing.length > 0) await this.reading();
+    this.shipped(listing);
+    this.#remember(listing);
+    this.#listing = undefined;
   }
 
   /** Undefined if it is not an extra file. */
@@ -70,8 +105,112 @@ export class ShippedExtraFiles {
    * looks the same.
    */
   has(listing: ExtraFileListing): boolean {
-    if (this.#different.size > 0 || this.#listing === undefined) return false;
+    if (this.#isPlanDue || this.#listing === undefined) return false;
     return this.#areSettled && sameListing(this.#listing, listing);
+  }
+
+  /** Like `has`, between two cuts. */
+  isCurrent(listing: ExtraFileListing): boolean {
+    return !this.#isPlanWanted && this.has(listing);
+  }
+
+  /** The master syncs this file. Its modification time may not show writes through a mapping. */
+  synced(inode: bigint, isMapping: boolean): void {
+    // Any other extra file is new, and is read whole.
+    if (!this.#noticedInodes.has(inode)) return;
+    this.#synced.set(inode, isMapping || this.#synced.get(inode) === true);
+    this.wantPlan();
+  }
+
+  /** The next cut is planned, even if no file has changed. */
+  wantPlan(): void {
+    this.#isPlanWanted = true;
+  }
+
+  /** The master has ended. The next plan compares all that it has written. */
+  compareAll(): void {
+    this.#isAllWanted = true;
+  }
+
+  /** Call it with each cut. It decides what the cut's plan must compare. */
+  noticed(listing: ExtraFileListing): void {
+    const nowMs = this.#deps.clock.monotonicMs();
+    if (!sameListing(this.#noticed, listing)) this.#noticeChanges(listing, nowMs);
+    for (const { path, stat } of this.#synced.size > 0 ? listing : []) {
+      const isMapping = this.#synced.get(stat.inode);
+      if (isMapping === undefined) continue;
+      const changes = this.changesOf(path);
+      changes.require().isSynced = true;
+      if (isMapping) changes.written(nowMs, false);
+    }
+    this.#synced.clear();
+    if (nowMs - this.#sweptMs >= SWEEP.everyMs) this.#sweep(nowMs);
+    for (const changes of this.#isAllWanted ? this.#changes.values() : []) {
+      if (changes.isWritten) changes.require().isWhole = true;
+      this.#isPlanDue ||= changes.isWritten;
+    }
+    this.#isPlanDue ||= this.#isPlanWanted;
+    this.#isAllWanted = false;
+    this.#isPlanWanted = false;
+  }
+
+  #noticeChanges(listing: ExtraFileListing, nowMs: number): void {
+    const gone = new Map(this.#noticed.map(({ path, stat }) => [path, stat]));
+    let lagBytes = 0;
+    for (const { path, stat } of listing) {
+      if (stat.kind !== "file") continue;
+      const [before, shipped] = [gone.get(path), this.#seen.get(path)?.stat];
+      // Until a file is compared, all of it may have changed.
+      if (shipped === undefined || !sameFile(shipped, stat))
+        lagBytes += stat.size - (shipped && mayHaveGrown(shipped, stat) ? shipped.size : 0);
+      if (before?.kind !== "file" || before.inode !== stat.inode) continue;
+      gone.delete(path);
+      if (before.size === stat.size && before.modifiedNs === stat.modifiedNs) continue;
+      this.changesOf(path).written(nowMs, stat.size > before.size);
+    }
+    for (const path of gone.keys()) this.#changes.delete(path);
+    this.#deps.onSeen(lagBytes - this.#lagBytes);
+    this.#lagBytes = Math.max(this.#lagBytes, lagBytes);
+    this.#remember(listing);
+  }
+
+  #remember(listing: ExtraFileListing): void {
+    this.#noticed = listing;
+    const files = listing.filter(({ stat }) => stat.kind === "file");
+    this.#noticedInodes = new Set(files.map(({ stat }) => stat.inode));
+  }
+
+  #sweep(nowMs: number): void {
+    this.#sweptMs = nowMs;
+    let left = SWEEP.chunks;
+    for (const [path, changes] of Array.from(this.#changes)) {
+      if (left <= 0) return;
+      left -= changes.sweep(this.#chunksOf(path), left, nowMs);
+      this.#isPlanDue ||= changes.due !== undefined;
+      this.#changes.delete(path);
+      this.#changes.set(path, changes);
+    }
+  }
+
+  #chunksOf(path: string): number {
+    return Math.ceil((this.#seen.get(path)?.stat.size ?? 0) / this.chunkBytes);
+  }
+
+  /** The bytes reported to `onSeen` since the last call. Call it when a cut is with the writer. */
+  takeLag(): number {
+    const bytes = this.#lagBytes;
+    this.#lagBytes = 0;
+    return bytes;
+  }
+
+  get unprotected(): UnprotectedFile[] {
+    return [...this.#changes]
+      .flatMap(([path, { isOverwritten, wasMixed }]): UnprotectedFile[] => {
+        if (isOverwritten && this.#chunksOf(path) > COMPARED_CHUNKS_MAX)
+          return [{ path, reason: "TooLarge" }];
+        return wasMixed ? [{ path, reason: "ChangesWhileRead" }] : [];
+      })
+      .toSorted((left, right) => (left.path < right.path ? -1 : 1));
   }
 
   /** The next call of `shipped` is for files that are read from now on. */
@@ -80,14 +219,10 @@ export class ShippedExtraFiles {
     this.#readAt = await this.#fileClock.now();
   }
 
-  /** Would any change since `reading` show in the modification time? */
-  isSettled(stat: FileStat): boolean {
-    return isSettledAt(stat, this.#readAt);
-  }
-
   shipped(listing: ExtraFileListing): void {
-    this.growing.attemptsEnded();
     if (this.has(listing)) return;
+    this.#isPlanDue = false;
+    for (const changes of this.#changes.values()) changes.due = undefined;
     const nowMs = this.#deps.clock.monotonicMs();
     const seen = new Map<string, Seen>();
     for (const { path, stat } of listing) {
@@ -98,57 +233,37 @@ export class ShippedExtraFiles {
       // be in the future, or that of another file system.
       const isSettled =
         stat.kind === "directory" ||
-        this.isSettled(stat) ||
+        isSettledAt(stat, this.#readAt) ||
         (isSame && (before.isSettled || this.#readMs - sinceMs >= settledAfterMs(stat.modifiedNs)));
       seen.set(path, { stat, sinceMs, isSettled });
     }
     this.#listing = listing;
     this.#seen = seen;
     this.#areSettled = [...seen.values()].every((each) => each.isSettled);
-    for (const [file, identity] of this.#different)
-      if (this.growing.identityOf(file) !== identity) this.#different.delete(file);
   }
 
   /** False if it may have changed. */
-  hasUnchanged({ path, stat }: ExtraFile): boolean {
+  hasUnchanged(extraFile: ExtraFile): boolean {
+    const { due } = this.#changes.get(extraFile.path) ?? {};
+    return due === undefined && this.stateOf(extraFile) === "unchanged";
+  }
+
+  /** What may have happened to the file since it was shipped. */
+  stateOf({ path, stat }: ExtraFile): "unchanged" | "changed" | "replaced" {
     const seen = this.#seen.get(path);
-    return seen !== undefined && seen.isSettled && sameFile(seen.stat, stat);
+    if (seen?.stat.inode !== stat.inode) return "replaced";
+    if (this.#changes.get(path)?.due?.isSynced === true) return "changed";
+    return seen.isSettled && sameFile(seen.stat, stat) ? "unchanged" : "changed";
   }
 
-  /** As it was when it was shipped last. */
-  statOf(path: string): FileStat | undefined {
-    return this.#seen.get(path)?.stat;
+  /** Has the master written into this file, instead of replacing it? */
+  isWritten(path: string): boolean {
+    return this.#changes.get(path)?.isWritten ?? false;
   }
 
-  /** Must the whole file be shipped again, although it only seems to have grown? */
-  isDifferent(file: ImagePath): boolean {
-    return this.#different.has(file);
-  }
-
-  /**
-   * Call it when the master has ended and its last cut is durable. True if the next round has more
-   * to ship.
-   */
-  async findChangedMiddles(signal: AbortSignal): Promise<boolean> {
-    for (const file of this.growing.uncheckedMiddles())
-      await this.checkOf(file, this.growing.durableBytes(file)?.size ?? 0)?.(signal);
-    return this.#different.size > 0;
-  }
-
-  /**
-   * A check whether the disk still has the bytes that the durable image has of a growing file now.
-   * If it doesn't, the next round ships the whole file. Undefined for other files.
-   */
-  checkOf(file: ImagePath, size: number): ((signal: AbortSignal) => Promise<boolean>) | undefined {
-    const local = this.toLocal(file);
-    if (local === undefined) return undefined;
-    const durable = this.growing.durableBytes(file);
-    const identity = this.growing.identityOf(file);
-    return async (signal) => {
-      if (identity === undefined || durable?.size !== size) return false;
-      if (await this.growing.beginsWith(file, local, durable, signal)) return true;
-      if (this.growing.identityOf(file) === identity) this.#different.set(file, identity);
-      return false;
-    };
+  changesOf(path: string): FileChanges {
+    const changes = this.#changes.get(path) ?? new FileChanges();
+    this.#changes.set(path, changes);
+    return changes;
   }
 }

@@ -1,13 +1,15 @@
 import { sha256Hex } from "../../../base/sha256.ts";
 import type { Owner } from "../../../base/file-system.ts";
-import type { Access, Digest, ImagePath, Operation } from "../../../formats/entry.ts";
+import type { Access, Digest, ImagePath, Operation, StoredPart } from "../../../formats/entry.ts";
+import { patchedChunks } from "../../../formats/chunks.ts";
 import { accessOf } from "../../../formats/image.ts";
-import type { ImageState } from "../../../formats/image-state.ts";
+import type { ChunkedFile, ImageState } from "../../../formats/image-state.ts";
 import { sameOwner } from "../../disk/files/file-access.ts";
 
 export type ShippedFile = { readonly access: Access } & (
   | { readonly kind: "append"; readonly size: number }
   | { readonly kind: "table"; readonly size: number; readonly sha256: Digest; readonly key: string }
+  | Pick<ChunkedFile, "kind" | "size" | "chunkBytes" | "chunks">
   | { readonly kind: "small"; readonly sha256: Digest }
   | { readonly kind: "directory" }
 );
@@ -33,6 +35,7 @@ export class ShippedImage {
     for (const [path, file] of image.files) {
       const access = accessOf(file);
       if (file.kind === "append") this.#set(path, { kind: "append", size: file.size, access });
+      else if (file.kind === "chunked") this.#set(path, { ...file, access });
       else if (file.kind === "small")
         this.#set(path, { kind: "small", sha256: sha256Hex(file.bytes), access });
       else if (file.kind === "table") {
@@ -79,6 +82,13 @@ export class ShippedImage {
         this.#set(operation.file, { kind: "table", size, sha256, key, access });
         break;
       }
+      case "patch": {
+        const { file, size, chunkBytes } = operation;
+        const known = this.#files.get(file);
+        const chunks = patchedChunks(known?.kind === "chunked" ? known : undefined, operation);
+        this.#set(file, { kind: "chunked", size, chunkBytes, chunks, access: accessOf(operation) });
+        break;
+      }
       case "directory":
         this.#set(operation.file, { kind: "directory", access: accessOf(operation) });
         break;
@@ -95,18 +105,26 @@ export class ShippedImage {
   #set(path: ImagePath, file: ShippedFile): void {
     this.#forget(path);
     this.#files.set(path, file);
-    if (file.kind !== "table") return;
-    const known = this.#keys.get(file.sha256);
-    if (known === undefined) this.#keys.set(file.sha256, { key: file.key, users: 1 });
-    else known.users++;
+    for (const { sha256, key } of storedParts(file)) {
+      const known = this.#keys.get(sha256);
+      if (known === undefined) this.#keys.set(sha256, { key, users: 1 });
+      else known.users++;
+    }
   }
 
   #forget(path: ImagePath): void {
     const file = this.#files.get(path);
     if (file === undefined) return;
     this.#files.delete(path);
-    if (file.kind !== "table") return;
-    const known = this.#keys.get(file.sha256);
-    if (known !== undefined && --known.users === 0) this.#keys.delete(file.sha256);
+    for (const { sha256 } of storedParts(file)) {
+      const known = this.#keys.get(sha256);
+      if (known !== undefined && --known.users === 0) this.#keys.delete(sha256);
+    }
   }
+}
+
+function storedParts(file: ShippedFile): readonly StoredPart[] {
+  if (file.kind === "table") return [file];
+  if (file.kind !== "chunked") return [];
+  return [...file.chunks.values()].flatMap(({ object }) => object ?? []);
 }

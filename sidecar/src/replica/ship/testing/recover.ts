@@ -51,6 +51,19 @@ async function apply(files: Files, operation: Operation, bucket: Bucket): Promis
       files.set(operation.file, bytes);
       return;
     }
+    case "patch": {
+      const { file, size, chunkBytes } = operation;
+      const content = new Uint8Array(size);
+      if (!operation.creates) content.set(files.get(file)?.subarray(0, size) ?? []);
+      for (const { index, replaces, object, patches } of operation.changes) {
+        const chunk = content.subarray(index * chunkBytes, (index + 1) * chunkBytes);
+        if (replaces) chunk.fill(0);
+        if (object) chunk.set((await bucket.get(object.key, { maxBytes: 1e9 })) ?? []);
+        for (const { offset, bytes } of patches) chunk.set(bytes, offset);
+      }
+      files.set(file, content);
+      return;
+    }
     case "remove":
       if (!files.delete(operation.file))
         throw new Error(`remove of ${operation.file}, which is not there`);

@@ -1,0 +1,85 @@
+import { eachParallel } from "../../base/concurrency/each-parallel.ts";
+import { MetaMasterError } from "../../base/errors.ts";
+import type { FileHandle } from "../../base/file-system.ts";
+import { CHUNK_BLOCKS, chunkCount, chunkLength, HOLE, NO_BLOCKS } from "../../formats/chunks.ts";
+import type { Chunk } from "../../formats/entry.ts";
+import type { ChunkedFile } from "../../formats/image-state.ts";
+import type { AppendFiles } from "./append-files.ts";
+import type { TableFetcher } from "./table-fetch.ts";
+
+const PARALLEL_CHUNKS = 8;
+
+type Extent = Pick<ChunkedFile, "size" | "chunkBytes">;
+
+/** Does the file begin with the bytes that the image has? `pace` is called after each chunk. */
+export async function holdsChunks(
+  handle: FileHandle,
+  file: ChunkedFile,
+  signal: AbortSignal,
+  pace?: (bytes: number) => Promise<void>,
+): Promise<boolean> {
+  const bytes = new Uint8Array(file.chunkBytes);
+  for (let index = 0; index < chunkCount(file); index++) {
+    signal.throwIfAborted();
+    const got = await handle.read(
+      bytes.subarray(0, chunkLength(file, index)),
+      index * file.chunkBytes,
+    );
+    if (NO_BLOCKS.with(bytes.fill(0, got)).digest !== (file.chunks.get(index) ?? HOLE).digest)
+      return false;
+    await pace?.(got);
+  }
+  return true;
+}
+
+/**
+ * Gives these chunks of a file their content. Downloads only chunks that differ and writes only
+ * blocks that differ, so holes stay holes. The file must have its size. Returns the bytes written.
+ */
+export async function placeChunks(
+  { appends, fetcher }: { readonly appends: AppendFiles; readonly fetcher: TableFetcher },
+  local: string,
+  file: Extent & { readonly chunks: Iterable<readonly [number, Chunk]> },
+  signal: AbortSignal,
+): Promise<number> {
+  const { chunkBytes } = file;
+  const blockBytes = chunkBytes / CHUNK_BLOCKS;
+  let written = 0;
+  await eachParallel(file.chunks, PARALLEL_CHUNKS, signal, async ([index, chunk], inner) => {
+    const [start, length] = [index * chunkBytes, chunkLength(file, index)];
+    const bytes = new Uint8Array(chunkBytes);
+    await appends.read(local, start, bytes.subarray(0, length));
+    const there = NO_BLOCKS.with(bytes);
+    if (there.digest === chunk.digest) return;
+    bytes.fill(0);
+    if (chunk.object !== undefined) bytes.set(await fetcher.read(chunk.object, inner));
+    for (const patch of chunk.patches) bytes.set(patch.bytes, patch.offset);
+    const wanted = NO_BLOCKS.with(bytes);
+    if (wanted.digest !== chunk.digest) throw wrongDigest(local, index);
+    for (let block = 0; block < CHUNK_BLOCKS; block++) {
+      const offset = block * blockBytes;
+      while (block < CHUNK_BLOCKS && wanted.differs(there, block)) block++;
+      const part = bytes.subarray(offset, Math.min(length, block * blockBytes));
+      if (part.length > 0) await appends.write(local, start + offset, part);
+      written += part.length;
+    }
+  });
+  return written;
+}
+
+/** All chunks of a file, including its holes. */
+export function* allChunks(file: ChunkedFile): Generator<readonly [number, Chunk]> {
+  for (let index = 0; index < chunkCount(file); index++)
+    yield [index, file.chunks.get(index) ?? HOLE];
+}
+
+function wrongDigest(path: string, chunk: number): MetaMasterError {
+  return new MetaMasterError(
+    "ImageIncomplete",
+    `The bytes that the log has for chunk ${chunk} of ${path} don't match their digest.`,
+    {
+      hint: "Run `metamaster verify`. If no objects were changed in the bucket, please report this.",
+      details: { path, chunk },
+    },
+  );
+}

@@ -1,0 +1,214 @@
+import { eachParallel } from "../../../base/concurrency/each-parallel.ts";
+import type { FileHandle, FileStat } from "../../../base/file-system.ts";
+import {
+  CHUNK_BLOCKS,
+  chunkCount,
+  chunkLength,
+  HOLE,
+  NO_BLOCKS,
+  patchBytes,
+  type BlockDigests,
+} from "../../../formats/chunks.ts";
+import type { ChunkChange, Patch } from "../../../formats/entry.ts";
+import type { ChunkedFile } from "../../../formats/image-state.ts";
+import { CutOutdated } from "../source/cut.ts";
+import { COMPARED_CHUNKS_MAX, type FileChanges } from "../source/file-changes.ts";
+import type { Uploader } from "./uploader.ts";
+
+/** So many ends of data before a hole are compared: a preallocated journal continues there. */
+const DATA_ENDS_MAX = 4;
+
+export interface ChunkPlanInput {
+  readonly local: string;
+  readonly handle: FileHandle;
+  /** The file at the cut. */
+  readonly stat: FileStat;
+  /** The file in the image. A new one is empty. */
+  readonly known: Pick<ChunkedFile, "size" | "chunkBytes" | "chunks">;
+  readonly changes: FileChanges;
+  /** What may have happened since the file was shipped. `replaced`: nothing is known of it. */
+  readonly state: "unchanged" | "changed" | "replaced";
+  /** Chunks that must become objects. */
+  readonly folded: ReadonlySet<number>;
+  /** How many more bytes of patches the image may get. */
+  readonly room: { bytes: number };
+  readonly uploader: Uploader;
+}
+
+/** From the first block up to the second. */
+type Blocks = readonly [number, number];
+const ALL: Blocks = [0, CHUNK_BLOCKS];
+
+/**
+ * Finds what has changed in one extra file. Reads each byte once, so the digests, patches and
+ * objects of a chunk always agree, whatever the master writes. See docs/decisions/0031.
+ */
+export class ChunkPlan {
+  /** The content differs from the image. */
+  isChanged = false;
+  /** It differs before the end that the file has in the image. */
+  isOverwritten = false;
+  readonly #input: ChunkPlanInput;
+  readonly #file: Pick<ChunkedFile, "size" | "chunkBytes">;
+  readonly #blockBytes: number;
+  readonly #found = new Map<number, ChunkChange>();
+  readonly #comparedWhole = new Set<number>();
+  readonly #buffers: Uint8Array[] = [];
+  #wanted = new Map<number, Blocks>();
+  #wantsAll = false;
+
+  constructor(input: ChunkPlanInput) {
+    this.#input = input;
+    this.#file = { size: input.stat.size, chunkBytes: input.known.chunkBytes };
+    this.#blockBytes = input.known.chunkBytes / CHUNK_BLOCKS;
+  }
+
+  /** The changes, with their objects uploaded. Throws `CutOutdated` if the file has shrunk. */
+  async run(signal: AbortSignal): Promise<ChunkChange[]> {
+    const { known, changes, uploader } = this.#input;
+    this.#choose();
+    while (this.#wanted.size > 0) {
+      const wanted = this.#wanted;
+      this.#wanted = new Map();
+      for (const [index, blocks] of wanted) if (blocks === ALL) this.#comparedWhole.add(index);
+      await eachParallel(wanted, uploader.parallel, signal, async ([index, blocks], inner) => {
+        const bytes = this.#buffers.pop()?.fill(0) ?? new Uint8Array(known.chunkBytes);
+        await this.#compare(index, blocks, bytes, inner);
+        this.#buffers.push(bytes);
+      });
+    }
+    const found = [...this.#found.values()].toSorted((left, right) => left.index - right.index);
+    if (changes.blocks.size > 2 * (known.chunks.size + found.length)) {
+      const used = new Set([...known.chunks.values(), ...found].map(({ digest }) => digest));
+      for (const digest of changes.blocks.keys())
+        if (!used.has(digest)) changes.blocks.delete(digest);
+    }
+    return found;
+  }
+
+  get #isTooLarge(): boolean {
+    return this.#input.changes.isOverwritten && chunkCount(this.#file) > COMPARED_CHUNKS_MAX;
+  }
+
+  #choose(): void {
+    const { known, changes, state, folded } = this.#input;
+    const { size, chunkBytes } = this.#file;
+    const { due, hasGrown, isOverwritten } = changes;
+    for (const index of [...folded, ...(due?.chunks ?? [])]) this.#want(index);
+    if (state === "replaced" || due?.isWhole === true) return this.#wantAll();
+    if (state === "unchanged") return;
+    const end = Math.max(0, Math.min(size, known.size) - this.#blockBytes);
+    const last = Math.floor(end / chunkBytes);
+    if (hasGrown && !isOverwritten && size >= known.size && last > 0) {
+      this.#want(0, [0, 1]);
+      this.#want(last, [Math.floor((end % chunkBytes) / this.#blockBytes), CHUNK_BLOCKS]);
+    } else if (this.#isTooLarge) {
+      const ends = [...known.chunks.keys()].filter((index) => !known.chunks.has(index + 1));
+      for (const index of [0, last, ...changes.recent, ...ends.slice(-DATA_ENDS_MAX)]) {
+        this.#want(index);
+        this.#want(index + 1);
+      }
+    } else return this.#wantAll();
+    for (let index = last + 1; index < chunkCount(this.#file); index++) this.#want(index);
+  }
+
+  #want(index: number, blocks = ALL): void {
+    if (index >= chunkCount(this.#file) || this.#comparedWhole.has(index)) return;
+    if (this.#wanted.get(index) !== ALL) this.#wanted.set(index, blocks);
+  }
+
+  #wantAll(): void {
+    if (this.#wantsAll) return;
+    this.#wantsAll = true;
+    for (let index = 0; index < chunkCount(this.#file); index++) this.#want(index);
+  }
+
+  async #compare(
+    index: number,
+    blocks: Blocks,
+    bytes: Uint8Array,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { known, changes, state, folded, room, uploader } = this.#input;
+    const old = known.chunks.get(index) ?? HOLE;
+    const cached = old === HOLE ? NO_BLOCKS : changes.blocks.get(old.digest);
+    if (cached === undefined && blocks !== ALL) return this.#want(index);
+    const [length, oldLength] = [chunkLength(this.#file, index), chunkLength(known, index)];
+    const kept = Math.min(length, oldLength);
+    const [from, to] = blocks;
+    const end = Math.min(length, to * this.#blockBytes);
+    // First without the new bytes at the end, to see whether the file has only grown.
+    await this.#read(index, bytes, from * this.#blockBytes, Math.min(kept, end));
+    const before = (cached ?? NO_BLOCKS).with(bytes, from, to);
+    await this.#read(index, bytes, kept, end);
+    const now = end > kept ? before.with(bytes, Math.floor(kept / this.#blockBytes), to) : before;
+    const { digest } = now;
+    const isIntact = before.digest === old.digest;
+    // The master has not written to the file, so this disk is damaged.
+    if (!isIntact && state === "unchanged" && !changes.isWritten) return;
+    if (!isIntact) this.#overwritten(index, before, cached);
+    if (digest !== HOLE.digest) changes.blocks.set(digest, now);
+    this.#found.delete(index);
+    if (digest === old.digest && length >= oldLength && !folded.has(index)) return;
+    if (digest !== old.digest) {
+      this.isChanged = true;
+      changes.changed(index);
+    }
+    const shipped = isIntact ? before : cached;
+    const replaces = shipped === undefined || length < oldLength || digest === HOLE.digest;
+    const base = replaces ? NO_BLOCKS : shipped;
+    const patches = this.#patches(bytes.subarray(0, length), { base, before, now, kept });
+    const added = patchBytes({ patches });
+    const isObject =
+      digest !== HOLE.digest &&
+      (folded.has(index) ||
+        added > Math.min(bytes.length / 4, room.bytes) ||
+        (!replaces && patchBytes(old) + added >= bytes.length));
+    if ((isObject || replaces) && blocks !== ALL) return this.#want(index);
+    if (isObject) {
+      const object = await uploader.chunk(bytes.subarray(0, length), signal);
+      this.#found.set(index, { index, digest, replaces: true, object, patches: [] });
+    } else {
+      room.bytes -= added;
+      const copies = patches.map((patch) => ({ ...patch, bytes: patch.bytes.slice() }));
+      this.#found.set(index, { index, digest, replaces, patches: copies });
+    }
+  }
+
+  /** Where the master has overwritten some bytes, it may have overwritten others. */
+  #overwritten(index: number, before: BlockDigests, cached: BlockDigests | undefined): void {
+    const { known, changes, state } = this.#input;
+    this.isOverwritten = true;
+    if (state === "replaced" || this.#file.size < known.size) return this.#wantAll();
+    const differs = (_: unknown, block: number): boolean =>
+      block > 0 && cached?.differs(before, block) === true;
+    const isHead = index === 0 && !Array.from({ length: CHUNK_BLOCKS }).some(differs);
+    const wasTooLarge = this.#isTooLarge;
+    changes.overwritten(isHead ? (known.chunks.get(0) ?? HOLE).digest : undefined);
+    if (wasTooLarge) this.#want(index + 1);
+    else this.#wantAll();
+  }
+
+  /** The runs of blocks that differ from `base`. Of a block that only grew, the new bytes. */
+  #patches(
+    bytes: Uint8Array,
+    { base, before, now, kept }: Record<"base" | "before" | "now", BlockDigests> & { kept: number },
+  ): Patch[] {
+    const patches: Patch[] = [];
+    for (let block = 0; block < CHUNK_BLOCKS; block++) {
+      if (!now.differs(base, block)) continue;
+      const start = block * this.#blockBytes;
+      const offset = before.differs(base, block) ? start : Math.max(start, kept);
+      while (block + 1 < CHUNK_BLOCKS && now.differs(base, block + 1)) block++;
+      patches.push({ offset, bytes: bytes.subarray(offset, (block + 1) * this.#blockBytes) });
+    }
+    return patches;
+  }
+
+  async #read(index: number, bytes: Uint8Array, from: number, to: number): Promise<void> {
+    const { handle, local } = this.#input;
+    if (to <= from) return;
+    const got = await handle.read(bytes.subarray(from, to), index * bytes.length + from);
+    if (got < to - from) throw new CutOutdated(`${local} shrank`);
+  }
+}

@@ -1,0 +1,93 @@
+import { randomBytes } from "node:crypto";
+import { open, stat, truncate, writeFile } from "node:fs/promises";
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { MIB } from "../../formats/entry.ts";
+import { objectsOf } from "../../formats/image.ts";
+import { differences, eventually, World, type Member } from "../testing/replica-world.ts";
+import { BucketRepair } from "./bucket-repair.ts";
+
+const options = { extraFiles: ["journal"] };
+let world: World;
+let primary: Member;
+
+/** The journal has a chunk in an object, a patched one, and holes. */
+beforeEach(async () => {
+  world = await World.open();
+  primary = world.member("a", options);
+  await primary.lead();
+  await (await primary.create()).put(1);
+  await writeFile(`${primary.directory}/journal`, randomBytes(MIB));
+  await truncate(`${primary.directory}/journal`, 8 * MIB);
+  await write(primary, 5 * MIB, "message");
+  await primary.checkpoint();
+});
+
+afterEach(() => world.close());
+
+async function write({ directory }: Member, offset: number, text: string): Promise<void> {
+  const file = await open(`${directory}/journal`, "r+");
+  await file.write(text, offset);
+  await file.close();
+}
+
+async function expectSparseCopy(member: Member): Promise<void> {
+  expect(differences(await member.disk(), await primary.disk())).toEqual([]);
+  expect((await stat(`${member.directory}/journal`)).blocks * 512).toBeLessThan(2 * MIB);
+}
+
+test("a restore and a follower keep the holes", async () => {
+  const standby = world.member("b", options);
+  await standby.follow();
+  await expectSparseCopy(standby);
+  await write(primary, 100, "over the object");
+  await write(primary, 20 * MIB, "after another hole");
+  await primary.barrier();
+  await standby.catchUp();
+  await expectSparseCopy(standby);
+});
+
+test("a follower that died after it had written in place repairs the file", async () => {
+  const standby = world.member("b", options);
+  await standby.follow();
+  await write(primary, 100, "applied, but not in the saved state");
+  await primary.barrier();
+  await standby.catchUp();
+  await write(standby, 110, "torn");
+  await standby.restart();
+  await standby.follow();
+  expect(standby.reconciled).toMatchObject({ how: "Repaired" });
+  await expectSparseCopy(standby);
+});
+
+test("a former primary keeps what it wrote in place in quarantine", async () => {
+  const standby = world.member("b", options);
+  await standby.follow();
+  await primary.die();
+  await write(primary, 3 * MIB, "never shipped");
+  await standby.lead();
+  await primary.restart();
+  await primary.follow();
+  const quarantine = primary.reconciled?.state === "Following" && primary.reconciled.quarantine;
+  expect(quarantine).toBeTruthy();
+  expect(differences(await standby.disk(), await primary.disk())).toEqual([]);
+  await expectSparseCopy(primary);
+});
+
+test.each([false, true])("a lost chunk is stored again (patched: %s)", async (isPatched) => {
+  if (isPatched) await write(primary, 100, "over the object");
+  await primary.barrier();
+  const [object] = objectsOf(primary.shipper!.image.files.get("@extra/journal")!);
+  await world.bucket.delete(object!.key, {});
+  const { replica, deps } = primary;
+  const repair = new BucketRepair(
+    { intervalMs: 20 },
+    { replica, snapshots: deps.snapshots, random: world.random, onDiffers: () => undefined },
+  );
+  const stop = new AbortController();
+  const running = repair.of(primary.shipper!).run(stop.signal);
+  await eventually(() => repair.lastLoss?.isRepaired === true).finally(() => stop.abort());
+  await running;
+  const restored = world.member("restored", options);
+  await restored.follow();
+  await expectSparseCopy(restored);
+});
