@@ -65,6 +65,8 @@ export const conditionReasons = {
     WritesOutside: "The master keeps data outside the data directory. The message names the files.",
     ManualWalFlush:
       "With `manual_wal_flush`, the master may answer before it writes to the WAL, so its replies can't be held until a write is in the bucket. Use `OnSync`, with a dynamically linked master.",
+    FileTooLarge:
+      "The master changes a file in place that is too large to compare at each barrier.",
     Adopting:
       "Existing databases, or writes made during their first upload, are not in the bucket yet.",
     ReplacingDatabase:

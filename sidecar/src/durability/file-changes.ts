@@ -1,7 +1,7 @@
 import { posix } from "node:path";
 import type { FileStat } from "../base/file-system.ts";
 import { parseFileName } from "../formats/rocksdb/file-names.ts";
-import type { SyncedFilesDeps } from "./synced-files.ts";
+import { isTableOrBlob, type SyncedFilesDeps } from "./synced-files.ts";
 import { walkFiles } from "./walk-files.ts";
 
 export interface FileChange {
@@ -35,14 +35,17 @@ export class FileChanges {
   /** The changes since the last call. The first call finds none. */
   async next(): Promise<FileChange[]> {
     const { fs, dataDirectory, isReplicated } = this.#deps;
-    const isWanted = (path: string, isDirectory: boolean): boolean =>
+    const isWanted = (path: string, isDirectory: boolean, isInDatabase: boolean): boolean =>
       path !== ".metamaster" &&
-      (isDirectory || (parseFileName(posix.basename(path))?.type ?? "wal") === "wal") &&
+      (isDirectory ||
+        (parseFileName(posix.basename(path))?.type ?? "wal") === "wal" ||
+        (!isInDatabase && isTableOrBlob(path))) &&
       isReplicated(path, isDirectory);
     const files = new Map<string, FileStat>();
     const newestWals = new Map<string, number>();
     for await (const { path, stat } of walkFiles(fs, dataDirectory, isWanted)) {
-      if (stat.kind !== "file") continue;
+      // A checkpoint begins with links to the tables of its database.
+      if (stat.kind !== "file" || (stat.links > 1 && isTableOrBlob(path))) continue;
       files.set(path, stat);
       const directory = posix.dirname(path);
       newestWals.set(directory, Math.max(newestWals.get(directory) ?? 0, walNumber(path) ?? 0));

@@ -124,6 +124,14 @@ test("only a column family with both a compaction filter and a merge operator is
   expect(cautions).toEqual([expect.stringContaining("family both in db, factory in db.")]);
 });
 
+test.each(["OnSync", "OnReply"] as const)(
+  "a file that is too large overrules %s",
+  async (reason) => {
+    const { state, message } = protectionOf({ reason }, await inspect(), ["pages"]);
+    expect([state, message]).toEqual(["Unprotected", expect.stringContaining("pages in place")]);
+  },
+);
+
 test("a name can't write to the terminal, and a long list is cut", () => {
   const files = ["\u001B[2J$&", "2", "3", "4", "5", "6", "7"];
   const { message } = protectionOf({ reason: "NeverSyncs", files }, undefined);

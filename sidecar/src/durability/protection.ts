@@ -42,6 +42,10 @@ const REASONS = {
     "Unprotected",
     "With manual_wal_flush, the master may answer before it writes to the WAL of FILES. Use `durability: OnSync`. A statically linked master needs a dynamic build for that, or must call the barrier.",
   ],
+  FileTooLarge: [
+    "Unprotected",
+    "The master changes FILES in place, and a barrier can't compare so much. Make the master use smaller files. If a failover doesn't need a file, add it to `exclude`.",
+  ],
   Adopting: [
     "Unprotected",
     "Existing databases, or writes made during their first upload, are not in the bucket yet. Wait for the upload.",
@@ -70,10 +74,15 @@ export interface Protection {
 
 /**
  * The only place that calls writes protected. `mechanism`: what the syncs or the replies show.
- * `inspection`: undefined until this run of the master was inspected.
+ * `inspection`: undefined until this run of the master was inspected. `tooLarge`: files whose
+ * changes a barrier may miss.
  */
-export function protectionOf(mechanism: Verdict, inspection: Inspection | undefined): Protection {
-  const { reason, files = [] } = verdictOf(mechanism, inspection);
+export function protectionOf(
+  mechanism: Verdict,
+  inspection: Inspection | undefined,
+  tooLarge: readonly string[] = [],
+): Protection {
+  const { reason, files = [] } = verdictOf(mechanism, inspection, tooLarge);
   const [state, text] = REASONS[reason];
   const message =
     reason === "NoSyncYet" && files.length > 0
@@ -84,10 +93,15 @@ export function protectionOf(mechanism: Verdict, inspection: Inspection | undefi
   return { state, reason, message: [message, ...causes].join(" "), cautions };
 }
 
-function verdictOf(mechanism: Verdict, inspection: Inspection | undefined): Verdict {
+function verdictOf(
+  mechanism: Verdict,
+  inspection: Inspection | undefined,
+  tooLarge: readonly string[],
+): Verdict {
   const { reason } = mechanism;
   const [state] = REASONS[reason];
   if (state === "Async" || state === "Unprotected") return mechanism;
+  if (tooLarge.length > 0) return { reason: "FileTooLarge", files: tooLarge };
   if (inspection === undefined) return { reason: "MasterStarting" };
   const { outsideDatabases, manualWalFlush, hasDatabase } = inspection;
   if (outsideDatabases.length > 0) return { reason: "WritesOutside", files: outsideDatabases };

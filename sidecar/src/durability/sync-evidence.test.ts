@@ -76,6 +76,10 @@ const HABITS: Readonly<Record<string, readonly [(index: number) => void, string?
   ],
   "never syncs a second database": [() => write("other/000003.log"), "other/000003.log"],
   "writes each row to a new file without a sync": [(index) => write(`rows/${index}`), "rows/9"],
+  "never syncs files of its own that are named like blobs": [
+    (index) => write(`rows/${index}.blob`),
+    "rows/9.blob",
+  ],
   "writes each row to a new file and syncs it": [(index) => commit(`rows/${index}`)],
   "replaces a file without a sync": [
     () => {
@@ -100,7 +104,10 @@ const HABITS: Readonly<Record<string, readonly [(index: number) => void, string?
   "creates empty lock files": [(index) => write(`locks/${index}`, "")],
   "writes an excluded file": [() => write("excluded")],
   "lets RocksDB write its own files": [
-    (index) => ["db/LOG", "db/MANIFEST-000001", `db/00010${index}.sst`].forEach((n) => write(n)),
+    (index) =>
+      ["db/CURRENT", "db/LOG", "db/MANIFEST-000001", `db/00010${index}.sst`].forEach((n) =>
+        write(n),
+      ),
   ],
   "lets the sidecar write its own files": [() => write(".metamaster/state")],
 };

@@ -203,13 +203,18 @@ test("after a restart the databases open only once everything from before is dur
 test("a sync of an extra file or its directory waits, and that of a file that isn't replicated doesn't", async () => {
   expect(await sync("/other/000012.log").returned).toBe(true);
   expect(await sync("/state/lock").returned).toBe(true);
-  for (const path of ["/state/binlog.000001", "/state", "/"]) {
+  for (const path of ["/state/binlog.000001", "/state/17.blob", "/state", "/"]) {
     const { returned } = sync(path);
     await until(() => barriers.length > 0);
     barriers.pop()?.resolve();
     expect(await returned).toBe(true);
   }
   expect(server.verdict.reason).toBe("NoSyncYet");
+});
+
+test("the sync of a table doesn't wait", async () => {
+  questionFor(join(directory, "data/db/CURRENT"));
+  expect(await sync("000017.sst").returned).toBe(true);
 });
 
 test("the sync of a directory returns on a standby", async () => {

@@ -15,7 +15,7 @@ import { FileChanges, type FileChange } from "./file-changes.ts";
 import type { Verdict } from "./protection.ts";
 import { SyncEvidence } from "./sync-evidence.ts";
 import { syncListener, type Sync } from "./sync-listener.ts";
-import type { SyncedFilesDeps } from "./synced-files.ts";
+import { isTableOrBlob, type SyncedFilesDeps } from "./synced-files.ts";
 
 const TICK_MS = 1000;
 /** With many files the ticks are further apart. */
@@ -201,7 +201,7 @@ export class SyncServer {
     }
     const [directory, name] = [posix.dirname(local), posix.basename(local)];
     const type = parseFileName(name)?.type;
-    if (type === undefined) {
+    if (type === undefined || (isTableOrBlob(name) && !(await this.#isDatabase(directory)))) {
       if (this.#databases.has(directory)) this.#withExtraFile.add(directory);
       return await this.#syncedExtra(path, signal);
     }
@@ -210,6 +210,11 @@ export class SyncServer {
     // On btrfs RocksDB syncs CURRENT and OPTIONS in place of the directory.
     else if (type === "manifest" || type === "current" || type === "options")
       await this.#syncedManifest(directory, name, signal);
+  }
+
+  async #isDatabase(directory: string): Promise<boolean> {
+    if (this.#databases.has(directory)) return true;
+    return (await this.#deps.fs.stat(`${directory}/CURRENT`)) !== undefined;
   }
 
   /**

@@ -34,6 +34,12 @@ export function isWalOrManifest(path: string): boolean {
   return type === "wal" || type === "manifest";
 }
 
+/** Outside a database, such a name may be any file of the master. */
+export function isTableOrBlob(path: string): boolean {
+  const type = parseFileName(posix.basename(path))?.type;
+  return type === "table" || type === "blob";
+}
+
 /**
  * Finds the file of a sync by its device and inode. The master's path is only a hint where to look
  * first: the master may use a second mount of the volume, a hard link, or a file that was renamed.

@@ -13,7 +13,7 @@ export interface FoundFile {
 export async function* walkFiles(
   fs: ReadableFiles,
   root: string,
-  isWanted: (path: string, isDirectory: boolean) => boolean = () => true,
+  isWanted: (path: string, isDirectory: boolean, isInDatabase: boolean) => boolean = () => true,
 ): AsyncGenerator<FoundFile> {
   const paths = [""];
   for (const path of paths) {
@@ -22,9 +22,11 @@ export async function* walkFiles(
     if (stat === undefined) continue;
     yield { path, stat };
     if (stat.kind !== "directory") continue;
-    for (const { name, kind } of (await fs.list(local).catch(ignoreUnreadable)) ?? []) {
+    const entries = (await fs.list(local).catch(ignoreUnreadable)) ?? [];
+    const isDatabase = entries.some(({ name }) => name === "CURRENT");
+    for (const { name, kind } of entries) {
       const below = path === "" ? name : `${path}/${name}`;
-      if (kind !== "other" && isWanted(below, kind === "directory")) paths.push(below);
+      if (kind !== "other" && isWanted(below, kind === "directory", isDatabase)) paths.push(below);
     }
   }
 }

@@ -16,6 +16,7 @@ const STATUS_BY_REASON = {
   NeverSyncs: "False",
   WritesOutside: "False",
   ManualWalFlush: "False",
+  FileTooLarge: "False",
   Adopting: "False",
   ReplacingDatabase: "False",
 } as const satisfies Partial<Record<Value["reason"], Value["status"]>>;
