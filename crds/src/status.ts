@@ -63,10 +63,12 @@ export const conditionReasons = {
     NeverSyncs:
       "The master changes replicated files without a sync. The message names them, and says what to do.",
     WritesOutside: "The master keeps data outside the data directory. The message names the files.",
+    MappedFile:
+      "The master writes to a file through a mapping, where a held reply may miss a change. Use `OnSync`, or exclude the file.",
+    FileTooLarge:
+      "The master overwrites a file above 128 MiB, which is too large to compare at each barrier. Use smaller files, or exclude the file.",
     ManualWalFlush:
       "With `manual_wal_flush`, the master may answer before it writes to the WAL, so its replies can't be held until a write is in the bucket. Use `OnSync`, with a dynamically linked master.",
-    FileTooLarge:
-      "The master changes a file in place that is too large to compare at each barrier.",
     Adopting:
       "Existing databases, or writes made during their first upload, are not in the bucket yet.",
     ReplacingDatabase:

@@ -164,6 +164,18 @@ test("with RocksDB 9.8 in Python, OnSync protects rows right after a promotion",
   await loseEachAfterPromotion(members);
 });
 
+test("OnSync protects the rows that a master appends to a mapped file of 1 GiB", async () => {
+  if (pythonPath === undefined) return;
+  const master = new URL("mapping_master.py", import.meta.url).pathname;
+  const more = "durability: OnSync\nextraFiles: [meta/rocksdict-config.json, commitlog]";
+  const members = ["alpha", "beta"].map((name) => cluster.member(name, { more }));
+  for (const member of members) {
+    const files = [member.database, join(member.data, "commitlog")];
+    member.start("env", `PYTHONPATH=${pythonPath}`, "python3", master, ...files);
+  }
+  await loseEachAfterPromotion(members);
+});
+
 test("a prepared transaction survives two machines that are lost in a row", async () => {
   if (program === undefined) return;
   const master = program;

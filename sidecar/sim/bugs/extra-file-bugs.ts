@@ -5,7 +5,7 @@ import {
   type ExtraFileListing,
 } from "../../src/replica/disk/files/extra-files.ts";
 import { BusyFiles } from "../../src/replica/ship/source/busy-files.ts";
-import { FileChanges } from "../../src/replica/ship/source/file-changes.ts";
+import { FileChanges } from "../../src/replica/ship/source/extra-file-changes.ts";
 import { AppendFiles } from "../../src/replica/disk/append-files.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
 import { overriding, patched } from "./patching.ts";
@@ -78,10 +78,9 @@ export function compareOnlyEdges(): PlantedBug {
       patched(
         FileChanges.prototype,
         "written",
-        () =>
-          function (this: FileChanges) {
-            this.hasGrown = true;
-            this.overwritten = () => undefined;
+        (written) =>
+          function (this: FileChanges, nowMs: number) {
+            written.call(this, nowMs, true);
           },
       ),
   };

@@ -144,7 +144,8 @@ export class RunningMember implements ServedMember {
   get acknowledgedWrites(): AcknowledgedWrites | undefined {
     if (this.board.state.role !== "Primary") return undefined;
     const mechanism = this.syncServer?.verdict ?? this.#replyVerdict;
-    const protection = protectionOf(mechanism, this.inspector?.latest);
+    const files = this.member.status.ship?.unprotectedFiles;
+    const protection = protectionOf(mechanism, this.inspector?.latest, files);
     return { durable: protection.state === "Protected", ...protection };
   }
 

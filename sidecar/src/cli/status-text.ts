@@ -28,13 +28,6 @@ export function statusText(status: Fields): string {
   return rows.map(([name, value]) => `${name.padEnd(10)} ${value}`).join("\n");
 }
 
-const UNPROTECTED: Readonly<Record<string, string>> = {
-  TooLarge:
-    "is too large to compare at each barrier: a failover can lose its newest changes. Use smaller files, or exclude it",
-  ChangesWhileRead:
-    "changes while it is read: its copy can be newer than the other files. With durability OnSync that does no harm",
-};
-
 function positionRows({ position, ship, bucketError }: Fields): [string, string][] {
   const rows: [string, string][] = [];
   if (isPlainObject(position)) rows.push(["position", `slot ${word(position["slot"])}`]);
@@ -49,9 +42,6 @@ function positionRows({ position, ship, bucketError }: Fields): [string, string]
   const retainedBytes = Number(ship["retainedBytes"] ?? 0);
   const checkpoint = ship["lastCheckpointSlot"];
   rows.push(["lag", lag]);
-  const unprotected: unknown = ship["unprotectedFiles"];
-  for (const file of Array.isArray(unprotected) ? unprotected.filter(isPlainObject) : [])
-    rows.push(["file", `${word(file["path"])} ${UNPROTECTED[word(file["reason"])]}`]);
   if (retainedBytes > 0)
     rows.push(["retained", `${approximateSize(retainedBytes)} on disk until uploaded`]);
   rows.push(["checkpoint", checkpoint === undefined ? "none yet" : `slot ${word(checkpoint)}`]);

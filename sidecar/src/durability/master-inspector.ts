@@ -11,7 +11,7 @@ import {
   OPTIONS_BYTES_MAX,
 } from "../formats/rocksdb/options-file.ts";
 import { lockHolders } from "../master/lock-holders.ts";
-import { isStillOpen, openFilesOf } from "./open-files.ts";
+import { isStillOpen, mappedFilesOf, openFilesOf } from "./open-files.ts";
 import { isWalOrManifest, SyncedFiles, type SyncedFilesDeps } from "./synced-files.ts";
 
 const TICK_MS = 1000;
@@ -33,6 +33,8 @@ export interface Inspection {
   readonly outsideDatabases: readonly string[];
   /** Replicated files that are open with `O_SYNC` or `O_DSYNC`. */
   readonly syncEachWrite: readonly string[];
+  /** Replicated files that the master can write to through a mapping. */
+  readonly mapped: readonly string[];
   readonly hasIoUring: boolean;
 }
 
@@ -90,6 +92,7 @@ export class MasterInspector {
     const holders = lockHolders(directories.slice(0, LOCKS_MAX));
     const outside = new Set<string>();
     const syncEachWrite = new Set<string>();
+    const mapped = new Set<string>();
     let hasIoUring = false;
     for (const pid of new Set(holders.map((each) => each.pid))) {
       const open = await openFilesOf(pid);
@@ -99,6 +102,10 @@ export class MasterInspector {
         if (file.place === "Outside" && (await isStillOpen(written))) outside.add(file.path);
         if (file.place === "Replicated" && written.syncsEachWrite) syncEachWrite.add(file.path);
       }
+      for (const mapping of await mappedFilesOf(pid)) {
+        const file = await this.#files.identify(mapping);
+        if (file.place === "Replicated") mapped.add(file.path);
+      }
     }
     const logs = [...outside].filter((path) => isWalOrManifest(path));
     return {
@@ -106,6 +113,7 @@ export class MasterInspector {
       outside: [...outside],
       outsideDatabases: [...new Set(logs.map((path) => posix.dirname(path)))],
       syncEachWrite: [...syncEachWrite],
+      mapped: [...mapped],
       hasIoUring,
     };
   }

@@ -1,4 +1,4 @@
-import { constants } from "node:fs";
+import { constants, type BigIntStats } from "node:fs";
 import { readdir, readFile, readlink, stat } from "node:fs/promises";
 import type { SyncRequest } from "./sync-request.ts";
 
@@ -36,6 +36,23 @@ export async function openFilesOf(pid: number): Promise<OpenFiles> {
   return { written, hasIoUring };
 }
 
+/** The files that the process has mapped shared and writable. It need not keep them open. */
+export async function mappedFilesOf(pid: number): Promise<SyncRequest[]> {
+  const maps = await readFile(`/proc/${pid}/maps`, "utf8").catch(() => "");
+  const paths = [...maps.matchAll(/^\S+ .w.s \S+ \S+ \d+ +(\/.*)$/gm)].map(([, path = ""]) => path);
+  const mapped: SyncRequest[] = [];
+  for (const path of new Set(paths)) {
+    const found = await stat(`/proc/${pid}/root${path}`, { bigint: true }).catch(() => undefined);
+    if (found?.isFile() === true) mapped.push({ ...requestOf(pid, path, found), kind: "Mapping" });
+  }
+  return mapped;
+}
+
+function requestOf(pid: number, path: string, { dev, ino, nlink }: BigIntStats): SyncRequest {
+  const file = { device: dev, inode: ino, links: Number(nlink), born: 0n };
+  return { kind: "File", pid, path, isDeleted: false, ...file };
+}
+
 /** False if the file was closed, renamed or removed in the meantime. */
 export async function isStillOpen({ pid, descriptor, path }: WrittenFile): Promise<boolean> {
   return (await readlink(`/proc/${pid}/fd/${descriptor}`).catch(() => "")) === path;
@@ -52,15 +69,8 @@ async function writtenFile(
   const found = await stat(`/proc/${pid}/fd/${descriptor}`, { bigint: true });
   if (!found.isFile() || found.nlink === 0n || path.endsWith(" (deleted)")) return undefined;
   return {
-    kind: "File",
-    pid,
+    ...requestOf(pid, path, found),
     descriptor,
-    device: found.dev,
-    inode: found.ino,
-    links: Number(found.nlink),
-    born: 0n,
-    path,
-    isDeleted: false,
     // `O_SYNC` includes this bit.
     syncsEachWrite: (flags & constants.O_DSYNC) !== 0,
   };

@@ -107,6 +107,45 @@ test("manual_wal_flush in the newest options ends the claim of OnReply, and not 
   expect(protectionOf({ reason: "OnSync" }, await inspect()).state).toBe("Protected");
 });
 
+test("a file that is too large ends every claim, and is a caution where there is none", async () => {
+  const found = await inspect();
+  const files = [{ path: "commitlog/0", reason: "TooLarge" }] as const;
+  const naming = expect.stringContaining("commitlog/0");
+  for (const reason of ["OnSync", "OnReply", "NoSyncYet"] as const) {
+    const expected = { state: "Unprotected", reason: "FileTooLarge", message: naming };
+    expect(protectionOf({ reason }, found, files)).toMatchObject(expected);
+  }
+  expect(protectionOf({ reason: "Async" }, found, files).cautions).toEqual([naming]);
+});
+
+test("a file that changes while it is read is a caution, unless syncs are held", async () => {
+  const found = await inspect();
+  const files = [{ path: "redo", reason: "ChangesWhileRead" }] as const;
+  expect(protectionOf({ reason: "OnSync" }, found, files).cautions).toEqual([]);
+  expect(protectionOf({ reason: "OnReply" }, found, files)).toMatchObject({
+    state: "Protected",
+    cautions: [expect.stringContaining("redo")],
+  });
+});
+
+test("a writable mapping ends the claim of OnReply, and not of OnSync", async () => {
+  // SQLite maps the index of its WAL.
+  const script = `globalThis.db = new (require("node:sqlite").DatabaseSync)(process.argv[1]);
+    db.exec("PRAGMA journal_mode=WAL; CREATE TABLE t (id)"); console.log(); process.stdin.resume()`;
+  const command = [process.execPath, "-e", script, create("data/journal")];
+  const master = spawn("flock", ["--no-fork", join(root, "data/db/LOCK"), ...command]);
+  try {
+    await once(master.stdout, "data");
+    const found = await inspect();
+    expect(protectionOf({ reason: "OnReply" }, found).message).toContain(
+      "journal-shm through a mapping",
+    );
+    expect(protectionOf({ reason: "OnSync" }, found).state).toBe("Protected");
+  } finally {
+    master.kill();
+  }
+});
+
 test("only a column family with both a compaction filter and a merge operator is a caution", async () => {
   const families = {
     none: ["nullptr", "nullptr", "nullptr"],
@@ -123,14 +162,6 @@ test("only a column family with both a compaction filter and a merge operator is
   const { cautions } = protectionOf({ reason: "Async" }, await inspect());
   expect(cautions).toEqual([expect.stringContaining("family both in db, factory in db.")]);
 });
-
-test.each(["OnSync", "OnReply"] as const)(
-  "a file that is too large overrules %s",
-  async (reason) => {
-    const { state, message } = protectionOf({ reason }, await inspect(), ["pages"]);
-    expect([state, message]).toEqual(["Unprotected", expect.stringContaining("pages in place")]);
-  },
-);
 
 test("a name can't write to the terminal, and a long list is cut", () => {
   const files = ["\u001B[2J$&", "2", "3", "4", "5", "6", "7"];

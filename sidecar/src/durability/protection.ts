@@ -1,3 +1,4 @@
+import type { ShipStatus } from "../replica/ship/ship-types.ts";
 import type { Inspection } from "./master-inspector.ts";
 
 const FILES_SHOWN_MAX = 5;
@@ -42,9 +43,13 @@ const REASONS = {
     "Unprotected",
     "With manual_wal_flush, the master may answer before it writes to the WAL of FILES. Use `durability: OnSync`. A statically linked master needs a dynamic build for that, or must call the barrier.",
   ],
+  MappedFile: [
+    "Unprotected",
+    "The master writes to FILES through a mapping, where a held reply may miss a change. Use `durability: OnSync`. If a failover doesn't need a file, add it to `exclude`.",
+  ],
   FileTooLarge: [
     "Unprotected",
-    "The master changes FILES in place, and a barrier can't compare so much. Make the master use smaller files. If a failover doesn't need a file, add it to `exclude`.",
+    "The master overwrites FILES, too large to compare at each barrier. Changes right after the previous ones are in the bucket at once, others only after minutes. Configure files of at most 128 MiB. If a failover doesn't need a file, add it to `exclude`.",
   ],
   Adopting: [
     "Unprotected",
@@ -74,14 +79,16 @@ export interface Protection {
 
 /**
  * The only place that calls writes protected. `mechanism`: what the syncs or the replies show.
- * `inspection`: undefined until this run of the master was inspected. `tooLarge`: files whose
- * changes a barrier may miss.
+ * `inspection`: undefined until this run of the master was inspected.
  */
 export function protectionOf(
   mechanism: Verdict,
   inspection: Inspection | undefined,
-  tooLarge: readonly string[] = [],
+  unprotected: ShipStatus["unprotectedFiles"] = [],
 ): Protection {
+  const named = (why: string): string[] =>
+    unprotected.filter((file) => file.reason === why).map(({ path }) => path);
+  const [tooLarge, mixed] = [named("TooLarge"), named("ChangesWhileRead")];
   const { reason, files = [] } = verdictOf(mechanism, inspection, tooLarge);
   const [state, text] = REASONS[reason];
   const message =
@@ -90,6 +97,13 @@ export function protectionOf(
       : text.replace("FILES", () => listOf(files));
   const causes = reason === "NeverSyncs" && inspection ? unheldSyncs(inspection) : [];
   const cautions = inspection === undefined ? [] : cautionsOf(inspection);
+  if (tooLarge.length > 0 && reason !== "FileTooLarge")
+    cautions.push(REASONS.FileTooLarge[1].replace("FILES", () => listOf(tooLarge)));
+  // With held syncs, a power failure can leave the same state.
+  if (mixed.length > 0 && reason !== "OnSync")
+    cautions.push(
+      `The master changes ${listOf(mixed)} while the sidecar reads. After a failover, some blocks can be newer than the other files. If the master doesn't tolerate that, use \`durability: OnSync\`.`,
+    );
   return { state, reason, message: [message, ...causes].join(" "), cautions };
 }
 
@@ -103,10 +117,11 @@ function verdictOf(
   if (state === "Async" || state === "Unprotected") return mechanism;
   if (tooLarge.length > 0) return { reason: "FileTooLarge", files: tooLarge };
   if (inspection === undefined) return { reason: "MasterStarting" };
-  const { outsideDatabases, manualWalFlush, hasDatabase } = inspection;
+  const { outsideDatabases, manualWalFlush, mapped, hasDatabase } = inspection;
   if (outsideDatabases.length > 0) return { reason: "WritesOutside", files: outsideDatabases };
   if (reason !== "OnReply" && reason !== "NoReplyYet") return mechanism;
   if (manualWalFlush.length > 0) return { reason: "ManualWalFlush", files: manualWalFlush };
+  if (mapped.length > 0) return { reason: "MappedFile", files: mapped };
   return hasDatabase ? mechanism : { reason: "MasterStarting" };
 }
 

@@ -16,6 +16,7 @@ const STATUS_BY_REASON = {
   NeverSyncs: "False",
   WritesOutside: "False",
   ManualWalFlush: "False",
+  MappedFile: "False",
   FileTooLarge: "False",
   Adopting: "False",
   ReplacingDatabase: "False",

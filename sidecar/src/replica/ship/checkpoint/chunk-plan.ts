@@ -12,7 +12,7 @@ import {
 import type { ChunkChange, Patch } from "../../../formats/entry.ts";
 import type { ChunkedFile } from "../../../formats/image-state.ts";
 import { CutOutdated } from "../source/cut.ts";
-import { COMPARED_CHUNKS_MAX, type FileChanges } from "../source/file-changes.ts";
+import { COMPARED_CHUNKS_MAX, type FileChanges } from "../source/extra-file-changes.ts";
 import type { Uploader } from "./uploader.ts";
 
 /** So many ends of data before a hole are compared: a preallocated journal continues there. */
@@ -135,7 +135,8 @@ export class ChunkPlan {
     if (cached === undefined && blocks !== ALL) return this.#want(index);
     const [length, oldLength] = [chunkLength(this.#file, index), chunkLength(known, index)];
     const kept = Math.min(length, oldLength);
-    const [from, to] = blocks;
+    const [from] = blocks;
+    const to = Math.min(blocks[1], Math.ceil(Math.max(length, oldLength) / this.#blockBytes));
     const end = Math.min(length, to * this.#blockBytes);
     // First without the new bytes at the end, to see whether the file has only grown.
     await this.#read(index, bytes, from * this.#blockBytes, Math.min(kept, end));

@@ -11,7 +11,7 @@ import {
 } from "../../disk/files/extra-files.ts";
 import { settledAfterMs } from "../../disk/files/listing.ts";
 import { FileClock, isSettledAt } from "./file-clock.ts";
-import { COMPARED_CHUNKS_MAX, FileChanges } from "./file-changes.ts";
+import { COMPARED_CHUNKS_MAX, FileChanges } from "./extra-file-changes.ts";
 import type { Links } from "./links.ts";
 import { hasAccess, type ShippedImage } from "./shipped-image.ts";
 

@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { FileChanges } from "./file-changes.ts";
+import { FileChanges } from "./extra-file-changes.ts";
 
 test("sweeps cover a written file until no mapped write can be unseen, and then end", () => {
   const changes = new FileChanges();

@@ -1,0 +1,26 @@
+"""`mapping_master.py DIRECTORY FILE` works like a message broker: it writes each row into a mapped,
+preallocated file of 1 GiB and calls msync. It prints its progress like the test master in C++."""
+
+import mmap
+import os
+import sys
+
+from rocksdict import Rdict
+
+SIZE = 1 << 30
+ROW_BYTES = 5000
+
+database = Rdict(sys.argv[1])
+file = os.open(sys.argv[2], os.O_RDWR | os.O_CREAT)
+if os.fstat(file).st_size < SIZE:
+    os.ftruncate(file, SIZE)
+log = mmap.mmap(file, SIZE)
+row = 0
+while log[row * ROW_BYTES : row * ROW_BYTES + 8] == b"%8d" % (row + 1):
+    row += 1
+print(f"open {row}", flush=True)
+while True:
+    log[row * ROW_BYTES : row * ROW_BYTES + 8] = b"%8d" % (row + 1)
+    log.flush()
+    row += 1
+    print(f"ack {row} ", flush=True)
