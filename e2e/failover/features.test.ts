@@ -84,11 +84,14 @@ test.each(Object.entries(features))(
 );
 
 /** Kills each primary but the first as soon as it has acknowledged a row. */
-async function loseEachAfterPromotion(members: readonly MemberProcess[]): Promise<void> {
+async function loseEachAfterPromotion(
+  members: readonly MemberProcess[],
+  rows = ROWS,
+): Promise<void> {
   const left = new Set(members);
   let acknowledged = 0;
   while (left.size > 0) {
-    const most = acknowledged + (left.size === members.length ? ROWS : 0);
+    const most = acknowledged + (left.size === members.length ? rows : 0);
     const primary = await until(
       `a member acknowledges row ${most + 1}`,
       () => [...left].find((member) => progressOf(member).acknowledged > most),
@@ -164,7 +167,7 @@ test("with RocksDB 9.8 in Python, OnSync protects rows right after a promotion",
   await loseEachAfterPromotion(members);
 });
 
-test("OnSync protects the rows that a master appends to a mapped file of 1 GiB", async () => {
+test("OnSync protects the rows that a master appends to a large mapped file", async () => {
   if (pythonPath === undefined) return;
   const master = new URL("mapping_master.py", import.meta.url).pathname;
   const more = "durability: OnSync\nextraFiles: [meta/rocksdict-config.json, commitlog]";
@@ -173,7 +176,7 @@ test("OnSync protects the rows that a master appends to a mapped file of 1 GiB",
     const files = [member.database, join(member.data, "commitlog")];
     member.start("env", `PYTHONPATH=${pythonPath}`, "python3", master, ...files);
   }
-  await loseEachAfterPromotion(members);
+  await loseEachAfterPromotion(members, 40);
 });
 
 test("a prepared transaction survives two machines that are lost in a row", async () => {

@@ -1,16 +1,19 @@
 """`mapping_master.py DIRECTORY FILE` works like a message broker: it writes each row into a mapped,
-preallocated file of 1 GiB and calls msync. It prints its progress like the test master in C++."""
+preallocated file of 160 MiB and calls msync. It prints its progress like the test master in C++."""
 
 import mmap
 import os
 import sys
 
-from rocksdict import Rdict
+from rocksdict import Rdict, WriteOptions
 
-SIZE = 1 << 30
-ROW_BYTES = 5000
+SIZE = 160 << 20
+ROW_BYTES = 70_000
 
 database = Rdict(sys.argv[1])
+synced = WriteOptions()
+synced.sync = True
+database.put("index", "built", synced)
 file = os.open(sys.argv[2], os.O_RDWR | os.O_CREAT)
 if os.fstat(file).st_size < SIZE:
     os.ftruncate(file, SIZE)

@@ -152,6 +152,7 @@ export class WiredReplica {
       ...shared,
       image: () => shipper.image,
       pinnedKeys: () => shipper.pinnedKeys(),
+      abandonedKeys: () => shipper.abandonedKeys(),
     });
     if (!ahead) await shipper.diskEqualsImage();
     const tasks = [new Collector(config.collector, collectorDeps), this.#bucketRepair.of(shipper)];

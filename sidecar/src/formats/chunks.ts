@@ -5,7 +5,7 @@ import type { ChunkedFile } from "./image-state.ts";
 
 /** A chunk has this many blocks. A block is the unit in which changes are found. */
 export const CHUNK_BLOCKS = 64;
-export const CHUNK_BYTES_MAX = 4 * MIB;
+const CHUNK_BYTES_MAX = 4 * MIB;
 const DIGEST_BYTES = 32;
 /** Adjacent patches are joined up to this size, so that a growing file doesn't have thousands. */
 const JOINED_BYTES_MAX = 16 * 1024;

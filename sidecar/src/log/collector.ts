@@ -53,6 +53,8 @@ export interface CollectorDeps {
   readonly image: () => ImageState;
   /** Uploaded objects that an entry will refer to soon. */
   readonly pinnedKeys: () => readonly string[];
+  /** Uploaded objects of this epoch that no entry will ever refer to. */
+  readonly abandonedKeys?: () => readonly string[];
 }
 
 export interface Round {
@@ -249,6 +251,7 @@ export class Collector {
       ...this.#snapshotLists(),
       image: image(),
       pinned: new Set(pinnedKeys()),
+      abandoned: this.#deps.abandonedKeys?.() ?? [],
       listed,
       now: this.#now(),
       executedThrough: this.#executedThrough,

@@ -156,6 +156,11 @@ describe("a trim", () => {
     expect(planTrim(all, retention)?.keys).toEqual(["tables/1/db/c"]);
   });
 
+  test("names chunks that this epoch has given up", () => {
+    const all = facts({ abandoned: ["tables/5/_extra/file"] });
+    expect(planTrim(all, retention)?.keys).toContain("tables/5/_extra/file");
+  });
+
   test("names base objects that only expired snapshots refer to", () => {
     const snapshots = [
       snapshot(8, { bases: ["tables/5/db/old", "tables/5/db/kept", "tables/5/db/image"] }),

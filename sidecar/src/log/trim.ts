@@ -35,6 +35,8 @@ export interface TrimInput {
   readonly damaged: readonly number[];
   /** Uploaded objects that an entry may soon refer to. */
   readonly pinned: ReadonlySet<string>;
+  /** Uploaded objects of this epoch that no entry will ever refer to. */
+  readonly abandoned?: readonly string[];
   /** Keys below tables/, or nothing if they were not listed this time. */
   readonly listed: readonly string[];
   readonly now: Now;
@@ -128,6 +130,7 @@ export function planTrim(facts: TrimInput, retention: Retention): Trim | undefin
   const orphans = facts.listed.filter(
     (key) => epochOf(key) < image.epoch && !image.garbage.has(key),
   );
+  orphans.push(...(facts.abandoned ?? []));
   const bases = expired.flatMap((each) => each.bases);
   const keys = new Set(
     [...expiredSlots.map(snapshotKey), ...garbage, ...bases, ...orphans].filter(isUnused),

@@ -19,14 +19,16 @@ export async function holdsChunks(
   pace?: (bytes: number) => Promise<void>,
 ): Promise<boolean> {
   const bytes = new Uint8Array(file.chunkBytes);
+  const blockBytes = file.chunkBytes / CHUNK_BLOCKS;
   for (let index = 0; index < chunkCount(file); index++) {
     signal.throwIfAborted();
     const got = await handle.read(
       bytes.subarray(0, chunkLength(file, index)),
       index * file.chunkBytes,
     );
-    if (NO_BLOCKS.with(bytes.fill(0, got)).digest !== (file.chunks.get(index) ?? HOLE).digest)
-      return false;
+    const blocks = Math.ceil(got / blockBytes);
+    const { digest } = NO_BLOCKS.with(bytes.fill(0, got, blocks * blockBytes), 0, blocks);
+    if (digest !== (file.chunks.get(index) ?? HOLE).digest) return false;
     await pace?.(got);
   }
   return true;

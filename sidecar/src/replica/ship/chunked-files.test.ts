@@ -7,6 +7,7 @@ import type { FileHandle, FileStat } from "../../base/file-system.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { patchBytes } from "../../formats/chunks.ts";
 import { MIB } from "../../formats/entry.ts";
+import { objectKeysOf } from "../../formats/image.ts";
 import { shipDefaults } from "./ship-config.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";
@@ -253,6 +254,20 @@ test.each([
     expect(bench.shipper.status.unprotectedFiles).toEqual(named);
   },
 );
+
+test("a chunk that was uploaded for an outdated cut is left to the garbage collection", async () => {
+  await start(100 * CHUNK);
+  write(0, randomBytes(CHUNK));
+  fs.afterRead = () => {
+    if (fs.readBytes === 100 * CHUNK) write(0, randomBytes(CHUNK));
+  };
+  await cost();
+  expect(await isShipped()).toBe(true);
+  expect(bench.shipper.pinnedKeys()).toEqual([]);
+  const abandoned = bench.shipper.abandonedKeys();
+  expect(abandoned).toHaveLength(1);
+  expect(objectKeysOf(bench.image())).not.toContain(abandoned[0]);
+});
 
 test("a new file to which the master appends all the time is shipped, and not named", async () => {
   await start(0);

@@ -304,6 +304,7 @@ export class PrimaryShipper implements Shipper {
   /** A trim changes what the image counts as garbage. */
   othersStored(draft: Draft, appended: Appended): void {
     if (draft.kind !== "wal" && draft.kind !== "checkpoint") this.#apply(draft, appended);
+    this.#uploader.forgetTrimmed(draft.operations);
   }
 
   get hasEnded(): boolean {
@@ -323,6 +324,9 @@ export class PrimaryShipper implements Shipper {
   pinnedKeys(): readonly string[] {
     return [...this.#uploader.pinnedKeys(), ...this.#snapshotter.pinnedKeys()];
   }
+
+  /** Objects of this epoch that no entry will ever refer to. */
+  readonly abandonedKeys = (): readonly string[] => [...this.#uploader.abandoned];
 
   /** The size of an entry of this epoch; undefined if it is not known. */
   entrySize(slot: number): number | undefined {

@@ -63,6 +63,7 @@ export async function appendCheckpoint(
     checkPlan(plan, uploaded, deps);
     await addAll(plan, uploaded, batcher, deps);
   });
+  if (plan.extraFiles !== undefined) deps.uploader.abandonChunks();
   for (const each of plan.databases) each.database.checkpointed(each);
   return isAppended;
 }

@@ -138,6 +138,8 @@ async function planChunks(
   const state = creates ? "replaced" : extraFiles.stateOf(extraFile);
   const handle = await openOf(extraFile, fs);
   try {
+    if (changes.isOverwritten && !sameFile(stat, await handle.stat()) && changes.postpones())
+      return false;
     const input = { local, handle, stat, known, changes, state, room, uploader };
     const plan = new ChunkPlan({ ...input, folded: folded.get(file) ?? new Set() });
     const chunks = await plan.run(signal);

@@ -7,7 +7,7 @@ import type { FileStat } from "../../../base/file-system.ts";
 import { sha256Hex } from "../../../base/sha256.ts";
 import { bytesSource } from "../../../bucket/byte-source.ts";
 import { putFile } from "../../../bucket/put-file.ts";
-import type { Digest, ImagePath } from "../../../formats/entry.ts";
+import type { Digest, ImagePath, Operation } from "../../../formats/entry.ts";
 import { identityOf, type FileDigests } from "../../disk/file-digests.ts";
 import type { TransferDeps } from "./checkpoint-types.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
@@ -43,6 +43,8 @@ export class Uploader {
   readonly parallel: number;
   /** Keys of the image that the bucket has lost. */
   lost = new Set<string>();
+  /** Keys of chunks that no entry will ever refer to, until a trim names them. */
+  readonly abandoned = new Set<string>();
   readonly #deps: TransferDeps;
   readonly #digests: FileDigests;
   readonly #shipped: ShippedImage;
@@ -54,6 +56,9 @@ export class Uploader {
    * time, so they are never used again.
    */
   readonly #used = new Set<string>();
+  /** The chunks among `#fresh`. Each has a key that is never used again. */
+  readonly #freshChunks = new Set<Digest>();
+  #chunks = 0;
   readonly #putting = new Set<string>();
   readonly #underWay = new Map<Digest, Promise<void>>();
   lastError: string | undefined;
@@ -77,7 +82,22 @@ export class Uploader {
   referenced(sha256: Digest, key: string): void {
     if (this.#fresh.get(sha256) !== key) return;
     this.#fresh.delete(sha256);
-    this.#used.add(key);
+    if (!this.#freshChunks.delete(sha256)) this.#used.add(key);
+  }
+
+  /** The extra files are in the log. The other chunks are from plans that were out of date. */
+  abandonChunks(): void {
+    for (const sha256 of this.#freshChunks) {
+      const key = this.#fresh.get(sha256);
+      if (key !== undefined) this.abandoned.add(key);
+      this.#fresh.delete(sha256);
+    }
+    this.#freshChunks.clear();
+  }
+
+  forgetTrimmed(operations: readonly Operation[]): void {
+    for (const operation of operations)
+      if (operation.type === "trim") for (const key of operation.keys) this.abandoned.delete(key);
   }
 
   /**
@@ -122,13 +142,14 @@ export class Uploader {
 
   /** Uploads a chunk of an extra file. Retries like `all`. */
   chunk(bytes: Uint8Array, signal: AbortSignal): Promise<Uploaded> {
-    const content = { folder: "_extra", file: "chunk", sha256: sha256Hex(bytes) };
-    return this.#store(content, bytes.length, (key) =>
-      this.#retry(key, content, signal, () =>
+    const content = { folder: "_extra", file: `chunk-${++this.#chunks}`, sha256: sha256Hex(bytes) };
+    return this.#store(content, bytes.length, async (key) => {
+      await this.#retry(key, content, signal, () =>
         // A request that was given up may still read its bytes.
         this.#deps.bucket.put(key, bytesSource(bytes.slice()), { signal }),
-      ),
-    );
+      );
+      if (!this.lost.has(key)) this.#freshChunks.add(content.sha256);
+    });
   }
 
   async #one(upload: Upload, signal: AbortSignal): Promise<Uploaded> {

@@ -68,6 +68,11 @@ export class FileChanges {
       if (this.recent.size > RECENT_CHUNKS_MAX) this.recent.delete(oldest);
   }
 
+  /** The file has changed since the cut. True if it is worth trying again without reading it. */
+  postpones(): boolean {
+    return this.#outdated + 1 < OUTDATED_MAX && !this.accepts(true);
+  }
+
   /** The file was read. False if it is worth trying again with another cut. */
   accepts(isOutdated: boolean): boolean {
     this.#outdated = isOutdated ? this.#outdated + 1 : 0;
