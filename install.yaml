@@ -370,51 +370,9 @@ spec:
                   type: string
                   maxLength: 512
                   pattern: ^\/[^\0]*[^/\0]$
-                databases:
-                  minItems: 1
-                  maxItems: 16
-                  type: array
-                  items:
-                    type: object
-                    properties:
-                      name:
-                        type: string
-                        minLength: 1
-                        maxLength: 63
-                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
-                        description: name identifies the database in the log. Immutable.
-                      path:
-                        type: string
-                        minLength: 1
-                        maxLength: 512
-                        description: path is the RocksDB directory, relative to dataDirectory.
-                        x-kubernetes-validations:
-                          - rule: "!self.startsWith('/') && !self.split('/').exists(p, p == '..')"
-                            message: "must be a path below dataDirectory: relative, without '..' and without a leading '/'"
-                      walPath:
-                        type: string
-                        minLength: 1
-                        maxLength: 512
-                        description: walPath is the directory of the write-ahead log (`wal_dir`), relative to dataDirectory. Set it if it differs from path.
-                        x-kubernetes-validations:
-                          - rule: "!self.startsWith('/') && !self.split('/').exists(p, p == '..')"
-                            message: "must be a path below dataDirectory: relative, without '..' and without a leading '/'"
-                    required:
-                      - name
-                      - path
-                    description: A RocksDB database.
-                  description: databases lists the master's RocksDB databases, in the order in which the master writes to them.
-                  x-kubernetes-list-type: map
-                  x-kubernetes-list-map-keys:
-                    - name
-                  x-kubernetes-validations:
-                    - rule: self.all(a, self.exists_one(b, b.path == a.path))
-                      message: must not contain the same path twice; give each database its own directory
-                    - rule: oldSelf.all(before, self.exists(now, now.name == before.name))
-                      message: must keep every database under its name, because the log contains it; to remove or rename a database, create a new MetaMasterCluster
-                extraFiles:
+                exclude:
                   default: []
-                  description: "extraFiles lists other files of the master that are replicated with its databases: paths or globs, relative to dataDirectory."
+                  description: "exclude lists the files and directories that are not replicated: paths or globs, relative to dataDirectory. Everything else in it is replicated."
                   x-kubernetes-list-type: set
                   maxItems: 64
                   type: array
@@ -422,6 +380,24 @@ spec:
                     type: string
                     minLength: 1
                     maxLength: 512
+                    description: A path or a glob, relative to dataDirectory.
+                    x-kubernetes-validations:
+                      - rule: "!self.startsWith('/') && !self.split('/').exists(p, p == '..')"
+                        message: "must be a path below dataDirectory: relative, without '..' and without a leading '/'"
+                databases:
+                  default: []
+                  description: "databases lists databases that must exist, in the order in which the master writes to them. It is rarely needed: all databases are found by their files."
+                  x-kubernetes-list-type: atomic
+                  maxItems: 16
+                  type: array
+                  items:
+                    type: string
+                    minLength: 1
+                    maxLength: 512
+                    description: A RocksDB directory, relative to dataDirectory.
+                    x-kubernetes-validations:
+                      - rule: "!self.startsWith('/') && !self.split('/').exists(p, p == '..')"
+                        message: "must be a path below dataDirectory: relative, without '..' and without a leading '/'"
                 volumeClaimTemplate:
                   type: object
                   properties:
@@ -879,7 +855,6 @@ spec:
               required:
                 - bucket
                 - template
-                - databases
                 - volumeClaimTemplate
               description: spec is the desired state of the cluster.
               x-kubernetes-validations:

@@ -27,9 +27,6 @@ spec:
           ports:
             - name: rpc
               containerPort: 8080
-  databases:
-    - name: meta
-      path: meta
   bootstrap:
     type: Adopt
   volumeClaimTemplate:

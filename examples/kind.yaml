@@ -26,9 +26,6 @@ spec:
           ports:
             - name: http
               containerPort: 8080
-  databases:
-    - name: meta
-      path: meta
   health:
     http: http://127.0.0.1:8080/healthz
   volumeClaimTemplate:

@@ -34,9 +34,6 @@ spec:
           ports:
             - name: rpc
               containerPort: 8080
-  databases:
-    - name: meta
-      path: meta
   volumeClaimTemplate:
     spec:
       resources:

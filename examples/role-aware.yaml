@@ -26,9 +26,6 @@ spec:
           ports:
             - name: rpc
               containerPort: 8080
-  databases:
-    - name: meta
-      path: meta
   gate: RoleAware
   volumeClaimTemplate:
     spec:

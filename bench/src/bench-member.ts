@@ -62,9 +62,6 @@ export class BenchMember {
       ...(keys === undefined ? [] : [`  encryptionKeysDirectory: ${keys}`]),
     ];
     lines.push(
-      "databases:",
-      "  - name: meta",
-      "    path: meta",
       "http:",
       `  address: ${new URL(member.sidecarUrl).host}`,
       ...more,

@@ -12,7 +12,7 @@ import { template } from "./spec/pod-template.ts";
 import { checkpoint, retention, wal } from "./spec/replication.ts";
 import { primaryService } from "./spec/primary-service.ts";
 import { serviceAccount, sidecar } from "./spec/sidecar.ts";
-import { databases, volumeClaimTemplate } from "./spec/storage.ts";
+import { databases, exclude, volumeClaimTemplate } from "./spec/storage.ts";
 import { label, rules, section } from "./field-types.ts";
 
 export const spec = z
@@ -36,12 +36,8 @@ export const spec = z
         description:
           "dataDirectory is the path at which the data volume is mounted, in the master and in the sidecar.",
       }),
+    exclude,
     databases,
-    extraFiles: z.array(z.string().min(1).max(512)).max(64).default([]).meta({
-      description:
-        "extraFiles lists other files of the master that are replicated with its databases: paths or globs, relative to dataDirectory.",
-      "x-kubernetes-list-type": "set",
-    }),
     volumeClaimTemplate,
     durability: z.enum(["Async", "OnSync", "OnReply"]).default("Async").meta({
       description:

@@ -69,10 +69,9 @@ export const conditionReasons = {
       "The master overwrites a file above 128 MiB, which is too large to compare at each barrier. Use smaller files, or exclude the file.",
     ManualWalFlush:
       "With `manual_wal_flush`, the master may answer before it writes to the WAL, so its replies can't be held until a write is in the bucket. Use `OnSync`, with a dynamically linked master.",
+    FileNameUnsupported: "A file is not replicated, because the log can't hold its name.",
     Adopting:
       "Existing databases, or writes made during their first upload, are not in the bucket yet.",
-    ReplacingDatabase:
-      "The master has removed a database. Until the new one is in the bucket, the master's syncs of extra files don't wait.",
     Async: "With `durability: Async`, only writes for which the master calls the barrier are safe.",
     NotInForce:
       "`durability` is `OnSync` or `OnReply`, but the primary's pod is older than this setting.",

@@ -28,21 +28,20 @@ async function expectResumes(member: MemberProcess): Promise<void> {
 // A checkpoint hard-links files into `.metamaster`, which works only within one file system.
 describe("a member halts when a file system of its own is mounted on", () => {
   test.each([
-    ["a database", "meta", undefined],
-    ["a WAL directory", "wal", "wal"],
-  ])("%s", async (_, mounted, walPath) => {
+    ["a database", "meta"],
+    ["any other directory", "files/uploads"],
+  ])("%s", async (_, mounted) => {
     if (!requireMount(cluster.root, "another file system")) return;
-    const alpha = cluster.member("alpha", { walPath });
+    const alpha = cluster.member("alpha");
     const path = join(alpha.data, mounted);
     const disk = cluster.smallDisk(path, 8);
     const lastError = new RegExp(
-      `^HALTED +LocalUnusable: ${path} and ${alpha.data}/.metamaster are on different file systems, [^]*Put the data directory and all database and WAL directories on one`,
+      `^HALTED +LocalUnusable: ${path} and ${alpha.data}/.metamaster are on different file systems, [^]*Put everything in the data directory on one`,
       "m",
     );
     await expectHalted(alpha, lastError);
     disk.unmount();
-    // The example master has no WAL directory.
-    if (walPath === undefined) await expectResumes(alpha);
+    await expectResumes(alpha);
   });
 });
 
@@ -109,45 +108,37 @@ test("a master that removes its own database is replaced at once", async () => {
   await alpha.untilRole("Standby");
 });
 
-describe("a member halts when the path of a database contains", () => {
-  test("other files, which it leaves alone", async () => {
-    const alpha = cluster.member("alpha");
-    const note = join(alpha.database, "notes.txt");
-    mkdirSync(alpha.database, { recursive: true });
-    writeFileSync(note, "mine");
-    await expectHalted(
-      alpha,
-      new RegExp(
-        `^HALTED +LocalUnusable: ${alpha.database} contains other files, but no RocksDB database: notes.txt\\.\\s[^]*to the directory of the database`,
-        "m",
-      ),
-    );
-    expect(readFileSync(note, "utf8")).toBe("mine");
-    rmSync(note);
-    await expectResumes(alpha);
-  });
-
-  test("a symbolic link", async () => {
-    const alpha = cluster.member("alpha");
-    mkdirSync(alpha.data);
-    mkdirSync(join(cluster.root, "elsewhere"));
-    symlinkSync(join(cluster.root, "elsewhere"), alpha.database);
-    await expectHalted(
-      alpha,
-      new RegExp(
-        `^HALTED +LocalUnusable: ${alpha.database}, the directory of the database meta, is a link[^]*Configure the real directory`,
-        "m",
-      ),
-    );
-    rmSync(alpha.database);
-    await expectResumes(alpha);
-  });
+test("a new member halts on a directory with other files, and leaves them alone", async () => {
+  const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
+  alpha.startKeyValueMaster();
+  await put(await alpha.masterUrl(), "key", "value");
+  const note = join(beta.data, "notes.txt");
+  mkdirSync(beta.data);
+  writeFileSync(note, "mine");
+  beta.startKeyValueMaster();
+  await beta.untilRole("Halted");
+  await beta.untilStatusShows(/none of this cluster's: \S+notes\.txt\.\s[^]*`dataDirectory`/);
+  expect(readFileSync(note, "utf8")).toBe("mine");
+  rmSync(note);
+  expect(await beta.cli("resume", "--reason", "LocalUnusable")).toMatchObject({ code: 0 });
+  await beta.untilRole("Standby");
 });
 
-test("a wrong database path blocks every write until it is corrected, and no row is lost", async () => {
+test("a database behind a symbolic link is not replicated, so no barrier succeeds", async () => {
+  const alpha = cluster.member("alpha");
+  mkdirSync(alpha.data);
+  mkdirSync(join(cluster.root, "elsewhere"));
+  symlinkSync(join(cluster.root, "elsewhere"), alpha.database);
+  alpha.startKeyValueMaster();
+  const answer = await fetch(`${await alpha.masterUrl()}/kv/key`, { method: "PUT", body: "value" });
+  expect(answer.status).toBe(503);
+  await alpha.untilStatusShows(/meta is a symbolic link/);
+});
+
+test("a wrong path in `databases` blocks every write until it is corrected, and no row is lost", async () => {
   const alpha = cluster.member("alpha");
   const config = readFileSync(alpha.config, "utf8");
-  writeFileSync(alpha.config, config.replace("path: meta", "path: mate"));
+  writeFileSync(alpha.config, `${config}\ndatabases: [mate]`);
   alpha.startKeyValueMaster();
   await alpha.untilRole("Primary");
   const answer = await fetch(`${await alpha.masterUrl()}/kv/key`, { method: "PUT", body: "value" });
@@ -156,7 +147,7 @@ test("a wrong database path blocks every write until it is corrected, and no row
     expect.stringMatching(/barrier failed .*There is no database in .*\/mate yet/),
   ]);
   await alpha.untilStatusShows(
-    /^error +There is no database in \S+\/mate yet \(meta\)\. .*correct `databases\[\]\.path`/m,
+    /^error +There is no database in \S+\/mate yet\. .*correct `dataDirectory` or `databases`/m,
   );
   await alpha.stop();
   writeFileSync(alpha.config, config);
@@ -189,6 +180,6 @@ test("an invalid configuration exits with 2 and lists every problem with its lin
   expect(refused.err).toMatch(/metamaster\.yaml:1: cluster: expected letters.*, found "a b"/);
   expect(refused.err).toMatch(/metamaster\.yaml:5: bucket\.url: expected s3:.*, found "ftp:/);
   expect(refused.err).toMatch(
-    /metamaster\.yaml:11: election\.lease: expected a duration.*, found "0s"/,
+    /metamaster\.yaml:8: election\.lease: expected a duration.*, found "0s"/,
   );
 });

@@ -95,7 +95,6 @@ async function stoppedCluster(name: string): Promise<MemberProcess> {
   const member = await cluster.start(name, "Primary", {
     bucket: join(cluster.root, `${name}-bucket`),
     environment: { METAMASTER_BUCKET_ENCRYPTION_KEYS_DIRECTORY: keys },
-    more: "extraFiles: [pin-*]",
   });
   await put(await member.masterUrl(), name, "1");
   writeFileSync(join(member.data, "pin-of-alice"), PIN);
@@ -126,7 +125,7 @@ test("objects reveal no digest, and are refused under another URL unless the fir
   }
 
   const { environment } = theirs;
-  const fresh = cluster.member("fresh", { bucket, environment, more: "extraFiles: [pin-*]" });
+  const fresh = cluster.member("fresh", { bucket, environment });
   for (const [member, code] of [
     [ours, "ForeignCluster"],
     [fresh, "ClusterCopied"],

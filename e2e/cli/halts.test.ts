@@ -102,28 +102,28 @@ test("a member halts at an emptied bucket and continues by itself once the objec
   await expectPrimary(alpha, 2);
 });
 
-test("a member halts when its configuration lacks a database, until that is corrected", async () => {
+test("a member halts when it excludes its only database, until that is corrected", async () => {
   const alpha = cluster.member("alpha");
   await writeRowAndStop(alpha);
-  const restoreConfig = reconfigure(alpha, "name: meta", "name: renamed");
+  const restoreConfig = reconfigure(alpha, "election:", "exclude: [meta]\nelection:");
   alpha.startKeyValueMaster();
-  await expectHalted(alpha, "DatabaseNotConfigured", "DatabaseNotConfigured");
+  await expectHalted(alpha, "LocalUnusable", "DatabaseExcluded");
   await alpha.stop();
   // A restart alone does not help.
   alpha.startKeyValueMaster();
-  await expectHalted(alpha, "DatabaseNotConfigured", "DatabaseNotConfigured");
+  await expectHalted(alpha, "LocalUnusable", "DatabaseExcluded");
   await alpha.stop();
   restoreConfig();
   alpha.startKeyValueMaster();
   await expectPrimary(alpha, 2);
 });
 
-test("a member halts when the database directory contains other files", async () => {
+test("a member halts when the data directory of a new cluster contains files", async () => {
   const alpha = cluster.member("alpha");
   mkdirSync(alpha.database, { recursive: true });
   writeFileSync(join(alpha.database, "thesis.odt"), "not a database");
   alpha.startKeyValueMaster();
-  await expectHalted(alpha, "LocalUnusable", "NotRocksDb");
+  await expectHalted(alpha, "AdoptionRefused", "AdoptionRefused");
   expect(alpha.output).toContain("thesis.odt");
   await alpha.stop();
   expect(readFileSync(join(alpha.database, "thesis.odt"), "utf8")).toBe("not a database");

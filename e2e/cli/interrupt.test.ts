@@ -30,9 +30,6 @@ test.each(["SIGTERM", "SIGINT"] as const)(
         "bucket:",
         "  url: s3://nowhere/prefix",
         `  endpoint: http://${address}`,
-        "databases:",
-        "  - name: meta",
-        "    path: meta",
       ];
       writeFileSync(join(root, "metamaster.yaml"), lines.join("\n"));
       const args = [

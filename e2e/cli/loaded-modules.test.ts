@@ -66,8 +66,7 @@ test("a member loads only the modules that it needs", async () => {
   try {
     const config = join(root, "metamaster.yaml");
     mkdirSync(join(root, "bucket"));
-    const databases = "databases:\n  - name: meta\n    path: meta";
-    const rest = `member: a\nbucket:\n  url: s3://b\n  endpoint: http://127.0.0.1:1\n${databases}\nhttp:\n  address: 256.0.0.1:0`;
+    const rest = `member: a\nbucket:\n  url: s3://b\n  endpoint: http://127.0.0.1:1\nhttp:\n  address: 256.0.0.1:0`;
     writeFileSync(
       config,
       `cluster: test\ndataDirectory: data\nwatchdogSocket: watchdog.sock\nsyncDirectory: .\n${rest}\n`,
@@ -108,7 +107,7 @@ test.each([
     const address = await listenLocally(store);
     const endpoint = url.startsWith("file:") ? "" : `, endpoint: "https://${address}"`;
     const config = join(root, "metamaster.yaml");
-    const rest = "cluster: test\nmember: a\ndataDirectory: data\ndatabases: [{ name: a, path: a }]";
+    const rest = "cluster: test\nmember: a\ndataDirectory: data";
     writeFileSync(config, `${rest}\nbucket: { url: "${url}"${endpoint} }\n`);
     const { files } = await modulesLoadedBy(["run", "--config", config, "--", "true"], variables);
     expect(files).toContain("sidecar/src/bucket/open.ts");

@@ -33,13 +33,6 @@ export interface MemberOptions {
   readonly onBucketLoss?: "Fence" | "Hold";
   readonly lease?: string;
   readonly address?: string;
-  /**
-   * Each database has the path of its name below the data directory. The order is that in which the
-   * master writes them.
-   */
-  readonly databases?: readonly string[];
-  /** The WAL directory of every database, below the data directory. */
-  readonly walPath?: string | undefined;
 }
 
 /** A member as a user runs it, and the command line with its configuration. */
@@ -61,8 +54,6 @@ export class MemberProcess {
       founds = !/^bootstrap/m.test(more),
       bucket = join(root, "bucket"),
       address = "127.0.0.1:0",
-      databases = ["meta"],
-      walPath,
       store,
       onBucketLoss = "Fence",
       lease = "2s",
@@ -80,12 +71,6 @@ export class MemberProcess {
       "dataDirectory: data",
       "bucket:",
       ...(store === undefined ? [`  url: file://${bucket}`] : storeLines(store)),
-      "databases:",
-      ...databases.flatMap((database) => [
-        `  - name: ${database}`,
-        `    path: ${database}`,
-        ...(walPath === undefined ? [] : [`    walPath: ${walPath}`]),
-      ]),
       ...(founds ? ["bootstrap: New"] : []),
       "election:",
       `  lease: ${lease}`,

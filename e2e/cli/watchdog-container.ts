@@ -1,6 +1,5 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, openSync } from "node:fs";
-import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { METAMASTER, type MemberProcess } from "./member-process.ts";
 
@@ -52,20 +51,13 @@ export class WatchdogContainer {
   }
 
   async #run(): Promise<void> {
-    const { data, database, watchdogSocket, log } = this.#member;
-    const options = [
-      `--socket=${watchdogSocket}`,
-      `--displaced-locks=${join(data, ".metamaster/locks")}`,
-    ];
+    const { data, watchdogSocket, log } = this.#member;
+    const options = [`--socket=${watchdogSocket}`, `--data=${data}`];
     while (!this.#isOver) {
       const out = openSync(log, "a");
-      const child = spawn(
-        process.execPath,
-        [METAMASTER, "watchdog", ...options, `--database=meta=${database}`],
-        {
-          stdio: ["ignore", out, out],
-        },
-      );
+      const child = spawn(process.execPath, [METAMASTER, "watchdog", ...options], {
+        stdio: ["ignore", out, out],
+      });
       closeSync(out);
       this.#child = child;
       await new Promise((resolve) => child.once("exit", resolve));

@@ -193,33 +193,8 @@ describe("the API server refuses", () => {
       { "spec.template.spec.containers": [] },
       /should have at least 1 items/,
     ],
-    ["no database", { "spec.databases": [] }, /should have at least 1 items/],
-    [
-      "two databases with the same name",
-      {
-        "spec.databases": [
-          { name: "a", path: "a" },
-          { name: "a", path: "b" },
-        ],
-      },
-      /Duplicate value/,
-    ],
-    [
-      "two databases with the same path",
-      {
-        "spec.databases": [
-          { name: "a", path: "a" },
-          { name: "b", path: "a" },
-        ],
-      },
-      /its own directory/,
-    ],
-    ["an absolute path", { "spec.databases": [{ name: "a", path: "/a" }] }, /below dataDirectory/],
-    [
-      "a path outside the data directory",
-      { "spec.databases": [{ name: "a", path: "b/../../a" }] },
-      /below dataDirectory/,
-    ],
+    ["an absolute path", { "spec.databases": ["/a"] }, /below dataDirectory/],
+    ["a path outside the data directory", { "spec.exclude": ["b/../../a"] }, /below dataDirectory/],
     [
       "a lease that is too short",
       { "spec.failover": { leaseDuration: "10ms" } },
@@ -258,11 +233,6 @@ describe("the API server refuses", () => {
 
 describe("the API server refuses an update to", () => {
   test.each<[string, Json, RegExp]>([
-    [
-      "the name of a database",
-      { "spec.databases": [{ name: "other", path: "meta" }] },
-      /must keep every database/,
-    ],
     ["the bucket", { "spec.bucket.url": "s3://other/prefix" }, /spec\.bucket\.url: .*is immutable/],
     [
       "a smaller volume",

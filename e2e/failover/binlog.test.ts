@@ -6,7 +6,7 @@ import type { MemberProcess } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
 import { killTree } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
-import { requireMariadb, MARIADB_EXTRA_FILES, SqlConnection, startMariadb } from "./mariadb.ts";
+import { requireMariadb, SqlConnection, startMariadb } from "./mariadb.ts";
 
 // MariaDB commits in two phases: it prepares a row in RocksDB, writes it to the binlog, and commits
 // it. After a crash the binlog decides which prepared rows are committed.
@@ -72,10 +72,7 @@ test("MariaDB with a binlog loses no row when two machines are lost in a row, an
       acknowledged.push(row);
     }
   };
-  const more = `extraFiles: ${JSON.stringify(MARIADB_EXTRA_FILES)}`;
-  const left = ["alpha", "beta", "gamma"].map((name) =>
-    cluster.member(name, { databases: ["rocksdb"], lease: "4s", more }),
-  );
+  const left = ["alpha", "beta", "gamma"].map((name) => cluster.member(name, { lease: "4s" }));
   for (const member of left) startMariadb(usr, member);
   for (const round of [1, 2]) {
     const leader = await primaryOf(left, usr);
@@ -108,13 +105,12 @@ test("with OnSync no client needs the barrier, because MariaDB syncs RocksDB and
   const usr = mariadb;
   const acknowledged: string[] = [];
   // With this delay, a second of acknowledged rows would be lost without OnSync.
-  const more = `extraFiles: ${JSON.stringify(MARIADB_EXTRA_FILES)}\nwal:\n  maxDelay: 1s\ndurability: OnSync`;
+  const more = "wal:\n  maxDelay: 1s\ndurability: OnSync";
   const members = ["alpha", "beta"].map((name) => {
     // Without a health check, what the installation doesn't sync would count against the server.
     const check = JSON.stringify(["test", "-S", join(cluster.root, name, "sql.sock")]);
     const health = `health: { exec: ${check}, interval: 200ms, startupTimeout: 4m }`;
     return cluster.member(name, {
-      databases: ["rocksdb"],
       lease: "4s",
       more: `${more}\n${health}`,
     });

@@ -176,7 +176,7 @@ async function run(
   return true;
 }
 
-const more = "extraFiles: [NOTE]\ncheckpoint:\n  interval: 1h";
+const more = "checkpoint:\n  interval: 1h";
 
 test.each(chosen.map((cell) => [nameOf(cell), cell] as const))(
   "no acknowledged row is lost: %s",

@@ -44,11 +44,7 @@ test.each(Object.entries(features))(
   async (name, flags) => {
     if (program === undefined) return;
     const master = program;
-    const walPath = flags.includes("--wal-dir") ? "wal" : undefined;
-    const [alpha, beta] = [
-      cluster.member("alpha", { walPath }),
-      cluster.member("beta", { walPath }),
-    ];
+    const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
     const of = (directory: string): string => flags.replaceAll("DIR", directory);
     const start = (member: MemberProcess): void =>
       member.start(
@@ -160,7 +156,7 @@ test("with RocksDB 11.1 in Java and two-phase commit, OnSync protects rows right
 test("with RocksDB 9.8 in Python, OnSync protects rows right after a promotion", async () => {
   if (pythonPath === undefined) return;
   const master = new URL("binding_master.py", import.meta.url).pathname;
-  const more = "durability: OnSync\nextraFiles: [meta/rocksdict-config.json]";
+  const more = "durability: OnSync";
   const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name, { more }));
   for (const member of members)
     member.start("env", `PYTHONPATH=${pythonPath}`, "python3", master, member.database);

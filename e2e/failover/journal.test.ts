@@ -29,9 +29,8 @@ const verify = (master: string, directory: string): Promise<number> =>
 test("a master with a journal loses no acknowledged row in kills and switchovers", async () => {
   if (program === undefined) return;
   const master = program;
-  const more = "extraFiles:\n  - checkpoints/ck-*\ncheckpoint:\n  interval: 1s";
-  const databases = ["journal", "state"];
-  const members = ["alpha", "beta"].map((name) => cluster.member(name, { databases, more }));
+  const more = "checkpoint:\n  interval: 1s";
+  const members = ["alpha", "beta"].map((name) => cluster.member(name, { more }));
   const start = (member: MemberProcess): void => {
     const command = `exec ${master} journal ${member.data} --barrier=$METAMASTER_URL/v1/barrier --group=7 --flush=${FLUSH_ROWS} --rate=400`;
     member.start("sh", "-c", command);

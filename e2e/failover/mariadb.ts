@@ -37,18 +37,6 @@ export function requireMariadb(): Promise<string | undefined> {
   return installedOrSkipped("MariaDB", installMariadb());
 }
 
-/** The files beside the RocksDB database `rocksdb`, if the rows are in the database `meta`. */
-export const MARIADB_EXTRA_FILES = [
-  "mysql/**",
-  "performance_schema/**",
-  "sys/**",
-  "meta/**",
-  "aria_log*",
-  "binlog.*",
-  "ddl_recovery.log",
-  "multi-master.info",
-];
-
 const socketOf = (member: MemberProcess): string => join(member.directory, "sql.sock");
 
 /** Starts a member whose master is MariaDB with a binlog, and a database `meta` on RocksDB. */

@@ -73,7 +73,7 @@ function child(onSigterm: string): Master {
       url: () => "http://127.0.0.1:1",
       member: "m",
       cluster: "c",
-      lockDirectories: [database],
+      lockDirectories: () => [database],
     },
     { clock, logger: silent, probe: () => health() },
   );
@@ -84,18 +84,14 @@ function child(onSigterm: string): Master {
 /** Starts the master the way a kubelet does: once the gate opens, and again whenever it ends. */
 function container(onSigterm: string): Master {
   const gate = new Gate();
-  const databases = [{ name: "db", path: database }];
-  const displacedLocks = join(root, "locks");
-  const lockout = new DatabaseLockout(databases, displacedLocks);
+  const lockout = new DatabaseLockout(root, []);
   lockout.engage();
   const table = new LinuxProcessTable();
   const socket = join(root, "watchdog.sock");
-  const options = ["--socket", socket, "--displaced-locks", displacedLocks];
-  const watchdogProcess = spawn(
-    process.execPath,
-    [METAMASTER, "watchdog", ...options, "--database", `db=${database}`],
-    { stdio: "inherit" },
-  );
+  const options = ["--socket", socket, "--data", root];
+  const watchdogProcess = spawn(process.execPath, [METAMASTER, "watchdog", ...options], {
+    stdio: "inherit",
+  });
   const watchdogEnded = once(watchdogProcess, "exit");
   const watchdog = new WatchdogClient(socket, clock, silent, (pid) => (table.peer = pid));
   const master = new ContainerMaster({

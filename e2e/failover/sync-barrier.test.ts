@@ -35,12 +35,11 @@ interface Master {
   /** `DIR` stands for the data directory of the member. */
   readonly flags?: string;
   readonly databases?: readonly string[];
-  readonly walPath?: string;
 }
 
 function start(name: string, master: Master = {}): MemberProcess {
-  const { command = "write", flags = "--sync", databases, walPath } = master;
-  const member = cluster.member(name, { more, walPath, ...(databases && { databases }) });
+  const { command = "write", flags = "--sync" } = master;
+  const member = cluster.member(name, { more });
   const directory = command === "write" ? member.database : member.data;
   const args = flags.replaceAll("DIR", member.data).split(" ");
   member.start(program ?? "", command, directory, ...args);
@@ -132,7 +131,7 @@ const masters: Readonly<Record<string, Master>> = {
   "ingested tables and short MANIFESTs": {
     flags: `--sync --ingest=2 --max-manifest=2000 ${small}`,
   },
-  "a WAL directory of its own": { flags: `--sync --wal-dir=DIR/wal ${small}`, walPath: "wal" },
+  "a WAL directory of its own": { flags: `--sync --wal-dir=DIR/wal ${small}` },
   "a second database that is created after the first one has rows": {
     command: "journal",
     flags: "--sync",
@@ -177,14 +176,14 @@ test("a planned switchover doesn't wait for a sync", async () => {
 test("the status says why acknowledged writes are not protected", async () => {
   if (program === undefined) return;
   // On a busy machine a short lease expires, and the evidence starts again with the next epoch.
-  const options = { more, databases: ["meta"], lease: "30s" };
+  const options = { more, lease: "30s" };
   const careless = cluster.member("careless", { ...options, bucket: join(cluster.root, "b1") });
   careless.start(program, "write", careless.database, "--rate=50");
   const bare = cluster.member("bare", { ...options, bucket: join(cluster.root, "b2") });
   bare.start("env", "-u", "LD_PRELOAD", program, "write", bare.database, "--sync");
   const mixed = cluster.member("mixed", {
     ...options,
-    more: `${more}\nextraFiles: [journal]`,
+    more,
     bucket: join(cluster.root, "b3"),
   });
   const journaling =

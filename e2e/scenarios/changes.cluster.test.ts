@@ -36,7 +36,7 @@ scenario("invalid changes are refused with a remedy and change nothing", async (
     [{ bucket: { url: "elsewhere" } }, /spec.bucket.url/],
     [{ replicas: -1 }, /spec.replicas/],
     [{ failover: { leaseDuration: "6500ms" } }, /leaseDuration must be whole seconds/],
-    [{ databases: [] }, /spec.databases/],
+    [{ databases: ["/meta"] }, /spec.databases/],
     [{ switchover: { target: "meta-1", maxLag: "soon" } }, /must be a duration such as/],
   ];
   for (const [change, message] of changes)

@@ -236,7 +236,6 @@ export class MetaCluster {
             ...this.#options.pod,
           },
         },
-        databases: [{ name: "meta", path: "meta" }],
         volumeClaimTemplate: { spec: { resources: { requests: { storage: "1Gi" } } } },
         failover: {
           leaseDuration: "6s",

@@ -10,14 +10,5 @@ dataDirectory: /data
 bucket:
   url: s3://my-bucket/ceph-mon
 durability: OnSync
-databases:
-  - name: store
-    path: mon/store.db
-extraFiles:
-  - mon/keyring
-  - mon/kv_backend
-  - mon/min_mon_release
-  - mon/done
-  - mon/external_log_to
 health:
   tcp: 127.0.0.1:3300 # the address in the monmap

@@ -9,7 +9,3 @@ proxy:
     master: 127.0.0.1:19070
 health:
   tcp: 127.0.0.1:19070
-databases:
-  - name: cozo
-    path: cozo/data
-extraFiles: [cozo/manifest]

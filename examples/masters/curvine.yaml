@@ -80,12 +80,6 @@ spec:
         - name: config
           configMap:
             name: curvine-master
-  databases: # in the order in which the master writes to them
-    - name: inodes # written without a WAL, and recovered from the journal
-      path: meta/data
-    - name: journal
-      path: journal/data
-  extraFiles: ["meta/checkpoint/**"]
   health:
     tcp: 127.0.0.1:8995
   volumeClaimTemplate:

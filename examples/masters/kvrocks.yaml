@@ -9,8 +9,5 @@ dataDirectory: /data
 bucket:
   url: s3://my-bucket/kvrocks
 durability: OnSync
-databases:
-  - name: db
-    path: kvrocks/db
 health:
   tcp: 127.0.0.1:6666

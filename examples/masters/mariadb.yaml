@@ -15,25 +15,12 @@
 #
 # --sync_binlog=1
 #     With 0, the default, OnSync doesn't protect the writes, and the status names the binlog.
-#
-# Keep the socket and the pid file out of the directories in extraFiles.
 cluster: mariadb
 dataDirectory: /data
 bucket:
   url: s3://my-bucket/mariadb
 durability: OnSync # OnReply can't protect MyRocks, because it uses manual_wal_flush
-databases:
-  - name: rocksdb
-    path: "#rocksdb"
-extraFiles:
-  - mysql/**
-  - performance_schema/**
-  - sys/**
-  - meta/** # the directory of each of your databases, because it holds .frm files
-  - aria_log*
-  - multi-master.info
-  - ddl_recovery.log # without it, a crash during ALTER TABLE can lose the table and its rows
-  - binlog.* # after a crash MariaDB needs the binlog to know which rows are committed
+exclude: ["*.pid", "*.err"]
 health:
   tcp: 127.0.0.1:3306
   startupTimeout: 4m # the first start syncs hundreds of times, and each sync waits for the bucket

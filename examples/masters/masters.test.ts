@@ -11,11 +11,11 @@ const files = readdirSync(import.meta.dirname).filter((file) => file.endsWith(".
 test.each(files)("%s is a valid configuration or MetaMasterCluster", (file) => {
   const text = read(file);
   const cluster = text.split("\n---\n").find((each) => each.includes("kind: MetaMasterCluster"));
-  const { databases } =
+  const { dataDirectory } =
     cluster === undefined
       ? parseConfig(text, { file, assignments: [], environment: {} }).config
       : resource.parse(new ConfigDocument(file, cluster).value).spec;
-  expect(databases).not.toEqual([]);
+  expect(dataDirectory).toMatch(/^\/./);
 });
 
 test("the table of services links to every file", () => {

@@ -6,6 +6,3 @@ cluster: oxigraph
 dataDirectory: /data
 bucket:
   url: s3://my-bucket/oxigraph
-databases:
-  - name: oxigraph
-    path: oxigraph

@@ -10,13 +10,5 @@ durability: OnReply # the server is statically linked, so OnSync can't protect i
 proxy:
   - listen: "*:8080"
     master: 127.0.0.1:18080
-databases: # in the order in which it writes them
-  - name: metadata
-    path: node/replicated-metadata-server
-  - name: log
-    path: node/log-store
-  - name: partitions # written without a WAL; Restate rebuilds what is missing from the log
-    path: node/db
-extraFiles: [node/.cluster-marker]
 health:
   http: http://127.0.0.1:9070/health

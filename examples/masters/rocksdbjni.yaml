@@ -4,6 +4,3 @@ dataDirectory: /data
 bucket:
   url: s3://my-bucket/rocksdbjni
 durability: OnSync
-databases:
-  - name: meta
-    path: meta

@@ -4,9 +4,5 @@ dataDirectory: /data
 bucket:
   url: s3://my-bucket/rocksdict
 durability: OnSync
-databases:
-  - name: meta
-    path: meta
 # The binding keeps its settings in this file. Without it, a program that passes no options of its
 # own can't open the database on another member.
-extraFiles: [meta/rocksdict-config.json]

@@ -9,6 +9,3 @@ proxy:
     master: 127.0.0.1:18000
 health:
   tcp: 127.0.0.1:18000
-databases:
-  - name: surreal
-    path: surreal

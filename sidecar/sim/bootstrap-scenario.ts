@@ -31,10 +31,10 @@ export async function runBootstrapScenario(context: ScenarioContext): Promise<vo
   source.start();
   source.faults.start();
   await context.until("the source runs for a while", plan.atMs, () => false, true);
-  const { databases = [] } = source.machines[0]?.layout ?? {};
+  const { databases = [] } = source.machines[0] ?? {};
   const hasHistory = (): boolean => {
     const files = source.logChecker.filesAt(source.logChecker.lastSlot);
-    return databases.every(({ name }) => files.has(`${name}/CURRENT`));
+    return databases.every((_, index) => files.has(`db${index}/CURRENT`));
   };
   await context.until("the source has all databases", context.recoveryMs, hasHistory, true);
   if (!hasHistory()) {

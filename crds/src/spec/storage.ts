@@ -1,36 +1,24 @@
 import * as z from "zod";
-import { label, quantity, relativePath, rules, strings } from "../field-types.ts";
+import { quantity, relativePath, rules, strings } from "../field-types.ts";
 
-export const databases = z
-  .array(
-    z
-      .object({
-        name: label("name identifies the database in the log. Immutable."),
-        path: relativePath("path is the RocksDB directory, relative to dataDirectory."),
-        walPath: relativePath(
-          "walPath is the directory of the write-ahead log (`wal_dir`), relative to dataDirectory. Set it if it differs from path.",
-        ).optional(),
-      })
-      .meta({ description: "A RocksDB database." }),
-  )
-  .min(1)
-  .max(16)
+export const exclude = z
+  .array(relativePath("A path or a glob, relative to dataDirectory."))
+  .max(64)
+  .default([])
   .meta({
     description:
-      "databases lists the master's RocksDB databases, in the order in which the master writes to them.",
-    "x-kubernetes-list-type": "map",
-    "x-kubernetes-list-map-keys": ["name"],
-    ...rules(
-      {
-        rule: "self.all(a, self.exists_one(b, b.path == a.path))",
-        message: "must not contain the same path twice; give each database its own directory",
-      },
-      {
-        rule: "oldSelf.all(before, self.exists(now, now.name == before.name))",
-        message:
-          "must keep every database under its name, because the log contains it; to remove or rename a database, create a new MetaMasterCluster",
-      },
-    ),
+      "exclude lists the files and directories that are not replicated: paths or globs, relative to dataDirectory. Everything else in it is replicated.",
+    "x-kubernetes-list-type": "set",
+  });
+
+export const databases = z
+  .array(relativePath("A RocksDB directory, relative to dataDirectory."))
+  .max(16)
+  .default([])
+  .meta({
+    description:
+      "databases lists databases that must exist, in the order in which the master writes to them. It is rarely needed: all databases are found by their files.",
+    "x-kubernetes-list-type": "atomic",
   });
 
 export const volumeClaimTemplate = z

@@ -64,11 +64,8 @@ test.each([
         ca: { secretRef: { name: "c" } },
         encryption: { secretRef: { name: "k" } },
       },
-      extraFiles: ["names/*"],
-      databases: [
-        { name: "a", path: "a" },
-        { name: "b", path: "b", walPath: "b-wal" },
-      ],
+      exclude: ["names/*"],
+      databases: ["a", "b"],
       health: { http: "http://127.0.0.1:8080/healthz" },
       gate: "RoleAware",
       failover: { leaseDuration: "6s", restartGrace: "5s" },
@@ -139,12 +136,9 @@ test("with TLS the sidecar gets the Secret, and the kubelet, the operator and Pr
 });
 
 test("the watchdog starts first, as the sidecar's user and with the same data, and only the sidecar can reach it", () => {
-  const databases = [
-    { name: "a", path: "a" },
-    { name: "b", path: "deep/b" },
-  ];
-  const spec = podSpec({ databases });
-  const [watchdog, sidecar] = addedContainers({ databases });
+  const exclude = ["logs", "$(HOME)"];
+  const spec = podSpec({ exclude });
+  const [watchdog, sidecar] = addedContainers({ exclude });
   const mount = { name: "metamaster-watchdog", mountPath: "/run/metamaster" };
   expect(watchdog).toMatchObject({
     name: "metamaster-watchdog",
@@ -153,9 +147,9 @@ test("the watchdog starts first, as the sidecar's user and with the same data, a
     args: [
       "watchdog",
       "--socket=/run/metamaster/watchdog.sock",
-      "--displaced-locks=/data/.metamaster/locks",
-      "--database=a=/data/a",
-      "--database=b=/data/deep/b",
+      "--data=/data",
+      "--exclude=logs",
+      "--exclude=$$(HOME)",
     ],
     securityContext: sidecar.securityContext,
     resources: { requests: { cpu: "10m", memory: "24Mi" }, limits: { memory: "128Mi" } },
@@ -303,9 +297,7 @@ test("fields with their default value don't affect the rendering, because a new 
   expect(inputsOf({ ...more, spec: { ...spec, checkpoint: {} } as typeof more.spec })).toBe(
     inputsOf(cluster()),
   );
-  expect(inputsOf(cluster({ databases: [{ name: "meta", path: "other" }] }))).not.toBe(
-    inputsOf(cluster()),
-  );
+  expect(inputsOf(cluster({ exclude: ["logs"] }))).not.toBe(inputsOf(cluster()));
   expect(checkpoint.interval).not.toBe("");
 });
 

@@ -42,7 +42,6 @@ const IGNORED: ReadonlySet<string> = new Set([
 const defaults = resource.shape.spec.parse({
   bucket: { url: "s3://none/none" },
   template: { spec: { containers: [{ name: "x" }] } },
-  databases: [{ name: "x", path: "x" }],
   volumeClaimTemplate: { spec: { resources: { requests: { storage: "1Ki" } } } },
 });
 

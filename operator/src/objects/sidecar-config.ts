@@ -33,7 +33,7 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
       caFile: bucket.ca && `${CA_DIRECTORY}/${bucket.ca.key}`,
     },
     databases: spec.databases,
-    extraFiles: spec.extraFiles,
+    exclude: spec.exclude,
     bootstrap: bootstrap.type,
     bootstrapFrom: bootstrap.from && { ...bootstrap.from, member: podName(cluster, 0) },
     gate: spec.gate,

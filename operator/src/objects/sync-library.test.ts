@@ -7,9 +7,8 @@ import { podTemplate } from "./stateful-set.ts";
 
 function clusterWith(durability: string, env?: readonly V1EnvVar[]): MetaMasterCluster {
   const containers = [{ name: "master", image: "m", ...(env && { env }) }];
-  const databases = [{ name: "meta", path: "meta", walPath: "wal" }];
   const template = { spec: { containers } };
-  return testCluster({ durability, databases, template, gate: "HoldStart" });
+  return testCluster({ durability, template, gate: "HoldStart" });
 }
 
 function podSpec(durability: string, env?: readonly V1EnvVar[]): V1PodSpec {

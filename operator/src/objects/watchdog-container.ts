@@ -1,4 +1,3 @@
-import { posix } from "node:path";
 import type { V1Container, V1Volume, V1VolumeMount } from "@kubernetes/client-node";
 import { WATCHDOG_CONTAINER, type Spec } from "../../../crds/src/index.ts";
 import { imageContainer } from "./metamaster-container.ts";
@@ -25,14 +24,15 @@ export function watchdogContainer(
   image: string,
   dataMount: V1VolumeMount,
 ): V1Container {
-  const { dataDirectory, databases, sidecar } = spec;
+  const { dataDirectory, exclude, sidecar } = spec;
   return {
     ...imageContainer(spec, image, WATCHDOG_CONTAINER),
     args: [
       "watchdog",
       `--socket=${WATCHDOG_SOCKET}`,
-      `--displaced-locks=${posix.join(dataDirectory, ".metamaster/locks")}`,
-      ...databases.map(({ name, path }) => `--database=${name}=${posix.join(dataDirectory, path)}`),
+      `--data=${dataDirectory}`,
+      // The kubelet replaces `$(NAME)` in arguments.
+      ...exclude.map((pattern) => `--exclude=${pattern.replaceAll("$", "$$$$")}`),
     ],
     restartPolicy: "Always",
     env: [{ name: "NODE_OPTIONS", value: "--max-old-space-size=16 --max-semi-space-size=1" }],

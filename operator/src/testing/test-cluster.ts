@@ -12,7 +12,6 @@ export function testCluster(
     spec: {
       bucket: { url: "s3://bucket/meta" },
       template: { spec: { containers: [{ name: "master", image: "m" }] } },
-      databases: [{ name: "meta", path: "meta" }],
       volumeClaimTemplate: { spec: { resources: { requests: { storage: "1Gi" } } } },
       ...spec,
     },

@@ -1,10 +1,7 @@
 import type { Operation } from "../../src/formats/entry.ts";
-import {
-  EXTRA_FILES,
-  ExtraFileFinder,
-  type ExtraFileListing,
-} from "../../src/replica/disk/files/extra-files.ts";
-import { BusyFiles } from "../../src/replica/ship/source/busy-files.ts";
+import { DataDirectory, type DataListing } from "../../src/replica/disk/files/data-directory.ts";
+import { EXTRA_FILES } from "../../src/replica/disk/files/extra-files.ts";
+import { CutTaker } from "../../src/replica/ship/source/take-cut.ts";
 import { FileChanges } from "../../src/replica/ship/source/extra-file-changes.ts";
 import { AppendFiles } from "../../src/replica/disk/append-files.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
@@ -14,20 +11,23 @@ import type { Profile } from "../profile.ts";
 /** Extra files are listed only now and then, not for every cut. */
 export function staleExtraFileListing(): PlantedBug {
   const seen = new WeakMap<
-    ExtraFileFinder,
-    { readonly listing: Promise<ExtraFileListing>; uses: number }
+    DataDirectory,
+    { readonly listing: Promise<DataListing>; uses: number }
   >();
   return {
     adjust: withNotes,
     install: () =>
       patched(
-        ExtraFileFinder.prototype,
+        DataDirectory.prototype,
         "list",
         (list) =>
-          function (this: ExtraFileFinder) {
+          function (this: DataDirectory, ...args: Parameters<DataDirectory["list"]>) {
             const known = seen.get(this);
-            if (known !== undefined && known.uses++ < 12) return known.listing;
-            const listing = list.call(this);
+            if (known !== undefined && known.uses++ < 12)
+              return Promise.all([known.listing, list.apply(this, args)]).then(
+                ([{ extraFiles }, now]) => ({ ...now, extraFiles }),
+              );
+            const listing = list.apply(this, args);
             seen.set(this, { listing, uses: 0 });
             return listing;
           },
@@ -64,11 +64,17 @@ export function shipExtraFilesLate(): PlantedBug {
 export function measureBinlogOnce(): PlantedBug {
   return {
     adjust: withBinlog,
-    install: () => patched(BusyFiles.prototype, "areUnchanged", alwaysTrue),
+    install: () => measuringOnce(),
   };
 }
 
-const alwaysTrue = (): (() => Promise<boolean>) => () => Promise.resolve(true);
+/** Each busy file is measured once, as if the master stood still in the meantime. */
+export function measuringOnce(): () => void {
+  return patched(CutTaker.prototype, "findInstant", () => async (probes) => {
+    for (const probe of probes) await probe();
+    return true;
+  });
+}
 
 /** Every file that is written counts as one that grows, so only its edges are compared. */
 export function compareOnlyEdges(): PlantedBug {

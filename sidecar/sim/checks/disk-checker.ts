@@ -23,17 +23,8 @@ export interface DiskCheck {
 export function localPath(layout: Layout, file: string): string {
   const slash = file.indexOf("/");
   const [root, rest] = [file.slice(0, slash), file.slice(slash + 1)];
-  if (root === "@extra") return `${layout.dataDirectory}/${rest}`;
-  const wal = root.endsWith("@wal");
-  const database = layout.databases.find(
-    ({ name }) => name === (wal ? root.slice(0, -"@wal".length) : root),
-  );
-  if (database === undefined)
-    throw new Violation(
-      "DiskMatchesLog",
-      `the image has ${file}, which belongs to no configured database`,
-    );
-  const directory = wal ? (database.walPath ?? database.path) : database.path;
+  const path = root === "@extra" ? [] : (root.split("@wal:").at(-1) ?? "").split(":");
+  const directory = [layout.dataDirectory, ...path].join("/");
   return rest === "" ? directory : `${directory}/${rest}`;
 }
 
@@ -61,17 +52,15 @@ export function checkDisk(check: DiskCheck): void {
     throw bad(`${path} differs at byte ${at} of ${want.length}`);
   }
   if (how !== "Exact") return;
-  for (const { path, walPath } of layout.databases) {
-    for (const directory of walPath === undefined ? [path] : [path, walPath]) {
-      if (!disk.exists(directory)) continue;
-      for (const { name, kind } of disk.list(directory)) {
-        const type = parseFileName(name)?.type;
-        const counts =
-          type !== undefined && type !== "lock" && type !== "infoLog" && type !== "temporary";
-        if (kind === "file" && counts && !expected.has(`${directory}/${name}`)) {
-          throw bad(`${directory}/${name} is not in the image`);
-        }
-      }
+  // An array visits what is added on the way.
+  const directories = disk.exists(layout.dataDirectory) ? [layout.dataDirectory] : [];
+  for (const directory of directories) {
+    for (const { name, kind } of disk.list(directory)) {
+      const [path, type] = [`${directory}/${name}`, parseFileName(name)?.type];
+      if (name === ".metamaster" || type === "lock" || type === "infoLog" || type === "temporary")
+        continue;
+      if (kind === "directory") directories.push(path);
+      else if (!expected.has(path)) throw bad(`${path} is not in the image`);
     }
   }
 }

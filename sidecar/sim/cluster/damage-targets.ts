@@ -38,12 +38,13 @@ interface Target {
 
 /** Damages a file of the machine. Returns its path, or undefined if there is no such file now. */
 export function damageFile(
-  { disk, layout }: Machine,
+  machine: Machine,
   { logChecker }: Cluster,
   { file, fault, place }: Cell,
   { earlier, random }: { readonly earlier: Earlier; readonly random: SeededRandom },
 ): string | undefined {
-  const all = targetsOf({ disk, layout }, logChecker.filesAt(logChecker.lastSlot), file);
+  const { disk } = machine;
+  const all = targetsOf(machine, logChecker.filesAt(logChecker.lastSlot), file);
   // A master finds out by itself only what concerns its newest WAL.
   const targets = place === "Opening" ? all.slice(-1) : all;
   if (targets.length === 0) return undefined;
@@ -66,7 +67,7 @@ export function damageFile(
 }
 
 function targetsOf(
-  { disk, layout }: Pick<Machine, "disk" | "layout">,
+  { disk, layout, databases }: Machine,
   image: ImageFiles,
   file: Cell["file"],
 ): readonly Target[] {
@@ -81,7 +82,7 @@ function targetsOf(
     .filter(({ path }) => disk.exists(path) && disk.file(path).data.size > 0);
   if (file !== "Table" && file !== "Blob") return shipped;
   // Also those that only the next checkpoint uploads.
-  return layout.databases.flatMap(({ path, walPath = path }) => {
+  return databases.flatMap(({ path, walPath }) => {
     if (!disk.exists(`${path}/CURRENT`)) return [];
     const { families } = recover({ disk, path, walPath, twoPhase: false, who: "damage" });
     return [...families.values()]

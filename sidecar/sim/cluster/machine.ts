@@ -1,3 +1,4 @@
+import type { DatabaseConfig } from "../master/database-config.ts";
 import { MAY_BE_FLUSHED } from "../../src/replica/disk/damage.ts";
 import { RowChecker } from "../checks/row-checker.ts";
 import { messageOf, MetaMasterError } from "../../src/base/errors.ts";
@@ -60,6 +61,7 @@ export class Machine {
   /** To the Kubernetes API server. */
   readonly apiRoute: Route;
   readonly layout: Layout;
+  readonly databases: readonly DatabaseConfig[];
   readonly damage: DiskDamage;
   readonly #deps: MachineDeps<Machine>;
   readonly #random: SeededRandom;
@@ -101,6 +103,7 @@ export class Machine {
     this.apiRoute = { faults: { ...profile.network, deadlineMs: profile.leaseMs }, state: "open" };
     this.#watchdog = new SimulatedProcess(scheduler, `${name}.watch`);
     this.layout = layoutOf(profile.master.workload);
+    this.databases = profile.master.workload.databases;
     this.damage = new DiskDamage(this.disk, this.layout);
   }
 

@@ -488,7 +488,8 @@ export class SimulatedRocksDb {
     const { path, twoPhase } = this.config;
     const number = this.#nextFile++;
     const file = `${path}/${names.options(number)}`;
-    const text = `[Version]\n  options_file_version=1.1\n[DBOptions]\n  allow_2pc=${twoPhase}\n[CFOptions "default"]\n  table_factory=BlockBasedTable\n`;
+    const walDirectory = this.config.walPath === path ? "" : `  wal_dir=${this.config.walPath}\n`;
+    const text = `[Version]\n  options_file_version=1.1\n[DBOptions]\n${walDirectory}  allow_2pc=${twoPhase}\n[CFOptions "default"]\n  table_factory=BlockBasedTable\n`;
     writeWhole(this.#disk, `${file}.dbtmp`, Buffer.from(text));
     this.#disk.rename(`${file}.dbtmp`, file);
     if (this.#options !== 0) this.#disk.unlink(`${path}/${names.options(this.#options)}`);

@@ -11,7 +11,7 @@ test("a member whose bucket has lost the log says how much only its disk has", a
     for (const [key] of world.bucket.entries())
       if (key !== "cluster.json") await world.bucket.delete(key, {});
     const error = await member.reconcile().catch((thrown: unknown) => thrown);
-    const describe = (): Promise<string> => describeData(member.fs, member.layout);
+    const describe = (): Promise<string> => describeData(member.replica);
     const { message, hint } = await withDataAtRisk(haltFor(error, "CorruptHistory", 0), describe);
     expect(message).toMatch(/This disk has db \(\d.*, writes up to sequence number 30\)\.$/);
     expect(hint).toMatch(/only copy.*keep a copy.*empty data directory/);

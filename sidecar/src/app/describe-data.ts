@@ -2,12 +2,21 @@ import type { FileSystem } from "../base/file-system.ts";
 import { approximateSize } from "../config/units.ts";
 import { parseFileName } from "../formats/rocksdb/file-names.ts";
 import { WalCursor } from "../formats/rocksdb/wal-cursor.ts";
-import { directoriesOf, type DatabaseLocation, type Layout } from "../replica/disk/files/layout.ts";
+import { directoriesOf, type DatabaseLocation } from "../replica/disk/files/layout.ts";
 import { readLocalDatabase } from "../replica/disk/database/local-database.ts";
+import { EMPTY_IMAGE } from "../formats/image-state.ts";
+import { listDataDirectory } from "../replica/disk/local-files.ts";
+import type { ReplicaDeps } from "../replica/disk/replica-deps.ts";
 import { readWal } from "../replica/disk/database/read-wal.ts";
 
 /** A sentence with the size and the last sequence number of each database. Never rejects. */
-export async function describeData(fs: FileSystem, { databases }: Layout): Promise<string> {
+export async function describeData(
+  replica: Pick<ReplicaDeps, "fs" | "clock" | "layout">,
+): Promise<string> {
+  const { fs } = replica;
+  const listing = await listDataDirectory(replica, EMPTY_IMAGE).catch(() => undefined);
+  const databases = listing?.databases ?? [];
+  if (databases.length === 0) return "No database was found on this disk.";
   const parts: string[] = [];
   for (const location of databases) {
     const figures = await measure(fs, location).catch(() => "of unknown size");

@@ -8,7 +8,6 @@ import type { Wiring } from "./wiring.ts";
 const BASE = `cluster: demo
 dataDirectory: data
 bucket: { url: "s3://bucket/demo" }
-databases: [{ name: meta, path: meta }]
 `;
 const leases = {
   "no Lease election": undefined,

@@ -1,3 +1,4 @@
+import { lockDirectoriesOf } from "./layer-config.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import { inClusterAccess } from "../kube/kube-access.ts";
 import { KubeClient } from "../kube/kube-client.ts";
@@ -28,7 +29,7 @@ export async function openKubernetes(
   config: LoadedConfig["config"],
   { clock }: System,
 ): Promise<Kubernetes> {
-  const { election, cluster, databases } = config;
+  const { election, cluster } = config;
   const access = await inClusterAccess(process.env, election.serviceAccount, clock);
   const { podUid } = election;
   if (podUid === undefined) {
@@ -47,7 +48,7 @@ export async function openKubernetes(
   );
   const selector = `${CLUSTER_LABEL}=${cluster}`;
   const evidence = new PodEvidence(client, selector);
-  const directories = databases.map(({ path }) => path);
+  const directories = lockDirectoriesOf(config);
   return {
     client,
     pod: new OwnPod(client, podUid, selector),
@@ -56,7 +57,7 @@ export async function openKubernetes(
     leases: new KubeLeaseStore(client, cluster, { [CLUSTER_LABEL]: cluster }),
     holderCheck: {
       // A master that was a child is dead by then; one in a container of its own may still run.
-      ownMasterEnded: async () => lockHolders(directories).length === 0,
+      ownMasterEnded: async () => lockHolders(directories()).length === 0,
       hasEnded: ({ uid }, signal) => evidence.hasEnded(uid, signal),
     },
   };

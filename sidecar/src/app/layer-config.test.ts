@@ -11,7 +11,7 @@ test.each([
     true,
   ],
 ])("GCS: are credentials sent to %s?", (_what, settings, expected) => {
-  const text = `cluster: demo\ndataDirectory: data\nbucket:\n  url: gs://bucket/demo\n  ${settings}\ndatabases: [{ name: meta, path: meta }]\n`;
+  const text = `cluster: demo\ndataDirectory: data\nbucket:\n  url: gs://bucket/demo\n  ${settings}\n`;
   const { config } = parseConfig(text, { file: "f", assignments: [], environment: {} });
   expect(bucketConfigOf(config).authenticateCustomEndpoint).toBe(expected);
 });

@@ -4,7 +4,8 @@ import type { ClusterLocation } from "../log/cluster-location.ts";
 import { collectorDefaults, type CollectorConfig } from "../log/collector.ts";
 import type { HealthCheck } from "../master/health.ts";
 import { defaultMemberConfig, type MemberConfig } from "../member/member-config.ts";
-import type { Layout } from "../replica/disk/files/layout.ts";
+import { lockDirectories } from "../master/lock-directories.ts";
+import { below, type Layout } from "../replica/disk/files/layout.ts";
 import { putDefaults, type PutConfig } from "../log/slot-put.ts";
 import { fetchDefaults, type FetchConfig } from "../replica/disk/table-fetch.ts";
 import type { CloneSource } from "../replica/restore/clone.ts";
@@ -67,8 +68,14 @@ export function locationOf({ bucket }: Config): ClusterLocation | undefined {
   return encryptionKeysDirectory === undefined ? undefined : { url, originalUrl };
 }
 
-export function layoutOf({ dataDirectory, databases, extraFiles }: Config): Layout {
-  return { dataDirectory, databases, extraFiles };
+/** Finds the absolute directories in which the master may hold a `LOCK`. */
+export function lockDirectoriesOf({ dataDirectory, exclude }: Layout): () => string[] {
+  const find = lockDirectories(dataDirectory, exclude);
+  return () => find().map((path) => below(dataDirectory, path));
+}
+
+export function layoutOf({ dataDirectory, databases, exclude }: Config): Layout {
+  return { dataDirectory, databases, exclude };
 }
 
 function memberConfigOf(config: Config, nonce: string): MemberConfig {

@@ -19,7 +19,7 @@ import { Gate } from "../pod/gate.ts";
 import { ProcessHold } from "../pod/process-hold.ts";
 import { WatchdogClient } from "../pod/watchdog-client.ts";
 import { LocalFolders } from "../replica/disk/files/local-folders.ts";
-import { healthCheck } from "./layer-config.ts";
+import { healthCheck, lockDirectoriesOf } from "./layer-config.ts";
 import type { System } from "./system.ts";
 
 export interface MakeMasterDeps {
@@ -46,6 +46,8 @@ export interface MasterMaker {
     readonly watchdogReady: () => Promise<void>;
     /** Whether a process has one of the databases open. */
     readonly isDatabaseOpen: () => boolean;
+    /** See `ContainerMaster.guard`. */
+    readonly guard: (signal: AbortSignal) => Promise<void>;
   };
 }
 
@@ -61,7 +63,7 @@ export function childMaster(
     ? withSyncLibrary(process.env, { library: SYNC_LIBRARY, socket: syncSocketOf(config) })
     : process.env;
   const { member, cluster } = config;
-  const lockDirectories = config.databases.map(({ path }) => path);
+  const lockDirectories = lockDirectoriesOf(config);
   const probe = healthProbe(healthCheck(config), environment);
   return {
     make: (url) =>
@@ -120,9 +122,7 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
     shareWithMaster(syncDirectory, [SYNC_LIBRARY, HOLD_PROGRAM], "gate: HoldProcess");
   const { clock } = system;
   const gate = new Gate();
-  const databases = config.databases.map(({ name, path }) => ({ name, path }));
-  const displacedLocks = new LocalFolders(config.dataDirectory).locks;
-  const lockout = new DatabaseLockout(databases, displacedLocks);
+  const lockout = new DatabaseLockout(config.dataDirectory, config.exclude);
   const table = new LinuxProcessTable();
   const hold =
     config.gate === "HoldProcess"
@@ -151,6 +151,7 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
       hold,
       watchdogReady: () => watchdog.handshake(),
       isDatabaseOpen: () => isAnyOpen(lockout),
+      guard: (signal) => master.guard(signal),
     },
   };
 }

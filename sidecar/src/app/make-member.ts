@@ -1,3 +1,4 @@
+import { ImageLayout } from "../replica/disk/files/image-layout.ts";
 import { Scope } from "../base/concurrency/scope.ts";
 import type { Election } from "../election/election.ts";
 import { LeaseElection } from "../election/lease-election.ts";
@@ -48,7 +49,7 @@ export function makeMember(wiring: Wiring): MadeMember {
     },
     isRetryable: wiring.isRetryable,
     damage,
-    describeData: () => describeData(system.fs, layout),
+    describeData: () => describeData({ ...system, layout: new ImageLayout(layout) }),
     hooks: wiring.hooks,
   });
   const run = async (signal: AbortSignal): Promise<MemberEnd> => {

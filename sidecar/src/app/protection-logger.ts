@@ -1,9 +1,6 @@
 import type { Logger } from "../base/logger.ts";
 import type { AcknowledgedWrites } from "../http/status-document.ts";
 
-/** They pass by themselves, and have log lines of their own. */
-const PASSING = new Set(["Adopting", "ReplacingDatabase"]);
-
 /** Logs once why acknowledged writes can be lost, when that ends, and each new caution. */
 export class ProtectionLogger {
   readonly #logger: Logger;
@@ -19,7 +16,8 @@ export class ProtectionLogger {
   log(writes: AcknowledgedWrites | undefined): void {
     if (writes === undefined) return;
     const { state, reason, message, cautions } = writes;
-    if (state === "Unprotected" && reason !== this.#warnedOf && !PASSING.has(reason)) {
+    // An adoption passes by itself, and has log lines of its own.
+    if (state === "Unprotected" && reason !== this.#warnedOf && reason !== "Adopting") {
       this.#logger.warn({ reason }, `Acknowledged writes can be lost. ${message}`);
       this.#warnedOf = reason;
     } else if (state === "Protected" && this.#warnedOf !== undefined) {

@@ -1,4 +1,4 @@
-import { dirname, join } from "node:path";
+import { basename } from "node:path";
 import { Scope } from "../base/concurrency/scope.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
@@ -19,8 +19,8 @@ import { maintainPod } from "../pod/pod-maintenance.ts";
 import { PodWatch } from "../pod/pod-watch.ts";
 import { keepRoleLabel } from "../pod/role-label.ts";
 import { stopLeftMaster } from "../pod/stop-left-master.ts";
-import { parseGlob } from "../replica/disk/files/glob.ts";
-import { directoriesOf, type Layout } from "../replica/disk/files/layout.ts";
+import { excludedBy } from "../base/glob.ts";
+import type { Layout } from "../replica/disk/files/layout.ts";
 import { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import type { Progress } from "../replica/disk/progress.ts";
 import type { Standstill } from "../member/standstill.ts";
@@ -40,7 +40,7 @@ import { layerConfigOf } from "./layer-config.ts";
 import { isRetryable, openStore } from "./store.ts";
 import type { Wiring } from "./wiring.ts";
 import { productVersion, type System } from "./system.ts";
-import { warnOfUnreplicatedFiles } from "./unreplicated-files.ts";
+import { lockDirectoriesOf } from "./layer-config.ts";
 
 export interface RunMemberDeps {
   readonly config: LoadedConfig["config"];
@@ -162,7 +162,7 @@ function environmentOf(
 }
 
 async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
-  const { config, system, logger, kubernetes, scope, inBackground, made, served } = run;
+  const { system, logger, kubernetes, scope, inBackground, made, served } = run;
   const proxies = makeProxies(run);
   for (const proxy of proxies) await proxy.checkAddress();
   served.proxies = proxies;
@@ -176,9 +176,7 @@ async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
   if (isReady === undefined) return stoppedEarly;
   run.onMade(made.member, master);
   for (const proxy of proxies) inBackground((signal) => proxy.run(served.board, signal));
-  inBackground((signal) =>
-    warnOfUnreplicatedFiles(config, { ...system, logger, roles: served.board }, signal),
-  );
+  if (run.master.container !== undefined) inBackground(run.master.container.guard);
   const warning = (): string | undefined =>
     made.replica()?.bucket.history.store.warning?.() ?? kubernetes?.warning();
   inBackground((signal) => reportFilesWarning({ ...system, logger, served, warning }, signal));
@@ -225,23 +223,20 @@ function masterFilesOf({ config, system, logger, served }: ServedRun): MasterIns
   return {
     ...system,
     logger,
-    directories: () => config.databases.map(({ path }) => path),
+    directories: lockDirectoriesOf(config),
     dataDirectory: config.dataDirectory,
     isReplicated: replicatedPaths(config),
     isServing: () => served.board.state.role === "Primary",
   };
 }
 
-function replicatedPaths(layout: Layout): (path: string, isDirectory: boolean) => boolean {
-  const globs = layout.extraFiles.map(parseGlob);
-  const directories = new Set(directoriesOf(layout.databases));
-  return (path, isDirectory) => {
-    const [local, names] = [join(layout.dataDirectory, path), path.split("/")];
-    if (globs.some((glob) => glob.matches(names))) return true;
-    if (isDirectory)
-      return directories.has(local) || globs.some((glob) => glob.mayMatchBelow(names));
-    return directories.has(dirname(local)) && parseFileName(names.at(-1) ?? "") !== undefined;
-  };
+function replicatedPaths({ exclude }: Layout): (path: string, isDirectory: boolean) => boolean {
+  const isExcluded = excludedBy(exclude);
+  // A glob such as `**/*.log` doesn't take the WALs from a database.
+  return (path, isDirectory) =>
+    !isExcluded(
+      !isDirectory && parseFileName(basename(path)) ? path.replace(/\/?[^/]*$/, "") : path,
+    );
 }
 
 /** `gate: HoldProcess` */

@@ -7,7 +7,7 @@
  * `CrossDevice` (invalid) for EXDEV, `FileExists` (conflict) for EEXIST, and `FileSystemFailure`
  * (transient) for the rest.
  *
- * A symbolic link has the kind `other` and is never opened (`FileDenied`). Links in its parent path
+ * A symbolic link has the kind `link` and is never opened (`FileDenied`). Links in its parent path
  * are followed.
  */
 export interface FileSystem {
@@ -82,7 +82,8 @@ export interface FileStat {
   readonly kind: EntryKind;
 }
 
-export type EntryKind = "file" | "directory" | "other";
+/** `other`: a socket, a pipe or a device. */
+export type EntryKind = "file" | "directory" | "link" | "other";
 
 export interface DirectoryEntry {
   readonly name: string;

@@ -19,7 +19,7 @@ beforeEach(async () => {
 afterEach(() => rm(folder, { recursive: true, force: true }));
 
 function configText(bucket: string): string {
-  return `cluster: demo\nmember: alpha\ndataDirectory: data\nbucket:\n  url: ${bucket}\ndatabases:\n  - name: meta\n    path: meta\nhttp:\n  address: 127.0.0.1:0\nlogging:\n  level: error\n`;
+  return `cluster: demo\nmember: alpha\ndataDirectory: data\nbucket:\n  url: ${bucket}\nhttp:\n  address: 127.0.0.1:0\nlogging:\n  level: error\n`;
 }
 
 interface Ran {
@@ -67,7 +67,7 @@ describe("usage", () => {
     [["frobnicate"], "(see: metamaster --help)"],
     [["restore"], "required option '--to <directory>' not specified"],
     [["restore", "--to", "x", "--time", "yesterday"], "It must be a time with its zone"],
-    [["restore", "--to", "x", "--sequence", "5"], "It must be a database's name and a number"],
+    [["restore", "--to", "x", "--sequence", "5"], "It must be a database's path and a number"],
     [["switchover", "--max-lag", "5MB"], "It must be a size like 64KiB"],
     [["checkpoint", "--timeout", "0"], "It must be 1 to 600 seconds"],
     [["run", "--listen", "8080", "true"], "give both --listen and --master-port"],
@@ -102,11 +102,6 @@ describe("usage", () => {
     const { code, err } = await run("run");
     expect(code).toBe(2);
     expect(err).toContain("-- ./my-master");
-  });
-
-  test("restore rejects the sequence number of an unknown database", async () => {
-    const { code, err } = await run("restore", "--to", join(folder, "x"), "--sequence", "mata=5");
-    expect([code, err]).toEqual([2, expect.stringContaining("The configuration has meta.")]);
   });
 
   test("restore accepts only one target", async () => {

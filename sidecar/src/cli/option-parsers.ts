@@ -1,4 +1,5 @@
 import { InvalidArgumentError } from "commander";
+import { databaseName } from "../formats/database-name.ts";
 import { EVERYWHERE, parseListenAddress } from "../config/address.ts";
 import { parseSize } from "../config/units.ts";
 
@@ -55,12 +56,12 @@ export function size(text: string): number {
   return bytes;
 }
 
-/** `meta=12345` */
+/** `meta=12345`, with the path of a database in the data directory. */
 export function databaseSequence(text: string): { database: string; sequence: bigint } {
-  const [, database = "", digits = ""] =
-    /^([A-Za-z0-9][A-Za-z0-9_-]*)=(\d{1,20})$/.exec(text) ?? [];
-  if (database === "")
-    throw new InvalidArgumentError("It must be a database's name and a number, like meta=12345.");
+  const [, path, digits = ""] = /^(.+)=(\d{1,20})$/.exec(text) ?? [];
+  if (path === undefined)
+    throw new InvalidArgumentError("It must be a database's path and a number, like meta=12345.");
+  const database = databaseName(path === "." ? "" : path);
   return { database, sequence: BigInt(digits) };
 }
 

@@ -126,11 +126,8 @@ function addWatchdog(program: Command): void {
       'Runs next to `metamaster sidecar` in a container of its own, with the same user and the same data directory, so that it survives when the sidecar is killed. It kills the master when the sidecar is gone or has not renewed its leadership in time. The sidecar connects to the socket that its setting `watchdogSocket` names. To save memory, the watchdog reads no configuration; run it with NODE_OPTIONS="--max-old-space-size=16 --max-semi-space-size=1".',
     )
     .requiredOption("--socket <path>", "socket to listen on, on a volume shared with the sidecar")
-    .requiredOption("--displaced-locks <directory>", "`.metamaster/locks` in the data directory")
-    .requiredOption(
-      "--database <name=path...>",
-      "name and absolute directory of each configured database",
-    )
+    .requiredOption("--data <directory>", "absolute path of the data directory")
+    .option("--exclude <glob...>", "each glob of the setting `exclude`")
     .action(async () => {
       await import("../pod/watchdog-main.ts");
       await new Promise(() => undefined);

@@ -19,7 +19,7 @@ test.each([
 
 test.each([
   ["DuplicateIdentity", "DuplicateIdentity", {}, haltReasons.DuplicateIdentity.remedy],
-  ["LocalUnusable", "NotRocksDb", { hint: "Move /a." }, "Move /a. Then restart this member."],
+  ["LocalUnusable", "ForeignFiles", { hint: "Move /a." }, "Move /a. Then restart this member."],
   ["CorruptHistory", "HistoryMismatch", { hint: "Restore it." }, "Restore it. Then resume."],
 ] as const)("the halt %s has one message and one remedy", (reason, code, options, advice) => {
   const halt = haltFor(new MetaMasterError(code, "It broke.", options), reason, 0);

@@ -1,21 +1,21 @@
-import { resolve } from "node:path";
+import { dirname, relative, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
+import { excludedBy, globFault } from "../base/glob.ts";
 import { bucketUrlFault, redactedUrl } from "../bucket/bucket-url.ts";
 import { EVERYWHERE, isLoopback, type Address } from "./address.ts";
 import type { Config } from "./config-schema.ts";
 import type { PlainIssue } from "./problems.ts";
+import { realPath } from "./real-path.ts";
 import { formatDuration } from "./units.ts";
 
-const RESERVED = ".metamaster";
-
 /**
- * Finds mistakes that involve more than one setting. `base`: the directory that relative paths
- * start from.
+ * Finds mistakes that involve more than one setting. Relative paths start from the directory of the
+ * configuration's `file`.
  */
-export function crossCheck(config: Config, base: string): PlainIssue[] {
+export function crossCheck(config: Config, file: string): PlainIssue[] {
+  const base = dirname(file);
   return [
-    ...databaseIssues(config, base),
-    ...extraFileIssues(config),
+    ...fileIssues(config, file),
     ...healthIssues(config),
     ...bucketIssues(config, base),
     ...bootstrapIssues(config),
@@ -51,35 +51,38 @@ function httpIssues({ http }: Config): PlainIssue[] {
   return issues;
 }
 
-function databaseIssues({ databases, dataDirectory }: Config, base: string): PlainIssue[] {
-  const issues: PlainIssue[] = [];
-  const data = resolve(base, dataDirectory);
-  const names = new Map<string, number>();
-  const directories = new Map<string, string>();
-  databases.forEach(({ name, path, walPath }, index) => {
-    const sameName = names.get(name);
-    names.set(name, index);
-    if (sameName !== undefined)
-      issues.push({
-        path: ["databases", index, "name"],
-        message: `"${name}" is also the name of databases[${sameName}]`,
-      });
-    for (const [key, given] of Object.entries({ path, walPath })) {
-      if (given === undefined) continue;
-      const directory = resolve(data, given);
-      const taken = directories.get(directory);
-      const message =
-        directory === data
-          ? "is dataDirectory itself; use a directory below it"
-          : isWithin(`${data}/${RESERVED}`, directory)
-            ? `${RESERVED} is reserved for MetaMaster's own files`
-            : taken === undefined
-              ? undefined
-              : `${directory} is also ${taken}`;
-      if (message !== undefined) issues.push({ path: ["databases", index, key], message });
-      directories.set(directory, `databases[${index}].${key}`);
-    }
+function fileIssues(config: Config, file: string): PlainIssue[] {
+  const { exclude, databases, bucket, http } = config;
+  const invalid = exclude.flatMap((pattern, index) => {
+    const fault = globFault(pattern);
+    return fault === undefined
+      ? []
+      : [{ path: ["exclude", index], message: `"${pattern}": ${fault}` }];
   });
+  if (invalid.length > 0) return invalid;
+  const isExcluded = excludedBy(exclude);
+  const issues: PlainIssue[] = databases.flatMap((path, index) => {
+    const message = path.split("/").some((name) => ["", ".", ".."].includes(name))
+      ? `expected a plain path below dataDirectory, like "store/db", found "${path}"`
+      : isExcluded(path)
+        ? `"${path}" is excluded`
+        : databases.indexOf(path) < index && `"${path}" is listed twice`;
+    return message === false ? [] : [{ path: ["databases", index], message }];
+  });
+  // Another member's copy would replace these, and keys don't belong in the bucket.
+  const data = realPath(resolve(dirname(file), config.dataDirectory));
+  const own = [
+    file,
+    bucket.credentialsDirectory,
+    bucket.encryptionKeysDirectory,
+    http.tlsDirectory,
+  ];
+  for (const path of own.flatMap((each) => each ?? [])) {
+    const local = realPath(resolve(dirname(file), path));
+    if (!isWithin(data, local) || isExcluded(relative(data, local))) continue;
+    const message = `contains ${local}, which must not be replicated; move it, or add it to exclude`;
+    issues.push({ path: ["dataDirectory"], message });
+  }
   return issues;
 }
 
@@ -101,20 +104,6 @@ function durabilityIssues({ durability, proxy }: Config): PlainIssue[] {
 function isReachedAt(listen: Address, { host, port }: Address): boolean {
   const coversLoopback = [EVERYWHERE, "0.0.0.0", "::", "localhost"].includes(listen.host);
   return listen.port === port && (listen.host === host || (coversLoopback && isLoopback(host)));
-}
-
-function extraFileIssues({ extraFiles }: Config): PlainIssue[] {
-  return extraFiles.flatMap((extraFile, index) => {
-    const parts = extraFile.split("/");
-    const path = ["extraFiles", index];
-    if (extraFile.startsWith("/") || parts.includes(".."))
-      return [
-        { path, message: `expected a path or glob inside dataDirectory, found "${extraFile}"` },
-      ];
-    return parts[0] === RESERVED
-      ? [{ path, message: `${RESERVED} is reserved for MetaMaster's own files` }]
-      : [];
-  });
 }
 
 function healthIssues({ health }: Config): PlainIssue[] {

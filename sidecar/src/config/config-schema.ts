@@ -73,24 +73,6 @@ const bucket = z.strictObject({
   ),
 });
 
-const databases = z
-  .array(
-    z.strictObject({
-      name: text(
-        "Name of the database in the bucket; it can't be changed later.",
-        "letters, digits, '_' or '-', up to 63 characters",
-        (value) => /^[A-Za-z0-9][A-Za-z0-9_-]{0,62}$/.test(value),
-      ),
-      path: path("RocksDB directory, relative to `dataDirectory`."),
-      walPath: advanced(
-        path("RocksDB's `wal_dir`, if the WAL is in a directory of its own.").optional(),
-      ),
-    }),
-  )
-  .min(1)
-  .max(64)
-  .meta({ expected: "a list of 1 to 64 databases, each with `name` and `path`" });
-
 const bootstrapFrom = z
   .strictObject({
     url: advanced(bucketUrl("Starts a new cluster with a copy of the cluster at this URL.")),
@@ -193,14 +175,20 @@ export const configSchema = z.strictObject({
   cluster: name("Name of the cluster, and of its Kubernetes Lease; it can't be changed later."),
   member: name("Name of this member, unique in the cluster; default: the host name.").optional(),
   dataDirectory: path(
-    "Directory with the databases and, in `.metamaster/`, the member's own files.",
+    "The master's directory. Everything in it is replicated, except `.metamaster/` and `exclude`.",
   ),
   bucket,
-  databases,
-  extraFiles: z.array(z.string().min(1).max(1024)).max(256).prefault([]).meta({
-    description: "Other files to replicate, relative to `dataDirectory`.",
-    expected: "a list of paths or globs",
+  exclude: z.array(z.string().min(1).max(1024)).max(256).prefault([]).meta({
+    description: "Files and directories that are not replicated, relative to `dataDirectory`.",
+    expected: 'a list of paths or globs, like ["logs", "**/*.pid"]',
   }),
+  databases: advanced(
+    z.array(z.string().min(1).max(200)).max(64).prefault([]).meta({
+      description:
+        "Databases that must exist, in the order in which the master writes to them. All others are [found](data-directory.md#what-is-replicated).",
+      expected: 'a list of paths relative to `dataDirectory`, like ["journal", "state"]',
+    }),
+  ),
   bootstrap: choice(
     "Founds a cluster if the prefix is empty: `New` without data, `Adopt` with the data on the disk. Set it for one start of one member.",
     ["New", "Adopt"],

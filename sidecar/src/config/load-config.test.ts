@@ -9,8 +9,8 @@ dataDirectory: data
 bucket:
   url: s3://bucket/demo
 databases:
-  - name: meta
-    path: meta
+  - journal
+  - meta
 `;
 
 function parse(
@@ -41,7 +41,7 @@ test("the shortest configuration gets every default, and absolute paths", () => 
   expect(config).toMatchObject({
     member: "alpha",
     dataDirectory: "/etc/mm/data",
-    databases: [{ name: "meta", path: "/etc/mm/data/meta" }],
+    exclude: [],
     wal: { maxDelay: 500, maxRetained: 8 * 1024 ** 3 },
     election: { lease: 15_000, onBucketLoss: "Fence" },
     retention: { snapshots: 3, window: 86_400_000, gracePeriod: 3_600_000 },
@@ -68,8 +68,8 @@ describe("each mistake gets one clear line:", () => {
     ],
     [
       "a missing setting in a list",
-      good.replace("    path: meta\n", ""),
-      "f:7: databases[0].path: missing, expected a path",
+      `${good}proxy:\n  - listen: "*:80"\n`,
+      "f:10: proxy[0].master: missing, expected host:port",
     ],
     [
       "a mistyped setting",
@@ -122,14 +122,9 @@ describe("each mistake gets one clear line:", () => {
       'f:4: bucket: expected a section with url, region, endpoint, forcePathStyle ..., found "s3://bucket"',
     ],
     [
-      "no databases",
-      good.replace(/databases:[^]*/, "databases: []\n"),
-      "f:6: databases: expected a list of 1 to 64 databases, each with `name` and `path`, found an empty list",
-    ],
-    [
       "a number in a list of texts",
-      `${good}extraFiles: [3]\n`,
-      "f:9: extraFiles: expected a list of paths or globs, found 3",
+      `${good}exclude: [3]\n`,
+      'f:9: exclude: expected a list of paths or globs, like ["logs", "**/*.pid"], found 3',
     ],
     [
       "two health checks",
@@ -151,25 +146,22 @@ describe("each mistake gets one clear line:", () => {
       `${good}http:\n  tlsDirectory: tls\n`,
       "f:10: http.tlsDirectory: has no effect without http.remoteAddress; set the address, or leave it out",
     ],
+    ["a database twice", `${good}  - meta\n`, 'f:9: databases[2]: "meta" is listed twice'],
+    ["an excluded database", `${good}exclude: [met*]\n`, 'f:8: databases[1]: "meta" is excluded'],
     [
-      "a database twice",
-      `${good}  - name: meta\n    path: other\n`,
-      'f:9: databases[1].name: "meta" is also the name of databases[0]',
+      "a database outside",
+      `${good}  - ../other\n`,
+      'f:9: databases[2]: expected a plain path below dataDirectory, like "store/db", found "../other"',
     ],
     [
-      "a directory twice",
-      `${good}  - name: other\n    path: ../data/meta\n`,
-      "f:10: databases[1].path: /etc/mm/data/meta is also databases[0].path",
+      "an excluded file outside",
+      `${good}exclude: ["../x"]\n`,
+      `f:9: exclude[0]: "../x": it is relative to the data directory, and no segment may be empty, '.' or '..'`,
     ],
     [
-      "a WAL directory that is the database's",
-      `${good}    walPath: ./meta\n`,
-      "f:9: databases[0].walPath: /etc/mm/data/meta is also databases[0].path",
-    ],
-    [
-      "an extra file outside",
-      `${good}extraFiles: ["../x"]\n`,
-      'f:9: extraFiles[0]: expected a path or glob inside dataDirectory, found "../x"',
+      "the configuration in the data directory",
+      good.replace("dataDirectory: data", "dataDirectory: ."),
+      "f:3: dataDirectory: contains /etc/mm/metamaster.yaml, which must not be replicated; move it, or add it to exclude",
     ],
     [
       "a bucket in the data directory",
@@ -229,14 +221,14 @@ describe("environment variables and flags", () => {
     };
     const { config } = parse(`${good}wal:\n  maxDelay: 1s\n`, {
       environment,
-      assignments: ["wal.maxDelay=7ms", "databases[0].path=x", "retention.snapshots=5"],
+      assignments: ["wal.maxDelay=7ms", "databases=[x]", "retention.snapshots=5"],
     });
     expect(config).toMatchObject({
       member: "beta",
       wal: { maxDelay: 7 },
       health: { failureThreshold: 9 },
       retention: { snapshots: 5 },
-      databases: [{ path: "/etc/mm/data/x" }],
+      databases: ["x"],
     });
   });
 
@@ -290,9 +282,9 @@ test("explain shows each value and where it came from", () => {
       { path: "cluster", value: "demo", source: "/etc/mm/metamaster.yaml:1", advanced: false },
       { path: "member", value: "beta", source: "METAMASTER_MEMBER", advanced: false },
       {
-        path: "databases[0].path",
-        value: "/etc/mm/data/meta",
-        source: "/etc/mm/metamaster.yaml:8",
+        path: "dataDirectory",
+        value: "/etc/mm/data",
+        source: "/etc/mm/metamaster.yaml:3",
         advanced: false,
       },
       { path: "wal.maxDelay", value: "7ms", source: "--set wal.maxDelay", advanced: false },

@@ -7,7 +7,7 @@ import { ConfigDocument } from "./document.ts";
 import { applyOverrides, fromEnvironment, fromFlags, type Override } from "./overrides.ts";
 import { explainIssue, problemText, type PlainIssue, type Problem } from "./problems.ts";
 import { configSchema, type Config } from "./config-schema.ts";
-import { inRealDirectory, realPath } from "./real-path.ts";
+import { realPath } from "./real-path.ts";
 import { pathText } from "./schema-walk.ts";
 
 export const DEFAULT_CONFIG_FILE = "metamaster.yaml";
@@ -84,7 +84,7 @@ export function parseConfig(text: string, source: ConfigSource): LoadedConfig {
     throw new ConfigInvalid(file, inOrder(problems));
   }
   const base = dirname(resolve(file));
-  problems.push(...locate(crossCheck(result.data, base)));
+  problems.push(...locate(crossCheck(result.data, resolve(file))));
   if (problems.length > 0) throw new ConfigInvalid(file, inOrder(problems));
   const config = withAbsolutePaths(result.data, base);
   const warnings = configWarnings(config);
@@ -111,8 +111,7 @@ function locateIssue(
 }
 
 /**
- * Relative paths start from the file's directory, those of databases from `dataDirectory`. Data is
- * in directories without symbolic links.
+ * Relative paths start from the file's directory. The path of the data has no symbolic links.
  */
 function withAbsolutePaths(config: Config, base: string): Config & { readonly member: string } {
   const absolute = (path: string | undefined): string | undefined =>
@@ -132,10 +131,5 @@ function withAbsolutePaths(config: Config, base: string): Config & { readonly me
       encryptionKeysDirectory: absolute(bucket.encryptionKeysDirectory),
     },
     http: { ...http, tlsDirectory: absolute(http.tlsDirectory) },
-    databases: config.databases.map(({ name, path, walPath }) => ({
-      name,
-      path: inRealDirectory(resolve(dataDirectory, path)),
-      walPath: walPath === undefined ? undefined : inRealDirectory(resolve(dataDirectory, walPath)),
-    })),
   };
 }

@@ -121,7 +121,7 @@ export function fromFlags(assignments: readonly string[]): Overrides {
   return { overrides, problems };
 }
 
-/** `databases[0].path` -> ["databases", 0, "path"]. */
+/** `proxy[0].listen` -> ["proxy", 0, "listen"]. */
 function parsePath(text: string): (string | number)[] | undefined {
   if (!/^[A-Za-z]+(\[\d{1,3}\])?(\.[A-Za-z]+(\[\d{1,3}\])?)*$/.test(text)) return undefined;
   return text

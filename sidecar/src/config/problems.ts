@@ -6,7 +6,7 @@ import { parseDuration, parseSize } from "./units.ts";
 
 /** One mistake in the configuration. */
 export interface Problem {
-  /** `databases[1].path`; empty if it concerns the whole file. */
+  /** `proxy[1].listen`; empty if it concerns the whole file. */
   readonly path: string;
   readonly line: number | undefined;
   /** The environment variable or flag that the value came from, if not from the file. */

@@ -14,30 +14,16 @@ beforeEach(() => {
 
 afterEach(() => rmSync(root, { recursive: true }));
 
-function load(database: string): LoadedConfig {
-  const text = `cluster: a
-bucket: { url: "s3://bucket", region: x }
-dataDirectory: data
-databases: [{ name: meta, path: ${database} }]
-`;
+function load(more = ""): LoadedConfig {
+  const text = `cluster: a\ndataDirectory: data\nbucket: { url: "s3://bucket", ${more} }`;
   const source = { file: join(root, "metamaster.yaml"), assignments: [], environment: {} };
   return parseConfig(text, source);
 }
 
-function pathsOf(database: string): readonly string[] {
-  const { dataDirectory, databases } = load(database).config;
-  return [dataDirectory, ...databases.map(({ path }) => path)];
-}
-
-test("a data directory behind a symbolic link, and what is below it, has its real path", () => {
-  expect(pathsOf("meta")).toEqual([join(root, "volume"), join(root, "volume", "meta")]);
+test("a data directory behind a symbolic link has its real path", () => {
+  expect(load().config.dataDirectory).toBe(join(root, "volume"));
 });
 
-test("a database that is a symbolic link itself keeps its path, so that the member refuses it", () => {
-  symlinkSync(join(root, "volume", "other"), join(root, "volume", "linked"));
-  expect(pathsOf("linked")).toEqual([join(root, "volume"), join(root, "volume", "linked")]);
-});
-
-test("`..` leads out of the configured directory, not out of the one behind the link", () => {
-  expect(pathsOf("../meta")).toEqual([join(root, "volume"), join(root, "meta")]);
+test("keys that a link hides in the data directory are refused, too", () => {
+  expect(() => load("encryptionKeysDirectory: volume/other")).toThrow("must not be replicated");
 });

@@ -9,11 +9,6 @@ export function realPath(path: string): string {
   try {
     return realpathSync(path);
   } catch {
-    return dirname(path) === path ? path : inRealDirectory(path);
+    return dirname(path) === path ? path : join(realPath(dirname(path)), basename(path));
   }
-}
-
-/** The same for the directory that contains `path`. The last name may be a link. */
-export function inRealDirectory(path: string): string {
-  return join(realPath(dirname(path)), basename(path));
 }

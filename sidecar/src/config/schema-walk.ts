@@ -1,7 +1,7 @@
 import * as z from "zod";
 import { configSchema } from "./config-schema.ts";
 
-/** A setting, a section or a list: `bucket`, `bucket.url`, `databases`, `databases[].name`. */
+/** A setting, a section or a list: `bucket`, `bucket.url`, `proxy`, `proxy[].listen`. */
 export interface SchemaNode {
   readonly path: string;
   readonly key: string;
@@ -67,7 +67,7 @@ function readSchema(): SchemaNode {
 /** The whole schema as a tree. */
 export const schemaRoot: SchemaNode = readSchema();
 
-/** The node of a path such as `["databases", 1, "name"]`. */
+/** The node of a path such as `["proxy", 1, "listen"]`. */
 export function nodeAt(path: readonly PropertyKey[]): SchemaNode | undefined {
   let node: SchemaNode | undefined = schemaRoot;
   for (const part of path) {
@@ -84,7 +84,7 @@ export function settingsBelow(node: SchemaNode = schemaRoot): SchemaNode[] {
     : node.children.flatMap((child) => settingsBelow(child));
 }
 
-/** `databases[1].path`. */
+/** `proxy[1].listen`. */
 export function pathText(path: readonly PropertyKey[]): string {
   return path.reduce<string>((all, part) => {
     if (typeof part === "number") return `${all}[${part}]`;

@@ -168,3 +168,20 @@ test("a name can't write to the terminal, and a long list is cut", () => {
   const { message } = protectionOf({ reason: "NeverSyncs", files }, undefined);
   expect(message).toContain("?[2J$&, 2, 3, 4, 5 and 2 more");
 });
+
+test.each([
+  ["Link", "OnReply", "Protected", 1],
+  ["Name", "OnReply", "Unprotected", 0],
+  ["Name", "Async", "Async", 1],
+  ["Unordered", "OnReply", "Protected", 1],
+  ["Unordered", "OnSync", "Protected", 0],
+] as const)(
+  "a file that is %s with %s is %s, with %i cautions",
+  async (why, reason, state, count) => {
+    const protection = protectionOf({ reason }, await inspectWith({}), [
+      { path: "x7", reason: why },
+    ]);
+    expect(protection.state).toBe(state);
+    expect(protection.cautions).toEqual(Array(count).fill(expect.stringContaining("x7")));
+  },
+);

@@ -1,9 +1,10 @@
-import type { ShipStatus } from "../replica/ship/ship-types.ts";
+import type { MemberStatus } from "../member/status/member-status.ts";
 import type { Inspection } from "./master-inspector.ts";
 
 const FILES_SHOWN_MAX = 5;
 const PATH_SHOWN_MAX = 200;
 
+type UnprotectedFiles = NonNullable<MemberStatus["ship"]>["unprotectedFiles"];
 type State = "Protected" | "Unknown" | "Unprotected" | "Async";
 
 /** What each reason means, and what to do. `FILES` stands for their names. */
@@ -51,13 +52,13 @@ const REASONS = {
     "Unprotected",
     "The master overwrites FILES, too large to compare at each barrier. Changes right after the previous ones are in the bucket at once, others only after minutes. Configure files of at most 128 MiB. If a failover doesn't need a file, add it to `exclude`.",
   ],
+  FileNameUnsupported: [
+    "Unprotected",
+    "The name of FILES is too long, not UTF-8, or has a control character, so the file is not replicated. Rename it. If a failover doesn't need it, add it to `exclude`.",
+  ],
   Adopting: [
     "Unprotected",
     "Existing databases, or writes made during their first upload, are not in the bucket yet. Wait for the upload.",
-  ],
-  ReplacingDatabase: [
-    "Unprotected",
-    "The master has removed a database. Until the new one is in the bucket, its syncs of extra files don't wait.",
   ],
 } as const satisfies Readonly<Record<string, readonly [State, string]>>;
 
@@ -84,12 +85,11 @@ export interface Protection {
 export function protectionOf(
   mechanism: Verdict,
   inspection: Inspection | undefined,
-  unprotected: ShipStatus["unprotectedFiles"] = [],
+  unprotected: UnprotectedFiles = [],
 ): Protection {
   const named = (why: string): string[] =>
     unprotected.filter((file) => file.reason === why).map(({ path }) => path);
-  const [tooLarge, mixed] = [named("TooLarge"), named("ChangesWhileRead")];
-  const { reason, files = [] } = verdictOf(mechanism, inspection, tooLarge);
+  const { reason, files = [] } = verdictOf(mechanism, inspection, named("TooLarge"), named("Name"));
   const [state, text] = REASONS[reason];
   const message =
     reason === "NoSyncYet" && files.length > 0
@@ -97,25 +97,43 @@ export function protectionOf(
       : text.replace("FILES", () => listOf(files));
   const causes = reason === "NeverSyncs" && inspection ? unheldSyncs(inspection) : [];
   const cautions = inspection === undefined ? [] : cautionsOf(inspection);
-  if (tooLarge.length > 0 && reason !== "FileTooLarge")
-    cautions.push(REASONS.FileTooLarge[1].replace("FILES", () => listOf(tooLarge)));
-  // With held syncs, a power failure can leave the same state.
-  if (mixed.length > 0 && reason !== "OnSync")
-    cautions.push(
-      `The master changes ${listOf(mixed)} while the sidecar reads. After a failover, some blocks can be newer than the other files. If the master doesn't tolerate that, use \`durability: OnSync\`.`,
-    );
+  for (const [why, caution] of Object.entries(cautionsFor(reason))) {
+    if (caution !== false && named(why).length > 0)
+      cautions.push(caution.replace("FILES", () => listOf(named(why))));
+  }
   return { state, reason, message: [message, ...causes].join(" "), cautions };
+}
+
+/** False if `reason` says it already, or makes it harmless. */
+function cautionsFor(
+  reason: Verdict["reason"],
+): Record<UnprotectedFiles[number]["reason"], string | false> {
+  // With held syncs, a power failure can leave the same state.
+  const isHeld = reason === "OnSync";
+  return {
+    TooLarge: reason !== "FileTooLarge" && REASONS.FileTooLarge[1],
+    Name: reason !== "FileNameUnsupported" && REASONS.FileNameUnsupported[1],
+    Link: "FILES is a symbolic link, which is not replicated. If the master needs it after a failover, create it on every member. Then add it to `exclude`.",
+    ChangesWhileRead:
+      !isHeld &&
+      "The master changes FILES while the sidecar reads. After a failover, some blocks can be newer than the other files. If the master doesn't tolerate that, use `durability: OnSync`.",
+    Unordered:
+      !isHeld &&
+      "FILES change too fast to be measured at one instant. After a failover, one can have a write of the last milliseconds and another lack an earlier one. If the master doesn't tolerate that, list its order in `databases`, or use `durability: OnSync`.",
+  };
 }
 
 function verdictOf(
   mechanism: Verdict,
   inspection: Inspection | undefined,
   tooLarge: readonly string[],
+  misnamed: readonly string[],
 ): Verdict {
   const { reason } = mechanism;
   const [state] = REASONS[reason];
   if (state === "Async" || state === "Unprotected") return mechanism;
   if (tooLarge.length > 0) return { reason: "FileTooLarge", files: tooLarge };
+  if (misnamed.length > 0) return { reason: "FileNameUnsupported", files: misnamed };
   if (inspection === undefined) return { reason: "MasterStarting" };
   const { outsideDatabases, manualWalFlush, mapped, hasDatabase } = inspection;
   if (outsideDatabases.length > 0) return { reason: "WritesOutside", files: outsideDatabases };

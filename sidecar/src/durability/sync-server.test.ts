@@ -222,43 +222,6 @@ test("the sync of a directory returns on a standby", async () => {
   expect(await sync("/state").returned).toBe(true);
 });
 
-/** Answers the next barrier as if the master had removed a database. */
-async function databaseIsGone(): Promise<void> {
-  await until(() => barriers.length > 0);
-  const details = { isInLog: true };
-  barriers.pop()?.reject(new MetaMasterError("DatabaseMissing", "gone", { details }));
-}
-
-test("the sync of an extra file waits for a database that is replaced quickly", async () => {
-  const { socket, returned } = sync("/state");
-  await databaseIsGone();
-  await until(() => barriers.length === 1);
-  expect(socket.bytesRead).toBe(0);
-  barriers[0]?.resolve();
-  expect(await returned).toBe(true);
-  expect(server.verdict.reason).toBe("NoSyncYet");
-  expect(warnings).toEqual([]);
-});
-
-test("while a replaced database is missing, syncs of extra files return, and the status says so", async () => {
-  const first = sync("/state");
-  const database = { isMissing: true };
-  const missing = (async () => {
-    while (database.isMissing) await databaseIsGone();
-  })();
-  expect(await first.returned).toBe(true);
-  expect(server.verdict.reason).toBe("ReplacingDatabase");
-  expect(await sync("/state").returned).toBe(true);
-  expect(warnings).toHaveLength(1);
-  // The server itself finds out when the files are durable.
-  database.isMissing = false;
-  await missing;
-  await until(() => barriers.length === 1);
-  expect(server.verdict.reason).toBe("ReplacingDatabase");
-  barriers[0]?.resolve();
-  await until(() => server.verdict.reason === "NoSyncYet");
-});
-
 test.each<[string, () => unknown]>([
   ["a new MANIFEST", () => (manifest = "MANIFEST-000005")],
   ["a flush", () => manifestBytes++],

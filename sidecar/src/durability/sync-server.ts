@@ -6,7 +6,6 @@ import { pause } from "../base/concurrency/scope.ts";
 import { isKind, messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { parseFileName } from "../formats/rocksdb/file-names.ts";
-import { isDatabaseGone } from "../member/decisions.ts";
 import type { AdoptionPhase } from "../member/adoption.ts";
 import { BARRIER_RETRY } from "../member/acknowledgement.ts";
 import { BarrierRetry } from "./barrier-retry.ts";
@@ -20,8 +19,6 @@ import { isTableOrBlob, type SyncedFilesDeps } from "./synced-files.ts";
 const TICK_MS = 1000;
 /** With many files the ticks are further apart. */
 const TICK_MS_PER_FILE = 0.2;
-/** How long the sync of an extra file waits for a database that the master replaces. */
-const REPLACEMENT_MS = 1000;
 
 interface ManifestFile {
   readonly name: string;
@@ -67,8 +64,6 @@ export class SyncServer {
   readonly #opened = new Set<string>();
   /** By directory: the new MANIFEST of an open database, until CURRENT names it and is durable. */
   readonly #replaced = new Map<string, string>();
-  /** Syncs that returned before their file was in the bucket, since the last successful check. */
-  #earlyReturns = 0;
   /** The result of `#manifests` before the master started. */
   #manifestsAtStart: Promise<readonly (ManifestFile | undefined)[]> | undefined;
 
@@ -90,7 +85,7 @@ export class SyncServer {
   /** `OnSync` if the master's syncs wait for the bucket, otherwise the reason why they don't. */
   get verdict(): Verdict {
     if (this.#deps.adoption() !== undefined) return { reason: "Adopting" };
-    return this.#earlyReturns > 0 ? { reason: "ReplacingDatabase" } : this.#evidence.verdict;
+    return this.#evidence.verdict;
   }
 
   /**
@@ -98,10 +93,7 @@ export class SyncServer {
    * its databases before that: it would serve writes that can still be lost.
    */
   masterStarting(isTailDurable: boolean): void {
-    if (isTailDurable) {
-      this.#opened.clear();
-      this.#earlyReturns = 0;
-    }
+    if (isTailDurable) this.#opened.clear();
     this.#replaced.clear();
     this.#evidence = new SyncEvidence();
     this.#changes = undefined;
@@ -118,16 +110,12 @@ export class SyncServer {
     const { clock } = this.#deps;
     const ticking = new AbortController();
     const serving = this.#server.run(ticking.signal);
-    let catchingUp: Promise<void> | undefined;
     const pauseMs = (): number => Math.max(TICK_MS, TICK_MS_PER_FILE * (this.#changes?.count ?? 0));
     while (await pause(clock, pauseMs(), signal)) {
       await this.#server.listenAgainIfGone();
       await this.#tick();
-      if (this.#earlyReturns > 0)
-        catchingUp ??= this.#catchUp(signal).finally(() => (catchingUp = undefined));
     }
     ticking.abort();
-    await catchingUp;
     await serving;
   }
 
@@ -159,22 +147,9 @@ export class SyncServer {
     return Promise.all(directories().map((each) => manifestOf(each).catch(() => undefined)));
   }
 
-  /** Finds out whether the files of syncs that returned too early are durable by now. */
-  async #catchUp(signal: AbortSignal): Promise<void> {
-    const before = this.#earlyReturns;
-    try {
-      await this.#deps.barrier(signal);
-    } catch {
-      return;
-    }
-    if (this.#earlyReturns !== before) return;
-    this.#earlyReturns = 0;
-    this.#deps.logger.info({}, "All extra files that the master has synced are in the bucket");
-  }
-
   /** Resolves when the sync of this file may return. Rejects only with `signal`. */
   async #synced(sync: Sync | undefined, signal: AbortSignal): Promise<void> {
-    if (sync === undefined) return await this.#syncedExtra(undefined, signal);
+    if (sync === undefined) return await this.#syncedExtra(signal);
     switch (sync.place) {
       case "Replicated":
         this.#deps.onFileSynced(sync.inode, sync.kind === "Mapping");
@@ -182,7 +157,7 @@ export class SyncServer {
       case "Displaced":
         return await this.#durable(signal);
       case "Outside":
-        if (!sync.isCertain) await this.#syncedExtra(undefined, signal);
+        if (!sync.isCertain) await this.#syncedExtra(signal);
         return;
       case "Excluded":
       case "Removed":
@@ -193,17 +168,17 @@ export class SyncServer {
   async #syncedReplicated(path: string, isDirectory: boolean, signal: AbortSignal): Promise<void> {
     const local = posix.join(this.#deps.dataDirectory, path);
     if (isDirectory) {
-      if (!this.#databases.has(local)) return await this.#syncedExtra(path, signal);
+      if (!this.#databases.has(local)) return await this.#syncedExtra(signal);
       await this.#syncedManifest(local, "", signal);
       if (!this.#withExtraFile.has(local)) return;
-      await this.#syncedExtra(path, signal);
+      await this.#syncedExtra(signal);
       return void this.#withExtraFile.delete(local);
     }
     const [directory, name] = [posix.dirname(local), posix.basename(local)];
     const type = parseFileName(name)?.type;
     if (type === undefined || (isTableOrBlob(name) && !(await this.#isDatabase(directory)))) {
       if (this.#databases.has(directory)) this.#withExtraFile.add(directory);
-      return await this.#syncedExtra(path, signal);
+      return await this.#syncedExtra(signal);
     }
     if (type !== "wal") this.#databases.add(directory);
     if (type === "wal") await this.#durable(signal);
@@ -251,38 +226,10 @@ export class SyncServer {
     }
   }
 
-  /** `path`: relative to the data directory; undefined if it may be any file. */
-  async #syncedExtra(path: string | undefined, signal: AbortSignal): Promise<void> {
-    const { isStandby, clock } = this.#deps;
-    const untilMs = clock.monotonicMs() + REPLACEMENT_MS;
-    await this.#durable(signal, async () => {
-      // A standby's files are not replicated, and a barrier would never succeed.
-      for (let attempt = 1; !isStandby() && !(await this.#isCovered(signal)); attempt++) {
-        // The master may create the new database only after this sync has returned.
-        if (this.#earlyReturns > 0 || clock.monotonicMs() >= untilMs)
-          return this.#returnedEarly(path);
-        await clock.sleep(BARRIER_RETRY(attempt), signal);
-      }
-    });
-  }
-
-  /** False while the master replaces a database. Throws if the barrier fails otherwise. */
-  async #isCovered(signal: AbortSignal): Promise<boolean> {
-    try {
-      await this.#deps.barrier(signal);
-      return true;
-    } catch (error) {
-      if (isDatabaseGone(error)) return false;
-      throw error;
-    }
-  }
-
-  #returnedEarly(path: string | undefined): void {
-    if (this.#earlyReturns++ > 0) return;
-    this.#deps.logger.warn(
-      { path },
-      "The master is replacing a database. Until the new one exists, syncs of extra files don't wait for the bucket, and their changes can be lost with this machine.",
-    );
+  /** A standby's extra files are not replicated, and a barrier would never succeed. */
+  #syncedExtra(signal: AbortSignal): Promise<void> {
+    const { isStandby, barrier } = this.#deps;
+    return this.#durable(signal, async () => isStandby() || (await barrier(signal)));
   }
 
   async #durable(

@@ -1,9 +1,9 @@
 import type { Owner } from "../base/file-system.ts";
 
 /**
- * A file of an image: `<database>/<name>` in a database's directory, `<database>@wal/<name>` in a
- * separate WAL directory, or `@extra/<path relative to the data directory>` for an extra file. It
- * has no empty, '.' or '..' segments. Without a name it is the database's directory itself.
+ * A file of an image: `<database>/<name>` in a database's directory, `<database>@wal:<path>/<name>`
+ * in a separate WAL directory, or `@extra/<path relative to the data directory>` for an extra file.
+ * It has no empty, '.' or '..' segments. Without a name it is the database's directory itself.
  */
 export type ImagePath = string;
 

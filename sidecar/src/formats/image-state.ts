@@ -1,3 +1,4 @@
+import { databaseOf } from "./database-name.ts";
 import type { Owner } from "../base/file-system.ts";
 import type { Chunk, Digest, ImagePath, Position, StoredPart } from "./entry.ts";
 
@@ -102,6 +103,12 @@ export const EMPTY_IMAGE: ImageState = {
   trims: [],
 };
 
-export function hasDatabase({ files }: Pick<ImageState, "files">, name: string): boolean {
-  return files.has(`${name}/CURRENT`);
+/** The name of the database that an image has if it has this file; undefined for other files. */
+export function databaseWith(file: ImagePath): string | undefined {
+  const database = databaseOf(file);
+  return file === `${database}/CURRENT` ? database : undefined;
+}
+
+export function databaseNames({ files }: Pick<ImageState, "files">): string[] {
+  return [...files.keys()].flatMap((file) => databaseWith(file) ?? []).toSorted();
 }

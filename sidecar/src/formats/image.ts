@@ -11,7 +11,7 @@ import type {
   ReadEntry,
   StoredPart,
 } from "./entry.ts";
-import type { ImageFile, ImageState, PendingTrim } from "./image-state.ts";
+import { databaseWith, type ImageFile, type ImageState, type PendingTrim } from "./image-state.ts";
 
 type OperationOf<T extends Operation["type"]> = Extract<Operation, { readonly type: T }>;
 
@@ -152,7 +152,7 @@ export class Image {
       case "remove":
         if (!this.#files.has(operation.file))
           throw invalid(slot, `it removes ${operation.file}, which does not exist`);
-        return this.#drop(operation.file, slot);
+        return this.#remove(operation.file, slot);
       case "trim":
         return this.#trim(operation, slot);
       case "handover":
@@ -227,6 +227,12 @@ export class Image {
     if (known?.kind === "append") throw invalid(slot, `it replaces ${path}, which can only grow`);
     if (known !== undefined) this.#drop(path, slot);
     this.#put(this.#files, path, file);
+  }
+
+  #remove(path: ImagePath, slot: number): void {
+    const database = databaseWith(path);
+    if (database !== undefined) this.#put(this.#sequences, database, undefined);
+    this.#drop(path, slot);
   }
 
   #drop(path: ImagePath, slot: number): void {

@@ -30,7 +30,7 @@ export interface ChildMasterConfig {
   readonly member: string;
   readonly cluster: string;
   /** The databases' directories. While a process holds a `LOCK` there the master has not ended. */
-  readonly lockDirectories: readonly string[];
+  readonly lockDirectories: () => readonly string[];
 }
 
 export interface ChildMasterDeps {
@@ -194,7 +194,9 @@ export class ChildMaster implements Master {
       // kernel may reuse the PID.
       const reaped = run === undefined || run !== this.#run;
       const holders =
-        living.length === 0 && reaped ? this.#system.lockHolders(this.#config.lockDirectories) : [];
+        living.length === 0 && reaped
+          ? this.#system.lockHolders(this.#config.lockDirectories())
+          : [];
       for (const { pid } of holders) {
         if (outside.has(pid) || !isMasterOf(this.#config, pid)) continue;
         outside.add(pid);
@@ -224,7 +226,7 @@ export class ChildMaster implements Master {
   }
 
   #lockFiles(): string[] {
-    return this.#config.lockDirectories.map((directory) => join(directory, "LOCK"));
+    return this.#config.lockDirectories().map((directory) => join(directory, "LOCK"));
   }
 
   #launch(epoch: number, output: MasterOutput): ChildProcess {
@@ -310,7 +312,7 @@ export class ChildMaster implements Master {
     const untilMs = this.#clock.monotonicMs() + ms;
     const isOutside = (): boolean =>
       this.#system
-        .lockHolders(this.#config.lockDirectories)
+        .lockHolders(this.#config.lockDirectories())
         .some(({ pid }) => isMasterOf(this.#config, pid));
     while (this.#run === run || this.#system.livingMembers(run.group).length > 0 || isOutside()) {
       if (this.#clock.monotonicMs() >= untilMs) return;

@@ -51,32 +51,20 @@ export function holdersOf(paths: readonly string[]): LockHolder[] {
   const locks = parseLocks(readProcFile("/proc/locks"));
   if (locks.length === 0) return [];
   return paths.flatMap((path) => {
-    const identity = identityOf(path);
-    if (identity === undefined) return [];
-    return locks
-      .filter(({ device, inode }) => inode === identity.inode && identity.devices.includes(device))
-      .map(({ pid }) => ({ path, pid }));
+    try {
+      const { dev, ino } = statSync(path, { bigint: true });
+      // On btrfs and overlayfs stat(2) returns another device than /proc/locks, which prints the
+      // file system's.
+      const isDevice = (device: string): boolean =>
+        device === deviceText(dev) || device === mountDevice(path);
+      return locks
+        .filter(({ device, inode }) => inode === ino && isDevice(device))
+        .map(({ pid }) => ({ path, pid }));
+    } catch (error) {
+      if (isSystemError(error, "ENOENT")) return [];
+      throw error;
+    }
   });
-}
-
-/**
- * With two device numbers: on btrfs and overlayfs stat(2) returns another one than /proc/locks,
- * which prints the file system's.
- */
-function identityOf(
-  path: string,
-): { readonly inode: bigint; readonly devices: string[] } | undefined {
-  try {
-    const { dev, ino } = statSync(path, { bigint: true });
-    const mounted = mountDevice(path);
-    return {
-      inode: ino,
-      devices: mounted === undefined ? [deviceText(dev)] : [deviceText(dev), mounted],
-    };
-  } catch (error) {
-    if (isSystemError(error, "ENOENT")) return undefined;
-    throw error;
-  }
 }
 
 function mountDevice(path: string): string | undefined {

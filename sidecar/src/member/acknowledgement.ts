@@ -14,20 +14,17 @@ import type { RoleState } from "./role-board.ts";
  *    silence, an entry counts only if the cluster still exists (`DeletionCheck`).
  * 2. Then `barrierRefusal` decides.
  *
- * Three paths don't ask:
+ * Two paths don't ask:
  *
  * - `hold-replies` repeats the last answer while no file has changed and the leadership lasts
  *   (standstill.ts).
- * - Nothing waits during the first upload of adopted databases (adoption.ts).
- * - The sync of an extra file returns early while the master replaces a database
- *   (durability/sync-server.ts).
- *
- * In the last two cases the status says that acknowledged writes are not durable.
+ * - Nothing waits during the first upload of adopted databases (adoption.ts). The status then says
+ *   that acknowledged writes are not durable.
  */
 
 /**
- * The databases that a barrier covers. Without one of the `Configured` databases it is refused,
- * because the master may write that database elsewhere.
+ * The databases that a barrier covers. With `Configured` it is refused without any database, or
+ * without one that `databases` lists, because the master may write elsewhere.
  */
 export type BarrierScope = "Configured" | "Existing";
 

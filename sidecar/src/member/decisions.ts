@@ -81,15 +81,6 @@ export function afterMasterFailure(facts: FailureFacts): "Restart" | "StepDown" 
   return facts.nowMs - facts.failingSinceMs < facts.restartGraceMs ? "Restart" : "StepDown";
 }
 
-/**
- * `error`: from a barrier after the master has ended. True if it has removed a database that the
- * log has. Restarting it here can't help, and nothing is left to ship.
- */
-export function isDatabaseGone(error: unknown): boolean {
-  const cause: unknown = hasCode(error, "BarrierFailed") ? error.cause : error;
-  return hasCode(cause, "DatabaseMissing") && cause.details["isInLog"] === true;
-}
-
 export interface SwitchoverFacts {
   readonly role: string;
   readonly member: string;

@@ -1,7 +1,7 @@
 import { messageOf } from "../base/errors.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import type { MemberContext } from "./member-context.ts";
-import { afterMasterFailure, isDatabaseGone } from "./decisions.ts";
+import { afterMasterFailure } from "./decisions.ts";
 import type { MasterExit } from "../master/master.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
 import { pause, Scope } from "../base/concurrency/scope.ts";
@@ -78,14 +78,7 @@ export async function superviseMaster(
     const restOfGraceMs = failingSinceMs + restartGraceMs - nowMs;
     const { graceMs } = config.stop;
     term.renewFor(restOfGraceMs + graceMs);
-    const shipError = await stopBeforeRestart(
-      context,
-      term,
-      Math.min(graceMs, restOfGraceMs),
-      signal,
-    );
-    if (isDatabaseGone(shipError))
-      return { reason: `its database is gone: ${messageOf(shipError)}`, canShip: false };
+    await stopBeforeRestart(context, term, Math.min(graceMs, restOfGraceMs), signal);
     if (!(await pause(clock, backoff.nextMs(), signal))) return undefined;
     try {
       await context.replication.checkBeforeRestart(term.shipper.image, term.isTailDurable, signal);
@@ -236,18 +229,17 @@ async function checkHealth(context: MemberContext, life: AbortSignal): Promise<s
 }
 
 /**
- * Stops what is left of the last run and tries to make its last writes durable. Resolves with the
- * error of shipping them.
+ * Stops what is left of the last run and tries to make its last writes durable.
  */
 async function stopBeforeRestart(
   context: MemberContext,
   term: Term,
   graceMs: number,
   signal: AbortSignal,
-): Promise<unknown> {
+): Promise<void> {
   const { deps, config, forceStop } = context;
   const { clock, logger, master } = deps;
-  if (signal.aborted) return undefined;
+  if (signal.aborted) return;
   context.status.masterExit = await master.stop({
     graceMs,
     killWithinMs: config.killWithinMs,
@@ -259,7 +251,6 @@ async function stopBeforeRestart(
       (inner) => term.track(term.shipper.beforeRestart(inner)),
     );
     term.isTailDurable = term.facts.bucketProblem === undefined;
-    return undefined;
   } catch (error) {
     term.isTailDurable = false;
     if (!signal.aborted) {
@@ -268,7 +259,6 @@ async function stopBeforeRestart(
         `Can't ship the last writes before the restart, doing it afterwards: ${messageOf(error)}`,
       );
     }
-    return error;
   }
 }
 

@@ -38,6 +38,7 @@ const checkIntervalMs = 100;
 const stopCheckIntervalMs = 20;
 /** Until the master opens its first database, which is part of every failover. */
 const openCheckIntervalMs = 50;
+const guardIntervalMs = 500;
 
 /** The kernel reports exit codes only to the parent process, which is not this one. */
 const unknownExit: MasterExit = { code: undefined, signal: undefined };
@@ -61,6 +62,8 @@ export class ContainerMaster implements Master {
   #lastProcesses: readonly ProcessInfo[] = [];
   /** A start that awaits the watchdog must not open anything if a stop came in the meantime. */
   #stopCount = 0;
+  /** No process of the master is left, and none may open a database. */
+  #isIdle = false;
 
   constructor(deps: ContainerMasterDeps) {
     this.#deps = deps;
@@ -98,6 +101,7 @@ export class ContainerMaster implements Master {
         { hint: "Nothing to do: this member is stopping, or is no longer primary." },
       );
     }
+    this.#isIdle = false;
     lockout.release();
     const run: Run = { processes: [], exit: Promise.withResolvers<MasterExit>() };
     this.#run = run;
@@ -176,6 +180,28 @@ export class ContainerMaster implements Master {
     this.#markStopped();
   }
 
+  /**
+   * Locks out the databases that reach a standby later, and kills a process that has opened one.
+   * Returns when `signal` aborts.
+   */
+  async guard(signal: AbortSignal): Promise<void> {
+    const { clock, logger, lockout, table } = this.#deps;
+    let wasFailing = false;
+    while (await pause(clock, guardIntervalMs, signal)) {
+      if (!this.#isIdle) continue;
+      const error = errorOf(() => {
+        lockout.engage();
+        if (lockout.holders().length === 0) return;
+        const { killed } = lockOutAndKill([], lockout, table);
+        const message = "Killed a process that opened a database while this member is not primary";
+        logger.error({ processes: killed.map(({ pid }) => pid) }, message);
+      });
+      if (error !== undefined && !wasFailing)
+        logger.error({ err: error }, `Can't lock the databases, retrying: ${messageOf(error)}`);
+      wasFailing = error !== undefined;
+    }
+  }
+
   /** From here on no process can open a database. False: the lockout failed. */
   #lockOut(): boolean {
     const { lockout, gate, hold } = this.#deps;
@@ -189,6 +215,7 @@ export class ContainerMaster implements Master {
   #markStopped(): void {
     const run = this.#run;
     this.#run = undefined;
+    this.#isIdle = true;
     run?.exit.resolve(unknownExit);
   }
 

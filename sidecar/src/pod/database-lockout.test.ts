@@ -6,14 +6,13 @@ import {
   openSync,
   readdirSync,
   rmdirSync,
-  rmSync,
   statSync,
   writeFileSync,
   closeSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { spawn, type ChildProcess } from "node:child_process";
+import { execFileSync, spawn, type ChildProcess } from "node:child_process";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { SystemClock } from "../base/system/system-clock.ts";
 import { ContainerMaster } from "./container-master.ts";
@@ -34,13 +33,13 @@ beforeEach(() => {
   root = mkdtempSync(join(tmpdir(), "metamaster-lockout-"));
   path = join(root, "db");
   lock = join(path, "LOCK");
-  lockout = new DatabaseLockout([{ name: "meta", path }], join(root, "locks"));
+  lockout = new DatabaseLockout(root, []);
   children = [];
 });
 
 afterEach(() => {
   for (const child of children) child.kill("SIGKILL");
-  rmSync(root, { recursive: true, force: true });
+  execFileSync("rm", ["-rf", root]);
 });
 
 /** Has the file open as its standard input, and locks it (flock) if told so. */
@@ -60,16 +59,63 @@ async function opener(file: string, locks: boolean): Promise<number> {
   return child.pid;
 }
 
+function containerMaster(locks: DatabaseLockout): ContainerMaster {
+  return new ContainerMaster({
+    clock: new SystemClock(),
+    logger: silent,
+    probe: async () => ({ ok: true, reason: "" }),
+    gate: new Gate(),
+    lockout: locks,
+    table: new LinuxProcessTable(),
+    watchdog: {
+      extend: () => undefined,
+      acknowledged: async () => undefined,
+      masterStopped: () => undefined,
+      untilMs: Infinity,
+      unavailableReason: undefined,
+    },
+  });
+}
+
 /** Without the spare directory. */
 const displaced = (): string[] =>
-  readdirSync(join(root, "locks")).filter((name) => name !== "meta.lockout");
+  readdirSync(join(root, ".metamaster/locks")).filter((name) => !name.endsWith(".lockout"));
 
-test("no database can be opened during the lockout, not even a new one; afterwards no trace is left", () => {
+/** As a standby has it. */
+function copyOfDatabase(directory: string, names = ["CURRENT", "IDENTITY"]): string {
+  mkdirSync(directory, { recursive: true });
+  for (const name of names) writeFileSync(join(directory, name), "");
+  return join(directory, "LOCK");
+}
+
+test("every database is locked out, but no checkpoint and nothing that is excluded", () => {
+  const locks = [
+    copyOfDatabase(join(root, "shards/7")),
+    copyOfDatabase(root),
+    copyOfDatabase(join(root, "checkpoint"), ["CURRENT"]),
+    copyOfDatabase(join(root, "cache/db")),
+  ];
+  lockout = new DatabaseLockout(root, ["cache"]);
   lockout.engage();
-  expect(() => openSync(lock, "w")).toThrow("EISDIR");
-  lockout.engage();
+  expect(locks.map(existsSync)).toEqual([true, true, false, false]);
   lockout.release();
-  expect(existsSync(path)).toBe(false);
+  expect(locks.filter(existsSync)).toEqual([]);
+});
+
+test("a database that reaches a standby later is locked out, and a process that has opened it is killed", async () => {
+  const master = containerMaster(lockout);
+  await master.kill(1000);
+  writeFileSync(copyOfDatabase(path), "");
+  await opener(lock, true);
+  const ended = new AbortController();
+  const guarding = master.guard(ended.signal);
+  await new Promise((resolve) => children[0]?.once("exit", resolve));
+  ended.abort();
+  await guarding;
+  expect(statSync(lock).isDirectory()).toBe(true);
+});
+
+test("no database can be opened during the lockout; afterwards no trace is left", () => {
   mkdirSync(path);
   closeSync(openSync(lock, "w"));
   lockout.engage();
@@ -81,12 +127,12 @@ test("no database can be opened during the lockout, not even a new one; afterwar
 });
 
 test("the directory is kept for the next lockout, because a full disk has no room for a new one", () => {
+  copyOfDatabase(path);
   lockout.engage();
   const { ino } = statSync(lock);
   lockout.release();
-  mkdirSync(path);
   writeFileSync(lock, "");
-  new DatabaseLockout([{ name: "meta", path }], join(root, "locks")).engage();
+  new DatabaseLockout(root, []).engage();
   expect(statSync(lock).ino).toBe(ino);
 });
 
@@ -96,10 +142,10 @@ test("a LOCK with two names, left by a process killed during the release, is dis
   const { ino } = statSync(lock);
   lockout.engage();
   rmdirSync(lock);
-  linkSync(join(root, "locks", String(displaced()[0])), lock);
+  linkSync(join(root, ".metamaster/locks", String(displaced()[0])), lock);
   lockout.engage();
   expect(statSync(lock).isDirectory()).toBe(true);
-  expect(displaced()).toEqual([`meta-${ino}`]);
+  expect(displaced()).toEqual([expect.stringMatching(`-${ino}$`)]);
   lockout.release();
   expect(statSync(lock)).toMatchObject({ ino, nlink: 1 });
 });
@@ -109,7 +155,7 @@ test("a directory displaced because sidecar and watchdog locked out at the same 
   writeFileSync(lock, "");
   const { ino } = statSync(lock);
   lockout.engage();
-  mkdirSync(join(root, "locks", "meta-123"));
+  mkdirSync(join(root, ".metamaster/locks", "meta-123"));
   lockout.release();
   expect(statSync(lock).ino).toBe(ino);
 });
@@ -124,7 +170,7 @@ test("the master is killed even if the lockout fails", async () => {
   mkdirSync(path);
   writeFileSync(lock, "");
   const pid = await opener(lock, true);
-  const full = new OnFullDisk([{ name: "meta", path }], join(root, "locks"));
+  const full = new OnFullDisk(root, []);
   const { killed, lockoutError } = lockOutAndKill([], full, new LinuxProcessTable());
   expect(lockoutError).toMatchObject({ message: "no space is left" });
   expect(killed.map((each) => each.pid)).toEqual([pid]);
@@ -133,34 +179,27 @@ test("the master is killed even if the lockout fails", async () => {
 });
 
 test("a database that can't be locked out leaves no other one open", () => {
-  const file = join(root, "file");
-  writeFileSync(file, "no directory");
-  mkdirSync(path);
-  const databases = [
-    { name: "other", path: file },
-    { name: "meta", path },
-  ];
-  expect(() => new DatabaseLockout(databases, join(root, "locks")).engage()).toThrow("EEXIST");
+  expect(() => withBrokenDisk().engage()).toThrow("ENAMETOOLONG");
   expect(statSync(lock).isDirectory()).toBe(true);
 });
 
-/** Two databases, one with a `LOCK` that can't be checked, as on a failing disk. */
+/** Two databases. The `LOCK` of one can't be checked, as on a failing disk: its path is too long. */
 function withBrokenDisk(): DatabaseLockout {
-  const file = join(root, "file");
-  writeFileSync(file, "no directory");
-  mkdirSync(path);
+  const levels = `${"d".repeat(200)}/`.repeat(19);
+  const other = join(root, levels + "d".repeat(4092 - root.length - levels.length));
+  mkdirSync(other, { recursive: true });
+  execFileSync("touch", ["LOCK"], { cwd: other });
+  mkdirSync(join(root, levels, "later"));
+  path = join(root, levels, "later");
+  lock = join(path, "LOCK");
   writeFileSync(lock, "");
-  const databases = [
-    { name: "other", path: join(file, "below") },
-    { name: "meta", path },
-  ];
-  return new DatabaseLockout(databases, join(root, "locks"));
+  return lockout;
 }
 
 test("a LOCK that can't be checked does not save the processes of the others", async () => {
   const broken = withBrokenDisk();
   const pids = [await opener(lock, true), await opener(lock, false)];
-  expect(() => broken.holders()).toThrow("ENOTDIR");
+  expect(() => broken.holders()).toThrow("ENAMETOOLONG");
   const { killed, lockoutError } = lockOutAndKill([], broken, new LinuxProcessTable());
   expect(new Set(killed.map((each) => each.pid))).toEqual(new Set(pids));
   expect(lockoutError).toBeDefined();
@@ -170,31 +209,17 @@ test("a LOCK that can't be checked does not save the processes of the others", a
 test("a stop fails while a LOCK can't be checked, because its holder is unknown", async () => {
   const broken = withBrokenDisk();
   await opener(lock, true);
-  const master = new ContainerMaster({
-    clock: new SystemClock(),
-    logger: silent,
-    probe: async () => ({ ok: true, reason: "" }),
-    gate: new Gate(),
-    lockout: broken,
-    table: new LinuxProcessTable(),
-    watchdog: {
-      extend: () => undefined,
-      acknowledged: async () => undefined,
-      masterStopped: () => undefined,
-      untilMs: Infinity,
-      unavailableReason: undefined,
-    },
-  });
+  const master = containerMaster(broken);
   const how = { graceMs: 0, killWithinMs: 200 };
   await expect(master.stop(how)).rejects.toMatchObject({
     code: "MasterWillNotDie",
-    message: expect.stringContaining("ENOTDIR"),
+    message: expect.stringContaining("ENAMETOOLONG"),
   });
   expect(broken.suspects().holders).toEqual([]);
 });
 
 test("the release restores the same LOCK file, the newest of several: a holder we can't see keeps it locked", () => {
-  mkdirSync(path);
+  copyOfDatabase(path);
   const inodes = [1, 2].map(() => {
     writeFileSync(lock, "");
     const { ino } = statSync(lock);
@@ -251,16 +276,4 @@ test("all processes of another container count, and only descendants where the c
   const withPeer = { ...table, peer: 21 };
   expect(containerProcesses([10, 21], withPeer)).toEqual([]);
   expect(containerProcesses([21, 22], withPeer).map(({ pid }) => pid)).toEqual([20, 22]);
-});
-
-test("the release removes only an empty directory that the lockout created", () => {
-  mkdirSync(path);
-  lockout.engage();
-  lockout.release();
-  expect(readdirSync(path)).toEqual([]);
-  rmdirSync(path);
-  lockout.engage();
-  writeFileSync(join(path, "CURRENT"), "MANIFEST-000001\n");
-  lockout.release();
-  expect(readdirSync(path)).toEqual(["CURRENT"]);
 });

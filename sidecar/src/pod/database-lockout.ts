@@ -6,17 +6,21 @@ import {
   readdirSync,
   renameSync,
   rmdirSync,
+  rmSync,
   statSync,
   unlinkSync,
   type BigIntStats,
 } from "node:fs";
+import { createHash } from "node:crypto";
 import { basename, join } from "node:path";
 import { MetaMasterError } from "../base/errors.ts";
+import { lockDirectories } from "../master/lock-directories.ts";
 import { holdersOf, type LockHolder } from "../master/lock-holders.ts";
 import { lockedByAnyProcess } from "../master/lock-probe.ts";
 import { isSystemError } from "../master/process-group.ts";
 
-export interface DatabaseDirectory {
+interface DatabaseDirectory {
+  /** In the folder of displaced files. */
   readonly name: string;
   readonly path: string;
 }
@@ -39,24 +43,23 @@ const skipErrors: ErrorPolicy = (work) => {
  * system, because their inodes still identify the processes that hold them or may lock them next.
  */
 export class DatabaseLockout {
-  readonly #databases: readonly DatabaseDirectory[];
+  readonly #dataDirectory: string;
+  readonly #find: () => readonly string[];
   readonly #displacedFolder: string;
-  /** Database directories that did not exist before the lockout. */
-  readonly #createdDirectories = new Set<string>();
 
-  /** `displacedFolder`: on the databases' file system; created when it is needed. */
-  constructor(databases: readonly DatabaseDirectory[], displacedFolder: string) {
-    this.#databases = databases;
-    this.#displacedFolder = displacedFolder;
+  constructor(dataDirectory: string, exclude: readonly string[]) {
+    this.#dataDirectory = dataDirectory;
+    this.#find = lockDirectories(dataDirectory, exclude);
+    this.#displacedFolder = join(dataDirectory, ".metamaster/locks");
   }
 
   /**
-   * From now on no process can open a database; one that has it open keeps it. Idempotent. If one
-   * database can't be locked out, the others still are, and the first error is thrown.
+   * From now on no process can open a database that exists; one that has it open keeps it.
+   * Idempotent. If one can't be locked out, the others still are, and the first error is thrown.
    */
   engage(): void {
     let failure: unknown;
-    for (const database of this.#databases) {
+    for (const database of this.#databases()) {
       try {
         this.#lockOut(database);
       } catch (error) {
@@ -78,14 +81,20 @@ export class DatabaseLockout {
       );
     }
     const displaced = this.#displacedLocks();
-    for (const { name, path } of this.#databases) {
+    for (const { name, path } of this.#databases()) {
       const lock = join(path, "LOCK");
       if (isDirectory(lock)) keepSpare(lock, this.#spareDirectory(name));
       const [last] = displaced.filter((each) => this.#databaseOf(each) === name);
       if (last !== undefined) restoreLock(last, lock);
-      else if (this.#createdDirectories.delete(path)) removeIfEmpty(path);
     }
     for (const each of displaced) unlinkSync(each);
+    const spares = new Set(this.#databases().map(({ name }) => this.#spareDirectory(name)));
+    for (const name of existsSync(this.#displacedFolder)
+      ? readdirSync(this.#displacedFolder)
+      : []) {
+      const path = join(this.#displacedFolder, name);
+      if (!spares.has(path)) rmSync(path, { recursive: true, force: true });
+    }
   }
 
   /** Processes that hold a `LOCK`, displaced or not. Throws if a `LOCK` can't be checked. */
@@ -113,8 +122,15 @@ export class DatabaseLockout {
     return lockedByAnyProcess(this.#lockFiles());
   }
 
+  #databases(): DatabaseDirectory[] {
+    return this.#find().map((path) => ({
+      name: createHash("sha256").update(path).digest("hex").slice(0, 32),
+      path: join(this.#dataDirectory, path),
+    }));
+  }
+
   #lockFiles(policy: ErrorPolicy = throwErrors): string[] {
-    const inPlace = this.#databases.map(({ path }) => join(path, "LOCK"));
+    const inPlace = this.#databases().map(({ path }) => join(path, "LOCK"));
     return [
       ...inPlace.flatMap((path) => policy(() => (isDirectory(path) ? [] : [path]))),
       ...policy(() => this.#displacedLocks(policy)),
@@ -123,9 +139,8 @@ export class DatabaseLockout {
 
   #lockOut({ name, path }: DatabaseDirectory): void {
     const lock = join(path, "LOCK");
-    if (mkdirSync(path, { recursive: true }) !== undefined) this.#createdDirectories.add(path);
     // A process may create a new LOCK file between the two steps: that one is displaced as well.
-    for (let tries = 0; !isDirectory(lock); tries++) {
+    for (let tries = 0; !isDirectory(lock) && existsSync(path); tries++) {
       if (tries > 100) throw new Error(`another process keeps creating ${lock}`);
       mkdirSync(this.#displacedFolder, { recursive: true });
       this.#displaceLock(name, lock);
@@ -197,19 +212,6 @@ function restoreLock(displaced: string, lock: string): void {
   }
 }
 
-/**
- * Some masters create their store only if its directory does not exist (`ceph-mon --mkfs`), so the
- * directory made for the lockout must not stay behind.
- */
-function removeIfEmpty(directory: string): void {
-  try {
-    rmdirSync(directory);
-  } catch (error) {
-    const known = ["ENOENT", "ENOTEMPTY", "EEXIST"];
-    if (!known.some((code) => isSystemError(error, code))) throw error;
-  }
-}
-
 function putLockDirectory(spare: string, lock: string): void {
   try {
     renameSync(spare, lock);
@@ -222,7 +224,7 @@ function putLockDirectory(spare: string, lock: string): void {
   try {
     mkdirSync(lock);
   } catch (error) {
-    if (!isSystemError(error, "EEXIST")) throw error;
+    if (!isSystemError(error, "EEXIST") && !isSystemError(error, "ENOENT")) throw error;
   }
 }
 

@@ -5,6 +5,7 @@ import { LinuxProcessTable } from "./container-processes.ts";
 import { DatabaseLockout } from "./database-lockout.ts";
 import { Watchdog } from "./watchdog.ts";
 import { ConnectionLimit } from "../base/serving/connection-limit.ts";
+import { globFault } from "../base/glob.ts";
 import { standardError } from "../base/output.ts";
 import { uptimeHundredths } from "../base/system/uptime.ts";
 
@@ -38,16 +39,16 @@ function fail(what: string, toDo: string): never {
 
 function optionsOf(args: readonly string[]): {
   readonly socket?: string;
-  readonly "displaced-locks"?: string;
-  readonly database?: readonly string[];
+  readonly data?: string;
+  readonly exclude?: readonly string[];
 } {
   try {
     const { values } = parseArgs({
       args: args[0] === "watchdog" ? args.slice(1) : [...args],
       options: {
         socket: { type: "string" },
-        "displaced-locks": { type: "string" },
-        database: { type: "string", multiple: true },
+        data: { type: "string" },
+        exclude: { type: "string", multiple: true },
       },
     });
     return values;
@@ -57,26 +58,17 @@ function optionsOf(args: readonly string[]): {
 }
 
 const usage =
-  "metamaster watchdog --socket PATH --displaced-locks DATA_DIRECTORY/.metamaster/locks --database NAME=PATH ... (metamaster watchdog --help)";
-const {
-  socket,
-  "displaced-locks": displacedLocks,
-  database = [],
-} = optionsOf(process.argv.slice(2));
-if (displacedLocks === undefined || database.length === 0 || socket === undefined) {
-  fail("the watchdog needs --socket, --displaced-locks and each --database.", usage);
-}
-const databases = database.map((each) => {
-  const [, name, path] = /^([^=]+)=(\/.+)$/.exec(each) ?? [];
-  if (name === undefined || path === undefined)
-    return fail(`--database ${each} is not NAME=PATH with an absolute path.`, usage);
-  return { name, path };
-});
+  "metamaster watchdog --socket PATH --data DIRECTORY [--exclude GLOB ...] (metamaster watchdog --help)";
+const { socket, data, exclude = [] } = optionsOf(process.argv.slice(2));
+if (socket === undefined || data?.startsWith("/") !== true)
+  fail("the watchdog needs --socket, and --data with an absolute path.", usage);
+// The sidecar reports an invalid pattern.
+const patterns = exclude.filter((pattern) => globFault(pattern) === undefined);
 
 // Like the sidecar's: the master must be able to remove the directories of the lockout.
 if (process.getuid?.() === 0) process.umask(0o002);
 const watchdog = new Watchdog({
-  lockout: new DatabaseLockout(databases, displacedLocks),
+  lockout: new DatabaseLockout(data, patterns),
   table: new LinuxProcessTable(),
   uptime: uptimeHundredths,
   logError,

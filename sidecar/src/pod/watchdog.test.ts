@@ -66,7 +66,7 @@ interface Started {
 }
 
 async function start(): Promise<Started> {
-  const lockout = new DatabaseLockout([{ name: "meta", path }], join(root, "locks"));
+  const lockout = new DatabaseLockout(root, []);
   let exited = false;
   let dead = false;
   let suspendedMs = 0;

@@ -54,12 +54,6 @@ test.each<[string, object, readonly Member[], string]>([
     "False ManualWalFlush",
   ],
   [
-    "OnSync and a database that the master replaces",
-    { durability: "OnSync" },
-    [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "ReplacingDatabase" } })],
-    "False ReplacingDatabase",
-  ],
-  [
     "OnSync before the primary has the new template",
     { durability: "OnSync" },
     [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "Async" } })],

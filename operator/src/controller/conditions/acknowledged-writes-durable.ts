@@ -18,8 +18,8 @@ const STATUS_BY_REASON = {
   ManualWalFlush: "False",
   MappedFile: "False",
   FileTooLarge: "False",
+  FileNameUnsupported: "False",
   Adopting: "False",
-  ReplacingDatabase: "False",
 } as const satisfies Partial<Record<Value["reason"], Value["status"]>>;
 
 function isInForce(reason: string): reason is keyof typeof STATUS_BY_REASON {

@@ -6,7 +6,7 @@ export const fileErrorCodes = {
     kind: "invalid",
     meaning: "Two directories that must share hard links are on different file systems or mounts.",
     remedy:
-      "Put the data directory and all database and WAL directories on one volume with one mount. A bind mount or a `subPath` of the same volume counts as another one.",
+      "Put everything in the data directory on one volume with one mount, or `exclude` the other mount. A bind mount or a `subPath` of the same volume counts as another one.",
   },
   DiskFull: {
     kind: "transient",

@@ -75,7 +75,7 @@ export const formatErrorCodes = {
   SnapshotTooLarge: {
     kind: "invalid",
     meaning: "A snapshot has more files than the format allows.",
-    remedy: "Replicate fewer files with `extraFiles`.",
+    remedy: "Add files to `exclude`.",
   },
   WalCorrupt: {
     kind: "corrupt",

@@ -12,8 +12,8 @@ export const replicaErrorCodes = {
   },
   AdoptionRefused: {
     kind: "invalid",
-    meaning: "The disk holds databases, but the bucket has no log.",
-    remedy: `To start the cluster with these databases, set \`bootstrap: Adopt\`. ${startEmpty("To start without them")}`,
+    meaning: "The data directory has files, but the bucket has no log.",
+    remedy: `To start the cluster with these files, set \`bootstrap: Adopt\`, or \`exclude\` them if they are no data. ${startEmpty("To start without them")}`,
   },
   ApplyPending: {
     kind: "transient",
@@ -45,49 +45,40 @@ export const replicaErrorCodes = {
   },
   CutUnsettled: {
     kind: "transient",
-    meaning: "The databases changed too fast to read them at one point in time.",
+    meaning: "The master's files changed too fast to read them at one point in time.",
     remedy:
-      "MetaMaster retries. If this persists, a program other than the master writes to the directories, or `extraFiles` includes a file that changes all the time.",
+      "MetaMaster retries. If this persists, `exclude` the directory with temporary files that the message names.",
+  },
+  DatabaseExcluded: {
+    kind: "invalid",
+    meaning: "`exclude` matches all databases in the log, or the WAL directory of one.",
+    remedy: "Correct `exclude`, and restart this member.",
   },
   DatabaseMissing: {
     kind: "invalid",
-    meaning: "A configured database does not exist.",
+    meaning: "The data directory has no RocksDB database, or lacks one that `databases` lists.",
     remedy:
-      "If the master writes its database elsewhere, correct `databases[].path`. Otherwise it appears once the master has created it.",
+      "If the master writes elsewhere, correct `dataDirectory` or `databases`. Otherwise the database appears once the master has created it.",
   },
-  DatabaseNotConfigured: {
+  DatabasePathTooLong: {
     kind: "invalid",
-    meaning:
-      "The log contains a database, or a WAL directory, that is missing from this member's configuration.",
-    remedy:
-      "Use the same `databases` on every member, with their original names. To drop a database for good, start a cluster under a new prefix with `bootstrap: Adopt`.",
+    meaning: "The path of a database below the data directory has more than 200 bytes.",
+    remedy: "Give the database a shorter path, or `exclude` it.",
   },
   DirectoryInUse: {
     kind: "conflict",
     meaning: "Another MetaMaster process uses this data directory.",
     remedy: "Stop the other process, or give this one a data directory of its own.",
   },
-  ExtraFileInvalid: {
+  ExcludeInvalid: {
     kind: "invalid",
-    meaning: "A path or glob in `extraFiles` is invalid.",
-    remedy:
-      "Use paths relative to the data directory, for example `kv_backend` or `meta/checkpoint/*`.",
-  },
-  ExtraFileNotConfigured: {
-    kind: "invalid",
-    meaning: "The log contains a file that this member's `extraFiles` doesn't name.",
-    remedy:
-      "Use the same `extraFiles` on every member. To stop replicating a file, remove it on the primary before you remove its pattern.",
-  },
-  ExtraFileUnsupported: {
-    kind: "invalid",
-    meaning: "An extra file is not a regular file (a link, a device).",
-    remedy: "Exclude it from `extraFiles`, or let the master use a regular file.",
+    meaning: "A glob in `exclude` is invalid.",
+    remedy: "Use paths relative to the data directory, for example `logs` or `**/*.pid`.",
   },
   ExtraFilesTooMany: {
     kind: "invalid",
-    meaning: "`extraFiles` matches too many files.",
-    remedy: "Use narrower globs.",
+    meaning: "The data directory has more than 100,000 files outside of databases.",
+    remedy: "Add directories to `exclude` that the master doesn't need after a failover.",
   },
   FileChanged: {
     kind: "transient",
@@ -99,6 +90,12 @@ export const replicaErrorCodes = {
     kind: "invalid",
     meaning: "A follower was used after the master took over its disk.",
     remedy: "This is a bug in MetaMaster. Please report it with the log.",
+  },
+  ForeignFiles: {
+    kind: "invalid",
+    meaning: "The data directory has files, but none that the bucket has. Nothing was changed.",
+    remedy:
+      "Correct `dataDirectory`, move the files away, or add them to `exclude`. Then restart this member.",
   },
   ForeignDatabase: {
     kind: "invalid",
@@ -131,7 +128,7 @@ export const replicaErrorCodes = {
     kind: "corrupt",
     meaning: "The log names a file that is neither in a configured database nor an extra file.",
     remedy:
-      "Use the same `databases` and `extraFiles` on every member. If they are the same, please report this.",
+      "A program other than MetaMaster may have written the entry. If not, please report this.",
   },
   LocalDamaged: {
     kind: "corrupt",
@@ -154,12 +151,6 @@ export const replicaErrorCodes = {
     kind: "invalid",
     meaning: "The disk holds databases, but the bucket has nothing yet to compare them with.",
     remedy: `MetaMaster retries, and compares them after the primary's first checkpoint. To start a cluster with these databases, use an empty prefix and set \`bootstrap: Adopt\` on every member. ${startEmpty("To join without them")}`,
-  },
-  NotRocksDb: {
-    kind: "invalid",
-    meaning: "The directory of a configured database holds files, but no RocksDB database.",
-    remedy:
-      "Set `databases[].path` to the directory of the database, or to an empty one. List other files in `extraFiles`.",
   },
   PathBlocked: {
     kind: "invalid",
@@ -222,8 +213,9 @@ export const replicaErrorCodes = {
   },
   WalElsewhere: {
     kind: "invalid",
-    meaning: "The master writes to a database, but its WAL directory has no WAL.",
-    remedy: "The master sets wal_dir. Set `databases[].walPath` to the same directory.",
+    meaning: "A database has its WALs in a directory that is not replicated.",
+    remedy:
+      "Set the master's `wal_dir` to a directory in the data directory that `exclude` doesn't match, and don't change it later.",
   },
   WalShrank: {
     kind: "corrupt",

@@ -73,8 +73,16 @@ export class NodeFileHandle implements FileHandle {
   }
 }
 
+export function kindOf(
+  entry: Pick<BigIntStats, "isFile" | "isDirectory" | "isSymbolicLink">,
+): EntryKind {
+  if (entry.isFile()) return "file";
+  if (entry.isDirectory()) return "directory";
+  return entry.isSymbolicLink() ? "link" : "other";
+}
+
 export function toStat(stats: BigIntStats): FileStat {
-  const kind: EntryKind = stats.isFile() ? "file" : stats.isDirectory() ? "directory" : "other";
+  const kind = kindOf(stats);
   return {
     size: Number(stats.size),
     modifiedNs: stats.mtimeNs,

@@ -41,12 +41,12 @@ describe("the operating system's file system", () => {
   });
   afterAll(() => rmSync(root, { recursive: true, force: true }));
 
-  test("a symbolic link has the kind other and is never opened", async () => {
+  test("a symbolic link has the kind link and is never opened", async () => {
     writeFileSync(join(root, "target"), "abc");
     symlinkSync(join(root, "target"), join(root, "link"));
     symlinkSync(join(root, "nowhere"), join(root, "dangling"));
     for (const name of ["link", "dangling"]) {
-      expect((await fs.stat(join(root, name)))?.kind).toBe("other");
+      expect((await fs.stat(join(root, name)))?.kind).toBe("link");
       expect(await code(fs.open(join(root, name), "read"))).toBe("FileDenied");
       expect(await code(fs.open(join(root, name), "readWrite"))).toBe("FileDenied");
       expect(await code(fs.readFile(join(root, name), 10))).toBe("FileDenied");

@@ -11,7 +11,7 @@ import type {
   Watch,
 } from "../file-system.ts";
 import { errnoOf, fileError, fileTooLarge, notAFile } from "./node-file-errors.ts";
-import { NodeFileHandle, toStat } from "./node-file-handle.ts";
+import { kindOf, NodeFileHandle, toStat } from "./node-file-handle.ts";
 import { NodeWatch } from "./node-watch.ts";
 
 /** Opening a pipe without a writer would block forever, and a link could lead anywhere. */
@@ -44,7 +44,7 @@ export class NodeFileSystem implements FileSystem {
     return entries
       .map((entry): DirectoryEntry => ({
         name: entry.name,
-        kind: entry.isFile() ? "file" : entry.isDirectory() ? "directory" : "other",
+        kind: kindOf(entry),
       }))
       .toSorted((left, right) => (left.name < right.name ? -1 : 1));
   }

@@ -1,12 +1,14 @@
 import { resolve } from "node:path";
 import { MetaMasterError } from "../../base/errors.ts";
-import { hasDatabase } from "../../formats/image-state.ts";
+import { databaseName, databasePath } from "../../formats/database-name.ts";
+import { databaseNames } from "../../formats/image-state.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
-import { restoreForMaster } from "../../replica/restore/restore.ts";
-import type { RestoreTarget } from "../../replica/restore/restore-target.ts";
+import { replayFrom, restoreForMaster } from "../../replica/restore/restore.ts";
+import { findReplayStart, type RestoreTarget } from "../../replica/restore/restore-target.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
 import { openHistory, replicaDeps } from "../../app/open-history.ts";
-import { layoutBelow } from "../../replica/disk/files/layout.ts";
+import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
+import type { SnapshotReader } from "../../log/log-types.ts";
 import type { System } from "../../app/system.ts";
 import { approximateDuration, approximateSize } from "../../config/units.ts";
 import type { CommandContext } from "../command-context.ts";
@@ -30,8 +32,8 @@ export async function restoreCommand(
   const { config } = await context.config();
   const { system, logger, signal } = context;
   const directory = resolve(options.to);
-  const layout = layoutBelow(directory, config);
-  checkDatabase(target, layout.databases);
+  // A person who restores wants all that the log has.
+  const layout = { dataDirectory: directory, exclude: [], databases: [] };
   const folders = new LocalFolders(directory);
   const store = new StateStore(system.fs, folders);
   await checkTarget(directory, config.dataDirectory, store, system);
@@ -40,6 +42,7 @@ export async function restoreCommand(
   const history = await openHistory(config, system, logger, signal);
   try {
     const replica = replicaDeps(history, layout, { system, logger, progress });
+    await checkDatabase(target, replica, history.snapshots, signal);
     const run = { member: config.member, nonce: "restore", bootId: "restore" };
     const { image, fetchedBytes, reusedBytes, logBytes } = await restoreForMaster(
       { replica, snapshots: history.snapshots, store, run },
@@ -49,12 +52,9 @@ export async function restoreCommand(
     // Without this state, a member that is started on the directory checks it against the log.
     await system.fs.removeTree(folders.root);
     const seconds = (system.clock.monotonicMs() - startMs) / 1000;
-    const databases = layout.databases.map(({ name, path }) => ({
-      name,
-      path,
-      sequence: image.sequences.get(name),
-      restored: hasDatabase(image, name),
-    }));
+    const databases = replica.layout
+      .databasesOf(image.files)
+      .map(({ name, path }) => ({ name, path, sequence: image.sequences.get(name) }));
     const result = {
       directory,
       position: image.position,
@@ -68,16 +68,16 @@ export async function restoreCommand(
     context.console.result(result, () =>
       [
         `restored to slot ${image.position.slot} (epoch ${image.epoch}) in ${approximateDuration(seconds)}: downloaded ${approximateSize(fetchedBytes + logBytes)}, reused ${approximateSize(reusedBytes)}`,
-        ...databases.map(({ name, path, sequence, restored }) =>
-          restored
-            ? `  ${name}: ${path}, up to sequence ${sequence ?? "-"}`
-            : `  ${name}: not restored, because the log doesn't have it at this slot`,
-        ),
+        ...databases.map(({ path, sequence }) => `  ${path}, up to sequence ${sequence ?? "-"}`),
+        ...(databases.length === 0 ? ["  The log has no database at this slot."] : []),
       ].join("\n"),
     );
-    const missing = databases.filter(({ restored }) => !restored).map(({ name }) => name);
+    const missing = config.databases.filter(
+      (path) => !databases.some(({ name }) => name === databaseName(path)),
+    );
     // An earlier target may be before the master created a database.
-    if (target.kind === "end" && missing.length > 0) throw notInLog(missing);
+    if (target.kind === "end" && (databases.length === 0 || missing.length > 0))
+      throw notInLog(missing);
     return exitCodes.ok.code;
   } finally {
     progress.end();
@@ -85,9 +85,10 @@ export async function restoreCommand(
   }
 }
 
-function notInLog(names: readonly string[]): MetaMasterError {
-  return new MetaMasterError("HistoryMissing", `The log has no database ${names.join(" or ")}.`, {
-    hint: "Check that `databases` has the cluster's names, and the paths that the master opens. Any other databases were restored.",
+function notInLog(paths: readonly string[]): MetaMasterError {
+  const which = paths.length === 0 ? "" : ` ${paths.join(" or ")}`;
+  return new MetaMasterError("HistoryMissing", `The log has no database${which}.`, {
+    hint: "Check that the master writes to the paths in `dataDirectory` and `databases`. All other files were restored.",
   });
 }
 
@@ -104,13 +105,21 @@ function targetOf({ slot, sequence, time }: RestoreOptions): RestoreTarget {
 }
 
 /** With an unknown database no entry would be beyond the target, and everything would be restored. */
-function checkDatabase(
+async function checkDatabase(
   target: RestoreTarget,
-  databases: readonly { readonly name: string }[],
-): void {
-  if (target.kind !== "sequence" || databases.some(({ name }) => name === target.database)) return;
-  throw new MetaMasterError("UsageInvalid", `--sequence: unknown database ${target.database}.`, {
-    hint: `The configuration has ${databases.map(({ name }) => name).join(", ")}.`,
+  replica: ReplicaDeps,
+  snapshots: SnapshotReader,
+  signal: AbortSignal,
+): Promise<void> {
+  if (target.kind !== "sequence") return;
+  const end = { kind: "end" } as const;
+  const start = await findReplayStart(replica, snapshots, end, signal, { imageOnly: true });
+  if (databaseNames(start.image).includes(target.database)) return;
+  const names = databaseNames(await replayFrom(replica, undefined, start, end, signal));
+  if (names.includes(target.database)) return;
+  const message = `--sequence: unknown database ${databasePath(target.database) ?? target.database}.`;
+  throw new MetaMasterError("UsageInvalid", message, {
+    hint: `The log has ${names.map((name) => databasePath(name) || ".").join(", ") || "none"}. For a database that was removed, use --time or --slot.`,
   });
 }
 

@@ -9,13 +9,13 @@ beforeAll(async () => {
 });
 afterAll(() => cluster.world.close());
 
-const withTypo = ["--set", "databases=[{name: db, path: db}, {name: meta, path: mtea}]"];
+const withTypo = ["--set", "databases=[db, mtea]"];
 
 test("verify names a configured database that is not in the log", async () => {
   expect(await cluster.cli("verify")).toMatchObject({ code: 0 });
   expect(await cluster.cli("verify", ...withTypo)).toEqual({
     code: 5,
-    text: expect.stringMatching(/PROBLEM \S+mtea: the database meta is not in the log/),
+    text: expect.stringMatching(/PROBLEM \S+mtea: the log has no database from there/),
   });
 });
 
@@ -23,16 +23,25 @@ test("a restore of the newest state fails without that database, but restores th
   const target = cluster.path("case/newest");
   expect(await cluster.cli("restore", "--to", target, ...withTypo)).toEqual({
     code: 1,
-    text: expect.stringContaining("error: The log has no database meta."),
+    text: expect.stringContaining("error: The log has no database mtea."),
   });
   expect(existsSync(`${target}/db/CURRENT`)).toBe(true);
 });
 
-test("a restore of an earlier state only names it, because it may be younger", async () => {
+test("a restore of an earlier state succeeds without it, because it may be younger", async () => {
   const target = ["--to", cluster.path("case/early"), "--slot", String(cluster.end.slot - 1)];
   expect(await cluster.cli("restore", ...target, ...withTypo)).toEqual({
     code: 0,
-    text: expect.stringContaining("meta: not restored"),
+    text: expect.stringContaining("early/db, up to sequence"),
+  });
+});
+
+test("a restore refuses the sequence number of an unknown database", async () => {
+  expect(
+    await cluster.cli("restore", "--to", cluster.path("case/x"), "--sequence", "bd=5"),
+  ).toEqual({
+    code: 2,
+    text: expect.stringContaining("The log has db."),
   });
 });
 

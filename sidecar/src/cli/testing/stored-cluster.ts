@@ -98,7 +98,7 @@ export class StoredCluster {
     const keys = isEncrypted ? `, encryptionKeysDirectory: ${this.path("keys")}` : "";
     writeFileSync(
       this.path("case/metamaster.yaml"),
-      `{cluster: test, member: m, dataDirectory: new, bucket: {url: "${this.url}"${keys}}, databases: [{name: db, path: db}]}`,
+      `{cluster: test, member: m, dataDirectory: new, bucket: {url: "${this.url}"${keys}}}`,
     );
   }
 

@@ -76,6 +76,12 @@ export function checkOptions(bytes: Uint8Array, path: string): void {
   );
 }
 
+/** `wal_dir` as the master has set it; "" if the WALs are in the database's directory. */
+export function walDirectoryOf(bytes: Uint8Array): string {
+  const value = /^[ \t]*wal_dir[ \t]*=[ \t]*(.*?)[ \t\r]*$/m.exec(textOf(bytes))?.[1] ?? "";
+  return Buffer.from(value.replaceAll(/\\(.)/g, "$1"), "latin1").toString();
+}
+
 /** RocksDB writes new WAL to the file only when the master asks for it (`FlushWAL`). */
 export function flushesWalManually(bytes: Uint8Array): boolean {
   return isOn(bytes, "manual_wal_flush");

@@ -1,7 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
-import { untilAborted } from "../../base/concurrency/scope.ts";
 import type { Election } from "../../election/election.ts";
 import { ModelFollower, modelReconcile } from "../testing/model-replica.ts";
 import { memoryReader } from "../testing/memory-log.ts";
@@ -184,29 +183,10 @@ describe("a master that can start nowhere", () => {
     a.start(settings);
     await world.until(() => a.role === "Primary", 2 * world.leaseMs + 5000);
   });
-
-  test("on one member is left to the others as soon as its database is gone", async () => {
-    await pair();
-    const gone = new MetaMasterError("DatabaseMissing", "no CURRENT", {
-      details: { isInLog: true },
-    });
-    if (a.shipper === undefined) throw new Error("no shipper");
-    a.shipper.barrier = () => Promise.reject(gone);
-    a.shipper.finish = (signal) => untilAborted(new Promise<never>(() => {}), signal);
-    const sinceMs = world.scheduler.nowMs;
-    a.master.crash({ code: 0, signal: undefined });
-    await world.until(() => b.role === "Primary");
-    expect(world.scheduler.nowMs - sinceMs).toBeLessThan(1000);
-    expect(a.master.starts).toBe(1);
-    await world.pass(30_000);
-    expect(world.primaries).toEqual([b]);
-  });
 });
 
 const unnamed = (): Promise<never> =>
-  Promise.reject(
-    new MetaMasterError("DatabaseNotConfigured", "the database meta has no name here"),
-  );
+  Promise.reject(new MetaMasterError("DatabaseExcluded", "the database meta is excluded"));
 
 describe("a halt", () => {
   test("survives a restart until it is resumed with its reason", async () => {
@@ -240,7 +220,7 @@ describe("a halt", () => {
     a.crash();
     a.start({}, { reconcile: unnamed });
     await world.until(() => a.role === "Halted");
-    expect(a.records.halt).toMatchObject({ reason: "DatabaseNotConfigured" });
+    expect(a.records.halt).toMatchObject({ reason: "LocalUnusable" });
     a.crash();
     a.start();
     await world.until(() => a.role === "Primary");

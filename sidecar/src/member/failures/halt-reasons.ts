@@ -35,24 +35,13 @@ export const haltReasons = {
       "Find the object with `metamaster verify`. Restore it from the bucket's versions, or restore an older snapshot into a new prefix, which loses the writes after the damage. Then resume.",
   },
   AdoptionRefused: {
-    meaning: "This disk holds databases, but the bucket has no history.",
-    remedy: `To start the cluster with these databases, set \`bootstrap: Adopt\`. ${startEmpty("To start without them")} Then restart this member.`,
+    meaning: "The data directory has files, but the bucket has no history.",
+    remedy: `To start the cluster with these files, set \`bootstrap: Adopt\`, or \`exclude\` them if they are no data. ${startEmpty("To start without them")} Then restart this member.`,
   },
   ForeignDatabase: {
     meaning:
       "A database on this disk is not the one that the bucket holds under the same name. Nothing was changed.",
     remedy: `Use another prefix to start a cluster with these databases. ${startEmpty("To get those of the bucket")} Then resume.`,
-  },
-  DatabaseNotConfigured: {
-    meaning:
-      "The bucket holds a database that is missing in this member's `databases`. Nothing was changed.",
-    remedy:
-      "List every database under its old name, the same on all members. Then restart this member.",
-  },
-  ExtraFileNotConfigured: {
-    meaning:
-      "The bucket holds a file that this member's `extraFiles` doesn't name. The file was not written.",
-    remedy: "Use the same `extraFiles` on all members. Then restart this member.",
   },
   MasterWillNotDie: {
     meaning: "The master could not be stopped and may still write.",
@@ -101,9 +90,10 @@ export const haltCodes: Readonly<Partial<Record<ErrorCode, HaltCode>>> = {
   AdoptionRefused: { reason: "AdoptionRefused", clearedByRestart: true },
   AdoptionDamaged: { reason: "LocalUnusable", clearedByRestart: false },
   ForeignDatabase: { reason: "ForeignDatabase", clearedByRestart: false },
-  DatabaseNotConfigured: { reason: "DatabaseNotConfigured", clearedByRestart: true },
-  ExtraFileNotConfigured: { reason: "ExtraFileNotConfigured", clearedByRestart: true },
-  NotRocksDb: { reason: "LocalUnusable", clearedByRestart: true },
+  ForeignFiles: { reason: "LocalUnusable", clearedByRestart: true },
+  DatabaseExcluded: { reason: "LocalUnusable", clearedByRestart: true },
+  DatabasePathTooLong: { reason: "LocalUnusable", clearedByRestart: true },
+  ExtraFilesTooMany: { reason: "LocalUnusable", clearedByRestart: true },
   PathBlocked: { reason: "LocalUnusable", clearedByRestart: true },
   CrossDevice: { reason: "LocalUnusable", clearedByRestart: true },
   FileSystemUnsupported: { reason: "LocalUnusable", clearedByRestart: true },

@@ -56,6 +56,7 @@ export async function stopAndRelease(context: MemberContext, handover: Handover)
   const { term, to, failed } = handover;
   const { graceMs, shipTimeoutMs } = config.stop;
   term.renewFor(graceMs + 2 * config.killWithinMs + 2 * shipTimeoutMs);
+  const wasRunning = deps.master.running;
   const stopNow = new Scope(forceStop, term.signal);
   try {
     await deps.hooks?.masterStopping?.();
@@ -70,7 +71,7 @@ export async function stopAndRelease(context: MemberContext, handover: Handover)
   }
   term.signal.throwIfAborted();
   try {
-    await ship(context, handover, (signal) => term.track(term.shipper.finish(signal)));
+    await ship(context, handover, (signal) => term.track(term.shipper.finish(signal, wasRunning)));
     await ship(context, handover, (signal) =>
       term.track(term.writer.release(to, reservedMs(context, to, failed), signal, failed)),
     );

@@ -11,6 +11,7 @@ import { settledAfterMs } from "./files/listing.ts";
 import { hasCode } from "../../base/errors.ts";
 import { checkDatabase } from "./database/consistency.ts";
 import type { LocalDatabase } from "./database/local-database.ts";
+import { listDataDirectory } from "./local-files.ts";
 import { findLostWrites } from "./lost-writes.ts";
 import type { Damage } from "./known-damage.ts";
 import type { ImageState, ImageFile } from "../../formats/image-state.ts";
@@ -57,14 +58,16 @@ export async function findDamage(
   const { clock, layout } = replica;
   const untilMs = clock.monotonicMs() + expectation.tablesMs;
   const found: Damage[] = [];
-  const databases = expectation.isAhead ? await readDatabases(replica, found) : undefined;
+  const databases = expectation.isAhead ? await readDatabases(replica, image, found) : undefined;
   const files = [...image.files];
   const isTable = ([, { kind }]: (typeof files)[number]): boolean => kind === "table";
   for (const each of [...files.filter((file) => !isTable(file)), ...files.filter(isTable)]) {
     const [path] = each;
+    // The first cut of an epoch removes it from the log.
+    if (expectation.isAhead && layout.isExcluded(layout.toLocal(path))) continue;
     const root = layout.rootOf(path);
     if (root === undefined && !(await isShipped(replica, path, expectation))) continue;
-    const database = root && databases?.get(root.database.name);
+    const database = root && databases?.get(root.database);
     if (database !== undefined && (await isObsolete(replica, database, each))) continue;
     const fault = await faultInTime(replica, each, { ...expectation, untilMs }, signal);
     if (fault === MISSING && database !== undefined && mayBeFlushed(layout.nameOf(path), database))
@@ -81,13 +84,14 @@ export async function findDamage(
 
 /** By name. Those that RocksDB could not open are added to `found` instead. */
 async function readDatabases(
-  { fs, layout }: Deps,
+  replica: Deps,
+  image: ImageState,
   found: Damage[],
 ): Promise<ReadonlyMap<string, LocalDatabase>> {
   const databases = new Map<string, LocalDatabase>();
-  for (const location of layout.layout.databases) {
+  for (const location of (await listDataDirectory(replica, image)).databases) {
     try {
-      const database = await checkDatabase(fs, location);
+      const database = await checkDatabase(replica.fs, location);
       if (database !== undefined) databases.set(location.name, database);
     } catch (error) {
       if (!hasCode(error, "ImageIncomplete")) throw error;

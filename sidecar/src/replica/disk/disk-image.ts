@@ -9,6 +9,7 @@ import { FileAccess } from "./files/file-access.ts";
 import type { EffectiveEntry } from "./image-builder.ts";
 import { Staging } from "./staging.ts";
 import { TableFetcher, type FetchRequest } from "./table-fetch.ts";
+import { removeIfUnused } from "./local-files.ts";
 import type { FileIdentity } from "./local-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
@@ -41,18 +42,17 @@ export class DiskImage {
   readonly #byDigest = new Map<Digest, ImagePath>();
   readonly #tables = new Map<ImagePath, Digest>();
   readonly #touched = new Set<ImagePath>();
-  readonly #removals = new Set<ImagePath>();
+  /** Local paths. A database's files are extra files until the master has created all of it. */
+  readonly #removals = new Set<string>();
+  /** Files that were removed since the last call of `updateIdentities`. */
+  readonly #removed = new Set<ImagePath>();
   #hasDisplaced = false;
   #unsavedBytes = 0;
 
   constructor(replica: ReplicaDeps, files: ReadonlyMap<ImagePath, ImageFile>) {
     const { fs, layout, folders } = replica;
     this.#replica = replica;
-    this.directories = new Directories(fs, [
-      layout.layout.dataDirectory,
-      folders.root,
-      ...layout.roots.map(({ directory }) => directory),
-    ]);
+    this.directories = new Directories(fs, [layout.layout.dataDirectory, folders.root]);
     this.access = new FileAccess(fs, replica.logger);
     this.staging = new Staging(fs, folders, this.access);
     this.appends = new AppendFiles(fs, this.directories, this.staging, this.access);
@@ -122,8 +122,7 @@ export class DiskImage {
     }
     // CURRENT comes after the MANIFEST that it names.
     for (const current of currents) await this.#small(current);
-    for (const operation of operations)
-      if (operation.type === "remove" && isFinal(operation)) this.#remove(operation.file);
+    this.#removeAll(last);
   }
 
   /** Makes all changes so far durable. */
@@ -134,7 +133,8 @@ export class DiskImage {
 
   /** Updates `identities` with the files that changed since the last call. */
   async updateIdentities(identities: Map<ImagePath, FileIdentity>): Promise<void> {
-    for (const path of this.#removals) identities.delete(path);
+    for (const path of this.#removed) identities.delete(path);
+    this.#removed.clear();
     for (const path of this.#touched) {
       const stat = await this.#replica.fs.stat(this.#replica.layout.toLocal(path));
       if (stat !== undefined) identities.set(path, fileIdentity(stat));
@@ -145,20 +145,19 @@ export class DiskImage {
   /** Must be called after a state was saved. Removes the files that it no longer names. */
   async onStateSaved(): Promise<void> {
     this.#unsavedBytes = 0;
-    const { fs, layout } = this.#replica;
+    const { fs } = this.#replica;
     // Directories come after the files in them.
-    for (const path of [...this.#removals].toSorted().toReversed()) {
-      const local = layout.toLocal(path);
+    for (const local of [...this.#removals].toSorted().toReversed()) {
       const stat = await fs.stat(local);
       if (stat !== undefined) await this.directories.ensure(dirname(local));
       if (stat?.kind === "directory") {
-        if ((await fs.list(local)).length === 0) await fs.removeTree(local);
+        await removeIfUnused(fs, local);
         this.directories.forget(local);
       } else if (stat !== undefined) {
         await this.appends.forget(local);
         await fs.unlink(local);
       }
-      this.#removals.delete(path);
+      this.#removals.delete(local);
     }
     if (this.#hasDisplaced) await this.staging.clear();
     this.#hasDisplaced = false;
@@ -170,8 +169,8 @@ export class DiskImage {
 
   async #directory(operation: DirectoryOperation): Promise<void> {
     const path = operation.file;
-    this.#removals.delete(path);
     const local = this.#replica.layout.toLocal(path);
+    this.#removals.delete(local);
     const stat = await this.#replica.fs.stat(local);
     if (stat !== undefined && stat.kind !== "directory") await this.#displace(path, local);
     await this.directories.ensure(local);
@@ -188,7 +187,7 @@ export class DiskImage {
 
   async #table(operation: TableOperation, signal: AbortSignal): Promise<void> {
     const { file, sha256, size } = operation;
-    if (this.#tables.get(file) === sha256 && !this.#removals.has(file))
+    if (this.#tables.get(file) === sha256)
       return await this.access.apply(this.#replica.layout.toLocal(file), operation);
     const local = await this.#clearPath(file);
     await this.directories.ensure(dirname(local));
@@ -252,10 +251,22 @@ export class DiskImage {
     }
   }
 
-  #remove(path: ImagePath): void {
-    this.#forgetTable(path);
-    this.#touched.delete(path);
-    this.#removals.add(path);
+  /** `last`: the last operation for each file of a group. */
+  #removeAll(last: ReadonlyMap<ImagePath, Operation>): void {
+    const { layout } = this.#replica;
+    const removed = [...last].flatMap(([path, { type }]) => (type === "remove" ? [path] : []));
+    if (removed.length === 0) return;
+    const written = new Set(
+      [...last].flatMap(([path, { type }]) => (type === "remove" ? [] : [layout.toLocal(path)])),
+    );
+    for (const path of removed) {
+      this.#forgetTable(path);
+      this.#touched.delete(path);
+      this.#removed.add(path);
+      const local = layout.toLocal(path);
+      // A directory is removed under its name as an extra file, and the data directory never.
+      if (!written.has(local) && !path.endsWith("/")) this.#removals.add(local);
+    }
   }
 
   /**
@@ -263,8 +274,8 @@ export class DiskImage {
    * growing file that it replaces.
    */
   async #clearPath(path: ImagePath): Promise<string> {
-    this.#removals.delete(path);
     const local = this.#replica.layout.toLocal(path);
+    this.#removals.delete(local);
     await this.appends.forget(local);
     const stat = await this.#replica.fs.stat(local);
     if (stat !== undefined && stat.kind !== "file") await this.#displace(path, local);

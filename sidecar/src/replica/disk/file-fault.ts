@@ -1,5 +1,4 @@
-import { separateWalPath } from "./files/layout.ts";
-import { rewriteOptions } from "../../formats/rocksdb/options-file.ts";
+import { OPTIONS_BYTES_MAX, rewriteOptions } from "../../formats/rocksdb/options-file.ts";
 import { ImageLayout } from "./files/image-layout.ts";
 import { extendCrc } from "../../formats/rocksdb/crc32c.ts";
 import { holdsChunks } from "./chunked-files.ts";
@@ -42,10 +41,10 @@ export async function faultOf(
   if (file.kind === "directory") return undefined;
   try {
     if (file.kind === "small") {
-      const holds = async (bytes: Uint8Array): Promise<boolean> =>
-        await holdsBytes(replica, { local, size: stat.size }, { bytes });
-      const isSame = (await holds(file.bytes)) || (await holds(adapted(layout, path, file.bytes)));
-      return isSame ? undefined : DIFFERS;
+      if (await holdsBytes(replica, { local, size: stat.size }, file)) return undefined;
+      return isOptions(layout, path) && (await isAdapted(fs, local, file.bytes))
+        ? undefined
+        : DIFFERS;
     }
     // The copy of another member's large OPTIONS names this member's directories.
     if (file.kind === "table" && isOptions(layout, path)) return undefined;
@@ -91,12 +90,10 @@ function isOptions(layout: ImageLayout, path: ImagePath): boolean {
   return layout.nameOf(path)?.type === "options";
 }
 
-/** The bytes after `adaptForMaster`. */
-function adapted(layout: ImageLayout, path: ImagePath, bytes: Uint8Array): Uint8Array {
-  const database = layout.rootOf(path)?.database;
-  return database !== undefined && isOptions(layout, path)
-    ? rewriteOptions(bytes, separateWalPath(database)).bytes
-    : bytes;
+/** True if OPTIONS differ only in their directories, which `adaptForMaster` sets. */
+async function isAdapted(fs: FileSystem, local: string, bytes: Uint8Array): Promise<boolean> {
+  const here = await fs.readFile(local, OPTIONS_BYTES_MAX);
+  return Buffer.compare(rewriteOptions(here).bytes, rewriteOptions(bytes).bytes) === 0;
 }
 
 /** The WALs and MANIFESTs that this disk has up to their size in the image. */

@@ -1,9 +1,12 @@
 import { dirname } from "node:path";
+import type { FileSystem } from "../../base/file-system.ts";
 import { parseFileName } from "../../formats/rocksdb/file-names.ts";
 import type { ImagePath } from "../../formats/entry.ts";
-import type { ImageFile } from "../../formats/image-state.ts";
-import { databaseFileKind } from "./files/image-layout.ts";
-import { EXTRA_FILES, ExtraFileFinder } from "./files/extra-files.ts";
+import { EMPTY_IMAGE, type ImageFile, type ImageState } from "../../formats/image-state.ts";
+import { DataDirectory, isLeftover, type DataListing } from "./files/data-directory.ts";
+import { databaseFileKind, rootsOf } from "./files/image-layout.ts";
+import { EXTRA_FILES } from "./files/extra-files.ts";
+import type { DatabaseLocation } from "./files/layout.ts";
 import { Listings } from "./files/listing.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
@@ -15,13 +18,26 @@ export interface LocalFile {
   readonly kind: "file" | "directory";
 }
 
-/** Lists the databases' files and the extra files on this disk. */
-export async function listLocalFiles(
-  replica: Pick<ReplicaDeps, "fs" | "clock" | "layout">,
-): Promise<LocalFile[]> {
-  const { fs, clock, layout } = replica;
+type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout">;
+type Files = Pick<ImageState, "files">;
+
+/** `databases`: those of the image that are not excluded, and those that only the disk has. */
+export async function listDataDirectory(
+  { fs, clock, layout }: Deps,
+  { files }: Files,
+): Promise<DataListing & { readonly databases: readonly DatabaseLocation[] }> {
+  const known = layout.databasesOf(files).filter(({ path }) => !layout.isExcluded(path));
+  const listing = await new DataDirectory(fs, new Listings(fs, clock), layout.layout).list(known);
+  return { ...listing, databases: [...known, ...listing.found] };
+}
+
+/** Lists the replicated files on this disk. Those that the image has get its names for them. */
+export async function listLocalFiles(replica: Deps, image: Files): Promise<LocalFile[]> {
+  const { fs, layout } = replica;
+  const { databases, extraFiles } = await listDataDirectory(replica, image);
   const found: LocalFile[] = [];
-  for (const { root, directory, walOnly } of layout.roots) {
+  const roots = databases.flatMap((each) => rootsOf(layout.layout.dataDirectory, each));
+  for (const { root, directory, walOnly } of roots) {
     for (const name of await databaseNames(replica, directory)) {
       if (databaseFileKind(name) === undefined || (walOnly && parseFileName(name)?.type !== "wal"))
         continue;
@@ -35,17 +51,18 @@ export async function listLocalFiles(
         });
     }
   }
-  const finder = new ExtraFileFinder(
-    fs,
-    new Listings(fs, clock),
-    layout.layout,
-    (name) => parseFileName(name) !== undefined,
-  );
-  for (const { path, local, stat } of await finder.list()) {
-    if (stat.kind === "other") continue;
-    found.push({ path: `${EXTRA_FILES}/${path}`, local, size: stat.size, kind: stat.kind });
+  for (const { path, local, stat } of extraFiles) {
+    const kind = stat.kind === "file" ? "file" : "directory";
+    if (path !== "") found.push({ path: `${EXTRA_FILES}/${path}`, local, size: stat.size, kind });
   }
-  return found;
+  // The master may have opened a checkpoint, whose files the image has as extra files.
+  const names = new Map([...image.files.keys()].map((path) => [layout.toLocal(path), path]));
+  return found.map((file) => ({ ...file, path: names.get(file.local) ?? file.path }));
+}
+
+/** The files that would be replicated, without directories. Throws like `DataDirectory.list`. */
+export async function findData(replica: Deps): Promise<LocalFile[]> {
+  return (await listLocalFiles(replica, EMPTY_IMAGE)).filter(({ kind }) => kind === "file");
 }
 
 /** Names in a database's directory. Files in `archive/` have that prefix. */
@@ -66,22 +83,25 @@ async function databaseNames(
 }
 
 /**
- * Removes files that are not in `keep`, the deepest first. Returns the directories whose content
- * changed.
+ * Removes files that are not in the image, the deepest first, unless `keep` selects them. Returns
+ * the directories whose content changed.
  */
 export async function removeUnknownFiles(
-  replica: Pick<ReplicaDeps, "fs" | "clock" | "layout" | "logger">,
-  keep: { has(path: ImagePath): boolean },
+  replica: Deps & Pick<ReplicaDeps, "logger" | "folders">,
+  image: Files,
+  keep: (path: ImagePath) => boolean = () => false,
 ): Promise<readonly string[]> {
   const { fs, logger } = replica;
-  const unknown = (await listLocalFiles(replica)).filter(({ path }) => !keep.has(path));
+  await removeExcluded(replica, image);
+  const unknown = (await listLocalFiles(replica, image)).filter(
+    ({ path }) => !image.files.has(path) && !keep(path),
+  );
   const changed = new Set<string>();
   for (const { local, kind } of unknown.toSorted((left, right) =>
     left.local < right.local ? 1 : -1,
   )) {
     if (kind === "file") await fs.unlink(local);
-    else if ((await fs.list(local)).length === 0) await fs.removeTree(local);
-    else continue;
+    else if (!(await removeIfUnused(fs, local))) continue;
     changed.add(dirname(local));
   }
   if (unknown.length > 0) {
@@ -92,6 +112,23 @@ export async function removeUnknownFiles(
     );
   }
   return [...changed];
+}
+
+/** Removes a directory that has nothing but what RocksDB leaves of a database. False otherwise. */
+export async function removeIfUnused(fs: FileSystem, directory: string): Promise<boolean> {
+  const isUnused = (await fs.list(directory)).every(({ name }) => isLeftover(name));
+  if (isUnused) await fs.removeTree(directory);
+  return isUnused;
+}
+
+/** Removes the copies of excluded files once the log no longer has any. */
+export async function removeExcluded(
+  { fs, layout, folders }: Pick<ReplicaDeps, "fs" | "layout" | "folders">,
+  { files }: Files,
+): Promise<void> {
+  if ((await fs.stat(folders.excluded)) === undefined) return;
+  if (![...files.keys()].some((path) => layout.isExcluded(layout.toLocal(path))))
+    await fs.removeTree(folders.excluded);
 }
 
 /** True if the file at `local` has exactly these bytes and permissions. */

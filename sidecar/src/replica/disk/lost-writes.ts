@@ -1,3 +1,4 @@
+import { databaseOf } from "../../formats/database-name.ts";
 import { walFileName } from "../../formats/rocksdb/file-names.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import type { LocalDatabase } from "./database/local-database.ts";
@@ -16,7 +17,7 @@ export async function findLostWrites(
   { files, sequences }: ImageState,
 ): Promise<string | undefined> {
   const shipped = [...files.keys()].flatMap((path) => {
-    const name = layout.rootOf(path)?.database === location ? layout.nameOf(path) : undefined;
+    const name = databaseOf(path) === location.name ? layout.nameOf(path) : undefined;
     return name?.type === "wal" ? [name.number] : [];
   });
   const newest = Math.max(...shipped);

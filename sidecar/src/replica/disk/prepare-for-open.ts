@@ -1,4 +1,5 @@
-import { separateWalPath } from "./files/layout.ts";
+import { directoriesOf, type DatabaseLocation } from "./files/layout.ts";
+import { listDataDirectory, removeExcluded } from "./local-files.ts";
 import { EXACT, TABLES_BEFORE_OPEN_MS, findDamage } from "./damage.ts";
 import type { Position } from "../../formats/entry.ts";
 import type { Image } from "../../formats/image.ts";
@@ -58,9 +59,12 @@ export function claimedImage(image: Image, claim: Position, epoch: number): Imag
  */
 export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> {
   const { replica, store, run, image, claim, epoch, disk, matchesImage } = input;
+  replica.layout.checkExclude(image.files);
   const { fs, layout } = replica;
   if (matchesImage) await fs.removeTree(replica.folders.links);
-  await breakHardLinks(input);
+  await removeExcluded(replica, image);
+  const { databases } = await listDataDirectory(replica, image);
+  for (const database of databases) await breakHardLinks(input, database);
   const found = await store.read();
   const before = found.found === "state" ? found.state : undefined;
   const expectation = {
@@ -70,7 +74,7 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   };
   replica.damage.throwIfAny(await findDamage(replica, image, expectation, input.signal));
   if (matchesImage) await checkMatchesImage({ fs, layout }, image);
-  await adaptForMaster(replica, disk);
+  await adaptForMaster(replica, disk, databases);
   await disk.sync();
   const runs = matchesImage ? [] : (before?.runs ?? []);
   await store.write({
@@ -91,9 +95,12 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
  * Gives every WAL and MANIFEST an inode of its own. The shipper's links are removed, other hard
  * links keep a copy.
  */
-async function breakHardLinks({ replica, disk }: PrepareForOpenInput): Promise<void> {
-  const { fs, layout, folders, logger } = replica;
-  for (const { directory, database } of layout.roots) {
+async function breakHardLinks(
+  { replica, disk }: PrepareForOpenInput,
+  database: DatabaseLocation,
+): Promise<void> {
+  const { fs, folders, logger } = replica;
+  for (const directory of directoriesOf([database])) {
     if ((await fs.stat(directory))?.kind !== "directory") continue;
     for (const { name } of await fs.list(directory)) {
       const type = parseFileName(name)?.type;
@@ -114,9 +121,13 @@ async function breakHardLinks({ replica, disk }: PrepareForOpenInput): Promise<v
 }
 
 /** Makes the files of an image fit for RocksDB on this machine. */
-export async function adaptForMaster(replica: ReplicaDeps, disk: DiskImage): Promise<void> {
-  await rewriteAllOptions(replica, disk);
-  await addRequiredWals(replica, disk);
+export async function adaptForMaster(
+  replica: ReplicaDeps,
+  disk: DiskImage,
+  databases: readonly DatabaseLocation[],
+): Promise<void> {
+  await rewriteAllOptions(replica, disk, databases);
+  await addRequiredWals(replica.fs, disk, databases);
 }
 
 /**
@@ -124,11 +135,11 @@ export async function adaptForMaster(replica: ReplicaDeps, disk: DiskImage): Pro
  * there.
  */
 async function rewriteAllOptions(
-  { fs, layout, logger }: ReplicaDeps,
+  { fs, logger }: ReplicaDeps,
   disk: DiskImage,
+  databases: readonly DatabaseLocation[],
 ): Promise<void> {
-  for (const database of layout.layout.databases) {
-    const { path } = database;
+  for (const { path, walPath } of databases) {
     if ((await fs.stat(path))?.kind !== "directory") continue;
     for (const { name } of await fs.list(path)) {
       if (parseFileName(name)?.type !== "options") continue;
@@ -136,7 +147,7 @@ async function rewriteAllOptions(
       const stat = await fs.stat(file);
       const { bytes, changes } = rewriteOptions(
         await fs.readFile(file, OPTIONS_BYTES_MAX),
-        separateWalPath(database),
+        walPath,
       );
       if (changes.length === 0) continue;
       await disk.staging.replace(disk.directories, file, bytes, stat ?? {});

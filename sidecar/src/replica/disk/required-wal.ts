@@ -1,7 +1,8 @@
 import { newestOptions, parseFileName, walFileName } from "../../formats/rocksdb/file-names.ts";
 import { OPTIONS_BYTES_MAX, verifiesWals } from "../../formats/rocksdb/options-file.ts";
 import type { DiskImage } from "./disk-image.ts";
-import type { ReplicaDeps } from "./replica-deps.ts";
+import type { FileSystem } from "../../base/file-system.ts";
+import type { DatabaseLocation } from "./files/layout.ts";
 
 /** The first MANIFEST has this number, so no real WAL has it. */
 const UNUSED_NUMBER = 1;
@@ -11,8 +12,12 @@ const UNUSED_NUMBER = 1;
  * WAL file (db/db_impl/db_impl_open.cc, `Recover`). Such a database gets an empty one, which
  * RocksDB deletes when it opens the database.
  */
-export async function addRequiredWals({ fs, layout }: ReplicaDeps, disk: DiskImage): Promise<void> {
-  for (const { path, walPath = path } of layout.layout.databases) {
+export async function addRequiredWals(
+  fs: FileSystem,
+  disk: DiskImage,
+  databases: readonly DatabaseLocation[],
+): Promise<void> {
+  for (const { path, walPath = path } of databases) {
     if ((await fs.stat(path))?.kind !== "directory") continue;
     const name = newestOptions(await fs.list(path));
     if (name === undefined || (await fs.stat(walPath))?.kind !== "directory") continue;

@@ -98,7 +98,7 @@ describe("a follower", () => {
     await primary.create();
     await primary.checkpoint();
     await primary.die();
-    const standby = world.member("b", { extraFiles: ["d"] });
+    const standby = world.member("b");
     await standby.follow();
     const writer = await standby.claim(standby.follower!.seen, 2);
     const signal = new AbortController().signal;

@@ -402,8 +402,7 @@ describe("hard links", () => {
   test("a table that an extra file links to is downloaded once and linked", async () => {
     const other = await World.open();
     try {
-      const extraFiles = ["ck/**"];
-      const one = other.member("c", { extraFiles });
+      const one = other.member("c");
       await one.lead();
       const model = await one.create();
       // Too large to be shipped as a small file.
@@ -420,8 +419,8 @@ describe("hard links", () => {
           };
         },
       });
-      const standby = other.member("d", { extraFiles, bucket });
-      const fresh = other.member("e", { extraFiles, bucket });
+      const standby = other.member("d", { bucket });
+      const fresh = other.member("e", { bucket });
       await standby.follow();
       expect(gets).toHaveLength(1);
       await mkdir(`${one.directory}/ck/1`, { recursive: true });

@@ -116,10 +116,9 @@ describe("after a crash or power failure at any disk operation", () => {
   let old: Member;
   let end: number;
   let files: Files;
-  const extraFiles = ["meta/**"];
   beforeAll(async () => {
     world = await World.open();
-    old = world.member("a", { extraFiles });
+    old = world.member("a");
     await old.lead();
     const database = await old.create();
     await mkdir(`${old.directory}/meta/ck-1`, { recursive: true });
@@ -139,7 +138,7 @@ describe("after a crash or power failure at any disk operation", () => {
     }
     await database.put(10);
     await old.barrier();
-    const standby = world.member("b", { extraFiles });
+    const standby = world.member("b");
     await standby.follow();
     await old.die();
     // A WAL tail and a table that never reach the bucket.
@@ -147,7 +146,7 @@ describe("after a crash or power failure at any disk operation", () => {
     await database.flush();
     await database.put(2);
     await standby.lead();
-    const next = world.member("c", { extraFiles });
+    const next = world.member("c");
     await copyFile(`${old.directory}/meta/VERSION`, `${standby.directory}/meta/VERSION`);
     await next.follow();
     await standby.die();
@@ -167,7 +166,7 @@ describe("after a crash or power failure at any disk operation", () => {
   test.each(BATCHES)("a follower ends with the right files (batch %i)", (batch) =>
     eachSeed(batch, async (seed) => {
       const machine = new Machine(seed);
-      const member = world.member(`follower-${seed}`, { extraFiles });
+      const member = world.member(`follower-${seed}`);
       let slot = 0;
       for (let deaths = 0; ;) {
         const last = deaths >= 5;
@@ -195,7 +194,7 @@ describe("after a crash or power failure at any disk operation", () => {
   test.each(BATCHES)("a restore ends with the right files (batch %i)", (batch) =>
     eachSeed(batch, async (seed) => {
       const machine = new Machine(1000 + seed);
-      const member = world.member(`restored-${seed}`, { extraFiles });
+      const member = world.member(`restored-${seed}`);
       for (let deaths = 0; ; deaths++) {
         const operations = deaths >= 4 ? Infinity : machine.random.between(1, 200);
         const lived = await machine.run(operations, machine.random.chance(0.5), async (fs) => {
@@ -224,7 +223,7 @@ describe("after a crash or power failure at any disk operation", () => {
       eachSeed(batch, async (seed) => {
         const machine = new Machine(2000 + seed);
         await machine.copy(old.directory);
-        const member = world.member(`diverged-${seed}`, { extraFiles, directory: old.directory });
+        const member = world.member(`diverged-${seed}`, { directory: old.directory });
         for (let deaths = 0; ; deaths++) {
           const operations = deaths >= 4 ? Infinity : machine.random.between(1, 200);
           const lived = await machine.run(operations, machine.random.chance(0.5), async (fs) => {

@@ -1,4 +1,4 @@
-import { mkdir, readFile, rm, stat, writeFile } from "node:fs/promises";
+import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { codeOf } from "../../base/testing/error-code.ts";
 import { rowCount, World } from "../testing/replica-world.ts";
@@ -44,37 +44,25 @@ describe("a directory without a database", () => {
       const member = world.member("x");
       await mkdir(`${member.directory}/db`, { recursive: true });
       await writeFile(`${member.directory}/db/important.doc`, "mine");
-      expect(await codeOf(member.reconcile())).toBe("NotRocksDb");
+      expect(await codeOf(member.reconcile())).toBe(history ? "ForeignFiles" : "AdoptionRefused");
       expect(await readFile(`${member.directory}/db/important.doc`, "utf8")).toBe("mine");
     },
   );
 
   test("is refused if it is a file", async () => {
+    await world.primary();
     const member = world.member("x");
     await mkdir(member.directory, { recursive: true });
     await writeFile(`${member.directory}/db`, "mine");
-    expect(await codeOf(member.reconcile())).toBe("PathBlocked");
+    expect(await codeOf(member.reconcile())).toBe("ForeignFiles");
   });
 
   test("counts as empty if it has only files of the file system or RocksDB", async () => {
     const member = world.member("x");
-    await mkdir(`${member.directory}/db/lost+found`, { recursive: true });
+    await mkdir(`${member.directory}/lost+found/1`, { recursive: true });
+    await writeFile(`${member.directory}/lost+found/2`, "");
+    await mkdir(`${member.directory}/db`);
     await writeFile(`${member.directory}/db/LOCK`, "");
     expect(await member.reconcile()).toEqual({ state: "Empty" });
-  });
-
-  test("is refused if it is on another file system", async () => {
-    const shm = await stat("/dev/shm").catch(() => undefined);
-    if (shm === undefined || shm.dev === (await stat(world.root)).dev) return;
-    const path = `/dev/shm/metamaster-test-${process.pid}`;
-    await mkdir(path);
-    try {
-      const member = world.member("x");
-      Object.assign(member.layout, { databases: [{ name: "db", path }] });
-      await member.restart();
-      expect(await codeOf(member.reconcile())).toBe("CrossDevice");
-    } finally {
-      await rm(path, { recursive: true });
-    }
   });
 });

@@ -1,3 +1,4 @@
+import { databaseOf } from "../../formats/database-name.ts";
 import { hasCode } from "../../base/errors.ts";
 import { parseFileName, type FileName } from "../../formats/rocksdb/file-names.ts";
 import type { ImagePath } from "../../formats/entry.ts";
@@ -20,10 +21,10 @@ export async function findObsoleteFiles(
   image: ImageState,
 ): Promise<ReadonlySet<ImagePath>> {
   const obsolete = new Set<ImagePath>();
-  for (const location of layout.layout.databases) {
+  for (const location of layout.databasesOf(image.files)) {
     const namesIn = (paths: Iterable<ImagePath>): Named[] =>
       [...paths].flatMap((path) => {
-        const name = layout.rootOf(path)?.database === location ? nameOf(path) : undefined;
+        const name = databaseOf(path) === location.name ? nameOf(path) : undefined;
         return name === undefined ? [] : [{ path, name }];
       });
     const own = namesIn(files.map(({ path }) => path));

@@ -1,3 +1,4 @@
+import { databaseOf } from "../../formats/database-name.ts";
 import { dirname } from "node:path";
 import { hasCode } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
@@ -111,7 +112,7 @@ export class Quarantine {
   ): Promise<UnshippedFile[]> {
     const kept: UnshippedFile[] = [];
     const digests = new FileDigests(this.#replica.fs);
-    const files = await listLocalFiles(this.#replica);
+    const files = await listLocalFiles(this.#replica, image);
     // Obsolete files can be skipped only if the disk is as its master left it.
     const isUntouched = trustTables && different.size === 0;
     const obsolete = isUntouched
@@ -219,9 +220,10 @@ export class Quarantine {
   }
 
   async #measure(kept: readonly UnshippedFile[]): Promise<QuarantineReport["databases"]> {
-    const { layout, fs } = this.#replica;
+    const { fs } = this.#replica;
+    const names = new Set(kept.flatMap(({ path }) => databaseOf(path) || []));
     return await Promise.all(
-      layout.layout.databases.map(async ({ name: database }) => {
+      [...names].map(async (database) => {
         const total = {
           walBytes: 0,
           records: 0,
@@ -230,8 +232,7 @@ export class Quarantine {
         };
         for (const file of kept) {
           const parsed = parseFileName(file.path.slice(file.path.indexOf("/") + 1));
-          if (layout.rootOf(file.path)?.database.name !== database || parsed?.type !== "wal")
-            continue;
+          if (databaseOf(file.path) !== database || parsed?.type !== "wal") continue;
           total.walBytes += file.size - file.from;
           await countRecords(fs, file, parsed.number, total);
         }

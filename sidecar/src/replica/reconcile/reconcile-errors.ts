@@ -1,6 +1,9 @@
 import { isUnreadableObject } from "../disk/unreadable-object.ts";
 import { MetaMasterError, hasCode } from "../../base/errors.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
+import type { LocalFile } from "../disk/local-files.ts";
+
+const NAMES_SHOWN = 3;
 
 /** The log doesn't go back that far, or an object can't be read. A newer snapshot may help. */
 export function isOutOfReach(error: unknown): boolean {
@@ -26,10 +29,32 @@ export function entriesLost(slot: number, snapshot: number): MetaMasterError {
 }
 
 export function notInHistory({ layout }: ReplicaDeps, why: string): MetaMasterError {
-  const databases = layout.layout.databases.map(({ path }) => path).join(", ");
+  const path = layout.layout.dataDirectory;
   return new MetaMasterError(
     "NotInHistory",
-    `The databases on this disk can't be compared with the bucket yet (${databases}): ${why}.`,
-    { details: { databases } },
+    `The files in ${path} can't be compared with the bucket yet: ${why}.`,
+    { details: { path } },
   );
+}
+
+export function adoptionRefused(data: readonly LocalFile[]): MetaMasterError {
+  return new MetaMasterError(
+    "AdoptionRefused",
+    `The bucket has no log, but this disk has files: ${namesOf(data)}.`,
+    { details: { files: data.length } },
+  );
+}
+
+export function foreignFiles(data: readonly LocalFile[]): MetaMasterError {
+  return new MetaMasterError(
+    "ForeignFiles",
+    `The data directory has files, but none of this cluster's: ${namesOf(data)}.`,
+    { details: { files: data.length } },
+  );
+}
+
+function namesOf(data: readonly LocalFile[]): string {
+  const shown = data.slice(0, NAMES_SHOWN).map(({ local }) => local);
+  const more = data.length - shown.length;
+  return shown.join(", ") + (more > 0 ? `, and ${more} more` : "");
 }

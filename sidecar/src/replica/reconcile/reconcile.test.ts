@@ -248,21 +248,6 @@ describe("a primary's disk", () => {
     expect(rowCount(await world.files())).toBe(37n);
   });
 
-  test.each([
-    ["a primary's", true],
-    ["a standby's", false],
-  ])("%s configuration that lacks a database of the log is refused", async (_whose, led) => {
-    const { member } = await world.primary();
-    const other = led ? member : world.member("b");
-    if (!led) await other.reconcile();
-    await member.die();
-    const renamed = world.member(led ? "a" : "b", {
-      directory: other.directory,
-      databases: ["other"],
-    });
-    expect(await codeOf(renamed.reconcile())).toBe("DatabaseNotConfigured");
-  });
-
   test("is not ahead as a copy, because the original may still lead", async () => {
     const { member, database } = await world.primary();
     await member.die();
@@ -363,7 +348,7 @@ describe("a primary's disk", () => {
   ])(
     "with an extra file that is %s is repaired after a reboot; without one the master changed the file",
     async (_, harm) => {
-      const member = world.member("a", { extraFiles: ["VERSION"] });
+      const member = world.member("a");
       await member.lead();
       const database = await member.create();
       await writeFile(`${member.directory}/VERSION`, "7");

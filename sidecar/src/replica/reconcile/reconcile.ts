@@ -5,7 +5,14 @@ import type { ImagePath, Position } from "../../formats/entry.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../formats/image-state.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import { findDamage } from "../disk/damage.ts";
-import { adoptionDamaged, entriesLost, notInHistory, isOutOfReach } from "./reconcile-errors.ts";
+import {
+  adoptionDamaged,
+  adoptionRefused,
+  foreignFiles,
+  entriesLost,
+  notInHistory,
+  isOutOfReach,
+} from "./reconcile-errors.ts";
 import { rollBack } from "./roll-back.ts";
 import {
   comparePosition,
@@ -16,7 +23,7 @@ import {
   historyMismatch,
   type Fork,
 } from "../../log/log-positions.ts";
-import { preflight } from "./preflight.ts";
+import { findData, type LocalFile } from "../disk/local-files.ts";
 import { Quarantine, type Diverged } from "./quarantine.ts";
 import type { Reconciled } from "./reconciled.ts";
 import { replayFrom, restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
@@ -82,7 +89,9 @@ export class Reconciler {
 
   async #run(signal: AbortSignal, snapshotRequired: boolean): Promise<ReconcileResult> {
     const { replica, store } = this.#deps;
-    const hasData = await preflight(replica);
+    await replica.fs.makeDirectory(replica.folders.root);
+    const data = await findData(replica);
+    const hasData = data.length > 0;
     const found = await store.read();
     if (found.found === "unreadable")
       replica.logger.error({ err: found.error }, messageOf(found.error));
@@ -90,10 +99,10 @@ export class Reconciler {
     if (state !== undefined) this.#checkCluster(state);
     if (state === undefined && hasData) await this.#deps.untilConformant(signal);
     if (!(await hasEntries(replica.reader, signal)))
-      return { reconciled: this.#reconcileEmptyLog(state, hasData), identities: new Map() };
+      return { reconciled: this.#reconcileEmptyLog(state, data), identities: new Map() };
     if (state === undefined)
       return hasData
-        ? await this.#reconcileUnknown(signal)
+        ? await this.#reconcileUnknown(data, signal)
         : await this.#restore("Restored", signal);
     if (state.role === "restoring") return await this.#restore("Restored", signal);
     if (state.role === "primary" && state.claim !== undefined)
@@ -113,19 +122,14 @@ export class Reconciler {
     }
   }
 
-  #reconcileEmptyLog(state: LocalState | undefined, hasData: boolean): Reconciled {
+  #reconcileEmptyLog(state: LocalState | undefined, data: readonly LocalFile[]): Reconciled {
     const slot = state?.claim?.slot ?? state?.image.position.slot ?? -1;
     if (slot >= 0) throw historyMismatch(slot, "the log is empty");
-    if (!hasData) return { state: "Empty" };
+    if (data.length === 0) return { state: "Empty" };
     if (state?.role === "restoring")
       throw historyMismatch(0, "the log is empty, but this directory was being restored from it");
     if (this.#config.bootstrap === "Adopt") return { state: "Adoptable", image: EMPTY_IMAGE };
-    const { databases } = this.#deps.replica.layout.layout;
-    throw new MetaMasterError(
-      "AdoptionRefused",
-      "This disk has databases, but the bucket has no log.",
-      { details: { databases: databases.map(({ path }) => path).join(", ") } },
-    );
+    throw adoptionRefused(data);
   }
 
   /** The last run was a follower. */
@@ -352,10 +356,17 @@ export class Reconciler {
   }
 
   /** The disk has databases, but no readable state. */
-  async #reconcileUnknown(signal: AbortSignal): Promise<ReconcileResult> {
+  async #reconcileUnknown(
+    data: readonly LocalFile[],
+    signal: AbortSignal,
+  ): Promise<ReconcileResult> {
     const { replica } = this.#deps;
     const image = await this.#imageAtEnd(signal);
     if (image.files.size === 0) return await this.#reconcileUnshipped(image, signal);
+    // The repair would move all files away, and the path may be that of another directory.
+    const files = [...image.files].filter(([, { kind }]) => kind !== "directory");
+    const known = new Set(files.map(([path]) => replica.layout.toLocal(path)));
+    if (!data.some(({ local }) => known.has(local))) throw foreignFiles(data);
     await this.#checkSameDatabase(image);
     replica.logger.warn(
       { slot: image.position.slot },
@@ -390,7 +401,7 @@ export class Reconciler {
    */
   async #checkSameDatabase(image: ImageState): Promise<void> {
     const { fs, layout } = this.#deps.replica;
-    for (const { name, path } of layout.layout.databases) {
+    for (const { name, path } of layout.databasesOf(image.files)) {
       const known = image.files.get(`${name}/IDENTITY`);
       const stat = await fs.stat(`${path}/IDENTITY`);
       if (known?.kind !== "small" || stat?.kind !== "file" || stat.size === 0) continue;

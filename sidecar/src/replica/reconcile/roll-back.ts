@@ -17,10 +17,7 @@ export async function rollBack(
   signal: AbortSignal,
 ): Promise<ReadonlyMap<ImagePath, FileIdentity> | undefined> {
   for (const [path, file] of image.files) {
-    // The log may no longer have a file that the configuration doesn't name any more.
-    const change = replica.layout.isConfigured(path)
-      ? await changeOf(replica, [path, file], identities.get(path), signal)
-      : "is no longer configured";
+    const change = await changeOf(replica, [path, file], identities.get(path), signal);
     if (change === undefined) continue;
     const { slot } = image.position;
     replica.logger.warn({ slot }, `${path} ${change}, repairing the files from the bucket`);
@@ -39,7 +36,7 @@ export async function rollBack(
       // A power failure may have undone the change.
       await disk.access.apply(local, file);
     }
-    for (const directory of await removeUnknownFiles(replica, image.files))
+    for (const directory of await removeUnknownFiles(replica, image))
       disk.directories.changed(directory);
     await disk.sync();
     for (const [path, file] of image.files) {

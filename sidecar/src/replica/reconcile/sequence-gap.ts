@@ -5,6 +5,7 @@ import { SequenceCounter } from "../../formats/rocksdb/sequence-counter.ts";
 import { WalCursor } from "../../formats/rocksdb/wal-cursor.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import { readLocalDatabase, type LocalDatabase } from "../disk/database/local-database.ts";
+import { listDataDirectory } from "../disk/local-files.ts";
 import { readWal } from "../disk/database/read-wal.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
@@ -18,10 +19,11 @@ import type { ReplicaDeps } from "../disk/replica-deps.ts";
  * the disk. It misses only lost records that use no numbers, such as a prepared transaction.
  */
 export async function findSequenceGap(
-  { fs, layout }: Pick<ReplicaDeps, "fs" | "layout">,
+  replica: Pick<ReplicaDeps, "fs" | "clock" | "layout">,
   image: ImageState,
 ): Promise<Damage | undefined> {
-  for (const location of layout.layout.databases) {
+  const { fs } = replica;
+  for (const location of (await listDataDirectory(replica, image)).databases) {
     const database = await readLocalDatabase(fs, location);
     const gap = database === undefined ? undefined : await gapOf(fs, database, image);
     if (gap !== undefined) return { path: `${location.name}/`, fault: `lacks writes: ${gap}` };

@@ -1,4 +1,4 @@
-import { hasDatabase } from "../../formats/image-state.ts";
+import { databaseNames, EMPTY_IMAGE } from "../../formats/image-state.ts";
 import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import { startEmpty } from "../../base/only-copy.ts";
@@ -6,7 +6,8 @@ import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { LogReader, SnapshotReader } from "../../log/log-types.ts";
 import { DiskImage } from "../disk/disk-image.ts";
-import { directoriesOf, layoutBelow, type Layout } from "../disk/files/layout.ts";
+import type { Layout } from "../disk/files/layout.ts";
+import { findData, listDataDirectory } from "../disk/local-files.ts";
 import { LocalFolders } from "../disk/files/local-folders.ts";
 import { restore } from "./restore.ts";
 import { adaptForMaster } from "../disk/prepare-for-open.ts";
@@ -46,8 +47,6 @@ interface Cloning extends CloneDeps {
   readonly folders: CloneFolders;
 }
 
-/** Files that are no data. */
-const NOT_DATA: ReadonlySet<string> = new Set(["LOCK"]);
 /** Errors of this machine, not of the source. */
 const LOCAL_CODES = ["DiskFull", "FileSystemFailure", "FileDenied"] as const;
 const ENTRIES_MAX = 10_000;
@@ -80,7 +79,7 @@ export async function clone(deps: CloneDeps, signal: AbortSignal): Promise<void>
   }
   const disk = new DiskImage(replica, new Map());
   await moveIn(replica, disk, folders);
-  await adaptForMaster(replica, disk);
+  await adaptForMaster(replica, disk, (await listDataDirectory(replica, EMPTY_IMAGE)).databases);
   await disk.sync();
   await disk.staging.clear();
   await fs.writeFileAtomic(folders.cloned, await fs.readFile(folders.whole, 65_536));
@@ -125,10 +124,7 @@ async function isEmptied(
   source: CloneSource,
   signal: AbortSignal,
 ): Promise<boolean> {
-  const { fs, layout } = deps.replica;
-  return (
-    (await firstFile(fs, layout.layout)) === undefined && (await mayBegin(deps, source, signal))
-  );
+  return (await findData(deps.replica)).length === 0 && (await mayBegin(deps, source, signal));
 }
 
 /**
@@ -138,7 +134,7 @@ async function isEmptied(
 async function isWanted(parts: Cloning, signal: AbortSignal): Promise<boolean> {
   const { source, replica } = parts;
   if (!(await mayBegin(parts, source, signal))) return false;
-  const taken = await firstFile(replica.fs, replica.layout.layout);
+  const taken = (await findData(replica))[0]?.local;
   if (taken === undefined) return true;
   throw new MetaMasterError(
     "AdoptionRefused",
@@ -168,15 +164,6 @@ async function hasContent(
   return true;
 }
 
-async function firstFile(fs: FileSystem, { databases }: Layout): Promise<string | undefined> {
-  for (const folder of directoriesOf(databases)) {
-    if ((await fs.stat(folder))?.kind !== "directory") continue;
-    const found = (await fs.list(folder)).find(({ name }) => !NOT_DATA.has(name));
-    if (found !== undefined) return `${folder}/${found.name}`;
-  }
-  return undefined;
-}
-
 /**
  * Reports every error of the source as transient, because it can be fixed. MetaMaster must not
  * start an empty cluster instead.
@@ -198,7 +185,7 @@ async function fetchSource(cloning: Cloning, signal: AbortSignal): Promise<void>
 async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void> {
   const { member, logger, source, folders } = cloning;
   const { fs, reader } = cloning.replica;
-  const layout = layoutBelow(folders.data, cloning.replica.layout.layout);
+  const layout = { ...cloning.replica.layout.layout, dataDirectory: folders.data };
   const opened = await cloning.openSource(source, layout, signal);
   try {
     const { replica, snapshots } = opened;
@@ -220,12 +207,15 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
     );
     // A log that is being deleted may seem to end early.
     await checkNotDeleted(replica.bucket, replica.reader.cluster, signal);
-    const missing = layout.databases.filter(({ name }) => !hasDatabase(image, name));
-    if (missing.length > 0)
-      throw databasesMissing(
-        source,
-        missing.map(({ name }) => name),
-      );
+    if (databaseNames(image).length === 0) throw databasesMissing(source);
+    replica.layout.checkExclude(image.files);
+    // After the move, only OPTIONS tell where a database has its WALs.
+    const moved = cloning.replica.layout.databasesOf(image.files);
+    const staged = replica.layout.databasesOf(image.files);
+    const disk = new DiskImage(replica, new Map());
+    const databases = staged.map((each, index) => ({ ...each, walPath: moved[index]?.walPath }));
+    await adaptForMaster(replica, disk, databases);
+    await disk.sync();
     const { slot } = image.position;
     logger.info({ slot, bytes: fetchedBytes + logBytes }, `restored ${source.url} at slot ${slot}`);
     const record = { url: source.url, cluster: uid, slot };
@@ -235,22 +225,11 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
   }
 }
 
-/**
- * Moves the databases into place, then the extra files. The other cluster's `.metamaster` directory
- * is removed.
- */
+/** Moves the files into place. The other cluster's `.metamaster` directory is removed. */
 async function moveIn(replica: ReplicaDeps, disk: DiskImage, folders: CloneFolders): Promise<void> {
   const { fs, layout } = replica;
   await fs.removeTree(new LocalFolders(folders.data).root);
-  const { dataDirectory, databases } = layout.layout;
-  const from = layoutBelow(folders.data, layout.layout).databases;
-  for (const [index, to] of databases.entries()) {
-    const { path, walPath } = from[index] ?? to;
-    await moveDirectory(fs, disk, path, to.path);
-    if (walPath !== undefined && to.walPath !== undefined)
-      await moveDirectory(fs, disk, walPath, to.walPath);
-  }
-  await moveFiles(fs, disk, folders.data, dataDirectory);
+  await moveDirectory(fs, disk, folders.data, layout.layout.dataDirectory);
 }
 
 /** Moves a directory with its permissions and owner. */
@@ -320,15 +299,10 @@ function sameCluster({ url }: CloneSource): MetaMasterError {
   );
 }
 
-function databasesMissing(
-  { url, slot }: CloneSource,
-  databases: readonly string[],
-): MetaMasterError {
+function databasesMissing({ url, slot }: CloneSource): MetaMasterError {
   return new MetaMasterError(
     "HistoryMissing",
-    `${url} does not contain the database ${databases.join(", ")}${slot === undefined ? "" : ` at slot ${slot}`}.`,
-    {
-      hint: "Check `bootstrapFrom`, and use the same names in `databases` as the other cluster.",
-    },
+    `${url} contains no database${slot === undefined ? "" : ` at slot ${slot}`}.`,
+    { hint: "Check `bootstrapFrom`." },
   );
 }

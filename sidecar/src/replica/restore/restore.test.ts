@@ -179,8 +179,8 @@ test("does not download tables that the disk has", async () => {
   expect(gone.length).toBeGreaterThan(0);
 });
 
-test("removes unknown database files and keeps other files", async () => {
-  const member = world.member("r");
+test("removes unknown files, and keeps excluded ones and RocksDB's text log", async () => {
+  const member = world.member("r", { exclude: ["**/*.txt"] });
   await mkdir(`${member.directory}/db`, { recursive: true });
   await writeFile(`${member.directory}/db/999999.log`, "stray");
   await writeFile(`${member.directory}/db/LOG`, "text");

@@ -145,8 +145,9 @@ export async function restoreForMaster(
   signal: AbortSignal,
 ): Promise<Restored> {
   const restored = await restore(deps, target, signal);
-  const disk = new DiskImage(deps.replica, new Map());
-  await adaptForMaster(deps.replica, disk);
+  const { replica } = deps;
+  const disk = new DiskImage(replica, new Map());
+  await adaptForMaster(replica, disk, replica.layout.databasesOf(restored.image.files));
   await disk.sync();
   await disk.staging.clear();
   return restored;
@@ -219,9 +220,7 @@ async function removeUnknown(
     const file = known?.image.files.get(path);
     return file?.kind === "table" && wanted.has(file.sha256);
   };
-  const changed = await removeUnknownFiles(replica, {
-    has: (path) => image.files.has(path) || serves(path),
-  });
+  const changed = await removeUnknownFiles(replica, image, serves);
   for (const directory of changed) disk.directories.changed(directory);
 }
 
@@ -240,18 +239,14 @@ function stateOf(
 }
 
 /** The saved state. Its tables stay valid as long as the files don't change. */
-async function knownFiles({ layout, damage }: ReplicaDeps, store: StateStore): Promise<KnownFiles> {
+async function knownFiles({ damage }: ReplicaDeps, store: StateStore): Promise<KnownFiles> {
   const before = await store.read();
   if (before.found !== "state") return { image: EMPTY_IMAGE, identities: new Map() };
   const { image, identities } = before.state;
   // Several names may be hard links to one damaged file.
   const damaged = new Set(damage.paths.map((path) => identities.get(path)?.inode));
   const trusted = new Map([...identities].filter(([, { inode }]) => !damaged.has(inode)));
-  const files = new Map([...image.files].filter(([path]) => layout.isConfigured(path)));
-  return {
-    image: files.size === image.files.size ? image : { ...EMPTY_IMAGE, files },
-    identities: trusted,
-  };
+  return { image, identities: trusted };
 }
 
 /** Marks the directory as incomplete, except for the tables that have an identity. */
@@ -265,8 +260,9 @@ async function makeRoots(
   { directories }: DiskImage,
   { files }: ImageState,
 ): Promise<void> {
-  for (const { root, directory } of layout.roots) {
-    if (!files.has(`${root}/`) || (await fs.stat(directory)) !== undefined) continue;
+  for (const path of [...files.keys()].filter((each) => each.endsWith("/"))) {
+    const directory = layout.toLocal(path);
+    if ((await fs.stat(directory)) !== undefined) continue;
     await directories.ensure(dirname(directory));
     await fs.makeDirectory(directory, PRIVATE_DIRECTORY);
   }

@@ -58,7 +58,7 @@ async function start(content: Uint8Array | number, options: BenchOptions = {}): 
   fs = new WatchedFileSystem(new NodeFileSystem());
   const wal = { ...shipDefaults.wal, maxDelayMs: 60_000 };
   const config = { wal, chunkBytes: CHUNK, ...options.config };
-  bench = await Bench.open({ extraFiles: ["journal"], fs, ...options, config });
+  bench = await Bench.open({ fs, ...options, config });
   journal = `${bench.directory}/journal`;
   await bench.create();
   await writeFile(journal, typeof content === "number" ? "" : content);

@@ -1,3 +1,5 @@
+import type { Clock } from "../../base/clock.ts";
+import { DamageFound } from "./source/damage-found.ts";
 import { unsettled } from "./ship-errors.ts";
 import { type Cut, CutOutdated } from "./source/cut.ts";
 import { RequiredCheckpoint } from "./checkpoint/required-checkpoint.ts";
@@ -9,8 +11,11 @@ import { type ShipWalDeps, shipWal } from "./append/ship-wal.ts";
  * Cuts that are taken in a row, while the master changes its files, before an error is reported.
  */
 const CUTS_MAX = 20;
+/** While the master removes a database file by file, that looks like damage. */
+const REMOVAL_PAUSE_MS = 10;
 
 export interface CutShipperDeps extends ShipWalDeps {
+  readonly clock: Clock;
   readonly files: MasterFiles;
   readonly checkpoints: Checkpoints;
   readonly required: RequiredCheckpoint;
@@ -35,8 +40,10 @@ export class CutShipper {
         const followed = await this.takeCut();
         return (await this.#shipCut(followed)) ? followed.cut : undefined;
       } catch (error) {
-        if (!(error instanceof CutOutdated)) throw error;
-        if (cuts >= CUTS_MAX) throw unsettled(CUTS_MAX, error);
+        if (error instanceof DamageFound && !error.isCertain && cuts < CUTS_MAX)
+          await this.#deps.clock.sleep(REMOVAL_PAUSE_MS, this.#deps.signal);
+        else if (!(error instanceof CutOutdated)) throw error;
+        else if (cuts >= CUTS_MAX) throw unsettled(CUTS_MAX, error);
       }
     }
   }
@@ -54,6 +61,11 @@ export class CutShipper {
     const dependent = files.dependentChanges(cut);
     const isPaused = (): boolean => required.version !== requirement;
     if (dependent !== undefined) {
+      // Nothing may follow damage in any database, unless the group's MANIFEST is past it.
+      for (const database of files.databases) {
+        if (database.wals.problem() !== undefined && !dependent.databases.includes(database))
+          throw database.problem(false);
+      }
       await checkpoints.dependent(followed, dependent, signal);
       files.extraFiles.shipped(cut.extraFiles);
     } else await shipWal(files.databases, cut, this.#deps, isPaused);

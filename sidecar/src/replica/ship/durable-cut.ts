@@ -5,7 +5,7 @@ export interface DurableCut {
   readonly cut: Cut;
   /** The log lacked some of it. Then the master is probably writing. */
   readonly isNew: boolean;
-  /** A configured database that did not exist. */
+  /** See `ShippedCut`. */
   readonly absent: MetaMasterError | undefined;
 }
 

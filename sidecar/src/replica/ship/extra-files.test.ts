@@ -17,7 +17,7 @@ afterEach(async () => {
 
 describe("extra files", () => {
   test("commit together with the WAL that was written after them", async () => {
-    await open({ extraFiles: ["ck/*", "VERSION"] });
+    await open();
     const database = await bench.create();
     bench.start();
     await bench.barrier();
@@ -52,16 +52,18 @@ describe("extra files", () => {
     });
     const files = [...(await bench.replay()).keys()].filter((file) => file.startsWith("@extra/"));
     expect(files.toSorted()).toEqual([
+      "@extra/",
       "@extra/VERSION",
       "@extra/ck",
       "@extra/ck/3",
       "@extra/ck/3/a",
       "@extra/ck/3/b",
+      "@extra/db",
     ]);
   });
 
   test("include neither RocksDB's files nor ours, and a file may become a directory", async () => {
-    await open({ extraFiles: ["**"] });
+    await open();
     const database = await bench.create();
     await database.put(1);
     await writeFile(`${bench.directory}/x`, "file");
@@ -73,18 +75,13 @@ describe("extra files", () => {
     await writeFile(`${bench.directory}/x/y`, "inside");
     await bench.barrier();
     const files = [...(await bench.replay()).keys()].filter((file) => file.startsWith("@extra/"));
-    expect(files.toSorted()).toEqual(["@extra/db", "@extra/db/VERSION", "@extra/x", "@extra/x/y"]);
+    expect(files.toSorted()).toEqual([
+      "@extra/",
+      "@extra/db",
+      "@extra/db/VERSION",
+      "@extra/x",
+      "@extra/x/y",
+    ]);
     expect(await bench.prefixes()).toBe(1n);
-  });
-
-  test("that are not regular files are rejected by name", async () => {
-    await open({ extraFiles: ["link"] });
-    await bench.create();
-    const { symlink } = await import("node:fs/promises");
-    await symlink("/etc/passwd", `${bench.directory}/link`);
-    bench.start();
-    await expect(bench.barrier()).rejects.toMatchObject({
-      cause: { code: "ExtraFileUnsupported" },
-    });
   });
 });

@@ -72,14 +72,17 @@ test("WAL waits for a checkpoint that was out of date several times", async () =
     await database.flush();
   };
   let uploads = 0;
+  let isIngesting = false;
   bucket.before = async (key) => {
-    if (!key.includes("/db/") || isBlocking) return;
+    if (!key.includes("/db/") || isBlocking || isIngesting) return;
     uploads++;
     await another();
     // A dependent edit of another database makes the plan out of date, as long as rounds continue
     // during the upload.
+    isIngesting = true;
     await other.ingest(3);
     await bench.barrier();
+    isIngesting = false;
   };
   await another();
   await bench.checkpoint();

@@ -27,7 +27,7 @@ export interface ShipStatus {
 /** The log has everything that was on the disk at one moment. */
 export interface ShippedCut {
   readonly position: Position;
-  /** A configured database that did not exist. */
+  /** There was no database yet, or not all that `databases` lists. */
   readonly absent: MetaMasterError | undefined;
   readonly waitedMs: number;
 }
@@ -59,9 +59,9 @@ export interface Shipper {
   masterStarting(): void;
   /**
    * The master has ended: ships its last records and a checkpoint. Resolves with the last durable
-   * position.
+   * position. `wasStopped`: it has not crashed, so it may have removed a database on its way out.
    */
-  finish(signal: AbortSignal): Promise<Position>;
+  finish(signal: AbortSignal, wasStopped?: boolean): Promise<Position>;
   /**
    * Another part of the primary made an entry durable. Only trims matter: they change what is
    * garbage.

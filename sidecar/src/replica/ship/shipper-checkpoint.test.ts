@@ -6,7 +6,6 @@ import type { ByteSource, CallOptions } from "../../bucket/bucket.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
-import { ModelDatabase } from "./testing/model-database.ts";
 
 let bench: Bench;
 
@@ -57,7 +56,7 @@ describe("tables", () => {
 
   test("with the same content share one object", async () => {
     const bucket = new CountingBucket();
-    await open({ bucket, extraFiles: ["checkpoint"] });
+    await open({ bucket });
     const database = await bench.create();
     await database.put(10, 10);
     for (let batch = 0; batch < 40; batch++) await database.put(2_000);
@@ -342,36 +341,10 @@ describe("an unusual data directory", () => {
         : found;
     };
     bench.start();
-    expect(await bench.ended()).toMatchObject({
-      code: "CrossDevice",
-      kind: "invalid",
-      hint: expect.stringContaining("one volume"),
+    await expect(bench.barrier()).rejects.toMatchObject({
+      cause: { code: "CrossDevice", kind: "invalid", hint: expect.stringContaining("one volume") },
     });
     expect(bench.writer.entries).toHaveLength(0);
-  });
-
-  test("a database with an unconfigured WAL directory is rejected", async () => {
-    await open();
-    const database = await ModelDatabase.create(new NodeFileSystem(), {
-      path: `${bench.directory}/db`,
-      walPath: `${bench.directory}/elsewhere`,
-    });
-    bench.start();
-    await bench.barrier();
-    await database.put(1);
-    await database.flush();
-    await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "WalElsewhere" } });
-  });
-
-  test("a database that disappeared fails barriers", async () => {
-    await open();
-    const database = await bench.create();
-    await database.put(1);
-    bench.start();
-    await bench.barrier();
-    await rm(`${bench.directory}/db`, { recursive: true });
-    await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "DatabaseMissing" } });
-    expect(await bench.prefixes()).toBe(1n);
   });
 
   test("a database that was destroyed and created again replaces the image", async () => {

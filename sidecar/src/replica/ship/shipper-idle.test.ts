@@ -18,7 +18,7 @@ const SETTLED_MS = 150;
 
 /** A primary that has nothing to ship. */
 async function idle(fs = new HookedFileSystem(new NodeFileSystem())): Promise<ModelDatabase> {
-  bench = await Bench.open({ fs, extraFiles: ["notes/**"] });
+  bench = await Bench.open({ fs });
   const database = await bench.create();
   await mkdir(`${bench.directory}/notes`);
   await writeFile(`${bench.directory}/notes/a`, "a");

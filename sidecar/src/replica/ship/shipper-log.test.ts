@@ -73,8 +73,8 @@ function make(writer: LogWriter, image: ImageState, snapshots: ImageState[]): Pr
       entryBodyBytesMax: 32 * 1024,
       layout: {
         dataDirectory: directory,
-        databases: [{ name: "db", path: `${directory}/db` }],
-        extraFiles: [],
+        databases: [],
+        exclude: [],
       },
     },
     {

@@ -13,7 +13,7 @@ afterEach(async () => {
 
 /** Ten rows in a checkpoint, and five more from two transactions that were open together. */
 async function written(bucket = new GatedBucket(), twoPhase = true): Promise<ModelDatabase> {
-  bench = await Bench.open({ bucket, model: { twoPhase }, extraFiles: ["binlog"] });
+  bench = await Bench.open({ bucket, model: { twoPhase } });
   const database = await bench.create();
   bench.start();
   await database.put(10);

@@ -183,7 +183,7 @@ describe("shipping one database", () => {
     await bench.checkpoint();
     expect(await bench.prefixes()).toBe(9n);
     const files = [...(await bench.replay()).keys()];
-    expect(files.filter((file) => /^db@wal\/.*\.log$/.test(file))).toHaveLength(1);
+    expect(files.filter((file) => /^db@wal:db-wal\/.*\.log$/.test(file))).toHaveLength(1);
     expect(files.filter((file) => file.startsWith("db/") && file.endsWith(".log"))).toHaveLength(0);
   });
 });

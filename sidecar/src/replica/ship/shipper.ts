@@ -82,6 +82,8 @@ export class PrimaryShipper implements Shipper {
   /** The master starts with exactly the image. */
   #startsWithImage = false;
   #hasMasterStarted = false;
+  /** The master has ended because this member asked it to. */
+  #wasStopped = false;
   #running: Promise<void> | undefined;
   #saving: Promise<void> | undefined;
 
@@ -90,15 +92,14 @@ export class PrimaryShipper implements Shipper {
     const { fs, clock, writer, image, logger, metrics } = deps;
     this.#startedMs = clock.monotonicMs();
     const { entryBodyBytesMax: bodyBytesMax, layout, wal } = config;
-    const links = new Links(fs, layout);
-    const shipped = new ShippedImage(image);
+    const [links, shipped] = [new Links(fs, layout), new ShippedImage(image)];
     const buffers = new BufferPool(bodyBytesMax);
     const shared = { ...deps, links, shipped, buffers, listings: new Listings(fs, clock) };
     const onError = (message: string): void => void (this.#lastError = message);
     this.writer = writer;
     this.#image = new Image(image);
     this.#saver = new StateSaver({ ...deps, image: this.#image });
-    this.#suspicion = new Suspicion(fs, clock, layout);
+    this.#suspicion = new Suspicion(fs, clock, () => this.#files.databaseDirectories());
     this.#barriers = new SharedFlush(clock);
     this.#groupCommit = new GroupCommit(clock, this.#barriers);
     this.#required = new RequiredCheckpoint(logger);
@@ -106,12 +107,13 @@ export class PrimaryShipper implements Shipper {
       ...shared,
       onError,
       chunkBytes: config.chunkBytes,
+      master: () => (this.#isMasterRunning ? "Running" : this.#wasStopped ? "Stopped" : "Unknown"),
       partBytesMax: EntryBatcher.operationBytesMax(bodyBytesMax),
       requireCheckpoint: (cause) => this.#required.require(cause),
       onSeen: (bytes) => this.#lag.saw(bytes, clock.monotonicMs()),
       onObsolete: (bytes) => this.#lag.settled(bytes),
     });
-    const { databases, extraFiles } = this.#files;
+    const databases = (): MasterFiles["databases"] => this.#files.databases;
     this.#appendQueue = new AppendQueue(writer, shipped, {
       signal: this.#life.signal,
       onStored: (draft, appended) => this.#stored(draft, appended),
@@ -135,7 +137,7 @@ export class PrimaryShipper implements Shipper {
       ...shared,
       ...shipWalDeps,
       databases,
-      extraFiles,
+      extraFiles: this.#files.extraFiles,
       required: this.#required,
       uploader: this.#uploader,
       snapshotter: this.#snapshotter,
@@ -143,6 +145,7 @@ export class PrimaryShipper implements Shipper {
     });
     this.#cuts = new CutShipper({
       ...shipWalDeps,
+      clock,
       files: this.#files,
       checkpoints: this.#checkpoints,
       required: this.#required,
@@ -152,7 +155,7 @@ export class PrimaryShipper implements Shipper {
     this.#pacer = new Pacer(fs, clock, {
       maxDelayMs: wal.maxDelayMs,
       directories: () => this.#files.directories(),
-      peek: () => this.#peek(),
+      peek: () => this.#files.peek(),
       isUrgent: () => this.#isUrgent,
     });
     this.#walRetention = new WalRetention(clock, wal, {
@@ -248,8 +251,9 @@ export class PrimaryShipper implements Shipper {
     this.#pacer.wake();
   }
 
-  async finish(signal: AbortSignal): Promise<Position> {
+  async finish(signal: AbortSignal, wasStopped = false): Promise<Position> {
     this.#refuseIfOver();
+    this.#wasStopped = wasStopped;
     const onAbort = (): void => this.#life.abort(signal.reason);
     if (signal.aborted) onAbort();
     signal.addEventListener("abort", onAbort, { once: true });
@@ -281,7 +285,7 @@ export class PrimaryShipper implements Shipper {
       durable: this.writer.position,
       durableLagSeconds: this.#lag.seconds(this.#deps.clock.monotonicMs()),
       durableLagBytes: this.#lag.bytes,
-      unprotectedFiles: this.#files.extraFiles.unprotected,
+      unprotectedFiles: this.#files.unprotected,
       retainedBytes: this.#walRetention.retainedBytes,
       lastCheckpointSlot: this.#checkpoints.lastSlot,
       lastCheckpointWallMs: this.#checkpoints.lastWallMs,
@@ -349,6 +353,10 @@ export class PrimaryShipper implements Shipper {
     this.#snapshotter.startOver(lostThrough);
   }
 
+  get #isMasterRunning(): boolean {
+    return this.#hasMasterStarted && this.#restart === undefined && !this.#isFinishing;
+  }
+
   get #isUrgent(): boolean {
     return (
       this.#isFinishing ||
@@ -372,23 +380,13 @@ export class PrimaryShipper implements Shipper {
     await walRetention;
   }
 
-  /** Bytes that were not read yet. If they can't be measured, the next round reports why. */
-  async #peek(): Promise<number> {
-    try {
-      return await this.#files.peek();
-    } catch (error) {
-      if (error instanceof MetaMasterError) return Number.POSITIVE_INFINITY;
-      throw error;
-    }
-  }
-
   /** Ships one cut and serves every barrier that was asked for before it. */
   async #round(): Promise<Outcome> {
     await this.#appendQueue.ready();
     // The later the cut, the more callers it serves. An entry that is worth encoding while another
     // is in flight does not wait.
     const expectsMore = this.#appendQueue.isBusy || this.#groupCommit.expectsMore;
-    if (this.#barriers.any && expectsMore && (await this.#peek()) < GATHER_BYTES_MAX) {
+    if (this.#barriers.any && expectsMore && (await this.#files.peek()) < GATHER_BYTES_MAX) {
       await this.#appendQueue.idle();
       await this.#groupCommit.gather(this.#life.signal);
     }
@@ -422,8 +420,7 @@ export class PrimaryShipper implements Shipper {
 
   /** Throws if nothing more can be shipped in this epoch. */
   async #failed(error: unknown, message: string): Promise<void> {
-    const mayChange = this.#hasMasterStarted && this.#restart === undefined && !this.#isFinishing;
-    const damage = await this.#suspicion.roundFailed(error, mayChange);
+    const damage = await this.#suspicion.roundFailed(error, this.#isMasterRunning);
     if (damage !== undefined) {
       // First, so that the member finds that this shipper has ended.
       this.#life.abort(new DamageFound(damage, true));

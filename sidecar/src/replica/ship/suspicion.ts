@@ -1,7 +1,6 @@
 import { DamageFound } from "./source/damage-found.ts";
 import { hasCode } from "../../base/errors.ts";
 import type { Damage } from "../disk/known-damage.ts";
-import { type Layout, directoriesOf } from "../disk/files/layout.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 
@@ -14,13 +13,13 @@ const ROUNDS_MIN = 3;
 export class Suspicion {
   readonly #fs: FileSystem;
   readonly #clock: Clock;
-  readonly #directories: readonly string[];
+  readonly #directories: () => readonly string[];
   #since: { readonly files: number; readonly atMs: number; rounds: number } | undefined;
 
-  constructor(fs: FileSystem, clock: Clock, { databases }: Layout) {
+  constructor(fs: FileSystem, clock: Clock, directories: () => readonly string[]) {
     this.#fs = fs;
     this.#clock = clock;
-    this.#directories = directoriesOf(databases);
+    this.#directories = directories;
   }
 
   roundSucceeded(): void {
@@ -43,7 +42,7 @@ export class Suspicion {
   async #countFiles(): Promise<number> {
     let files = 0;
     // A directory that can't be listed has none.
-    for (const path of this.#directories)
+    for (const path of this.#directories())
       files += (await this.#fs.list(path).catch(() => [])).length;
     return files;
   }

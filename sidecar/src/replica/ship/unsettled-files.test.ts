@@ -18,7 +18,7 @@ afterEach(async () => {
 /** A primary with an extra file. It ships only when a barrier waits. */
 async function start(content: string): Promise<string> {
   fs = new CoarseFileSystem(new NodeFileSystem());
-  bench = await Bench.open({ fs, extraFiles: ["note"], config });
+  bench = await Bench.open({ fs, config });
   await bench.create();
   const note = `${bench.directory}/note`;
   await writeFile(note, content);

@@ -13,7 +13,7 @@ export interface WalRetentionConfig {
 }
 
 export interface WalRetentionDeps {
-  readonly databases: readonly ShippedDatabase[];
+  readonly databases: () => readonly ShippedDatabase[];
   readonly links: Links;
   /** While a group is being appended its files must stay. */
   readonly isGroupOpen: () => boolean;
@@ -71,7 +71,7 @@ export class WalRetention {
     const nowMs = this.#clock.monotonicMs();
     if (nowMs - this.#lastPeekMs >= everyMs) {
       this.#lastPeekMs = nowMs;
-      for (const { wals } of this.#deps.databases) await wals.peek();
+      for (const { wals } of this.#deps.databases()) await wals.peek();
     }
     if (nowMs - this.#lastMeasuredMs < MEASURE_MS) return;
     this.#lastMeasuredMs = nowMs;
@@ -92,7 +92,7 @@ export class WalRetention {
       ({ wals, tables } = await this.#measure());
     }
     if (wals <= maxRetainedBytes || isGroupOpen()) return;
-    for (const database of databases) await database.wals.dropUnshipped(isGroupOpen);
+    for (const database of databases()) await database.wals.dropUnshipped(isGroupOpen);
     await this.#measure();
   }
 

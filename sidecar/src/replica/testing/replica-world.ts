@@ -23,7 +23,8 @@ import { BucketLogReader } from "../../log/log-reader.ts";
 import type { LogWriter, SnapshotReader } from "../../log/log-types.ts";
 import { BucketSnapshotReader } from "../../log/snapshot-reader.ts";
 import type { Layout } from "../disk/files/layout.ts";
-import { ImageLayout } from "../disk/files/image-layout.ts";
+import { parseFileName } from "../../formats/rocksdb/file-names.ts";
+import { databaseFileKind, ImageLayout } from "../disk/files/image-layout.ts";
 import { LocalFolders } from "../disk/files/local-folders.ts";
 import { LocalReplica } from "../reconcile/local-replica.ts";
 import type { Follower } from "../follow/follower.ts";
@@ -160,7 +161,7 @@ export interface MemberOptions {
   readonly fs?: FileSystem;
   readonly bucket?: Bucket;
   readonly separateWal?: boolean;
-  readonly extraFiles?: readonly string[];
+  readonly exclude?: readonly string[];
   readonly databases?: readonly string[];
   readonly config?: Partial<ReconcileConfig>;
   readonly directory?: string;
@@ -200,13 +201,8 @@ export class Member {
     this.directory = options.directory ?? `${world.root}/${name}`;
     this.layout = {
       dataDirectory: this.directory,
-      databases: (options.databases ?? ["db"]).map((database) => {
-        const path = `${this.directory}/${database}`;
-        return options.separateWal === true
-          ? { name: database, path, walPath: `${path}-wal` }
-          : { name: database, path };
-      }),
-      extraFiles: options.extraFiles ?? [],
+      databases: options.databases ?? [],
+      exclude: options.exclude ?? [],
     };
     this.fs = options.fs ?? new NodeFileSystem();
     this.bucket = options.bucket ?? world.bucket;
@@ -380,12 +376,9 @@ export class Member {
   }
 
   async create(name = "db"): Promise<ModelDatabase> {
-    const location = this.layout.databases.find((each) => each.name === name);
-    const { path, walPath } = location ?? { path: `${this.directory}/${name}`, walPath: undefined };
-    return await ModelDatabase.create(
-      new NodeFileSystem(),
-      walPath === undefined ? { path } : { path, walPath },
-    );
+    const path = `${this.directory}/${name}`;
+    const where = this.#options.separateWal === true ? { path, walPath: `${path}-wal` } : { path };
+    return await ModelDatabase.create(new NodeFileSystem(), where);
   }
 
   async barrier(): Promise<void> {
@@ -402,22 +395,24 @@ export class Member {
   }
 }
 
-/** The databases' files by image path. Includes the files next to them if there are extra files. */
-export async function diskFiles(fs: FileSystem, layout: ImageLayout): Promise<Files> {
+/** All files by image path. A directory `db` is a database, and `db-wal` has its WALs. */
+export async function diskFiles(fs: FileSystem, { layout }: ImageLayout): Promise<Files> {
   const files: Files = new Map();
-  const walk = async (directory: string): Promise<void> => {
+  const walk = async (path: string): Promise<void> => {
+    const directory = `${layout.dataDirectory}/${path}`;
     if ((await fs.stat(directory)) === undefined) return;
+    const root = { "db/": "db/", "db/archive/": "db/archive/", "db-wal/": "db@wal:db-wal/" }[path];
     for (const { name, kind } of await fs.list(directory)) {
       if (name === ".metamaster") continue;
-      const local = `${directory}/${name}`;
-      const path = layout.toImage(local);
-      if (kind === "directory") await walk(local);
-      else if (path !== undefined) files.set(path, await fs.readFile(local, 1e9));
+      const isOwn = root !== undefined && parseFileName(name) !== undefined;
+      if (kind === "directory") await walk(`${path}${name}/`);
+      else if (kind === "file" && (!isOwn || databaseFileKind(name) !== undefined)) {
+        const bytes = await fs.readFile(`${directory}${name}`, 1e9);
+        files.set(isOwn ? `${root}${name}` : `@extra/${path}${name}`, bytes);
+      }
     }
   };
-  const { dataDirectory, extraFiles } = layout.layout;
-  if (extraFiles.length > 0) await walk(dataDirectory);
-  else for (const { directory } of layout.roots) await walk(directory);
+  await walk("");
   return files;
 }
 
@@ -426,8 +421,19 @@ export function rowCount(files: Files, database = "db"): bigint {
   return prefixLength(rowsOf(files, database) ?? new Set());
 }
 
+function unified(files: Files): Files {
+  return new Map(
+    [...files].map(([path, bytes]) => {
+      const isOwn = path.startsWith("@extra/db/") && parseFileName(path.slice(10)) !== undefined;
+      return [isOwn ? path.slice("@extra/".length) : path, bytes];
+    }),
+  );
+}
+
 /** Describes the files that differ. Ignores empty directories. */
-export function differences(left: Files, right: Files): string[] {
+export function differences(some: Files, others: Files): string[] {
+  // The files of a database are extra files until all of them are created.
+  const [left, right] = [unified(some), unified(others)];
   const found: string[] = [];
   for (const path of new Set([...left.keys(), ...right.keys()])) {
     const [one, two] = [left.get(path), right.get(path)];

@@ -6,14 +6,13 @@ import { objectsOf } from "../../formats/image.ts";
 import { differences, eventually, World, type Member } from "../testing/replica-world.ts";
 import { BucketRepair } from "./bucket-repair.ts";
 
-const options = { extraFiles: ["journal"] };
 let world: World;
 let primary: Member;
 
 /** The journal has a chunk in an object, a patched one, and holes. */
 beforeEach(async () => {
   world = await World.open();
-  primary = world.member("a", options);
+  primary = world.member("a");
   await primary.lead();
   await (await primary.create()).put(1);
   await writeFile(`${primary.directory}/journal`, randomBytes(MIB));
@@ -36,7 +35,7 @@ async function expectSparseCopy(member: Member): Promise<void> {
 }
 
 test("a restore and a follower keep the holes", async () => {
-  const standby = world.member("b", options);
+  const standby = world.member("b");
   await standby.follow();
   await expectSparseCopy(standby);
   await write(primary, 100, "over the object");
@@ -47,7 +46,7 @@ test("a restore and a follower keep the holes", async () => {
 });
 
 test("a follower that died after it had written in place repairs the file", async () => {
-  const standby = world.member("b", options);
+  const standby = world.member("b");
   await standby.follow();
   await write(primary, 100, "applied, but not in the saved state");
   await primary.barrier();
@@ -60,7 +59,7 @@ test("a follower that died after it had written in place repairs the file", asyn
 });
 
 test("a former primary keeps what it wrote in place in quarantine", async () => {
-  const standby = world.member("b", options);
+  const standby = world.member("b");
   await standby.follow();
   await primary.die();
   await write(primary, 3 * MIB, "never shipped");
@@ -87,7 +86,7 @@ test.each([false, true])("a lost chunk is stored again (patched: %s)", async (is
   const running = repair.of(primary.shipper!).run(stop.signal);
   await eventually(() => repair.lastLoss?.isRepaired === true).finally(() => stop.abort());
   await running;
-  const restored = world.member("restored", options);
+  const restored = world.member("restored");
   await restored.follow();
   await expectSparseCopy(restored);
 });

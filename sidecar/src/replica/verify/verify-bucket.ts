@@ -1,3 +1,5 @@
+import { databaseName } from "../../formats/database-name.ts";
+import { below } from "../disk/files/layout.ts";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import { pagesOf } from "../../bucket/list-pages.ts";
@@ -13,7 +15,7 @@ import {
 import { Image, objectsIn, objectsOf, oldestSlotNeeded } from "../../formats/image.ts";
 import {
   EMPTY_IMAGE,
-  hasDatabase,
+  databaseNames,
   type ImageFile,
   type ImageState,
 } from "../../formats/image-state.ts";
@@ -197,10 +199,12 @@ class BucketCheck {
   #checkDatabases(end: Image): void {
     // After a gap or a damaged entry, the end of the log is not known.
     if (this.#findings.some(({ severity }) => severity === "error")) return;
-    for (const { name, path } of this.#replica.layout.layout.databases) {
-      if (hasDatabase(end.state(), name)) continue;
-      const message = `the database ${name} is not in the log. Check that the master opens it at this path`;
-      this.#error("DatabaseMissing", path, message);
+    const { dataDirectory, databases } = this.#replica.layout.layout;
+    const names = databaseNames(end.state());
+    const missing = databases.filter((path) => !names.includes(databaseName(path)));
+    for (const path of names.length === 0 && missing.length === 0 ? [""] : missing) {
+      const message = "the log has no database from there. Check that the master uses this path";
+      this.#error("DatabaseMissing", below(dataDirectory, path), message);
     }
   }
 

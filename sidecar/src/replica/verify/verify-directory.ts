@@ -117,9 +117,9 @@ function isSameFile(before: ImageFile | undefined, after: ImageFile | undefined)
 }
 
 /** A follower may have applied entries that it had not saved yet. */
-async function findUnknownFiles(replica: ReplicaDeps, { files }: ImageState): Promise<Finding[]> {
-  return (await listLocalFiles(replica))
-    .filter(({ path }) => !files.has(path))
+async function findUnknownFiles(replica: ReplicaDeps, image: ImageState): Promise<Finding[]> {
+  return (await listLocalFiles(replica, image))
+    .filter(({ path }) => !image.files.has(path))
     .map(({ local }) => ({
       severity: "warning",
       code: "FileUnknown",

@@ -4,7 +4,8 @@ import { MetaMasterError } from "../../../base/errors.ts";
 import type { ImagePath } from "../../../formats/entry.ts";
 import type { ImageFile, ImageState } from "../../../formats/image-state.ts";
 import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
-import type { DatabaseLocation } from "../files/layout.ts";
+import { databaseOf } from "../../../formats/database-name.ts";
+import { directoriesOf, type DatabaseLocation } from "../files/layout.ts";
 import { databaseFileKind, type ImageLayout } from "../files/image-layout.ts";
 import {
   databaseIncomplete,
@@ -28,12 +29,12 @@ export interface ConsistencyDeps {
  */
 export async function checkMatchesImage(deps: ConsistencyDeps, image: ImageState): Promise<void> {
   await checkFiles(deps, image);
-  for (const location of deps.layout.layout.databases) {
+  for (const location of deps.layout.databasesOf(image.files)) {
     await checkNoUnknownFiles(deps, location, image);
     const database = await readLocalDatabase(deps.fs, location);
     if (database === undefined) {
       const left = [...image.files.keys()].find(
-        (path) => deps.layout.rootOf(path)?.database.name === location.name && isData(path),
+        (path) => databaseOf(path) === location.name && isData(path),
       );
       if (left !== undefined)
         throw databaseIncomplete(location, `${left} exists, but CURRENT is missing`);
@@ -110,12 +111,19 @@ async function checkNoUnknownFiles(
   location: DatabaseLocation,
   image: ImageState,
 ): Promise<void> {
-  for (const { directory, database } of layout.roots) {
-    if (database.name !== location.name || (await fs.stat(directory)) === undefined) continue;
+  const known = new Set(
+    [...image.files.keys()].flatMap((path) =>
+      databaseOf(path) === location.name ? [layout.toLocal(path)] : [],
+    ),
+  );
+  for (const directory of directoriesOf([location])) {
+    if ((await fs.stat(directory)) === undefined) continue;
     for (const { name } of await fs.list(directory)) {
-      const path = layout.toImage(`${directory}/${name}`);
-      if (databaseFileKind(name) === undefined || (path !== undefined && image.files.has(path)))
-        continue;
+      const isRead =
+        directory === location.path
+          ? databaseFileKind(name) !== undefined
+          : parseFileName(name)?.type === "wal";
+      if (!isRead || known.has(`${directory}/${name}`)) continue;
       throw databaseIncomplete(location, `${directory}/${name} does not belong to it`, {
         file: `${directory}/${name}`,
       });
@@ -130,10 +138,8 @@ async function checkWals(
 ): Promise<void> {
   const floor = database.state.oldestWalToKeep();
   for (const [path, file] of image.files) {
-    const root = layout.rootOf(path);
-    const parsed = parseFileName(path.slice(path.indexOf("/") + 1));
-    if (root?.database.name !== database.location.name || parsed?.type !== "wal" || parsed.archived)
-      continue;
+    const parsed = databaseOf(path) === database.location.name ? layout.nameOf(path) : undefined;
+    if (parsed?.type !== "wal" || parsed.archived) continue;
     if (file.kind !== "append" || parsed.number < floor || file.size === 0) continue;
     const local = layout.toLocal(path);
     const handle = await fs.open(local, "read");

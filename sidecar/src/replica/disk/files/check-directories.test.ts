@@ -13,8 +13,7 @@ let layout: Layout;
 
 beforeEach(() => {
   root = realpathSync(mkdtempSync(join(tmpdir(), "metamaster-check-")));
-  const databases = [{ name: "db", path: join(root, "data", "db") }];
-  layout = { dataDirectory: join(root, "data"), databases, extraFiles: [] };
+  layout = { dataDirectory: join(root, "data"), databases: [], exclude: [] };
   mkdirSync(join(root, "data", "db"), { recursive: true });
 });
 
@@ -33,7 +32,7 @@ function failing(name: "link" | "rename" | "syncDirectory", errno: string): Node
 // A skipped test counts as failed under CI.
 const asRoot = process.getuid?.() === 0 ? test : test.skip;
 
-asRoot("a database that is a bind mount of the same file system is refused", async () => {
+asRoot("a bind mount of the same file system is refused, unless it is excluded", async () => {
   mkdirSync(join(root, "elsewhere"));
   const directory = join(root, "data", "db");
   const mounted = spawnSync("mount", ["--bind", join(root, "elsewhere"), directory]);
@@ -44,6 +43,7 @@ asRoot("a database that is a bind mount of the same file system is refused", asy
     hint: expect.stringContaining("bind mount"),
   });
   expect(readdirSync(directory)).toEqual([]);
+  await checkDirectories(new NodeFileSystem(), { ...layout, exclude: ["db"] });
 });
 
 test("directories of one volume pass and keep their files, whether the database exists or not", async () => {

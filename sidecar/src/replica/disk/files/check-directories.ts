@@ -1,7 +1,7 @@
-import { dirname } from "node:path";
 import { hasCode, MetaMasterError, messageOf } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
-import { directoriesOf, type Layout } from "./layout.ts";
+import { excludedBy } from "../../../base/glob.ts";
+import { below, type Layout } from "./layout.ts";
 import { LocalFolders } from "./local-folders.ts";
 
 /** RocksDB ignores and removes files of this kind, and never uses the number 0. */
@@ -17,28 +17,41 @@ const UNSUPPORTED: ReadonlySet<unknown> = new Set([
 ]);
 
 /**
- * Does once in every configured directory what standbys and primaries do there: renames a file into
- * it, links it to where the shipper retains files, and syncs the directory. Only that finds bind
- * mounts, whose device numbers match. Throws `CrossDevice` and `FileSystemUnsupported` (invalid),
- * which only a new start can mend, and the errors of `FileSystem`.
+ * Does once what standbys and primaries do in the data directory: renames a file into it, links it
+ * to where the shipper retains files, and syncs the directory. Also finds bind mounts below it,
+ * whose device numbers match. Throws `CrossDevice` and `FileSystemUnsupported` (invalid), which
+ * only a new start can mend, and the errors of `FileSystem`.
  */
 export async function checkDirectories(fs: FileSystem, layout: Layout): Promise<void> {
-  const folders = new LocalFolders(layout.dataDirectory);
+  const { dataDirectory } = layout;
+  const folders = new LocalFolders(dataDirectory);
+  const isExcluded = excludedBy(layout.exclude);
   await fs.makeDirectory(folders.links);
-  const directories = new Set([layout.dataDirectory]);
-  for (const directory of directoriesOf(layout.databases)) {
-    const existing = await nearestDirectory(fs, directory);
-    if (existing !== undefined) directories.add(existing);
-    if (existing === directory) await linkExisting(fs, directory, `${folders.links}/${TRIAL_FILE}`);
+  await fs.unlink(`${folders.root}/${TRIAL_FILE}`);
+  // An array visits what is added on the way.
+  const paths = [""];
+  for (const path of paths) {
+    const directory = below(dataDirectory, path);
+    const entries = await fs.list(directory).catch(unlessGone([]));
+    const replicated = entries
+      .map(({ name, kind }) => ({ kind, path: path === "" ? name : `${path}/${name}` }))
+      .filter((each) => !isExcluded(each.path));
+    for (const each of replicated) if (each.kind === "directory") paths.push(each.path);
+    // Linux compares the mounts before it looks for the file, so the master sees no change.
+    const rename = (): Promise<void> =>
+      fs.rename(`${folders.root}/${TRIAL_FILE}`, `${directory}/${TRIAL_FILE}`);
+    await attempt(directory, folders.root, "rename", rename).catch(unlessGone(undefined));
+    if (entries.some(({ name }) => name === "CURRENT"))
+      await linkExisting(fs, `${directory}/CURRENT`, `${folders.links}/${TRIAL_FILE}`);
   }
-  for (const directory of directories) await tryDirectory(fs, directory, folders);
+  await tryDirectory(fs, dataDirectory, folders);
 }
 
-/** Undefined: a file or a link is in the way, which the comparison with the log reports. */
-async function nearestDirectory(fs: FileSystem, path: string): Promise<string | undefined> {
-  const stat = await fs.stat(path);
-  if (stat === undefined) return await nearestDirectory(fs, dirname(path));
-  return stat.kind === "directory" ? path : undefined;
+function unlessGone<T>(value: T): (error: unknown) => T {
+  return (error) => {
+    if (hasCode(error, "FileNotFound")) return value;
+    throw error;
+  };
 }
 
 async function tryDirectory(
@@ -63,10 +76,7 @@ async function tryDirectory(
 }
 
 /** The master may run as another user, whose files this process must be allowed to link. */
-async function linkExisting(fs: FileSystem, directory: string, link: string): Promise<void> {
-  const file = (await fs.list(directory)).find(({ kind }) => kind === "file");
-  if (file === undefined) return;
-  const path = `${directory}/${file.name}`;
+async function linkExisting(fs: FileSystem, path: string, link: string): Promise<void> {
   await fs.unlink(link);
   try {
     await fs.link(path, link);

@@ -5,7 +5,7 @@ import type { FileSystem } from "../../../base/file-system.ts";
 /** Creates directories, and remembers until `sync` in which of them names changed. */
 export class Directories {
   readonly #fs: FileSystem;
-  /** Directories from the configuration. They may be symbolic links, but nothing below them may. */
+  /** Nothing below these directories may be a symbolic link. */
   readonly #trusted: readonly string[];
   readonly #known = new Set<string>();
   readonly #changed = new Set<string>();

@@ -19,7 +19,6 @@ afterEach(async () => {
 
 const fs = new NodeFileSystem();
 const quiet = (): void => undefined;
-const extraFiles = ["meta/ck/*", "KEY"];
 const isRoot = process.getuid?.() === 0;
 
 /** Permissions and owner of all files and directories, without MetaMaster's own. */
@@ -50,7 +49,7 @@ async function giveAway(directory: string): Promise<void> {
 
 /** A primary whose files only their group may read. */
 async function protectedPrimary(): Promise<Member> {
-  const primary = world.member("a", { extraFiles, separateWal: true });
+  const primary = world.member("a", { separateWal: true });
   await primary.lead();
   const database = await primary.create();
   await mkdir(`${primary.directory}/meta/ck/1`, { recursive: true });
@@ -94,7 +93,7 @@ function watched(root: string): FileSystem {
 }
 
 test("a standby and a restored member have the primary's permissions and owners", async () => {
-  const early = world.member("b", { extraFiles, separateWal: true });
+  const early = world.member("b", { separateWal: true });
   await early.follow();
   const primary = await protectedPrimary();
   const expected = await accessBelow(primary.directory);
@@ -103,7 +102,7 @@ test("a standby and a restored member have the primary's permissions and owners"
   await early.catchUp();
   await early.follower?.save();
   expect(await accessBelow(early.directory)).toEqual(expected);
-  const late = world.member("c", { extraFiles, separateWal: true });
+  const late = world.member("c", { separateWal: true });
   await late.follow();
   expect(await accessBelow(late.directory)).toEqual(expected);
 });
@@ -111,7 +110,6 @@ test("a standby and a restored member have the primary's permissions and owners"
 test("no file is open to others at any moment", async () => {
   await protectedPrimary();
   const fresh = world.member("c", {
-    extraFiles,
     separateWal: true,
     fs: watched(`${world.root}/c`),
   });
@@ -121,7 +119,7 @@ test("no file is open to others at any moment", async () => {
 
 test("a change of permissions alone reaches the standbys", async () => {
   const primary = await protectedPrimary();
-  const standby = world.member("b", { extraFiles, separateWal: true });
+  const standby = world.member("b", { separateWal: true });
   await standby.follow();
   await chmod(`${primary.directory}/db`, 0o700);
   await chmod(`${primary.directory}/meta/ck`, 0o700);

@@ -25,7 +25,7 @@ export class FileAccess {
   /** Changes only what differs. */
   async apply(path: string, access: Access): Promise<void> {
     const stat = await this.#fs.stat(path);
-    if (stat === undefined || stat.kind === "other" || this.matches(stat, access)) return;
+    if ((stat?.kind !== "file" && stat?.kind !== "directory") || this.matches(stat, access)) return;
     const { permissions = stat.permissions, owner } = access;
     if (owner !== undefined && !this.#hasOwner(stat, owner)) {
       try {

@@ -4,11 +4,8 @@ import { ImageLayout } from "./image-layout.ts";
 
 const layout = new ImageLayout({
   dataDirectory: "/data",
-  databases: [
-    { name: "db", path: "/data/db" },
-    { name: "state", path: "/elsewhere/state", walPath: "/data/wal" },
-  ],
-  extraFiles: ["meta/**", "db/*.txt", "db", "state", "wal"],
+  databases: [],
+  exclude: ["logs", "**/*.log", "cache"],
 });
 
 describe("an image path", () => {
@@ -22,25 +19,19 @@ describe("an image path", () => {
     ["db/000009.sst", "/data/db/000009.sst"],
     ["db/000009.ldb", "/data/db/000009.ldb"],
     ["db/000009.blob", "/data/db/000009.blob"],
-    ["state/000009.sst", "/elsewhere/state/000009.sst"],
-    ["state@wal/000012.log", "/data/wal/000012.log"],
-    ["state@wal/archive/000012.log", "/data/wal/archive/000012.log"],
+    ["a:b%40c%3A%25/000009.sst", "/data/a/b@c:%/000009.sst"],
+    ["%2E/CURRENT", "/data/CURRENT"],
+    ["@extra/", "/data"],
+    ["@extra/logs/a", "/data/.metamaster/excluded/logs/a"],
+    ["cache:db/CURRENT", "/data/.metamaster/excluded/cache/db/CURRENT"],
+    ["state@wal:wal/000012.log", "/data/wal/000012.log"],
+    ["state@wal:wal/archive/000012.log", "/data/wal/archive/000012.log"],
     ["@extra/meta/VERSION", "/data/meta/VERSION"],
     ["@extra/meta/ck-1/CURRENT", "/data/meta/ck-1/CURRENT"],
     ["@extra/db/notes.txt", "/data/db/notes.txt"],
-  ])("%s is %s on the disk, and back", (path, local) => {
+  ])("%s is %s on the disk", (path, local) => {
     expect(layout.toLocal(path)).toBe(local);
-    expect(layout.toImage(local)).toBe(path);
   });
-
-  test.each(["other/CURRENT", "db@wal/000012.log"])(
-    "%j is refused because its database is not configured",
-    (path) => {
-      expect(() => layout.toLocal(path)).toThrow(
-        expect.objectContaining({ code: "DatabaseNotConfigured", kind: "invalid" }),
-      );
-    },
-  );
 
   test.each([
     "db",
@@ -49,8 +40,8 @@ describe("an image path", () => {
     "db/./CURRENT",
     "db/../db/CURRENT",
     "../data/db/CURRENT",
-    "state@wal/CURRENT",
-    "state@wal/000009.sst",
+    "state@wal:wal/CURRENT",
+    "state@wal:wal/000009.sst",
     "db/LOCK",
     "db/LOG",
     "db/notes.txt",
@@ -61,11 +52,16 @@ describe("an image path", () => {
     "@extra/meta/../../etc/passwd",
     "@extra/.metamaster/state.json",
     "@extra/meta/.metamaster/x",
-    "@extra/db/CURRENT",
-    "@extra/db/000012.log",
-    "@extra/db/LOCK",
-    "@extra/wal/archive/000012.log",
-    "@extra/",
+    "..:etc/CURRENT",
+    ":etc/CURRENT",
+    "a::b/CURRENT",
+    "%2E%2E/CURRENT",
+    "a%2Fb/CURRENT",
+    ".metamaster:x/CURRENT",
+    "db@wal:../000012.log",
+    "db@wal:db/000012.log",
+    "db@wal/000012.log",
+    "@other/CURRENT",
     "@extra/a\nb",
     "@extra/a\0b",
     `@extra/${"x".repeat(1100)}`,
@@ -80,23 +76,13 @@ describe("an image path", () => {
     expect(hasCode(error, "ImagePathInvalid")).toBe(true);
   });
 
-  test.each(["notes.txt", "metadata", "bin/sh", "state2/x"])(
-    "@extra/%s is refused because no pattern matches it",
-    (path) => {
-      expect(() => layout.toLocal(`@extra/${path}`)).toThrow(
-        expect.objectContaining({ code: "ExtraFileNotConfigured", details: { path } }),
-      );
-    },
-  );
-
   test.each([
     ["db/000012.log", "table"],
     ["db/000009.sst", "small"],
     ["db/000009.sst", "directory"],
     ["db/CURRENT", "append"],
     ["db/MANIFEST-000004", "small"],
-    ["@extra/db", "small"],
-    ["@extra/wal", "table"],
+    ["@extra/", "small"],
     ["db/", "small"],
   ] as const)("%s is refused as %s", (path, kind) => {
     expect(() => layout.check([[path, { kind }]])).toThrow(
@@ -104,16 +90,18 @@ describe("an image path", () => {
     );
   });
 
-  test.each(["@extra/db", "db/", "state@wal/"])("%s may be a directory", (path) => {
+  test.each(["@extra/db", "db/", "state@wal:wal/"])("%s may be a directory", (path) => {
     expect(() => layout.check([[path, { kind: "directory" }]])).not.toThrow();
   });
 
   test.each([
-    "/data/.metamaster/state.json",
-    "/data/db/LOCK",
-    "/data/db/LOG",
-    "/etc/passwd",
-    "/data",
-    "/data/db/1.dbtmp",
-  ])("%s is not part of an image", (local) => expect(layout.toImage(local)).toBeUndefined());
+    [["cache/CURRENT"], true],
+    [["db/CURRENT", "db@wal:logs/"], true],
+    [["db/CURRENT", "cache/CURRENT", "@extra/logs/a"], false],
+    [[], false],
+  ])("%j may keep a master from starting because of `exclude`: %s", (paths, isRefused) => {
+    const check = expect(() => layout.checkExclude(new Set(paths)));
+    if (isRefused) check.toThrow(expect.objectContaining({ code: "DatabaseExcluded" }));
+    else check.not.toThrow();
+  });
 });

@@ -1,23 +1,25 @@
-import { MetaMasterError, hasCode } from "../../../base/errors.ts";
+import { MetaMasterError } from "../../../base/errors.ts";
+import { excludedBy } from "../../../base/glob.ts";
+import { EXTRA_FILES, parseRoot, walRoot } from "../../../formats/database-name.ts";
 import type { ImagePath, Operation } from "../../../formats/entry.ts";
 import { imagePathFault } from "../../../formats/image-path.ts";
 import type { ImageFile } from "../../../formats/image-state.ts";
 import { parseFileName, type FileName } from "../../../formats/rocksdb/file-names.ts";
-import { EXTRA_FILES } from "./extra-files.ts";
-import { parseGlob, type Glob } from "./glob.ts";
-import type { DatabaseLocation, Layout } from "./layout.ts";
+import { below, relativeTo, type DatabaseLocation, type Layout } from "./layout.ts";
+import { LocalFolders } from "./local-folders.ts";
 
-const WAL_SUFFIX = "@wal";
-
-/** A directory with files of an image. Their image paths begin with `root`. */
+/** A directory with files of a database. Their image paths begin with `root`. */
 export interface ImageRoot {
   readonly root: string;
   /** Absolute. */
   readonly directory: string;
-  readonly database: DatabaseLocation;
+  /** The database's name. */
+  readonly database: string;
   /** True if the directory holds only the database's WALs. */
   readonly walOnly: boolean;
 }
+
+type Files = Pick<ReadonlyMap<ImagePath, unknown>, "keys">;
 
 /** How the image stores a file of a database. */
 export type DatabaseFileKind = "append" | "immutable" | "small";
@@ -55,39 +57,29 @@ const storedAs: Readonly<Record<DatabaseFileKind, ReadonlySet<StoredKind>>> = {
 type StoredKind = ImageFile["kind"];
 
 /**
- * Translates image paths to local paths and back. An image path must lead to a file with one of
- * RocksDB's names in a configured database, or to a configured extra file. It can never lead out of
- * the configured directories. `Directories` makes sure that no symbolic link does.
+ * Translates image paths to local paths. An image path can never lead out of the data directory,
+ * and `Directories` makes sure that no symbolic link does. A file that this member excludes is kept
+ * in `.metamaster/excluded/`: the primary may have another `exclude`, as during a rolling update.
  */
 export class ImageLayout {
   readonly layout: Layout;
-  readonly roots: readonly ImageRoot[];
-  readonly #byRoot: ReadonlyMap<string, ImageRoot>;
-  readonly #extraFiles: readonly Glob[];
+  readonly #isExcluded: (path: string) => boolean;
+  readonly #excluded: string;
 
   constructor(layout: Layout) {
     this.layout = layout;
-    this.roots = layout.databases.flatMap((database) => {
-      const { name, path, walPath } = database;
-      const main = { root: name, directory: path, database, walOnly: false };
-      if (walPath === undefined || walPath === path) return [main];
-      return [main, { root: name + WAL_SUFFIX, directory: walPath, database, walOnly: true }];
-    });
-    this.#byRoot = new Map(this.roots.map((root) => [root.root, root]));
-    this.#extraFiles = layout.extraFiles.map(parseGlob);
+    this.#isExcluded = excludedBy(layout.exclude);
+    this.#excluded = new LocalFolders(layout.dataDirectory).excluded;
   }
 
-  /**
-   * The local path of a file. Throws `DatabaseNotConfigured`, `ExtraFileNotConfigured` (invalid)
-   * and `ImagePathInvalid` (corrupt).
-   */
+  /** The local path of a file. Throws `ImagePathInvalid` (corrupt). */
   toLocal(file: ImagePath): string {
     const fault = imagePathFault(file);
     if (fault !== undefined) throw invalid(file, fault);
     const [first, rest] = split(file);
-    if (first === EXTRA_FILES) return this.#extraFile(file, rest);
-    const root = this.#byRoot.get(first);
-    if (root === undefined) throw notConfigured(first);
+    if (first === EXTRA_FILES) return this.#place(rest);
+    const root = this.rootOf(file);
+    if (root === undefined) throw invalid(file, "is not in a directory of a database");
     if (rest === "") return root.directory;
     const kind = databaseFileKind(rest);
     if (kind === undefined) throw invalid(file, "is not a database file of RocksDB");
@@ -95,11 +87,7 @@ export class ImageLayout {
     return `${root.directory}/${rest}`;
   }
 
-  /**
-   * Checks that this member's configuration names every file of an image, and that the image stores
-   * each file as its name demands. Otherwise the member would write files that are not its own, or
-   * ship files that it doesn't know as removed. Throws like `toLocal`.
-   */
+  /** Checks that an image stores each file as its name demands. Throws like `toLocal`. */
   check(files: Iterable<readonly [ImagePath, Pick<ImageFile, "kind">]>): void {
     for (const [file, { kind }] of files) this.#checkFile(file, kind);
   }
@@ -114,110 +102,87 @@ export class ImageLayout {
     }
   }
 
-  /** False for an extra file that no pattern matches. Otherwise throws like `toLocal`. */
-  isConfigured(file: ImagePath): boolean {
-    try {
-      this.toLocal(file);
-      return true;
-    } catch (error) {
-      if (hasCode(error, "ExtraFileNotConfigured")) return false;
-      throw error;
-    }
+  /**
+   * Throws `DatabaseExcluded` (invalid) if a master would start without all databases of the image,
+   * or with one that lacks its WALs.
+   */
+  checkExclude(files: Files): void {
+    const all = this.databasesOf(files);
+    const kept = all.filter(({ path }) => !this.isExcluded(path));
+    const lost =
+      kept.length === 0 ? all[0]?.path : kept.find((each) => this.#lacksWals(each))?.walPath;
+    if (lost === undefined) return;
+    const path = relativeTo(this.#excluded, lost);
+    throw new MetaMasterError(
+      "DatabaseExcluded",
+      `This member's \`exclude\` matches ${path}, so its master would start without the rows in the log.`,
+      { details: { path } },
+    );
+  }
+
+  /** For a result of `toLocal`. */
+  isExcluded(local: string): boolean {
+    return local.startsWith(`${this.#excluded}/`);
   }
 
   /** The database directory of a file; undefined for extra files. */
   rootOf(file: ImagePath): ImageRoot | undefined {
-    return this.#byRoot.get(file.slice(0, file.indexOf("/")));
+    const [root] = split(file);
+    const parsed = root === EXTRA_FILES ? undefined : parseRoot(root);
+    if (parsed === undefined) return undefined;
+    const { database, path, walOnly } = parsed;
+    return { root, directory: this.#place(path), database, walOnly };
   }
 
   /** What RocksDB's name of a file means; undefined for extra files and directories. */
   nameOf(file: ImagePath): FileName | undefined {
-    return this.rootOf(file) === undefined ? undefined : parseFileName(split(file)[1]);
+    const [first, rest] = split(file);
+    return first === EXTRA_FILES ? undefined : parseFileName(rest);
   }
 
-  /** The image path of a local file, or undefined if it can't be part of an image. */
-  toImage(local: string): ImagePath | undefined {
-    for (const { root, directory, walOnly } of this.roots) {
-      if (!local.startsWith(`${directory}/`)) continue;
-      const rest = local.slice(directory.length + 1);
-      const kind = databaseFileKind(rest);
-      if (kind !== undefined && (!walOnly || parseFileName(rest)?.type === "wal"))
-        return `${root}/${rest}`;
+  /** The databases that have any file in an image, also excluded ones. */
+  databasesOf(files: Files): DatabaseLocation[] {
+    const databases = new Map<string, DatabaseLocation>();
+    for (const first of new Set([...files.keys()].map((file) => split(file)[0]))) {
+      const root = this.rootOf(`${first}/`);
+      if (root === undefined) continue;
+      const { database: name, directory } = root;
+      const location = databases.get(name) ?? { name, path: this.toLocal(`${name}/`) };
+      databases.set(name, root.walOnly ? { ...location, walPath: directory } : location);
     }
-    const { dataDirectory } = this.layout;
-    if (!local.startsWith(`${dataDirectory}/`)) return undefined;
-    const file = `${EXTRA_FILES}/${local.slice(dataDirectory.length + 1)}`;
-    return imagePathFault(file) === undefined && !this.#isDatabaseFile(local) ? file : undefined;
+    return [...databases.values()].toSorted((left, right) => (left.name < right.name ? -1 : 1));
+  }
+
+  #lacksWals({ walPath }: DatabaseLocation): boolean {
+    return walPath !== undefined && this.isExcluded(walPath);
+  }
+
+  #place(path: string): string {
+    return below(this.#isExcluded(path) ? this.#excluded : this.layout.dataDirectory, path);
   }
 
   #checkFile(file: ImagePath, kind: StoredKind): void {
-    const local = this.toLocal(file);
+    this.toLocal(file);
     const [first, rest] = split(file);
-    if (first === EXTRA_FILES) {
-      if (kind === "directory") return;
-      // A file in this place would replace the whole directory.
-      if (this.#holdsDatabase(local)) throw invalid(file, "is the directory of a database");
-      const segments = rest.split("/");
-      if (!this.#extraFiles.some((glob) => glob.matches(segments))) throw extraNotConfigured(rest);
-      return;
-    }
+    if (first === EXTRA_FILES && rest !== "") return;
     const expected = databaseFileKind(rest);
     if (expected === undefined ? kind !== "directory" : !storedAs[expected].has(kind))
       throw invalid(file, `can't be stored as ${JSON.stringify(kind)}`);
   }
+}
 
-  #extraFile(file: ImagePath, rest: string): string {
-    const local = `${this.layout.dataDirectory}/${rest}`;
-    if (this.#isDatabaseFile(local)) throw invalid(file, "is a file of a database");
-    if (rest === "") throw invalid(file, "is the data directory");
-    const segments = rest.split("/");
-    if (!this.#extraFiles.some((glob) => glob.matches(segments) || glob.mayMatchBelow(segments)))
-      throw extraNotConfigured(rest);
-    return local;
-  }
-
-  /** True for the directory of a database, and for those above it. */
-  #holdsDatabase(local: string): boolean {
-    return this.roots.some(({ directory }) => `${directory}/`.startsWith(`${local}/`));
-  }
-
-  /**
-   * True for every name that RocksDB uses in a database's directory or its `archive`, also for
-   * files that are never part of an image.
-   */
-  #isDatabaseFile(local: string): boolean {
-    return this.roots.some(
-      ({ directory }) =>
-        local.startsWith(`${directory}/`) &&
-        parseFileName(local.slice(directory.length + 1)) !== undefined,
-    );
-  }
+/** The directories of a database that is not excluded. */
+export function rootsOf(dataDirectory: string, location: DatabaseLocation): ImageRoot[] {
+  const { name: database, path, walPath } = location;
+  const main = { root: database, directory: path, database, walOnly: false };
+  if (walPath === undefined) return [main];
+  const root = walRoot(database, relativeTo(dataDirectory, walPath));
+  return [main, { root, directory: walPath, database, walOnly: true }];
 }
 
 function split(file: ImagePath): readonly [root: string, rest: string] {
   const slash = file.indexOf("/");
   return [file.slice(0, slash), file.slice(slash + 1)];
-}
-
-function extraNotConfigured(path: string): MetaMasterError {
-  return new MetaMasterError(
-    "ExtraFileNotConfigured",
-    `The log contains the extra file ${JSON.stringify(path)}, which no pattern in this member's \`extraFiles\` matches.`,
-    { details: { path } },
-  );
-}
-
-function notConfigured(root: string): MetaMasterError {
-  const [, name = root, suffix] = /^(.*?)(@wal)?$/.exec(root) ?? [];
-  const lacking =
-    suffix === undefined
-      ? `the database ${JSON.stringify(name)}`
-      : `a separate WAL directory of ${JSON.stringify(name)}`;
-  return new MetaMasterError(
-    "DatabaseNotConfigured",
-    `The log contains ${lacking}, which is missing from this member's configuration.`,
-    { details: { database: name } },
-  );
 }
 
 function invalid(file: ImagePath, fault: string): MetaMasterError {

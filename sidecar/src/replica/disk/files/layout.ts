@@ -1,10 +1,8 @@
-import { basename, isAbsolute, relative } from "node:path";
+import { databaseName } from "../../../formats/database-name.ts";
 
-/**
- * A database on this member's disk. Its name must be the same on every member, its directories may
- * differ.
- */
+/** A database on this member's disk. */
 export interface DatabaseLocation {
+  /** See `databaseName`. */
   readonly name: string;
   /** Absolute. */
   readonly path: string;
@@ -12,18 +10,30 @@ export interface DatabaseLocation {
   readonly walPath?: string | undefined;
 }
 
+/** What the user says about the master's files. All others are found. */
 export interface Layout {
-  /** Absolute. Contains `.metamaster/`, and extra files are relative to it. */
+  /** Absolute. Everything in it is replicated, except `.metamaster/` and what `exclude` matches. */
   readonly dataDirectory: string;
-  /** In the order in which the master writes to them. */
-  readonly databases: readonly DatabaseLocation[];
-  /** Paths or globs relative to `dataDirectory`. */
-  readonly extraFiles: readonly string[];
+  /** Globs relative to `dataDirectory`. */
+  readonly exclude: readonly string[];
+  /** Databases that must exist, in the order in which the master writes to them. Relative paths. */
+  readonly databases: readonly string[];
 }
 
-/** "" if the WALs are in the database's own directory. */
-export function separateWalPath({ path, walPath = path }: DatabaseLocation): string {
-  return walPath === path ? "" : walPath;
+/** The absolute form of a path that is relative to `directory`. "" is that directory. */
+export function below(directory: string, path: string): string {
+  return path === "" ? directory : `${directory}/${path}`;
+}
+
+/** The opposite of `below`. */
+export function relativeTo(directory: string, local: string): string {
+  return local.slice(directory.length + 1);
+}
+
+/** Both paths are relative to the data directory. */
+export function locationOf(dataDirectory: string, path: string, walPath = path): DatabaseLocation {
+  const location = { name: databaseName(path), path: below(dataDirectory, path) };
+  return walPath === path ? location : { ...location, walPath: below(dataDirectory, walPath) };
 }
 
 /** All directories with files of the databases. */
@@ -31,27 +41,4 @@ export function directoriesOf(databases: readonly DatabaseLocation[]): string[] 
   return databases.flatMap(({ path, walPath }) =>
     walPath === undefined ? [path] : [path, walPath],
   );
-}
-
-/**
- * The same databases under another directory. Databases outside the data directory are placed by
- * name.
- */
-export function layoutBelow(
-  directory: string,
-  { dataDirectory, databases, extraFiles }: Layout,
-): Layout {
-  const place = (path: string, name: string): string => {
-    const below = relative(dataDirectory, path);
-    return `${directory}/${below !== "" && !below.startsWith("..") && !isAbsolute(below) ? below : name}`;
-  };
-  return {
-    dataDirectory: directory,
-    extraFiles,
-    databases: databases.map(({ name, path, walPath }) => ({
-      name,
-      path: place(path, name),
-      ...(walPath === undefined ? {} : { walPath: place(walPath, `${name}-${basename(walPath)}`) }),
-    })),
-  };
 }

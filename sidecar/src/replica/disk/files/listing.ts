@@ -1,6 +1,6 @@
 import type { Clock } from "../../../base/clock.ts";
 import { hasCode } from "../../../base/errors.ts";
-import type { DirectoryEntry, FileSystem } from "../../../base/file-system.ts";
+import type { DirectoryEntry, FileStat, FileSystem } from "../../../base/file-system.ts";
 
 /**
  * How long the modification time of a directory must stay the same before its listing is cached.
@@ -38,15 +38,28 @@ export class Listings {
     this.#clock = clock;
   }
 
-  /** The current entries of `directory`, [] if it doesn't exist. The same array if it is cached. */
-  async list(directory: string): Promise<readonly DirectoryEntry[]> {
-    const listed = await this.#list(directory);
+  /**
+   * The current entries of `directory`, [] if it doesn't exist. The same array if it is cached.
+   * `stat`: of the directory, if the caller has just asked for it.
+   */
+  async list(directory: string, stat?: FileStat): Promise<readonly DirectoryEntry[]> {
+    const listed = await this.#list(directory, stat ?? (await this.#fs.stat(directory)));
     if (listed === undefined) this.#cache.delete(directory);
     return listed ?? [];
   }
 
-  async #list(directory: string): Promise<readonly DirectoryEntry[] | undefined> {
-    const stat = await this.#fs.stat(directory);
+  /** Forgets all other directories. */
+  keepOnly(directories: readonly string[]): void {
+    if (this.#cache.size <= directories.length) return;
+    const kept = new Set(directories);
+    for (const directory of this.#cache.keys())
+      if (!kept.has(directory)) this.#cache.delete(directory);
+  }
+
+  async #list(
+    directory: string,
+    stat: FileStat | undefined,
+  ): Promise<readonly DirectoryEntry[] | undefined> {
     if (stat?.kind !== "directory") return undefined;
     const nowMs = this.#clock.monotonicMs();
     const cached = this.#cache.get(directory);

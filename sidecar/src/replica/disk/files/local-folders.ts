@@ -18,8 +18,8 @@ export class LocalFolders {
   readonly quarantine: string;
   /** The socket for the master's syncs, with `durability: OnSync`. */
   readonly syncSocket: string;
-  /** RocksDB's `LOCK` files while the databases are locked. */
-  readonly locks: string;
+  /** Files that the log has, but this member's `exclude` matches. */
+  readonly excluded: string;
 
   constructor(dataDirectory: string) {
     this.root = `${dataDirectory}/.metamaster`;
@@ -34,6 +34,6 @@ export class LocalFolders {
     this.links = `${this.root}/links`;
     this.quarantine = `${this.root}/quarantine`;
     this.syncSocket = `${this.root}/sync.sock`;
-    this.locks = `${this.root}/locks`;
+    this.excluded = `${this.root}/excluded`;
   }
 }

@@ -7,6 +7,8 @@ import type { AppendQueue } from "./append-queue.ts";
 const OPERATION_BYTES = 256;
 /** With less than this share of its body left, an entry is sent without waiting for more. */
 const NEARLY_FULL = 1 / 16;
+/** With the longest names, the ranges of so many databases fit into a header. */
+const SEQUENCES_MAX = 128;
 
 export interface EntryBatcherConfig {
   readonly kind: Extract<EntryKind, "wal" | "checkpoint">;
@@ -53,8 +55,8 @@ export class EntryBatcher {
   async add(operation: Operation, { sequences, release }: Added = {}): Promise<void> {
     const { bodyBytesMax, isGroup } = this.#config;
     const size = sizeOf(operation);
-    if (this.#bytes + size > bodyBytesMax && this.#operations.length > 0)
-      await this.#flush(isGroup);
+    const isFull = this.#bytes + size > bodyBytesMax || this.#sequences.size >= SEQUENCES_MAX;
+    if (isFull && this.#operations.length > 0) await this.#flush(isGroup);
     this.#operations.push(operation);
     // The source counts WAL as shipped once it was added.
     if (operation.type === "append") this.isCommitted = true;

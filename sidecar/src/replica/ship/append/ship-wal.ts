@@ -12,9 +12,9 @@ export interface ShipWalDeps {
 }
 
 /**
- * Ships all whole records of a cut, database by database in the order in which the master writes
- * them, WAL by WAL in the order of their numbers: every prefix of these entries is an image that
- * the master could have left. Ends early if `isPaused` says so.
+ * Ships all whole records of a cut in which only one database has new ones, WAL by WAL in the order
+ * of their numbers: every prefix of these entries is an image that the master could have left. Ends
+ * early if `isPaused` says so.
  */
 export async function shipWal(
   databases: readonly ShippedDatabase[],
@@ -25,15 +25,13 @@ export async function shipWal(
   const { appendQueue, bodyBytesMax } = deps;
   const batcher = new EntryBatcher(appendQueue, { kind: "wal", isGroup: false, bodyBytesMax });
   try {
-    for (const [index, database] of databases.entries()) {
-      const part = cut.databases[index];
-      if (part === undefined) continue;
+    for (const database of databases) {
+      const part = cut.databases.get(database.name);
+      if (part?.manifest === undefined) continue;
       for await (const chunk of database.unshipped(part, 0, appendQueue.signal)) {
         if (isPaused()) return;
         await addChunk(database.name, chunk, batcher, deps);
       }
-      // Nothing may follow damage, not even WAL of later databases.
-      if (database.wals.problem() !== undefined) break;
     }
   } finally {
     // What was added is whole and in order, whatever ended the loop.

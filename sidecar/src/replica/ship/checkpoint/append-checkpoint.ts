@@ -33,7 +33,7 @@ export interface CheckpointPlan {
 }
 
 export interface AppendCheckpointDeps extends ShipWalDeps {
-  readonly databases: readonly ShippedDatabase[];
+  readonly databases: () => readonly ShippedDatabase[];
   readonly shipped: ShippedImage;
   readonly extraFiles: ShippedExtraFiles;
   readonly uploader: Uploader;
@@ -75,7 +75,7 @@ async function addAll(
   deps: AppendCheckpointDeps,
 ): Promise<void> {
   if (plan.kind !== "dependent") {
-    for (const operation of removals(plan, deps.shipped)) await batcher.add(operation);
+    for (const operation of removals(plan, deps)) await batcher.add(operation);
   }
   for (const operation of plan.extraFiles?.operations ?? []) {
     await batcher.add(operation);
@@ -112,9 +112,10 @@ function checkPlan(
   )
     throw new CutOutdated("a chunk is no longer stored");
   if (plan.kind === "background") return;
-  for (const [index, database] of deps.databases.entries()) {
+  for (const database of deps.databases()) {
     const minimum = minimumOf(plan, database);
-    for (const { number } of plan.cut.databases[index]?.wals ?? []) {
+    const cut = plan.cut.databases.get(database.name);
+    for (const { number } of cut?.manifest === undefined ? [] : cut.wals) {
       if (number >= minimum && database.wals.get(number) === undefined) {
         throw new CutOutdated(`WAL ${number} of ${database.name} is no longer retained`);
       }
@@ -128,11 +129,15 @@ function minimumOf(plan: CheckpointPlan, database: ShippedDatabase): number {
 }
 
 /** What the image has and the cut's MANIFESTs do not need. */
-function removals(plan: CheckpointPlan, shipped: ShippedImage): Operation[] {
-  const operations: Operation[] = [];
+function removals(plan: CheckpointPlan, { shipped, databases }: AppendCheckpointDeps): Operation[] {
+  const kept = new Set(databases().flatMap(({ name, isGone }) => (isGone ? [] : [name])));
+  // The master has removed the others, or they are excluded now.
+  const operations = shipped.databases
+    .flatMap((name) => (kept.has(name) ? [] : shipped.filesOf(name)))
+    .map((file): Operation => ({ type: "remove", file }));
   for (const { database, live, minimumWal, replaced } of plan.databases) {
-    for (const file of shipped.files.keys()) {
-      if (!database.owns(file) || (live.has(file) && !replaced)) continue;
+    for (const file of shipped.filesOf(database.name)) {
+      if (live.has(file) && !replaced) continue;
       const parsed = parseFileName(file.slice(file.indexOf("/") + 1));
       if (parsed?.type === "wal" && parsed.number >= minimumWal && !replaced) continue;
       operations.push({ type: "remove", file });
@@ -208,9 +213,9 @@ async function addWal(
   batcher: EntryBatcher,
   deps: AppendCheckpointDeps,
 ): Promise<void> {
-  for (const [index, database] of deps.databases.entries()) {
-    const cut = plan.cut.databases[index];
-    if (cut === undefined) continue;
+  for (const database of deps.databases()) {
+    const cut = plan.cut.databases.get(database.name);
+    if (cut?.manifest === undefined) continue;
     const minimum = minimumOf(plan, database);
     for await (const chunk of database.unshipped(cut, minimum, deps.appendQueue.signal))
       await addChunk(database.name, chunk, batcher, deps);

@@ -59,10 +59,15 @@ export class CheckpointJob {
     const { kept } = deps;
     const links = new PlanLinks(deps.links);
     const planDeps = { fs: deps.fs, listings: deps.listings, shipped: deps.shipped, links };
-    await kept.only(deps.databases.map(({ manifest }) => manifest.generation).join());
+    await kept.only(
+      deps
+        .databases()
+        .map(({ manifest }) => manifest.generation)
+        .join(),
+    );
     try {
       for (const database of request.databases) {
-        const part = cut.databases[deps.databases.indexOf(database)];
+        const part = cut.databases.get(database.name);
         const plan = part && (await planDatabase(database, part, planDeps));
         if (plan !== undefined) databases.push(plan);
       }

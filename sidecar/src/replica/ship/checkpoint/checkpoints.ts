@@ -144,7 +144,7 @@ export class Checkpoints {
     const callers = this.#callersBeforeCut.splice(0);
     try {
       const kind = "blocking" as const;
-      const request = { kind, cut, databases, extraFiles: true, requirement };
+      const request = { kind, cut, databases: databases(), extraFiles: true, requirement };
       const job = await CheckpointJob.plan(request, this.#deps);
       try {
         await job.upload(signal);
@@ -226,7 +226,7 @@ export class Checkpoints {
   }
 
   get #dueAtOnce(): CheckpointReason | undefined {
-    const { databases } = this.#deps;
+    const databases = this.#deps.databases();
     // Until this checkpoint, each start of a master replays all WAL of the earlier epochs.
     if (databases.some(({ continuesImage }) => continuesImage)) return "Reopen";
     return databases.some(({ hasNewOptions }) => hasNewOptions) ? "Options" : undefined;
@@ -254,7 +254,7 @@ export class Checkpoints {
     const startedMs = clock.monotonicMs();
     let job: CheckpointJob;
     try {
-      const request = { kind, cut, databases, extraFiles: false, requirement };
+      const request = { kind, cut, databases: databases(), extraFiles: false, requirement };
       job = await CheckpointJob.plan(request, this.#deps);
     } catch (error) {
       if (!(error instanceof CutOutdated)) throw error;

@@ -13,7 +13,7 @@ import {
   parseFileName,
 } from "../../../formats/rocksdb/file-names.ts";
 import { OPTIONS_BYTES_MAX, checkOptions } from "../../../formats/rocksdb/options-file.ts";
-import { CutOutdated, type Cut, type ManifestStat } from "../source/cut.ts";
+import { CutOutdated, type DatabaseCut, type ManifestStat } from "../source/cut.ts";
 import type { ShippedDatabase } from "../source/shipped-database.ts";
 import type { Listings } from "../../disk/files/listing.ts";
 import type { PlanLinks } from "./plan-links.ts";
@@ -62,7 +62,7 @@ export interface PlanDeps {
  */
 export async function planDatabase(
   database: ShippedDatabase,
-  cut: Cut["databases"][number],
+  cut: DatabaseCut,
   deps: PlanDeps,
 ): Promise<DatabasePlan | undefined> {
   const { manifest } = cut;
@@ -205,8 +205,8 @@ async function planSmall(
 }
 
 function shippedEntries(database: ShippedDatabase, { shipped }: PlanDeps): { name: string }[] {
-  const files = database.replaced ? [] : [...shipped.files.keys()];
-  return files.filter((file) => database.owns(file)).map((file) => ({ name: basename(file) }));
+  const files = database.replaced ? [] : shipped.filesOf(database.name);
+  return files.map((file) => ({ name: basename(file) }));
 }
 
 /** Who may use the database's directories. */
@@ -215,13 +215,9 @@ async function planDirectories(
   live: Set<ImagePath>,
   { fs, shipped }: PlanDeps,
 ): Promise<Operation[]> {
-  const { path, walPath } = database.location;
   const operations: Operation[] = [];
-  for (const [file, local] of [
-    [`${database.name}/`, path],
-    [`${database.name}@wal/`, walPath],
-  ] as const) {
-    const stat = local === undefined ? undefined : await fs.stat(local);
+  for (const { root, directory } of database.roots) {
+    const [file, stat] = [`${root}/`, await fs.stat(directory)];
     if (stat?.kind !== "directory") continue;
     live.add(file);
     const known = database.replaced ? undefined : shipped.files.get(file);

@@ -36,9 +36,9 @@ export class TableKeys {
     const id = createHmac("sha256", this.#secret)
       .update(`${sha256} ${copy} ${folder}/${file}`)
       .digest("hex");
-    // RocksDB numbers its files, but a master may name an extra file after its content.
-    const name = folder === EXTRA_FOLDER ? "file" : safeName(file);
-    return `${TABLE_PREFIX}${this.#epoch}/${folder}/${name}-${id}`;
+    // RocksDB numbers its files, but a master may name a directory or a file after its content.
+    const name = folder === EXTRA_FOLDER ? `${EXTRA_FOLDER}/file` : `db/${safeName(file)}`;
+    return `${TABLE_PREFIX}${this.#epoch}/${name}-${id}`;
   }
 }
 

@@ -66,6 +66,12 @@ export class DatabaseInstance {
     return !isLocked(links.pathOf(INSTANCES, this.#linkName("LOCK")));
   }
 
+  /** Does this directory have the LOCK of the database now? */
+  async hasMovedTo(directory: string): Promise<boolean> {
+    const stat = await this.#deps.fs.stat(`${directory}/LOCK`);
+    return stat !== undefined && stat.inode === this.#inodes.get("LOCK");
+  }
+
   async #isInPlace(name: Name): Promise<boolean> {
     const stat = await this.#deps.fs.stat(`${this.#location.path}/${name}`);
     return stat?.inode === this.#inodes.get(name);

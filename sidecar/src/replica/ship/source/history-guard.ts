@@ -4,7 +4,7 @@ import type { Damage } from "../../disk/known-damage.ts";
 import type { ManifestStat } from "./cut.ts";
 import { MISSING } from "../../disk/file-fault.ts";
 import { DamageFound } from "./damage-found.ts";
-import { MetaMasterError } from "../../../base/errors.ts";
+import type { MetaMasterError } from "../../../base/errors.ts";
 import { WalRecords } from "../../../formats/rocksdb/wal-records.ts";
 import { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
 import { readWalTail } from "../../disk/database/wal-tail.ts";
@@ -13,10 +13,12 @@ import { SequenceFloor } from "./sequence-floor.ts";
 import { ShippedImage } from "./shipped-image.ts";
 import type { Logger } from "../../../base/logger.ts";
 import { type DatabaseInstanceDeps, DatabaseInstance } from "./database-instance.ts";
-import type { ImagePath } from "../../../formats/entry.ts";
 import { ManifestTracker } from "./manifest-tracker.ts";
 import { WalSet } from "./wal-set.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
+
+/** Up to this size a file holds a process ID or the like, and no journal. */
+const MARKER_BYTES_MAX = 64;
 
 /** What the guard reads of a `ShippedDatabase`. */
 interface Guarded {
@@ -25,15 +27,16 @@ interface Guarded {
   readonly manifest: ManifestTracker;
   /** The checkpoint that replaces the image's files is not in the log yet. */
   readonly replaced: boolean;
-  owns(file: ImagePath): boolean;
   shippedManifest(): string | undefined;
 }
 
 export interface HistoryGuardDeps extends DatabaseInstanceDeps {
   readonly logger: Logger;
   readonly shipped: ShippedImage;
-  /** The log has no other database and no extra files, from which a master could rebuild this one. */
-  readonly isAlone: boolean;
+  /** The directories of the other databases that are on the disk, with their MANIFESTs. */
+  readonly others: () => readonly { readonly path: string; readonly manifest: string }[];
+  /** Is the master known to have outlived the removal of a database that was seen now? */
+  readonly hasOutlived: (database: string) => boolean;
 }
 
 /**
@@ -96,11 +99,29 @@ export class HistoryGuard {
     return true;
   }
 
-  /** The error for a database whose CURRENT is missing or names no MANIFEST. */
-  async withoutCurrent(fault: string): Promise<MetaMasterError> {
+  /** The error for a database whose CURRENT names no MANIFEST. */
+  withoutManifest(fault: string): MetaMasterError {
+    return new DamageFound({ path: `${this.#database.location.name}/CURRENT`, fault }, false);
+  }
+
+  /**
+   * For a database of the log that has no CURRENT. Resolves if the master has removed it, and
+   * otherwise throws `DamageFound`. A master that crashes because its directory was removed also
+   * holds no LOCK, so it must have outlived the removal.
+   */
+  async checkRemoved(): Promise<void> {
     const { location } = this.#database;
-    if ((await this.#instance.wasRemoved()) ?? true) return databaseGone(location);
-    return new DamageFound({ path: `${location.name}/CURRENT`, fault }, false);
+    const { hasOutlived, logger } = this.#deps;
+    const wasRemoved = (await this.#instance.wasRemoved()) === true || (await this.#wasMoved());
+    if (!wasRemoved) throw this.withoutManifest(MISSING);
+    if ((this.#isStarting && this.#isAlone()) || !hasOutlived(location.name))
+      throw databaseGone(location);
+    logger.info(
+      { database: location.name },
+      `The master has removed the database ${location.name}. \`metamaster restore --time\` has it.`,
+    );
+    this.#floor.restart();
+    await this.#instance.forget();
   }
 
   /**
@@ -170,7 +191,7 @@ export class HistoryGuard {
     const isShipped = !replaced && this.#database.shippedManifest() !== undefined;
     const wasRemoved = (await this.#instance.wasRemoved()) ?? !isShipped;
     if (!wasRemoved) throw new DamageFound(damage, isCertain);
-    if (!isShipped || !this.#deps.isAlone || !this.#isStarting) return await this.#accept();
+    if (!isShipped || !this.#isAlone() || !this.#isStarting) return await this.#accept();
     const fault = "was replaced when the master started, and no other file has its rows";
     throw new DamageFound({ path: `${location.name}/`, fault }, true);
   }
@@ -184,6 +205,25 @@ export class HistoryGuard {
     this.#floor.restart();
     await this.#instance.forget();
     return true;
+  }
+
+  /** The log has no other file from which a master could rebuild this database. */
+  #isAlone(): boolean {
+    const { shipped } = this.#deps;
+    const mayHaveRows = (path: string): boolean => {
+      const file = shipped.files.get(path);
+      return file !== undefined && file.kind !== "directory" && file.size > MARKER_BYTES_MAX;
+    };
+    return shipped.databases.length === 1 && !shipped.filesOf("").some(mayHaveRows);
+  }
+
+  /** The master has closed the database, renamed its directory, and opened it there. */
+  async #wasMoved(): Promise<boolean> {
+    for (const { path, manifest } of this.#deps.others()) {
+      if (manifest !== this.#database.manifest.name && (await this.#instance.hasMovedTo(path)))
+        return true;
+    }
+    return false;
   }
 
   /** The MANIFEST began without a flush, so it is no copy of an older one. */
@@ -212,19 +252,13 @@ export class HistoryGuard {
   }
 
   #shippedNames(): FileName[] {
-    return [...this.#deps.shipped.files.keys()].flatMap((file) =>
-      this.#database.owns(file) ? (parseFileName(file.slice(file.indexOf("/") + 1)) ?? []) : [],
-    );
+    return this.#deps.shipped
+      .filesOf(this.#database.location.name)
+      .flatMap((file) => parseFileName(file.slice(file.indexOf("/") + 1)) ?? []);
   }
 }
 
-function databaseGone({ name, path }: DatabaseLocation): MetaMasterError {
-  return new MetaMasterError(
-    "DatabaseMissing",
-    `There is no database in ${path} any more (no CURRENT), but the log has one of the name ${name}.`,
-    {
-      hint: "If the disk was emptied, restart the member: it restores the database. If the path is wrong, correct it.",
-      details: { database: name, path, isInLog: true },
-    },
-  );
+function databaseGone({ name }: DatabaseLocation): DamageFound {
+  const fault = "was removed, and nothing shows that the master has done it";
+  return new DamageFound({ path: `${name}/`, fault }, false);
 }

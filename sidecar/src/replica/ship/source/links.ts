@@ -1,6 +1,6 @@
 import { MetaMasterError, hasCode } from "../../../base/errors.ts";
-import type { FileStat, FileSystem } from "../../../base/file-system.ts";
-import { directoriesOf, type Layout } from "../../disk/files/layout.ts";
+import type { FileSystem } from "../../../base/file-system.ts";
+import type { Layout } from "../../disk/files/layout.ts";
 import { Mutex } from "../../../base/concurrency/mutex.ts";
 
 const LINKS_FOLDER = ".metamaster/links";
@@ -23,8 +23,6 @@ export interface RetainedBytes {
 export class Links {
   readonly #fs: FileSystem;
   readonly #root: string;
-  readonly #folders: readonly string[];
-  readonly #layout: Layout;
   readonly #paths = new Set<string>();
   /** How many checkpoints need a link. */
   readonly #users = new Map<string, number>();
@@ -33,9 +31,7 @@ export class Links {
 
   constructor(fs: FileSystem, layout: Layout) {
     this.#fs = fs;
-    this.#layout = layout;
     this.#root = `${layout.dataDirectory}/${LINKS_FOLDER}`;
-    this.#folders = [...layout.databases.map(({ name }) => name), "@extra", INSTANCES];
   }
 
   pathOf(folder: string, file: string): string {
@@ -47,28 +43,37 @@ export class Links {
   }
 
   /**
-   * Creates the folders and removes the links of an earlier run, except those that `keep` selects.
-   * Returns their names by folder. Throws `CrossDevice` (invalid) if a database is on another file
-   * system.
+   * Removes the links of an earlier run, except those that `keep` selects. Returns their names by
+   * folder.
    */
   async prepare(
     keep: (folder: string, file: string) => boolean,
   ): Promise<ReadonlyMap<string, readonly string[]>> {
     const kept = new Map<string, string[]>();
-    await this.#fs.makeDirectory(`${this.#layout.dataDirectory}/.metamaster`);
-    await this.#fs.makeDirectory(this.#root);
-    for (const folder of this.#folders) {
+    for (const folder of ["@extra", INSTANCES]) await this.addFolder(folder);
+    for (const { name: folder, kind } of await this.#fs.list(this.#root)) {
+      if (kind !== "directory") continue;
       const path = `${this.#root}/${folder}`;
-      await this.#fs.makeDirectory(path);
       for (const { name } of await this.#fs.list(path)) {
         if (keep(folder, name)) {
           this.#paths.add(`${path}/${name}`);
           kept.set(folder, [...(kept.get(folder) ?? []), name]);
         } else await this.#fs.unlink(`${path}/${name}`);
       }
+      if (!folder.startsWith("@")) await this.removeFolder(folder);
     }
-    await this.#checkDevices();
     return kept;
+  }
+
+  async addFolder(folder: string): Promise<void> {
+    await this.#fs.makeDirectory(`${this.#root}/${folder}`);
+  }
+
+  /** Unless it has links. */
+  async removeFolder(folder: string): Promise<void> {
+    const path = `${this.#root}/${folder}`;
+    if (![...this.#paths].some((each) => each.startsWith(`${path}/`)))
+      await this.#fs.removeTree(path);
   }
 
   /**
@@ -140,16 +145,6 @@ export class Links {
       if (stat?.links === 1) bytes[this.#users.has(path) ? "tables" : "wals"] += stat.size;
     }
     return bytes;
-  }
-
-  async #checkDevices(): Promise<void> {
-    const own = await this.#fs.stat(this.#root);
-    for (const directory of directoriesOf(this.#layout.databases)) {
-      const stat: FileStat | undefined = await this.#fs.stat(directory);
-      if (stat !== undefined && own !== undefined && stat.device !== own.device) {
-        throw crossDevice(directory, this.#root, undefined);
-      }
-    }
   }
 }
 

@@ -1,26 +1,21 @@
-import type { Clock } from "../../../base/clock.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
+import { databaseName, databaseOf } from "../../../formats/database-name.ts";
 import type { ImagePath, Operation } from "../../../formats/entry.ts";
 import type { ImageState } from "../../../formats/image-state.ts";
 import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
-import {
-  ExtraFileFinder,
-  sameListing,
-  type ExtraFileListing,
-} from "../../disk/files/extra-files.ts";
+import { DataDirectory, type DataListing } from "../../disk/files/data-directory.ts";
+import { sameListing, type ExtraFileListing } from "../../disk/files/extra-files.ts";
 import { directoriesOf, type Layout } from "../../disk/files/layout.ts";
-import { BusyFiles } from "./busy-files.ts";
-import { takeCut, type ChangingFile, type Cut } from "./cut.ts";
-import { ShippedDatabase, type ShippedDatabaseDeps } from "./shipped-database.ts";
-import { ShippedExtraFiles } from "./shipped-extra-files.ts";
+import type { ChangingFile, Cut, DatabaseCut } from "./cut.ts";
+import { DatabaseSet, type DatabaseSetDeps } from "./database-set.ts";
+import type { ShippedDatabase } from "./shipped-database.ts";
+import { ShippedExtraFiles, type UnprotectedFile } from "./shipped-extra-files.ts";
+import { CutTaker } from "./take-cut.ts";
 
 /** With more files, one round for all callers costs less than a comparison for each. */
-const COMPARED_MAX = 8;
-
-export interface MasterFilesDeps extends Omit<ShippedDatabaseDeps, "isAlone"> {
-  readonly clock: Clock;
-  readonly chunkBytes: number;
-}
+const COMPARED_MAX = 16;
+/** For each reason in the status. */
+const LISTED_MAX = 20;
 
 /** Changes that must commit together with the WAL of their cut. */
 export interface DependentChanges {
@@ -32,29 +27,39 @@ export interface DependentChanges {
 
 /** All files of the master that are shipped: its databases, and the extra files beside them. */
 export class MasterFiles {
-  readonly databases: readonly ShippedDatabase[];
-  readonly #layout: Layout;
-  readonly #deps: MasterFilesDeps;
   readonly extraFiles: ShippedExtraFiles;
-  readonly #extraFileFinder: ExtraFileFinder;
-  readonly #busy: BusyFiles;
+  readonly #layout: Layout;
+  readonly #deps: DatabaseSetDeps;
+  readonly #databases: DatabaseSet;
+  readonly #directory: DataDirectory;
+  readonly #cuts: CutTaker;
+  /** Of the last cut. */
+  #listing: DataListing | undefined;
   #isPrepared = false;
 
-  constructor(layout: Layout, deps: MasterFilesDeps) {
+  constructor(layout: Layout, deps: DatabaseSetDeps & { readonly chunkBytes: number }) {
     this.#layout = layout;
     this.#deps = deps;
-    const isAlone = layout.databases.length === 1 && layout.extraFiles.length === 0;
-    this.databases = layout.databases.map(
-      (each) => new ShippedDatabase(each, { ...deps, isAlone }),
-    );
+    this.#databases = new DatabaseSet(layout, deps);
     this.extraFiles = new ShippedExtraFiles({ ...deps, dataDirectory: layout.dataDirectory });
-    this.#busy = new BusyFiles(deps.fs);
-    this.#extraFileFinder = new ExtraFileFinder(
-      deps.fs,
-      deps.listings,
-      layout,
-      (name) => parseFileName(name) !== undefined,
-    );
+    this.#directory = new DataDirectory(deps.fs, deps.listings, layout);
+    this.#cuts = new CutTaker({
+      clock: deps.clock,
+      list: () => this.#discover(),
+      stat: (local) => deps.fs.stat(local),
+      databases: () => this.databases,
+      order: layout.databases.map(databaseName),
+    });
+  }
+
+  get databases(): readonly ShippedDatabase[] {
+    return this.#databases.all;
+  }
+
+  get unprotected(): UnprotectedFile[] {
+    const unordered = this.#cuts.unordered.map((path) => ({ path, reason: "Unordered" as const }));
+    const skipped = this.#listing?.skipped ?? [];
+    return [...this.extraFiles.unprotected, ...firstOfEach([...unordered, ...skipped])];
   }
 
   /** The master has not started yet. */
@@ -78,23 +83,17 @@ export class MasterFiles {
   /** Takes over the WALs that an earlier run retained and did not ship. */
   async prepare(): Promise<void> {
     if (this.#isPrepared) return;
-    const kept = await this.#deps.links.prepare((_, file) => parseFileName(file)?.type === "wal");
-    for (const { name, wals } of this.databases) {
-      for (const file of kept.get(name) ?? []) await wals.adoptLeftover(file);
-    }
+    await this.#databases.prepare();
     this.#isPrepared = true;
   }
 
   /** Measures all files at one instant and reads the MANIFESTs up to there. */
   async takeCut(signal: AbortSignal): Promise<Cut> {
-    const extraFiles = (): Promise<ExtraFileListing> => this.#extraFileFinder.list();
-    const cutDeps = { extraFiles, busy: this.#busy, databases: this.databases };
-    const cut = await takeCut(cutDeps, this.#deps.clock, signal);
+    await this.#databases.forgetRemoved();
+    const cut = await this.#cuts.take(signal);
     this.extraFiles.noticed(cut.extraFiles);
-    for (const [index, database] of this.databases.entries()) {
-      const part = cut.databases[index];
-      if (part !== undefined) await database.follow(part, signal);
-    }
+    this.#deps.listings.keepOnly(this.directories());
+    await this.#databases.follow(cut, signal);
     return cut;
   }
 
@@ -105,14 +104,14 @@ export class MasterFiles {
    */
   async isUnchanged(cut: Cut): Promise<boolean> {
     // The directory, CURRENT and the MANIFEST.
-    const own = cut.databases.reduce((sum, { wals }) => sum + wals.length + 3, 0);
-    // Finding an extra file takes about as long as two comparisons.
-    if (own + 2 * this.#extraFileFinder.visited.length > COMPARED_MAX) return false;
-    for (const [index, database] of this.databases.entries()) {
-      const part = cut.databases[index];
+    const own = [...cut.databases.values()].reduce((sum, { wals }) => sum + wals.length + 3, 0);
+    if (own + cut.extraFiles.length > COMPARED_MAX) return false;
+    for (const database of this.databases) {
+      const part = cut.databases.get(database.name);
       if (part === undefined || !(await database.isUnchanged(part))) return false;
     }
-    const extraFiles = await this.#extraFileFinder.list();
+    const { extraFiles, found, problem } = await this.#list();
+    if (found.length > 0 || problem !== undefined) return false;
     return sameListing(cut.extraFiles, extraFiles) && this.extraFiles.isCurrent(extraFiles);
   }
 
@@ -122,26 +121,28 @@ export class MasterFiles {
    */
   changingFiles(cut: Cut | undefined): readonly ChangingFile[] {
     if (cut === undefined || !this.extraFiles.isCurrent(cut.extraFiles)) return [];
-    const files = this.databases.map((each, index) => each.changingFiles(cut.databases[index]));
-    if (files.some(({ length }) => length === 0)) return [];
-    const { visited } = this.#extraFileFinder;
-    const extraFiles = new Set([...visited, ...cut.extraFiles.map(({ local }) => local)]);
-    return [...files.flat(), ...[...extraFiles].map((path) => ({ path, onlyGrows: false }))];
+    const files = this.databases.map((each) => each.changingFiles(cut.databases.get(each.name)));
+    if (files.length === 0 || files.some(({ length }) => length === 0)) return [];
+    const extraFiles = cut.extraFiles.map(({ local }) => ({ path: local, onlyGrows: false }));
+    return [...new Map([...files.flat(), ...extraFiles].map((each) => [each.path, each])).values()];
   }
 
   /** Checks the WAL of the cut before a group with it begins. Throws if it can't be read. */
   async readAhead(cut: Cut, signal: AbortSignal): Promise<void> {
-    for (const [index, database] of this.databases.entries()) {
-      const part = cut.databases[index];
-      if (part !== undefined) await database.readAhead(part, signal);
-    }
+    for (const [database, part] of this.#partsOf(cut)) await database.readAhead(part, signal);
   }
 
-  /** Undefined if the WAL of the cut can be shipped by itself. */
+  /**
+   * Undefined if the WAL of the cut can be shipped by itself. That of several databases can't: a
+   * part of it is not a state that a crash could have left.
+   */
   dependentChanges(cut: Cut): DependentChanges | undefined {
     const databases = this.databases.filter(({ hasDependentEdits }) => hasDependentEdits);
     const extraFiles = !this.extraFiles.has(cut.extraFiles);
-    return databases.length > 0 || extraFiles ? { databases, extraFiles } : undefined;
+    const written = this.#partsOf(cut).filter(([database, part]) => database.hasNewWal(part));
+    return databases.length > 0 || extraFiles || written.length > 1
+      ? { databases, extraFiles }
+      : undefined;
   }
 
   /** Do MANIFESTs have edits that the image lacks? */
@@ -150,34 +151,40 @@ export class MasterFiles {
   }
 
   toLocal(file: ImagePath): string | undefined {
-    for (const database of this.databases) {
-      const path = database.toLocal(file);
-      if (path !== undefined) return path;
-    }
-    return this.extraFiles.toLocal(file);
+    return this.#databases.get(databaseOf(file))?.toLocal(file) ?? this.extraFiles.toLocal(file);
   }
 
-  /** Bytes of WAL on the disk that were not read yet. */
+  /** Bytes of WAL that were not read yet. If they can't be measured, the next cut reports why. */
   async peek(): Promise<number> {
     let bytes = 0;
-    for (const { wals } of this.databases) bytes += await wals.peek();
-    return bytes;
+    try {
+      for (const { wals } of this.databases) bytes += await wals.peek();
+      return bytes;
+    } catch (error) {
+      if (error instanceof MetaMasterError) return Number.POSITIVE_INFINITY;
+      throw error;
+    }
+  }
+
+  databaseDirectories(): string[] {
+    return directoriesOf(this.databases.map(({ location }) => location));
   }
 
   /** Where changes show. */
   directories(): string[] {
-    const own = directoriesOf(this.#layout.databases);
-    return [...new Set([...own, ...this.#extraFileFinder.roots()])];
+    const others = (this.#listing?.extraFiles ?? []).filter(({ stat }) => stat.kind !== "file");
+    const own = this.databaseDirectories();
+    return [...new Set([this.#layout.dataDirectory, ...own, ...others.map(({ local }) => local)])];
   }
 
   /** Why a barrier can't cover everything that was on the disk. */
   problem(hasMasterEnded: boolean): unknown {
-    return this.databases.map((each) => each.problem(hasMasterEnded)).find(Boolean);
+    const problem = this.databases.map((each) => each.problem(hasMasterEnded)).find(Boolean);
+    return problem ?? this.#listing?.problem;
   }
 
-  /** A configured database that was never there. */
   get absent(): MetaMasterError | undefined {
-    return this.databases.find(({ absent }) => absent !== undefined)?.absent;
+    return this.#databases.absent;
   }
 
   /** An entry is durable. Returns the WAL bytes that it made durable. */
@@ -185,7 +192,7 @@ export class MasterFiles {
     let bytes = 0;
     for (const operation of operations) {
       if (operation.type !== "append") continue;
-      const database = this.databases.find((each) => each.owns(operation.file));
+      const database = this.#databases.get(databaseOf(operation.file));
       const parsed = parseFileName(operation.file.slice(operation.file.indexOf("/") + 1));
       const wal = parsed?.type === "wal" ? database?.wals.get(parsed.number) : undefined;
       // A file that was replaced begins again; entries of the old one may still be on their way.
@@ -209,4 +216,32 @@ export class MasterFiles {
   async close(): Promise<void> {
     for (const database of this.databases) await database.close();
   }
+
+  #partsOf(cut: Cut): (readonly [ShippedDatabase, DatabaseCut])[] {
+    return this.databases.flatMap((database) => {
+      const part = cut.databases.get(database.name);
+      return part?.manifest === undefined ? [] : [[database, part] as const];
+    });
+  }
+
+  #list(): Promise<DataListing> {
+    const known = this.databases.map(({ location }) => location);
+    return this.#directory.list(known, this.#deps.isLocked);
+  }
+
+  async #discover(): Promise<ExtraFileListing> {
+    const listing = await this.#list();
+    for (const location of listing.found) await this.#databases.add(location);
+    this.#listing = listing;
+    return listing.extraFiles;
+  }
+}
+
+function firstOfEach(files: readonly UnprotectedFile[]): UnprotectedFile[] {
+  const counts = new Map<string, number>();
+  return files.filter(({ reason }) => {
+    const count = (counts.get(reason) ?? 0) + 1;
+    counts.set(reason, count);
+    return count <= LISTED_MAX;
+  });
 }

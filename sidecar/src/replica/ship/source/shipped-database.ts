@@ -1,4 +1,6 @@
-import { MISSING } from "../../disk/file-fault.ts";
+import { databaseOf } from "../../../formats/database-name.ts";
+import { rootsOf, type ImageRoot } from "../../disk/files/image-layout.ts";
+import type { CutDatabase } from "./take-cut.ts";
 import type { DirectoryEntry } from "../../../base/file-system.ts";
 import { asDamage, DamageFound, damagedBy } from "./damage-found.ts";
 import { type HistoryGuardDeps, HistoryGuard } from "./history-guard.ts";
@@ -13,7 +15,6 @@ import type { DatabaseLocation } from "../../disk/files/layout.ts";
 import { CurrentFile } from "./current-file.ts";
 import {
   sameManifest,
-  type CutDatabase,
   type DatabaseCut,
   type ManifestStat,
   type WalSizes,
@@ -34,7 +35,8 @@ export interface CheckpointCause {
 }
 
 export interface ShippedDatabaseDeps
-  extends Omit<WalSetDeps, "onRecords" | "onGap" | "sequenceCounter">, HistoryGuardDeps {
+  extends Omit<WalSetDeps, "onRecords" | "onGap" | "sequenceCounter" | "root">, HistoryGuardDeps {
+  readonly dataDirectory: string;
   readonly requireCheckpoint: (cause: CheckpointCause) => void;
   readonly metrics: { gapFound(database: string): void };
 }
@@ -44,10 +46,11 @@ export class ShippedDatabase implements CutDatabase {
   readonly location: DatabaseLocation;
   readonly wals: WalSet;
   readonly manifest: ManifestTracker;
-  /** The directory holds another database than the image. */
+  readonly roots: readonly ImageRoot[];
+  /** The directory holds another database than the image, or none. */
   replaced = false;
-  /** Why no barrier can cover this database: neither the disk nor the image has it. */
-  absent: MetaMasterError | undefined;
+  /** The last cut found no database here. */
+  isGone = false;
   /**
    * The disk has newer OPTIONS than the image. RocksDB writes them after it has added a column
    * family to the MANIFEST. Some masters, such as MyRocks, can't open a database whose OPTIONS lack
@@ -76,6 +79,7 @@ export class ShippedDatabase implements CutDatabase {
       deps.requireCheckpoint({ reason: "Gap", message: `${location.name}: ${message}` });
     };
     this.location = location;
+    this.roots = rootsOf(deps.dataDirectory, location);
     this.#deps = deps;
     this.#stream = new WalStream({
       get: (number) => this.wals.get(number),
@@ -91,6 +95,7 @@ export class ShippedDatabase implements CutDatabase {
     });
     this.wals = new WalSet(location, {
       ...deps,
+      root: this.roots.at(-1)?.root ?? location.name,
       onGap,
       sequenceCounter: this.#stream.sequenceCounter,
       onRecords: (file, feed) => {
@@ -114,14 +119,13 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   toLocal(file: ImagePath): string | undefined {
-    const name = file.slice(file.indexOf("/") + 1);
-    if (file.startsWith(`${this.name}/`)) return `${this.location.path}/${name}`;
-    return file.startsWith(`${this.name}@wal/`) ? `${this.wals.directory}/${name}` : undefined;
+    const found = this.roots.find(({ root }) => file.startsWith(`${root}/`));
+    return found && `${found.directory}${file.slice(found.root.length)}`;
   }
 
   manifestStat(): Promise<ManifestStat | undefined> {
-    return this.#current.mark().catch(async (error: unknown) => {
-      throw isKind(error, "corrupt") ? await this.#guard.withoutCurrent(damagedBy(error)) : error;
+    return this.#current.mark().catch((error: unknown) => {
+      throw isKind(error, "corrupt") ? this.#guard.withoutManifest(damagedBy(error)) : error;
     });
   }
 
@@ -181,8 +185,7 @@ export class ShippedDatabase implements CutDatabase {
    */
   expectRestart(): boolean {
     const isKnown = this.continuesImage || this.manifest.name === this.shippedManifest();
-    if (this.replaced || this.absent !== undefined || !isKnown || this.hasDependentEdits)
-      return false;
+    if (this.replaced || this.isGone || !isKnown || this.hasDependentEdits) return false;
     if (!this.#stream.expectRestart()) return false;
     this.manifest.expectSuccessor();
     return true;
@@ -205,14 +208,14 @@ export class ShippedDatabase implements CutDatabase {
 
   /** Is this file of the image one of this database's? */
   owns(file: ImagePath): boolean {
-    return file.startsWith(`${this.name}/`) || file.startsWith(`${this.name}@wal/`);
+    return databaseOf(file) === this.name;
   }
 
   /** The MANIFEST that the image has. */
   shippedManifest(): string | undefined {
     let newest: { readonly name: string; readonly number: number } | undefined;
     const prefix = this.imagePath("");
-    for (const file of this.#deps.shipped.files.keys()) {
+    for (const file of this.#deps.shipped.filesOf(this.name)) {
       if (!file.startsWith(`${prefix}MANIFEST-`)) continue;
       const name = file.slice(prefix.length);
       const parsed = parseFileName(name);
@@ -228,12 +231,13 @@ export class ShippedDatabase implements CutDatabase {
     await this.#transactionsFound;
     const { manifest } = cut;
     const shipped = this.replaced ? undefined : this.shippedManifest();
-    this.absent = undefined;
     if (manifest === undefined) {
-      if (shipped !== undefined) throw await this.#guard.withoutCurrent(MISSING);
-      this.absent = neverThere(this.location);
+      if (shipped !== undefined) await this.#guard.checkRemoved();
+      if (!this.isGone) await this.#replace("was removed");
+      this.isGone = true;
       return;
     }
+    this.isGone = false;
     if (await this.#guard.isReplacedFile(manifest)) return await this.#replace();
     const entries = await this.#deps.listings.list(this.location.path);
     const options = newestOptions(entries);
@@ -343,7 +347,7 @@ export class ShippedDatabase implements CutDatabase {
    * The database was destroyed, and another one was created or restored in its place: names and
    * numbers are used again for other content. A checkpoint replaces all of the image.
    */
-  async #replace(): Promise<void> {
+  async #replace(what = "was replaced by another database"): Promise<void> {
     this.replaced = true;
     this.#announced = undefined;
     await this.wals.restart();
@@ -353,7 +357,7 @@ export class ShippedDatabase implements CutDatabase {
     this.localFamilies.clear();
     this.#deps.requireCheckpoint({
       reason: "Reopen",
-      message: `${this.name} was replaced by another database`,
+      message: `${this.name} ${what}`,
     });
   }
 
@@ -398,6 +402,11 @@ export class ShippedDatabase implements CutDatabase {
     return this.manifest.hasDependentAfter(this.manifestShipped);
   }
 
+  /** Does the cut have bytes of WAL that are in no entry? */
+  hasNewWal({ wals }: DatabaseCut): boolean {
+    return wals.some(({ number, size }) => size > (this.wals.get(number)?.shipped ?? size));
+  }
+
   /** Is there anything in the MANIFEST that the image lacks? */
   get hasManifestGrown(): boolean {
     return this.manifest.wholeEnd > this.manifestShipped;
@@ -409,11 +418,4 @@ export class ShippedDatabase implements CutDatabase {
     await this.wals.close();
     await this.manifest.close();
   }
-}
-
-/** A barrier can't cover it: the master may write it elsewhere, because the path is wrong. */
-function neverThere({ name, path }: DatabaseLocation): MetaMasterError {
-  return new MetaMasterError("DatabaseMissing", `There is no database in ${path} yet (${name}).`, {
-    details: { database: name, path },
-  });
 }

@@ -18,15 +18,17 @@ import { hasAccess, type ShippedImage } from "./shipped-image.ts";
 /** At most once in this time, a round also compares so many chunks of files that were written. */
 const SWEEP = { everyMs: 1_000, chunks: 32 };
 
-/** An extra file for which a barrier promises less than usual. See docs/decisions/0031. */
+/** A file for which a barrier promises less than usual. See docs/decisions/0030 and 0031. */
 export interface UnprotectedFile {
   /** Relative to the data directory. */
   readonly path: string;
   /**
    * - `TooLarge`: a barrier may miss a change, which then reaches the log later.
    * - `ChangesWhileRead`: a copy may have bytes that are newer than the other files.
+   * - `Unordered`: the last cut could not measure it and the other files at one instant.
+   * - `Link`, `Name`: it is not replicated.
    */
-  readonly reason: "TooLarge" | "ChangesWhileRead";
+  readonly reason: "TooLarge" | "ChangesWhileRead" | "Unordered" | "Link" | "Name";
 }
 
 interface Seen {

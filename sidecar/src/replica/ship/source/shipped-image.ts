@@ -1,3 +1,4 @@
+import { databaseOf } from "../../../formats/database-name.ts";
 import { sha256Hex } from "../../../base/sha256.ts";
 import type { Owner } from "../../../base/file-system.ts";
 import type { Access, Digest, ImagePath, Operation, StoredPart } from "../../../formats/entry.ts";
@@ -10,7 +11,7 @@ export type ShippedFile = { readonly access: Access } & (
   | { readonly kind: "append"; readonly size: number }
   | { readonly kind: "table"; readonly size: number; readonly sha256: Digest; readonly key: string }
   | Pick<ChunkedFile, "kind" | "size" | "chunkBytes" | "chunks">
-  | { readonly kind: "small"; readonly sha256: Digest }
+  | { readonly kind: "small"; readonly size: number; readonly sha256: Digest }
   | { readonly kind: "directory" }
 );
 
@@ -28,6 +29,8 @@ export function hasAccess(
  */
 export class ShippedImage {
   readonly #files = new Map<ImagePath, ShippedFile>();
+  /** The files of each database, and under "" the extra files. */
+  readonly #byDatabase = new Map<string, Set<ImagePath>>();
   /** Keys of the objects that the image refers to, by digest, with the number of files. */
   readonly #keys = new Map<Digest, { readonly key: string; users: number }>();
 
@@ -37,7 +40,12 @@ export class ShippedImage {
       if (file.kind === "append") this.#set(path, { kind: "append", size: file.size, access });
       else if (file.kind === "chunked") this.#set(path, { ...file, access });
       else if (file.kind === "small")
-        this.#set(path, { kind: "small", sha256: sha256Hex(file.bytes), access });
+        this.#set(path, {
+          kind: "small",
+          size: file.bytes.length,
+          sha256: sha256Hex(file.bytes),
+          access,
+        });
       else if (file.kind === "table") {
         const { size, sha256, key } = file;
         this.#set(path, { kind: "table", size, sha256, key, access });
@@ -47,6 +55,15 @@ export class ShippedImage {
 
   get files(): ReadonlyMap<ImagePath, ShippedFile> {
     return this.#files;
+  }
+
+  /** The names of the databases that have any file. */
+  get databases(): string[] {
+    return [...this.#byDatabase.keys()].filter((name) => name !== "");
+  }
+
+  filesOf(database: string): ImagePath[] {
+    return [...(this.#byDatabase.get(database) ?? [])];
   }
 
   /** Bytes of a WAL or MANIFEST in the image; undefined if it is not there. */
@@ -72,6 +89,7 @@ export class ShippedImage {
       case "write":
         this.#set(operation.file, {
           kind: "small",
+          size: operation.bytes.length,
           sha256: sha256Hex(operation.bytes),
           access: accessOf(operation),
         });
@@ -105,6 +123,11 @@ export class ShippedImage {
   #set(path: ImagePath, file: ShippedFile): void {
     this.#forget(path);
     this.#files.set(path, file);
+    const database = databaseOf(path);
+    this.#byDatabase.set(
+      database,
+      (this.#byDatabase.get(database) ?? new Set<ImagePath>()).add(path),
+    );
     for (const { sha256, key } of storedParts(file)) {
       const known = this.#keys.get(sha256);
       if (known === undefined) this.#keys.set(sha256, { key, users: 1 });
@@ -116,6 +139,9 @@ export class ShippedImage {
     const file = this.#files.get(path);
     if (file === undefined) return;
     this.#files.delete(path);
+    const others = this.#byDatabase.get(databaseOf(path));
+    others?.delete(path);
+    if (others?.size === 0) this.#byDatabase.delete(databaseOf(path));
     for (const { sha256 } of storedParts(file)) {
       const known = this.#keys.get(sha256);
       if (known !== undefined && --known.users === 0) this.#keys.delete(sha256);

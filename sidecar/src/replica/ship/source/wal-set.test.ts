@@ -26,11 +26,12 @@ test("WALs that only links retain are not given up while a group is open", async
   const fs = new NodeFileSystem();
   const location = { name: "db", path: `${directory}/db` };
   const database = await ModelDatabase.create(fs, location);
-  const links = new Links(fs, { dataDirectory: directory, databases: [location], extraFiles: [] });
-  await links.prepare(() => false);
+  const links = new Links(fs, { dataDirectory: directory, databases: [], exclude: [] });
+  await links.addFolder("db");
   const gaps: string[] = [];
   const wals = new WalSet(location, {
     fs,
+    root: "db",
     links,
     logger: silent,
     listings: new Listings(fs, new SystemClock()),

@@ -23,6 +23,8 @@ export interface WalSetDeps extends WalFileDeps {
   readonly links: Links;
   readonly listings: Listings;
   readonly shipped: ShippedImage;
+  /** The first segment of the WALs' image paths. */
+  readonly root: string;
   /** WAL went that is in no entry: a checkpoint comes before more WAL. */
   readonly onGap: (message: string) => void;
   readonly onError: (message: string) => void;
@@ -90,9 +92,7 @@ export class WalSet {
   }
 
   imagePath(number: number): ImagePath {
-    const folder =
-      this.#database.walPath === undefined ? this.#database.name : `${this.#database.name}@wal`;
-    return `${folder}/${walFileName(number)}`;
+    return `${this.#deps.root}/${walFileName(number)}`;
   }
 
   /**

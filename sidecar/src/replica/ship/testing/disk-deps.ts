@@ -10,6 +10,6 @@ export function diskDeps(
     state: { save: async () => undefined },
     damage: new KnownDamage(logger),
     onDiffers: () => undefined,
-    isLocked: () => false,
+    isLocked: (path) => !path.includes("/.metamaster/"),
   };
 }

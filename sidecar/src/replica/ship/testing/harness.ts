@@ -24,7 +24,7 @@ import { silent } from "../../../base/testing/silent-logger.ts";
 export interface BenchOptions {
   readonly config?: Partial<Omit<ShipConfig, "layout">>;
   readonly databases?: readonly string[];
-  readonly extraFiles?: readonly string[];
+  readonly exclude?: readonly string[];
   readonly model?: Omit<ModelOptions, "path">;
   readonly separateWal?: boolean;
   readonly fs?: FileSystem;
@@ -41,6 +41,8 @@ export class Bench {
   readonly differing: string[] = [];
   /** The master has a database open whose directory was removed. */
   isLocked = false;
+  /** LOCK files in the data directory that the master doesn't hold. */
+  readonly closed = new Set<string>();
   readonly directory: string;
   readonly fs: FileSystem;
   readonly bucket: Bucket;
@@ -50,14 +52,12 @@ export class Bench {
   writer: TestEpochWriter;
   shipper: PrimaryShipper;
   readonly #options: BenchOptions;
-  readonly #names: readonly string[];
   #abort = new AbortController();
   #running: Promise<unknown> = Promise.resolve();
 
   private constructor(directory: string, options: BenchOptions) {
     this.directory = directory;
     this.#options = options;
-    this.#names = options.databases ?? ["db"];
     this.fs = options.fs ?? new NodeFileSystem();
     this.bucket = options.bucket ?? new MemoryBucket();
     this.writer = new TestEpochWriter(1, { slot: 0, chain: "claim" });
@@ -188,15 +188,15 @@ export class Bench {
       ...this.#options.config,
       layout: {
         dataDirectory: this.directory,
-        databases: this.#names.map((name) => this.location(name)),
-        extraFiles: this.#options.extraFiles ?? [],
+        databases: this.#options.databases ?? [],
+        exclude: this.#options.exclude ?? [],
       },
     };
     const deps: ShipDeps = {
       ...diskDeps(silent),
       damage: this.damage,
       onDiffers: (file) => void this.differing.push(file),
-      isLocked: () => this.isLocked,
+      isLocked: (path) => (path.includes("/.metamaster/") ? this.isLocked : !this.closed.has(path)),
       fs: this.fs,
       clock: new SystemClock(),
       random: new SystemRandom(),

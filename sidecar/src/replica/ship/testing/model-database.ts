@@ -361,8 +361,9 @@ export class ModelDatabase {
     }
     await this.#fs.writeFileAtomic(`${this.path}/CURRENT`, formatCurrent(this.#manifestNumber));
     const twoPhase = this.#options.twoPhase === true ? "[DBOptions]\n  allow_2pc=true\n" : "";
+    const walDirectory = this.walPath === this.path ? "" : `  wal_dir=${this.walPath}\n`;
     const options = `${this.path}/${optionsFileName(this.#nextFile++)}`;
-    await this.#fs.writeFileAtomic(options, Buffer.from(`[Version]\n${twoPhase}`));
+    await this.#fs.writeFileAtomic(options, Buffer.from(`[Version]\n${twoPhase}${walDirectory}`));
   }
 
   async #edit(edit: Edit, family = 0): Promise<void> {

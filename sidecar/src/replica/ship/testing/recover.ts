@@ -98,7 +98,7 @@ export function rowsOf(files: Files, database: string): Set<bigint> | undefined 
   }
   const sequenceCounter = new SequenceCounter();
   for (const [path, bytes] of [...files].toSorted(([left], [right]) => (left < right ? -1 : 1))) {
-    const folder = path.startsWith(`${database}/`) || path.startsWith(`${database}@wal/`);
+    const folder = path.startsWith(`${database}/`) || path.startsWith(`${database}@wal:`);
     const parsed = folder ? parseFileName(path.slice(path.indexOf("/") + 1)) : undefined;
     if (parsed?.type !== "wal" || parsed.number < minimumWal) continue;
     const cursor = new WalCursor({ fileNumber: parsed.number, file: path, sequenceCounter });

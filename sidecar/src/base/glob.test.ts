@@ -1,7 +1,7 @@
 import { describe, expect, test } from "@jest/globals";
-import { parseGlob } from "./glob.ts";
+import { excludedBy } from "./glob.ts";
 
-describe("extra file globs", () => {
+describe("a glob in `exclude`", () => {
   test.each([
     ["kv_backend", "kv_backend", true],
     ["kv_backend", "kv_backend2", false],
@@ -23,25 +23,20 @@ describe("extra file globs", () => {
     ["a[b]c", "abc", false],
     ["#rocksdb", "#rocksdb", true],
   ])("%s on %s: %s", (pattern, path, expected) => {
-    expect(parseGlob(pattern).matches(path.split("/"))).toBe(expected);
+    expect(excludedBy([pattern])(path)).toBe(expected);
   });
 
-  test.each(["", "/etc/passwd", "a//b", "../up", "a/../b", "./a", "a**", ".metamaster/state.json"])(
+  test.each(["", "/etc/passwd", "a//b", "../up", "a/../b", "./a", "a**", "**"])(
     "refuses %j",
     (pattern) => {
-      expect(() => parseGlob(pattern)).toThrow(
-        expect.objectContaining({ code: "ExtraFileInvalid" }),
+      expect(() => excludedBy([pattern])).toThrow(
+        expect.objectContaining({ code: "ExcludeInvalid" }),
       );
     },
   );
 
-  test("a search starts at the part without wildcards and skips directories that can't match", () => {
-    const glob = parseGlob("meta/checkpoint/ck-*");
-    expect(glob.root).toEqual(["meta", "checkpoint"]);
-    expect(glob.mayMatchBelow(["meta"])).toBe(true);
-    expect(glob.mayMatchBelow(["meta", "checkpoint"])).toBe(true);
-    expect(glob.mayMatchBelow(["meta", "other"])).toBe(false);
-    expect(glob.mayMatchBelow(["meta", "checkpoint", "ck-7", "deep"])).toBe(true);
-    expect(glob.mayMatchBelow(["meta", "checkpoint", "tmp-7"])).toBe(false);
+  test("is not needed for the names of MetaMaster and of file systems", () => {
+    const paths = [".metamaster/links", "lost+found", "a/lost+found", ""];
+    expect(paths.map(excludedBy([]))).toEqual([true, true, false, false]);
   });
 });

@@ -1,0 +1,226 @@
+import { MetaMasterError } from "../../../base/errors.ts";
+import type { DirectoryEntry, FileStat, FileSystem } from "../../../base/file-system.ts";
+import { excludedBy } from "../../../base/glob.ts";
+import { DATABASE_NAME_BYTES_MAX, databaseName } from "../../../formats/database-name.ts";
+import { imagePathFault } from "../../../formats/image-path.ts";
+import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
+import { EXTRA_FILES, type ExtraFile, type ExtraFileListing } from "./extra-files.ts";
+import { findWals, looksLikeDatabase, type FindDatabaseDeps } from "./find-database.ts";
+import { below, locationOf, type DatabaseLocation, type Layout } from "./layout.ts";
+import type { Listings } from "./listing.ts";
+
+const EXTRA_FILES_MAX = 100_000;
+
+/** Something that is neither excluded nor replicated. */
+export interface SkippedFile {
+  /** Relative to the data directory. */
+  readonly path: string;
+  /** A symbolic link, or a name that an image can't have. */
+  readonly reason: "Link" | "Name";
+}
+
+/** Everything in a data directory. */
+export interface DataListing {
+  readonly extraFiles: ExtraFileListing;
+  /** The databases that were not known before. */
+  readonly found: readonly DatabaseLocation[];
+  readonly skipped: readonly SkippedFile[];
+  /** `WalElsewhere` for a database whose writes no barrier can cover. */
+  readonly problem: MetaMasterError | undefined;
+}
+
+/** What RocksDB keeps in a directory. */
+type Use = "database" | "wals" | "archive";
+
+/** What the entries of a directory mean. */
+interface Sorted {
+  readonly use: Use | undefined;
+  /** It may be a database that is not known yet. */
+  isCandidate: boolean;
+  /** Relative paths of the extra files and directories. */
+  readonly paths: readonly string[];
+  readonly skipped: readonly SkippedFile[];
+}
+
+interface Walk {
+  /** By absolute path. */
+  readonly uses: ReadonlyMap<string, Use>;
+  readonly isOpen: (directory: string) => boolean;
+  readonly extraFiles: ExtraFile[];
+  readonly found: DatabaseLocation[];
+  readonly skipped: SkippedFile[];
+  problem: MetaMasterError | undefined;
+}
+
+/**
+ * Decides what each file in the data directory is: a database's, an extra file, or not replicated.
+ * See docs/decisions/0030-everything-is-replicated.md.
+ */
+export class DataDirectory {
+  readonly #deps: FindDatabaseDeps;
+  readonly #listings: Listings;
+  /** A database's directory may have thousands of entries, and rarely changes. */
+  readonly #sorted = new WeakMap<readonly DirectoryEntry[], Sorted>();
+
+  constructor(fs: FileSystem, listings: Listings, { dataDirectory, exclude }: Layout) {
+    this.#deps = { fs, dataDirectory, isExcluded: excludedBy(exclude) };
+    this.#listings = listings;
+  }
+
+  /**
+   * The files of `known` databases are never extra files, whatever is left of them. Next to those,
+   * a database counts only once a process holds its LOCK: a person's copy may be incomplete. Throws
+   * `CrossDevice`, `ExtraFilesTooMany` and `DatabasePathTooLong` (invalid).
+   */
+  async list(
+    known: readonly DatabaseLocation[],
+    isLocked: (path: string) => boolean = () => false,
+  ): Promise<DataListing> {
+    const { fs, dataDirectory } = this.#deps;
+    const isOpen = (local: string): boolean => known.length === 0 || isLocked(`${local}/LOCK`);
+    const found: DatabaseLocation[] = [];
+    for (;;) {
+      const uses = usesOf([...known, ...found]);
+      const walk: Walk = {
+        uses,
+        isOpen,
+        extraFiles: [],
+        found: [],
+        skipped: [],
+        problem: undefined,
+      };
+      const stat = await fs.stat(dataDirectory);
+      if (stat?.kind === "directory")
+        await this.#walk({ path: "", local: dataDirectory, stat }, walk);
+      // The WAL directory of a new database may have been visited before it.
+      found.push(...walk.found);
+      if (walk.found.length > 0) continue;
+      const { extraFiles, skipped, problem } = walk;
+      extraFiles.sort((left, right) => (left.path < right.path ? -1 : 1));
+      // An image without files means that no master has written anything.
+      const isEmpty = extraFiles.length === 1 && uses.size === 0;
+      return { extraFiles: isEmpty ? [] : extraFiles, found, skipped, problem };
+    }
+  }
+
+  async #walk(directory: ExtraFile, walk: Walk): Promise<void> {
+    const { fs, dataDirectory } = this.#deps;
+    add(directory, walk);
+    const entries = await this.#listings.list(directory.local, directory.stat);
+    const use = walk.uses.get(directory.local);
+    let sorted = this.#sorted.get(entries);
+    if (sorted === undefined || sorted.use !== use) {
+      sorted = this.#sort(directory.path, entries, use);
+      this.#sorted.set(entries, sorted);
+    }
+    // RocksDB changes the directory whenever it opens a database.
+    sorted.isCandidate &&= walk.isOpen(directory.local);
+    if (sorted.isCandidate) await this.#findDatabase(directory.path, entries, walk);
+    walk.skipped.push(...sorted.skipped);
+    for (const path of sorted.paths) {
+      const local = below(dataDirectory, path);
+      const stat = await fs.stat(local);
+      if (stat?.kind === "file") add({ path, local, stat }, walk);
+      if (stat?.kind !== "directory") continue;
+      checkDevice(local, stat, directory.stat);
+      await this.#walk({ path, local, stat }, walk);
+    }
+  }
+
+  #sort(directory: string, entries: readonly DirectoryEntry[], use: Use | undefined): Sorted {
+    const hasLock = entries.some(({ name }) => name === "LOCK");
+    const paths: string[] = [];
+    const skipped: SkippedFile[] = [];
+    for (const { name, kind } of entries) {
+      const path = directory === "" ? name : `${directory}/${name}`;
+      if (kind === "other" || isRocksDbs(name, use) || (hasLock && isLeftover(name))) continue;
+      if (this.#deps.isExcluded(path)) continue;
+      // Node.js puts U+FFFD in the place of bytes that are not UTF-8.
+      if (name.includes("\uFFFD") || imagePathFault(`${EXTRA_FILES}/${path}`) !== undefined)
+        skipped.push({ path, reason: "Name" });
+      else if (kind === "link") skipped.push({ path, reason: "Link" });
+      else paths.push(path);
+    }
+    return { use, isCandidate: use !== "database" && looksLikeDatabase(entries), paths, skipped };
+  }
+
+  async #findDatabase(path: string, entries: readonly DirectoryEntry[], walk: Walk): Promise<void> {
+    const { dataDirectory } = this.#deps;
+    const wals = await findWals(this.#deps, path, entries);
+    if (wals === undefined) return;
+    if ("elsewhere" in wals) {
+      if (entries.some(({ name }) => name === "LOCK"))
+        walk.problem ??= walElsewhere(below(dataDirectory, path), wals.elsewhere);
+      return;
+    }
+    for (const each of [path, wals.walPath]) checkLength(each);
+    // OPTIONS of a copy name the original's directory, and its WALs.
+    const isTaken = (local: string): boolean =>
+      walk.uses.has(local) || walk.found.some(({ walPath }) => walPath === local);
+    const location = locationOf(dataDirectory, path, wals.walPath);
+    const { walPath } = location;
+    if (walPath === undefined || !(isTaken(walPath) || (await this.#isDatabase(walPath))))
+      walk.found.push(location);
+  }
+
+  async #isDatabase(local: string): Promise<boolean> {
+    return looksLikeDatabase(await this.#listings.list(local));
+  }
+}
+
+/** RocksDB's files that are in no image: the lock, text logs, and unfinished files. */
+export function isLeftover(name: string): boolean {
+  const type = parseFileName(name)?.type;
+  return type === "lock" || type === "infoLog" || type === "temporary";
+}
+
+function isRocksDbs(name: string, use: Use | undefined): boolean {
+  if (use === undefined) return false;
+  const type = parseFileName(name)?.type;
+  return use === "database" ? type !== undefined : type === "wal";
+}
+
+function usesOf(databases: readonly DatabaseLocation[]): Map<string, Use> {
+  const uses = new Map<string, Use>();
+  for (const { path, walPath = path } of databases) {
+    if (!uses.has(`${walPath}/archive`)) uses.set(`${walPath}/archive`, "archive");
+    if (!uses.has(walPath)) uses.set(walPath, "wals");
+    uses.set(path, "database");
+  }
+  return uses;
+}
+
+function add(extraFile: ExtraFile, { extraFiles }: Walk): void {
+  if (extraFiles.push(extraFile) <= EXTRA_FILES_MAX) return;
+  throw new MetaMasterError(
+    "ExtraFilesTooMany",
+    `The data directory has more than ${EXTRA_FILES_MAX} files outside of databases, such as ${extraFile.path}.`,
+    { details: { path: extraFile.path } },
+  );
+}
+
+function checkDevice(path: string, stat: FileStat, parent: FileStat): void {
+  if (stat.device === parent.device) return;
+  throw new MetaMasterError(
+    "CrossDevice",
+    `${path} is on another file system than the data directory, so it can't be replicated.`,
+    { details: { path } },
+  );
+}
+
+function checkLength(path: string): void {
+  if (Buffer.byteLength(databaseName(path)) <= DATABASE_NAME_BYTES_MAX) return;
+  throw new MetaMasterError(
+    "DatabasePathTooLong",
+    `The path of the database directory ${path} is longer than ${DATABASE_NAME_BYTES_MAX} bytes.`,
+    { details: { path } },
+  );
+}
+
+function walElsewhere(path: string, directory: string): MetaMasterError {
+  return new MetaMasterError(
+    "WalElsewhere",
+    `The database in ${path} has its WALs in ${directory}, which is not replicated.`,
+    { details: { path, directory } },
+  );
+}

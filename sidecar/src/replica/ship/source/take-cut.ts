@@ -1,0 +1,206 @@
+import type { Clock } from "../../../base/clock.ts";
+import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
+import { MetaMasterError } from "../../../base/errors.ts";
+import type { FileStat } from "../../../base/file-system.ts";
+import { sameFile, type ExtraFile, type ExtraFileListing } from "../../disk/files/extra-files.ts";
+import { sameManifest, type Cut, type ManifestStat, type WalSizes } from "./cut.ts";
+
+/** What a cut measures of one database. */
+export interface CutDatabase {
+  readonly name: string;
+  manifestStat(): Promise<ManifestStat | undefined>;
+  /** Measures from the newest number to the oldest: if WAL N+1 has data, WAL N is complete. */
+  walSizes(): Promise<WalSizes>;
+}
+
+export interface CutDeps {
+  readonly clock: Clock;
+  /** Lists the extra files, and finds new databases. */
+  readonly list: () => Promise<ExtraFileListing>;
+  readonly stat: (local: string) => Promise<FileStat | undefined>;
+  /** Those that `list` has found. Another array whenever they change. */
+  readonly databases: () => readonly CutDatabase[];
+  /** Names of databases, in the order in which the master writes to them. */
+  readonly order: readonly string[];
+}
+
+const TRIES_MAX = 60;
+/** Tries before busy files are no longer measured at one instant, and if that was so last time. */
+const EXACT_TRIES = 10;
+const EXACT_TRIES_AGAIN = 2;
+/** Measurements of busy files in one try. They take about 10 ms. */
+const MEASUREMENTS_MAX = 400;
+/** After so many cuts, files must be seen changing again to count as busy. */
+const BUSY_CUTS = 64;
+
+/** Measures one or more files, and returns true if they are as at its last call. */
+type Probe = () => Promise<boolean>;
+
+interface Attempt {
+  readonly cut: Cut;
+  /** Names of files that changed while the others were measured. */
+  readonly changed: readonly string[];
+}
+
+/**
+ * Measures all files at one instant without stopping the master. Files only grow or get a new
+ * modification time, so a file that is measured twice with the same result did not change in
+ * between. Everything is measured before and after the few **busy** files. These are measured in a
+ * circle, until all but one were the same twice in a row. See
+ * docs/decisions/0030-everything-is-replicated.md.
+ */
+export class CutTaker {
+  readonly #deps: CutDeps;
+  readonly #busyDatabases = new Set<string>();
+  readonly #busyFiles = new Set<string>();
+  #cuts = 0;
+  /** What kept the last cut from being of one instant. Empty if it was. */
+  unordered: readonly string[] = [];
+
+  constructor(deps: CutDeps) {
+    this.#deps = deps;
+  }
+
+  /** Throws `CutUnsettled` (transient) if files keep appearing and disappearing. */
+  async take(signal: AbortSignal): Promise<Cut> {
+    if (++this.#cuts % BUSY_CUTS === 0) {
+      this.#busyDatabases.clear();
+      this.#busyFiles.clear();
+    }
+    const pauseMs = exponentialBackoff({ minMs: 1, maxMs: 50 });
+    const exactTries = this.unordered.length > 0 ? EXACT_TRIES_AGAIN : EXACT_TRIES;
+    for (let tries = 1; ; tries++) {
+      const busy = this.#busyDatabases.size + this.#busyFiles.size;
+      const attempt = await this.#try();
+      if (typeof attempt !== "string" && (attempt.changed.length === 0 || tries >= exactTries)) {
+        this.unordered = attempt.changed;
+        return attempt.cut;
+      }
+      if (typeof attempt === "string" && tries >= TRIES_MAX) throw unsettled(attempt);
+      if (busy === this.#busyDatabases.size + this.#busyFiles.size)
+        await this.#deps.clock.sleep(pauseMs(tries), signal);
+    }
+  }
+
+  /** True if the last results of all probes were true at one instant. */
+  async findInstant(probes: readonly Probe[]): Promise<boolean> {
+    for (const probe of probes) await probe();
+    let same = 0;
+    for (let count = 0; same < probes.length - 1; count++) {
+      if (count >= MEASUREMENTS_MAX) return false;
+      same = (await probes[count % probes.length]?.()) === true ? same + 1 : 0;
+    }
+    return true;
+  }
+
+  /** A string names what appeared, disappeared or was replaced. */
+  async #try(): Promise<Attempt | string> {
+    const listed = await this.#deps.list();
+    const databases = this.#deps.databases();
+    const manifests = await manifestsOf(databases);
+    const wals = new Map<string, WalSizes>();
+    const stats = new Map<string, FileStat>();
+    const changed = await this.#measure(databases, listed, { wals, stats });
+    const later = await manifestsOf(databases);
+    const edited = databases.find((_, index) => !sameManifest(manifests[index], later[index]));
+    if (edited !== undefined) return `the MANIFEST of ${edited.name}`;
+    const extraFiles = this.#settle(listed, await this.#deps.list(), stats, changed);
+    if (this.#deps.databases() !== databases) return "the set of databases";
+    if (typeof extraFiles === "string") return extraFiles;
+    const parts = databases.map(
+      ({ name }, index) =>
+        [name, { manifest: manifests[index], wals: wals.get(name) ?? [] }] as const,
+    );
+    return { cut: { extraFiles, databases: new Map(parts) }, changed };
+  }
+
+  /** Fills in the WALs and the busy extra files. Returns the names of those that didn't settle. */
+  async #measure(
+    databases: readonly CutDatabase[],
+    listed: ExtraFileListing,
+    into: { readonly wals: Map<string, WalSizes>; readonly stats: Map<string, FileStat> },
+  ): Promise<string[]> {
+    const { order } = this.#deps;
+    const probeWals = async (database: CutDatabase): Promise<boolean> => {
+      const [before, now] = [into.wals.get(database.name), await database.walSizes()];
+      into.wals.set(database.name, now);
+      return before !== undefined && sameSizes(before, now);
+    };
+    const busy = new Map<string, Probe>();
+    for (const { path, local } of listed.filter((file) => this.#busyFiles.has(file.path))) {
+      busy.set(path, async () => {
+        const [before, now] = [into.stats.get(path), await this.#deps.stat(local)];
+        if (now !== undefined) into.stats.set(path, now);
+        return before !== undefined && now !== undefined && sameFile(before, now);
+      });
+    }
+    const others = databases.filter(({ name }) => !order.includes(name));
+    const isBusy = ({ name }: CutDatabase): boolean =>
+      databases.length === 1 || this.#busyDatabases.has(name);
+    const quiet = others.filter((each) => !isBusy(each));
+    for (const each of others.filter(isBusy)) busy.set(`${each.name}/`, () => probeWals(each));
+    // From the last to the first, so that no later write counts without an earlier one.
+    const ordered = order.flatMap((name) => databases.find((each) => each.name === name) ?? []);
+    if (ordered.length > 0) {
+      busy.set(ordered.map(({ name }) => `${name}/`).join(", "), async () => {
+        let isSame = true;
+        for (const each of ordered.toReversed()) if (!(await probeWals(each))) isSame = false;
+        return isSame;
+      });
+    }
+    for (const each of quiet) await probeWals(each);
+    const changed = (await this.findInstant([...busy.values()])) ? [] : [...busy.keys()];
+    for (const each of quiet) {
+      if (await probeWals(each)) continue;
+      this.#busyDatabases.add(each.name);
+      changed.push(`${each.name}/`);
+    }
+    return changed;
+  }
+
+  /** The extra files when `stats` were true. Adds to `changed` those that were not in `stats`. */
+  #settle(
+    before: ExtraFileListing,
+    after: ExtraFileListing,
+    stats: ReadonlyMap<string, FileStat>,
+    changed: string[],
+  ): ExtraFileListing | string {
+    const settled: ExtraFile[] = [];
+    for (const [index, file] of before.entries()) {
+      const later = after[index];
+      if (later?.path !== file.path)
+        return later === undefined || file.path < later.path ? file.path : later.path;
+      const stat = stats.get(file.path) ?? later.stat;
+      if (sameFile(file.stat, later.stat)) settled.push(file);
+      else if (stat.inode !== file.stat.inode || stat.inode !== later.stat.inode) return file.path;
+      else {
+        if (!stats.has(file.path)) changed.push(file.path);
+        this.#busyFiles.add(file.path);
+        settled.push({ ...file, stat });
+      }
+    }
+    return after[before.length]?.path ?? settled;
+  }
+}
+
+async function manifestsOf(
+  databases: readonly CutDatabase[],
+): Promise<(ManifestStat | undefined)[]> {
+  const manifests: (ManifestStat | undefined)[] = [];
+  for (const database of databases) manifests.push(await database.manifestStat());
+  return manifests;
+}
+
+function sameSizes(left: WalSizes, right: WalSizes): boolean {
+  return (
+    left.length === right.length &&
+    left.every(({ number, size }, at) => right[at]?.number === number && right[at].size === size)
+  );
+}
+
+function unsettled(what: string): MetaMasterError {
+  return new MetaMasterError(
+    "CutUnsettled",
+    `In ${TRIES_MAX} tries a file was created, replaced or removed while the others were measured. The last one was ${what}.`,
+  );
+}
