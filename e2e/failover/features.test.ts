@@ -166,7 +166,7 @@ test("with RocksDB 9.8 in Python, OnSync protects rows right after a promotion",
 test("OnSync protects the rows that a master appends to a large mapped file", async () => {
   if (pythonPath === undefined) return;
   const master = new URL("mapping_master.py", import.meta.url).pathname;
-  const more = "durability: OnSync\nextraFiles: [meta/rocksdict-config.json, commitlog]";
+  const more = "durability: OnSync";
   const members = ["alpha", "beta"].map((name) => cluster.member(name, { more }));
   for (const member of members) {
     const files = [member.database, join(member.data, "commitlog")];

@@ -53,7 +53,7 @@ describe("the operating system's file system", () => {
       expect(await code(fs.open(join(root, name), "createExclusive"))).toBe("FileExists");
     }
     expect((await fs.list(root)).map((entry) => `${entry.name}:${entry.kind}`)).toContain(
-      "link:other",
+      "link:link",
     );
   });
 
