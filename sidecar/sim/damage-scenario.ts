@@ -42,7 +42,7 @@ export function withDamageCell(profile: Profile, cell: Cell, random: SeededRando
         losesTailOnReopen: false,
         note: workload.note || cell.file === "ExtraFile",
         noteBytes: cell.file === "ExtraFile" ? workload.noteBytes : 0,
-        // The master of a file that grows may also change it anywhere.
+        // A primary takes damage of a file that its master writes to for a change.
         ringBytes: cell.file === "ExtraFile" && cell.place === "Primary" ? 0 : workload.ringBytes,
         binlog: workload.binlog && (cell.file !== "ExtraFile" || cell.place !== "Primary"),
       },

@@ -16,7 +16,7 @@ const startOf: Readonly<Record<string, number>> = {
   claimBeforeConformanceCheck: 4,
   assumeOwnPut: 114,
   continueEveryImage: 191,
-  measureBinlogOnce: 10,
+  measureBinlogOnce: 3,
   trimClaims: 2,
   gracePeriodByWallClock: 2,
   retentionByWallClock: 6,
