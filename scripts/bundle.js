@@ -50,6 +50,7 @@ if (import.meta.main) {
     absWorkingDir: project,
     entryPoints: {
       main: "sidecar/src/cli/main.ts",
+      "rehearsal-main": "sidecar/src/trial/rehearsal-main.ts",
       "remote-main": "sidecar/src/http/remote-main.ts",
       "watchdog-main": "sidecar/src/pod/watchdog-main.ts",
     },

@@ -53,6 +53,23 @@ export async function foundCluster(
   }
 }
 
+/** Throws what `foundCluster` would throw because of the bucket, and founds nothing. */
+export async function checkFoundable(
+  config: LoadedConfig["config"],
+  system: System,
+  logger: Logger,
+  signal: AbortSignal,
+): Promise<void> {
+  const { single, steady: bucket, onRetry } = await openStore(config, system, logger);
+  try {
+    const found = await readCluster(bucket, signal);
+    if (found !== undefined) throw clusterExists(bucket.url, found);
+    await probeBucket(single, { ...system, onRetry }, signal);
+  } finally {
+    await single.close();
+  }
+}
+
 /** Whether `foundCluster` has founded this cluster for this data directory. */
 export async function isFounder(
   fs: FileSystem,

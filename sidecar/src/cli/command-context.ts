@@ -1,4 +1,4 @@
-import type { LoadedConfig } from "../config/load-config.ts";
+import type { ConfigSource, LoadedConfig } from "../config/load-config.ts";
 import { DEFAULT_CONFIG_FILE, loadConfig } from "../config/load-config.ts";
 import type { Logger } from "../base/logger.ts";
 import type { System } from "../app/system.ts";
@@ -42,12 +42,16 @@ export class CommandContext {
     this.logger = consoleLogger(this.console, options.verbose ?? false);
   }
 
-  async config(): Promise<LoadedConfig> {
-    return await loadConfig({
+  get configSource(): ConfigSource {
+    return {
       file: this.#options.config ?? this.#environment["METAMASTER_CONFIG"] ?? DEFAULT_CONFIG_FILE,
       assignments: this.#options.set ?? [],
       environment: this.#environment,
-    });
+    };
+  }
+
+  async config(): Promise<LoadedConfig> {
+    return await loadConfig(this.configSource);
   }
 
   progress(): ProgressView {

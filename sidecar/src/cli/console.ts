@@ -10,6 +10,8 @@ export interface Streams {
   readonly out: (text: string) => void;
   readonly err: (text: string) => void;
   readonly isTerminal: boolean;
+  /** Calls the listener when a line arrives on standard input. */
+  readonly onEnter?: (listener: () => void) => void;
 }
 
 /** Writes results to standard output and everything else to standard error. */
@@ -35,6 +37,10 @@ export class Console {
 
   note(text: string): void {
     this.#streams.err(`${text}\n`);
+  }
+
+  onEnter(listener: () => void): void {
+    this.#streams.onEnter?.(listener);
   }
 
   /** Straight to the terminal, for progress bars. */

@@ -71,6 +71,7 @@ const code = await runCli(
       out: (text) => void process.stdout.write(text),
       err: (text) => void process.stderr.write(text),
       isTerminal: process.stderr.isTTY,
+      onEnter: (listener) => void process.stdin.once("data", listener),
     },
     environment: process.env,
     system: openSystem(),

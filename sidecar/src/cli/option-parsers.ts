@@ -1,7 +1,7 @@
 import { InvalidArgumentError } from "commander";
 import { databaseName } from "../formats/database-name.ts";
 import { EVERYWHERE, parseListenAddress } from "../config/address.ts";
-import { parseSize } from "../config/units.ts";
+import { parseDuration, parseSize } from "../config/units.ts";
 
 /** These functions parse the values of options; commander prints the message of what they throw. */
 
@@ -48,6 +48,13 @@ export function listenAddress(text: string): string {
   if ((parseListenAddress(text)?.port ?? 0) === 0)
     throw new InvalidArgumentError("It must be a port, or an address like 10.0.0.1:8080.");
   return text;
+}
+
+/** Milliseconds. */
+export function duration(text: string): number {
+  const ms = parseDuration(text);
+  if (ms === undefined) throw new InvalidArgumentError("It must be a duration like 30s or 5m.");
+  return ms;
 }
 
 export function size(text: string): number {

@@ -1,8 +1,10 @@
 import { Command, Option } from "commander";
 import { productVersion } from "../app/system.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
+import type { InitOptions } from "./commands/init-command.ts";
 import type { LogListOptions } from "./commands/log-command.ts";
 import type { SwitchoverOptions } from "./commands/member-command.ts";
+import type { RehearseOptions } from "./commands/rehearse-command.ts";
 import type { RestoreOptions } from "./commands/restore-command.ts";
 import type { RunSignals } from "./commands/run-command.ts";
 import type { VerifyOptions } from "./commands/verify-command.ts";
@@ -10,6 +12,7 @@ import {
   collect,
   count,
   databaseSequence,
+  duration,
   listenAddress,
   onePort,
   port,
@@ -28,9 +31,11 @@ export type Invoke = (
 /** Loaded on demand, so that a command starts fast and a member needs less memory. */
 const commands = {
   config: () => import("./commands/config-command.ts"),
+  init: () => import("./commands/init-command.ts"),
   log: () => import("./commands/log-command.ts"),
   member: () => import("./commands/member-command.ts"),
   probe: () => import("./commands/probe-command.ts"),
+  rehearse: () => import("./commands/rehearse-command.ts"),
   restore: () => import("./commands/restore-command.ts"),
   run: () => import("./commands/run-command.ts"),
   snapshot: () => import("./commands/snapshot-command.ts"),
@@ -46,6 +51,7 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
     .version(productVersion(), "-V, --version", "print the version")
     .showSuggestionAfterError();
   program.commandsGroup("Run a member:");
+  addInit(program, invoke, signals);
   addRun(program, invoke, signals);
   addSidecar(program, invoke, signals);
   addWatchdog(program);
@@ -57,6 +63,7 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
   addSnapshot(program, invoke);
   addRestore(program, invoke);
   addVerify(program, invoke);
+  addRehearse(program, invoke);
   program.commandsGroup("Other commands:").helpCommand("help [command]", "show help for a command");
   addConfig(program, invoke);
   complete(program, "metamaster");
@@ -82,6 +89,28 @@ function withProxy({ listen, masterPort, ...options }: RunOptions, run: Command)
     run.error("error: give both --listen and --master-port");
   const proxy = JSON.stringify([{ listen, master: `127.0.0.1:${masterPort}` }]);
   return { ...options, set: [...(options.set ?? []), `proxy=${proxy}`] };
+}
+
+type InitFlags = Omit<InitOptions, "printsResource"> &
+  Omit<CommonOptions, "output"> & { readonly output: CommonOptions["output"] | "yaml" };
+
+function addInit(program: Command, invoke: Invoke, signals: RunSignals): void {
+  program
+    .command("init")
+    .summary("watch the master, write a configuration and found the cluster")
+    .description(
+      "Checks the bucket, and runs COMMAND once while you send it typical writes. After Enter or Ctrl-C it stops the master, prints what it has seen, writes the configuration file and founds the cluster. The first `metamaster run` on this machine uploads the data.\n\nIt never replaces a file or a cluster. Values of --set go into the file. With `-o yaml` it prints a MetaMasterCluster instead, and doesn't use the bucket.",
+    )
+    .argument("[command...]", "the master's command line, after --")
+    .requiredOption("--data <directory>", "the directory with all of the master's state")
+    .requiredOption("--bucket <url>", "an empty prefix, e.g. s3://my-bucket/meta")
+    .option("--duration <time>", "stop the master after this time, e.g. 30s", duration)
+    .action((command: string[], { output, ...flags }: InitFlags) =>
+      invoke({ ...flags, output: output === "yaml" ? "text" : output }, async (context) => {
+        const options = { ...flags, printsResource: output === "yaml" };
+        return (await commands.init()).initCommand(context, command, options, signals);
+      }),
+    );
 }
 
 function addRun(program: Command, invoke: Invoke, signals: RunSignals): void {
@@ -285,6 +314,22 @@ function addVerify(program: Command, invoke: Invoke): void {
     );
 }
 
+function addRehearse(program: Command, invoke: Invoke): void {
+  program
+    .command("rehearse")
+    .summary("check that the master starts on a copy from the bucket")
+    .description(
+      "Restores the newest state into a scratch directory, starts COMMAND on it, and runs the health check. On the primary's machine it also lists the files that the copy lacks. It changes nothing in the cluster.\n\nGive the same COMMAND as to `metamaster run`. It runs in Linux namespaces of its own: it finds the copy at the path of the data directory, has no network, and can't change a file of this machine.",
+    )
+    .argument("[command...]", "the master's command line, after --")
+    .option("--scratch <directory>", "where to keep the copy until the command ends", "/var/tmp")
+    .action((command: string[], options: CommonOptions & RehearseOptions) =>
+      invoke(options, async (context) =>
+        (await commands.rehearse()).rehearseCommand(context, command, options),
+      ),
+    );
+}
+
 function addConfig(program: Command, invoke: Invoke): void {
   const action = actionOf(invoke);
   const config = program
@@ -327,7 +372,7 @@ export function addCommonOptions(command: Command): Command {
     )
     .addOption(
       new Option("-o, --output <format>", "format of results and errors")
-        .choices(["text", "json"])
+        .choices(["text", "json", ...(command.name() === "init" ? ["yaml"] : [])])
         .default("text"),
     )
     .option("--verbose", "print debug messages and stack traces");

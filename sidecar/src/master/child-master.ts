@@ -5,6 +5,7 @@ import { Writable } from "node:stream";
 import type { Clock } from "../base/clock.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
+import type { Output } from "../base/output.ts";
 import { launchScript } from "./child-watchdog-script.ts";
 import { ChildWatchdog } from "./child-watchdog.ts";
 import type { Health, HealthProbe } from "./health.ts";
@@ -31,6 +32,8 @@ export interface ChildMasterConfig {
   readonly cluster: string;
   /** The databases' directories. While a process holds a `LOCK` there the master has not ended. */
   readonly lockDirectories: () => readonly string[];
+  /** Takes the master's standard output. Default: ours. */
+  readonly output?: Output;
 }
 
 export interface ChildMasterDeps {
@@ -243,7 +246,7 @@ export class ChildMaster implements Master {
         METAMASTER_EPOCH: `${epoch}`,
       },
     });
-    output.read(child);
+    output.read(child, this.#config.output);
     return child;
   }
 

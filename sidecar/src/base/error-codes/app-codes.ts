@@ -57,6 +57,13 @@ export const appErrorCodes = {
     meaning: "A signal stopped the command before it was done.",
     remedy: "Run the same command again; a restore continues where it stopped.",
   },
+  IsolationUnavailable: {
+    kind: "invalid",
+    meaning:
+      "`metamaster rehearse` can't create the namespaces that keep the master from real data.",
+    remedy:
+      "Install util-linux and mount, and run it as root on a machine or in a privileged container. The master was not started.",
+  },
   MemberUnreachable: {
     kind: "transient",
     meaning: "The local member does not answer over HTTP.",
@@ -70,10 +77,23 @@ export const appErrorCodes = {
     remedy:
       "Install gcc and run `make build` again, in a path without spaces, or change the setting.",
   },
+  NothingObserved: {
+    kind: "invalid",
+    meaning:
+      "`metamaster init` has seen no database or no writes. It has written no file and founded no cluster.",
+    remedy:
+      "Run it again and send writes for a few seconds, or choose yourself, as in --set durability=OnReply.",
+  },
   ProxyAddressInvalid: {
     kind: "invalid",
     meaning: "The member can't listen for clients on `proxy.listen`.",
     remedy: "Use an address of this machine and a port that this user may open.",
+  },
+  RehearsalFailed: {
+    kind: "invalid",
+    meaning: "The master did not open a restored copy, or was not healthy on it.",
+    remedy:
+      "A failover may fail in the same way. Read the master's output and the files that the copy lacks. In a rehearsal the master can't reach other services.",
   },
   SyncSocketInvalid: {
     kind: "invalid",

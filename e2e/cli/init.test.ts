@@ -1,0 +1,189 @@
+import { spawn, type ChildProcessWithoutNullStreams } from "node:child_process";
+import { once } from "node:events";
+import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync } from "node:fs";
+import { rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { expect, test } from "@jest/globals";
+import { parse } from "yaml";
+import { resource } from "../../crds/src/resource.ts";
+import { fencesOf, project } from "../docs/documents.ts";
+import { buildTestMaster } from "../rocksdb/build-program.ts";
+import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
+import { ALL_TESTS } from "../tools/all-tests.ts";
+import { freePort } from "../tools/free-port.ts";
+import { killTree } from "../tools/processes.ts";
+import { until } from "../tools/wait.ts";
+import { listKeys, tryPut } from "./key-value.ts";
+import { KV_MASTER, METAMASTER } from "./member-process.ts";
+import { TestCluster } from "./test-cluster.ts";
+
+const cluster = new TestCluster();
+const ENOUGH = "Writes are arriving";
+
+/** A command line in a user's shell. */
+class Shell {
+  readonly child: ChildProcessWithoutNullStreams;
+  readonly code: Promise<unknown>;
+  out = "";
+  err = "";
+
+  constructor(directory: string, line: string) {
+    const env = {
+      ...process.env,
+      METAMASTER_MEMBER: directory.split("/").at(-1),
+      METAMASTER_HTTP_ADDRESS: "127.0.0.1:0",
+      METAMASTER_ELECTION_LEASE: "2s",
+    };
+    const script = `exec ${line.replace(/^metamaster/, `${process.execPath} ${METAMASTER}`)}`;
+    this.child = spawn("sh", ["-c", script], { cwd: directory, env });
+    this.child.stdout.on("data", (bytes: Buffer) => (this.out += bytes.toString()));
+    this.child.stderr.on("data", (bytes: Buffer) => (this.err += bytes.toString()));
+    this.code = once(this.child, "close").then(([code]: unknown[]) => code);
+    cluster.endsWithTest(this);
+  }
+
+  async until(what: string, isTrue: () => Promise<boolean> | boolean): Promise<void> {
+    await until(what, isTrue, { details: () => this.out + this.err });
+  }
+
+  async end(): Promise<void> {
+    if (this.child.exitCode === null && this.child.signalCode === null) killTree(this.child.pid!);
+    await this.code;
+  }
+}
+
+/** A directory with the script `./my-master`. */
+function machine(name: string, master: string): string {
+  const directory = join(cluster.root, name);
+  for (const each of [directory, join(cluster.root, "bucket")])
+    mkdirSync(each, { recursive: true });
+  writeFileSync(join(directory, "my-master"), `#!/bin/sh\n${master}\n`, { mode: 0o755 });
+  return directory;
+}
+
+/** It neither syncs nor calls the barrier. */
+const keyValueMaster = (port: number): string =>
+  `echo $$ >data/master.pid; METAMASTER_URL= exec ${process.execPath} ${KV_MASTER} --db data/meta --port ${port}`;
+
+/** The two commands of the README, with a folder as the bucket. */
+function documented(): readonly [init: string, run: string] {
+  const fence = fencesOf("README.md").find(({ text }) => text.startsWith("metamaster init"));
+  const lines = fence?.text.split("\n") ?? [];
+  const guide = fencesOf("docs/guides/without-kubernetes.md").map(({ text }) => text);
+  expect(guide.slice(0, 2)).toEqual(lines);
+  const [init = "", run = ""] = lines;
+  return [init.replace(/s3:\S+/, `file://${cluster.root}/bucket`), run];
+}
+
+const objects = (): string[] =>
+  readdirSync(join(cluster.root, "bucket"), { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isFile())
+    .map(({ name }) => name);
+
+test("the two commands of the README keep every acknowledged row when a machine is lost", async () => {
+  const port = await freePort();
+  const [a, b] = [machine("a", keyValueMaster(port)), machine("b", keyValueMaster(port))];
+  const [initLine, runLine] = documented();
+  const acknowledged: string[] = [];
+  let rows = 0;
+  const write = async (to: number): Promise<boolean> => {
+    const key = `row${rows++}`;
+    const status = await tryPut(`http://127.0.0.1:${to}`, key, "value");
+    return status === 200 && acknowledged.push(key) > 0;
+  };
+  const init = new Shell(a, initLine);
+  await init.until(ENOUGH, async () => (await write(port)) && init.err.includes(ENOUGH));
+  init.child.stdin.write("\n");
+  expect([await init.code, init.err]).toEqual([0, init.err]);
+  const file = join(a, "metamaster.yaml");
+  const text = readFileSync(file, "utf8");
+  expect(parse(text)).toMatchObject({
+    durability: "OnReply",
+    exclude: ["master.pid"],
+    health: { http: `http://127.0.0.1:${port}/healthz` },
+  });
+  const proxy = Number(/CLIENTS MUST CONNECT TO 127.0.0.1:(\d+)/.exec(init.out)?.[1]);
+
+  const [again, elsewhere] = [new Shell(a, initLine), new Shell(b, initLine)];
+  expect([await again.code, await elsewhere.code]).toEqual([2, 1]);
+  expect([again.err, elsewhere.err]).toEqual([
+    expect.stringContaining("exists already"),
+    expect.stringContaining("ClusterExists"),
+  ]);
+  expect(readFileSync(file, "utf8")).toBe(text);
+
+  copyFileSync(file, join(b, "metamaster.yaml"));
+  const [second, first] = [new Shell(b, runLine), new Shell(a, runLine)];
+  await first.until("writes are protected", async () => {
+    await write(proxy);
+    const status = new Shell(a, "metamaster status");
+    await status.code;
+    return /^durability +OnReply/m.test(status.out);
+  });
+  expect(await write(proxy)).toBe(true);
+  await first.end();
+  rmSync(join(a, "data"), { recursive: true });
+  await second.until("b serves", () => write(proxy));
+  expect(await listKeys(`http://127.0.0.1:${proxy}`)).toEqual(expect.arrayContaining(acknowledged));
+});
+
+test("a master that syncs gets OnSync, and a resource founds nothing", async () => {
+  const tools = await requireRocksdbTools("metamaster init");
+  if (tools === undefined) return;
+  const a = machine("a", `exec ${await buildTestMaster(tools)} write data/meta --sync --rate=20`);
+  const init = new Shell(
+    a,
+    "metamaster init --data data --bucket s3://unused/meta -o yaml -- ./my-master",
+  );
+  await init.until(ENOUGH, () => init.err.includes(ENOUGH));
+  init.child.kill("SIGINT");
+  expect(await init.code).toBe(0);
+  expect(resource.parse(parse(init.out)).spec.durability).toBe("OnSync");
+  expect(readdirSync(a)).toEqual(["data", "my-master"]);
+  expect(readdirSync(join(a, "data"))).toEqual(["meta"]);
+});
+
+test.each([
+  ["gets no write", keyValueMaster(0), "NothingObserved"],
+  ["has its database elsewhere", keyValueMaster(0).replace("data/meta", "db"), "no RocksDB"],
+  ["exits", "echo no licence >&2; exit 3", "exited with code 3: no licence"],
+])("with a master that %s, init writes no file and founds no cluster", async (_, master, why) => {
+  const a = machine("a", master);
+  const init = new Shell(a, documented()[0]);
+  const isReady = (): boolean => init.err.includes("listens on") || init.child.exitCode !== null;
+  await init.until("the master has started", isReady);
+  init.child.kill("SIGINT");
+  expect(await init.code).toBe(1);
+  expect(init.err).toContain(why);
+  expect(existsSync(join(a, "metamaster.yaml"))).toBe(false);
+  expect(objects()).toEqual([]);
+});
+
+if (ALL_TESTS)
+  test("the guide's example on one machine works", async () => {
+    const a = machine("a", "");
+    symlinkSync(join(project, "dist"), join(a, "dist"));
+    const ports = new Map<string, string>();
+    const fences = fencesOf("docs/guides/without-kubernetes.md").slice(2);
+    const [init, start, handOver] = fences.map(({ text }) => text.replaceAll("/tmp", cluster.root));
+    // The guide appends the member's number to each of them.
+    for (const prefix of ["950", "840"]) ports.set(prefix, `${await freePort()}`.slice(0, -1));
+    const isStandby = "metamaster status --set dataDirectory=data2 | grep Standby";
+    const isServing = "curl -s 127.0.0.1:9501/healthz";
+    const script = [
+      `metamaster() { ${process.execPath} ${METAMASTER} "$@"; }`,
+      `PATH=${dirname(process.execPath)}:$PATH`,
+      init,
+      start,
+      `until ${isStandby} && ${isServing}; do sleep 1; done`,
+      handOver,
+      "wait",
+    ].join("\n");
+    writeFileSync(
+      join(a, "guide"),
+      script.replaceAll(/(?<=:|port )(950|840)/g, (port) => ports.get(port)!),
+    );
+    const shell = new Shell(a, "bash guide");
+    await shell.until("m2 has the row", () => shell.out.includes('["greeting","hello"]'));
+    expect(shell.out).toContain("The master calls the barrier");
+  });

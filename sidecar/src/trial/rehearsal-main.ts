@@ -1,0 +1,81 @@
+import { once } from "node:events";
+import { join, relative, dirname } from "node:path";
+import { withDeadline } from "../base/concurrency/deadline.ts";
+import { messageOf } from "../base/errors.ts";
+import type { Logger } from "../base/logger.ts";
+import { standardError } from "../base/output.ts";
+import { SystemClock } from "../base/system/system-clock.ts";
+import { lockHolders } from "../master/lock-holders.ts";
+import type { Master } from "../master/master.ts";
+import { addToLoopback, PrivateRoot } from "./private-root.ts";
+import type { RehearsalAnswer, RehearsalRequest, RehearsalResult } from "./rehearsal.ts";
+import { exitText, TrialMaster } from "./trial-master.ts";
+
+/** Process 1 in the namespaces of rehearsal.ts. When it exits, the kernel ends all others. */
+
+const CHECK_MS = 250;
+/** A master may open its port first, and fail on its data a moment later. */
+const STEADY_MS = 2000;
+
+const clock = new SystemClock();
+const report = (_fields: object, message: string): void => standardError.write(`${message}\n`);
+const logger: Logger = { debug: () => undefined, info: report, warn: report, error: report };
+
+type Outcome = Pick<RehearsalResult, "failure" | "opened" | "health" | "seconds">;
+
+async function untilServing(master: Master, request: RehearsalRequest): Promise<Outcome> {
+  const { dataDirectory, databases, healthTimeoutMs, startupTimeoutMs } = request;
+  const startMs = clock.monotonicMs();
+  let servingMs: number | undefined;
+  for (;;) {
+    const { ok, reason } = await withDeadline(
+      { clock, ms: healthTimeoutMs, what: "the health check" },
+      (signal) => master.healthy(signal),
+    ).catch((error: unknown) => ({ ok: false, reason: messageOf(error) }));
+    // /proc/locks has only the locks of this PID namespace.
+    const holders = lockHolders(databases.map((path) => join(dataDirectory, path)));
+    const paths = holders.map(({ path }) => relative(dataDirectory, dirname(path)) || ".");
+    const opened = [...new Set(paths)];
+    const nowMs = clock.monotonicMs();
+    servingMs = ok && opened.length > 0 ? (servingMs ?? nowMs) : undefined;
+    const seen = { opened, health: reason, seconds: ((servingMs ?? nowMs) - startMs) / 1000 };
+    if (!master.running) return { ...seen, failure: `it ${exitText(await master.exited())}` };
+    if (servingMs !== undefined && nowMs - servingMs >= STEADY_MS) return seen;
+    if (servingMs === undefined && nowMs - startMs >= startupTimeoutMs) {
+      const failure =
+        opened.length === 0
+          ? `it has opened no database in ${dataDirectory}`
+          : `its health check fails: ${reason}`;
+      return { ...seen, failure: `after \`health.startupTimeout\` ${failure}` };
+    }
+    await clock.sleep(CHECK_MS);
+  }
+}
+
+async function answer(request: RehearsalRequest): Promise<RehearsalAnswer> {
+  if (process.pid !== 1) return { refusal: "it has no PID namespace of its own" };
+  const root = new PrivateRoot(request.stage);
+  try {
+    root.enter(request.copy, request.dataDirectory);
+  } catch (error) {
+    return { refusal: messageOf(error) };
+  }
+  addToLoopback(request.addresses);
+  const { command, member, cluster, dataDirectory, health } = request;
+  const config = { command, member, cluster, dataDirectory, health, env: process.env };
+  const trial = new TrialMaster(config, { clock, logger });
+  const outcome = await trial
+    .start()
+    .then(() => untilServing(trial.master, request))
+    .catch((error: unknown) => ({ failure: messageOf(error), opened: [], health: "", seconds: 0 }));
+  await trial.stop(0, AbortSignal.abort());
+  return { result: { ...outcome, writtenOutside: root.written(), hidden: root.hidden } };
+}
+
+// oxlint-disable-next-line no-restricted-properties -- this is main
+const exit = (): never => process.exit(0);
+process.on("disconnect", exit);
+process.on("message", (message) => message === "stop" && exit());
+// oxlint-disable-next-line typescript/no-unsafe-type-assertion -- rehearsal.ts sends it
+const [request] = (await once(process, "message")) as [RehearsalRequest];
+process.send?.(await answer(request), undefined, undefined, exit);
