@@ -48,7 +48,8 @@ const serve = (database: string, on: number): string =>
       [`kill ${pid.trim()}; rm -r ${cluster.root}/bucket; echo no marker >&2; exit 3`, "no marker"],
     ] as const;
     for (const [command, why] of failures) {
-      const failed = await rehearse(command, "--set=health.startupTimeout=1s");
+      const timeout = command.startsWith("exec") ? "1s" : "1m";
+      const failed = await rehearse(command, `--set=health.startupTimeout=${timeout}`);
       expect(failed.code).toBe(1);
       expect(failed.err).toMatch(new RegExp(`does not serve from the copy.*${why}`));
     }

@@ -123,7 +123,7 @@ export function localAddress({ host, port }: Port): string {
   return formatAddress({ host: isEverywhere(host) ? "127.0.0.1" : host, port });
 }
 
-export function isEverywhere(host: string): boolean {
+function isEverywhere(host: string): boolean {
   return host === "0.0.0.0" || host === "::";
 }
 

@@ -5,7 +5,7 @@ import { parseFileName } from "../formats/rocksdb/file-names.ts";
 
 export type EntryKind = "file" | "directory" | "link" | "socket" | "special";
 
-export interface SurveyEntry {
+interface SurveyEntry {
   readonly kind: EntryKind;
   readonly bytes: number;
   /** Less than `bytes` if the file has holes. */

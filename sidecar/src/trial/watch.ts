@@ -152,7 +152,7 @@ class Watch {
     if (this.#listeners.hasClients && !hadClients) this.#activity.reset();
     for (const port of this.#listeners.ports)
       this.#note(`The master listens on ${localAddress(port)}.`);
-    const enough = "Writes are arriving. Press Enter when you have sent each kind of write.";
+    const enough = "Writes are arriving. Continue until you have sent each kind of write.";
     if (!this.#notes.has(enough) && hasTraffic(this.#behavior(this.#exclusions())))
       this.#note(enough);
   }
