@@ -66,7 +66,7 @@ export const conditionReasons = {
     MappedFile:
       "The master writes to a file through a mapping, where a held reply may miss a change. Use `OnSync`, or exclude the file.",
     FileTooLarge:
-      "The master overwrites a file above 128 MiB, which is too large to compare at each barrier. Use smaller files, or exclude the file.",
+      "The master writes to a file above 128 MiB, which is too large to compare at each barrier. Use smaller files, or exclude the file.",
     ManualWalFlush:
       "With `manual_wal_flush`, the master may answer before it writes to the WAL, so its replies can't be held until a write is in the bucket. Use `OnSync`, with a dynamically linked master.",
     FileNameUnsupported: "A file is not replicated, because the log can't hold its name.",

@@ -76,17 +76,18 @@ export function measuringOnce(): () => void {
   });
 }
 
-/** Every file that is written counts as one that grows, so only its edges are compared. */
+/** Every file counts as too large, and only its edges are compared. */
 export function compareOnlyEdges(): PlantedBug {
   return {
     adjust: withRing,
     install: () =>
       patched(
         FileChanges.prototype,
-        "written",
-        (written) =>
-          function (this: FileChanges, nowMs: number) {
-            written.call(this, nowMs, true);
+        "isTooLarge",
+        () =>
+          function (this: FileChanges) {
+            this.recent.clear();
+            return true;
           },
       ),
   };

@@ -1,5 +1,13 @@
 import { randomBytes } from "node:crypto";
-import { appendFileSync, closeSync, openSync, writeSync } from "node:fs";
+import {
+  appendFileSync,
+  closeSync,
+  openSync,
+  renameSync,
+  utimesSync,
+  writeFileSync,
+  writeSync,
+} from "node:fs";
 import { appendFile, readFile, rename, stat, truncate, writeFile } from "node:fs/promises";
 import { afterEach, expect, test } from "@jest/globals";
 import { SeededRandom } from "../../../sim/environment/seeded-random.ts";
@@ -159,23 +167,21 @@ test.each([1, 2])("the log has the file after any change (seed %i)", async (seed
 });
 
 test.each([false, true])(
-  "of a file that grows, a barrier reads the edges and ships the new bytes (new epoch: %s)",
+  "of a large file that grows, a barrier reads the ends and ships the new bytes (new epoch: %s)",
   async (isNewEpoch) => {
-    await start(randomBytes(300_010));
+    await start(randomBytes(200 * CHUNK + 10));
     if (isNewEpoch) {
       await bench.die();
       bench.restart();
       await bench.shipper.diskEqualsImage();
       bench.start();
     }
-    await appendFile(journal, "a").then(touch);
-    const first = await cost();
-    expect(first.uploaded).toBe(1);
-    expect(first.read).toBeLessThan(3 * CHUNK);
-    await appendFile(journal, "bb").then(touch);
-    const second = await cost();
-    expect(second.uploaded).toBe(2);
-    expect(second.read).toBeLessThan(4 * BLOCK);
+    for (const text of ["a", "bb"]) {
+      await appendFile(journal, text).then(touch);
+      const { uploaded, read } = await cost();
+      expect(uploaded).toBe(text.length);
+      expect(read).toBeLessThan(10 * CHUNK);
+    }
     // As MariaDB closes a binlog.
     write(3, "H");
     await appendFile(journal, "c");
@@ -184,14 +190,27 @@ test.each([false, true])(
   },
 );
 
+test.each([8, 127, 128, 200])(
+  "a file of %i chunks that grows and changes in its middle is shipped, or named",
+  async (chunks) => {
+    await start(randomBytes(chunks * CHUNK));
+    write(chunks * CHUNK, "a new page");
+    write(Math.floor(chunks / 2) * CHUNK, "its parent");
+    await bench.barrier();
+    const named = chunks < 128 ? [] : [{ path: "journal", reason: "TooLarge" }];
+    expect(bench.shipper.status.unprotectedFiles).toEqual(named);
+    expect(await isShipped()).toBe(named.length === 0);
+  },
+);
+
 test.each(["beforeRestart", "finish"] as const)(
-  "a change in the middle of a file that grows is shipped by `%s`",
+  "a change in the middle of a large file that grows is shipped by `%s`",
   async (end) => {
-    await start(randomBytes(300_000));
-    write(300_000, "b");
+    await start(randomBytes(600_000));
+    write(600_000, "b");
     await bench.barrier();
     write(100_000, "middle");
-    write(300_001, "c");
+    write(600_001, "c");
     await bench.barrier();
     await bench.shipper[end](AbortSignal.timeout(60_000));
     expect(await isShipped()).toBe(true);
@@ -254,6 +273,38 @@ test.each([
     expect(bench.shipper.status.unprotectedFiles).toEqual(named);
   },
 );
+
+test("files that change in turn while they are read don't fail a barrier", async () => {
+  await start(CHUNK);
+  const others = ["k", "l"].map((name) => `${bench.directory}/${name}`);
+  for (const other of others) await writeFile(other, randomBytes(300_000));
+  await bench.barrier();
+  let turn = 0;
+  const writeNext = (): void => {
+    const other = others[turn++ % others.length] ?? "";
+    writeFileSync(other, `turn ${turn}`, { flag: "r+" });
+    utimesSync(other, turn, turn);
+  };
+  for (const _ of others) writeNext();
+  write(0, "changed");
+  fs.afterRead = writeNext;
+  await bench.barrier();
+  expect(await isShipped()).toBe(true);
+});
+
+test("a file that is replaced whenever a larger one is read doesn't fail a barrier", async () => {
+  await start(100 * CHUNK);
+  const state = `${bench.directory}/state`;
+  const replace = (): void => {
+    writeFileSync(`${state}.new`, randomBytes(300_000));
+    renameSync(`${state}.new`, state);
+  };
+  replace();
+  write(0, "changed");
+  fs.afterRead = () => void (fs.readBytes % (100 * CHUNK) === 0 && replace());
+  await cost();
+  expect(await isShipped()).toBe(true);
+});
 
 test("a chunk that was uploaded for an outdated cut is left to the garbage collection", async () => {
   await start(100 * CHUNK);

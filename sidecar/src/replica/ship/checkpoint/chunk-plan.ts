@@ -12,7 +12,7 @@ import {
 import type { ChunkChange, Patch } from "../../../formats/entry.ts";
 import type { ChunkedFile } from "../../../formats/image-state.ts";
 import { CutOutdated } from "../source/cut.ts";
-import { COMPARED_CHUNKS_MAX, type FileChanges } from "../source/extra-file-changes.ts";
+import type { FileChanges } from "../source/extra-file-changes.ts";
 import type { Uploader } from "./uploader.ts";
 
 /** So many ends of data before a hole are compared: a preallocated journal continues there. */
@@ -35,10 +35,6 @@ export interface ChunkPlanInput {
   readonly uploader: Uploader;
 }
 
-/** From the first block up to the second. */
-type Blocks = readonly [number, number];
-const ALL: Blocks = [0, CHUNK_BLOCKS];
-
 /**
  * Finds what has changed in one extra file. Reads each byte once, so the digests, patches and
  * objects of a chunk always agree, whatever the master writes. See docs/decisions/0031.
@@ -51,10 +47,11 @@ export class ChunkPlan {
   readonly #input: ChunkPlanInput;
   readonly #file: Pick<ChunkedFile, "size" | "chunkBytes">;
   readonly #blockBytes: number;
-  readonly #found = new Map<number, ChunkChange>();
-  readonly #comparedWhole = new Set<number>();
+  readonly #found: ChunkChange[] = [];
+  /** The chunks that were compared, or will be. */
+  readonly #chosen = new Set<number>();
   readonly #buffers: Uint8Array[] = [];
-  #wanted = new Map<number, Blocks>();
+  #wanted: number[] = [];
   #wantsAll = false;
 
   constructor(input: ChunkPlanInput) {
@@ -67,17 +64,16 @@ export class ChunkPlan {
   async run(signal: AbortSignal): Promise<ChunkChange[]> {
     const { known, changes, uploader } = this.#input;
     this.#choose();
-    while (this.#wanted.size > 0) {
+    while (this.#wanted.length > 0) {
       const wanted = this.#wanted;
-      this.#wanted = new Map();
-      for (const [index, blocks] of wanted) if (blocks === ALL) this.#comparedWhole.add(index);
-      await eachParallel(wanted, uploader.parallel, signal, async ([index, blocks], inner) => {
+      this.#wanted = [];
+      await eachParallel(wanted, uploader.parallel, signal, async (index, inner) => {
         const bytes = this.#buffers.pop()?.fill(0) ?? new Uint8Array(known.chunkBytes);
-        await this.#compare(index, blocks, bytes, inner);
+        await this.#compare(index, bytes, inner);
         this.#buffers.push(bytes);
       });
     }
-    const found = [...this.#found.values()].toSorted((left, right) => left.index - right.index);
+    const found = this.#found.toSorted((left, right) => left.index - right.index);
     if (changes.blocks.size > 2 * (known.chunks.size + found.length)) {
       const used = new Set([...known.chunks.values(), ...found].map(({ digest }) => digest));
       for (const digest of changes.blocks.keys())
@@ -86,35 +82,27 @@ export class ChunkPlan {
     return found;
   }
 
-  get #isTooLarge(): boolean {
-    return this.#input.changes.isOverwritten && chunkCount(this.#file) > COMPARED_CHUNKS_MAX;
-  }
-
   #choose(): void {
     const { known, changes, state, folded } = this.#input;
     const { size, chunkBytes } = this.#file;
-    const { due, hasGrown, isOverwritten } = changes;
+    const { due } = changes;
     for (const index of [...folded, ...(due?.chunks ?? [])]) this.#want(index);
     if (state === "replaced" || due?.isWhole === true) return this.#wantAll();
     if (state === "unchanged") return;
-    const end = Math.max(0, Math.min(size, known.size) - this.#blockBytes);
-    const last = Math.floor(end / chunkBytes);
-    if (hasGrown && !isOverwritten && size >= known.size && last > 0) {
-      this.#want(0, [0, 1]);
-      this.#want(last, [Math.floor((end % chunkBytes) / this.#blockBytes), CHUNK_BLOCKS]);
-    } else if (this.#isTooLarge) {
-      const ends = [...known.chunks.keys()].filter((index) => !known.chunks.has(index + 1));
-      for (const index of [0, last, ...changes.recent, ...ends.slice(-DATA_ENDS_MAX)]) {
-        this.#want(index);
-        this.#want(index + 1);
-      }
-    } else return this.#wantAll();
-    for (let index = last + 1; index < chunkCount(this.#file); index++) this.#want(index);
+    if (!changes.isTooLarge(chunkCount(this.#file))) return this.#wantAll();
+    const last = Math.floor(Math.max(0, Math.min(size, known.size) - 1) / chunkBytes);
+    const ends = [...known.chunks.keys()].filter((index) => !known.chunks.has(index + 1));
+    for (const index of [0, ...changes.recent, ...ends.slice(-DATA_ENDS_MAX)]) {
+      this.#want(index);
+      this.#want(index + 1);
+    }
+    for (let index = last; index < chunkCount(this.#file); index++) this.#want(index);
   }
 
-  #want(index: number, blocks = ALL): void {
-    if (index >= chunkCount(this.#file) || this.#comparedWhole.has(index)) return;
-    if (this.#wanted.get(index) !== ALL) this.#wanted.set(index, blocks);
+  #want(index: number): void {
+    if (index >= chunkCount(this.#file) || this.#chosen.has(index)) return;
+    this.#chosen.add(index);
+    this.#wanted.push(index);
   }
 
   #wantAll(): void {
@@ -123,33 +111,25 @@ export class ChunkPlan {
     for (let index = 0; index < chunkCount(this.#file); index++) this.#want(index);
   }
 
-  async #compare(
-    index: number,
-    blocks: Blocks,
-    bytes: Uint8Array,
-    signal: AbortSignal,
-  ): Promise<void> {
+  async #compare(index: number, bytes: Uint8Array, signal: AbortSignal): Promise<void> {
     const { known, changes, state, folded, room, uploader } = this.#input;
     const old = known.chunks.get(index) ?? HOLE;
     const cached = old === HOLE ? NO_BLOCKS : changes.blocks.get(old.digest);
-    if (cached === undefined && blocks !== ALL) return this.#want(index);
     const [length, oldLength] = [chunkLength(this.#file, index), chunkLength(known, index)];
     const kept = Math.min(length, oldLength);
-    const [from] = blocks;
-    const to = Math.min(blocks[1], Math.ceil(Math.max(length, oldLength) / this.#blockBytes));
-    const end = Math.min(length, to * this.#blockBytes);
+    const blocks = Math.ceil(length / this.#blockBytes);
     // First without the new bytes at the end, to see whether the file has only grown.
-    await this.#read(index, bytes, from * this.#blockBytes, Math.min(kept, end));
-    const before = (cached ?? NO_BLOCKS).with(bytes, from, to);
-    await this.#read(index, bytes, kept, end);
-    const now = end > kept ? before.with(bytes, Math.floor(kept / this.#blockBytes), to) : before;
+    await this.#read(index, bytes, 0, kept);
+    const before = NO_BLOCKS.with(bytes, 0, blocks);
+    await this.#read(index, bytes, kept, length);
+    const now =
+      length > kept ? before.with(bytes, Math.floor(kept / this.#blockBytes), blocks) : before;
     const { digest } = now;
     const isIntact = before.digest === old.digest;
     // The master has not written to the file, so this disk is damaged.
     if (!isIntact && state === "unchanged" && !changes.isWritten) return;
-    if (!isIntact) this.#overwritten(index, before, cached);
+    if (!isIntact) this.#overwritten(index);
     if (digest !== HOLE.digest) changes.blocks.set(digest, now);
-    this.#found.delete(index);
     if (digest === old.digest && length >= oldLength && !folded.has(index)) return;
     if (digest !== old.digest) {
       this.isChanged = true;
@@ -165,29 +145,24 @@ export class ChunkPlan {
       (folded.has(index) ||
         added > Math.min(bytes.length / 4, room.bytes) ||
         (!replaces && patchBytes(old) + added >= bytes.length));
-    if ((isObject || replaces) && blocks !== ALL) return this.#want(index);
     if (isObject) {
       const object = await uploader.chunk(bytes.subarray(0, length), signal);
-      this.#found.set(index, { index, digest, replaces: true, object, patches: [] });
+      this.#found.push({ index, digest, replaces: true, object, patches: [] });
     } else {
       room.bytes -= added;
       const copies = patches.map((patch) => ({ ...patch, bytes: patch.bytes.slice() }));
-      this.#found.set(index, { index, digest, replaces, patches: copies });
+      this.#found.push({ index, digest, replaces, patches: copies });
     }
   }
 
   /** Where the master has overwritten some bytes, it may have overwritten others. */
-  #overwritten(index: number, before: BlockDigests, cached: BlockDigests | undefined): void {
+  #overwritten(index: number): void {
     const { known, changes, state } = this.#input;
     this.isOverwritten = true;
     if (state === "replaced" || this.#file.size < known.size) return this.#wantAll();
-    const differs = (_: unknown, block: number): boolean =>
-      block > 0 && cached?.differs(before, block) === true;
-    const isHead = index === 0 && !Array.from({ length: CHUNK_BLOCKS }).some(differs);
-    const wasTooLarge = this.#isTooLarge;
-    changes.overwritten(isHead ? (known.chunks.get(0) ?? HOLE).digest : undefined);
-    if (wasTooLarge) this.#want(index + 1);
+    if (changes.isOverwritten) this.#want(index + 1);
     else this.#wantAll();
+    changes.isOverwritten = true;
   }
 
   /** The runs of blocks that differ from `base`. Of a block that only grew, the new bytes. */

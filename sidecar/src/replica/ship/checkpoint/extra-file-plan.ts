@@ -31,6 +31,8 @@ const PATCHED_CHUNKS = { usual: 4, max: 8 };
 /** A round uploads at most so many chunks to get rid of their patches. */
 const FOLDED_MAX = 16;
 const OPERATION_CHANGES_MAX = 128;
+/** After so many plans in a row, files are shipped although they have changed since the cut. */
+const OUTDATED_MAX = 5;
 
 export interface ExtraFilePlan {
   /** Ordered: removals (deepest first), directories and small files, chunked files. */
@@ -79,11 +81,27 @@ export async function planExtraFiles(
       plan.operations.push({ type: "directory", file, permissions, owner });
     }
   }
-  // They take longest, so they come last. All are read, so that they use up their tries together.
-  let outdated: string | undefined;
-  for (const each of chunked) if (!(await planChunks(each, plan, deps))) outdated = each.local;
-  if (outdated !== undefined) throw new CutOutdated(`${outdated} changed`);
+  await planChunkedFiles(chunked, plan, deps);
   return plan;
+}
+
+/** The tries are counted for all files together, because they may never rest at the same time. */
+async function planChunkedFiles(
+  files: readonly ExtraFile[],
+  plan: MutablePlan,
+  deps: ExtraFilePlanDeps,
+): Promise<void> {
+  const { extraFiles } = deps;
+  const isLastTry = extraFiles.outdatedPlans + 1 >= OUTDATED_MAX;
+  const outdated: ExtraFile[] = [];
+  // Small files first: the master may replace one in less time than it takes to read a large one.
+  for (const each of files.toSorted((left, right) => left.stat.size - right.stat.size))
+    if (!(await planChunks(each, isLastTry, plan, deps))) outdated.push(each);
+  extraFiles.outdatedPlans = outdated.length > 0 ? extraFiles.outdatedPlans + 1 : 0;
+  for (const { path, local } of outdated) {
+    if (!isLastTry) throw new CutOutdated(`${local} changed`);
+    extraFiles.changesOf(path).wasMixed = true;
+  }
 }
 
 /** A copy of a RocksDB table is stored like one, so that it shares the object of its original. */
@@ -123,9 +141,10 @@ function folding(deps: ExtraFilePlanDeps): Pick<MutablePlan, "folded" | "room"> 
   return { folded, room: { bytes: PATCHED_CHUNKS.max * extraFiles.chunkBytes - total } };
 }
 
-/** False if the file has changed since the cut, and another cut is worth a try. */
+/** False if the file has changed since the cut. The plan then has it only in the last try. */
 async function planChunks(
   extraFile: ExtraFile,
+  isLastTry: boolean,
   { operations, folded, room }: MutablePlan,
   { fs, shipped, extraFiles, uploader, signal }: ExtraFilePlanDeps,
 ): Promise<boolean> {
@@ -138,24 +157,23 @@ async function planChunks(
   const state = creates ? "replaced" : extraFiles.stateOf(extraFile);
   const handle = await openOf(extraFile, fs);
   try {
-    if (changes.isOverwritten && !sameFile(stat, await handle.stat()) && changes.postpones())
-      return false;
+    if (!isLastTry && changes.isOverwritten && !sameFile(stat, await handle.stat())) return false;
     const input = { local, handle, stat, known, changes, state, room, uploader };
     const plan = new ChunkPlan({ ...input, folded: folded.get(file) ?? new Set() });
     const chunks = await plan.run(signal);
     const after = await handle.stat();
     // Bytes that the master has appended since the cut were not read.
     const hasOnlyGrown = after.size > stat.size && !plan.isOverwritten && !changes.isOverwritten;
-    if (!changes.accepts(plan.isChanged && !hasOnlyGrown && !sameFile(stat, after))) return false;
+    const isExact = !plan.isChanged || hasOnlyGrown || sameFile(stat, after);
     if (!creates && chunks.length === 0 && found.size === stat.size && hasAccess(found, stat))
-      return true;
+      return isExact;
     const { permissions, owner, size } = stat;
     const patch = { type: "patch", file, permissions, owner, size } as const;
     for (const [index, part] of split(chunks).entries()) {
       const { chunkBytes } = known;
       operations.push({ ...patch, chunkBytes, creates: creates && index === 0, changes: part });
     }
-    return true;
+    return isExact;
   } finally {
     await handle.close();
   }

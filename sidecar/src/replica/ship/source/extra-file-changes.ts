@@ -2,7 +2,7 @@ import type { BlockDigests } from "../../../formats/chunks.ts";
 import type { Digest } from "../../../formats/entry.ts";
 
 /** A barrier compares a file of up to this many chunks whole. */
-export const COMPARED_CHUNKS_MAX = 128;
+const COMPARED_CHUNKS_MAX = 128;
 /** A barrier compares this many chunks of a larger file that have changed last. */
 const RECENT_CHUNKS_MAX = 4;
 /**
@@ -12,8 +12,6 @@ const RECENT_CHUNKS_MAX = 4;
 const UNSEEN_WRITES_MS = 60_000;
 /** The pause between two sweeps of a file. */
 const SWEEP_PAUSE_MS = 5_000;
-/** After so many plans in a row, a file is shipped although it has changed since the cut. */
-const OUTDATED_MAX = 5;
 
 /** What the next plan must compare of a file, even if the file system shows no change. */
 export interface Due {
@@ -31,21 +29,18 @@ export class FileChanges {
   readonly recent = new Set<number>();
   /** The master has written to the file since a cut first had it. */
   isWritten = false;
-  /** The last change made the file larger. */
-  hasGrown = false;
-  /** The master overwrites bytes, beyond marking the header once as a binlog's writer does. */
+  /** The master has overwritten bytes that the log had. */
   isOverwritten = false;
   /** A copy in the log may have bytes that are newer than its cut. */
   wasMixed = false;
   due: Due | undefined;
-  /** The first chunk before its header changed. */
-  #firstHead: Digest | undefined;
-  #outdated = 0;
+  /** The last change made the file larger, and the sweeps since then have not ended. */
+  #hasGrown = false;
   #writtenMs = 0;
   #sweep: { index: number; readonly startMs: number } | undefined;
 
   written(nowMs: number, hasGrown: boolean): void {
-    this.hasGrown = hasGrown;
+    this.#hasGrown = hasGrown;
     this.isWritten = true;
     this.#writtenMs = nowMs;
     this.#sweep ??= { index: 0, startMs: nowMs + SWEEP_PAUSE_MS };
@@ -55,10 +50,12 @@ export class FileChanges {
     return (this.due ??= { isSynced: false, isWhole: false, chunks: new Set() });
   }
 
-  /** Bytes that the log has are different now. `head`: its first chunk, if only block 0 differs. */
-  overwritten(head: Digest | undefined): void {
-    this.#firstHead ??= head;
-    this.isOverwritten ||= head === undefined || head !== this.#firstHead;
+  /**
+   * If so, a barrier compares only a part of the file's `count` chunks, and the status names it.
+   * Growth doesn't show that the other bytes are the same: a B-tree grows and changes at once.
+   */
+  isTooLarge(count: number): boolean {
+    return count > COMPARED_CHUNKS_MAX && (this.#hasGrown || this.isOverwritten);
   }
 
   changed(index: number): void {
@@ -66,19 +63,6 @@ export class FileChanges {
     this.recent.add(index);
     for (const oldest of this.recent)
       if (this.recent.size > RECENT_CHUNKS_MAX) this.recent.delete(oldest);
-  }
-
-  /** The file has changed since the cut. True if it is worth trying again without reading it. */
-  postpones(): boolean {
-    return this.#outdated + 1 < OUTDATED_MAX && !this.accepts(true);
-  }
-
-  /** The file was read. False if it is worth trying again with another cut. */
-  accepts(isOutdated: boolean): boolean {
-    this.#outdated = isOutdated ? this.#outdated + 1 : 0;
-    if (isOutdated && this.#outdated < OUTDATED_MAX) return false;
-    this.wasMixed ||= isOutdated;
-    return true;
   }
 
   /**
@@ -93,6 +77,7 @@ export class FileChanges {
       this.require().chunks.add(sweep.index);
     if (sweep.index >= count) {
       const isLast = sweep.startMs >= this.#writtenMs + UNSEEN_WRITES_MS;
+      if (isLast) this.#hasGrown = false;
       this.#sweep = isLast ? undefined : { index: 0, startMs: nowMs + SWEEP_PAUSE_MS };
     }
     return sweep.index - from;

@@ -11,7 +11,7 @@ import {
 } from "../../disk/files/extra-files.ts";
 import { settledAfterMs } from "../../disk/files/listing.ts";
 import { FileClock, isSettledAt } from "./file-clock.ts";
-import { COMPARED_CHUNKS_MAX, FileChanges } from "./extra-file-changes.ts";
+import { FileChanges } from "./extra-file-changes.ts";
 import type { Links } from "./links.ts";
 import { hasAccess, type ShippedImage } from "./shipped-image.ts";
 
@@ -51,6 +51,8 @@ export interface ShippedExtraFilesDeps {
 /** The extra files that the image has, as they were on the disk when they were read for it. */
 export class ShippedExtraFiles {
   readonly chunkBytes: number;
+  /** In so many plans in a row, a file had changed since the cut. */
+  outdatedPlans = 0;
   readonly #deps: ShippedExtraFilesDeps;
   #listing: ExtraFileListing | undefined;
   #seen: ReadonlyMap<string, Seen> = new Map();
@@ -207,10 +209,9 @@ export class ShippedExtraFiles {
 
   get unprotected(): UnprotectedFile[] {
     return [...this.#changes]
-      .flatMap(([path, { isOverwritten, wasMixed }]): UnprotectedFile[] => {
-        if (isOverwritten && this.#chunksOf(path) > COMPARED_CHUNKS_MAX)
-          return [{ path, reason: "TooLarge" }];
-        return wasMixed ? [{ path, reason: "ChangesWhileRead" }] : [];
+      .flatMap(([path, changes]): UnprotectedFile[] => {
+        if (changes.isTooLarge(this.#chunksOf(path))) return [{ path, reason: "TooLarge" }];
+        return changes.wasMixed ? [{ path, reason: "ChangesWhileRead" }] : [];
       })
       .toSorted((left, right) => (left.path < right.path ? -1 : 1));
   }
