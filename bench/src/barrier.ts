@@ -124,6 +124,38 @@ export async function synced(root: string, bucket: BucketConfig, total: number):
   ];
 }
 
+/** A master with one database for each shard. */
+export async function shards(
+  root: string,
+  newBucket: () => Promise<BucketConfig>,
+  { total, count }: { readonly total: number; readonly count: number },
+): Promise<Row[]> {
+  const timesOf = async (databases: number): Promise<Times> =>
+    await withLatePuts(
+      await newBucket(),
+      () => DISTANT_MS,
+      (bucket) =>
+        measure(
+          { name: `shards-${databases}`, flags: [`--shards=${databases}`] },
+          root,
+          bucket,
+          total,
+        ),
+    );
+  const [single, many] = [await timesOf(1), await timesOf(count)];
+  const [base, p50] = [quantile(single.one, 0.5), quantile(many.one, 0.5)];
+  return [
+    {
+      what: `barrier p50 with ${count} databases, puts take ${DISTANT_MS} ms longer`,
+      against: `1 database (${base.toFixed(1)} ms)`,
+      measured: `${(p50 / base).toFixed(2)} (${p50.toFixed(1)} ms)`,
+      bound: "<= 2",
+      holds: p50 / base <= 2,
+      figures: { single: single.one, many: many.one },
+    },
+  ];
+}
+
 /** The slowest barriers of a store that takes long for a few puts. */
 export async function slowPuts(root: string, bucket: BucketConfig, total: number): Promise<Row[]> {
   let puts = 0;

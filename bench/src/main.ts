@@ -13,7 +13,7 @@ import { StoreServer } from "../../e2e/servers/server.ts";
 import { newBucket } from "../../e2e/servers/stores.ts";
 import { TlsProxy } from "../../e2e/servers/tls-proxy.ts";
 import { backlog, encryption } from "./backlog.ts";
-import { barrier, slowPuts, synced } from "./barrier.ts";
+import { barrier, shards, slowPuts, synced } from "./barrier.ts";
 import { checkpoint } from "./checkpoint.ts";
 import { nearAndDistant } from "./distant-store.ts";
 import { failover } from "./failover.ts";
@@ -79,6 +79,14 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
   barrier: () => nearAndDistantMinio((directory, bucket) => barrier(directory, bucket, samples)),
   synced: () => nearAndDistantMinio((directory, bucket) => synced(directory, bucket, samples)),
   reply: () => nearAndDistantMinio((directory, bucket) => reply(directory, bucket, samples)),
+  shards: () =>
+    withMinio((createBucket) =>
+      shards(
+        root,
+        createBucket,
+        values.quick ? { total: 10, count: 10 } : { total: 200, count: 200 },
+      ),
+    ),
   slowPuts: () => withMinio(async (createBucket) => slowPuts(root, await createBucket(), samples)),
   rejoin: () =>
     withMinio(async (createBucket) => rejoin(root, await createBucket(), values.quick ? 1 : 30)),

@@ -34,7 +34,6 @@ interface Master {
   readonly command?: "write" | "journal";
   /** `DIR` stands for the data directory of the member. */
   readonly flags?: string;
-  readonly databases?: readonly string[];
 }
 
 function start(name: string, master: Master = {}): MemberProcess {
@@ -135,7 +134,6 @@ const masters: Readonly<Record<string, Master>> = {
   "a second database that is created after the first one has rows": {
     command: "journal",
     flags: "--sync",
-    databases: ["journal", "state"],
   },
 };
 

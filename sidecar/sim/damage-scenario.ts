@@ -39,6 +39,7 @@ export function withDamageCell(profile: Profile, cell: Cell, random: SeededRando
         ...workload,
         databases,
         checkpoints: false,
+        shards: false,
         losesTailOnReopen: false,
         note: workload.note || cell.file === "ExtraFile",
         noteBytes: cell.file === "ExtraFile" ? workload.noteBytes : 0,

@@ -1,3 +1,4 @@
+import { measureDatabasesOnce } from "./shard-bugs.ts";
 import { adoptDespiteHistory, startEmptyDespiteData } from "./adoption-bugs.ts";
 import {
   neverVerifyTables,
@@ -89,6 +90,7 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   measureBinlogOnce,
   compareOnlyEdges,
   dropLastHole,
+  measureDatabasesOnce,
   trimClaims,
   gracePeriodByWallClock,
   retentionByWallClock,

@@ -342,8 +342,9 @@ export class Machine {
       name: this.name,
       nonce,
       bootId: `boot-${this.#boots}`,
-      // The master never closes a database while it runs.
-      isLocked: () => this.master !== undefined,
+      isLocked: (path) =>
+        this.#master !== undefined &&
+        (!path.includes("shards") || this.disk.stat(path)?.inode === this.#master.run.shardLock),
       profile,
       layout: this.layout,
       clock: processClock(this.clock, process, profile.scenario === "Suspension", bug.uptimeMs),
@@ -379,6 +380,8 @@ export class Machine {
       },
       onDamage: ({ path, fault }) => {
         const isPossible = this.wasDamaged || profile.master.workload.losesTailOnReopen;
+        // The end of a master in the middle of a removal can't be told from damage.
+        if (path.startsWith("shards:") && this.#master === undefined) return;
         if (!isPossible && fault !== MAY_BE_FLUSHED && process.alive)
           report(new Violation("NoFalseAlarm", `${this.name} reports that ${path} ${fault}`));
       },

@@ -78,6 +78,11 @@ export class MasterProcess {
     return this.#deps.workload.written;
   }
 
+  /** The inode of the one LOCK that is not held for the whole run. */
+  get shardLock(): bigint | undefined {
+    return this.#deps.workload.shards?.lock;
+  }
+
   /** Nothing is being written, and no write will start. */
   get settled(): boolean {
     return this.#idle && !this.#working && !this.#writing;

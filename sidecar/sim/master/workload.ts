@@ -4,6 +4,7 @@ import type { SeededRandom } from "../environment/seeded-random.ts";
 import { Violation } from "../checks/violation.ts";
 import { ModelBinlog } from "./model-binlog.ts";
 import { ModelRing } from "./model-ring.ts";
+import { ModelShards } from "./model-shards.ts";
 import { ModelExtraFiles } from "./model-extra-files.ts";
 import type { DatabaseConfig } from "./database-config.ts";
 import { SimulatedRocksDb } from "./simulated-rocksdb.ts";
@@ -30,6 +31,8 @@ export interface WorkloadConfig {
   readonly binlog: boolean;
   /** Size of a preallocated file in which each row is noted before it commits; 0: none. */
   readonly ringBytes: number;
+  /** Creates and removes further databases. */
+  readonly shards: boolean;
   /** Refuses to open a WAL with a torn tail that another process left, like MyRocks. */
   readonly refusesTornTail: boolean;
   /** Share of rows that are larger than a log entry. */
@@ -61,6 +64,7 @@ const rowKey = (number: number): string => `r${String(number).padStart(8, "0")}`
 const trimKey = "trimmed-through";
 const checkpointKey = "checkpoint";
 const noteKey = "note";
+const shardKey = "shard";
 /** Names the transaction that stays prepared. */
 const heldKey = "held";
 /** The start of the xid of a transaction with numbered rows. */
@@ -80,6 +84,7 @@ export class Workload {
   #newestValue = "";
   #lastValue = "";
   readonly #extraFiles: ModelExtraFiles;
+  readonly shards: ModelShards | undefined;
   readonly #binlog: ModelBinlog | undefined;
   readonly #ring: ModelRing | undefined;
   /** Rows that are in the state. */
@@ -110,6 +115,11 @@ export class Workload {
       who: `${deps.who}, epoch ${deps.epoch}`,
       padBytes: config.noteBytes,
     });
+    if (config.shards)
+      this.shards = new ModelShards(`${config.dataDirectory}/shards`, journal.config, {
+        ...deps,
+        note: (value) => this.#putSynced(shardKey, value),
+      });
     if (config.ringBytes > 0)
       this.#ring = new ModelRing(deps, `${config.dataDirectory}/${RING}`, config.ringBytes);
     if (config.binlog)
@@ -138,6 +148,7 @@ export class Workload {
     this.#binlog?.open();
     this.#ring?.open();
     for (const opening of openings) yield* opening;
+    if (this.shards !== undefined) yield* this.shards.open();
     this.#families = this.#journal.families.length;
     yield* this.#replayJournal();
     yield* this.#resolvePrepared();
@@ -188,6 +199,7 @@ export class Workload {
       note: this.#config.note ? 2 : 0,
       hold: this.#twoPhase ? 2 : 0,
     };
+    if (this.shards !== undefined && random.chance(0.6)) return this.shards.job();
     switch (random.weighted(jobs)) {
       case "flush":
         return this.#journal.flush();
@@ -343,6 +355,11 @@ export class Workload {
     yield* this.#journal.put([{ family: 0, key, value }]);
   }
 
+  *#putSynced(key: string, value: string): Step {
+    yield* this.#putMarker(key, value);
+    this.#journal.syncWal();
+  }
+
   #wrote(): void {
     [this.#written, this.#lastValue] = [this.#rows, this.#newestValue];
   }
@@ -438,6 +455,7 @@ export class Workload {
     this.#extraFiles.checkNote(Number(journal.get(noteKey) ?? 0), rows);
     this.#binlog?.check(rows);
     this.#ring?.check(rows.length);
+    this.shards?.check(journal.get(shardKey) ?? "");
     this.#lastValue = rows.at(-1) ?? "";
     this.#newestValue = this.#lastValue;
     [this.#rows, this.#written] = [rows.length, rows.length];

@@ -1,0 +1,21 @@
+import type { Profile } from "../profile.ts";
+import { measuringOnce } from "./extra-file-bugs.ts";
+import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
+
+/** Databases that change during a cut are measured one after the other. */
+export function measureDatabasesOnce(): PlantedBug {
+  return { adjust: withShards, install: measuringOnce };
+}
+
+function withShards(profile: Profile): Profile {
+  const plain = onlyFaults(profile, { crash: 1, wipe: 3 });
+  const { workload, process } = plain.master;
+  return {
+    ...plain,
+    files: { ...plain.files, slowShare: 0.5, slowMsMax: 5 },
+    master: {
+      workload: { ...workload, shards: true, losesTailOnReopen: false },
+      process: { ...process, jobEveryMs: 20, stepMsMax: 20 },
+    },
+  };
+}
