@@ -221,9 +221,9 @@ test("a member halts at log entries and buckets that a later release has written
   const file = bucket.file("cluster.json");
   const known = readFileSync(file, "utf8");
   const identity = JSON.parse(known) as Record<string, unknown>;
-  const { uid, createdAt } = identity;
+  const { name, uid, createdAt } = identity;
   const sha256 = createHash("sha256")
-    .update(`4\n${String(uid)}\n${String(createdAt)}\n`)
+    .update(`4\n${String(name)}\n${String(uid)}\n${String(createdAt)}\n`)
     .digest("hex");
   writeFileSync(file, JSON.stringify({ ...identity, formatVersion: 4, sha256 }));
   for (const args of [["restore", "--to", join(cluster.root, "restored")], ["verify"]]) {

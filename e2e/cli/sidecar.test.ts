@@ -335,7 +335,8 @@ asRoot(
     } finally {
       oldMaster.kill("SIGKILL");
     }
-    await a.member.untilLogs("Syncing -> Standby: the disk is ahead");
+    // That master has changed an extra file, its SESSION_ID, after a clean stop.
+    await a.member.untilLogs("Syncing -> Standby: the disk is repaired");
     // The sidecar in the namespace can't see a master of this test, so another one replaces it.
     await a.member.end();
     a.watchdog.start();

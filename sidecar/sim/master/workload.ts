@@ -56,9 +56,9 @@ export interface WorkloadDeps {
 }
 
 /** The name of the file that grows. */
-export const BINLOG = "BINLOG";
+const BINLOG = "BINLOG";
 /** The name of the file that changes in place. */
-export const RING = "RING";
+const RING = "RING";
 
 const rowKey = (number: number): string => `r${String(number).padStart(8, "0")}`;
 const trimKey = "trimmed-through";

@@ -278,6 +278,11 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     this.#barrierSeconds.observe(waitedMs / 1000);
   }
 
+  /** Shards come and go, and their series would grow without a limit. */
+  databaseRemoved(database: string): void {
+    for (const counter of [this.#walBytes, this.#gaps]) counter.remove({ database });
+  }
+
   gapFound(database: string): void {
     this.#gaps.inc({ database });
   }

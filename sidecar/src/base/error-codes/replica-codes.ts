@@ -91,16 +91,16 @@ export const replicaErrorCodes = {
     meaning: "A follower was used after the master took over its disk.",
     remedy: "This is a bug in MetaMaster. Please report it with the log.",
   },
+  ForeignDatabase: {
+    kind: "invalid",
+    meaning: "The database on the disk is not the one that the bucket holds under this name.",
+    remedy: `To start a new cluster with the database on the disk, use another prefix. ${startEmpty("To get the one from the bucket")}`,
+  },
   ForeignFiles: {
     kind: "invalid",
     meaning: "The data directory has files, but none that the bucket has. Nothing was changed.",
     remedy:
       "Correct `dataDirectory`, move the files away, or add them to `exclude`. Then restart this member.",
-  },
-  ForeignDatabase: {
-    kind: "invalid",
-    meaning: "The database on the disk is not the one that the bucket holds under this name.",
-    remedy: `To start a new cluster with the database on the disk, use another prefix. ${startEmpty("To get the one from the bucket")}`,
   },
   GroupUnfinished: {
     kind: "fenced",

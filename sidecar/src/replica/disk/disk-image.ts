@@ -38,9 +38,10 @@ export class DiskImage {
   readonly access: FileAccess;
   readonly fetcher: TableFetcher;
   readonly #replica: ReplicaDeps;
-  /** A path with this content. */
-  readonly #byDigest = new Map<Digest, ImagePath>();
-  readonly #tables = new Map<ImagePath, Digest>();
+  /** A local path with this content. */
+  readonly #byDigest = new Map<Digest, string>();
+  /** By local path. */
+  readonly #tables = new Map<string, Digest>();
   readonly #touched = new Set<ImagePath>();
   /** Local paths. A database's files are extra files until the master has created all of it. */
   readonly #removals = new Set<string>();
@@ -57,7 +58,8 @@ export class DiskImage {
     this.staging = new Staging(fs, folders, this.access);
     this.appends = new AppendFiles(fs, this.directories, this.staging, this.access);
     this.fetcher = new TableFetcher(replica, replica.fetch);
-    for (const [path, file] of files) if (file.kind === "table") this.#addTable(path, file.sha256);
+    for (const [path, file] of files)
+      if (file.kind === "table") this.#addTable(layout.toLocal(path), file.sha256);
   }
 
   /** Bytes written since the last saved state. */
@@ -187,12 +189,12 @@ export class DiskImage {
 
   async #table(operation: TableOperation, signal: AbortSignal): Promise<void> {
     const { file, sha256, size } = operation;
-    if (this.#tables.get(file) === sha256)
-      return await this.access.apply(this.#replica.layout.toLocal(file), operation);
-    const local = await this.#clearPath(file);
+    const local = this.#replica.layout.toLocal(file);
+    this.#touched.add(file);
+    if (this.#tables.get(local) === sha256) return await this.access.apply(local, operation);
+    await this.#clearPath(file);
     await this.directories.ensure(dirname(local));
-    const copy = this.#byDigest.get(sha256);
-    const source = copy === undefined ? undefined : this.#replica.layout.toLocal(copy);
+    const source = this.#byDigest.get(sha256);
     const stat = source === undefined ? undefined : await this.#replica.fs.stat(source);
     if (source !== undefined && stat?.size === size && this.access.matches(stat, operation)) {
       // Tables never change, so a second name can be a hard link.
@@ -207,9 +209,7 @@ export class DiskImage {
       this.#unsavedBytes += size;
     }
     this.directories.changed(dirname(local));
-    this.#forgetTable(file);
-    this.#addTable(file, sha256);
-    this.#changed(file, 0);
+    this.#addTable(local, sha256);
   }
 
   async #patch(operation: PatchOperation, signal: AbortSignal): Promise<void> {
@@ -232,7 +232,6 @@ export class DiskImage {
   /** Always a new inode: the saved state may still name a removed file of the same name. */
   async #create(file: ImagePath): Promise<void> {
     const local = await this.#clearPath(file);
-    this.#forgetTable(file);
     if ((await this.#replica.fs.stat(local)) !== undefined) await this.#displace(file, local);
   }
 
@@ -260,12 +259,13 @@ export class DiskImage {
       [...last].flatMap(([path, { type }]) => (type === "remove" ? [] : [layout.toLocal(path)])),
     );
     for (const path of removed) {
-      this.#forgetTable(path);
       this.#touched.delete(path);
       this.#removed.add(path);
       const local = layout.toLocal(path);
+      if (written.has(local)) continue;
+      this.#forgetTable(local);
       // A directory is removed under its name as an extra file, and the data directory never.
-      if (!written.has(local) && !path.endsWith("/")) this.#removals.add(local);
+      if (!path.endsWith("/")) this.#removals.add(local);
     }
   }
 
@@ -276,6 +276,7 @@ export class DiskImage {
   async #clearPath(path: ImagePath): Promise<string> {
     const local = this.#replica.layout.toLocal(path);
     this.#removals.delete(local);
+    this.#forgetTable(local);
     await this.appends.forget(local);
     const stat = await this.#replica.fs.stat(local);
     if (stat !== undefined && stat.kind !== "file") await this.#displace(path, local);
@@ -294,12 +295,12 @@ export class DiskImage {
     this.#unsavedBytes += bytes;
   }
 
-  #addTable(path: ImagePath, sha256: Digest): void {
+  #addTable(path: string, sha256: Digest): void {
     this.#tables.set(path, sha256);
     this.#byDigest.set(sha256, path);
   }
 
-  #forgetTable(path: ImagePath): void {
+  #forgetTable(path: string): void {
     const sha256 = this.#tables.get(path);
     if (sha256 === undefined) return;
     this.#tables.delete(path);

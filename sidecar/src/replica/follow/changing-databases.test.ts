@@ -8,6 +8,7 @@ import { deadline, rowCount, World, type Member } from "../testing/replica-world
 
 let world: World;
 let primary: Member;
+let standby: Member;
 let database: ModelDatabase;
 beforeEach(async () => {
   world = await World.open();
@@ -72,6 +73,19 @@ const changes: Readonly<Record<string, () => Promise<readonly string[]>>> = {
     await rename((await shard("s")).path, `${primary.directory}/t`);
     return ["db", "t"];
   },
+  "renames one, and creates another with the same names and sizes in its place": async () => {
+    const { path } = await shard("s");
+    await primary.checkpoint();
+    await standby.catchUp();
+    await standby.follower?.save();
+    await rename(path, `${primary.directory}/t`);
+    const other = await primary.create("s");
+    await other.put(2);
+    await other.flush();
+    const [table = ""] = other.tableFiles;
+    await writeFile(table, (await readFile(table, "latin1")).replace("1", "7"), "latin1");
+    return ["db", "s", "t"];
+  },
   "opens a checkpoint as a database": async () => {
     const { path } = await shard("s");
     await primary.checkpoint();
@@ -86,23 +100,23 @@ const changes: Readonly<Record<string, () => Promise<readonly string[]>>> = {
   },
 };
 
-const standbys: Readonly<Record<string, (standby: Member) => Promise<unknown>>> = {
-  follows: async (standby) => {
+const standbys: Readonly<Record<string, () => Promise<unknown>>> = {
+  follows: async () => {
     await standby.catchUp();
     await standby.follower?.save();
   },
-  "crashes before it has saved its state": async (standby) => {
+  "crashes before it has saved its state": async () => {
     await standby.catchUp();
     await standby.restart();
     await standby.follow();
   },
-  "has lost its state": async (standby) => {
+  "has lost its state": async () => {
     await standby.catchUp();
     await standby.restart();
     await remove(`${standby.directory}/.metamaster`);
     await standby.follow();
   },
-  "is new": async (standby) => {
+  "is new": async () => {
     await standby.restart();
     await remove(standby.directory);
     await standby.follow();
@@ -113,7 +127,7 @@ describe.each(Object.entries(changes))("after the master %s", (_, change) => {
   test.each(Object.entries(standbys))(
     "a standby that %s has the same files",
     async (__, catchUp) => {
-      const standby = world.member("b");
+      standby = world.member("b");
       await standby.follow();
       const expected = await change();
       await primary.barrier();
@@ -122,7 +136,7 @@ describe.each(Object.entries(changes))("after the master %s", (_, change) => {
         [...primary.shipper!.image.sequences.keys()].filter((each) => !expected.includes(each)),
       ).toEqual([]);
       await primary.checkpoint();
-      await catchUp(standby);
+      await catchUp();
       const [ours, theirs] = [await treeOf(primary), await treeOf(standby)];
       expect(ours).toMatchObject(theirs);
       // The master deletes obsolete files later than the log does.
@@ -169,7 +183,7 @@ test("a master that keeps running may remove its last database", async () => {
 });
 
 test("200 databases come and go", async () => {
-  const standby = world.member("b");
+  standby = world.member("b");
   await standby.follow();
   const shards: ModelDatabase[] = [];
   for (let index = 0; index < 200; index++) shards.push(await primary.create(`shards/${index}`));
@@ -191,7 +205,7 @@ test("200 databases come and go", async () => {
 test("a new `exclude` reaches the standby first, and the log when that is primary", async () => {
   await writeFile(`${primary.directory}/trace`, "1");
   await shard("cache");
-  const standby = world.member("b", { exclude: ["trace", "cache"] });
+  standby = world.member("b", { exclude: ["trace", "cache"] });
   await standby.follow();
   expect((await readdir(standby.directory)).toSorted()).toEqual([".metamaster", "db"]);
   await primary.die();
@@ -208,7 +222,7 @@ test("a new `exclude` reaches the standby first, and the log when that is primar
 test("the data directory has the primary's permissions", async () => {
   await chmod(primary.directory, 0o700);
   await primary.barrier();
-  const standby = world.member("b");
+  standby = world.member("b");
   await standby.follow();
   expect(statSync(standby.directory).mode & 0o777).toBe(0o700);
 });

@@ -46,6 +46,10 @@ export class TableRestore {
     save: () => Promise<void>,
   ): Promise<void> {
     const missing = await this.#reuse(image, signal);
+    // Another table of the same size may take the place of a source before it is linked.
+    const replaced = new Set(missing.map(([path]) => this.#replica.layout.toLocal(path)));
+    for (const [sha256, local] of this.#sources)
+      if (replaced.has(local)) this.#sources.delete(sha256);
     const wanted = new Map<Digest, (readonly [ImagePath, TableFile])[]>();
     let total = 0;
     for (const each of missing) {

@@ -57,6 +57,7 @@ export const shipDefaults: Omit<ShipConfig, "layout"> = {
 export interface ShipMetrics extends CheckpointMetrics {
   walShipped(database: string, bytes: number): void;
   gapFound(database: string): void;
+  databaseRemoved(database: string): void;
 }
 
 export const noMetrics: ShipMetrics = {
@@ -64,6 +65,7 @@ export const noMetrics: ShipMetrics = {
   tableUploaded: () => undefined,
   checkpointed: () => undefined,
   gapFound: () => undefined,
+  databaseRemoved: () => undefined,
 };
 
 export interface ShipDeps extends TransferDeps {

@@ -27,15 +27,15 @@ export interface ConsistencyDeps {
  * itself opens a database without an error if a WAL is missing. Throws `ImageIncomplete` (corrupt),
  * which names the file.
  */
-export async function checkMatchesImage(deps: ConsistencyDeps, image: ImageState): Promise<void> {
-  await checkFiles(deps, image);
-  for (const location of deps.layout.databasesOf(image.files)) {
+export async function checkMatchesImage(deps: ConsistencyDeps, all: ImageState): Promise<void> {
+  await checkFiles(deps, all);
+  const byDatabase = Map.groupBy(all.files, ([path]) => databaseOf(path));
+  for (const location of deps.layout.databasesOf(all.files)) {
+    const image = { files: new Map(byDatabase.get(location.name)) };
     await checkNoUnknownFiles(deps, location, image);
     const database = await readLocalDatabase(deps.fs, location);
     if (database === undefined) {
-      const left = [...image.files.keys()].find(
-        (path) => databaseOf(path) === location.name && isData(path),
-      );
+      const left = [...image.files.keys()].find(isData);
       if (left !== undefined)
         throw databaseIncomplete(location, `${left} exists, but CURRENT is missing`);
       continue;
@@ -109,13 +109,9 @@ export function sizeOf(file: ImageFile): number | undefined {
 async function checkNoUnknownFiles(
   { fs, layout }: ConsistencyDeps,
   location: DatabaseLocation,
-  image: ImageState,
+  image: Pick<ImageState, "files">,
 ): Promise<void> {
-  const known = new Set(
-    [...image.files.keys()].flatMap((path) =>
-      databaseOf(path) === location.name ? [layout.toLocal(path)] : [],
-    ),
-  );
+  const known = new Set([...image.files.keys()].map((path) => layout.toLocal(path)));
   for (const directory of directoriesOf([location])) {
     if ((await fs.stat(directory)) === undefined) continue;
     for (const { name } of await fs.list(directory)) {
@@ -134,11 +130,11 @@ async function checkNoUnknownFiles(
 async function checkWals(
   { fs, layout }: ConsistencyDeps,
   database: LocalDatabase,
-  image: ImageState,
+  image: Pick<ImageState, "files">,
 ): Promise<void> {
   const floor = database.state.oldestWalToKeep();
   for (const [path, file] of image.files) {
-    const parsed = databaseOf(path) === database.location.name ? layout.nameOf(path) : undefined;
+    const parsed = layout.nameOf(path);
     if (parsed?.type !== "wal" || parsed.archived) continue;
     if (file.kind !== "append" || parsed.number < floor || file.size === 0) continue;
     const local = layout.toLocal(path);

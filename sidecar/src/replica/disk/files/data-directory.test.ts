@@ -46,7 +46,8 @@ const kinds: readonly (readonly [string, string, boolean, string])[] = [
   ["a database that is being created", `${BASE} LOCK LOG 000001.dbtmp`, false, BASE],
   ["a checkpoint", `000007.sst ${BASE} OPTIONS-000006`, false, `000007.sst ${BASE} OPTIONS-000006`],
   ["another engine", "000001.log LOCK MANIFEST", false, "000001.log MANIFEST"],
-  ["a journal named LOG", "LOG", false, "LOG"],
+  ["a journal named LOG", "LOCK LOG", false, "LOG"],
+  ["a database with a directory named LOG", `${BASE} LOCK 000004.log LOG/1`, true, "LOG/1"],
 ];
 const places = ["", "db", "a/b:c/#d"];
 

@@ -3,7 +3,7 @@ import type { DirectoryEntry, FileStat, FileSystem } from "../../../base/file-sy
 import { excludedBy } from "../../../base/glob.ts";
 import { DATABASE_NAME_BYTES_MAX, databaseName } from "../../../formats/database-name.ts";
 import { imagePathFault } from "../../../formats/image-path.ts";
-import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
+import { newestOptions, parseFileName } from "../../../formats/rocksdb/file-names.ts";
 import { EXTRA_FILES, type ExtraFile, type ExtraFileListing } from "./extra-files.ts";
 import { findWals, looksLikeDatabase, type FindDatabaseDeps } from "./find-database.ts";
 import { below, locationOf, type DatabaseLocation, type Layout } from "./layout.ts";
@@ -12,7 +12,7 @@ import type { Listings } from "./listing.ts";
 const EXTRA_FILES_MAX = 100_000;
 
 /** Something that is neither excluded nor replicated. */
-export interface SkippedFile {
+interface SkippedFile {
   /** Relative to the data directory. */
   readonly path: string;
   /** A symbolic link, or a name that an image can't have. */
@@ -45,7 +45,8 @@ interface Sorted {
 interface Walk {
   /** By absolute path. */
   readonly uses: ReadonlyMap<string, Use>;
-  readonly isOpen: (directory: string) => boolean;
+  readonly hasKnown: boolean;
+  readonly isLocked: (path: string) => boolean;
   readonly extraFiles: ExtraFile[];
   readonly found: DatabaseLocation[];
   readonly skipped: SkippedFile[];
@@ -77,13 +78,13 @@ export class DataDirectory {
     isLocked: (path: string) => boolean = () => false,
   ): Promise<DataListing> {
     const { fs, dataDirectory } = this.#deps;
-    const isOpen = (local: string): boolean => known.length === 0 || isLocked(`${local}/LOCK`);
     const found: DatabaseLocation[] = [];
     for (;;) {
       const uses = usesOf([...known, ...found]);
       const walk: Walk = {
         uses,
-        isOpen,
+        hasKnown: known.length > 0,
+        isLocked,
         extraFiles: [],
         found: [],
         skipped: [],
@@ -114,7 +115,7 @@ export class DataDirectory {
       this.#sorted.set(entries, sorted);
     }
     // RocksDB changes the directory whenever it opens a database.
-    sorted.isCandidate &&= walk.isOpen(directory.local);
+    sorted.isCandidate &&= !walk.hasKnown || walk.isLocked(`${directory.local}/LOCK`);
     if (sorted.isCandidate) await this.#findDatabase(directory.path, entries, walk);
     walk.skipped.push(...sorted.skipped);
     for (const path of sorted.paths) {
@@ -128,12 +129,17 @@ export class DataDirectory {
   }
 
   #sort(directory: string, entries: readonly DirectoryEntry[], use: Use | undefined): Sorted {
+    // Another program may have a journal named LOG.
     const hasLock = entries.some(({ name }) => name === "LOCK");
+    const isRocksDb = hasLock && entries.some(({ name }) => /^(IDENTITY|MANIFEST-\d+)$/.test(name));
     const paths: string[] = [];
     const skipped: SkippedFile[] = [];
     for (const { name, kind } of entries) {
       const path = directory === "" ? name : `${directory}/${name}`;
-      if (kind === "other" || isRocksDbs(name, use) || (hasLock && isLeftover(name))) continue;
+      // In a pod LOCK is a directory on a standby.
+      if (kind === "other" || name === "LOCK") continue;
+      if (kind !== "directory" && (isRocksDbs(name, use) || (isRocksDb && isLeftover(name))))
+        continue;
       if (this.#deps.isExcluded(path)) continue;
       // Node.js puts U+FFFD in the place of bytes that are not UTF-8.
       if (name.includes("\uFFFD") || imagePathFault(`${EXTRA_FILES}/${path}`) !== undefined)
@@ -146,6 +152,7 @@ export class DataDirectory {
 
   async #findDatabase(path: string, entries: readonly DirectoryEntry[], walk: Walk): Promise<void> {
     const { dataDirectory } = this.#deps;
+    if (await this.#isOpening(below(dataDirectory, path), entries, walk)) return;
     const wals = await findWals(this.#deps, path, entries);
     if (wals === undefined) return;
     if ("elsewhere" in wals) {
@@ -161,6 +168,20 @@ export class DataDirectory {
     const { walPath } = location;
     if (walPath === undefined || !(isTaken(walPath) || (await this.#isDatabase(walPath))))
       walk.found.push(location);
+  }
+
+  /** The master opens a copy for the first time, and its OPTIONS are still the original's. */
+  async #isOpening(
+    local: string,
+    entries: readonly DirectoryEntry[],
+    walk: Walk,
+  ): Promise<boolean> {
+    const { fs } = this.#deps;
+    const name = newestOptions(entries);
+    const options = name === undefined ? undefined : await fs.stat(`${local}/${name}`);
+    const lock = options && (await fs.stat(`${local}/LOCK`));
+    const isNewer = lock !== undefined && lock.modifiedNs > (options?.modifiedNs ?? 0n);
+    return isNewer && walk.isLocked(`${local}/LOCK`);
   }
 
   async #isDatabase(local: string): Promise<boolean> {

@@ -1,3 +1,4 @@
+import type { Clock } from "../../../base/clock.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
 import { Links, INSTANCES } from "./links.ts";
@@ -5,6 +6,7 @@ import type { FileSystem } from "../../../base/file-system.ts";
 
 export interface DatabaseInstanceDeps {
   readonly fs: FileSystem;
+  readonly clock: Clock;
   readonly links: Links;
   /** Does a process hold RocksDB's lock on this file? */
   readonly isLocked: (path: string) => boolean;
@@ -12,6 +14,8 @@ export interface DatabaseInstanceDeps {
 
 const NAMES = ["IDENTITY", "LOCK"] as const;
 type Name = (typeof NAMES)[number];
+/** A master that removes a database before it closes it does so within this time. */
+const CLOSE_MS = 300;
 
 /**
  * Tells a database that the master has removed from one that has lost files. Some masters remove a
@@ -22,21 +26,34 @@ export class DatabaseInstance {
   readonly #location: DatabaseLocation;
   readonly #deps: DatabaseInstanceDeps;
   readonly #inodes = new Map<Name, bigint>();
+  /** When a process was first and last seen to hold the LOCK although it was removed. */
+  #held: { readonly firstMs: number; lastMs: number } | undefined;
 
   constructor(location: DatabaseLocation, deps: DatabaseInstanceDeps) {
     this.#location = location;
     this.#deps = deps;
   }
 
-  /** Remembers the files that exist and that it doesn't know yet. */
-  async remember(): Promise<void> {
+  /**
+   * Remembers the files that it doesn't know yet, or with `again` all that exist. `isSame` tells
+   * whether the directory still has the database that was checked: the master may have put the next
+   * one in its place.
+   */
+  async remember(isSame: () => Promise<boolean>, again = false): Promise<void> {
     const { fs, links } = this.#deps;
     for (const name of NAMES) {
+      const known = this.#inodes.get(name);
+      if (known !== undefined && !again) continue;
       const path = `${this.#location.path}/${name}`;
-      if (this.#inodes.has(name) || (await fs.stat(path))?.kind !== "file") continue;
+      const stat = await fs.stat(path);
+      if (stat?.kind !== "file" || stat.inode === known) continue;
+      const link = this.#linkName(name, stat.inode);
       try {
-        const stat = await fs.stat(await links.make(INSTANCES, this.#linkName(name), path));
-        if (stat !== undefined) this.#inodes.set(name, stat.inode);
+        const linked = await fs.stat(await links.make(INSTANCES, link, path));
+        const isKept = linked?.inode === stat.inode && (await isSame());
+        if (isKept) this.#inodes.set(name, stat.inode);
+        if (isKept && name === "LOCK") this.#held = undefined;
+        await links.drop(INSTANCES, isKept ? this.#linkName(name, known) : link);
       } catch (error) {
         // The next round tries again, and it reports a disk that fails.
         if (!(error instanceof MetaMasterError)) throw error;
@@ -45,9 +62,10 @@ export class DatabaseInstance {
   }
 
   async forget(): Promise<void> {
-    for (const name of this.#inodes.keys())
-      await this.#deps.links.drop(INSTANCES, this.#linkName(name));
+    for (const [name, inode] of this.#inodes)
+      await this.#deps.links.drop(INSTANCES, this.#linkName(name, inode));
     this.#inodes.clear();
+    this.#held = undefined;
   }
 
   /**
@@ -55,15 +73,26 @@ export class DatabaseInstance {
    * seen.
    */
   async wasRemoved(): Promise<boolean | undefined> {
-    const { fs, links, isLocked } = this.#deps;
+    const { fs, isLocked, clock } = this.#deps;
     const witness = NAMES.find((name) => this.#inodes.has(name));
     if (witness === undefined) return undefined;
     if (await this.#isInPlace(witness)) return false;
+    // No master removes these links, but `rm -rf` of the whole data directory does.
+    for (const [name, inode] of this.#inodes)
+      if ((await fs.stat(this.#linkOf(name)))?.inode !== inode) return false;
     if (!this.#inodes.has("LOCK")) return true;
     // This LOCK may have been seen after the removal. Then the new database has an IDENTITY.
     if (await this.#isInPlace("LOCK"))
       return (await fs.stat(`${this.#location.path}/IDENTITY`)) !== undefined;
-    return !isLocked(links.pathOf(INSTANCES, this.#linkName("LOCK")));
+    if (isLocked(this.#linkOf("LOCK"))) {
+      this.#held ??= { firstMs: clock.monotonicMs(), lastMs: 0 };
+      this.#held.lastMs = clock.monotonicMs();
+      return false;
+    }
+    // Otherwise the master has given up a database that another program had removed.
+    const wasLeftOpen =
+      this.#held !== undefined && this.#held.lastMs - this.#held.firstMs > CLOSE_MS;
+    return !wasLeftOpen && (await fs.stat(this.#linkOf("LOCK"))) !== undefined;
   }
 
   /** Does this directory have the LOCK of the database now? */
@@ -77,7 +106,11 @@ export class DatabaseInstance {
     return stat?.inode === this.#inodes.get(name);
   }
 
-  #linkName(name: Name): string {
-    return `${this.#location.name}.${name}`;
+  #linkOf(name: Name): string {
+    return this.#deps.links.pathOf(INSTANCES, this.#linkName(name, this.#inodes.get(name)));
+  }
+
+  #linkName(name: Name, inode = 0n): string {
+    return `${this.#location.name}.${name}.${inode}`;
   }
 }

@@ -1,4 +1,3 @@
-import type { Clock } from "../../../base/clock.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import { databaseName } from "../../../formats/database-name.ts";
 import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
@@ -14,7 +13,6 @@ export interface DatabaseSetDeps extends Omit<
   ShippedDatabaseDeps,
   "others" | "hasOutlived" | "dataDirectory"
 > {
-  readonly clock: Clock;
   /** `Stopped`: it has ended because this member asked it to. */
   readonly master: () => "Running" | "Stopped" | "Unknown";
 }
@@ -89,6 +87,7 @@ export class DatabaseSet {
       await database.wals.restart();
       await database.close();
       await links.removeFolder(name);
+      this.#deps.metrics.databaseRemoved(name);
       this.#byName.delete(name);
       this.#removedMs.delete(name);
       this.all = this.all.filter((each) => each !== database);

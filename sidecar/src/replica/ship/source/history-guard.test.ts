@@ -1,6 +1,18 @@
+import { rmSync } from "node:fs";
 import { ModelDatabase } from "../testing/model-database.ts";
 import { Bench, type BenchOptions } from "../testing/harness.ts";
-import { cp, open, readFile, rename, rm, truncate, unlink, writeFile } from "node:fs/promises";
+import {
+  cp,
+  mkdir,
+  open,
+  readdir,
+  readFile,
+  rename,
+  rm,
+  truncate,
+  unlink,
+  writeFile,
+} from "node:fs/promises";
 import { afterEach, describe, expect, test } from "@jest/globals";
 
 let bench: Bench;
@@ -10,8 +22,9 @@ afterEach(() => bench.close());
 /** Rows 1 to 5 are in a table, 6 to 10 in the WAL, and all are durable. */
 async function start(options: BenchOptions = {}): Promise<void> {
   bench = await Bench.open(options);
+  await mkdir(`${bench.directory}/db`);
+  await writeFile(`${bench.directory}/db/LOCK`, "");
   database = await bench.create();
-  await writeFile(`${database.path}/LOCK`, "");
   bench.start();
   bench.shipper.masterStarting();
   await database.put(5);
@@ -143,4 +156,32 @@ test("a damaged WAL doesn't become a base", async () => {
   const wal = `db/${database.walFile.split("/").at(-1)!}`;
   expect(bench.differing).toEqual([wal]);
   expect(bench.snapshots.at(-1)?.files.get(wal)).not.toHaveProperty("base");
+});
+
+describe("a database that another program removes stays in the log, if", () => {
+  async function expectDamage(): Promise<void> {
+    expect(await bench.ended()).toMatchObject({ code: "LocalDamaged" });
+    expect(await bench.prefixes()).toBe(10n);
+  }
+
+  test("the whole data directory is emptied under the running master", async () => {
+    await start();
+    await database.reopen();
+    await bench.barrier();
+    // No lock can be found without its file.
+    for (const name of await readdir(bench.directory))
+      rmSync(`${bench.directory}/${name}`, { recursive: true });
+    await expectDamage();
+  });
+
+  test("the master closes it a little later", async () => {
+    await start();
+    await database.reopen();
+    await bench.barrier();
+    bench.isLocked = true;
+    rmSync(database.path, { recursive: true });
+    for (let round = 0; round < 3; round++) await expect(bench.barrier()).rejects.toBeDefined();
+    bench.isLocked = false;
+    await expectDamage();
+  });
 });

@@ -51,6 +51,7 @@ export class HistoryGuard {
   readonly #instance: DatabaseInstance;
   /** The last MANIFEST that has passed the checks. */
   #generation = 0;
+  #manifestName = "";
   /** No batch was read since that MANIFEST began. */
   #awaitsBatch = false;
   #isInstanceOld = false;
@@ -66,8 +67,8 @@ export class HistoryGuard {
   /** The master has not started yet, and the MANIFEST was read. */
   async diskEqualsImage(): Promise<void> {
     const { wals, manifest } = this.#database;
-    this.#generation = manifest.generation;
-    await this.#instance.remember();
+    [this.#generation, this.#manifestName] = [manifest.generation, manifest.name];
+    await this.#instance.remember(async () => true);
     const numbers = this.#shippedNames().flatMap((name) =>
       name.type === "wal" ? [name.number] : [],
     );
@@ -138,7 +139,7 @@ export class HistoryGuard {
   }
 
   /** Like `isReplacedFile`, after the MANIFEST was read. */
-  async isAnotherDatabase(): Promise<boolean> {
+  async isAnotherDatabase(stat: ManifestStat): Promise<boolean> {
     const { wals, manifest, replaced } = this.#database;
     const isNew = manifest.generation !== this.#generation;
     const isShipped = !replaced && this.#database.shippedManifest() !== undefined;
@@ -165,14 +166,18 @@ export class HistoryGuard {
       return await this.#wentBack(damage, manifest.continuesFormer && isNew && removed === needed);
     }
     if (isNew) {
-      this.#generation = manifest.generation;
+      [this.#generation, this.#manifestName] = [manifest.generation, manifest.name];
       this.#isStarting = false;
       this.#awaitsBatch = true;
     }
     // The files that this run of the master uses are known once its first batch has passed.
-    if (this.#isInstanceOld) await this.#instance.forget();
+    const again = this.#isInstanceOld;
     this.#isInstanceOld = false;
-    await this.#instance.remember();
+    const path = `${this.#database.location.path}/${stat.name}`;
+    await this.#instance.remember(
+      async () => (await this.#deps.fs.stat(path))?.inode === stat.inode,
+      again,
+    );
     return false;
   }
 
@@ -190,7 +195,7 @@ export class HistoryGuard {
     const { location, replaced } = this.#database;
     const isShipped = !replaced && this.#database.shippedManifest() !== undefined;
     const wasRemoved = (await this.#instance.wasRemoved()) ?? !isShipped;
-    if (!wasRemoved) throw new DamageFound(damage, isCertain);
+    if (!wasRemoved && !(await this.#wasMoved())) throw new DamageFound(damage, isCertain);
     if (!isShipped || !this.#isAlone() || !this.#isStarting) return await this.#accept();
     const fault = "was replaced when the master started, and no other file has its rows";
     throw new DamageFound({ path: `${location.name}/`, fault }, true);
@@ -220,8 +225,8 @@ export class HistoryGuard {
   /** The master has closed the database, renamed its directory, and opened it there. */
   async #wasMoved(): Promise<boolean> {
     for (const { path, manifest } of this.#deps.others()) {
-      if (manifest !== this.#database.manifest.name && (await this.#instance.hasMovedTo(path)))
-        return true;
+      if (path === this.#database.location.path) continue;
+      if (manifest !== this.#manifestName && (await this.#instance.hasMovedTo(path))) return true;
     }
     return false;
   }

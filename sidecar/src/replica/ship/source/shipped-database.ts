@@ -38,7 +38,7 @@ export interface ShippedDatabaseDeps
   extends Omit<WalSetDeps, "onRecords" | "onGap" | "sequenceCounter" | "root">, HistoryGuardDeps {
   readonly dataDirectory: string;
   readonly requireCheckpoint: (cause: CheckpointCause) => void;
-  readonly metrics: { gapFound(database: string): void };
+  readonly metrics: { gapFound(database: string): void; databaseRemoved(database: string): void };
 }
 
 /** One database as shipping sees it: its MANIFEST, its WALs, and which of them are in the image. */
@@ -258,7 +258,7 @@ export class ShippedDatabase implements CutDatabase {
     await this.manifest.follow(manifest, wal, signal).catch((error: unknown) => {
       throw asDamage(this.imagePath(manifest.name), error);
     });
-    if (await this.#guard.isAnotherDatabase()) return await this.#replace();
+    if (await this.#guard.isAnotherDatabase(manifest)) return await this.#replace();
     this.#findLocalFamilies(entries);
     this.#stream.setMinimum(this.minimumWal);
     if (manifest.name === shipped) {
