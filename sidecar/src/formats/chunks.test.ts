@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import type { ChunkChange, Operation, PatchOperation } from "./entry.ts";
+import type { ChunkChange, Operation, PatchOperation, ReadEntry } from "./entry.ts";
 import { imageFromJson, imageToJson } from "./image-json.ts";
 import { EMPTY_IMAGE } from "./image-state.ts";
 import { Image } from "./image.ts";
@@ -28,15 +28,18 @@ const created = patch({
   changes: [stored(0, "tables/a"), patched(1, 5), stored(2, "tables/b")],
 });
 
+function entryOf(slot: number, operations: Operation[]): ReadEntry {
+  const writer = { member: "a", nonce: "" };
+  const usual = { cluster: "", epoch: 0, previous: "", writer, wallTimeMs: 0, sequences: [] };
+  const header = { version: 1, kind: "wal", slot, more: false, ...usual } as const;
+  return { header, operations, position: { slot, chain: digest }, size: 0 };
+}
+
 /** The image after `created` in slot 0, and these operations in slot 1. */
 function imageAfter(...later: Operation[]): Image {
   const image = new Image(EMPTY_IMAGE);
-  const writer = { member: "a", nonce: "" };
-  const usual = { cluster: "", epoch: 0, previous: "", writer, wallTimeMs: 0, sequences: [] };
-  for (const [slot, operations] of [[created], later].entries()) {
-    const header = { version: 1, kind: "wal", slot, more: false, ...usual } as const;
-    image.push({ header, operations, position: { slot, chain: digest }, size: 0 });
-  }
+  image.push(entryOf(0, [created]));
+  image.push(entryOf(1, later));
   return image;
 }
 
@@ -56,6 +59,14 @@ test.each<[string, Operation, string[]]>([
   ["a removal", { type: "remove", file }, ["tables/a", "tables/b"]],
 ])("after %s, exactly the unused objects are garbage", (_, operation, garbage) => {
   expect([...imageAfter(operation).state().garbage.keys()]).toEqual(garbage);
+});
+
+test("an invalid entry undoes all its patches of a file", () => {
+  const image = imageAfter();
+  const before = image.state();
+  const operations = [0, 1, 2, 62].map((offset) => patch({ changes: [patched(0, offset)] }));
+  expect(() => image.push(entryOf(2, operations))).toThrow(/beyond the end/);
+  expect(image.state()).toEqual(before);
 });
 
 test.each<[string, Partial<PatchOperation>]>([

@@ -45,6 +45,8 @@ export class Image {
   /** Trims inside an open group. They take effect with the group, because `position` is before it. */
   #waiting: ReadEntry[] = [];
   #undo: (() => void)[] = [];
+  /** The files for which `#undo` has the state before a patch. */
+  readonly #patched = new Set<ImagePath>();
 
   constructor(state: ImageState) {
     this.#position = state.position;
@@ -127,6 +129,7 @@ export class Image {
       throw error;
     } finally {
       this.#undo = [];
+      this.#patched.clear();
     }
   }
 
@@ -212,7 +215,10 @@ export class Image {
     if (fault !== undefined) throw invalid(slot, `${path} ${fault}`);
     for (const [, { object }] of among(chunks)) if (object) this.#use(object.key, slot);
     for (const [, { object }] of among(known.chunks)) if (object) this.#release(object.key, slot);
-    this.#put(this.#files, path, file);
+    // Each version has its own list of chunks, so keeping them all would take quadratic memory.
+    if (this.#patched.has(path)) this.#files.set(path, file);
+    else this.#put(this.#files, path, file);
+    this.#patched.add(path);
   }
 
   #use(key: string, slot: number): void {

@@ -173,6 +173,7 @@ export class DiskImage {
     const path = operation.file;
     const local = this.#replica.layout.toLocal(path);
     this.#removals.delete(local);
+    this.#forgetTable(local);
     const stat = await this.#replica.fs.stat(local);
     if (stat !== undefined && stat.kind !== "directory") await this.#displace(path, local);
     await this.directories.ensure(local);

@@ -6,6 +6,7 @@ import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import { MIB, type ImagePath, type StoredPart } from "../../formats/entry.ts";
 import { EMPTY_IMAGE, type Base, type ImageState } from "../../formats/image-state.ts";
+import { objectsOf } from "../../formats/image.ts";
 import { checkMatchesImage } from "../disk/database/consistency.ts";
 import { allChunks, placeChunks } from "../disk/chunked-files.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
@@ -427,13 +428,16 @@ async function syncExisting(
 async function checkSpace({ fs, layout }: ReplicaDeps, image: ImageState): Promise<void> {
   const missing = new Map<string, number>();
   const present = new Set<string>();
+  let needed = 0;
   for (const [path, file] of image.files) {
-    if (file.kind !== "table") continue;
+    if (file.kind !== "table" && file.kind !== "chunked") continue;
     const stat = await fs.stat(layout.toLocal(path));
-    if (stat?.size === file.size) present.add(file.sha256);
+    if (file.kind === "chunked") {
+      const stored = objectsOf(file).reduce((sum, { size }) => sum + size, 0);
+      needed += Math.max(0, stored - (stat?.size ?? 0));
+    } else if (stat?.size === file.size) present.add(file.sha256);
     else missing.set(file.sha256, file.size);
   }
-  let needed = 0;
   for (const [sha256, size] of missing) if (!present.has(sha256)) needed += size;
   const { dataDirectory } = layout.layout;
   const free = await fs.freeBytes(dataDirectory);

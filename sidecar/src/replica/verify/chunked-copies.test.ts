@@ -1,6 +1,7 @@
 import { randomBytes } from "node:crypto";
-import { open, stat, truncate, writeFile } from "node:fs/promises";
+import { open, rename, stat, truncate, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { MIB } from "../../formats/entry.ts";
 import { objectsOf } from "../../formats/image.ts";
 import { differences, eventually, World, type Member } from "../testing/replica-world.ts";
@@ -43,6 +44,24 @@ test("a restore and a follower keep the holes", async () => {
   await primary.barrier();
   await standby.catchUp();
   await expectSparseCopy(standby);
+});
+
+test("a follower gets a copy of a table back after a small file has had its name", async () => {
+  const standby = world.member("b");
+  await standby.follow();
+  const [path, table] = [`${primary.directory}/000007.sst`, randomBytes(MIB)];
+  for (const content of [table, "small", table]) {
+    await writeFile(`${world.root}/new`, content);
+    await rename(`${world.root}/new`, path);
+    await primary.barrier();
+    await standby.catchUp();
+    expect((await stat(`${standby.directory}/000007.sst`)).size).toBe(content.length);
+  }
+});
+
+test("a restore doesn't begin with chunks that don't fit on the disk", async () => {
+  const fs = Object.assign(new NodeFileSystem(), { freeBytes: async () => MIB / 2 });
+  await expect(world.member("b", { fs }).follow()).rejects.toMatchObject({ code: "DiskFull" });
 });
 
 test("a follower that died after it had written in place repairs the file", async () => {
