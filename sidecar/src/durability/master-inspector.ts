@@ -17,8 +17,6 @@ import { isWalOrManifest, SyncedFiles, type SyncedFilesDeps } from "./synced-fil
 const TICK_MS = 1000;
 /** A master can open files and change its options at any time. */
 const TICKS_BETWEEN_CHECKS = 10;
-/** The master's processes are found by the locks of so many databases. */
-const LOCKS_MAX = 16;
 
 /** Paths are relative to the data directory, unless they are outside. */
 export interface Inspection {
@@ -89,7 +87,7 @@ export class MasterInspector {
 
   async inspect(): Promise<Inspection> {
     const directories = this.#deps.directories();
-    const holders = lockHolders(directories.slice(0, LOCKS_MAX));
+    const holders = lockHolders(directories);
     const outside = new Set<string>();
     const syncEachWrite = new Set<string>();
     const mapped = new Set<string>();

@@ -51,6 +51,7 @@ const sockets: Socket[] = [];
 beforeEach(async () => {
   directory = mkdtempSync(join(tmpdir(), "mm-sync-"));
   for (const name of ["db", "state"]) mkdirSync(join(directory, "data", name), { recursive: true });
+  appendFileSync(join(directory, "data/db/LOCK"), "");
   clock = new FastClock();
   ticks = 0;
   barriers = [];
@@ -283,16 +284,78 @@ test("a file outside the data directory is never read, and only its first sync w
   expect([await first.returned, await ask(question).returned]).toEqual([true, true]);
 });
 
-test("the directory of a database waits once after an extra file in it was synced", async () => {
-  expect(await sync("MANIFEST-000001").returned).toBe(true);
-  for (const name of ["marker.new", ""]) {
-    const { returned } = sync(name);
-    await until(() => barriers.length > 0);
-    barriers.pop()?.resolve();
-    expect(await returned).toBe(true);
-  }
-  expect(await sync("").returned).toBe(true);
+/** Syncs like `sync`, and lets the barrier succeed if there is one. */
+async function isHeld(name: string): Promise<boolean> {
+  const { socket, returned } = sync(name);
+  await until(() => barriers.length > 0 || socket.closed);
+  const barrier = barriers.pop();
+  barrier?.resolve();
+  expect(await returned).toBe(true);
+  return barrier !== undefined;
+}
+
+function local(name: string): string {
+  return join(directory, "data", name);
+}
+
+test.each<[string, () => Promise<void> | void]>([
+  ["a new directory", () => mkdirSync(local("db/snapshots"))],
+  [
+    "a file that was renamed into it",
+    async () => {
+      await isHeld("/other/marker");
+      renameSync(local("other/marker"), local("db/marker"));
+    },
+  ],
+  [
+    "a rename that follows the sync of a flush",
+    async () => {
+      for (const name of ["marker.new", ""]) await isHeld(name);
+      renameSync(local("db/marker.new"), local("db/marker"));
+    },
+  ],
+  [
+    "the removal of its last extra file",
+    async () => {
+      for (const name of ["marker", ""]) await isHeld(name);
+      rmSync(local("db/marker"));
+    },
+  ],
+  [
+    "the removal of the database",
+    () => {
+      for (const name of ["LOCK", "MANIFEST-000001"]) rmSync(local(`db/${name}`));
+    },
+  ],
+])("the sync of a database's directory waits after %s", async (_, change) => {
+  expect([await isHeld("MANIFEST-000001"), await isHeld("")]).toEqual([false, false]);
+  await change();
+  expect(await isHeld("")).toBe(true);
 });
+
+test("the sync of a database's directory doesn't wait once it has only RocksDB's files again", async () => {
+  mkdirSync(local("db/archive"));
+  for (const name of ["MANIFEST-000001", "marker"]) await isHeld(name);
+  rmSync(local("db/marker"));
+  expect([await isHeld(""), await isHeld("")]).toEqual([true, false]);
+});
+
+test("extra files don't hold the creation or repair of a database, which no barrier can cover", async () => {
+  mkdirSync(local("db/lost"));
+  for (const name of ["000000.dbtmp", "", "MANIFEST-000001", "000001.dbtmp", ""])
+    expect([name, await isHeld(name)]).toEqual([name, false]);
+  expect(await isHeld("")).toBe(true);
+});
+
+test.each(["000017.sst", "MANIFEST-000005", "OPTIONS-000007", "CURRENT", "IDENTITY", "LOG"])(
+  "%s is an extra file in a checkpoint, also where a database was before",
+  async (name) => {
+    await isHeld("MANIFEST-000001");
+    renameSync(local("db"), local("other"));
+    questionFor(local("db/CURRENT"));
+    expect([await isHeld(name), await isHeld("")]).toEqual([true, true]);
+  },
+);
 
 test("idle connections are closed before those of syncs that wait", async () => {
   sync("000004.log");

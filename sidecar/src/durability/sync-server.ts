@@ -58,8 +58,10 @@ export class SyncServer {
   readonly #retry: BarrierRetry;
   /** Directories in which the master has synced a file that only databases have. */
   readonly #databases = new Set<string>();
-  /** Those of them in which an extra file was synced after the directory. It may have a new name. */
-  readonly #withExtraFile = new Set<string>();
+  /** Those of them that had an extra file at or since their last sync. Each look sets a new value. */
+  readonly #withExtraFile = new Map<string, symbol>();
+  /** Those of them whose next sync is RocksDB's own, for a new CURRENT or IDENTITY. */
+  readonly #renaming = new Set<string>();
   /** Directories whose database this run of the master has opened. */
   readonly #opened = new Set<string>();
   /** By directory: the new MANIFEST of an open database, until CURRENT names it and is durable. */
@@ -95,6 +97,7 @@ export class SyncServer {
   masterStarting(isTailDurable: boolean): void {
     if (isTailDurable) this.#opened.clear();
     this.#replaced.clear();
+    this.#renaming.clear();
     this.#evidence = new SyncEvidence();
     this.#changes = undefined;
     this.#manifestsAtStart = this.#manifests();
@@ -167,29 +170,52 @@ export class SyncServer {
 
   async #syncedReplicated(path: string, isDirectory: boolean, signal: AbortSignal): Promise<void> {
     const local = posix.join(this.#deps.dataDirectory, path);
-    if (isDirectory) {
-      if (!this.#databases.has(local)) return await this.#syncedExtra(signal);
-      await this.#syncedManifest(local, "", signal);
-      if (!this.#withExtraFile.has(local)) return;
-      await this.#syncedExtra(signal);
-      return void this.#withExtraFile.delete(local);
-    }
+    if (isDirectory) return await this.#syncedDirectory(path, local, signal);
     const [directory, name] = [posix.dirname(local), posix.basename(local)];
     const type = parseFileName(name)?.type;
-    if (type === undefined || (isTableOrBlob(name) && !(await this.#isDatabase(directory)))) {
-      if (this.#databases.has(directory)) this.#withExtraFile.add(directory);
+    if (type === undefined || (type !== "wal" && !(await this.#isOfDatabase(directory, name)))) {
+      if (this.#databases.has(directory)) this.#withExtraFile.set(directory, Symbol());
       return await this.#syncedExtra(signal);
     }
     if (type !== "wal") this.#databases.add(directory);
+    if (type === "temporary" && !name.startsWith("OPTIONS-")) this.#renaming.add(directory);
+    else this.#renaming.delete(directory);
     if (type === "wal") await this.#durable(signal);
     // On btrfs RocksDB syncs CURRENT and OPTIONS in place of the directory.
     else if (type === "manifest" || type === "current" || type === "options")
       await this.#syncedManifest(directory, name, signal);
   }
 
-  async #isDatabase(directory: string): Promise<boolean> {
-    if (this.#databases.has(directory)) return true;
-    return (await this.#deps.fs.stat(`${directory}/CURRENT`)) !== undefined;
+  /** RocksDB creates LOCK before it writes. A checkpoint has none, so its files are extra files. */
+  async #isOfDatabase(directory: string, name: string): Promise<boolean> {
+    const has = async (file: string): Promise<boolean> =>
+      (await this.#deps.fs.stat(`${directory}/${file}`)) !== undefined;
+    if (await has("LOCK"))
+      return !isTableOrBlob(name) || this.#databases.has(directory) || (await has("CURRENT"));
+    this.#databases.delete(directory);
+    return false;
+  }
+
+  /** A database's directory may also have extra files, whose names this sync makes durable. */
+  async #syncedDirectory(path: string, local: string, signal: AbortSignal): Promise<void> {
+    if (!this.#databases.has(local)) return await this.#syncedExtra(signal);
+    const isRenaming = this.#renaming.delete(local);
+    await this.#syncedManifest(local, "", signal);
+    const { fs, isReplicated } = this.#deps;
+    // In doubt the sync waits.
+    const entries = await fs.list(local).catch(() => []);
+    const others = entries.filter(({ name }) => parseFileName(name) === undefined);
+    const hasExtraFile = others.some(
+      ({ name, kind }) =>
+        name !== "archive" && isReplicated(posix.join(path, name), kind === "directory"),
+    );
+    if (hasExtraFile) this.#withExtraFile.set(local, Symbol());
+    const seen = this.#withExtraFile.get(local);
+    const isRemoved = others.length === entries.length;
+    // No barrier succeeds in the middle of a repair, or of the replacement of a database.
+    if (isRenaming || (seen === undefined && !isRemoved)) return;
+    await this.#syncedExtra(signal);
+    if (!hasExtraFile && this.#withExtraFile.get(local) === seen) this.#withExtraFile.delete(local);
   }
 
   /**
