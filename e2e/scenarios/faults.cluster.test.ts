@@ -9,7 +9,7 @@ import { installOperator, MASTER_PORT, MetaCluster } from "./meta-cluster.ts";
 import { readRows, whileWriting, type RowWriter } from "./row-writer.ts";
 import { ServiceClient } from "./service-client.ts";
 import { SingleMasterCheck } from "./single-master-check.ts";
-import { SmallVolumes } from "./small-volumes.ts";
+import { FILLER_NAME, SmallVolumes } from "./small-volumes.ts";
 import { setUpTestBed } from "./test-bed.ts";
 
 // Several faults at the same time, repeated crashes, and clusters with unusual settings.
@@ -408,7 +408,7 @@ scenario.concurrent("a standby takes over from a primary whose volume is full", 
     storageClassName: volumes.storageClass,
     resources: { requests: { storage: `${VOLUME_MIB}Mi` } },
   };
-  const spec = { volumeClaimTemplate: { spec: claim } };
+  const spec = { volumeClaimTemplate: { spec: claim }, exclude: [FILLER_NAME] };
   const full = await MetaCluster.create(cluster, store, "full", { replicas: 2, spec });
   await full.apply();
   await full.untilStable(2);

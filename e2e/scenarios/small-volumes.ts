@@ -2,7 +2,9 @@ import type { Cluster } from "../cluster/cluster.ts";
 import { MASTER_IMAGE } from "./images.ts";
 
 const MOUNT_MS_MAX = 60_000;
-const FILLER = "/small/volume/filler";
+/** A cluster must exclude this file, or it fills the standbys, too. */
+export const FILLER_NAME = "filler";
+const FILLER = `/small/volume/${FILLER_NAME}`;
 
 /** A storage class with one small volume on each node that a test can fill. */
 export class SmallVolumes {
