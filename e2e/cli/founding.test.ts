@@ -5,6 +5,7 @@ import { foundCluster } from "../../sidecar/src/app/founding.ts";
 import { openSystem } from "../../sidecar/src/app/system.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { loadConfig } from "../../sidecar/src/config/load-config.ts";
+import { until } from "../tools/wait.ts";
 import { put } from "./key-value.ts";
 import type { MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
@@ -35,6 +36,13 @@ test("a member waits on an empty prefix, and the history begins with the founder
   expect(await found(alpha)).toBe(await found(alpha));
   await expect(found(beta)).rejects.toMatchObject({ code: "ClusterExists" });
   await beta.untilRole("Standby");
+  // As in a resource, it has `bootstrap: New`.
+  const gamma = cluster.member("gamma");
+  gamma.startKeyValueMaster();
+  await until("gamma waits, too", async () => {
+    return (await gamma.status())?.["ineligibleReason"] === "AdoptionPending";
+  });
+  await gamma.stop();
   alpha.startKeyValueMaster();
   expect(await alpha.untilRole("Primary")).toMatchObject({ epoch: 1 });
   await alpha.masterUrl();

@@ -1,4 +1,5 @@
 import { expect, test } from "@jest/globals";
+import { isKind, MetaMasterError } from "../base/errors.ts";
 import { parseConfig } from "../config/load-config.ts";
 import type { LeaseStore } from "../kube/lease-store.ts";
 import { checkMayFound } from "./founding.ts";
@@ -14,6 +15,7 @@ const leases = {
   "no Lease yet": () => Promise.resolve(undefined),
   "a Lease": () => Promise.resolve({}),
   "no answer from the API server": () => Promise.reject(new Error("unreachable")),
+  "no permission yet": () => Promise.reject(new MetaMasterError("KubeAccessDenied", "denied")),
 };
 const settings = [
   "",
@@ -28,9 +30,11 @@ test.each(
   const { config } = parseConfig(BASE + setting, { file: "f", assignments: [], environment: {} });
   const lease = (read && { store: { read } as unknown as LeaseStore }) as Wiring["lease"];
   const wiring = { config: layerConfigOf(config, "nonce"), lease };
-  const mayFound = await checkMayFound(wiring, "url", new AbortController().signal).then(
-    () => true,
-    () => false,
+  const checked = checkMayFound(wiring, "url", new AbortController().signal);
+  // Any error that is not transient ends the member.
+  const result = await checked.then(
+    () => "founds",
+    (error: unknown) => (isKind(error, "transient") ? "waits" : "ends"),
   );
-  expect(mayFound).toBe(setting !== "" && state.startsWith("no Lease"));
+  expect(result).toBe(setting !== "" && state.startsWith("no Lease") ? "founds" : "waits");
 });

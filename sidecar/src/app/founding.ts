@@ -1,4 +1,4 @@
-import { MetaMasterError } from "../base/errors.ts";
+import { messageWithHint, MetaMasterError } from "../base/errors.ts";
 import type { FileSystem } from "../base/file-system.ts";
 import type { Logger } from "../base/logger.ts";
 import { probeBucket } from "../bucket/probe.ts";
@@ -40,13 +40,14 @@ export async function foundCluster(
     const beforeCreation = async (): Promise<void> =>
       void (await probeBucket(single, { ...system, onRetry }, signal));
     const uid = local.found === "state" ? local.state.cluster : undefined;
+    const saveFounder = (founded: string): Promise<void> =>
+      fs.writeFileAtomic(folders.founder, Buffer.from(founded));
     const { cluster, isNew } = await createCluster(
-      { ...system, bucket, beforeCreation },
+      { ...system, bucket, beforeCreation, saveFounder },
       { name: config.cluster, uid, location: locationOf(config) },
       signal,
     );
     if (!isNew) throw clusterExists(bucket.url, cluster);
-    await fs.writeFileAtomic(folders.founder, Buffer.from(cluster.uid));
     return cluster;
   } finally {
     await single.close();
@@ -96,7 +97,16 @@ export async function checkMayFound(
       `${url} holds no cluster, and this member only joins one.`,
     );
   }
-  if ((await lease?.store.read(signal)) === undefined) return;
+  // A pod can start before its permissions are in force.
+  const found = await lease?.store.read(signal).catch((error: unknown) => {
+    signal.throwIfAborted();
+    throw new MetaMasterError(
+      "ClusterNotFounded",
+      `${url} holds no cluster, and this member must read the Lease before it founds one: ${messageWithHint(error)}`,
+      { cause: error, hint: "The member tries again." },
+    );
+  });
+  if (found === undefined) return;
   throw new MetaMasterError(
     "ClusterNotFounded",
     `${url} holds no cluster, but the Lease ${config.cluster} shows that this resource has had one.`,

@@ -27,6 +27,8 @@ export interface ClusterDeps {
   readonly random: Random;
   /** Awaited before the first put. Throws if the caller may not found a cluster. */
   readonly beforeCreation?: (signal: AbortSignal) => Promise<void>;
+  /** Marks a data directory as the founder. Comes before the put, so that a crash leaves one. */
+  readonly saveFounder?: (uid: string) => Promise<void>;
 }
 
 export interface ClusterExpectation {
@@ -106,7 +108,7 @@ async function readIdentity(
 
 /** `isNew`: false if another process was faster. */
 export async function createCluster(
-  { bucket, clock, random, beforeCreation }: ClusterDeps,
+  { bucket, clock, random, beforeCreation, saveFounder }: ClusterDeps,
   { name, uid: expected, location }: ClusterExpectation,
   signal: AbortSignal,
 ): Promise<{ readonly cluster: ClusterIdentity; readonly isNew: boolean }> {
@@ -131,7 +133,9 @@ export async function createCluster(
     uid: Buffer.from(random.bytes(16)).toString("hex"),
     createdAt: new Date(clock.wallMs()).toISOString(),
     ...(location === undefined ? {} : { url: canonicalUrl(location.url) }),
+    ...(saveFounder === undefined ? {} : { hasFounder: true }),
   };
+  await saveFounder?.(mine.uid);
   // Another member may have been faster, so the stored identity counts.
   await bucket.putIfAbsent(CLUSTER_KEY, encodeCluster(mine), { signal });
   const found = await readCluster(bucket, signal);
@@ -228,16 +232,18 @@ export function clusterGone({ url }: Bucket): MetaMasterError {
   );
 }
 
-function digestOf({ formatVersion, name, uid, createdAt, url }: ClusterIdentity): string {
+function digestOf(identity: ClusterIdentity): string {
+  const { formatVersion, name, uid, createdAt, url, hasFounder } = identity;
+  const founder = hasFounder === true ? "hasFounder\n" : "";
   const location = url === undefined ? "" : `url ${url}\n`;
-  return sha256Hex(`${formatVersion}\n${name}\n${uid}\n${createdAt}\n${location}`);
+  return sha256Hex(`${formatVersion}\n${name}\n${uid}\n${createdAt}\n${location}${founder}`);
 }
 
 export function encodeCluster(identity: ClusterIdentity): Uint8Array {
-  const { formatVersion, name, uid, createdAt, url } = identity;
+  const { formatVersion, name, uid, createdAt, url, hasFounder } = identity;
   const sha256 = digestOf(identity);
   return Buffer.from(
-    `${JSON.stringify({ metamaster: "cluster", formatVersion, name, uid, createdAt, url, sha256 })}\n`,
+    `${JSON.stringify({ metamaster: "cluster", formatVersion, name, uid, createdAt, url, hasFounder, sha256 })}\n`,
   );
 }
 
@@ -255,6 +261,7 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
     uid: check.text(raw["uid"], "uid", /^[\x21-\x7e]{1,128}$/),
     createdAt: check.text(raw["createdAt"], "createdAt", /^[0-9TZ:.+-]{1,40}$/),
     ...(raw["url"] === undefined ? {} : { url: check.text(raw["url"], "url", URL_PATTERN) }),
+    ...(raw["hasFounder"] === true ? { hasFounder: true } : {}),
   };
   if (raw["sha256"] !== digestOf(identity)) throw fail("its sha256 doesn't match");
   if (identity.formatVersion > CLUSTER_FORMAT) {

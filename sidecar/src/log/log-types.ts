@@ -18,6 +18,8 @@ export interface ClusterIdentity {
   readonly name: string;
   readonly uid: string;
   readonly createdAt: string;
+  /** The history begins with one data directory, so `bootstrap: New` has no effect. */
+  readonly hasFounder?: boolean;
   /** The URL at which the cluster was created, if it is encrypted. */
   readonly url?: string | undefined;
 }

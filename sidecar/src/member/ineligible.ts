@@ -16,7 +16,9 @@ export function whyIneligible(
   { config, deps, memory }: MemberContext,
   { reconciled, image }: LogTracker,
 ): Error | undefined {
-  const bootstrap = memory.replication?.isFounder === true ? "New" : config.bootstrap;
+  const { isFounder, reader } = memory.replication ?? {};
+  const ofOthers = reader?.cluster.hasFounder === true ? undefined : config.bootstrap;
+  const bootstrap = isFounder === true ? "New" : ofOthers;
   if (isOwnEpoch(reconciled, memory.steppedDown)) return undefined;
   return isEligible({ reconciled, bootstrap, imageFiles: image.files.size })
     ? deps.master.ineligibleReason
