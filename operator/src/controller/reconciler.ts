@@ -32,7 +32,7 @@ import { RetryBackoff } from "./retry-backoff.ts";
 import { changeOf, eventsOf } from "./status-changes.ts";
 import { statusOf } from "./status.ts";
 import { pendingSwitchover } from "./switchover.ts";
-import { SwitchoverAttempt } from "./switchover-attempt.ts";
+import { FailedTarget, SwitchoverAttempt } from "./switchover-attempt.ts";
 import { SwitchoverRequests } from "./switchover-requests.ts";
 import { specError } from "./validate.ts";
 import { podNameOf, resizeStateOf, VolumeUpdater } from "./volumes.ts";
@@ -66,6 +66,7 @@ interface Memory {
   readonly volumes: VolumeUpdater;
   readonly switchovers: SwitchoverRequests;
   readonly attempt: SwitchoverAttempt;
+  readonly failedTarget: FailedTarget;
   readonly applyBackoff: RetryBackoff;
   readonly essentials: EssentialObjects;
   statusUpdatedMs: number;
@@ -137,6 +138,7 @@ export class Reconciler {
       volumes: new VolumeUpdater(this.#deps),
       switchovers: new SwitchoverRequests(this.#deps),
       attempt: new SwitchoverAttempt(),
+      failedTarget: new FailedTarget(),
       applyBackoff: new RetryBackoff(clock),
       essentials: new EssentialObjects(this.#deps),
       statusUpdatedMs: -Infinity,
@@ -165,7 +167,10 @@ export class Reconciler {
     const next =
       set === undefined || switchoverError !== undefined
         ? nothing
-        : nextAction(members, goalOf(cluster, set, this.#hasOpenNode(cluster)));
+        : nextAction(members, {
+            ...goalOf(cluster, set, this.#hasOpenNode(cluster)),
+            failedTarget: memory.failedTarget.nameIn(members),
+          });
     const rendering = currentRendering(cluster, set, members.length);
     let changed: boolean;
     try {
@@ -178,6 +183,7 @@ export class Reconciler {
     applyBackoff.reset();
     const { action, shown } = switchovers.pace(next, primaryOf(members));
     memory.attempt.note(requested, action, members);
+    memory.failedTarget.note(action, members);
     // After a change the next action may be another one.
     if (!changed || action.type === "SetReplicas") await this.#act(context, action, shown);
     const resize = await this.#updateVolumes(context);

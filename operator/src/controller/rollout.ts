@@ -18,6 +18,8 @@ export interface RolloutGoal {
   /** `BrokenOnly` replaces only members that are neither the primary nor follow it. */
   readonly updatePolicy: "StandbysFirst" | "OnDelete" | "BrokenOnly";
   readonly maxLagSeconds: number;
+  /** A switchover to this member went back to the primary. */
+  readonly failedTarget?: string | undefined;
 }
 
 /**
@@ -26,7 +28,7 @@ export interface RolloutGoal {
  */
 export function rollout(
   members: readonly Member[],
-  { currentReplicas, revision, updatePolicy, maxLagSeconds }: RolloutGoal,
+  { currentReplicas, revision, updatePolicy, maxLagSeconds, failedTarget }: RolloutGoal,
 ): Action {
   const isOld = (member: Member): boolean => member.revision !== revision;
   if (updatePolicy === "OnDelete" || !members.some(isOld)) return nothing;
@@ -55,6 +57,12 @@ export function rollout(
     return wait(
       "Updating",
       `The rollout is paused, because ${failing.name} has the new pod template and reports an error. The condition Degraded has the error.`,
+    );
+  }
+  if (standbys.some((member) => !isOld(member) && member.name === failedTarget)) {
+    return wait(
+      "Updating",
+      `The rollout is paused, because the switchover to ${failedTarget}, which has the new pod template, went back to ${primary.name}. The log of ${failedTarget} has the cause. Correct the template, or try again with: kubectl delete pod ${failedTarget}`,
     );
   }
   // The previous template may be why an old standby can't take over, so nothing waits for it.

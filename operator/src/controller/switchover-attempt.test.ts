@@ -1,7 +1,8 @@
 import { expect, test } from "@jest/globals";
 import type { Member } from "../members/member.ts";
 import { testMember } from "../testing/test-members.ts";
-import { SwitchoverAttempt } from "./switchover-attempt.ts";
+import { rollout } from "./rollout.ts";
+import { FailedTarget, SwitchoverAttempt } from "./switchover-attempt.ts";
 
 function member(ordinal: number, role: Member["role"], report = {}): Member {
   return testMember(ordinal, role, { report: report as Member["report"] });
@@ -30,4 +31,28 @@ test.each([
   const attempt = new SwitchoverAttempt();
   attempt.note(requested, { type: "Switchover", target: "m-1", message: "" }, before);
   expect(attempt.errorOf(now, members)).toBe(expected);
+});
+
+/** m-0 is primary with the previous template. */
+function rollingOut(epoch: number, uid = "first", revision = "new"): Member[] {
+  const standby = { ...member(1, "Standby"), revision, pod: { metadata: { uid } } };
+  return [{ ...member(0, "Primary", { epoch }), revision: "old" }, standby];
+}
+
+test.each([
+  ["the primary has not stopped", rollingOut(3), "Switchover"],
+  ["the primary has restarted", rollingOut(4), "Switchover"],
+  ["the switchover went back", rollingOut(5), "Wait"],
+  ["the target's pod was replaced", rollingOut(5, "second"), "Switchover"],
+  ["the template has changed again", rollingOut(5, "first", "older"), "DeletePod"],
+])("the next step of a rollout if %s", (_what, members, expected) => {
+  const goal = {
+    currentReplicas: 2,
+    revision: "new",
+    updatePolicy: "StandbysFirst",
+    maxLagSeconds: 60,
+  } as const;
+  const failed = new FailedTarget();
+  failed.note(rollout(rollingOut(3), goal), rollingOut(3));
+  expect(rollout(members, { ...goal, failedTarget: failed.nameIn(members) }).type).toBe(expected);
 });

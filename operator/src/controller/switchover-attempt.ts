@@ -36,3 +36,30 @@ export class SwitchoverAttempt {
     return cause === undefined ? what : `${what} ${target} reports: ${cause}`;
   }
 }
+
+/**
+ * Remembers a switchover that went back to the old primary, until the target's pod is replaced.
+ * Otherwise a rollout would hand over to a template whose master doesn't start, again and again.
+ */
+export class FailedTarget {
+  #attempt: { readonly from: string; readonly epoch: number; readonly to: Member } | undefined;
+
+  /** Call it with the action that is carried out. */
+  note(action: Action, members: readonly Member[]): void {
+    if (action.type !== "Switchover") return;
+    const { name: from, report } = primaryOf(members) ?? {};
+    const to = members.find(({ name }) => name === action.target);
+    if (from !== undefined && report?.epoch !== undefined && to !== undefined)
+      this.#attempt = { from, epoch: report.epoch, to };
+  }
+
+  nameIn(members: readonly Member[]): string | undefined {
+    if (this.#attempt === undefined) return undefined;
+    const { from, epoch, to } = this.#attempt;
+    const primary = primaryOf(members);
+    // The next epoch is the target's.
+    if (primary?.name !== from || (primary.report?.epoch ?? 0) < epoch + 2) return undefined;
+    const now = members.find(({ name }) => name === to.name);
+    return now?.pod.metadata?.uid === to.pod.metadata?.uid ? now?.name : undefined;
+  }
+}
