@@ -6,7 +6,7 @@
 #     Otherwise MyRocks can refuse to start on every member after a crash during ALTER TABLE or
 #     RENAME TABLE.
 # --skip-innodb --default-storage-engine=aria
-#     InnoDB's files can't be extra files.
+#     We have not tried InnoDB. Its files are replicated, but each sync compares them.
 # --rocksdb_flush_log_at_trx_commit=1 (the default)
 #     With 0 or 2, the server answers up to a second before it writes to the WAL. Neither the
 #     barrier nor `durability` protects those writes.
