@@ -46,8 +46,9 @@ export class SmallDisk {
     this.#mounted = false;
   }
 
+  /** No member replicates or removes this name. */
   get #filling(): string {
-    return join(this.path, "filling");
+    return join(this.path, "lost+found");
   }
 }
 

@@ -1,3 +1,4 @@
+import { databaseOf } from "../../formats/database-name.ts";
 import { dirname } from "node:path";
 import type { FileSystem } from "../../base/file-system.ts";
 import { parseFileName } from "../../formats/rocksdb/file-names.ts";
@@ -106,7 +107,9 @@ export async function removeUnknownFiles(
   }
   if (unknown.length > 0) {
     const files = unknown.slice(0, 20).map(({ path }) => path);
-    logger.info(
+    // A person may have put an extra file there.
+    const isExtra = unknown.some(({ path, kind }) => kind === "file" && databaseOf(path) === "");
+    logger[isExtra ? "warn" : "info"](
       { count: unknown.length, files },
       `removed ${unknown.length} files that the primary does not have`,
     );

@@ -158,12 +158,12 @@ test("a damaged WAL doesn't become a base", async () => {
   expect(bench.snapshots.at(-1)?.files.get(wal)).not.toHaveProperty("base");
 });
 
-describe("a database that another program removes stays in the log, if", () => {
-  async function expectDamage(): Promise<void> {
-    expect(await bench.ended()).toMatchObject({ code: "LocalDamaged" });
-    expect(await bench.prefixes()).toBe(10n);
-  }
+async function expectDamage(): Promise<void> {
+  expect(await bench.ended()).toMatchObject({ code: "LocalDamaged" });
+  expect(await bench.prefixes()).toBe(10n);
+}
 
+describe("a database that another program removes stays in the log, if", () => {
   test("the whole data directory is emptied under the running master", async () => {
     await start();
     await database.reopen();
