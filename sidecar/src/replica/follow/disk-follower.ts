@@ -125,6 +125,11 @@ export class DiskFollower implements Follower, VerifiedDisk {
     });
   }
 
+  /** Closes the files, for a follower that is no longer used. Saves nothing. */
+  close(): Promise<void> {
+    return this.#disk.close();
+  }
+
   prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState> {
     return this.#mutex.runExclusive(async () => {
       this.#check();

@@ -30,6 +30,7 @@ export class LocalReplica {
   readonly #deps: ReconcileDeps;
   readonly #reconciler: Reconciler;
   #last: ReconcileResult | undefined;
+  #follower: DiskFollower | undefined;
   /**
    * The last follower needed deleted entries or objects, so the next reconciliation must restore a
    * snapshot.
@@ -43,6 +44,7 @@ export class LocalReplica {
 
   async reconcile(signal: AbortSignal): Promise<Reconciled> {
     this.#last = undefined;
+    await this.#follower?.close();
     this.#last = await this.#reconciler.run(signal, this.#snapshotRequired);
     this.#snapshotRequired = false;
     return this.#last.reconciled;
@@ -84,7 +86,15 @@ export class LocalReplica {
     const onSnapshotRequired = (): void => {
       this.#snapshotRequired = true;
     };
-    return new DiskFollower({ replica, store, run, image, identities, onSnapshotRequired });
+    this.#follower = new DiskFollower({
+      replica,
+      store,
+      run,
+      image,
+      identities,
+      onSnapshotRequired,
+    });
+    return this.#follower;
   }
 
   /**

@@ -76,6 +76,8 @@ export class Reconciler {
   async run(signal: AbortSignal, snapshotRequired = false): Promise<ReconcileResult> {
     try {
       const result = await this.#run(signal, snapshotRequired);
+      if ("image" in result.reconciled)
+        this.#deps.replica.layout.checkExclude(result.reconciled.image.files);
       if (result.reconciled.state === "Adoptable") this.#refuseDamagedAdoption();
       return result;
     } catch (error) {
