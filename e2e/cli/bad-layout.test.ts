@@ -117,7 +117,7 @@ test("a new member halts on a directory with other files, and leaves them alone"
   writeFileSync(note, "mine");
   beta.startKeyValueMaster();
   await beta.untilRole("Halted");
-  await beta.untilStatusShows(/none of this cluster's: \S+notes\.txt\.\s[^]*`dataDirectory`/);
+  await beta.untilStatusShows(/no database of this cluster: \S+notes\.txt\.\s[^]*`dataDirectory`/);
   expect(readFileSync(note, "utf8")).toBe("mine");
   rmSync(note);
   expect(await beta.cli("resume", "--reason", "LocalUnusable")).toMatchObject({ code: 0 });

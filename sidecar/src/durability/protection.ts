@@ -113,6 +113,8 @@ function cautionsFor(
   return {
     TooLarge: reason !== "FileTooLarge" && REASONS.FileTooLarge[1],
     Name: reason !== "FileNameUnsupported" && REASONS.FileNameUnsupported[1],
+    Restless:
+      "Files come and go in FILES faster than the sidecar can list them. After a failover, one that was created or renamed in the last milliseconds can be missing. If they are temporary, add them to `exclude`.",
     Link: "FILES is a symbolic link, which is not replicated. If the master needs it after a failover, create it on every member. Then add it to `exclude`.",
     ChangesWhileRead:
       !isHeld &&

@@ -52,6 +52,14 @@ function listDirectory(directory: string, known: Listed | undefined): Listed {
   const has = (name: string): boolean => entries.some((entry) => entry.name === name);
   const below = entries.filter((entry) => entry.isDirectory() && entry.name !== "LOCK");
   // A standby's copy has no LOCK, and a checkpoint has no IDENTITY either.
-  const hasLock = has("LOCK") || (has("CURRENT") && has("IDENTITY"));
+  const hasLock = has("LOCK")
+    ? has("CURRENT") || has("IDENTITY") || isEmpty(`${directory}/LOCK`)
+    : has("CURRENT") && has("IDENTITY");
   return { modifiedMs: mtimeMs, inode: ino, hasLock, names: below.map(({ name }) => name) };
+}
+
+/** RocksDB's LOCK always is. Another program's may have data, and is replicated. */
+function isEmpty(path: string): boolean {
+  const stat = lstatSync(path);
+  return (stat.isDirectory() ? readdirSync(path).length : stat.size) === 0;
 }

@@ -102,6 +102,14 @@ test("every database is locked out, but no checkpoint and nothing that is exclud
   expect(locks.filter(existsSync)).toEqual([]);
 });
 
+test("the lockout leaves another program's LOCK alone if that has data", () => {
+  const other = join(root, "blobs/LOCK");
+  copyOfDatabase(other, ["x"]);
+  lockout.engage();
+  lockout.release();
+  expect(readdirSync(other)).toEqual(["x"]);
+});
+
 test("a database that reaches a standby later is locked out, and a process that has opened it is killed", async () => {
   const master = containerMaster(lockout);
   await master.kill(1000);

@@ -47,7 +47,7 @@ export const replicaErrorCodes = {
     kind: "transient",
     meaning: "The master's files changed too fast to read them at one point in time.",
     remedy:
-      "MetaMaster retries. If this persists, `exclude` the directory with temporary files that the message names.",
+      "MetaMaster retries. If this persists, `exclude` the database or the directory that the message names, if it is temporary.",
   },
   DatabaseExcluded: {
     kind: "invalid",
@@ -98,7 +98,8 @@ export const replicaErrorCodes = {
   },
   ForeignFiles: {
     kind: "invalid",
-    meaning: "The data directory has files, but none that the bucket has. Nothing was changed.",
+    meaning:
+      "The data directory has files, but no database that the bucket has. Nothing was changed.",
     remedy:
       "Correct `dataDirectory`, move the files away, or add them to `exclude`. Then restart this member.",
   },

@@ -7,7 +7,7 @@ import { EMPTY_IMAGE, type ImageFile, type ImageState } from "../../formats/imag
 import { DataDirectory, isLeftover, type DataListing } from "./files/data-directory.ts";
 import { databaseFileKind, rootsOf } from "./files/image-layout.ts";
 import { EXTRA_FILES } from "./files/extra-files.ts";
-import type { DatabaseLocation } from "./files/layout.ts";
+import { relativeTo, type DatabaseLocation } from "./files/layout.ts";
 import { Listings } from "./files/listing.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
@@ -64,6 +64,42 @@ export async function listLocalFiles(replica: Deps, image: Files): Promise<Local
 /** The files that would be replicated, without directories. Throws like `DataDirectory.list`. */
 export async function findData(replica: Deps): Promise<LocalFile[]> {
   return (await listLocalFiles(replica, EMPTY_IMAGE)).filter(({ kind }) => kind === "file");
+}
+
+/** Has the disk a file of one of the image's databases, or else only files of the image? */
+export function isCopyOf(
+  layout: Deps["layout"],
+  data: readonly LocalFile[],
+  { files }: Files,
+): boolean {
+  const known = new Map(
+    [...files].flatMap(([path, { kind }]) =>
+      kind === "directory" ? [] : [[layout.toLocal(path), path]],
+    ),
+  );
+  const paths = data.map(({ local }) => known.get(local));
+  return (
+    paths.some((path) => path !== undefined && databaseOf(path) !== "") ||
+    !paths.includes(undefined)
+  );
+}
+
+/** Warns of the image's files that this member excludes. Throws like `ImageLayout.checkExclude`. */
+export function checkExcluded(
+  { layout, folders, logger }: Pick<ReplicaDeps, "layout" | "folders" | "logger">,
+  { files }: Files,
+): void {
+  if (layout.layout.exclude.length === 0) return;
+  layout.checkExclude(files);
+  const locals = [...files.keys()].map((path) => layout.toLocal(path));
+  const excluded = new Set(locals.filter((local) => layout.isExcluded(local)));
+  const topmost = [...excluded].filter((local) => !excluded.has(dirname(local)));
+  if (topmost.length === 0) return;
+  const names = topmost.slice(0, 20).map((local) => relativeTo(folders.excluded, local));
+  logger.warn(
+    { count: topmost.length },
+    `This member excludes ${names.join(", ")}, which the log has. As primary it removes them from the log and from all members. If the master needs them, correct \`exclude\` first`,
+  );
 }
 
 /** Names in a database's directory. Files in `archive/` have that prefix. */

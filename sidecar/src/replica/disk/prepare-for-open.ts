@@ -1,5 +1,5 @@
 import { directoriesOf, type DatabaseLocation } from "./files/layout.ts";
-import { listDataDirectory, removeExcluded } from "./local-files.ts";
+import { checkExcluded, listDataDirectory, removeExcluded } from "./local-files.ts";
 import { EXACT, TABLES_BEFORE_OPEN_MS, findDamage } from "./damage.ts";
 import type { Position } from "../../formats/entry.ts";
 import type { Image } from "../../formats/image.ts";
@@ -59,7 +59,7 @@ export function claimedImage(image: Image, claim: Position, epoch: number): Imag
  */
 export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> {
   const { replica, store, run, image, claim, epoch, disk, matchesImage } = input;
-  replica.layout.checkExclude(image.files);
+  checkExcluded(replica, image);
   const { fs, layout } = replica;
   if (matchesImage) await fs.removeTree(replica.folders.links);
   await removeExcluded(replica, image);

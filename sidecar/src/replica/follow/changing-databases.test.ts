@@ -208,6 +208,7 @@ test("a new `exclude` reaches the standby first, and the log when that is primar
   standby = world.member("b", { exclude: ["trace", "cache"] });
   await standby.follow();
   expect((await readdir(standby.directory)).toSorted()).toEqual([".metamaster", "db"]);
+  expect(standby.logged.has("warn", "This member excludes cache, trace,")).toBe(true);
   await primary.die();
   await standby.restart();
   await standby.lead();

@@ -49,6 +49,17 @@ describe("a directory without a database", () => {
     },
   );
 
+  test("is refused although one of its files has a name that the log has", async () => {
+    const { member: primary } = await world.primary();
+    await writeFile(`${primary.directory}/config.json`, "{}");
+    await primary.barrier();
+    const member = world.member("x");
+    await mkdir(member.directory);
+    for (const name of ["config.json", "thesis.odt"])
+      await writeFile(`${member.directory}/${name}`, "mine");
+    expect(await codeOf(member.reconcile())).toBe("ForeignFiles");
+  });
+
   test("is refused if it is a file", async () => {
     await world.primary();
     const member = world.member("x");

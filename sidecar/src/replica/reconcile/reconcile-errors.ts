@@ -48,7 +48,7 @@ export function adoptionRefused(data: readonly LocalFile[]): MetaMasterError {
 export function foreignFiles(data: readonly LocalFile[]): MetaMasterError {
   return new MetaMasterError(
     "ForeignFiles",
-    `The data directory has files, but none of this cluster's: ${namesOf(data)}.`,
+    `The data directory has files, but no database of this cluster: ${namesOf(data)}.`,
     { details: { files: data.length } },
   );
 }

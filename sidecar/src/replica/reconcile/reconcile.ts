@@ -23,7 +23,7 @@ import {
   historyMismatch,
   type Fork,
 } from "../../log/log-positions.ts";
-import { findData, type LocalFile } from "../disk/local-files.ts";
+import { checkExcluded, findData, isCopyOf, type LocalFile } from "../disk/local-files.ts";
 import { Quarantine, type Diverged } from "./quarantine.ts";
 import type { Reconciled } from "./reconciled.ts";
 import { replayFrom, restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
@@ -76,8 +76,7 @@ export class Reconciler {
   async run(signal: AbortSignal, snapshotRequired = false): Promise<ReconcileResult> {
     try {
       const result = await this.#run(signal, snapshotRequired);
-      if ("image" in result.reconciled)
-        this.#deps.replica.layout.checkExclude(result.reconciled.image.files);
+      if ("image" in result.reconciled) checkExcluded(this.#deps.replica, result.reconciled.image);
       if (result.reconciled.state === "Adoptable") this.#refuseDamagedAdoption();
       return result;
     } catch (error) {
@@ -366,9 +365,7 @@ export class Reconciler {
     const image = await this.#imageAtEnd(signal);
     if (image.files.size === 0) return await this.#reconcileUnshipped(image, signal);
     // The repair would move all files away, and the path may be that of another directory.
-    const files = [...image.files].filter(([, { kind }]) => kind !== "directory");
-    const known = new Set(files.map(([path]) => replica.layout.toLocal(path)));
-    if (!data.some(({ local }) => known.has(local))) throw foreignFiles(data);
+    if (!isCopyOf(replica.layout, data, image)) throw foreignFiles(data);
     await this.#checkSameDatabase(image);
     replica.logger.warn(
       { slot: image.position.slot },

@@ -1,6 +1,8 @@
+import { renameSync, rmSync, writeFileSync } from "node:fs";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
+import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 import { mkdir, rename, rm, writeFile } from "node:fs/promises";
 import { afterEach, describe, expect, test } from "@jest/globals";
-import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";
 import { rowsOf } from "./testing/recover.ts";
 
@@ -84,4 +86,35 @@ describe("extra files", () => {
     ]);
     expect(await bench.prefixes()).toBe(1n);
   });
+});
+
+test("files that come and go all the time stop no barrier, hide no other change, and are named", async () => {
+  const fs = new HookedFileSystem(new NodeFileSystem());
+  await open({ fs });
+  const database = await bench.create();
+  const [tmp, state] = [`${bench.directory}/tmp`, `${bench.directory}/tmp/state`];
+  await mkdir(tmp);
+  let calls = 0;
+  fs.before = (call, path) => {
+    if (!path.startsWith(tmp) || (call !== "list" && call !== "readFile")) return;
+    writeFileSync(`${tmp}/${++calls}`, "x");
+    rmSync(`${tmp}/${calls - 1}`, { force: true });
+  };
+  bench.start();
+  for (const text of ["1", "2", "3"]) {
+    writeFileSync(`${state}.new`, text);
+    renameSync(`${state}.new`, state);
+    await database.put(1);
+    await bench.barrier();
+    expect(Buffer.from((await bench.replay()).get("@extra/tmp/state") ?? []).toString()).toBe(text);
+  }
+  expect(bench.shipper.status.unprotectedFiles).toEqual([{ path: "tmp/", reason: "Restless" }]);
+  fs.before = () => undefined;
+  await bench.until(async () => {
+    await database.put(1);
+    await bench.barrier();
+    return bench.shipper.status.unprotectedFiles.length === 0;
+  });
+  const files = [...(await bench.replay()).keys()].filter((file) => file.startsWith("@extra/tmp/"));
+  expect(files.toSorted()).toEqual([`@extra/tmp/${calls}`, "@extra/tmp/state"]);
 });

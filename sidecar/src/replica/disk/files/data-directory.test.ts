@@ -99,6 +99,17 @@ test("a copy next to a known database counts as a database only once it is open"
   expect((await list([], known, () => true)).found).toEqual([locationOf(root, "db.copy")]);
 });
 
+test("a copy made of hard links is no database, although its LOCK is held", async () => {
+  create("db", OPEN);
+  execFileSync("cp", ["-al", join(root, "db"), join(root, "db.copy")]);
+  expect((await list([], [locationOf(root, "db")], () => true)).found).toEqual([]);
+});
+
+test("another program's LOCK is replicated if it has data", async () => {
+  create("", "app/LOCK blobs/LOCK/x", "data");
+  expect(filesOf(await list())).toEqual(["app/LOCK", "blobs/LOCK/x"]);
+});
+
 test("what is not replicated is excluded, has no data, or is named", async () => {
   create("db", OPEN);
   create("", "kept logs/a app.log lost+found/1 .metamaster/x sub/.metamaster/y line\nbreak");

@@ -115,17 +115,26 @@ export class DataDirectory {
       this.#sorted.set(entries, sorted);
     }
     // RocksDB changes the directory whenever it opens a database.
-    sorted.isCandidate &&= !walk.hasKnown || walk.isLocked(`${directory.local}/LOCK`);
+    sorted.isCandidate &&= !walk.hasKnown || (await this.#isOpen(directory.local, walk));
     if (sorted.isCandidate) await this.#findDatabase(directory.path, entries, walk);
     walk.skipped.push(...sorted.skipped);
     for (const path of sorted.paths) {
       const local = below(dataDirectory, path);
       const stat = await fs.stat(local);
+      if (stat !== undefined && (await this.#isEmptyLock(local, stat))) continue;
       if (stat?.kind === "file") add({ path, local, stat }, walk);
       if (stat?.kind !== "directory") continue;
       checkDevice(local, stat, directory.stat);
       await this.#walk({ path, local, stat }, walk);
     }
+  }
+
+  /** In a pod it is a directory on a standby. */
+  async #isEmptyLock(local: string, stat: FileStat): Promise<boolean> {
+    if (!local.endsWith("/LOCK")) return false;
+    return (
+      (stat.kind === "file" ? stat.size : (await this.#listings.list(local, stat)).length) === 0
+    );
   }
 
   #sort(directory: string, entries: readonly DirectoryEntry[], use: Use | undefined): Sorted {
@@ -136,8 +145,7 @@ export class DataDirectory {
     const skipped: SkippedFile[] = [];
     for (const { name, kind } of entries) {
       const path = directory === "" ? name : `${directory}/${name}`;
-      // In a pod LOCK is a directory on a standby.
-      if (kind === "other" || name === "LOCK") continue;
+      if (kind === "other") continue;
       if (kind !== "directory" && (isRocksDbs(name, use) || (isRocksDb && isLeftover(name))))
         continue;
       if (this.#deps.isExcluded(path)) continue;
@@ -168,6 +176,18 @@ export class DataDirectory {
     const { walPath } = location;
     if (walPath === undefined || !(isTaken(walPath) || (await this.#isDatabase(walPath))))
       walk.found.push(location);
+  }
+
+  /** A copy made of hard links has the LOCK of its original. */
+  async #isOpen(local: string, { uses, isLocked }: Walk): Promise<boolean> {
+    const { fs } = this.#deps;
+    if (!isLocked(`${local}/LOCK`)) return false;
+    const lock = await fs.stat(`${local}/LOCK`);
+    for (const [other, use] of (lock?.links ?? 1) > 1 ? uses : []) {
+      if (use === "database" && (await fs.stat(`${other}/LOCK`))?.inode === lock?.inode)
+        return false;
+    }
+    return true;
   }
 
   /** The master opens a copy for the first time, and its OPTIONS are still the original's. */

@@ -9,6 +9,8 @@ export interface ExtraFile {
   readonly path: string;
   readonly local: string;
   readonly stat: FileStat;
+  /** Only in a cut: files come and go in its directory all the time, so it may be gone by now. */
+  readonly isFleeting?: true;
 }
 
 /** All extra files at one point in time, sorted by path. */

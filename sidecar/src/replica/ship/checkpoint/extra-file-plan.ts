@@ -65,6 +65,7 @@ export async function planExtraFiles(
   const wanted = new Set(listing.map(({ path }) => imagePath(path)));
   const plan: MutablePlan = { operations: removals(wanted, deps), tables: [], ...folding(deps) };
   if (listing.length > 0) await deps.extraFiles.reading();
+  deps.extraFiles.missed.clear();
   const chunked: ExtraFile[] = [];
   for (const extraFile of listing) {
     const { stat } = extraFile;
@@ -73,6 +74,10 @@ export async function planExtraFiles(
     const kind = kindOf(extraFile, known, deps);
     const isShipped = known !== undefined && deps.extraFiles.hasUnchanged(extraFile);
     if (kind !== "directory" && isShipped && !plan.folded.has(file)) continue;
+    if (kind !== "directory" && extraFile.isFleeting === true) {
+      await planFleeting(extraFile, plan, deps);
+      continue;
+    }
     if (known !== undefined && known.kind !== kind) plan.operations.push({ type: "remove", file });
     if (kind === "chunked") chunked.push(extraFile);
     else if (kind !== "directory") await planFile(extraFile, file, plan, deps);
@@ -83,6 +88,34 @@ export async function planExtraFiles(
   }
   await planChunkedFiles(chunked, plan, deps);
   return plan;
+}
+
+/** Takes a replaced file as it is by now. If it is gone, the image keeps what it has for now. */
+async function planFleeting(
+  { path, local, stat: atCut }: ExtraFile,
+  plan: MutablePlan,
+  deps: ExtraFilePlanDeps,
+): Promise<void> {
+  const [file, { length }] = [imagePath(path), plan.operations];
+  const known = deps.shipped.files.get(file);
+  for (let tries = 1; ; tries++) {
+    const stat = tries === 1 ? atCut : await deps.fs.stat(local);
+    if (stat?.kind !== "file") {
+      if (known?.kind === "directory") throw new CutOutdated(`${local} is gone`);
+      return void deps.extraFiles.missed.add(path);
+    }
+    const now = { path, local, stat };
+    const kind = kindOf(now, known, deps);
+    if (known !== undefined && known.kind !== kind) plan.operations.push({ type: "remove", file });
+    try {
+      if (kind === "chunked") await planChunks(now, true, plan, deps);
+      else await planFile(now, file, plan, deps);
+      return;
+    } catch (error) {
+      plan.operations.length = length;
+      if (!(error instanceof CutOutdated) || tries >= OUTDATED_MAX) throw error;
+    }
+  }
 }
 
 /** The tries are counted for all files together, because they may never rest at the same time. */
@@ -210,8 +243,9 @@ function imagePath(path: string): ImagePath {
 
 /** Deepest first, so that a directory is empty when it is removed. */
 function removals(wanted: ReadonlySet<ImagePath>, { shipped }: PlanDeps): Operation[] {
-  return [...shipped.files.keys()]
-    .filter((file) => file.startsWith(`${EXTRA_FILES}/`) && !wanted.has(file))
+  return shipped
+    .filesOf("")
+    .filter((file) => !wanted.has(file))
     .toSorted((left, right) => (left < right ? 1 : -1))
     .map((file) => ({ type: "remove", file }));
 }

@@ -58,8 +58,15 @@ export class MasterFiles {
 
   get unprotected(): UnprotectedFile[] {
     const unordered = this.#cuts.unordered.map((path) => ({ path, reason: "Unordered" as const }));
+    const restless = this.#cuts.restless.paths.map((path) => ({
+      path: `${path || "."}/`,
+      reason: "Restless" as const,
+    }));
     const skipped = this.#listing?.skipped ?? [];
-    return [...this.extraFiles.unprotected, ...firstOfEach([...unordered, ...skipped])];
+    return [
+      ...this.extraFiles.unprotected,
+      ...firstOfEach([...unordered, ...restless, ...skipped]),
+    ];
   }
 
   /** The master has not started yet. */

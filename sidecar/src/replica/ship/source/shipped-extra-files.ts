@@ -26,9 +26,10 @@ export interface UnprotectedFile {
    * - `TooLarge`: a barrier may miss a change, which then reaches the log later.
    * - `ChangesWhileRead`: a copy may have bytes that are newer than the other files.
    * - `Unordered`: the last cut could not measure it and the other files at one instant.
+   * - `Restless`: files come and go in this directory so fast that a cut may lack one.
    * - `Link`, `Name`: it is not replicated.
    */
-  readonly reason: "TooLarge" | "ChangesWhileRead" | "Unordered" | "Link" | "Name";
+  readonly reason: "TooLarge" | "ChangesWhileRead" | "Unordered" | "Restless" | "Link" | "Name";
 }
 
 interface Seen {
@@ -53,6 +54,8 @@ export class ShippedExtraFiles {
   readonly chunkBytes: number;
   /** In so many plans in a row, a file had changed since the cut. */
   outdatedPlans = 0;
+  /** The files of the last plan that were gone before they were read. */
+  readonly missed = new Set<string>();
   readonly #deps: ShippedExtraFilesDeps;
   #listing: ExtraFileListing | undefined;
   #seen: ReadonlyMap<string, Seen> = new Map();
@@ -238,7 +241,7 @@ export class ShippedExtraFiles {
         stat.kind === "directory" ||
         isSettledAt(stat, this.#readAt) ||
         (isSame && (before.isSettled || this.#readMs - sinceMs >= settledAfterMs(stat.modifiedNs)));
-      seen.set(path, { stat, sinceMs, isSettled });
+      seen.set(path, { stat, sinceMs, isSettled: isSettled && !this.missed.has(path) });
     }
     this.#listing = listing;
     this.#seen = seen;

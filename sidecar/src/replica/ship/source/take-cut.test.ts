@@ -116,13 +116,13 @@ describe("a cut", () => {
     expect(cut.databases.get("a")?.manifest).toEqual(master.manifest);
   });
 
-  test("gives up, and names the file, if files keep appearing", async () => {
+  test("gives up, with a reason, what never comes to rest", async () => {
     const master = new Master(["a"]);
-    master.onMeasure = () => (master.files = [`tmp-${master.measurements}`]);
+    master.onMeasure = () => (master.manifest = { ...master.manifest, size: master.measurements });
     await expect(master.cuts.take(signal)).rejects.toMatchObject({
       code: "CutUnsettled",
       kind: "transient",
-      message: expect.stringContaining("tmp-"),
+      message: expect.stringContaining("the MANIFEST of a"),
     });
   });
 });

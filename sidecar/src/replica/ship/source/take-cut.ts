@@ -2,8 +2,9 @@ import type { Clock } from "../../../base/clock.ts";
 import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { FileStat } from "../../../base/file-system.ts";
-import { sameFile, type ExtraFile, type ExtraFileListing } from "../../disk/files/extra-files.ts";
+import { sameFile, type ExtraFileListing } from "../../disk/files/extra-files.ts";
 import { sameManifest, type Cut, type ManifestStat, type WalSizes } from "./cut.ts";
+import { RestlessDirectories } from "./restless-directories.ts";
 
 /** What a cut measures of one database. */
 export interface CutDatabase {
@@ -53,6 +54,7 @@ export class CutTaker {
   readonly #deps: CutDeps;
   readonly #busyDatabases = new Set<string>();
   readonly #busyFiles = new Set<string>();
+  readonly restless = new RestlessDirectories();
   #cuts = 0;
   /** What kept the last cut from being of one instant. Empty if it was. */
   unordered: readonly string[] = [];
@@ -61,17 +63,18 @@ export class CutTaker {
     this.#deps = deps;
   }
 
-  /** Throws `CutUnsettled` (transient) if files keep appearing and disappearing. */
+  /** Throws `CutUnsettled` (transient) if databases or their MANIFESTs never rest. */
   async take(signal: AbortSignal): Promise<Cut> {
     if (++this.#cuts % BUSY_CUTS === 0) {
       this.#busyDatabases.clear();
       this.#busyFiles.clear();
     }
+    this.restless.cutBegins();
     const pauseMs = exponentialBackoff({ minMs: 1, maxMs: 50 });
     const exactTries = this.unordered.length > 0 ? EXACT_TRIES_AGAIN : EXACT_TRIES;
     for (let tries = 1; ; tries++) {
       const busy = this.#busyDatabases.size + this.#busyFiles.size;
-      const attempt = await this.#try();
+      const attempt = await this.#try(tries >= EXACT_TRIES);
       if (typeof attempt !== "string" && (attempt.changed.length === 0 || tries >= exactTries)) {
         this.unordered = attempt.changed;
         return attempt.cut;
@@ -94,7 +97,7 @@ export class CutTaker {
   }
 
   /** A string names what appeared, disappeared or was replaced. */
-  async #try(): Promise<Attempt | string> {
+  async #try(givesUp: boolean): Promise<Attempt | string> {
     const listed = await this.#deps.list();
     const databases = this.#deps.databases();
     const manifests = await manifestsOf(databases);
@@ -104,9 +107,11 @@ export class CutTaker {
     const later = await manifestsOf(databases);
     const edited = databases.find((_, index) => !sameManifest(manifests[index], later[index]));
     if (edited !== undefined) return `the MANIFEST of ${edited.name}`;
-    const extraFiles = this.#settle(listed, await this.#deps.list(), stats, changed);
+    const listedAgain = await this.#deps.list();
     if (this.#deps.databases() !== databases) return "the set of databases";
-    if (typeof extraFiles === "string") return extraFiles;
+    const aligned = this.restless.align(listed, listedAgain, givesUp);
+    if (aligned === undefined) return "an extra file";
+    const extraFiles = this.#settle(...aligned, stats, changed);
     const parts = databases.map(
       ({ name }, index) =>
         [name, { manifest: manifests[index], wals: wals.get(name) ?? [] }] as const,
@@ -164,22 +169,16 @@ export class CutTaker {
     after: ExtraFileListing,
     stats: ReadonlyMap<string, FileStat>,
     changed: string[],
-  ): ExtraFileListing | string {
-    const settled: ExtraFile[] = [];
-    for (const [index, file] of before.entries()) {
-      const later = after[index];
-      if (later?.path !== file.path)
-        return later === undefined || file.path < later.path ? file.path : later.path;
-      const stat = stats.get(file.path) ?? later.stat;
-      if (sameFile(file.stat, later.stat)) settled.push(file);
-      else if (stat.inode !== file.stat.inode || stat.inode !== later.stat.inode) return file.path;
-      else {
-        if (!stats.has(file.path)) changed.push(file.path);
-        this.#busyFiles.add(file.path);
-        settled.push({ ...file, stat });
-      }
-    }
-    return after[before.length]?.path ?? settled;
+  ): ExtraFileListing {
+    return before.map((file, index) => {
+      const later = after[index]?.stat ?? file.stat;
+      if (sameFile(file.stat, later)) return file;
+      const measured = stats.get(file.path);
+      const isMeasured = measured?.inode === later.inode;
+      if (!isMeasured && file.isFleeting !== true) changed.push(file.path);
+      this.#busyFiles.add(file.path);
+      return { ...file, stat: isMeasured ? measured : later };
+    });
   }
 }
 
@@ -201,6 +200,6 @@ function sameSizes(left: WalSizes, right: WalSizes): boolean {
 function unsettled(what: string): MetaMasterError {
   return new MetaMasterError(
     "CutUnsettled",
-    `In ${TRIES_MAX} tries a file was created, replaced or removed while the others were measured. The last one was ${what}.`,
+    `In ${TRIES_MAX} tries something changed every time while the files were measured, at last ${what}.`,
   );
 }
