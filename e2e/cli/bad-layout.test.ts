@@ -6,6 +6,7 @@ import { listKeys, put } from "./key-value.ts";
 import { KV_MASTER, MemberProcess } from "./member-process.ts";
 import { requireMount } from "./small-disk.ts";
 import { TestCluster } from "./test-cluster.ts";
+import { freePort } from "../tools/free-port.ts";
 import { until } from "../tools/wait.ts";
 
 jest.setTimeout(120_000);
@@ -124,15 +125,35 @@ test("a new member halts on a directory with other files, and leaves them alone"
   await beta.untilRole("Standby");
 });
 
-test("a database behind a symbolic link is not replicated, so no barrier succeeds", async () => {
+test("a database behind a symbolic link is not replicated, so its master fails", async () => {
   const alpha = cluster.member("alpha");
   mkdirSync(alpha.data);
   mkdirSync(join(cluster.root, "elsewhere"));
   symlinkSync(join(cluster.root, "elsewhere"), alpha.database);
   alpha.startKeyValueMaster();
-  const answer = await fetch(`${await alpha.masterUrl()}/kv/key`, { method: "PUT", body: "value" });
-  expect(answer.status).toBe(503);
-  await alpha.untilStatusShows(/meta is a symbolic link/);
+  await alpha.untilError(/the database \S+elsewhere, and none in .*symbolic link/);
+});
+
+test("a switchover to a master with a mistyped directory goes back, and no reply passes", async () => {
+  const [port, listen] = [await freePort(), await freePort()];
+  const more = [
+    "durability: OnReply",
+    `proxy: [{ listen: "127.0.0.1:${listen}", master: "127.0.0.1:${port}" }]`,
+    `health: { http: "http://127.0.0.1:${port}/healthz" }`,
+  ].join("\n");
+  const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta", { more })];
+  alpha.startKeyValueMaster();
+  await put(await alpha.masterUrl(), "key", "value");
+  const typo = join(beta.directory, "typo");
+  beta.start(process.execPath, KV_MASTER, "--db", typo, "--port", `${port}`);
+  await until("beta can take over", async () => (await beta.status())?.["canTakeOver"] === true);
+  const switchover = alpha.cli("switchover", "--to", "beta");
+  await beta.untilLogs("kv-master listens on");
+  // The request ends with beta's term.
+  await expect(fetch(`http://127.0.0.1:${listen}/list`)).rejects.toThrow("fetch failed");
+  expect(await switchover).toMatchObject({ code: 1 });
+  await beta.untilLogs(`the database ${typo}, and none in the data directory ${beta.data}`);
+  expect(await listKeys(await alpha.masterUrl())).toEqual(["key"]);
 });
 
 test("a wrong path in `databases` blocks every write until it is corrected, and no row is lost", async () => {

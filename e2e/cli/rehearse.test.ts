@@ -44,7 +44,7 @@ const serve = (database: string, on: number): string =>
     // The real primary answers the health check of each of them.
     const failures = [
       [`exec ${serve(member.database, 0)}`, "(ECONNREFUSED|opened no database)"],
-      [`exec ${serve(join(cluster.root, "other"), port)}`, "opened no database"],
+      [serve(join(cluster.root, "other"), port), "the database .*other, and none in the data"],
       [`kill ${pid.trim()}; rm -r ${cluster.root}/bucket; echo no marker >&2; exit 3`, "no marker"],
     ] as const;
     for (const [command, why] of failures) {

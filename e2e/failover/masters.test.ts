@@ -73,6 +73,7 @@ function child(onSigterm: string): Master {
       url: () => "http://127.0.0.1:1",
       member: "m",
       cluster: "c",
+      dataDirectory: root,
       lockDirectories: () => [database],
     },
     { clock, logger: silent, probe: () => health() },

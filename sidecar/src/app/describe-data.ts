@@ -1,5 +1,6 @@
 import type { FileSystem } from "../base/file-system.ts";
 import { approximateSize } from "../config/units.ts";
+import { databasePath } from "../formats/database-name.ts";
 import { parseFileName } from "../formats/rocksdb/file-names.ts";
 import { WalCursor } from "../formats/rocksdb/wal-cursor.ts";
 import { directoriesOf, type DatabaseLocation } from "../replica/disk/files/layout.ts";
@@ -20,7 +21,7 @@ export async function describeData(
   const parts: string[] = [];
   for (const location of databases) {
     const figures = await measure(fs, location).catch(() => "of unknown size");
-    parts.push(`${location.name} (${figures})`);
+    parts.push(`${databasePath(location.name) || location.path} (${figures})`);
   }
   return `This disk has ${parts.join(", ")}.`;
 }

@@ -62,13 +62,23 @@ export function childMaster(
   const env = isOnSync
     ? withSyncLibrary(process.env, { library: SYNC_LIBRARY, socket: syncSocketOf(config) })
     : process.env;
-  const { member, cluster } = config;
+  const { member, cluster, dataDirectory } = config;
   const lockDirectories = lockDirectoriesOf(config);
   const probe = healthProbe(healthCheck(config), environment);
   return {
     make: (url) =>
       new ChildMaster(
-        { command, args, ...environment, env, url, member, cluster, lockDirectories },
+        {
+          command,
+          args,
+          ...environment,
+          env,
+          url,
+          member,
+          cluster,
+          dataDirectory,
+          lockDirectories,
+        },
         { clock: system.clock, logger, probe },
       ),
   };

@@ -76,6 +76,7 @@ export class RunningMember implements ServedMember {
       verification: () => made.replica()?.verification,
       protectsWrites: () => {
         const { reason = "Async", durable } = this.acknowledgedWrites ?? {};
+        if (this.syncServer === undefined && this.proxies.length === 0) return undefined;
         // An idle master gives no proof, which is no reason for an alert.
         return ["Async", "NoSyncYet", "NoReplyYet"].includes(reason) ? undefined : durable;
       },

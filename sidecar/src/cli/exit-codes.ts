@@ -30,7 +30,13 @@ export const exitCodes = {
   },
   unprotected: {
     code: 11,
-    meaning: "`status`: `OnSync` or `OnReply` is set, but writes are not proven to be protected.",
+    meaning:
+      "`status`: writes are not proven to be protected, or the master has opened no database yet.",
+  },
+  notWorking: {
+    code: 12,
+    meaning:
+      "`status`: the member shows an error, or is neither a serving primary nor a standby with data.",
   },
   defect: { code: 70, meaning: "An unexpected error: please report it with the log." },
   hungUp: { code: 129, meaning: "`run` stopped, because its terminal was closed (SIGHUP)." },

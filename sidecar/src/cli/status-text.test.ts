@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
 import { haltAdvice, haltFor, haltReasons } from "../member/failures/halt-reasons.ts";
-import { statusText } from "./status-text.ts";
+import { statusExitCode, statusText } from "./status-text.ts";
 
 test.each([
   [{ acknowledgedWrites: { reason: "Async", message: "Only" } }, /^durability Async: Only/m],
@@ -12,9 +12,31 @@ test.each([
   [{ ship: { durableLagBytes: 0 }, bucketError: "403" }, /^lag .*the bucket fails$/m],
   [{ role: "Primary", lastFailover: { epoch: 1 } }, /^promotion +epoch 1/m],
   [{ role: "Standby", lastFailover: { epoch: 1 } }, /last became primary, in epoch 1/],
+  [{ ineligibleReason: "AdoptionPending" }, /^waiting .*`metamaster init`/m],
   [{ verification: { repaired: 1 } }, /damaged files repaired: 1$/m],
 ])("%j is shown as %s", (status, expected) => {
   expect(statusText(status)).toMatch(expected);
+});
+
+const primary = { role: "Primary", masterRunning: true };
+const standby = { role: "Standby", position: { slot: 0 } };
+
+test.each([
+  [primary, 0],
+  [standby, 0],
+  [{ ...primary, warning: "An earlier CA is in use." }, 0],
+  [{ role: "Halted", lastError: "It broke." }, 3],
+  [{ ...primary, acknowledgedWrites: { reason: "MasterStarting" } }, 11],
+  [{ ...primary, lastError: "There is no database." }, 12],
+  [{ ...primary, masterRunning: false }, 12],
+  [{ ...standby, lastError: "The bucket fails." }, 12],
+  [{ ...standby, verification: { damaged: ["db/000009.sst"] } }, 12],
+  [{ ...standby, position: { slot: -1 } }, 12],
+  [{ ...standby, ineligibleReason: "AdoptionPending" }, 12],
+  [{ ...standby, role: "Syncing" }, 12],
+  [{ ...primary, role: "Promoting" }, 12],
+])("%j exits with %i", (status, code) => {
+  expect(statusExitCode(status)).toBe(code);
 });
 
 test.each([

@@ -1,7 +1,11 @@
 import { isPlainObject } from "../config/document.ts";
 import { approximateDuration, approximateSize } from "../config/units.ts";
+import { exitCodes } from "./exit-codes.ts";
 
 type Fields = Record<string, unknown>;
+
+const FOR_FOUNDER =
+  "for the founder's data. If `metamaster init` founded the cluster, start `metamaster run` on that machine.";
 
 /**
  * `metamaster status` as text. The document may come from a member of another version, so no field
@@ -23,9 +27,25 @@ export function statusText(status: Fields): string {
     ...verificationRows(status["verification"]),
   ];
   if (typeof status["lastError"] === "string") rows.push(["error", status["lastError"]]);
+  else if (status["ineligibleReason"] === "AdoptionPending") rows.push(["waiting", FOR_FOUNDER]);
   if (typeof status["warning"] === "string") rows.push(["warning", status["warning"]]);
   rows.push(...haltRows(status["halt"]));
   return rows.map(([name, value]) => `${name.padEnd(10)} ${value}`).join("\n");
+}
+
+/** 0 only for a member that does its job and shows no error. */
+export function statusExitCode(status: Fields): number {
+  if (status["role"] === "Halted") return exitCodes.halted.code;
+  if (lacksProof(status["acknowledgedWrites"])) return exitCodes.unprotected.code;
+  const isDamaged = verificationRows(status["verification"]).some(([name]) => name === "DAMAGED");
+  const hasError = isDamaged || typeof status["lastError"] === "string";
+  return isWorking(status) && !hasError ? exitCodes.ok.code : exitCodes.notWorking.code;
+}
+
+function isWorking({ role, masterRunning, position, ineligibleReason }: Fields): boolean {
+  if (role === "Primary") return masterRunning === true;
+  const hasHistory = isPlainObject(position) && Number(position["slot"]) >= 0;
+  return role === "Standby" && hasHistory && ineligibleReason !== "AdoptionPending";
 }
 
 function positionRows({ position, ship, bucketError }: Fields): [string, string][] {
@@ -61,7 +81,7 @@ function protectionRows({ acknowledgedWrites: writes }: Fields): [string, string
 }
 
 /** False on a standby, and with `Async`, where the user has asked for no protection. */
-export function lacksProof(acknowledgedWrites: unknown): boolean {
+function lacksProof(acknowledgedWrites: unknown): boolean {
   if (!isPlainObject(acknowledgedWrites)) return false;
   return acknowledgedWrites["durable"] !== true && acknowledgedWrites["reason"] !== "Async";
 }

@@ -89,7 +89,7 @@ function fileIssues(config: Config, file: string): PlainIssue[] {
 function durabilityIssues({ durability, proxy }: Config): PlainIssue[] {
   if (durability === "OnReply" && proxy.length === 0) {
     const message =
-      "`OnReply` needs proxy.listen for the clients and proxy.master for the master (or --listen and --master-port)";
+      "`OnReply` needs proxy[0].listen for the clients and proxy[0].master for the master (or --listen and --master-port)";
     return [{ path: ["durability"], message }];
   }
   if (durability !== "OnReply" && proxy.length > 0)

@@ -1,6 +1,7 @@
 import { once } from "node:events";
-import { chmod, lstat, rm } from "node:fs/promises";
+import { chmod, lstat, mkdir, rm } from "node:fs/promises";
 import { createServer, type Server, type Socket } from "node:net";
+import { dirname } from "node:path";
 import { CANCELLED, Scope } from "../base/concurrency/scope.ts";
 import { ConnectionLimit } from "../base/serving/connection-limit.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
@@ -81,6 +82,8 @@ export class LibraryServer {
     this.#server?.close();
     this.#server = undefined;
     try {
+      // Only the last directory: if the data directory is gone, nothing may replace it.
+      await mkdir(dirname(this.#socket), 0o755).catch(() => undefined);
       await this.listen();
       logger.warn(
         {},

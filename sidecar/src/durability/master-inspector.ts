@@ -20,6 +20,7 @@ const TICKS_BETWEEN_CHECKS = 10;
 
 /** Paths are relative to the data directory, unless they are outside. */
 export interface Inspection {
+  /** This run of the master was seen with a database open in the data directory. */
   readonly hasDatabase: boolean;
   /** Databases whose WAL reaches the disk only when the master flushes it. */
   readonly manualWalFlush: readonly string[];
@@ -106,8 +107,11 @@ export class MasterInspector {
       }
     }
     const logs = [...outside].filter((path) => isWalOrManifest(path));
+    const options = await this.#readOptions(directories);
+    const wasOpened = holders.length > 0 || this.latest?.hasDatabase === true;
     return {
-      ...(await this.#readOptions(directories)),
+      ...options,
+      hasDatabase: options.hasDatabase && wasOpened,
       outside: [...outside],
       outsideDatabases: [...new Set(logs.map((path) => posix.dirname(path)))],
       syncEachWrite: [...syncEachWrite],

@@ -33,7 +33,7 @@ export class MasterRefusals {
 
   refused(reason: string): void {
     if (this.#isChecking) return;
-    const message = `Clients can't reach the master at ${formatAddress(this.#master)} (${reason}). Check that the master has started, and that it listens on \`proxy.master\` (--master-port).`;
+    const message = `Clients can't reach the master at ${formatAddress(this.#master)} (${reason}). Check that the master has started, and that it listens on \`proxy[0].master\` (--master-port).`;
     this.#deps.logger.warn({}, message);
     void this.#showUntilAccepted(message);
   }

@@ -98,17 +98,27 @@ test("nothing is protected before the master was inspected, or without a databas
   expect(protectionOf({ reason: "OnReply" }, await inspect()).state).toBe("Unknown");
 });
 
+test.each(["OnSync", "OnReply", "NoReplyYet", "Async"] as const)(
+  "%s says nothing about a database that is on the disk, but that the master has not opened",
+  async (reason) => {
+    expect(protectionOf({ reason }, await inspect()).reason).toBe("MasterStarting");
+    expect(protectionOf({ reason }, await inspectWith({})).reason).toBe(reason);
+  },
+);
+
 test("manual_wal_flush in the newest options ends the claim of OnReply, and not of OnSync", async () => {
   create("data/db/OPTIONS-000007", "[DBOptions]\n  manual_wal_flush=true\n");
   create("data/db/OPTIONS-000009", "[DBOptions]\n  manual_wal_flush=false\n");
-  expect(protectionOf({ reason: "OnReply" }, await inspect()).state).toBe("Protected");
+  expect(protectionOf({ reason: "OnReply" }, await inspectWith({})).state).toBe("Protected");
+  expect(protectionOf({ reason: "NeverSyncs" }, await inspect()).message).toContain("OnReply");
   create("data/db/OPTIONS-000011", "[DBOptions]\n  manual_wal_flush=true\n");
   expect(protectionOf({ reason: "OnReply" }, await inspect()).reason).toBe("ManualWalFlush");
-  expect(protectionOf({ reason: "OnSync" }, await inspect()).state).toBe("Protected");
+  expect(protectionOf({ reason: "OnSync" }, await inspectWith({})).state).toBe("Protected");
+  expect(protectionOf({ reason: "NeverSyncs" }, await inspect()).message).toContain("master. If");
 });
 
 test("a file that is too large ends every claim, and is a caution where there is none", async () => {
-  const found = await inspect();
+  const found = await inspectWith({});
   const files = [{ path: "commitlog/0", reason: "TooLarge" }] as const;
   const naming = expect.stringContaining("commitlog/0");
   for (const reason of ["OnSync", "OnReply", "NoSyncYet"] as const) {
@@ -119,7 +129,7 @@ test("a file that is too large ends every claim, and is a caution where there is
 });
 
 test("a file that changes while it is read is a caution, unless syncs are held", async () => {
-  const found = await inspect();
+  const found = await inspectWith({});
   const files = [{ path: "redo", reason: "ChangesWhileRead" }] as const;
   expect(protectionOf({ reason: "OnSync" }, found, files).cautions).toEqual([]);
   expect(protectionOf({ reason: "OnReply" }, found, files)).toMatchObject({

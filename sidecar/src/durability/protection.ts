@@ -7,7 +7,7 @@ const PATH_SHOWN_MAX = 200;
 type UnprotectedFiles = NonNullable<MemberStatus["ship"]>["unprotectedFiles"];
 type State = "Protected" | "Unknown" | "Unprotected" | "Async";
 
-/** What each reason means, and what to do. `FILES` stands for their names. */
+/** What each reason means, and what to do. `FILES` and `{OR_REPLY}` are replaced. */
 const REASONS = {
   // A master that calls the barrier is safe with `Async`, which this process can't know.
   Async: ["Async", "Only writes with a barrier are safe."],
@@ -34,7 +34,7 @@ const REASONS = {
   ],
   NeverSyncs: [
     "Unprotected",
-    "The master changes FILES without a sync that reaches the sidecar. Turn syncing on in the master, or use `durability: OnReply`. If a failover doesn't need a file, such as a text log, add it to `exclude`.",
+    "The master changes FILES without a sync that reaches the sidecar. Turn syncing on in the master{OR_REPLY}. If a failover doesn't need a file, such as a text log, add it to `exclude`.",
   ],
   WritesOutside: [
     "Unprotected",
@@ -94,7 +94,7 @@ export function protectionOf(
   const message =
     reason === "NoSyncYet" && files.length > 0
       ? `No synced write was seen since the master changed ${listOf(files)} without protection. If it does that repeatedly, the status will say what to do.`
-      : text.replace("FILES", () => listOf(files));
+      : text.replace("{OR_REPLY}", replyAdvice(inspection)).replace("FILES", () => listOf(files));
   const causes = reason === "NeverSyncs" && inspection ? unheldSyncs(inspection) : [];
   const cautions = inspection === undefined ? [] : cautionsOf(inspection);
   for (const [why, caution] of Object.entries(cautionsFor(reason))) {
@@ -133,16 +133,25 @@ function verdictOf(
 ): Verdict {
   const { reason } = mechanism;
   const [state] = REASONS[reason];
+  if (state === "Async" && inspection?.hasDatabase === false) return { reason: "MasterStarting" };
   if (state === "Async" || state === "Unprotected") return mechanism;
   if (tooLarge.length > 0) return { reason: "FileTooLarge", files: tooLarge };
   if (misnamed.length > 0) return { reason: "FileNameUnsupported", files: misnamed };
   if (inspection === undefined) return { reason: "MasterStarting" };
   const { outsideDatabases, manualWalFlush, mapped, hasDatabase } = inspection;
   if (outsideDatabases.length > 0) return { reason: "WritesOutside", files: outsideDatabases };
-  if (reason !== "OnReply" && reason !== "NoReplyYet") return mechanism;
-  if (manualWalFlush.length > 0) return { reason: "ManualWalFlush", files: manualWalFlush };
-  if (mapped.length > 0) return { reason: "MappedFile", files: mapped };
-  return hasDatabase ? mechanism : { reason: "MasterStarting" };
+  if (reason === "OnReply" || reason === "NoReplyYet") {
+    if (manualWalFlush.length > 0) return { reason: "ManualWalFlush", files: manualWalFlush };
+    if (mapped.length > 0) return { reason: "MappedFile", files: mapped };
+  }
+  // `NoSyncYet` is as unknown, and raises no alert for an idle master that opens nothing yet.
+  return hasDatabase || reason === "NoSyncYet" ? mechanism : { reason: "MasterStarting" };
+}
+
+/** `OnReply` is advised only if it can protect this master. */
+function replyAdvice(inspection: Inspection | undefined): string {
+  const canHelp = inspection?.manualWalFlush.length === 0 && inspection.mapped.length === 0;
+  return canHelp ? ", or use `durability: OnReply`" : "";
 }
 
 function unheldSyncs({ syncEachWrite, hasIoUring }: Inspection): string[] {

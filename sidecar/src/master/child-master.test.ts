@@ -62,6 +62,7 @@ function makeMaster(
       url: () => "http://127.0.0.1:1",
       member: "m1",
       cluster: "c1",
+      dataDirectory: directory,
       lockDirectories: () => [directory],
       ...config,
     },

@@ -12,8 +12,9 @@ import type { Health, HealthProbe } from "./health.ts";
 import { lockHolders, type LockHolder } from "./lock-holders.ts";
 import { heldElsewhere, lockedByAnyProcess } from "./lock-probe.ts";
 import { MasterOutput } from "./master-output.ts";
-import type { Master, MasterExit } from "./master.ts";
-import { isMasterOf, isSystemError, livingMembers } from "./process-group.ts";
+import { placementOf } from "./master-placement.ts";
+import type { Master, MasterExit, Placement } from "./master.ts";
+import { groupOf, isMasterOf, isSystemError, livingMembers } from "./process-group.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
 import { pause } from "../base/concurrency/scope.ts";
 
@@ -30,6 +31,7 @@ export interface ChildMasterConfig {
   readonly url: () => string;
   readonly member: string;
   readonly cluster: string;
+  readonly dataDirectory: string;
   /** The databases' directories. While a process holds a `LOCK` there the master has not ended. */
   readonly lockDirectories: () => readonly string[];
   /** Takes the master's standard output. Default: ours. */
@@ -53,6 +55,8 @@ export interface ChildMasterSystem {
 
 const startMsMax = 5000;
 const checkIntervalMs = 20;
+/** A master may open a database elsewhere just before those in the data directory. */
+const outsideMsMax = 2000;
 
 interface Run {
   readonly child: ChildProcess;
@@ -65,6 +69,9 @@ interface Run {
   stopping: boolean;
   /** `kill` was called: the command must not execute, even if no exit was reported yet. */
   killed: boolean;
+  isInside?: boolean;
+  /** Since when it passes its health check while it is `Outside`. */
+  outsideSinceMs?: number | undefined;
 }
 
 /**
@@ -83,6 +90,8 @@ export class ChildMaster implements Master {
   #run: Run | undefined;
   /** The last run after its first process has ended, until its whole group is gone. */
   #leftover: Run | undefined;
+  /** Outlasts the run, because its replies may still be held. */
+  #outside: Placement | undefined;
   #lastExit: Promise<MasterExit> = Promise.resolve({ code: undefined, signal: undefined });
 
   constructor(config: ChildMasterConfig, deps: ChildMasterDeps) {
@@ -157,11 +166,42 @@ export class ChildMaster implements Master {
   }
 
   async healthy(signal: AbortSignal): Promise<Health> {
-    if (this.#run === undefined) return { ok: false, reason: "it is not running" };
+    const run = this.#run;
+    if (run === undefined) return { ok: false, reason: "it is not running" };
+    let health: Health;
     try {
-      return await this.#probe(signal);
+      health = await this.#probe(signal);
     } catch (error) {
-      return { ok: false, reason: messageOf(error) };
+      health = { ok: false, reason: messageOf(error) };
+    }
+    const found = this.#currentPlacement();
+    const nowMs = this.#clock.monotonicMs();
+    const isServingOutside = health.ok && found.place === "Outside";
+    run.outsideSinceMs = isServingOutside ? (run.outsideSinceMs ?? nowMs) : undefined;
+    if (found.place !== "Outside") return health;
+    const isFinal = nowMs - (run.outsideSinceMs ?? nowMs) >= outsideMsMax;
+    return { ok: false, reason: found.reason, isFinal };
+  }
+
+  placement(): Placement {
+    const found = this.#currentPlacement();
+    return this.#outside ?? found;
+  }
+
+  #currentPlacement(): Placement {
+    const run = this.#run;
+    if (run === undefined) return { place: "Unknown" };
+    if (run.isInside === true) return { place: "Inside" };
+    const isMasters = (pid: number): boolean =>
+      groupOf(pid) === run.group || isMasterOf(this.#config, pid);
+    try {
+      const found = placementOf(this.#config, isMasters);
+      run.isInside = found.place === "Inside";
+      if (found.place !== "Unknown") this.#outside = run.isInside ? undefined : found;
+      return found;
+    } catch {
+      // The shipper reports a disk that can't be read.
+      return { place: "Unknown" };
     }
   }
 

@@ -16,6 +16,8 @@ export type HealthCheck =
 export interface Health {
   readonly ok: boolean;
   readonly reason: string;
+  /** This run of the master has failed, and more checks would not change that. */
+  readonly isFinal?: boolean;
 }
 
 /** One check. Never rejects; ends soon after `signal` aborts. */

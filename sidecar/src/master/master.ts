@@ -1,3 +1,13 @@
+import type { Health } from "./health.ts";
+
+/**
+ * Where the master keeps its databases. `Inside`: this run was seen with one open in the data
+ * directory. `Outside`: it was not, and the master was last seen with one open elsewhere.
+ */
+export type Placement =
+  | { readonly place: "Inside" | "Unknown" }
+  | { readonly place: "Outside"; readonly reason: string };
+
 /**
  * The user's process, which writes to RocksDB: a child process outside Kubernetes, a container next
  * to ours in a pod, a model in the simulator.
@@ -13,7 +23,9 @@ export interface Master {
   /** The watchdog lets a running master live until `fromMs` (monotonic) plus `leaseMs`. */
   extend(fromMs: number, leaseMs: number): void;
   /** Runs the configured health check once. Never rejects. */
-  healthy(signal: AbortSignal): Promise<{ readonly ok: boolean; readonly reason: string }>;
+  healthy(signal: AbortSignal): Promise<Health>;
+  /** Absent in a pod, where a master is not healthy before it is `Inside`. Never throws. */
+  placement?(): Placement;
   /** Resolves when the master has ended for any reason; at once if it is not running. */
   exited(): Promise<MasterExit>;
   readonly running: boolean;

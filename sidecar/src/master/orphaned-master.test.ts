@@ -39,6 +39,7 @@ function makeMaster(script: string): ChildMaster {
       cwd: directory,
       env: process.env,
       url: () => "",
+      dataDirectory: directory,
       lockDirectories: () => [directory],
     },
     { clock, logger: silent, probe: async () => ({ ok: true, reason: "" }) },

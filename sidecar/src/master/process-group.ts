@@ -29,6 +29,11 @@ export function livingMembers(group: number, proc = "/proc"): number[] {
   return living;
 }
 
+/** Undefined if the process has ended. */
+export function groupOf(pid: number): number | undefined {
+  return statOf(`/proc/${pid}/stat`)?.group;
+}
+
 /** `tasks`: the process's folder of threads. */
 export function isLiving(state: string, tasks: string): boolean {
   return !isDead(state) || hasLivingThread(tasks);

@@ -2,6 +2,7 @@ import { exponentialBackoff } from "../base/concurrency/backoff.ts";
 import { Scope } from "../base/concurrency/scope.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import type { Position } from "../formats/entry.ts";
+import type { Placement } from "../master/master.ts";
 import { barrierFailed } from "../replica/ship/ship-errors.ts";
 import type { ShippedCut } from "../replica/ship/ship-types.ts";
 import type { RoleState } from "./role-board.ts";
@@ -48,6 +49,7 @@ export interface PrimaryFacts {
   readonly leadershipMs: number;
   /** `BucketRepair` misses objects that a restore needs, so a new entry would be useless. */
   readonly bucketProblem: Error | undefined;
+  readonly placement?: Placement | undefined;
 }
 
 /** Why writes that the log has may still not be acknowledged. Undefined: they may. */
@@ -58,6 +60,11 @@ export function barrierRefusal(
 ): unknown {
   if (!facts.role.writable) return notPrimary(facts.member, facts.role);
   if (facts.isFenced || facts.leadershipMs <= 0) return leadershipUnproven(facts.epoch);
+  if (facts.placement?.place === "Outside")
+    return new MetaMasterError(
+      "BarrierFailed",
+      `The master has failed: ${facts.placement.reason}.`,
+    );
   if (absent !== undefined && scope === "Configured") return barrierFailed(absent);
   return facts.bucketProblem && barrierFailed(facts.bucketProblem);
 }

@@ -2,6 +2,7 @@ import { messageOf } from "../base/errors.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import type { MemberContext } from "./member-context.ts";
 import { afterMasterFailure } from "./decisions.ts";
+import type { Health } from "../master/health.ts";
 import type { MasterExit } from "../master/master.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
 import { pause, Scope } from "../base/concurrency/scope.ts";
@@ -143,7 +144,9 @@ async function runMasterOnce(
     const sinceMs = clock.monotonicMs();
     markServing(context, term);
     const failure = await waitUntilUnhealthy(context, term, life.signal);
-    return { failure, healthyForMs: clock.monotonicMs() - sinceMs, hasExited: hasExited() };
+    // A master that has used the wrong directory was never healthy.
+    const healthyForMs = failure.isFinal === true ? 0 : clock.monotonicMs() - sinceMs;
+    return { failure: failure.reason, healthyForMs, hasExited: hasExited() };
   } finally {
     life.close();
   }
@@ -173,11 +176,11 @@ async function waitUntilHealthy(
   let isLogged = false;
   for (;;) {
     const failure = await checkHealth(context, life);
-    if (failure === undefined || life.aborted) return failure;
+    if (failure === undefined || failure.isFinal === true || life.aborted) return failure?.reason;
     const nowMs = clock.monotonicMs();
-    if (nowMs >= untilMs) return `it did not become healthy in time: ${failure}`;
+    if (nowMs >= untilMs) return `it did not become healthy in time: ${failure.reason}`;
     if (nowMs - sinceMs >= openLogAfterMs) {
-      status.lastError = `The master is not healthy yet: ${failure}`;
+      status.lastError = `The master is not healthy yet: ${failure.reason}`;
       if (!isLogged) logger.warn({}, status.lastError);
       isLogged = true;
     }
@@ -193,17 +196,18 @@ async function waitUntilUnhealthy(
   context: MemberContext,
   term: Term,
   life: AbortSignal,
-): Promise<string> {
+): Promise<CheckFailure> {
   const { deps, config } = context;
   const { intervalMs, timeoutMs, failureThreshold, hasNoCheck = false } = config.health;
   let failures = 0;
   for (let checks = 1; ; checks++) {
     const failure = await checkHealth(context, life);
-    if (life.aborted) return failure ?? "the member is stopping";
+    if (life.aborted || failure?.isFinal === true)
+      return failure ?? { reason: "the member is stopping" };
     failures = failure === undefined ? 0 : failures + 1;
     if (failure === undefined) term.renewFor((failureThreshold + 1) * (intervalMs + timeoutMs));
     else if (failures >= failureThreshold)
-      return `it failed ${failures} health checks in a row: ${failure}`;
+      return { reason: `it failed ${failures} health checks in a row: ${failure.reason}` };
     // Without a health check, only time shows that the master has survived its start.
     if (failure === undefined && (!hasNoCheck || checks > 1))
       term.reportServing(hasNoCheck ? "running" : "healthy");
@@ -211,20 +215,27 @@ async function waitUntilUnhealthy(
   }
 }
 
+type CheckFailure = Omit<Health, "ok">;
+
 /** Undefined: healthy. */
-async function checkHealth(context: MemberContext, life: AbortSignal): Promise<string | undefined> {
+async function checkHealth(
+  context: MemberContext,
+  life: AbortSignal,
+): Promise<CheckFailure | undefined> {
   const { master, clock } = context.deps;
-  if (!master.running) return describeExit(context, await master.exited());
+  if (!master.running) return { reason: describeExit(context, await master.exited()) };
   try {
     const { timeoutMs } = context.config.health;
     const answer = await withDeadline(
       { clock, ms: timeoutMs, signal: life, what: "the health check" },
       (inner) => master.healthy(inner),
     );
-    if (!master.running) return describeExit(context, await master.exited());
-    return answer.ok ? undefined : answer.reason;
+    if (!master.running) return { reason: describeExit(context, await master.exited()) };
+    return answer.ok ? undefined : answer;
   } catch (error) {
-    return master.running ? messageOf(error) : describeExit(context, await master.exited());
+    return {
+      reason: master.running ? messageOf(error) : describeExit(context, await master.exited()),
+    };
   }
 }
 

@@ -113,6 +113,7 @@ export class Term implements Primary {
       epoch: this.epoch,
       isFenced: this.signal.aborted || this.writer.fenced !== undefined,
       leadershipMs: Math.max(0, this.#leadershipUntilMs - this.#nowMs()),
+      placement: this.#context.deps.master.placement?.(),
       bucketProblem: this.#problem,
     };
   }
@@ -237,7 +238,10 @@ export class Term implements Primary {
   }
 
   get standstill(): Standstill {
-    return { files: this.shipper.changingFiles(), leadershipMs: this.facts.leadershipMs };
+    const { placement, leadershipMs } = this.facts;
+    // Unchanged files prove nothing while the master may be writing elsewhere.
+    if ((placement?.place ?? "Inside") !== "Inside") return { files: [], leadershipMs: 0 };
+    return { files: this.shipper.changingFiles(), leadershipMs };
   }
 
   /** The master is healthy: the failover is complete. */

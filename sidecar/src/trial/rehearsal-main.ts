@@ -5,6 +5,7 @@ import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { standardError } from "../base/output.ts";
 import { SystemClock } from "../base/system/system-clock.ts";
+import type { Health } from "../master/health.ts";
 import { lockHolders } from "../master/lock-holders.ts";
 import type { Master } from "../master/master.ts";
 import { addToLoopback, PrivateRoot } from "./private-root.ts";
@@ -28,10 +29,10 @@ async function untilServing(master: Master, request: RehearsalRequest): Promise<
   const startMs = clock.monotonicMs();
   let servingMs: number | undefined;
   for (;;) {
-    const { ok, reason } = await withDeadline(
+    const { ok, reason, isFinal } = await withDeadline(
       { clock, ms: healthTimeoutMs, what: "the health check" },
       (signal) => master.healthy(signal),
-    ).catch((error: unknown) => ({ ok: false, reason: messageOf(error) }));
+    ).catch((error: unknown): Health => ({ ok: false, reason: messageOf(error) }));
     // /proc/locks has only the locks of this PID namespace.
     const holders = lockHolders(databases.map((path) => join(dataDirectory, path)));
     const paths = holders.map(({ path }) => relative(dataDirectory, dirname(path)) || ".");
@@ -40,6 +41,7 @@ async function untilServing(master: Master, request: RehearsalRequest): Promise<
     servingMs = ok && opened.length > 0 ? (servingMs ?? nowMs) : undefined;
     const seen = { opened, health: reason, seconds: ((servingMs ?? nowMs) - startMs) / 1000 };
     if (!master.running) return { ...seen, failure: `it ${exitText(await master.exited())}` };
+    if (isFinal === true) return { ...seen, failure: reason };
     if (servingMs !== undefined && nowMs - servingMs >= STEADY_MS) return seen;
     if (servingMs === undefined && nowMs - startMs >= startupTimeoutMs) {
       const failure =

@@ -4,7 +4,7 @@ import type { Catalog } from "./catalog.ts";
 export const appErrorCodes = {
   AddressInUse: {
     kind: "invalid",
-    meaning: "Another process uses the address in `http.address` or `proxy.listen`.",
+    meaning: "Another process uses the address in `http.address` or `proxy[N].listen`.",
     remedy: "Stop that process, or choose another port. Port 0 picks a free one.",
   },
   ConfigInvalid: {
@@ -16,7 +16,7 @@ export const appErrorCodes = {
     kind: "invalid",
     meaning: "The configuration file can't be read.",
     remedy:
-      "Give its path with --config FILE or the variable METAMASTER_CONFIG; the default is ./metamaster.yaml.",
+      "Give its path with --config FILE or the variable METAMASTER_CONFIG; the default is ./metamaster.yaml. For a new cluster, `metamaster init` writes it. To join one, copy the file from a member.",
   },
   HistoryMissing: {
     kind: "invalid",
@@ -86,7 +86,7 @@ export const appErrorCodes = {
   },
   ProxyAddressInvalid: {
     kind: "invalid",
-    meaning: "The member can't listen for clients on `proxy.listen`.",
+    meaning: "The member can't listen for clients on `proxy[N].listen`.",
     remedy: "Use an address of this machine and a port that this user may open.",
   },
   RehearsalFailed: {

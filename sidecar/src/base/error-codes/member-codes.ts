@@ -7,7 +7,7 @@ export const memberErrorCodes = {
     meaning:
       "The cluster starts with the data of another member. That data is not in the bucket yet.",
     remedy:
-      "Start the member that founded the cluster. If it is lost, found the cluster again in an empty prefix.",
+      "Start the member that founded the cluster, for example with `metamaster run` on the machine where `metamaster init` ran. If it is lost, found the cluster again in an empty prefix.",
   },
   AlreadyPrimary: {
     kind: "invalid",

@@ -5,7 +5,7 @@ import { lockDirectory } from "../../app/lock-directory.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { fileError } from "../../base/system/node-file-errors.ts";
-import { parseConfig, type LoadedConfig } from "../../config/load-config.ts";
+import { ConfigInvalid, parseConfig, type LoadedConfig } from "../../config/load-config.ts";
 import { applyOverrides, fromFlags } from "../../config/overrides.ts";
 import { checkSyncLibrary, SYNC_LIBRARY } from "../../durability/preload.ts";
 import { lockHolders } from "../../master/lock-holders.ts";
@@ -92,8 +92,22 @@ function givenSettings(
   // The ports are not known yet.
   const lacksProxy = given["durability"] === "OnReply" && !("proxy" in given);
   const assignments = lacksProxy ? [...set, "durability=Async"] : set;
-  const { config } = parseConfig(JSON.stringify(base), { ...configSource, assignments });
-  return { given, config: lacksProxy ? { ...config, durability: "OnReply" } : config };
+  try {
+    const { config } = parseConfig(JSON.stringify(base), { ...configSource, assignments });
+    return { given, config: lacksProxy ? { ...config, durability: "OnReply" } : config };
+  } catch (error) {
+    throw error instanceof ConfigInvalid ? citingOptions(error, configSource.file) : error;
+  }
+}
+
+/** The file doesn't exist yet, so each problem comes from an option. */
+function citingOptions({ problems }: ConfigInvalid, file: string): ConfigInvalid {
+  const options: Record<string, string> = { dataDirectory: "--data", "bucket.url": "--bucket" };
+  const cited = problems.map((problem) => ({
+    ...problem,
+    source: problem.source ?? options[problem.path] ?? "--set",
+  }));
+  return new ConfigInvalid(file, cited);
 }
 
 /** The last part of the URL, as a name that Kubernetes accepts, too. */
@@ -125,7 +139,12 @@ function endOfWatch(
   const [done, scope] = [new Scope(), new Scope(context.signal)];
   signals.onStop((name) => {
     if (name === "SIGINT" && !done.signal.aborted) done.abort(name);
-    else scope.abort(new MetaMasterError("Interrupted", `Interrupted by ${name}.`));
+    else
+      scope.abort(
+        new MetaMasterError("Interrupted", `Interrupted by ${name}.`, {
+          hint: "Run the same command again.",
+        }),
+      );
   });
   if (duration === undefined) console.onEnter(() => done.abort("Enter"));
   else done.abortAfter(system.clock, duration, () => "--duration");

@@ -1,7 +1,7 @@
 import { memberEndpoint, MemberClient } from "../../http/member-client.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
-import { lacksProof, statusText } from "../status-text.ts";
+import { statusExitCode, statusText } from "../status-text.ts";
 
 /** Commands that call the HTTP API of the member on this machine. */
 
@@ -17,8 +17,7 @@ async function client(context: CommandContext): Promise<MemberClient> {
 export async function statusCommand(context: CommandContext): Promise<number> {
   const status = await (await client(context)).get("/v1/status", STATUS_SECONDS);
   context.console.result(status, () => statusText(status));
-  if (status["role"] === "Halted") return exitCodes.halted.code;
-  return lacksProof(status["acknowledgedWrites"]) ? exitCodes.unprotected.code : exitCodes.ok.code;
+  return statusExitCode(status);
 }
 
 export async function checkpointCommand(

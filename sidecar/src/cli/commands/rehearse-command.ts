@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, statfsSync } from "node:fs";
 import { join, relative } from "node:path";
 import { healthCheck, layoutOf } from "../../app/layer-config.ts";
 import { openHistory, replicaDeps } from "../../app/open-history.ts";
-import { MetaMasterError } from "../../base/errors.ts";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { fileError } from "../../base/system/node-file-errors.ts";
 import type { LoadedConfig } from "../../config/load-config.ts";
 import { realPath } from "../../config/real-path.ts";
@@ -57,6 +57,9 @@ export async function rehearseCommand(
         hint: "Start the master with `metamaster run`, and wait for a checkpoint in `metamaster status`.",
       });
     }
+    context.console.note(
+      `Starting the master on the copy. It has ${approximateDuration(health.startupTimeout / 1000)} to serve from it.`,
+    );
     const result = await rehearse(
       {
         command,
@@ -79,6 +82,11 @@ export async function rehearseCommand(
       "RehearsalFailed",
       `The master does not serve from the copy: ${result.failure}`,
     );
+  } catch (error) {
+    if (!context.signal.aborted) throw error;
+    throw new MetaMasterError("Interrupted", messageOf(context.signal.reason), {
+      hint: "The copy was removed. Run the same command to start again.",
+    });
   } finally {
     rmSync(scratch, { recursive: true, force: true });
   }

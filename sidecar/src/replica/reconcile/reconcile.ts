@@ -408,7 +408,7 @@ export class Reconciler {
       if (Buffer.compare(here, known.bytes) === 0) continue;
       throw new MetaMasterError(
         "ForeignDatabase",
-        `The database in ${path} is not the database ${name} in the bucket.`,
+        `The database in ${path} is not the one that the bucket has for this directory.`,
         { details: { path, here: textOf(here), bucket: textOf(known.bytes) } },
       );
     }
