@@ -156,6 +156,17 @@ test("a switchover to a master with a mistyped directory goes back, and no reply
   expect(await listKeys(await alpha.masterUrl())).toEqual(["key"]);
 });
 
+test("a primary whose `.metamaster` is removed stops, says why, and can start again", async () => {
+  const alpha = cluster.member("alpha", { more: "durability: OnSync" });
+  alpha.startKeyValueMaster();
+  await put(await alpha.masterUrl(), "key", "value");
+  rmSync(join(alpha.data, ".metamaster"), { recursive: true, maxRetries: 5 });
+  expect(await alpha.ended).toMatchObject({ code: 1 });
+  expect(alpha.output).toContain("DirectoryRemoved");
+  alpha.startKeyValueMaster();
+  expect(await listKeys(await alpha.masterUrl())).toEqual(["key"]);
+});
+
 test("a wrong path in `databases` blocks every write until it is corrected, and no row is lost", async () => {
   const alpha = cluster.member("alpha");
   const config = readFileSync(alpha.config, "utf8");

@@ -1,3 +1,4 @@
+import { pause } from "../base/concurrency/scope.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import { InstanceLock, untilUnlocked } from "../base/system/instance-lock.ts";
 import type { Logger } from "../base/logger.ts";
@@ -6,6 +7,7 @@ import type { System } from "./system.ts";
 
 const TRIES = 3;
 const PAUSE_MS = 100;
+const CHECK_MS = 1000;
 
 export interface LockDirectoryDeps {
   readonly system: System;
@@ -37,6 +39,27 @@ export async function lockDirectory(
     }
     // Two processes that start at the same moment refuse each other, so each waits a random time.
     await system.clock.sleep(PAUSE_MS * system.random.float(), signal);
+  }
+}
+
+/**
+ * Reports if the folder of the lock is removed. The token and the retained WALs are usually gone
+ * too. Never rejects.
+ */
+export async function watchLock(
+  { system, logger, folders }: Omit<LockDirectoryDeps, "waitsForOthers">,
+  signal: AbortSignal,
+  onRemoved: (error: MetaMasterError) => void,
+): Promise<void> {
+  while (await pause(system.clock, CHECK_MS, signal)) {
+    // Other code reports a disk that can't be read.
+    if ((await system.fs.stat(folders.alive).catch(() => "unreadable")) !== undefined) continue;
+    const error = new MetaMasterError(
+      "DirectoryRemoved",
+      `${folders.alive} was removed while this member ran, so the member stops.`,
+    );
+    logger.error({ err: error }, error.message);
+    return onRemoved(error);
   }
 }
 

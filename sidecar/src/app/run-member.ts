@@ -25,7 +25,7 @@ import { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import type { Progress } from "../replica/disk/progress.ts";
 import type { Standstill } from "../member/standstill.ts";
 import { CurrentFile } from "../replica/ship/source/current-file.ts";
-import { lockDirectory } from "./lock-directory.ts";
+import { lockDirectory, watchLock } from "./lock-directory.ts";
 import { reportFilesWarning } from "./files-warning.ts";
 import { openKubernetes, type Kubernetes } from "./kubernetes.ts";
 import { syncSocketOf, type MasterMaker } from "./make-master.ts";
@@ -66,9 +66,19 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
   );
   if (lock === undefined) return stoppedEarly;
   const scope = new Scope(signal);
+  const watch = new Scope(scope.signal);
+  let removed: MetaMasterError | undefined;
+  // Not awaited, because a check can hang with the disk.
+  void watchLock({ system, logger, folders }, watch.signal, (error) => {
+    removed = error;
+    scope.abort(new MetaMasterError("MemberStopped", `${folders.alive} was removed`));
+  });
   try {
-    return await runServed({ ...deps, kubernetes, scope });
+    const end = await runServed({ ...deps, kubernetes, scope });
+    if (removed !== undefined && end.reason !== "MasterWillNotDie") throw removed;
+    return end;
   } finally {
+    watch.abort(new Error("the member has ended"));
     scope.close();
     await lock.release();
   }

@@ -18,6 +18,12 @@ export const appErrorCodes = {
     remedy:
       "Give its path with --config FILE or the variable METAMASTER_CONFIG; the default is ./metamaster.yaml. For a new cluster, `metamaster init` writes it. To join one, copy the file from a member.",
   },
+  DirectoryRemoved: {
+    kind: "invalid",
+    meaning: "`.metamaster` or the whole data directory was removed under a running member.",
+    remedy:
+      "Find out what removed it. Then start the member again: it repairs its files from the bucket.",
+  },
   HistoryMissing: {
     kind: "invalid",
     meaning: "The bucket has no cluster, log entry or snapshot of the kind that the command needs.",
