@@ -91,7 +91,7 @@ export class ChildMaster implements Master {
   /** The last run after its first process has ended, until its whole group is gone. */
   #leftover: Run | undefined;
   /** Outlasts the run, because its replies may still be held. */
-  #outside: Placement | undefined;
+  outsideReason: string | undefined;
   #lastExit: Promise<MasterExit> = Promise.resolve({ code: undefined, signal: undefined });
 
   constructor(config: ChildMasterConfig, deps: ChildMasterDeps) {
@@ -185,7 +185,8 @@ export class ChildMaster implements Master {
 
   placement(): Placement {
     const found = this.#currentPlacement();
-    return this.#outside ?? found;
+    const reason = this.outsideReason;
+    return reason === undefined ? found : { place: "Outside", reason };
   }
 
   #currentPlacement(): Placement {
@@ -197,7 +198,8 @@ export class ChildMaster implements Master {
     try {
       const found = placementOf(this.#config, isMasters);
       run.isInside = found.place === "Inside";
-      if (found.place !== "Unknown") this.#outside = run.isInside ? undefined : found;
+      if (found.place === "Outside") this.outsideReason = found.reason;
+      if (run.isInside) this.outsideReason = undefined;
       return found;
     } catch {
       // The shipper reports a disk that can't be read.

@@ -26,6 +26,8 @@ export interface Master {
   healthy(signal: AbortSignal): Promise<Health>;
   /** Absent in a pod, where a master is not healthy before it is `Inside`. Never throws. */
   placement?(): Placement;
+  /** The reason of the last `Outside`, until the master is `Inside`. It reads nothing. */
+  readonly outsideReason?: string | undefined;
   /** Resolves when the master has ended for any reason; at once if it is not running. */
   exited(): Promise<MasterExit>;
   readonly running: boolean;

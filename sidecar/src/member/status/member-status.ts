@@ -57,6 +57,7 @@ export function statusOf(shown: Shown): MemberStatus {
       status.lastError ??
       deps.damage.error?.message ??
       writeError(shown) ??
+      outsideError(shown) ??
       electionError(shown) ??
       // A primary that serves has overcome it, for now.
       (role === "Primary" ? undefined : memory.failures.lastError),
@@ -84,6 +85,12 @@ function electionError(shown: Shown): string | undefined {
     return memory.failedTerms.text(nowMs);
   const error = deps.election.lastError;
   return error === undefined ? undefined : `Election error: ${messageWithHint(error)}`;
+}
+
+/** A restarted master that opens its databases on request is healthy, but its barriers still fail. */
+function outsideError({ board, deps: { master } }: Shown): string | undefined {
+  if (board.state.role !== "Primary" || master.outsideReason === undefined) return undefined;
+  return `The master failed: ${master.outsideReason}`;
 }
 
 /** Why the newest entry is not durable yet. */
