@@ -190,6 +190,7 @@ export class ContainerMaster implements Master {
     while (await pause(clock, guardIntervalMs, signal)) {
       if (!this.#isIdle) continue;
       const error = errorOf(() => {
+        if (lockout.isComplete()) return;
         lockout.engage();
         if (lockout.holders().length === 0) return;
         const { killed } = lockOutAndKill([], lockout, table);

@@ -97,6 +97,11 @@ export class DatabaseLockout {
     }
   }
 
+  /** True if no database can be opened. Much cheaper than `holders`. */
+  isComplete(): boolean {
+    return this.#databases().every(({ path }) => isDirectory(join(path, "LOCK")));
+  }
+
   /** Processes that hold a `LOCK`, displaced or not. Throws if a `LOCK` can't be checked. */
   holders(): LockHolder[] {
     return holdersOf(this.#lockFiles());
