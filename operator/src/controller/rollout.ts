@@ -62,7 +62,7 @@ export function rollout(
   if (standbys.some((member) => !isOld(member) && member.name === failedTarget)) {
     return wait(
       "Updating",
-      `The rollout is paused, because the switchover to ${failedTarget}, which has the new pod template, went back to ${primary.name}. The log of ${failedTarget} has the cause. Correct the template, or try again with: kubectl delete pod ${failedTarget}`,
+      `The rollout is paused, because the switchover to ${failedTarget}, which has the new pod template, went back to ${primary.name} twice. The log of ${failedTarget} has the cause. Correct the template, or try again with: kubectl delete pod ${failedTarget}`,
     );
   }
   // The previous template may be why an old standby can't take over, so nothing waits for it.

@@ -45,7 +45,7 @@ test.each([
   ["the switchover went back", rollingOut(5), "Wait"],
   ["the target's pod was replaced", rollingOut(5, "second"), "Switchover"],
   ["the template has changed again", rollingOut(5, "first", "older"), "DeletePod"],
-])("the next step of a rollout if %s", (_what, members, expected) => {
+])("a rollout tries a second switchover, and its next step if %s", (_what, members, expected) => {
   const goal = {
     currentReplicas: 2,
     revision: "new",
@@ -53,6 +53,8 @@ test.each([
     maxLagSeconds: 60,
   } as const;
   const failed = new FailedTarget();
+  failed.note(rollout(rollingOut(1), goal), rollingOut(1));
+  expect(failed.nameIn(rollingOut(3))).toBeUndefined();
   failed.note(rollout(rollingOut(3), goal), rollingOut(3));
   expect(rollout(members, { ...goal, failedTarget: failed.nameIn(members) }).type).toBe(expected);
 });

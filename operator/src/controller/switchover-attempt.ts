@@ -40,13 +40,17 @@ export class SwitchoverAttempt {
 /**
  * Remembers a switchover that went back to the old primary, until the target's pod is replaced.
  * Otherwise a rollout would hand over to a template whose master doesn't start, again and again.
+ * The first failure doesn't count: a slow node or API server may have caused it.
  */
 export class FailedTarget {
   #attempt: { readonly from: string; readonly epoch: number; readonly to: Member } | undefined;
+  /** The UID of the pod to which the attempt before it has failed. */
+  #failedBefore: string | undefined;
 
   /** Call it with the action that is carried out. */
   note(action: Action, members: readonly Member[]): void {
     if (action.type !== "Switchover") return;
+    this.#failedBefore = this.#failedIn(members)?.pod.metadata?.uid ?? this.#failedBefore;
     const { name: from, report } = primaryOf(members) ?? {};
     const to = members.find(({ name }) => name === action.target);
     if (from !== undefined && report?.epoch !== undefined && to !== undefined)
@@ -54,12 +58,17 @@ export class FailedTarget {
   }
 
   nameIn(members: readonly Member[]): string | undefined {
+    const failed = this.#failedIn(members);
+    return failed?.pod.metadata?.uid === this.#failedBefore ? failed?.name : undefined;
+  }
+
+  #failedIn(members: readonly Member[]): Member | undefined {
     if (this.#attempt === undefined) return undefined;
     const { from, epoch, to } = this.#attempt;
     const primary = primaryOf(members);
     // The next epoch is the target's.
     if (primary?.name !== from || (primary.report?.epoch ?? 0) < epoch + 2) return undefined;
     const now = members.find(({ name }) => name === to.name);
-    return now?.pod.metadata?.uid === to.pod.metadata?.uid ? now?.name : undefined;
+    return now?.pod.metadata?.uid === to.pod.metadata?.uid ? now : undefined;
   }
 }

@@ -1,7 +1,7 @@
 import { dirname } from "node:path";
 import type { FileStat } from "../../base/file-system.ts";
 import type { Digest, ImagePath, Operation, PatchOperation } from "../../formats/entry.ts";
-import type { ImageFile } from "../../formats/image-state.ts";
+import { databaseWith, type ImageFile } from "../../formats/image-state.ts";
 import { AppendFiles } from "./append-files.ts";
 import { placeChunks } from "./chunked-files.ts";
 import { Directories } from "./files/directories.ts";
@@ -67,7 +67,10 @@ export class DiskImage {
     return this.#unsavedBytes;
   }
 
-  /** True if a file of the saved state was displaced. The next state should be saved soon. */
+  /**
+   * True if a file of the saved state was displaced, or a database removed. The next state should
+   * be saved soon.
+   */
   get shouldSave(): boolean {
     return this.#hasDisplaced;
   }
@@ -262,6 +265,8 @@ export class DiskImage {
     for (const path of removed) {
       this.#touched.delete(path);
       this.#removed.add(path);
+      // Its files must not stay beside those of the next database in this place.
+      if (databaseWith(path) !== undefined) this.#hasDisplaced = true;
       const local = layout.toLocal(path);
       if (written.has(local)) continue;
       this.#forgetTable(local);
