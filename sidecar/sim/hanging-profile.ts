@@ -2,7 +2,7 @@ import { noFaults } from "./environment/network.ts";
 import type { SeededRandom } from "./environment/seeded-random.ts";
 import type { Profile } from "./profile.ts";
 
-/** The note is uploaded like a table, and is too large to be repeated while its upload runs. */
+/** The note is one chunk, too large to be repeated while its upload runs. */
 const LARGE_NOTE = { note: true, noteBytes: 300_000, losesTailOnReopen: false };
 
 /**
@@ -22,6 +22,7 @@ export function withHanging(profile: Profile, random: SeededRandom): Profile {
     adoption: undefined,
     damage: false,
     listingDelayMsMax: 0,
+    ship: { ...profile.ship, chunkBytes: 1024 * 1024 },
     network: {
       ...noFaults,
       delayMsMax: 40,
