@@ -36,7 +36,7 @@ const startOf: Readonly<Record<string, number>> = {
   shipBeforeCheckpointAfterReopen: 188,
   trustObjectNames: 2,
   ignorePrimarySettings: 12,
-  waitForHungUploads: 3,
+  waitForHungUploads: 29,
 };
 
 async function firstFailure(name: string): Promise<Outcome | undefined> {
