@@ -434,7 +434,7 @@ export function proxyTests(program: () => string): void {
     await client();
     await expect(proxy.checkAddress()).rejects.toMatchObject({
       code: "AddressInUse",
-      hint: expect.stringContaining("proxy.listen"),
+      hint: expect.stringContaining("proxy[0].listen"),
     });
   });
 }

@@ -16,6 +16,7 @@ const startOf: Readonly<Record<string, number>> = {
   claimBeforeConformanceCheck: 4,
   assumeOwnPut: 114,
   continueEveryImage: 222,
+  measureDatabasesOnce: 35,
   measureBinlogOnce: 3,
   trimClaims: 2,
   gracePeriodByWallClock: 2,
