@@ -193,8 +193,9 @@ export class ChildMaster implements Master {
     const run = this.#run;
     if (run === undefined) return { place: "Unknown" };
     if (run.isInside === true) return { place: "Inside" };
+    // A member of another cluster on this machine may have the same names, but not the same URL.
     const isMasters = (pid: number): boolean =>
-      groupOf(pid) === run.group || isMasterOf(this.#config, pid);
+      groupOf(pid) === run.group || isMasterOf(this.#config, pid, this.#config.url());
     try {
       const found = placementOf(this.#config, isMasters);
       run.isInside = found.place === "Inside";

@@ -1,3 +1,4 @@
+import { spawn } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, realpathSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -81,4 +82,18 @@ test("a master that stays outside has failed, and its writes don't count after i
   await master.kill(5000);
   const both = `${root}/typo/db, and none in the data directory ${root}/data,`;
   expect(master.placement()).toEqual({ place: "Outside", reason: expect.stringContaining(both) });
+});
+
+test("the master of another member with the same names does not count", async () => {
+  await start(["data/db"]);
+  const names = { METAMASTER_MEMBER: "placed", METAMASTER_CLUSTER: root, METAMASTER_EPOCH: "1" };
+  const env = { ...process.env, ...names, METAMASTER_URL: "http://127.0.0.1:1" };
+  const command = ["--no-fork", "typo/db/LOCK", "sh", "-c", ": >other; exec sleep 600"];
+  const other = spawn("flock", command, { cwd: root, env, stdio: "ignore" });
+  try {
+    await untilExists("other");
+    expect(master.placement().place).toBe("Unknown");
+  } finally {
+    other.kill("SIGKILL");
+  }
 });

@@ -66,11 +66,12 @@ function isDead(state: string): boolean {
 
 /**
  * Was this process started as the member's master, or by it? Also true for one that has outlived
- * its sidecar. False if its environment can't be read.
+ * its sidecar, unless `url` is given and was another. False if its environment can't be read.
  */
 export function isMasterOf(
   { member, cluster }: { readonly member: string; readonly cluster: string },
   pid: number,
+  url?: string,
 ): boolean {
   try {
     const environment = `\0${readProcFile(`/proc/${pid}/environ`)}`;
@@ -79,6 +80,7 @@ export function isMasterOf(
       `\0METAMASTER_MEMBER=${member}\0`,
       `\0METAMASTER_CLUSTER=${cluster}\0`,
       "\0METAMASTER_EPOCH=",
+      ...(url === undefined ? [] : [`\0METAMASTER_URL=${url}\0`]),
     ].every((variable) => environment.includes(variable));
   } catch {
     // It has ended, or belongs to another user.

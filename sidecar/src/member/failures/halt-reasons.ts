@@ -40,7 +40,7 @@ export const haltReasons = {
   },
   ForeignDatabase: {
     meaning:
-      "A database on this disk is not the one that the bucket holds under the same name. Nothing was changed.",
+      "The databases on this disk are not those that the bucket holds under the same names. Nothing was changed.",
     remedy: `Use another prefix to start a cluster with these databases. ${startEmpty("To get those of the bucket")} Then resume.`,
   },
   MasterWillNotDie: {

@@ -25,6 +25,25 @@ describe("a database without a state", () => {
     expect(await world.differencesFromLog(member)).toEqual([]);
   });
 
+  test("goes to quarantine if it is another one, but beside one that belongs to the bucket", async () => {
+    const { member } = await world.primary();
+    const shard = await member.create("shard");
+    await shard.put(3);
+    await member.checkpoint();
+    await member.die();
+    const identity = await readFile(`${shard.path}/IDENTITY`);
+    await writeFile(`${shard.path}/IDENTITY`, "another");
+    await shard.put(4);
+    await rm(`${member.directory}/.metamaster`, { recursive: true });
+    await member.restart();
+    expect(await member.reconcile()).toMatchObject({
+      state: "Following",
+      how: "Repaired",
+      quarantine: { databases: [{ records: 4 }] },
+    });
+    expect(await readFile(`${shard.path}/IDENTITY`)).toEqual(identity);
+  });
+
   test("is refused if it is another database", async () => {
     await world.primary();
     const stranger = world.member("s");

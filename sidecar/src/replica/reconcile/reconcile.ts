@@ -395,23 +395,25 @@ export class Reconciler {
   }
 
   /**
-   * Throws `ForeignDatabase` (invalid) if a database on the disk never belonged to this cluster. It
-   * must not be moved.
+   * Throws `ForeignDatabase` (invalid) if the disk's databases never belonged to this cluster. They
+   * must not be moved. One known database is enough: the master may have created the others again.
    */
   async #checkSameDatabase(image: ImageState): Promise<void> {
     const { fs, layout } = this.#deps.replica;
+    let foreign: MetaMasterError | undefined;
     for (const { name, path } of layout.databasesOf(image.files)) {
       const known = image.files.get(`${name}/IDENTITY`);
       const stat = await fs.stat(`${path}/IDENTITY`);
       if (known?.kind !== "small" || stat?.kind !== "file" || stat.size === 0) continue;
       const here = await fs.readFile(`${path}/IDENTITY`, 4096);
-      if (Buffer.compare(here, known.bytes) === 0) continue;
-      throw new MetaMasterError(
+      if (Buffer.compare(here, known.bytes) === 0) return;
+      foreign ??= new MetaMasterError(
         "ForeignDatabase",
         `The database in ${path} is not the one that the bucket has for this directory.`,
         { details: { path, here: textOf(here), bucket: textOf(known.bytes) } },
       );
     }
+    if (foreign !== undefined) throw foreign;
   }
 
   async #quarantineAndRestore(
