@@ -128,6 +128,7 @@ export function damageObject(
   if (snapshotKey === undefined || snapshot === undefined) return undefined;
   const matches = (name: string): boolean => file !== "OwnState" && patterns[file].test(name);
   const read = Math.min(...machines.map(({ member }) => member?.status.position?.slot ?? -1));
+  if (snapshot.position.slot > read) return undefined;
   const keys = [...snapshot.files].flatMap(([name, each]) => {
     if (!matches(name)) return [];
     if (each.kind === "small") return [snapshotKey];
