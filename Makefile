@@ -8,7 +8,7 @@ PROVIDER ?= local
 NPM_INSTALL = npm install --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
-.PHONY: help demo dev cluster test unit integration sim damage kube e2e all-tests bench lint words format docs install.yaml native \
+.PHONY: help demo dev cluster test unit integration sim damage kube e2e e2e-full all-tests bench lint words format docs install.yaml native \
   recording site site-dev install build test-tools images release kube-programs clean
 
 # A comment `##` at a target becomes its line here, `##@` a heading.
@@ -51,6 +51,9 @@ e2e: test-tools ## the tests on a whole Kubernetes cluster (root on Linux, or PR
 	@node dist/e2e/scenarios/save-images.js .cache/images
 	@rm -rf .cache/e2e-times
 	@PROVIDER=$(PROVIDER) METAMASTER_IMAGES=.cache/images/images.tar node scripts/test.js $(or $(SUITES),kube timing cluster); status=$$?; node dist/e2e/scenarios/print-measurements.js; exit $$status
+
+e2e-full: ## every scenario on a cluster, with Kubernetes' own timers (over an hour)
+	@$(MAKE) --no-print-directory all-tests SUITES="timing cluster"
 
 all-tests: ## `test` and `e2e`, with the slow tests that CI leaves out (over an hour; SUITES=cluster)
 	@METAMASTER_ALL_TESTS=true $(MAKE) --no-print-directory e2e SUITES="$(or $(SUITES),unit e2e+sim kube+damage timing cluster)"

@@ -22,9 +22,11 @@ const common = {
 const kube = "[./]kube\\.test\\.ts$";
 const cluster = "[./]cluster\\.test\\.ts$";
 const timing = "/timing\\.cluster\\.test\\.ts$";
-/** It tests the faults of the test cluster itself. The scenarios notice a fault without effect. */
+/** The first tests the test cluster itself. The scenarios notice a fault without effect. */
 const slow =
-  process.env.METAMASTER_ALL_TESTS === "true" ? [] : ["/provider\\.cluster\\.test\\.ts$"];
+  process.env.METAMASTER_ALL_TESTS === "true"
+    ? []
+    : ["/provider\\.cluster\\.test\\.ts$", "/scenarios/full/"];
 
 export default {
   projects: [

@@ -7,7 +7,7 @@ import { MASTER_IMAGE } from "./images.ts";
 import { killProcesses } from "./kill-processes.ts";
 import { installOperator, MASTER_PORT, MetaCluster } from "./meta-cluster.ts";
 import { readRows, whileWriting, type RowWriter } from "./row-writer.ts";
-import { ServiceClient } from "./service-client.ts";
+import { ServiceClient, whileServing } from "./service-client.ts";
 import { SingleMasterCheck } from "./single-master-check.ts";
 import { FILLER_NAME, SmallVolumes } from "./small-volumes.ts";
 import { setUpTestBed } from "./test-bed.ts";
@@ -42,18 +42,10 @@ scenario("scaling from one to three members does not restart the primary", async
 });
 
 scenario("the Service leads to the primary before and after a failover", async () => {
-  await whileWriting(meta, "through the Service", async () => {
-    const client = await ServiceClient.start(meta);
-    try {
-      await client.untilAcknowledged();
-      const { name } = await meta.primaryAndNode();
-      await cluster.kubectl(["delete", "pod", name, "--wait=false"]);
-      await meta.untilOtherPrimary(name);
-      await client.untilAcknowledged();
-      expect(await client.findLostRows(() => readRows(meta))).toEqual([]);
-    } finally {
-      await client.stop();
-    }
+  await whileServing(meta, "pod deleted", async () => {
+    const { name } = await meta.primaryAndNode();
+    await cluster.kubectl(["delete", "pod", name, "--wait=false"]);
+    await meta.untilOtherPrimary(name);
   });
   await meta.untilStable(3);
 });

@@ -1,4 +1,4 @@
-import { mkdir, readFile, writeFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
 const FOLDER = ".cache/e2e-times";
@@ -10,14 +10,11 @@ export async function recordMeasurement(scenario: string, values: object): Promi
   await writeFile(fileOf(scenario), `${JSON.stringify({ scenario, ...values }, undefined, 2)}\n`);
 }
 
-/** Returns undefined if the scenario has recorded nothing. */
-export async function readMeasurement(scenario: string): Promise<unknown> {
-  try {
-    return JSON.parse(await readFile(fileOf(scenario), "utf8"));
-  } catch (error) {
-    if (error instanceof Error && Reflect.get(error, "code") === "ENOENT") return undefined;
-    throw error;
-  }
+/** Returns what all scenarios have recorded. */
+export async function readMeasurements(): Promise<readonly { readonly scenario: string }[]> {
+  await mkdir(FOLDER, { recursive: true });
+  const texts = (await readdir(FOLDER)).map((name) => readFile(join(FOLDER, name), "utf8"));
+  return (await Promise.all(texts)).map((text) => JSON.parse(text) as { scenario: string });
 }
 
 function fileOf(scenario: string): string {

@@ -1,4 +1,4 @@
-import { readMeasurement } from "./measurements.ts";
+import { readMeasurements } from "./measurements.ts";
 
 // Prints the measurements of the scenarios and their goals at the end of `make e2e`. A missed goal is
 // no failure, because the machine may be slow.
@@ -22,6 +22,10 @@ interface NewMembers {
 
 const seconds = ({ interruptions }: Interruptions): readonly number[] =>
   interruptions.length === 0 ? [0.5] : interruptions.map(({ ms }) => ms / 1000);
+
+const longest = (measurement: Interruptions): readonly number[] => [
+  Math.max(...seconds(measurement)),
+];
 
 const rows: readonly Row[] = [
   { what: "master killed", scenario: "master killed", goal: "3 s", limit: 3, valuesOf: seconds },
@@ -65,8 +69,16 @@ const rows: readonly Row[] = [
   },
 ];
 
-for (const { what, scenario, goal, limit, valuesOf } of rows) {
-  const measurement = await readMeasurement(scenario);
+const measurements = await readMeasurements();
+// What `whileServing` has recorded.
+const clientRows = measurements.flatMap(({ scenario, ...values }): Row[] => {
+  if (!("goalMs" in values)) return [];
+  const limit = Number(values.goalMs) / 1000;
+  return [{ what: scenario, scenario, goal: `${limit} s`, limit, valuesOf: longest }];
+});
+
+for (const { what, scenario, goal, limit, valuesOf } of [...rows, ...clientRows]) {
+  const measurement = measurements.find((each) => each.scenario === scenario);
   const values = measurement === undefined ? [] : valuesOf(measurement as never);
   const shown = values.map((each) => each.toFixed(limit > 20 ? 0 : 1)).join(", ");
   const missed = values.some((each) => each > limit) ? " MISSED" : "";

@@ -1,16 +1,25 @@
-import { IMAGE } from "./images.ts";
-import { MASTER_PORT, type MetaCluster } from "./meta-cluster.ts";
+import { expect } from "@jest/globals";
+import { setTimeout as sleep } from "node:timers/promises";
 import { eventually } from "../tools/wait.ts";
+import { interruptionsOf, longestDisagreement, type Claim, type Write } from "./client-timeline.ts";
+import { IMAGE } from "./images.ts";
+import { recordMeasurement } from "./measurements.ts";
+import { MASTER_PORT, type MetaCluster } from "./meta-cluster.ts";
+import { readRows } from "./row-writer.ts";
 
 const CALL_MS = 1000;
 const PAUSE_MS = 50;
 const LOOK_MS = 500;
 const PREFIX = "service";
+const GOAL_MS = 10_000;
+/** The operator asks the members every 10 s. The rest is for a busy machine. */
+const DISAGREEMENT_MS_MAX = 20_000;
 
 /** Opens a connection for each row, because an open connection would stay with the old primary. */
 const PROGRAM = `
 const { request } = require("node:http");
 const [, url] = process.argv;
+const prefix = "${PREFIX}" + Date.now();
 const put = (key) => new Promise((resolve) => {
   const sent = request(url + key, { method: "PUT", agent: false, timeout: ${CALL_MS} }, (answer) => {
     answer.resume();
@@ -23,8 +32,8 @@ const put = (key) => new Promise((resolve) => {
 });
 (async () => {
   for (let row = 0; ; row++) {
-    const key = "${PREFIX}" + String(row).padStart(9, "0");
-    if (await put(key)) console.log(key);
+    const key = prefix + String(row).padStart(9, "0");
+    console.log(key, await put(key), Date.now());
     await new Promise((resolve) => setTimeout(resolve, ${PAUSE_MS}));
   }
 })();
@@ -40,13 +49,15 @@ export class ServiceClient {
     this.#name = name;
   }
 
-  static async start(meta: MetaCluster): Promise<ServiceClient> {
+  /** `nodeName`: a node that the scenario leaves alone. Default: any. */
+  static async start(meta: MetaCluster, nodeName?: string): Promise<ServiceClient> {
     const name = `${meta.name}-client`;
     const pod = {
       apiVersion: "v1",
       kind: "Pod",
       metadata: { name },
       spec: {
+        nodeName,
         restartPolicy: "Never",
         terminationGracePeriodSeconds: 0,
         automountServiceAccountToken: false,
@@ -76,10 +87,19 @@ export class ServiceClient {
     return new ServiceClient(meta, name);
   }
 
+  /** Returns all writes so far. */
+  async writes(): Promise<readonly (Write & { readonly key: string })[]> {
+    const text = await this.#meta.cluster.kubectl(["logs", this.#name]);
+    return [...text.matchAll(/^(\w+) (true|false) (\d+)\n/gm)].map(([, key = "", ok, atMs]) => ({
+      key,
+      isAcknowledged: ok === "true",
+      atMs: Number(atMs),
+    }));
+  }
+
   /** Returns the keys of the acknowledged rows so far. */
   async acknowledged(): Promise<readonly string[]> {
-    const text = await this.#meta.cluster.kubectl(["logs", this.#name]);
-    return text.split("\n").filter((line) => line.startsWith(PREFIX));
+    return (await this.writes()).flatMap(({ key, isAcknowledged }) => (isAcknowledged ? key : []));
   }
 
   /** Waits for this number of further acknowledged rows. */
@@ -114,4 +134,65 @@ export class ServiceClient {
       "--timeout=60s",
     ]);
   }
+}
+
+export interface ServingOptions {
+  /** The longest interruption that meets the goal. A miss is printed, and is no failure. */
+  readonly goalMs?: number;
+  /** The node of the client. Default: one without the primary. */
+  readonly clientNode?: string;
+  /** The scenario stops the operator, which leaves the status as it was. */
+  readonly withoutOperator?: boolean;
+}
+
+/**
+ * Writes rows through the Service while `body` runs. Checks that no acknowledged row is lost and
+ * that the status agrees with the client. Records the interruptions.
+ */
+export async function whileServing(
+  meta: MetaCluster,
+  name: string,
+  body: (client: ServiceClient) => Promise<void>,
+  { goalMs = GOAL_MS, clientNode, withoutOperator = false }: ServingOptions = {},
+): Promise<void> {
+  const client = await ServiceClient.start(meta, clientNode ?? (await nodeWithoutPrimary(meta)));
+  const over = new AbortController();
+  try {
+    await client.untilAcknowledged(5);
+    const fromMs = (await client.writes()).findLast((write) => write.isAcknowledged)?.atMs ?? 0;
+    const claims = watchStatus(meta, over.signal);
+    await body(client);
+    await client.untilAcknowledged();
+    over.abort();
+    const writes = (await client.writes()).filter(({ atMs }) => atMs >= fromMs);
+    const interruptions = interruptionsOf(writes);
+    const disagreement = withoutOperator
+      ? undefined
+      : longestDisagreement(await claims, interruptions);
+    await recordMeasurement(`client: ${name}`, { goalMs, interruptions, disagreement });
+    expect(await client.findLostRows(() => readRows(meta))).toEqual([]);
+    if ((disagreement?.ms ?? 0) > DISAGREEMENT_MS_MAX)
+      throw new Error(`The status disagreed with the client: ${JSON.stringify(disagreement)}`);
+  } finally {
+    over.abort();
+    await client.stop();
+  }
+}
+
+async function nodeWithoutPrimary(meta: MetaCluster): Promise<string | undefined> {
+  const { node } = await meta.primaryAndNode();
+  const nodes = (await meta.cluster.api.list("node")) as { metadata: { name: string } }[];
+  return nodes.findLast(({ metadata }) => metadata.name !== node.name)?.metadata.name;
+}
+
+async function watchStatus(meta: MetaCluster, signal: AbortSignal): Promise<readonly Claim[]> {
+  const claims: Claim[] = [];
+  while (!signal.aborted) {
+    // Scenarios stop the API server.
+    const text = await meta.condition("Ready").catch(() => "");
+    const serves = /^(True|False) /.test(text) ? text.startsWith("True") : undefined;
+    claims.push({ atMs: Date.now(), serves, text });
+    await sleep(LOOK_MS);
+  }
+  return claims;
 }

@@ -83,8 +83,6 @@ export function managerFlags(
     "leader-elect": false,
     "authentication-kubeconfig": kubeconfig,
     "authorization-kubeconfig": kubeconfig,
-    // The default of 50 s would only slow down the tests.
-    "node-monitor-grace-period": "20s",
   });
 }
 

@@ -1,5 +1,15 @@
 import { join } from "node:path";
+import { ALL_TESTS } from "../../tools/all-tests.ts";
 import type { Addresses } from "./control-plane.ts";
+
+/** CI has no time for these two defaults. All other timers are Kubernetes' own. */
+const SHORTER_WAITS = {
+  // Pods get a changed Secret after this time. The default is one minute.
+  syncFrequency: "15s",
+  // The default is five minutes, and tests that crash a container would wait that long.
+  featureGates: { KubeletCrashLoopBackOffMax: true },
+  crashLoopBackOff: { maxContainerRestartPeriod: "20s" },
+};
 
 export interface NodeFiles {
   readonly index: number;
@@ -76,14 +86,8 @@ function kubelet(addresses: Addresses, node: NodeFiles): object {
     failSwapOn: false,
     // Deleted images could not be pulled again.
     imageGCHighThresholdPercent: 100,
-    nodeStatusUpdateFrequency: "4s",
-    nodeLeaseDurationSeconds: 16,
     resolvConf: node.resolvConf,
-    // Pods get a changed Secret after this time. The default is one minute.
-    syncFrequency: "15s",
-    // The default is five minutes, and tests that crash a container would wait that long.
-    featureGates: { KubeletCrashLoopBackOffMax: true },
-    crashLoopBackOff: { maxContainerRestartPeriod: "20s" },
+    ...(ALL_TESTS ? {} : SHORTER_WAITS),
   };
 }
 

@@ -1,0 +1,72 @@
+/** Failures that are closer together belong to one interruption: some connections still fail. */
+const CALM_MS = 2000;
+/** A longer time between two acknowledged rows is an interruption, also without a failure. */
+const PAUSE_MS_MAX = 1500;
+
+/** The end of one write. Times are in ms since 1970. */
+export interface Write {
+  readonly atMs: number;
+  readonly isAcknowledged: boolean;
+}
+
+/** From the last acknowledged row before a failure until all writes succeed again. */
+export interface Interruption {
+  readonly atMs: number;
+  readonly ms: number;
+}
+
+/** What the status said at one time. `serves` is undefined if it could not be read. */
+export interface Claim {
+  readonly atMs: number;
+  readonly serves: boolean | undefined;
+  readonly text: string;
+}
+
+/** A time in which the status said the opposite of what the client found. */
+export interface Disagreement extends Interruption {
+  readonly status: string;
+}
+
+/** `writes` must begin and end with an acknowledged one. */
+export function interruptionsOf(writes: readonly Write[]): readonly Interruption[] {
+  const found: Interruption[] = [];
+  let lastMs = writes[0]?.atMs ?? 0;
+  let hasFailed = false;
+  for (const { atMs, isAcknowledged } of writes) {
+    if (!isAcknowledged) {
+      hasFailed = true;
+      continue;
+    }
+    if (hasFailed || atMs - lastMs > PAUSE_MS_MAX) {
+      const before = found.at(-1);
+      const continues = before !== undefined && lastMs - before.atMs - before.ms < CALM_MS;
+      if (continues) found.pop();
+      const fromMs = continues ? before.atMs : lastMs;
+      found.push({ atMs: fromMs, ms: atMs - fromMs });
+    }
+    [lastMs, hasFailed] = [atMs, false];
+  }
+  return found;
+}
+
+/** Returns the longest one, or undefined if the status always agreed. */
+export function longestDisagreement(
+  claims: readonly Claim[],
+  interruptions: readonly Interruption[],
+): Disagreement | undefined {
+  let longest: Disagreement | undefined;
+  let first: Claim | undefined;
+  for (const claim of claims) {
+    const isServed = !interruptions.some(
+      ({ atMs, ms }) => claim.atMs > atMs && claim.atMs < atMs + ms,
+    );
+    if (claim.serves !== !isServed) {
+      first = undefined;
+      continue;
+    }
+    if (first?.serves !== claim.serves) first = claim;
+    const ms = claim.atMs - first.atMs;
+    if (ms >= (longest?.ms ?? 0)) longest = { atMs: first.atMs, ms, status: claim.text };
+  }
+  return longest;
+}
