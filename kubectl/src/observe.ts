@@ -1,4 +1,4 @@
-import type { V1Pod } from "@kubernetes/client-node";
+import type { V1EndpointSlice, V1Pod } from "@kubernetes/client-node";
 import type { MetaMasterCluster, Status } from "../../crds/src/index.ts";
 import { CLUSTER_LABEL } from "../../operator/src/base/labels.ts";
 import { nothing } from "../../operator/src/controller/action.ts";
@@ -30,6 +30,11 @@ export function podsPath({ metadata }: MetaMasterCluster): string {
   return `/api/v1/namespaces/${metadata.namespace ?? ""}/pods?labelSelector=${selector}`;
 }
 
+function slicesPath({ metadata }: MetaMasterCluster): string {
+  const selector = encodeURIComponent(`${CLUSTER_LABEL}=${metadata.name}`);
+  return `/apis/discovery.k8s.io/v1/namespaces/${metadata.namespace ?? ""}/endpointslices?labelSelector=${selector}`;
+}
+
 /** Reads the state of one cluster, once or repeatedly. Doesn't need the operator. */
 export class Observer {
   readonly #api: KubeApi;
@@ -49,12 +54,15 @@ export class Observer {
   async observe(): Promise<Observation> {
     const cluster = await findCluster(this.#api, this.#name);
     const { items: pods } = await this.#api.get<{ readonly items: V1Pod[] }>(podsPath(cluster));
+    const { items: slices } = await this.#api.get<{ readonly items: V1EndpointSlice[] }>(
+      slicesPath(cluster),
+    );
     this.#reader.reset();
-    let members = await this.#members(cluster, pods);
+    let members = await this.#members(cluster, pods, slices);
     for (let attempt = 1; attempt < ATTEMPTS; attempt++) {
       if (this.#reader.isSlow || !members.some(isLagUnknown)) break;
       await this.#clock.sleep(AGAIN_MS);
-      members = await this.#members(cluster, pods);
+      members = await this.#members(cluster, pods, slices);
     }
     const nowMs = this.#clock.wallMs();
     const { replicas } = cluster.spec;
@@ -62,9 +70,14 @@ export class Observer {
     return { cluster, members, status, silent: new Set(this.#reader.failures.keys()), nowMs };
   }
 
-  async #members(cluster: MetaMasterCluster, pods: readonly V1Pod[]): Promise<Member[]> {
+  async #members(
+    cluster: MetaMasterCluster,
+    pods: readonly V1Pod[],
+    slices: readonly V1EndpointSlice[],
+  ): Promise<Member[]> {
     const members = await observeMembers(cluster, {
       pods,
+      slices,
       nodeNamed: () => undefined,
       lag: this.#lag,
       readReport: (_url, pod) => this.#reader.read(pod),

@@ -5,6 +5,8 @@ export const FIELD_MANAGER = "metamaster-operator";
 export const MANAGED_BY_LABEL = "app.kubernetes.io/managed-by";
 /** The name of the MetaMasterCluster that an object belongs to. */
 export const CLUSTER_LABEL = `${GROUP}/cluster`;
+/** On an EndpointSlice: the name of its Service. */
+export const SERVICE_NAME_LABEL = "kubernetes.io/service-name";
 /** Set by the sidecars: `primary` or `standby`. */
 export const ROLE_LABEL = `${GROUP}/role`;
 /**

@@ -113,6 +113,7 @@ export class Reconciler {
     this.#memories.set(key, memory);
     const members = await observeMembers(cluster, {
       pods: store.listOf("Pod", cluster),
+      slices: store.listOf("EndpointSlice", cluster),
       nodeNamed: (node) => store.get("Node", node),
       lag: memory.lag,
       readReport,

@@ -1,6 +1,7 @@
 import type {
   KubernetesObject,
   V1ClusterRoleBinding,
+  V1EndpointSlice,
   V1Node,
   V1PersistentVolumeClaim,
   V1Pod,
@@ -35,6 +36,7 @@ export interface Watched {
   Pod: V1Pod;
   PersistentVolumeClaim: V1PersistentVolumeClaim;
   Service: V1Service;
+  EndpointSlice: V1EndpointSlice;
   ServiceAccount: V1ServiceAccount;
   Role: V1Role;
   RoleBinding: V1RoleBinding;
@@ -54,6 +56,8 @@ export const kinds: Readonly<Record<keyof Watched, Kind>> = {
   Pod: { apiVersion: "v1", plural: "pods", ...created, trim: trimPod },
   PersistentVolumeClaim: { apiVersion: "v1", plural: "persistentvolumeclaims", ...created },
   Service: { apiVersion: "v1", plural: "services", ...managed },
+  // A slice has the labels of its Service.
+  EndpointSlice: { apiVersion: "discovery.k8s.io/v1", plural: "endpointslices", ...created },
   ServiceAccount: { apiVersion: "v1", plural: "serviceaccounts", ...managed },
   Role: { apiVersion: rbac, plural: "roles", ...managed },
   RoleBinding: { apiVersion: rbac, plural: "rolebindings", ...managed },

@@ -30,6 +30,8 @@ export interface Member {
   /** The revision of the pod template that the pod was created from. */
   readonly revision: string;
   readonly deleting: boolean;
+  /** The pod is a ready endpoint of the Service `<name>-primary`: it gets new connections. */
+  readonly serving: boolean;
   /** Why the pod's node accepts no such pod now, usually because it is being drained. */
   readonly nodeDrained: string | undefined;
   /** The pod's node is not Ready, so Kubernetes has removed the pod from all Services. */

@@ -55,6 +55,7 @@ test.each<[string, V1Pod, boolean, boolean]>([
   async (_who, found, maybePrimary, maybeStandby) => {
     const [member] = await observeMembers(testCluster(), {
       pods: [found],
+      slices: [],
       nodeNamed: () => undefined,
       lag: new ReplicationLag(new ManualClock()),
       readReport: async () => undefined,
@@ -70,6 +71,7 @@ test("a pod with the annotation is asked over HTTPS, and a TLS error is its own"
   secured.metadata.annotations = { "metamaster.io/scheme": "https" };
   const members = await observeMembers(testCluster(), {
     pods: [found, secured],
+    slices: [],
     nodeNamed: () => undefined,
     lag: new ReplicationLag(new ManualClock()),
     readReport: async (url) => {
@@ -94,6 +96,7 @@ test("a master that keeps failing is named before Kubernetes reports CrashLoopBa
   const failed = { ...running("master"), restartCount: 1, state };
   const [member] = await observeMembers(testCluster(), {
     pods: [pod("standby", { phase: "Running", containerStatuses: [failed] })],
+    slices: [],
     nodeNamed: () => undefined,
     lag: new ReplicationLag(new ManualClock()),
     readReport: async () => ({

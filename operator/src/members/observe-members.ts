@@ -1,8 +1,9 @@
-import type { V1Node, V1Pod } from "@kubernetes/client-node";
+import type { V1EndpointSlice, V1Node, V1Pod } from "@kubernetes/client-node";
 import { HTTP_PORT, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { ROLE_LABEL, SCHEME_ANNOTATION } from "../base/labels.ts";
 import { nameOf } from "../base/object.ts";
 import { nodeState } from "../kube/node-state.ts";
+import { addressesOf, primarySlices, readyAddresses } from "./endpoints.ts";
 import { primaryOf, type Member } from "./member.ts";
 import { masterFailure, podFailure, sidecarFailure } from "./pod-failure.ts";
 import type { ReplicationLag } from "./replication-lag.ts";
@@ -11,6 +12,8 @@ import { TlsError, type ReadMemberReport } from "./status-client.ts";
 export interface ObservationDeps {
   /** All pods with the cluster's label. */
   readonly pods: readonly V1Pod[];
+  /** All EndpointSlices with the cluster's label. */
+  readonly slices: readonly V1EndpointSlice[];
   readonly nodeNamed: (name: string) => V1Node | undefined;
   readonly lag: ReplicationLag;
   readonly readReport: ReadMemberReport;
@@ -20,6 +23,7 @@ interface ObservedPod {
   readonly pod: V1Pod;
   readonly ordinal: number;
   readonly node: V1Node | undefined;
+  readonly serving: boolean;
   /** The name of the master's container. */
   readonly masterContainer: string;
 }
@@ -27,17 +31,19 @@ interface ObservedPod {
 /** The members of the cluster by ordinal, each with a fresh report of its sidecar. */
 export async function observeMembers(
   cluster: MetaMasterCluster,
-  { pods, nodeNamed, lag, readReport }: ObservationDeps,
+  { pods, slices, nodeNamed, lag, readReport }: ObservationDeps,
 ): Promise<Member[]> {
   const { masterContainer } = cluster.spec;
+  const served = readyAddresses(primarySlices(cluster, slices));
   const members = await Promise.all(
     pods.flatMap((pod) => {
       const ordinal = ordinalOf(cluster, pod);
       if (ordinal === undefined) return [];
       const node = nodeNamed(pod.spec?.nodeName ?? "");
+      const serving = addressesOf(pod).some((address) => served.includes(address));
       return [
         request(pod, readReport).then((answer) =>
-          memberOf({ pod, ordinal, node, masterContainer }, answer),
+          memberOf({ pod, ordinal, node, serving, masterContainer }, answer),
         ),
       ];
     }),
@@ -82,7 +88,7 @@ export function servesHttps({ metadata }: V1Pod): boolean {
 }
 
 function memberOf(
-  { pod, ordinal, node, masterContainer }: ObservedPod,
+  { pod, ordinal, node, serving, masterContainer }: ObservedPod,
   { report, tlsError }: Pick<Member, "report" | "tlsError">,
 ): Member {
   const { drained, notReady } = nodeState(node ?? {}, pod.spec?.tolerations);
@@ -102,6 +108,7 @@ function memberOf(
     lagSecondsMin: undefined,
     revision: pod.metadata?.labels?.["controller-revision-hash"] ?? "",
     deleting: pod.metadata?.deletionTimestamp !== undefined,
+    serving,
     nodeDrained: drained,
     nodeNotReady: notReady,
   };

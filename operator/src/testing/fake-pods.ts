@@ -1,3 +1,4 @@
+import type { V1Service } from "@kubernetes/client-node";
 import type { ApiServer } from "../../../e2e/cluster/api-server.ts";
 import type { MemberReport } from "../members/status-client.ts";
 
@@ -8,6 +9,9 @@ export class FakePods {
   readonly #server: ApiServer;
   readonly #cluster: string;
   readonly #reports = new Map<string, MemberReport>();
+  #chosen: readonly number[] | undefined;
+  #written = "";
+  #writing = Promise.resolve();
 
   constructor(server: ApiServer, cluster: string) {
     this.#server = server;
@@ -53,6 +57,48 @@ export class FakePods {
       position: { slot },
       ...(ship === undefined ? {} : { ship }),
     });
+    // The API server may have stopped in the meantime.
+    this.#updateSlice().catch(() => undefined);
+  }
+
+  /**
+   * Sets the ready endpoints of the primary's Service. Undefined, as at the start: they are the
+   * members that report to be primary.
+   */
+  async serve(ordinals: readonly number[] | undefined): Promise<void> {
+    this.#chosen = ordinals;
+    await this.#updateSlice();
+  }
+
+  async #updateSlice(): Promise<void> {
+    this.#writing = this.#writing.catch(() => undefined).then(() => this.#writeSlice());
+    await this.#writing;
+  }
+
+  async #writeSlice(): Promise<void> {
+    const addresses =
+      this.#chosen?.map((ordinal) => `10.0.0.${ordinal + 1}`) ??
+      [...this.#reports].flatMap(([url, { role }]) =>
+        role === "Primary" ? [new URL(url).hostname] : [],
+      );
+    const name = `${this.#cluster}-primary`;
+    const service = await this.#server.api.find("service", name);
+    const { ports = [] } = (service as V1Service | undefined)?.spec ?? {};
+    const labels = { "metamaster.io/cluster": this.#cluster, "kubernetes.io/service-name": name };
+    const slice = {
+      apiVersion: "discovery.k8s.io/v1",
+      kind: "EndpointSlice",
+      metadata: { name: `${name}-fake`, labels },
+      addressType: "IPv4",
+      ports: ports.map((port) => ({ name: port.name, port: port.targetPort })),
+      endpoints: addresses.map((address) => ({
+        addresses: [address],
+        conditions: { ready: true },
+      })),
+    };
+    const text = JSON.stringify(slice);
+    if (text !== this.#written) await this.#server.kubectl(["apply", "-f", "-"], text);
+    this.#written = text;
   }
 
   readonly readReport = async (url: string): Promise<MemberReport | undefined> =>

@@ -195,6 +195,7 @@ export class OperatorFixture {
       this.pods.setRole(ordinal, ordinal === 0 ? "Primary" : "Standby", 9);
       await this.pods.create(ordinal, "r1", ordinal === 0 ? nodeOfPrimary : undefined);
     }
+    await this.pods.serve(undefined);
     await this.setRevision("r1");
     await this.until(
       "the status has the primary",

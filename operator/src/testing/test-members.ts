@@ -23,6 +23,7 @@ export function testMember(
     lagSecondsMin: undefined,
     revision: "new",
     deleting: false,
+    serving: role === "Primary",
     nodeDrained: undefined,
     nodeNotReady: false,
     ...changes,
