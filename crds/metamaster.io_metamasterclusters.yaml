@@ -720,11 +720,63 @@ spec:
                       description: annotations are added to the Service.
                       maxProperties: 64
                     spec:
+                      description: spec is added to the Service's spec. Other fields of a Service, such as externalIPs, are not supported. To choose the address of a load balancer, use its annotations.
                       default: *a3
                       type: object
-                      properties: {}
-                      description: "spec is added to the Service's spec, as in a Service: type, loadBalancerSourceRanges, externalTrafficPolicy and others. Its ports replace those of the master's container. With `durability: OnReply` they also lead through the sidecar. The selector is always the operator's."
-                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        type:
+                          description: type is as in a Service.
+                          type: string
+                          enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                        ports:
+                          description: "ports replace those of the master's container. With `durability: OnReply` they also lead through the sidecar."
+                          maxItems: 512
+                          type: array
+                          items:
+                            type: object
+                            properties: {}
+                            description: A ServicePort.
+                            x-kubernetes-preserve-unknown-fields: true
+                        clusterIP:
+                          description: clusterIP is as in a Service.
+                          type: string
+                          maxLength: 317
+                        ipFamilies:
+                          description: ipFamilies is as in a Service.
+                          maxItems: 256
+                          type: array
+                          items:
+                            type: string
+                            maxLength: 64
+                        ipFamilyPolicy:
+                          description: ipFamilyPolicy is as in a Service.
+                          type: string
+                          maxLength: 317
+                        loadBalancerClass:
+                          description: loadBalancerClass is as in a Service.
+                          type: string
+                          maxLength: 317
+                        loadBalancerSourceRanges:
+                          description: loadBalancerSourceRanges is as in a Service.
+                          maxItems: 256
+                          type: array
+                          items:
+                            type: string
+                            maxLength: 64
+                        allocateLoadBalancerNodePorts:
+                          description: allocateLoadBalancerNodePorts is as in a Service.
+                          type: boolean
+                        externalTrafficPolicy:
+                          description: externalTrafficPolicy is as in a Service.
+                          type: string
+                          maxLength: 317
+                        internalTrafficPolicy:
+                          description: internalTrafficPolicy is as in a Service.
+                          type: string
+                          maxLength: 317
                 primaryEviction:
                   default: AfterSwitchover
                   description: primaryEviction determines when a drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits, and writes are interrupted until a member has taken over. Defaults to "AfterSwitchover".

@@ -45,17 +45,15 @@ scenario("invalid changes are refused with a remedy and change nothing", async (
   expect(await meta.pods()).toEqual(before);
 });
 
-scenario("a second cluster with the same bucket prefix does not start", async () => {
+scenario("a second cluster with the same bucket prefix halts", async () => {
   const before = await meta.pods();
   await whileWriting(meta, "same prefix", async (writer) => {
-    const second = await MetaCluster.create(cluster, store, "second", { bucket: meta.bucket });
+    const options = { bucket: meta.bucket, replicas: 1 };
+    const second = await MetaCluster.create(cluster, store, "second", options);
     await second.apply();
-    const message = await second.untilCondition("Ready", "False SpecInvalid");
-    expect(message).toMatch(
-      /^spec\.bucket\.url \(s3:\S+\) overlaps with the prefix of default\/meta, .* its own prefix/,
-    );
+    const message = await second.untilCondition("Degraded", "True MemberHalted");
+    expect(message).toContain("belongs to the cluster meta");
     await writer.untilAcknowledged();
-    expect((await second.pods()).size).toBe(0);
     await second.delete();
   });
   expect(await meta.pods()).toEqual(before);

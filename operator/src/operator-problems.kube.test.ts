@@ -99,22 +99,36 @@ test("if Kubernetes can't create pods, the conditions say why", async () => {
   await fixture.untilCondition("Degraded", /^False AsExpected/);
 });
 
-test("a cluster on the prefix of an older one starts once that one is deleted", async () => {
+test("a resource in another namespace that names the same prefix has no effect", async () => {
   const { name, server } = fixture;
-  const second = `${name}b`;
-  await fixture.apply({ replicas: 0 });
-  await fixture.until("the first one exists", async () => !(await fixture.isGone("statefulset")));
-  // Creation times have whole seconds.
-  await sleep(1100);
-  const bucket = { url: `s3://my-bucket/default/${name}/inner` };
-  await fixture.apply({ bucket, replicas: 0 }, second);
-  await fixture.untilCondition("Ready", /can't share a prefix/, second);
-  expect(await fixture.isGone("statefulset", second)).toBe(true);
-  await server.kubectl(["delete", "mmc", name]);
-  await fixture.until(
-    "the second one starts",
-    async () => !(await fixture.isGone("statefulset", second)),
-  );
+  await server.kubectl(["create", "namespace", "stranger"]);
+  await fixture.apply({ bucket: { url: "s3://my-bucket" }, replicas: 0 }, "first", "stranger");
+  await fixture.apply();
+  await fixture.startMembers(3);
+  await fixture.untilCondition("Degraded", /^False AsExpected/);
+  const stranger = await fixture.cluster("first", "stranger");
+  expect(JSON.stringify(stranger.status)).not.toContain(name);
+  const noFinalizers = ["--type=merge", "-p", '{"metadata":{"finalizers":[]}}'];
+  await fixture.operator.stop();
+  await server.kubectl(["patch", "mmc", "first", "-n", "stranger", ...noFinalizers]);
+});
+
+test("the Service gets only fields that can't capture the traffic of others", async () => {
+  const { name, server } = fixture;
+  await fixture.apply();
+  const stolen = { externalIPs: ["192.0.2.1"], loadBalancerIP: "192.0.2.1", externalName: "x.y" };
+  for (const spec of [...Object.entries(stolen), ["type", "ExternalName"]])
+    await expect(
+      fixture.apply({ primaryService: { spec: Object.fromEntries([spec]) } }),
+    ).rejects.toThrow(/spec\.primaryService\.spec\./);
+  // A patch is not validated strictly: the API server drops unknown fields.
+  await fixture.patch("mmc", {
+    spec: { primaryService: { spec: { ...stolen, type: "NodePort" } } },
+  });
+  const service = (): Promise<string> =>
+    server.kubectl(["get", "service", `${name}-primary`, "-o", "jsonpath={.spec}"]);
+  await fixture.until("the type is applied", async () => (await service()).includes("NodePort"));
+  expect(await service()).not.toMatch(/192\.0\.2\.1|x\.y/);
 });
 
 /** Starts three members, the primary on a node that can be drained. Returns the node's name. */
@@ -128,24 +142,19 @@ async function startOnNode(): Promise<string> {
 
 test("while the spec is invalid, nothing is applied, and the running members are looked after", async () => {
   const { name, server, pods, operator } = fixture;
-  const url = `s3://my-bucket/default/${name}`;
-  const inStore = (host: string): Json => ({ bucket: { url, endpoint: `http://${host}:9000` } });
-  await fixture.apply({ ...inStore("one"), replicas: 0 }, `${name}a`);
-  // Creation times have whole seconds.
-  await sleep(1100);
-  await fixture.apply(inStore("two"));
+  await fixture.apply();
   const node = await startOnNode();
   const applied = async (): Promise<unknown> => (await fixture.statefulSet()).spec;
   const before = await applied();
-  await fixture.apply({ ...inStore("two"), ...fixture.template({}, { volums: [] }) });
+  await fixture.apply(fixture.template({}, { volums: [] }));
   await fixture.untilCondition("Degraded", /^True ApplyRejected/);
   await fixture.apply({
-    ...inStore("one"),
+    sidecar: { tls: { secretRef: { name: "tls" } } },
     ...fixture.template({ image: "another" }),
     replicas: 5,
     switchover: { target: `${name}-2` },
   });
-  await fixture.untilCondition("Degraded", /^True SpecInvalid spec\.bucket\.url .* overlaps with/);
+  await fixture.untilCondition("Degraded", /^True SpecInvalid spec\.sidecar\.tls is set/);
   expect(await fixture.condition("Ready")).toMatch(/^True AllMembersReady/);
   expect(await fixture.condition("Progressing")).toMatch(/^False Stable The spec is not applied/);
 
@@ -179,7 +188,7 @@ test("while the spec is invalid, nothing is applied, and the running members are
   expect((await reconciliations()) - countBefore).toBeLessThan(20);
   expect(await eventsWith("SpecInvalid")).toHaveLength(1);
 
-  await fixture.patch("mmc", { spec: { ...inStore("two"), switchover: null } });
+  await fixture.patch("mmc", { spec: { sidecar: { tls: null }, switchover: null } });
   await fixture.until(
     "the spec is applied",
     async () => (await fixture.statefulSet()).spec?.replicas === 5,

@@ -1,12 +1,40 @@
+import * as z from "zod";
 import { opaque, section, strings } from "../field-types.ts";
+
+const asInService = (name: string) => ({ description: `${name} is as in a Service.` });
+const word = (name: string) => z.string().max(317).optional().meta(asInService(name));
+const words = (name: string) =>
+  z.array(z.string().max(64)).max(256).optional().meta(asInService(name));
+
+// The operator creates the Service with its own permissions, so it passes on only these fields.
+// With externalIPs or loadBalancerIP, a Service could capture the traffic for any address.
+const spec: z.ZodType<Record<string, unknown>> = section(
+  "spec is added to the Service's spec. Other fields of a Service, such as externalIPs, are not supported. To choose the address of a load balancer, use its annotations.",
+  {
+    type: z.enum(["ClusterIP", "NodePort", "LoadBalancer"]).optional().meta(asInService("type")),
+    ports: z.array(opaque("A ServicePort.")).max(512).optional().meta({
+      description:
+        "ports replace those of the master's container. With `durability: OnReply` they also lead through the sidecar.",
+    }),
+    clusterIP: word("clusterIP"),
+    ipFamilies: words("ipFamilies"),
+    ipFamilyPolicy: word("ipFamilyPolicy"),
+    loadBalancerClass: word("loadBalancerClass"),
+    loadBalancerSourceRanges: words("loadBalancerSourceRanges"),
+    allocateLoadBalancerNodePorts: z
+      .boolean()
+      .optional()
+      .meta(asInService("allocateLoadBalancerNodePorts")),
+    externalTrafficPolicy: word("externalTrafficPolicy"),
+    internalTrafficPolicy: word("internalTrafficPolicy"),
+  },
+);
 
 export const primaryService = section(
   "primaryService configures the Service `<name>-primary`, for example to expose the primary through a load balancer.",
   {
     labels: strings("labels are added to the Service.").default({}),
     annotations: strings("annotations are added to the Service.").default({}),
-    spec: opaque(
-      "spec is added to the Service's spec, as in a Service: type, loadBalancerSourceRanges, externalTrafficPolicy and others. Its ports replace those of the master's container. With `durability: OnReply` they also lead through the sidecar. The selector is always the operator's.",
-    ).default({}),
+    spec,
   },
 );

@@ -151,8 +151,7 @@ export class Reconciler {
     const { cluster, members, set, memory } = context;
     const { applyBackoff, switchovers } = memory;
     const { hasCertificate } = this.#config;
-    const all = this.#deps.store.list("MetaMasterCluster");
-    const invalid = specError(cluster, all, hasCertificate);
+    const invalid = specError(cluster, hasCertificate);
     if (invalid !== undefined) {
       applyBackoff.reset();
       return await this.#maintain(context, { reason: "SpecInvalid", message: invalid });
@@ -228,8 +227,8 @@ export class Reconciler {
       specProblem,
       podCreationError: await this.#podCreationError(context),
     });
-    // The cause may disappear without a change of this cluster, for example with another cluster
-    // that uses the prefix.
+    // The cause may disappear without a change of this cluster, for example with another object
+    // that has its name.
     const requeueAfterMs =
       members.length === 0
         ? this.#config.steadyMs

@@ -6,22 +6,19 @@ import {
   PORT_MESSAGE,
   type MetaMasterCluster,
 } from "../../../crds/src/index.ts";
-import { keyOf } from "../base/object.ts";
 import { holdError } from "../objects/held-master.ts";
 import { bypassError } from "../objects/reply-proxy.ts";
 import { isTcp, userPodSpec } from "../objects/user-pod.ts";
-import { hasHadPrimary } from "./failover.ts";
 
 /**
  * Finds errors that the rules of the CustomResourceDefinition can't find, or didn't find in an
  * older version. Returns a message that names the field and the remedy.
+ *
+ * It never compares resources: they may belong to other tenants. The bucket decides who owns a
+ * prefix (docs/decisions/0039).
  */
-export function specError(
-  cluster: MetaMasterCluster,
-  all: readonly MetaMasterCluster[],
-  hasCertificate: boolean,
-): string | undefined {
-  return prefixError(cluster, all) ?? templateError(cluster) ?? tlsError(cluster, hasCertificate);
+export function specError(cluster: MetaMasterCluster, hasCertificate: boolean): string | undefined {
+  return sourceError(cluster) ?? templateError(cluster) ?? tlsError(cluster, hasCertificate);
 }
 
 /** Otherwise a rollout would stop at the first member, which the operator couldn't read. */
@@ -30,25 +27,10 @@ function tlsError({ spec }: MetaMasterCluster, hasCertificate: boolean): string 
   return "spec.sidecar.tls is set, but the operator has no client certificate. Set tls.secretName in the operator's chart, or remove spec.sidecar.tls.";
 }
 
-/** Only the errors that concern the prefix in the bucket. */
-export function prefixError(
-  cluster: MetaMasterCluster,
-  all: readonly MetaMasterCluster[],
-): string | undefined {
-  const { bootstrap, bucket } = cluster.spec;
-  const { from } = bootstrap;
-  if (from !== undefined && overlap(from.url, bucket.url)) {
-    return `spec.bootstrap.from.url (${from.url}) and spec.bucket.url overlap, but a cluster can't be a copy of itself. Delete this resource and create it again with another cluster's prefix in bootstrap.from.url.`;
-  }
-  const owner = all.find(
-    (each) =>
-      keyOf(each) !== keyOf(cluster) && isOlder(each, cluster) && sharesPrefix(each, cluster),
-  );
-  if (owner === undefined) return undefined;
-  const remedy = hasHadPrimary(cluster.status)
-    ? "Undo the change of spec.bucket.endpoint, or delete"
-    : "Delete";
-  return `spec.bucket.url (${bucket.url}) overlaps with the prefix of ${keyOf(owner)}, which is older. Two clusters can't share a prefix. ${remedy} this resource and create it again with its own prefix.`;
+function sourceError({ spec }: MetaMasterCluster): string | undefined {
+  const { from } = spec.bootstrap;
+  if (from === undefined || !overlap(from.url, spec.bucket.url)) return undefined;
+  return `spec.bootstrap.from.url (${from.url}) and spec.bucket.url overlap, but a cluster can't be a copy of itself. Delete this resource and create it again with another cluster's prefix in bootstrap.from.url.`;
 }
 
 function templateError({ spec }: MetaMasterCluster): string | undefined {
@@ -69,20 +51,8 @@ function isSidecarPort(port: V1ContainerPort): boolean {
   return containerPort >= HTTP_PORT && containerPort <= SIDECAR_PORT_LAST && isTcp(port);
 }
 
-function sharesPrefix(a: MetaMasterCluster, b: MetaMasterCluster): boolean {
-  const [one, other] = [a.spec.bucket, b.spec.bucket];
-  return one.endpoint === other.endpoint && overlap(one.url, other.url);
-}
-
 /** The prefixes are equal, or one contains the other. */
 function overlap(a: string, b: string): boolean {
   const [one, other] = [a, b].map((url) => `${url.replace(/\/+$/, "")}/`) as [string, string];
   return one.startsWith(other) || other.startsWith(one);
-}
-
-/** Creation times have whole seconds, so the uid decides if they are equal. */
-function isOlder({ metadata: a }: MetaMasterCluster, { metadata: b }: MetaMasterCluster): boolean {
-  const age = ({ creationTimestamp = "", uid = "" }: typeof a): string =>
-    `${creationTimestamp} ${uid}`;
-  return age(a) < age(b);
 }

@@ -2,7 +2,7 @@ import { expect, test } from "@jest/globals";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
 import { LOG_PREFIX, logKey, snapshotKey } from "../formats/entry.ts";
-import { OwnObjects } from "./own-objects.ts";
+import { isOurs, OwnObjects } from "./own-objects.ts";
 import {
   START,
   readAll,
@@ -56,6 +56,22 @@ test("listings skip foreign objects in every folder, and report each of them onc
     expect(keys.toSorted()).toEqual(ours.toSorted());
   }
   expect(reported.toSorted()).toEqual(FOREIGN.toSorted());
+});
+
+test("no object of a cluster whose prefix is inside this one counts as ours", () => {
+  const keys = [
+    "cluster.json",
+    logKey(1),
+    snapshotKey(1),
+    `tables/1/db/000001.sst-${"0".repeat(64)}`,
+    `standbys/${"1".repeat(20)}/meta-0`,
+  ];
+  expect(keys.filter(isOurs)).toEqual(keys);
+  const prefixes = keys.flatMap((key) =>
+    key.split("/").map((_, index, segments) => segments.slice(0, index + 1).join("/")),
+  );
+  const nested = ["inner", ...prefixes].flatMap((prefix) => keys.map((key) => `${prefix}/${key}`));
+  expect(nested.filter(isOurs)).toEqual([]);
 });
 
 test("an own object behind more foreign ones than fit a page is found", async () => {

@@ -15,11 +15,14 @@ const PROBE_PREFIX = "probe/";
 const ENTRY_NAME = /^log\/([0-9]{20})$/;
 const SNAPSHOT_NAME = /^snapshots\/([0-9]{20})\.json$/;
 
-/** The keys that MetaMaster creates, by folder. All other objects are foreign and stay. */
+/**
+ * The keys that MetaMaster creates, by folder. All other objects are foreign and stay. So do those
+ * of another cluster whose prefix is inside this one, even inside one of these folders.
+ */
 const NAMES: Readonly<Record<string, RegExp>> = {
   [SNAPSHOT_PREFIX]: SNAPSHOT_NAME,
-  [TABLE_PREFIX]: /^tables\/[0-9]+\/.+-[0-9a-f]{64}$/,
-  [STANDBY_PREFIX]: /^standbys\/[0-9]{20}\/[^/]+$/,
+  [TABLE_PREFIX]: /^tables\/[0-9]+\/[^/]+\/[^/]+-[0-9a-f]{64}$/,
+  [STANDBY_PREFIX]: /^standbys\/[0-9]{20}\/(?!cluster\.json$)[^/]+$/,
   [PROBE_PREFIX]: /^probe\/[0-9a-f]{24}\/.+$/,
   [LOG_PREFIX]: ENTRY_NAME,
 };
