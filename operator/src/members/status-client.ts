@@ -45,6 +45,16 @@ const report = z.looseObject({
   warning: z.string().optional(),
   canTakeOver: z.boolean().optional(),
   isCompletingSwitchover: z.boolean().optional(),
+  failedCanary: z
+    .looseObject({ member: z.string(), epoch: z.number(), reason: z.string() })
+    .optional(),
+  serving: z
+    .looseObject({
+      ports: z.array(z.number()).optional(),
+      startMs: z.number().optional(),
+      problem: z.string().optional(),
+    })
+    .optional(),
   ineligibleReason: z.string().optional(),
   acknowledgedWrites: z
     .looseObject({

@@ -7,6 +7,9 @@ import type { Gate } from "../pod/gate.ts";
 import { MasterProbes, probeTypes } from "../pod/master-probes.ts";
 import type { ProcessHold } from "../pod/process-hold.ts";
 import type { Logger } from "../base/logger.ts";
+import { listeningPorts } from "../pod/listening-ports.ts";
+import { ServingCheck, type ServingCheckDeps } from "../pod/serving-check.ts";
+import type { RunningMember } from "./running-member.ts";
 
 /** The probes of the master's container. */
 export function makeProbes(
@@ -20,6 +23,23 @@ export function makeProbes(
     isServing: () => board.state.role === "Primary" && gate.isOpen,
     startupTimeoutMs: health.startupTimeout,
     probeOf: (check) => healthProbe(check, { env: process.env, cwd: process.cwd() }),
+  });
+}
+
+interface ServingDeps extends Pick<ServingCheckDeps, "watch" | "gate" | "clock" | "logger"> {
+  readonly served: Pick<RunningMember, "member" | "probes">;
+}
+
+export function makeServingCheck(
+  { proxy }: LoadedConfig["config"],
+  { served, ...deps }: ServingDeps,
+): ServingCheck {
+  const proxied = proxy.map(({ master }) => master.port);
+  return new ServingCheck({
+    ...deps,
+    member: served.member,
+    ports: () => listeningPorts(proxied),
+    probeFailure: async (host, signal) => await served.probes?.failure(host, signal),
   });
 }
 

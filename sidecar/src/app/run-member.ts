@@ -29,7 +29,7 @@ import { lockDirectory, watchLock } from "./lock-directory.ts";
 import { reportFilesWarning } from "./files-warning.ts";
 import { openKubernetes, type Kubernetes } from "./kubernetes.ts";
 import { syncSocketOf, type MasterMaker } from "./make-master.ts";
-import { makeHoldServer, makeProbes } from "./hold-server.ts";
+import { makeHoldServer, makeProbes, makeServingCheck } from "./hold-server.ts";
 import { makeMember, type MadeMember } from "./make-member.ts";
 import { MemberListeners } from "./member-listeners.ts";
 import { makePreStop } from "./pre-stop.ts";
@@ -292,6 +292,9 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
   const { member } = served;
   if (pod !== undefined && container !== undefined) {
     const { gate, isDatabaseOpen } = container;
+    const servingCheck = makeServingCheck(run.config, { ...system, logger, served, gate, ...pod });
+    served.servingCheck = servingCheck;
+    inBackground((signal) => servingCheck.run(signal));
     inBackground((signal) =>
       maintainPod(
         { ...system, logger, member, gate, isDatabaseOpen, masterWasRunning, ...pod },

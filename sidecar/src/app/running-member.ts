@@ -18,6 +18,7 @@ import type { RoleBoard } from "../member/role-board.ts";
 import type { MemberMetrics } from "../metrics/member-metrics.ts";
 import type { Gate } from "../pod/gate.ts";
 import type { MasterProbes } from "../pod/master-probes.ts";
+import type { ServingCheck } from "../pod/serving-check.ts";
 import type { MadeMember } from "./make-member.ts";
 
 /** Collecting the metrics takes a few milliseconds. */
@@ -48,6 +49,8 @@ export class RunningMember implements ServedMember {
   preStop: ServedMember["preStop"];
   /** Set before the member starts, with `gate: HoldProcess`. */
   probes: MasterProbes | undefined;
+  /** Set before the member starts, in a pod. */
+  servingCheck: Pick<ServingCheck, "serving"> | undefined;
   /** Set before the member starts, with `http.tlsDirectory`. */
   certificate: Pick<CertificateFiles, "lastError"> | undefined;
   /** Why earlier credentials, keys or an earlier CA are in use. */
@@ -130,6 +133,7 @@ export class RunningMember implements ServedMember {
       warning: this.filesWarning,
       verification: replica?.verification,
       acknowledgedWrites: this.acknowledgedWrites,
+      serving: this.servingCheck?.serving,
     });
   }
 

@@ -1,4 +1,5 @@
 import type { Position } from "../formats/entry.ts";
+import type { Serving } from "../pod/serving-check.ts";
 import type { FailoverRecord } from "../member/status/failover-record.ts";
 import type { MemberStatus } from "../member/status/member-status.ts";
 import type { BucketLoss, Verification } from "../replica/verify/bucket-repair.ts";
@@ -29,6 +30,8 @@ export interface AcknowledgedWrites {
 }
 
 interface StartedFacts {
+  /** Only for a primary in a pod. */
+  readonly serving?: Serving | undefined;
   /** Undefined until the bucket was reached. */
   readonly clusterUid: string | undefined;
   /** Why calls to the bucket fail at the moment. */
@@ -83,6 +86,7 @@ export interface StatusDocument extends Omit<StartedFacts, "verification"> {
   readonly canTakeOver: boolean;
   /** A switchover to this member may still go back, because its master is only starting. */
   readonly isCompletingSwitchover: boolean;
+  readonly failedCanary?: MemberStatus["failedCanary"];
   /** The code of the error that keeps this standby from becoming primary. */
   readonly ineligibleReason: string | undefined;
   readonly masterRestarts: number;
@@ -101,7 +105,7 @@ export interface StatusDocument extends Omit<StartedFacts, "verification"> {
 export function statusDocument(
   status: MemberStatus,
   facts: ProcessFacts,
-  { clusterUid, bucketError, warning, verification, acknowledgedWrites }: StartedFacts,
+  { clusterUid, bucketError, warning, verification, acknowledgedWrites, serving }: StartedFacts,
 ): StatusDocument {
   const { role, primary, failovers } = status;
   return {
@@ -135,6 +139,8 @@ export function statusDocument(
     masterRunning: status.masterRunning,
     canTakeOver: status.canTakeOver,
     isCompletingSwitchover: status.isCompletingSwitchover,
+    failedCanary: status.failedCanary,
+    serving,
     ineligibleReason: status.ineligibleReason,
     masterRestarts: status.restarts,
     fencedTotal: status.fencedTotal,

@@ -9,6 +9,7 @@ import type { StatusRecord } from "./status/status-record.ts";
 import type { RepeatedFailures, Resync } from "./failures/repeated-failures.ts";
 import type { RoleBoard } from "./role-board.ts";
 import type { MemberConfig } from "./member-config.ts";
+import { failedCanaryIn, type FailedCanary } from "./switchover/failed-canary.ts";
 import { switchedOverBy, type Switchovers } from "./switchover/switchover.ts";
 import type { Term } from "./term.ts";
 import type { LogTracker } from "./log-tracker.ts";
@@ -70,6 +71,10 @@ export interface MemberMemory {
   lastPrimary: { readonly member: string; readonly epoch: number } | undefined;
   /** The newest entry is a release in which that member switches over to this one. */
   switchedOverBy: string | undefined;
+  /** While this member is a canary: the member that takes over at the master's first failure. */
+  canaryFallback: () => string | undefined;
+  /** The newest release that reports a failed canary. */
+  failedCanary: FailedCanary | undefined;
   /** This run gave up leadership, so it lets other members go first. */
   steppedDown: boolean;
   readonly failedTerms: FailedTerms;
@@ -122,6 +127,7 @@ export function noteEntry(context: MemberContext, entry: ReadEntry): void {
 export function noteSuccessor(context: MemberContext, entry: ReadEntry): void {
   notePrimary(context, entry.header.writer.member, entry.header.epoch);
   context.switchovers.observe(entry);
+  context.memory.failedCanary = failedCanaryIn(entry) ?? context.memory.failedCanary;
 }
 
 export function codeOf(error: unknown): string {

@@ -166,6 +166,16 @@ export class Member {
     if (this.#memory.masterFailure !== undefined) this.#memory.masterFailure = how;
   }
 
+  /** While `fallback` names a member, the first failure of the master hands over to it. */
+  setCanary(fallback: () => string | undefined): void {
+    this.#memory.canaryFallback = fallback;
+  }
+
+  /** Ends the current term, because its master runs but doesn't serve. */
+  failCanary(reason: string): void {
+    this.#memory.term?.canaryFailure.resolve(reason);
+  }
+
   /** Ends a halt. `reason` must be the halt's reason, to confirm that its cause is fixed. */
   resume(reason: string): void {
     const refusal = resumeRefusal(this.#memory.halt, reason, this.#deps.master.running);
@@ -325,6 +335,8 @@ function emptyMemory(config: MemberConfig, { clock }: MemberDeps): MemberMemory 
     replication: undefined,
     lastPrimary: undefined,
     switchedOverBy: undefined,
+    canaryFallback: () => undefined,
+    failedCanary: undefined,
     steppedDown: false,
     failedTerms,
     diskRejectsWrites: false,

@@ -30,6 +30,8 @@ export interface MasterFailure {
   readonly reason: string;
   /** False if nothing more can be shipped, for example because the database is gone. */
   readonly canShip: boolean;
+  /** This member is a canary. */
+  readonly isCanary?: boolean;
 }
 
 /**
@@ -72,6 +74,7 @@ export async function superviseMaster(
     memory.masterFailure = isFirst && run.healthyForMs > 0 ? undefined : reason;
     status.lastError = `The master failed: ${reason}`;
     logger.error({ epoch: term.epoch, running: master.running }, status.lastError);
+    if (memory.canaryFallback() !== undefined) return { reason, canShip: true, isCanary: true };
     if (term.fallback !== undefined) return { reason, canShip: true };
     const isHopeless = runs >= hopelessRuns && memory.failedTerms.hasFailedElsewhere(reason);
     if (isHopeless || afterMasterFailure({ nowMs, failingSinceMs, restartGraceMs }) === "StepDown")

@@ -70,6 +70,8 @@ export class Term implements Primary {
    * back to that member at once.
    */
   fallback: string | undefined;
+  /** Resolves with the reason if a canary's master runs but doesn't serve. */
+  readonly canaryFailure = Promise.withResolvers<string>();
   /** Set if this term begins the history with databases whose master waits for barriers. */
   adoption: Adoption | undefined;
 

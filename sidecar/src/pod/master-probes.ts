@@ -56,6 +56,19 @@ export class MasterProbes {
     return health.ok || mayFail ? health : starting;
   }
 
+  /** Why a probe with a port fails now, whether or not the kubelet would act on it yet. */
+  async failure(host: string, signal: AbortSignal): Promise<string | undefined> {
+    for (const probe of this.#deps.probes) {
+      // The kubelet has finished the startup probe while the master waited.
+      if (probe.type === "startup" || probe.port === undefined) continue;
+      const health = await this.#deps.probeOf(checkOf({ ...probe, port: probe.port }, host))(
+        signal,
+      );
+      if (!health.ok) return `its ${probe.type} probe fails: ${health.reason}`;
+    }
+    return undefined;
+  }
+
   /** False: a failure of the probe means nothing yet. */
   mayFail(type: ProbeType): boolean {
     const { clock, isServing, startupTimeoutMs, probes } = this.#deps;

@@ -26,6 +26,18 @@ export interface PodView {
    * for longer than a lease.
    */
   readonly sidecarsRestarted: boolean;
+  /** Undefined in a pod that doesn't name the master's container. */
+  readonly master?: MasterView | undefined;
+}
+
+export interface MasterView {
+  /** The pod's address. */
+  readonly host: string;
+  /** The TCP ports that the container lists. */
+  readonly ports: readonly number[];
+  readonly isReady: boolean;
+  /** When the container last ended, in whole seconds, and how. */
+  readonly exit: { readonly wallMs: number; readonly code: number } | undefined;
 }
 
 /** The operator's names; `sidecarsRestarted` stays false in a pod that uses others. */
@@ -213,7 +225,29 @@ export function podView(pod: unknown): PodView {
     masterStarted: statuses.some((each) => masterStarted(each)),
     sidecarsRestarted: sidecarsRestarted(pod),
     backOff: backingOff === undefined ? undefined : exitText(backingOff),
+    master: typeof master === "string" ? masterView(pod, master) : undefined,
   };
+}
+
+function masterView(pod: unknown, name: string): MasterView {
+  const named = (list: unknown): unknown =>
+    itemsOf(list).find((each) => field(each, "name") === name);
+  const status = named(field(pod, "status", "containerStatuses"));
+  const ended = field(status, "state", "terminated") ?? field(status, "lastState", "terminated");
+  const [code, finishedAt] = [field(ended, "exitCode"), field(ended, "finishedAt")];
+  const host = field(pod, "status", "podIP");
+  return {
+    host: typeof host === "string" ? host : "127.0.0.1",
+    ports: itemsOf(field(named(field(pod, "spec", "containers")), "ports"))
+      .filter((port) => (field(port, "protocol") ?? "TCP") === "TCP")
+      .map((port) => Number(field(port, "containerPort"))),
+    isReady: field(status, "ready") === true,
+    exit: typeof code === "number" ? { wallMs: Date.parse(String(finishedAt)), code } : undefined,
+  };
+}
+
+function itemsOf(list: unknown): readonly unknown[] {
+  return Array.isArray(list) ? list : [];
 }
 
 function isTerminating(pod: unknown): boolean {

@@ -1,6 +1,7 @@
 import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
 import { noteSuccessor, stopped, type MemberContext, type Next } from "../member-context.ts";
 import { announce, releaseFailed, stopAndRelease, type Handover } from "../switchover/handover.ts";
+import { canaryReason } from "../switchover/failed-canary.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { superviseMaster, type MasterFailure } from "../supervise-master.ts";
 import { ANY_STANDBY } from "../switchover/switchover-answers.ts";
@@ -55,6 +56,10 @@ async function nextEvent(
           ? { kind: "Lost", reason: messageOf(term.signal.reason) }
           : { kind: "Failed", failure },
       ),
+      term.canaryFailure.promise.then((reason): Event => ({
+        kind: "Failed",
+        failure: { reason, canShip: true, isCanary: true },
+      })),
       // These two reject only after another event has won the race.
       context.deps.damage
         .wait(signal)
@@ -86,6 +91,7 @@ async function act(
     case "Lost":
       return fencing(context, term, term.signal.reason ?? event.reason);
     case "Failed":
+      await endSupervision();
       return await stepDown(context, term, event.failure);
     case "Damaged":
       await endSupervision();
@@ -113,7 +119,7 @@ function fencing(context: MemberContext, term: Term, error: unknown, isPlanned =
 async function stepDown(
   context: MemberContext,
   term: Term,
-  { reason: failure, canShip }: MasterFailure,
+  { reason: failure, canShip, isCanary = false }: MasterFailure,
 ): Promise<Next> {
   const { memory, deps } = context;
   const reason = `the master could not be kept running: ${failure}`;
@@ -122,10 +128,10 @@ async function stepDown(
     `Stepping down, another member may take over: ${reason}`,
   );
   memory.steppedDown = true;
-  const failed = memory.failedTerms.add(failure);
-  const isReleased =
-    canShip &&
-    (await stopAndRelease(context, { to: term.fallback ?? "", term, failed, lap: () => {} }));
+  const failed = memory.failedTerms.add(isCanary ? canaryReason(failure) : failure);
+  term.fallback = memory.canaryFallback() ?? term.fallback;
+  const handover: Handover = { to: term.fallback ?? "", term, failed, isCanary, lap: () => {} };
+  const isReleased = canShip && (await stopAndRelease(context, handover));
   // After a release all members take turns, with the growing pauses of `FailedTerms`.
   const isPlanned = isReleased || (await releaseFailed(context, term, failed));
   return fencing(context, term, reason, isPlanned);

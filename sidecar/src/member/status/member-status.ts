@@ -6,6 +6,7 @@ import { haltAdvice, haltReasons, type Halt } from "../failures/halt-reasons.ts"
 import { ineligibleText } from "../ineligible.ts";
 import type { MemberContext } from "../member-context.ts";
 import type { RoleState } from "../role-board.ts";
+import type { FailedCanary } from "../switchover/failed-canary.ts";
 
 export interface MemberStatus {
   readonly member: string;
@@ -33,6 +34,8 @@ export interface MemberStatus {
   readonly canTakeOver: boolean;
   /** A switchover to this member is not complete, because its master has not shown that it serves. */
   readonly isCompletingSwitchover: boolean;
+  /** The newest failed canary that this member has read in the log. */
+  readonly failedCanary?: FailedCanary | undefined;
   /** The code of the error that keeps this standby from becoming primary. */
   readonly ineligibleReason: string | undefined;
 }
@@ -67,6 +70,7 @@ export function statusOf(shown: Shown): MemberStatus {
     masterRunning: deps.master.running,
     canTakeOver: role === "Standby" && status.canTakeOver,
     isCompletingSwitchover: term?.fallback !== undefined,
+    failedCanary: memory.failedCanary,
     ineligibleReason: ineligible instanceof MetaMasterError ? ineligible.code : undefined,
   };
 }

@@ -6,12 +6,16 @@ import { withDeadline, withGrace } from "../../base/concurrency/deadline.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
 import type { Term } from "../term.ts";
 
+const CANARY_GRACE_MS = 500;
+
 export interface Handover {
   /** Empty: any standby may take over. */
   readonly to: string;
   readonly term: Term;
   /** The members on which the master failed, if that is why the term ends. */
   readonly failed?: readonly FailedMember[] | undefined;
+  /** A canary has failed. Its master serves no client, so it gets little time to stop. */
+  readonly isCanary?: boolean;
   /** Called at the end of each step, to measure it. */
   readonly lap: (step: "prepareMs" | "stopMs" | "shipMs") => void;
 }
@@ -61,7 +65,7 @@ export async function stopAndRelease(context: MemberContext, handover: Handover)
   try {
     await deps.hooks?.masterStopping?.();
     status.masterExit = await deps.master.stop({
-      graceMs,
+      graceMs: handover.isCanary === true ? Math.min(graceMs, CANARY_GRACE_MS) : graceMs,
       killWithinMs: config.killWithinMs,
       forceStop: stopNow.signal,
     });

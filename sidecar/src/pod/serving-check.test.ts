@@ -1,0 +1,137 @@
+import { afterEach, expect, test } from "@jest/globals";
+import { silent } from "../base/testing/silent-logger.ts";
+import { World, type Machine } from "../member/testing/member-world.ts";
+import { podView } from "./own-pod.ts";
+import { ServingCheck } from "./serving-check.ts";
+
+// The rule: however and whenever a canary fails, its fallback serves again within 10 s, and reports
+// why. No operator takes part.
+
+const never = new AbortController().signal;
+const canary = JSON.stringify({ fallback: "spare", timeoutSeconds: 5, ports: [8080] });
+let world: World;
+let over: AbortController;
+
+afterEach(async () => {
+  over.abort();
+  await world.close();
+});
+
+/** What the sidecar finds in the canary's pod. */
+interface Pod {
+  annotation: string | undefined;
+  ports: number[];
+  probeFailure: string | undefined;
+  ready: boolean;
+  terminated: object | undefined;
+  deletionTimestamp: string | undefined;
+}
+
+function viewOf({ annotation, ready, terminated, deletionTimestamp }: Pod): object {
+  const annotations = {
+    "kubectl.kubernetes.io/default-container": "master",
+    "metamaster.io/canary": annotation,
+  };
+  return {
+    metadata: { annotations, deletionTimestamp },
+    spec: { containers: [{ name: "master", ports: [{ containerPort: 8080 }] }] },
+    status: { containerStatuses: [{ name: "master", ready, state: { terminated } }] },
+  };
+}
+
+async function start(): Promise<
+  Record<"old" | "next" | "spare", Machine> & { pod: Pod; check: ServingCheck }
+> {
+  world = new World(15_000);
+  over = new AbortController();
+  const config = { failover: { restartGraceMs: 30_000, openTimeoutMs: 120_000 } };
+  const old = world.machine("old").start(config);
+  await world.until(() => old.role === "Primary");
+  const [next, spare] = [world.machine("next").start(config), world.machine("spare").start(config)];
+  await world.until(() => next.member.status.canTakeOver && spare.member.status.canTakeOver);
+  const pod: Pod = {
+    annotation: canary,
+    ports: [8080],
+    probeFailure: undefined,
+    ready: true,
+    terminated: undefined,
+    deletionTimestamp: undefined,
+  };
+  const check = new ServingCheck({
+    member: next.member,
+    watch: {
+      get view() {
+        return podView(viewOf(pod));
+      },
+    },
+    gate: {
+      get isOpen() {
+        return next.master.running;
+      },
+    },
+    ports: () => pod.ports,
+    probeFailure: async () => pod.probeFailure,
+    clock: next.clock,
+    logger: silent,
+  });
+  void check.run(over.signal);
+  return { old, next, spare, pod, check };
+}
+
+const faults: Readonly<Record<string, (pod: Pod, machine: Machine) => void>> = {
+  "it exited with code 1": (_pod, { master }) => master.crash({ code: 1, signal: undefined }),
+  "it exited with code 2": (pod, { clock }) => {
+    pod.terminated = { exitCode: 2, finishedAt: new Date(clock.wallMs()).toISOString() };
+  },
+  "nothing listens on port 8080": (pod) => void (pod.ports = [8081]),
+  "its readiness probe fails": (pod) => void (pod.probeFailure = "its readiness probe fails: 404"),
+  "its container is not ready": (pod) => void (pod.ready = false),
+};
+
+test.each(
+  Object.entries(faults).flatMap(([reason, inject]) =>
+    [0, 1000, 25_000, 600_000].map((afterMs) => [reason, afterMs, inject] as const),
+  ),
+)("a canary hands over if %s, %d ms after its start", async (reason, afterMs, inject) => {
+  const { old, next, spare, pod } = await start();
+  old.member.switchover({ to: "next" }, never).catch(() => undefined);
+  await world.until(() => next.master.running);
+  await world.pass(afterMs);
+  inject(pod, next);
+  const sinceMs = spare.clock.monotonicMs();
+  await world.until(() => spare.role === "Primary");
+  expect(spare.clock.monotonicMs() - sinceMs).toBeLessThan(10_000);
+  expect(spare.member.status.failedCanary).toEqual({
+    member: "next",
+    epoch: 2,
+    reason: expect.stringContaining(reason),
+  });
+});
+
+test("a canary that wins an unplanned failover hands over in the same way", async () => {
+  const { old, next, spare, pod } = await start();
+  pod.ports = [];
+  world.log.cutOff.add("spare");
+  old.crash();
+  await world.until(() => next.master.running);
+  world.log.cutOff.delete("spare");
+  await world.until(() => spare.role === "Primary");
+  expect(spare.member.status.failedCanary?.member).toBe("next");
+});
+
+test.each<[string, Partial<Pod>]>([
+  ["that is no canary", { annotation: undefined }],
+  ["whose annotation is damaged", { annotation: "{" }],
+  ["that is being deleted", { deletionTimestamp: "2026-01-01T00:00:00Z" }],
+])("a pod %s measures a slow start, and restarts its master in place", async (_what, change) => {
+  const { old, next, pod, check } = await start();
+  Object.assign(pod, change, { ports: [] });
+  await world.settle(old.member.switchover({ to: "next" }, never));
+  await world.pass(60_000);
+  pod.ports = [8080];
+  await world.pass(2000);
+  expect(check.serving?.startMs).toBeGreaterThan(60_000);
+  next.master.crash({ code: 1, signal: undefined });
+  await world.pass(5000);
+  expect([next.role, next.master.epochs]).toEqual(["Primary", [2, 2]]);
+});

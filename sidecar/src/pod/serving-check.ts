@@ -1,0 +1,201 @@
+import * as z from "zod";
+import type { Clock } from "../base/clock.ts";
+import { withDeadline } from "../base/concurrency/deadline.ts";
+import { pause } from "../base/concurrency/scope.ts";
+import { messageOf } from "../base/errors.ts";
+import type { Logger } from "../base/logger.ts";
+import type { Member } from "../member/member.ts";
+import type { Gate } from "./gate.ts";
+import type { MasterView } from "./own-pod.ts";
+import type { PodWatch } from "./pod-watch.ts";
+
+/** The operator sets it on a pod whose template has not served yet. */
+const CANARY_ANNOTATION = "metamaster.io/canary";
+const CHECK_MS = 200;
+/** Once the master has served, or has been starting for `SLOW_AFTER_MS`. */
+const SLOW_CHECK_MS = 1000;
+const SLOW_AFTER_MS = 20_000;
+/** On other pods than a canary only the time of the start is measured, for at most this long. */
+const MEASURE_MS_MAX = 3_600_000;
+const PROBE_MS_MAX = 2000;
+/** A short list of sockets costs little, but a busy master may have a long one. */
+const PORTS_EVERY_MS = 5000;
+
+const canarySchema = z.object({
+  /** The member that takes over if the canary fails. */
+  fallback: z.string(),
+  /** The canary fails when the master has not served for this long. */
+  timeoutSeconds: z.number(),
+  /** The master must listen on all of these. */
+  ports: z.array(z.number()),
+});
+type Canary = z.output<typeof canarySchema>;
+
+/** What a client would find in the pod of a primary. */
+export interface Serving {
+  /** The TCP ports on which other pods can reach this pod. */
+  readonly ports: readonly number[] | undefined;
+  /** From the master's start until it served. Undefined: it has not served yet. */
+  readonly startMs: number | undefined;
+  /** Why it doesn't serve. After the start, this is checked only on a canary. */
+  readonly problem: string | undefined;
+}
+
+export interface ServingCheckDeps {
+  readonly member: Pick<Member, "roles" | "setCanary" | "failCanary">;
+  readonly watch: Pick<PodWatch, "view">;
+  readonly gate: Pick<Gate, "isOpen">;
+  readonly ports: () => readonly number[] | undefined;
+  /** See `MasterProbes.failure`. */
+  readonly probeFailure: (host: string, signal: AbortSignal) => Promise<string | undefined>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/** One run of the master as primary. Times are monotonic, unless their name says otherwise. */
+interface Run {
+  readonly epoch: number | undefined;
+  readonly sinceMs: number;
+  readonly sinceWallMs: number;
+  /** Undefined: the last check succeeded. */
+  failingSinceMs: number | undefined;
+  startMs: number | undefined;
+  problem: string | undefined;
+}
+
+/**
+ * Measures how long the master takes until it serves clients. While the pod is a canary, it hands
+ * over when the master ends or doesn't serve in time. That needs no operator
+ * (docs/decisions/0035).
+ */
+export class ServingCheck {
+  readonly #deps: ServingCheckDeps;
+  #run: Run | undefined;
+  #ports: { readonly list: Serving["ports"]; readonly atMs: number } | undefined;
+
+  constructor(deps: ServingCheckDeps) {
+    this.#deps = deps;
+    deps.member.setCanary(() => this.#canary?.fallback);
+  }
+
+  /** Undefined unless the master runs as primary. */
+  get serving(): Serving | undefined {
+    if (this.#run === undefined) return undefined;
+    const { startMs, problem } = this.#run;
+    return { ports: this.#listening(PORTS_EVERY_MS), startMs, problem };
+  }
+
+  /** Runs until `signal` aborts, never rejects. */
+  async run(signal: AbortSignal): Promise<void> {
+    const { clock, logger } = this.#deps;
+    do {
+      await this.#check(signal).catch((error: unknown) => {
+        logger.debug({ err: error }, `Can't check whether the master serves: ${messageOf(error)}`);
+      });
+    } while (await pause(clock, this.#intervalMs, signal));
+  }
+
+  get #intervalMs(): number {
+    const run = this.#run;
+    if (run === undefined) return CHECK_MS;
+    const isSlow = this.#deps.clock.monotonicMs() - run.sinceMs > SLOW_AFTER_MS;
+    return isSlow || run.failingSinceMs === undefined ? SLOW_CHECK_MS : CHECK_MS;
+  }
+
+  get #canary(): Canary | undefined {
+    const { view } = this.#deps.watch;
+    const text = view?.annotations[CANARY_ANNOTATION];
+    // The kubelet stops the master of a deleted pod, which says nothing about its template.
+    if (typeof text !== "string" || view?.isTerminating === true) return undefined;
+    try {
+      return canarySchema.parse(JSON.parse(text));
+    } catch {
+      return undefined;
+    }
+  }
+
+  async #check(signal: AbortSignal): Promise<void> {
+    const { member, watch, clock } = this.#deps;
+    const run = this.#currentRun();
+    const master = watch.view?.master;
+    if (run === undefined || master === undefined) return;
+    const canary = this.#canary;
+    const isMeasured =
+      run.startMs !== undefined || clock.monotonicMs() - run.sinceMs > MEASURE_MS_MAX;
+    if (canary === undefined && isMeasured) {
+      run.problem = undefined;
+      run.failingSinceMs = undefined;
+      return;
+    }
+    // The sidecar itself notices only the end of a master that has opened a database.
+    if (
+      canary !== undefined &&
+      master.exit !== undefined &&
+      master.exit.wallMs >= run.sinceWallMs
+    ) {
+      member.failCanary(`it exited with code ${master.exit.code}`);
+      return;
+    }
+    const beforeMs = clock.monotonicMs();
+    run.problem = await this.#problem(master, canary, signal);
+    const nowMs = clock.monotonicMs();
+    if (run.problem === undefined) {
+      run.startMs ??= Math.round(nowMs - run.sinceMs);
+      run.failingSinceMs = undefined;
+      return;
+    }
+    run.failingSinceMs ??= beforeMs;
+    const isLate =
+      canary !== undefined && nowMs - run.failingSinceMs >= canary.timeoutSeconds * 1000;
+    if (isLate && this.#currentRun() === run)
+      member.failCanary(`it did not serve for ${canary.timeoutSeconds} s: ${run.problem}`);
+  }
+
+  #currentRun(): Run | undefined {
+    const { member, gate, clock } = this.#deps;
+    const { epoch } = member.roles.state;
+    if (!gate.isOpen) this.#run = undefined;
+    else if (this.#run === undefined || this.#run.epoch !== epoch) {
+      const sinceMs = clock.monotonicMs();
+      this.#run = {
+        epoch,
+        sinceMs,
+        sinceWallMs: Math.floor((clock.wallMs() - CHECK_MS) / 1000) * 1000,
+        failingSinceMs: sinceMs,
+        startMs: undefined,
+        problem: "it is starting",
+      };
+    }
+    return this.#run;
+  }
+
+  async #problem(
+    master: MasterView,
+    canary: Canary | undefined,
+    signal: AbortSignal,
+  ): Promise<string | undefined> {
+    const { member, clock, probeFailure } = this.#deps;
+    if (member.roles.state.role !== "Primary")
+      return "it has opened no database in the data directory, or fails spec.health";
+    const listening = this.#listening(0);
+    const isClosed = (port: number): boolean => listening?.includes(port) === false;
+    // A container may list a port that its master never opens.
+    const closed =
+      canary?.ports.find(isClosed) ?? (master.ports.every(isClosed) ? master.ports[0] : undefined);
+    if (closed !== undefined) return `nothing listens on port ${closed} of the pod's address`;
+    // The kubelet has found the waiting container ready, and needs several periods to change that.
+    const failure = await withDeadline(
+      { clock, ms: PROBE_MS_MAX, signal, what: "a probe of its container" },
+      (inner) => probeFailure(master.host, inner),
+    ).catch(messageOf);
+    if (failure !== undefined) return failure;
+    return master.isReady ? undefined : "the kubelet reports that its container is not ready";
+  }
+
+  #listening(ageMsMax: number): Serving["ports"] {
+    const nowMs = this.#deps.clock.monotonicMs();
+    if (this.#ports === undefined || nowMs - this.#ports.atMs >= ageMsMax)
+      this.#ports = { list: this.#deps.ports(), atMs: nowMs };
+    return this.#ports.list;
+  }
+}
