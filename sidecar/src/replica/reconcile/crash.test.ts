@@ -1,4 +1,4 @@
-import { copyFile, link, mkdir, readFile, rm, writeFile } from "node:fs/promises";
+import { copyFile, link, mkdir, readFile, rename, rm, writeFile } from "node:fs/promises";
 import { afterAll, beforeAll, describe, expect, test } from "@jest/globals";
 import { Disk } from "../../../sim/environment/disk.ts";
 import { SimulatedFileSystem } from "../../../sim/environment/sim-file-system.ts";
@@ -119,8 +119,12 @@ describe("after a crash or power failure at any disk operation", () => {
   beforeAll(async () => {
     world = await World.open();
     old = world.member("a");
-    await old.lead();
+    // The database appears at once. Files that were shipped while it was created are replaced
+    // later, and a crash at that moment costs a repair.
     const database = await old.create();
+    await rename(database.path, `${world.root}/new`);
+    await old.lead();
+    await rename(`${world.root}/new`, database.path);
     await mkdir(`${old.directory}/meta/ck-1`, { recursive: true });
     await writeFile(`${old.directory}/meta/VERSION`, "1");
     for (let round = 0; round < 4; round++) {

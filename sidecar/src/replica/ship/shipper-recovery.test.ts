@@ -123,8 +123,11 @@ describe("the master is started again", () => {
     await open();
     const database = await bench.create();
     bench.start();
+    await database.put(1);
     await bench.barrier();
     const { length } = bench.writer.entries;
+    // A checkpoint without changes has no entry.
+    await database.flush();
     bench.shipper.masterStarting();
     await database.put(2);
     await bench.barrier();
@@ -133,7 +136,7 @@ describe("the master is started again", () => {
     await database.put(2);
     await bench.barrier();
     expect(bench.writer.entries.at(-1)?.header.kind).toBe("wal");
-    expect(await bench.prefixes()).toBe(4n);
+    expect(await bench.prefixes()).toBe(5n);
   });
 });
 
