@@ -333,6 +333,9 @@ spec:
                           description: serviceAccountName must not be set; see serviceAccount.
                           type: string
                           maxLength: 253
+                        automountServiceAccountToken:
+                          description: automountServiceAccountToken gives your containers the ServiceAccount's token if true. Otherwise only the sidecar has it.
+                          type: boolean
                         terminationGracePeriodSeconds:
                           description: terminationGracePeriodSeconds must not be set. The operator computes it from stop.grace and stop.shipTimeout.
                           format: int64
@@ -1331,6 +1334,12 @@ rules:
       - watch
       - patch
       - delete
+  - apiGroups:
+      - ""
+    resources:
+      - pods/status
+    verbs:
+      - patch
   - apiGroups:
       - coordination.k8s.io
     resources:

@@ -23,8 +23,8 @@ const rules = [
     verbs: ["get", "update"],
     resourceNames: ["test"],
   },
-  { apiGroups: [""], resources: ["pods"], verbs: ["list"] },
-  { apiGroups: [""], resources: ["pods"], verbs: ["patch"], resourceNames: ["alpha", "beta"] },
+  { apiGroups: [""], resources: ["pods"], verbs: ["get", "watch"] },
+  { apiGroups: [""], resources: ["pods/status"], verbs: ["patch"] },
 ];
 
 beforeAll(async () => {

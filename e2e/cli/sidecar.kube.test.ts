@@ -21,7 +21,8 @@ const SWITCHOVER_REFUSED = "metamaster.io/switchover-refused";
 let server: ApiServer;
 let pods: PodObjects;
 
-const names = ["alpha", "beta"];
+const names = Array.from({ length: 10 }, (_, ordinal) => `test-${ordinal}`);
+const [ALPHA, BETA] = ["test-0", "test-1"];
 const withoutDelete: readonly Rule[] = [
   { apiGroups: ["coordination.k8s.io"], resources: ["leases"], verbs: ["create"] },
   {
@@ -30,8 +31,8 @@ const withoutDelete: readonly Rule[] = [
     verbs: ["get", "update"],
     resourceNames: ["test"],
   },
-  { apiGroups: [""], resources: ["pods"], verbs: ["list"] },
-  { apiGroups: [""], resources: ["pods"], verbs: ["get", "watch", "patch"], resourceNames: names },
+  { apiGroups: [""], resources: ["pods"], verbs: ["get", "watch"], resourceNames: names },
+  { apiGroups: [""], resources: ["pods/status"], verbs: ["patch"], resourceNames: names },
 ];
 const rules: readonly Rule[] = [
   ...withoutDelete,
@@ -75,68 +76,72 @@ function annotate(pod: string, value: string): Promise<string> {
 }
 
 test("the switchover annotation moves the leadership, and the old primary keeps its pod", async () => {
-  const alpha = await run("alpha", "Primary", "60s");
+  const alpha = await run(ALPHA, "Primary", "60s");
   await put(await alpha.member.masterUrl(), "a", "1");
-  const beta = await run("beta", "Standby", "60s");
+  const beta = await run(BETA, "Standby", "60s");
   await until(
     "beta can take over",
     async () => (await beta.member.status())?.["canTakeOver"] === true,
   );
-  await annotate("alpha", "beta");
+  await annotate(ALPHA, BETA);
   await beta.member.untilRole("Primary");
   expect(await listKeys(await beta.member.masterUrl())).toEqual(["a"]);
   await until("the old master waits again", () => alpha.master.isHeld);
   await until(
     "the annotation is removed",
-    async () => !(SWITCHOVER_TO in (await pods.annotations("alpha"))),
+    async () => !(SWITCHOVER_TO in (await pods.annotations(ALPHA))),
   );
-  expect(await pods.uidOf("alpha")).toBe(alpha.uid);
+  expect(await pods.uidOf(ALPHA)).toBe(alpha.uid);
 });
 
 test("with HoldStart, the switchover annotation moves the leadership and replaces the pod of the old primary", async () => {
-  const alpha = await run("alpha", "Primary", "60s", "HoldStart");
+  const alpha = await run(ALPHA, "Primary", "60s", "HoldStart");
   await put(await alpha.member.masterUrl(), "a", "1");
-  const beta = await run("beta", "Standby", "60s", "HoldStart");
-  await annotate("alpha", "beta");
+  const beta = await run(BETA, "Standby", "60s", "HoldStart");
+  await annotate(ALPHA, BETA);
   await beta.member.untilRole("Primary");
-  await pods.untilDeleted("alpha", alpha.uid, () => alpha.member.output);
+  await pods.untilDeleted(ALPHA, alpha.uid, () => alpha.member.output);
   expect(await listKeys(await beta.member.masterUrl())).toEqual(["a"]);
-  expect(await pods.uidOf("beta")).toBe(beta.uid);
+  expect(await pods.uidOf(BETA)).toBe(beta.uid);
 });
 
 test("a refused switchover is reported on the pod and changes nothing", async () => {
-  const alpha = await run("alpha", "Primary");
+  const alpha = await run(ALPHA, "Primary");
   const { pid } = alpha.master;
   const refusal = async (text: string): Promise<boolean> => {
-    const annotations = await pods.annotations("alpha");
+    const annotations = await pods.annotations(ALPHA);
     const isRefused =
       annotations[SWITCHOVER_REFUSED]?.includes(text) === true &&
       annotations[SWITCHOVER_TO] === undefined;
     return isRefused;
   };
-  await annotate("alpha", "missing");
+  await annotate(ALPHA, "missing");
   await until(
     "the switchover is refused",
     () => refusal("There is no pod missing in this cluster. There is no standby now."),
     { details: () => alpha.member.output },
   );
   // No member runs in this pod.
-  await pods.create("beta");
-  await annotate("alpha", "beta");
-  await until("the second switchover is refused", () => refusal("The pod beta is not a standby"), {
-    details: () => alpha.member.output,
-  });
+  await pods.create(BETA);
+  await annotate(ALPHA, BETA);
+  await until(
+    "the second switchover is refused",
+    () => refusal(`The pod ${BETA} is not a standby`),
+    {
+      details: () => alpha.member.output,
+    },
+  );
   expect((await alpha.member.status())?.["role"]).toBe("Primary");
   expect(alpha.master.pid).toBe(pid);
-  expect(await pods.uidOf("alpha")).toBe(alpha.uid);
+  expect(await pods.uidOf(ALPHA)).toBe(alpha.uid);
   await put(await alpha.member.masterUrl(), "a", "1");
 });
 
 test("with HoldStart, a fenced member names the missing permission to delete its pod and retries", async () => {
   await pods.allow(withoutDelete);
-  const alpha = await run("alpha", "Primary", "4s", "HoldStart");
+  const alpha = await run(ALPHA, "Primary", "4s", "HoldStart");
   await put(await alpha.member.masterUrl(), "a", "1");
-  const beta = await run("beta", "Standby", "4s", "HoldStart");
+  const beta = await run(BETA, "Standby", "4s", "HoldStart");
   const { pid } = alpha.master;
   if (pid === undefined) throw new Error("no master");
   alpha.member.signal("SIGSTOP");
@@ -144,33 +149,33 @@ test("with HoldStart, a fenced member names the missing permission to delete its
   await beta.member.untilRole("Primary");
   alpha.member.signal("SIGCONT");
   await alpha.member.untilLogs(/KubeAccessDenied.*delete|delete.*KubeAccessDenied/s);
-  expect(await pods.uidOf("alpha")).toBe(alpha.uid);
+  expect(await pods.uidOf(ALPHA)).toBe(alpha.uid);
   await pods.allow(rules);
-  await pods.untilDeleted("alpha", alpha.uid, () => alpha.member.output);
+  await pods.untilDeleted(ALPHA, alpha.uid, () => alpha.member.output);
   expect(await listKeys(await beta.member.masterUrl())).toEqual(["a"]);
 });
 
 test("the processes of a pod that was deleted by force end and leave a new pod of that name alone", async () => {
-  const alpha = await run("alpha", "Primary", "60s");
+  const alpha = await run(ALPHA, "Primary", "60s");
   await put(await alpha.member.masterUrl(), "a", "1");
-  const beta = await run("beta", "Standby", "60s");
-  await server.kubectl(["delete", "pod", "alpha", "--force", "--grace-period=0"]);
-  const successor = await pods.create("alpha");
+  const beta = await run(BETA, "Standby", "60s");
+  await server.kubectl(["delete", "pod", ALPHA, "--force", "--grace-period=0"]);
+  const successor = await pods.create(ALPHA);
   // This request is for the new pod.
-  await annotate("alpha", "beta");
+  await annotate(ALPHA, BETA);
   expect(successor).not.toBe(alpha.uid);
   expect(await alpha.member.ended).toEqual({ code: 0, signal: null });
   expect(alpha.member.output).toContain("this pod was deleted from Kubernetes");
-  expect(alpha.member.output).not.toContain("Switching over to beta");
+  expect(alpha.member.output).not.toContain(`Switching over to ${BETA}`);
   // Alpha has released the lease, which is longer than this test.
   await beta.member.untilRole("Primary");
   expect(await listKeys(await beta.member.masterUrl())).toEqual(["a"]);
-  expect(await pods.uidOf("alpha")).toBe(successor);
-  expect((await pods.annotations("alpha"))[SWITCHOVER_TO]).toBe("beta");
+  expect(await pods.uidOf(ALPHA)).toBe(successor);
+  expect((await pods.annotations(ALPHA))[SWITCHOVER_TO]).toBe(BETA);
 });
 
 test("a missing permission or an API server that is down does not look like a deleted pod", async () => {
-  const alpha = await run("alpha", "Primary", "60s");
+  const alpha = await run(ALPHA, "Primary", "60s");
   await pods.allow(rules.filter(({ verbs }) => !verbs.includes("watch")));
   await server.crash();
   await server.boot();
@@ -189,52 +194,52 @@ function report(pod: string, status: object): Promise<string> {
 }
 
 test("with HoldStart, a sidecar that restarts next to its running master ships the last writes and replaces its pod", async () => {
-  const alpha = await run("alpha", "Primary", "60s", "HoldStart");
+  const alpha = await run(ALPHA, "Primary", "60s", "HoldStart");
   await put(await alpha.member.masterUrl(), "a", "1");
-  await report("alpha", {
+  await report(ALPHA, {
     restartCount: 0,
     state: { running: { startedAt: "2026-01-01T00:00:00Z" } },
   });
   alpha.member.signal("SIGKILL");
   await alpha.member.ended;
   alpha.member.startSidecar();
-  await pods.untilDeleted("alpha", alpha.uid, () => alpha.member.output);
+  await pods.untilDeleted(ALPHA, alpha.uid, () => alpha.member.output);
   expect(alpha.member.output).toContain("was started in an earlier run, replacing its pod");
   // It wins an epoch first, so that the last writes are in the log.
   expect(alpha.member.output).toContain("won epoch 2");
 });
 
 test("with HoldStart, a restarted sidecar whose master has ended too replaces its pod, but not that of the new primary", async () => {
-  const alpha = await run("alpha", "Primary", "4s", "HoldStart");
-  const beta = await run("beta", "Standby", "4s", "HoldStart");
+  const alpha = await run(ALPHA, "Primary", "4s", "HoldStart");
+  const beta = await run(BETA, "Standby", "4s", "HoldStart");
   alpha.member.signal("SIGKILL");
   await alpha.member.ended;
   await alpha.master.end();
   await beta.member.untilRole("Primary");
-  await report("alpha", { restartCount: 1, state: { waiting: { reason: "CrashLoopBackOff" } } });
-  await report("beta", {
+  await report(ALPHA, { restartCount: 1, state: { waiting: { reason: "CrashLoopBackOff" } } });
+  await report(BETA, {
     restartCount: 0,
     state: { running: { startedAt: "2026-01-01T00:00:00Z" } },
   });
   alpha.member.startSidecar();
-  await pods.untilDeleted("alpha", alpha.uid, () => alpha.member.output);
-  expect(await pods.uidOf("beta")).toBe(beta.uid);
+  await pods.untilDeleted(ALPHA, alpha.uid, () => alpha.member.output);
+  expect(await pods.uidOf(BETA)).toBe(beta.uid);
 });
 
 test("a primary replaces its pod when the kubelet backs off from restarting its master", async () => {
-  const alpha = await run("alpha", "Primary", "60s");
+  const alpha = await run(ALPHA, "Primary", "60s");
   await put(await alpha.member.masterUrl(), "a", "1");
   const waiting = { restartCount: 2, state: { waiting: { reason: "CrashLoopBackOff" } } };
-  await report("alpha", waiting);
+  await report(ALPHA, waiting);
   await put(await alpha.member.masterUrl(), "b", "1");
-  expect(await pods.uidOf("alpha")).toBe(alpha.uid);
-  await report("alpha", {
+  expect(await pods.uidOf(ALPHA)).toBe(alpha.uid);
+  await report(ALPHA, {
     restartCount: 2,
     state: { running: { startedAt: "2026-01-01T00:00:00Z" } },
   });
   await alpha.master.end();
-  await report("alpha", waiting);
-  await pods.untilDeleted("alpha", alpha.uid, () => alpha.member.output);
+  await report(ALPHA, waiting);
+  await pods.untilDeleted(ALPHA, alpha.uid, () => alpha.member.output);
 });
 
 /** Reports restarts of the sidecar and the watchdog the way a kubelet does. */
@@ -248,15 +253,15 @@ function reportRestarts(pod: string, restarts: Readonly<Record<string, number>>)
 }
 
 test("a standby replaces its pod when its sidecar and its watchdog have both restarted", async () => {
-  const alpha = await run("alpha", "Primary", "60s");
-  const beta = await run("beta", "Standby", "60s");
-  await reportRestarts("alpha", { "metamaster-watchdog": 1, metamaster: 1 });
-  await reportRestarts("beta", { "metamaster-watchdog": 0, metamaster: 3 });
+  const alpha = await run(ALPHA, "Primary", "60s");
+  const beta = await run(BETA, "Standby", "60s");
+  await reportRestarts(ALPHA, { "metamaster-watchdog": 1, metamaster: 1 });
+  await reportRestarts(BETA, { "metamaster-watchdog": 0, metamaster: 3 });
   await put(await alpha.member.masterUrl(), "a", "1");
-  await reportRestarts("beta", { "metamaster-watchdog": 1, metamaster: 3 });
-  await pods.untilDeleted("beta", beta.uid, () => beta.member.output);
+  await reportRestarts(BETA, { "metamaster-watchdog": 1, metamaster: 3 });
+  await pods.untilDeleted(BETA, beta.uid, () => beta.member.output);
   expect(beta.member.output).toContain(
     "were both restarted, replacing it before it becomes primary",
   );
-  expect(await pods.uidOf("alpha")).toBe(alpha.uid);
+  expect(await pods.uidOf(ALPHA)).toBe(alpha.uid);
 });

@@ -6,6 +6,7 @@ import { CAPABILITY_IMAGE, loadCapabilityImage } from "./capability-image.ts";
 import { MASTER_IMAGE } from "./images.ts";
 import { killProcesses } from "./kill-processes.ts";
 import { installOperator, MASTER_PORT, MetaCluster } from "./meta-cluster.ts";
+import { untilEndpoints } from "./primary-endpoints.ts";
 import { readRows, whileWriting, type RowWriter } from "./row-writer.ts";
 import { ServiceClient, whileServing } from "./service-client.ts";
 import { SingleMasterCheck } from "./single-master-check.ts";
@@ -99,8 +100,9 @@ scenario("failovers work without an operator, which later reports the right prim
     await writer.untilAcknowledged();
     const second = await meta.primaryAndNode();
     await whileDisconnected(second.node, ["everything"], async () => {
-      await meta.untilOtherPrimary(second.name);
+      const third = await meta.untilOtherPrimary(second.name);
       await writer.untilAcknowledged();
+      await untilEndpoints(meta, [third]);
     });
   });
   await installOperator(cluster);

@@ -49,7 +49,7 @@ test("a cluster whose objects would have the names of another cluster's objects 
     `${name}-primary`,
   );
   const service = await fixture.get("service", `${name}-primary`);
-  expect(JSON.stringify(service)).toContain('"metamaster.io/role":"primary"');
+  expect(JSON.stringify(service)).toContain('"metamaster.io/serving":"true"');
 });
 
 test("a cluster stays encrypted or not, but its keys may move to another Secret", async () => {

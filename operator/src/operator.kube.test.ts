@@ -24,7 +24,7 @@ test("the operator creates the objects of a cluster, restores them after changes
   const service = (await fixture.get("service", `${name}-primary`)) as V1Service;
   expect(service.spec?.selector).toEqual({
     "metamaster.io/cluster": name,
-    "metamaster.io/role": "primary",
+    "metamaster.io/serving": "true",
   });
   await fixture.untilCondition("Ready", /^True AllMembersReady/);
   await fixture.untilCondition("Progressing", /^False Stable/);
@@ -38,6 +38,11 @@ test("the operator creates the objects of a cluster, restores them after changes
     "the Service exists again",
     async () => !(await fixture.isGone("service", `${name}-primary`)),
   );
+  await fixture.patch("service", { spec: { selector: { typo: "1" } } }, `${name}-primary`);
+  await fixture.until("the selector is restored", async () => {
+    const edited = (await fixture.get("service", `${name}-primary`)) as V1Service;
+    return edited.spec?.selector?.["typo"] === undefined;
+  });
   await fixture.patch("pdb", { spec: { maxUnavailable: 1 } }, `${name}-primary`);
   await fixture.until("the budget is restored", async () => {
     const budget = (await fixture.get("pdb", `${name}-primary`)) as V1PodDisruptionBudget;

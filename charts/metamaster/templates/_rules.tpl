@@ -31,6 +31,10 @@
 - apiGroups: [""]
   resources: ["pods"]
   verbs: ["get", "list", "watch", "patch", "delete"]
+# The operator only grants this to the members, which set their pods' labels through it.
+- apiGroups: [""]
+  resources: ["pods/status"]
+  verbs: ["patch"]
 # The operator only deletes a cluster's Lease. The other verbs are here because it grants them to the members, and RBAC only allows granting what one has.
 - apiGroups: ["coordination.k8s.io"]
   resources: ["leases"]

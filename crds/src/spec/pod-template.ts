@@ -105,6 +105,10 @@ const podSpec = z
     serviceAccountName: z.string().max(253).optional().meta({
       description: "serviceAccountName must not be set; see serviceAccount.",
     }),
+    automountServiceAccountToken: z.boolean().optional().meta({
+      description:
+        "automountServiceAccountToken gives your containers the ServiceAccount's token if true. Otherwise only the sidecar has it.",
+    }),
     terminationGracePeriodSeconds: z.int().optional().meta({
       description:
         "terminationGracePeriodSeconds must not be set. The operator computes it from stop.grace and stop.shipTimeout.",

@@ -9,6 +9,8 @@ export const CLUSTER_LABEL = `${GROUP}/cluster`;
 export const SERVICE_NAME_LABEL = "kubernetes.io/service-name";
 /** Set by the sidecars: `primary` or `standby`. */
 export const ROLE_LABEL = `${GROUP}/role`;
+/** Set by the primary's sidecar while the master's container is ready: `true`. */
+export const SERVING_LABEL = `${GROUP}/serving`;
 /**
  * On a pod: the master's ports whose replies the sidecar holds back. `9500-9501` are two ports, not
  * a range. Empty without `durability: OnReply`.

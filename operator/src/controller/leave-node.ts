@@ -12,7 +12,7 @@ export interface NodeGoal {
 
 /**
  * Moves the primary off a node that is being drained, which unblocks the eviction of its pod, or
- * off a node that is not Ready, where no Service leads to it.
+ * off a node that is not Ready, where Kubernetes will evict it.
  */
 export function leaveNode(members: readonly Member[], goal: NodeGoal): Action {
   const primary = primaryOf(members);

@@ -175,6 +175,17 @@ test("the watchdog starts first, as the sidecar's user and with the same data, a
   expect(given.map((container) => container.resources)).toEqual([limits, resources]);
 });
 
+test("only the sidecar has the ServiceAccount's token, unless the template asks for it", () => {
+  const { automountServiceAccountToken, containers, initContainers = [] } = podSpec({});
+  const withToken = [...containers, ...initContainers].filter(({ volumeMounts = [] }) =>
+    volumeMounts.some(({ name }) => name === "metamaster-token"),
+  );
+  expect(withToken.map(({ name }) => name)).toEqual(["metamaster"]);
+  expect(automountServiceAccountToken).toBe(false);
+  const asked = { automountServiceAccountToken: true };
+  expect(podSpec(template({}, asked))).toMatchObject(asked);
+});
+
 const template = (security: object, pod: object = {}): object => ({
   template: {
     spec: { ...pod, containers: [{ name: "master", image: "m", securityContext: security }] },
@@ -265,10 +276,11 @@ test("a ready primary can't be evicted", () => {
 test("the members' permissions are limited to the Lease and the pods of their cluster", () => {
   const { rules } = find("Role");
   expect(rules?.[1]?.resourceNames).toEqual(["meta"]);
-  expect(rules?.[3]).toMatchObject({
-    verbs: ["get", "watch", "patch", "delete"],
-    resourceNames: expect.arrayContaining(["meta-0", "meta-9"]),
-  });
+  const resourceNames = expect.arrayContaining(["meta-0", "meta-9"]);
+  expect(rules?.slice(2)).toMatchObject([
+    { resources: ["pods"], verbs: ["get", "watch", "delete"], resourceNames },
+    { resources: ["pods/status"], verbs: ["patch"], resourceNames },
+  ]);
 });
 
 test("another version of the operator keeps the rendering until the spec changes, a restart is requested, or no pod exists", () => {

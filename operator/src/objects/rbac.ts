@@ -44,13 +44,13 @@ export function role(cluster: MetaMasterCluster): Manifest<V1Role> {
         verbs: ["get", "update"],
         resourceNames: [name],
       },
-      { apiGroups: [""], resources: ["pods"], verbs: ["list"] },
       {
         apiGroups: [""],
         resources: ["pods"],
-        verbs: ["get", "watch", "patch", "delete"],
+        verbs: ["get", "watch", "delete"],
         resourceNames: pods,
       },
+      { apiGroups: [""], resources: ["pods/status"], verbs: ["patch"], resourceNames: pods },
     ],
   };
 }

@@ -28,7 +28,7 @@ test("the sidecar passes each TCP port of the master on", () => {
 });
 
 test("the primary's Service selects only pods for which its ports are right", () => {
-  const selector = { "metamaster.io/cluster": "meta", "metamaster.io/role": "primary" };
+  const selector = { "metamaster.io/cluster": "meta", "metamaster.io/serving": "true" };
   expect(service(cluster, pod(cluster))).toEqual({
     ports: { 9500: 8402, 53: 53, 9501: 8403 },
     selector: { ...selector, "metamaster.io/proxied-ports": "9500-9501" },
@@ -49,7 +49,7 @@ test("the ports of a pod without the label come from its configuration", () => {
   const old = { metadata: { ...metadata, labels: {} } };
   expect(service(cluster, old)).toEqual({
     ports: { 9500: 8402, 53: 53, 9501: 8403 },
-    selector: { "metamaster.io/cluster": "meta", "metamaster.io/role": "primary" },
+    selector: { "metamaster.io/cluster": "meta", "metamaster.io/serving": "true" },
   });
 });
 

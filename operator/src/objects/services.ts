@@ -6,7 +6,7 @@ import type {
   V1ServiceSpec,
 } from "@kubernetes/client-node";
 import { HTTP_PORT, SIDECAR_CONTAINER, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { ROLE_LABEL } from "../base/labels.ts";
+import { ROLE_LABEL, SERVING_LABEL } from "../base/labels.ts";
 import type { Manifest } from "../base/object.ts";
 import { ownedMetadata, selectorLabels } from "./metadata.ts";
 import { portsThroughProxy } from "./reply-proxy.ts";
@@ -45,7 +45,9 @@ export function primaryService(
 ): Manifest<V1Service> {
   const { labels, annotations, spec: own } = cluster.spec.primaryService;
   const service = roleService(cluster, "primary", served.master);
-  const spec: V1ServiceSpec = { ...service.spec, ...own };
+  // The label already says that the master is ready. Kubernetes' own check would also remove a
+  // working primary whose node is not Ready (docs/decisions/0037).
+  const spec: V1ServiceSpec = { ...service.spec, publishNotReadyAddresses: true, ...own };
   const ports = portsThroughProxy(spec.ports ?? [], cluster.spec, served);
   return {
     ...service,
@@ -58,7 +60,7 @@ export function primaryService(
       ...spec,
       // A Service needs at least one port.
       ports: ports.length > 0 ? [...ports] : [SIDECAR_PORT],
-      selector: { ...service.spec?.selector, ...served.selector },
+      selector: { ...selectorLabels(cluster), [SERVING_LABEL]: "true", ...served.selector },
     },
   };
 }

@@ -33,6 +33,7 @@ import { sidecarSecurity } from "./security-context.ts";
 import { sidecarConfig } from "./sidecar-config.ts";
 import { schemeAnnotation, sidecarGet, tlsMounts, tlsVolumes } from "./sidecar-tls.ts";
 import { syncMounts, syncVolumes, withSyncLibrary } from "./sync-library.ts";
+import { tokenMount, tokenVolume } from "./token-volume.ts";
 import { userPodSpec } from "./user-pod.ts";
 import { watchdogContainer, watchdogMount, watchdogVolume } from "./watchdog-container.ts";
 
@@ -125,6 +126,7 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
     ...user,
     ...(affinity === undefined ? {} : { affinity }),
     serviceAccountName: metadata.name,
+    automountServiceAccountToken: user.automountServiceAccountToken ?? false,
     shareProcessNamespace: true,
     terminationGracePeriodSeconds:
       Math.ceil(secondsOf(spec.stop.grace)) +
@@ -143,6 +145,7 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
       ...(user.volumes ?? []),
       ...sidecarVolumes(spec),
       watchdogVolume,
+      tokenVolume,
       ...tlsVolumes(spec),
       ...syncVolumes(spec),
     ],
@@ -201,6 +204,7 @@ function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Conta
     volumeMounts: [
       dataMount(cluster),
       watchdogMount,
+      tokenMount,
       ...tlsMounts(spec),
       ...syncMounts(spec),
       ...sidecarMounts(spec),

@@ -3,6 +3,7 @@ import { MetaMasterError } from "../base/errors.ts";
 import { inClusterAccess } from "../kube/kube-access.ts";
 import { KubeClient } from "../kube/kube-client.ts";
 import { KubeLeaseStore } from "../kube/kube-lease-store.ts";
+import { CLUSTER_LABEL, ClusterPods } from "../pod/cluster-pods.ts";
 import { OwnPod } from "../pod/own-pod.ts";
 import { PodEvidence } from "../pod/pod-evidence.ts";
 import type { HolderCheck } from "../election/lease-candidate.ts";
@@ -11,12 +12,12 @@ import type { LoadedConfig } from "../config/load-config.ts";
 import { productVersion, type System } from "./system.ts";
 
 const CALL_MS = 5000;
-const CLUSTER_LABEL = "metamaster.io/cluster";
 
 /** The parts of the Kubernetes API that a member in a pod uses. */
 export interface Kubernetes {
   readonly client: KubeClient;
   readonly pod: OwnPod;
+  readonly pods: ClusterPods;
   readonly leases: KubeLeaseStore;
   readonly holderCheck: HolderCheck;
   readonly podUid: string;
@@ -29,7 +30,7 @@ export async function openKubernetes(
   config: LoadedConfig["config"],
   { clock }: System,
 ): Promise<Kubernetes> {
-  const { election, cluster } = config;
+  const { election, cluster, member } = config;
   const access = await inClusterAccess(process.env, election.serviceAccount, clock);
   const { podUid } = election;
   if (podUid === undefined) {
@@ -46,12 +47,13 @@ export async function openKubernetes(
     { userAgent: `metamaster/${productVersion()}`, callMs: CALL_MS },
     clock,
   );
-  const selector = `${CLUSTER_LABEL}=${cluster}`;
-  const evidence = new PodEvidence(client, selector);
+  const pods = new ClusterPods(client, cluster);
+  const evidence = new PodEvidence(client, pods);
   const directories = lockDirectoriesOf(config);
   return {
     client,
-    pod: new OwnPod(client, podUid, selector),
+    pod: new OwnPod(client, pods, { name: member, uid: podUid }),
+    pods,
     podUid,
     warning: () => access.warning?.(),
     leases: new KubeLeaseStore(client, cluster, { [CLUSTER_LABEL]: cluster }),

@@ -14,6 +14,7 @@ import type { MemberEnd } from "../member/member-context.ts";
 import type { Member } from "../member/member.ts";
 import type { MemberConfig } from "../member/member-config.ts";
 import { MemberMetrics } from "../metrics/member-metrics.ts";
+import { fenceOtherPods } from "../pod/label-fence.ts";
 import type { OwnPod } from "../pod/own-pod.ts";
 import { maintainPod } from "../pod/pod-maintenance.ts";
 import { PodWatch } from "../pod/pod-watch.ts";
@@ -274,6 +275,10 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
     inBackground((signal) =>
       keepRoleLabel({ ...system, logger, roles: served.board, ...pod }, signal),
     );
+  }
+  if (kubernetes !== undefined) {
+    const fence = { member: run.config.member, roles: served.board, pods: kubernetes.pods };
+    inBackground((signal) => fenceOtherPods({ ...system, logger, ...fence }, signal));
   }
   // The master's container may have been running since before this process was restarted.
   await container?.watchdogReady();

@@ -11,7 +11,7 @@ import {
   timeoutError,
   type KubeCall,
 } from "./kube-errors.ts";
-import { field, isObject } from "./json.ts";
+import { isObject } from "./json.ts";
 import { pathOf, type KubeResource } from "./kube-resource.ts";
 import { watchEvents, type WatchEvent } from "./watch-events.ts";
 
@@ -53,22 +53,6 @@ export class KubeClient {
       { method: "GET", url: this.#url(resource) },
       signal,
     );
-  }
-
-  /** At most `limit` items that match the label selector. */
-  async list(
-    resource: KubeResource,
-    labels: string,
-    limit: number,
-    signal: AbortSignal,
-  ): Promise<readonly unknown[]> {
-    const url = this.#url(resource);
-    url.searchParams.set("labelSelector", labels);
-    url.searchParams.set("limit", String(limit));
-    const call: KubeCall = { verb: "list", resource };
-    const items = field(await this.#object(call, { method: "GET", url }, signal), "items");
-    if (!Array.isArray(items)) throw unexpectedResponse(call, "has no items");
-    return items;
   }
 
   create(resource: KubeResource, body: KubeObject, signal: AbortSignal): Promise<KubeObject> {

@@ -9,15 +9,21 @@ export interface KubeResource {
   readonly namespace?: string;
   /** Undefined for the collection. */
   readonly name?: string;
+  readonly subresource?: "status";
 }
 
-export type KubeVerb = "get" | "list" | "watch" | "create" | "update" | "patch" | "delete";
+export type KubeVerb = "get" | "watch" | "create" | "update" | "patch" | "delete";
 
-export function pathOf({ group, version, resource, namespace, name }: KubeResource): string {
+export function pathOf(of: KubeResource): string {
+  const { group, version, resource, namespace, name } = of;
   const root = group === "" ? `/api/${version}` : `/apis/${group}/${version}`;
   const within = namespace === undefined ? "" : `/namespaces/${encodeURIComponent(namespace)}`;
   const which = name === undefined ? "" : `/${encodeURIComponent(name)}`;
-  return `${root}${within}/${resource}${which}`;
+  return `${root}${within}/${resource}${which}${suffixOf(of)}`;
+}
+
+function suffixOf({ subresource }: KubeResource): string {
+  return subresource === undefined ? "" : `/${subresource}`;
 }
 
 /** `lease meta/primary` */
@@ -28,8 +34,9 @@ export function nameOf({ resource, namespace, name }: KubeResource): string {
 }
 
 /** The RBAC rule that a call needs. A rule for `create` can't have a name. */
-export function ruleOf(verb: KubeVerb, { group, resource, namespace, name }: KubeResource): string {
+export function ruleOf(verb: KubeVerb, of: KubeResource): string {
+  const { group, resource, namespace, name } = of;
   const names = name === undefined || verb === "create" ? "" : `, resourceNames: ["${name}"]`;
   const where = namespace === undefined ? "ClusterRole" : `Role in namespace ${namespace}`;
-  return `a ${where} with {apiGroups: ["${group}"], resources: ["${resource}"], verbs: ["${verb}"]${names}}`;
+  return `a ${where} with {apiGroups: ["${group}"], resources: ["${resource}${suffixOf(of)}"], verbs: ["${verb}"]${names}}`;
 }

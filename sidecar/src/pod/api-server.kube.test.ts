@@ -1,12 +1,17 @@
 import { readFile } from "node:fs/promises";
 import { afterAll, beforeAll, expect, test } from "@jest/globals";
 import { startApiServer, type ApiServer } from "../../../e2e/cluster/api-server.ts";
+import { deadWebhook } from "../../../e2e/cluster/dead-webhook.ts";
 import { SystemClock } from "../base/system/system-clock.ts";
+import { silent } from "../base/testing/silent-logger.ts";
 import { KubeClient } from "../kube/kube-client.ts";
 import { field } from "../kube/json.ts";
 import { KubeLeaseStore } from "../kube/kube-lease-store.ts";
 import type { StoredLease } from "../kube/lease-store.ts";
-import { OwnPod } from "./own-pod.ts";
+import { RoleBoard } from "../member/role-board.ts";
+import { ClusterPods } from "./cluster-pods.ts";
+import { FENCED_ANNOTATION, fenceOtherPods } from "./label-fence.ts";
+import { OwnPod, podView, type PodView } from "./own-pod.ts";
 import { PodEvidence } from "./pod-evidence.ts";
 
 let server: ApiServer;
@@ -163,8 +168,8 @@ test("a watch reports changes after a version until it is aborted", async () => 
 });
 
 test("a pod has ended if it is not restarted, all its containers terminated, and its node is Ready", async () => {
-  const labels = "metamaster.io/cluster=meta";
-  const evidence = new PodEvidence(clientOf(), labels);
+  const pods = new ClusterPods(clientOf(), "meta");
+  const evidence = new PodEvidence(clientOf(), pods);
   const pod = {
     apiVersion: "v1",
     kind: "Pod",
@@ -196,7 +201,7 @@ test("a pod has ended if it is not restarted, all its containers terminated, and
   expect(await evidence.hasEnded(uid, never)).toBe(true);
   await status("pod", "meta-0", { phase: "Running" });
   expect(await evidence.hasEnded(uid, never)).toBe(false);
-  const own = new OwnPod(clientOf(), uid, labels);
+  const own = new OwnPod(clientOf(), pods, { name: "meta-0", uid });
   expect(await own.get(never)).toMatchObject({ isTerminating: false });
   await server.kubectl(["delete", "pod", "meta-0", "--wait=false"]);
   expect(await own.get(never)).toMatchObject({ isTerminating: true });
@@ -212,6 +217,53 @@ test("a pod has ended if it is not restarted, all its containers terminated, and
   expect(await evidence.hasEnded("another-uid", never)).toBe(false);
   await status("node", "node-1", { conditions: [{ type: "Ready", status: "Unknown" }] });
   expect(await evidence.hasEnded(uid, never)).toBe(false);
+});
+
+const SERVING = { "metamaster.io/role": "primary", "metamaster.io/serving": "true" };
+
+function podObject(name: string, cluster: string, labels: object): object {
+  const metadata = { name, labels: { "metamaster.io/cluster": cluster, ...labels } };
+  const spec = { containers: [{ name: "master", image: "x" }] };
+  return { apiVersion: "v1", kind: "Pod", metadata, spec };
+}
+
+test("a claim takes every other pod out of the Service for good, while a webhook for pods is down", async () => {
+  const items = [
+    podObject("db-0", "db", SERVING),
+    podObject("db-1", "db", { "metamaster.io/role": "standby" }),
+    podObject("db-2", "another", SERVING),
+    podObject("db-4", "db", {}),
+    podObject("db-9", "db", SERVING),
+    podObject("db-11", "db", SERVING),
+    deadWebhook,
+  ];
+  await server.kubectl(
+    ["create", "-f", "-"],
+    JSON.stringify({ apiVersion: "v1", kind: "List", items }),
+  );
+  const annotate = ["annotate", "--overwrite", "--dry-run=server", "pod", "db-0", "a=b"];
+  await until(() => expect(server.kubectl(annotate)).rejects.toThrow("failed calling webhook"));
+  const pods = new ClusterPods(clientOf(), "db");
+  const view = async (name: string): Promise<PodView> => podView(await pods.get(name, never));
+  const { resourceVersion } = await view("db-4");
+  const clock = new SystemClock();
+  const roles = new RoleBoard(clock);
+  const over = new AbortController();
+  const deps = { member: "db-9", roles, pods, clock, logger: silent };
+  const fencing = fenceOtherPods(deps, over.signal);
+  roles.enter("Promoting", "won", { epoch: 7 });
+  await until(async () =>
+    expect((await view("db-11")).annotations[FENCED_ANNOTATION]).toBe("db-9 in epoch 7"),
+  );
+  over.abort(new Error("over"));
+  await fencing;
+  const late = pods.patch("db-4", { labels: SERVING, resourceVersion }, never);
+  await expect(late).rejects.toMatchObject({ code: "KubeConflict" });
+  const show = async (selector: string): Promise<string> =>
+    await server.kubectl(["get", "pods", "-l", selector, "-o", "jsonpath={..metadata.name}"]);
+  expect(await show("metamaster.io/serving")).toBe("db-2 db-9");
+  expect(await show("metamaster.io/role")).toBe("db-1 db-2 db-9");
+  await server.kubectl(["delete", "-f", "-"], JSON.stringify(deadWebhook));
 });
 
 test("a frozen server is a time-out, a dead one a broken connection, and calls work again afterwards", async () => {

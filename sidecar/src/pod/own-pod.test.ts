@@ -3,6 +3,7 @@ import type { AddressInfo } from "node:net";
 import { afterEach, expect, test } from "@jest/globals";
 import { SystemClock } from "../base/system/system-clock.ts";
 import { KubeClient } from "../kube/kube-client.ts";
+import { ClusterPods } from "./cluster-pods.ts";
 import { OwnPod, podView, type PodView } from "./own-pod.ts";
 
 const never = new AbortController().signal;
@@ -39,7 +40,6 @@ async function watched({
   server = createServer(({ url = "" }, answer) => {
     if (url.includes("watch=true"))
       answer.end(events.map((event) => `${JSON.stringify(event)}\n`).join(""));
-    else if (url.includes("labelSelector")) json({ items: [object("u0"), object("u1")] })(answer);
     else (gets.shift() ?? json({}, 500))(answer);
   });
   await new Promise<void>((resolve) => server?.listen(0, "127.0.0.1", resolve));
@@ -51,7 +51,7 @@ async function watched({
     token: async () => "secret",
   };
   client = new KubeClient(access, { userAgent: "test", callMs: 5000 }, new SystemClock());
-  return new OwnPod(client, "u1", "a=b");
+  return new OwnPod(client, new ClusterPods(client, "meta"), { name: "meta-0", uid: "u1" });
 }
 
 async function seen(pod: OwnPod): Promise<unknown[]> {
@@ -91,9 +91,28 @@ test.each([
   ["a missing permission", json({ kind: "Status", reason: "Forbidden" }, 403), "KubeAccessDenied"],
   ["an unavailable API server", json({}, 503), "KubeUnavailable"],
 ] as const)("%s does not mean that the pod is gone", async (_what, answer, code) => {
-  const pod = await watched({ gets: [answer, json(notFound, 404)] });
+  const pod = await watched({ gets: [json(object("u1")), answer, json(notFound, 404)] });
+  await pod.get(never);
   await expect(seen(pod)).rejects.toMatchObject({ code });
   expect(await pod.get(never)).toBeUndefined();
+});
+
+test("a pod that was never found is not gone", async () => {
+  const pod = await watched({ gets: [json(object("u0"))] });
+  await expect(seen(pod)).rejects.toThrow("There is no pod db/meta-0 with the UID u1.");
+});
+
+test("only the master's container decides whether the master is ready", () => {
+  const annotations = { "kubectl.kubernetes.io/default-container": "db" };
+  const isReady = (ready: Readonly<Record<string, boolean>>): boolean => {
+    const containerStatuses = Object.keys(ready).map((name) => ({ name, ready: ready[name] }));
+    const conditions = [{ type: "Ready", status: "False" }];
+    return podView({ metadata: { annotations }, status: { containerStatuses, conditions } })
+      .masterReady;
+  };
+  expect(isReady({ db: true, exporter: false })).toBe(true);
+  expect(isReady({ db: false, exporter: true })).toBe(false);
+  expect(isReady({})).toBe(false);
 });
 
 test("a container in CrashLoopBackOff is reported with its exit code and last lines", () => {

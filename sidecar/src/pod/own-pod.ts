@@ -1,15 +1,13 @@
 import { hasCode, MetaMasterError } from "../base/errors.ts";
 import type { KubeClient } from "../kube/kube-client.ts";
-import { isNotFound } from "../kube/kube-errors.ts";
 import { field, isObject } from "../kube/json.ts";
-import type { KubeResource } from "../kube/kube-resource.ts";
+import type { ClusterPods, MetadataPatch, PodResource } from "./cluster-pods.ts";
 
-const podsMax = 500;
 const EXIT_CHARS_MAX = 400;
 
-type PodResource = KubeResource & { readonly namespace: string; readonly name: string };
-
 export interface PodView {
+  readonly name: string;
+  readonly resourceVersion: string;
   readonly annotations: Readonly<Record<string, unknown>>;
   readonly labels: Readonly<Record<string, unknown>>;
   /** It was deleted, and its containers are being stopped. */
@@ -19,6 +17,8 @@ export interface PodView {
    * that container without asking the gate.
    */
   readonly masterStarted: boolean;
+  /** The kubelet's last word. Unlike the pod's condition, it stays when the node is not Ready. */
+  readonly masterReady: boolean;
   /** How the container that is in CrashLoopBackOff last ended; undefined if there is none. */
   readonly backOff: string | undefined;
   /**
@@ -43,44 +43,35 @@ export interface MasterView {
 /** The operator's names; `sidecarsRestarted` stays false in a pod that uses others. */
 const SIDECAR_CONTAINERS: readonly string[] = ["metamaster", "metamaster-watchdog"];
 
-interface ClusterPod {
+interface PodIdentity {
   readonly name: string;
-  readonly labels: Readonly<Record<string, unknown>>;
-  readonly isTerminating: boolean;
+  readonly uid: string;
 }
 
-/** The pod that this process runs in, identified by its UID; its name is looked up once. */
+/** The pod that this process runs in. Another pod may take its name, but not its UID. */
 export class OwnPod {
   readonly #client: KubeClient;
+  readonly #pods: ClusterPods;
+  readonly #name: string;
   readonly #uid: string;
-  readonly #selector: string;
-  #name: string | undefined;
+  #wasFound = false;
 
-  /** `selector`: a label selector for the cluster's pods. */
-  constructor(client: KubeClient, uid: string, selector: string) {
+  constructor(client: KubeClient, pods: ClusterPods, { name, uid }: PodIdentity) {
     this.#client = client;
+    this.#pods = pods;
+    this.#name = name;
     this.#uid = uid;
-    this.#selector = selector;
   }
 
-  /** Sets labels and removes those that are null; others stay. */
-  async label(labels: Readonly<Record<string, string | null>>, signal: AbortSignal): Promise<void> {
-    await this.#patch({ labels }, signal);
-  }
-
-  /** Sets annotations and removes those that are null; others stay. */
-  async annotate(
-    annotations: Readonly<Record<string, string | null>>,
-    signal: AbortSignal,
-  ): Promise<void> {
-    await this.#patch({ annotations }, signal);
+  async patch(metadata: MetadataPatch, signal: AbortSignal): Promise<void> {
+    await this.#pods.patch(this.#name, { ...metadata, uid: this.#uid }, signal);
   }
 
   /** Its controller (a StatefulSet) then creates a new pod. No error if the pod is gone already. */
   async delete(signal: AbortSignal): Promise<void> {
     try {
       await this.#client.remove(
-        await this.#resource(signal),
+        this.#pods.resource(this.#name),
         { preconditions: { uid: this.#uid } },
         signal,
       );
@@ -91,20 +82,15 @@ export class OwnPod {
   }
 
   /** Includes this pod. */
-  async clusterPods(signal: AbortSignal): Promise<readonly ClusterPod[]> {
-    return (await this.#all(signal)).map((pod) => {
-      const labels = field(pod, "metadata", "labels");
-      return {
-        name: String(field(pod, "metadata", "name")),
-        labels: isObject(labels) ? labels : {},
-        isTerminating: isTerminating(pod),
-      };
-    });
+  async clusterPods(signal: AbortSignal): Promise<readonly PodView[]> {
+    const views: PodView[] = [];
+    for await (const pod of this.#pods.all(signal)) views.push(podView(pod));
+    return views;
   }
 
   /** Undefined: the pod is gone; another one may have its name. */
   async get(signal: AbortSignal): Promise<PodView | undefined> {
-    const pod = await this.#read(await this.#resource(signal), signal);
+    const pod = await this.#read(signal);
     return pod === undefined ? undefined : podView(pod);
   }
 
@@ -113,9 +99,9 @@ export class OwnPod {
    * and ends once the pod is gone.
    */
   async *changes(forMs: number, signal: AbortSignal): AsyncGenerator<PodView | undefined> {
-    const resource = await this.#resource(signal);
+    const resource = this.#pods.resource(this.#name);
     for (;;) {
-      const pod = await this.#read(resource, signal);
+      const pod = await this.#read(signal);
       if (pod === undefined) {
         yield undefined;
         return;
@@ -146,61 +132,23 @@ export class OwnPod {
     }
   }
 
-  async #read(resource: PodResource, signal: AbortSignal): Promise<unknown> {
-    try {
-      const pod = await this.#client.get(resource, signal);
-      return this.#isThis(pod) ? pod : undefined;
-    } catch (error) {
-      if (isNotFound(error)) return undefined;
-      throw error;
+  /** A pod that was never found is not gone: its name or its UID is wrong. */
+  async #read(signal: AbortSignal): Promise<unknown> {
+    const pod = await this.#pods.get(this.#name, signal);
+    if (this.#isThis(pod)) {
+      this.#wasFound = true;
+      return pod;
     }
+    if (this.#wasFound) return undefined;
+    throw new MetaMasterError(
+      "KubeNotFound",
+      `There is no pod ${this.#client.namespace}/${this.#name} with the UID ${this.#uid}.`,
+      { hint: "Set `member` from metadata.name, and `election.podUid` from metadata.uid." },
+    );
   }
 
   #isThis(pod: unknown): boolean {
     return field(pod, "metadata", "uid") === this.#uid;
-  }
-
-  async #patch(metadata: Readonly<Record<string, unknown>>, signal: AbortSignal): Promise<void> {
-    // The UID makes the API server reject the patch if another pod has the name by now.
-    await this.#client.patch(
-      await this.#resource(signal),
-      { metadata: { uid: this.#uid, ...metadata } },
-      signal,
-    );
-  }
-
-  async #resource(signal: AbortSignal): Promise<PodResource> {
-    this.#name ??= await this.#find(signal);
-    return {
-      group: "",
-      version: "v1",
-      resource: "pods",
-      namespace: this.#client.namespace,
-      name: this.#name,
-    };
-  }
-
-  async #all(signal: AbortSignal): Promise<readonly unknown[]> {
-    const { namespace } = this.#client;
-    const pods = { group: "", version: "v1", resource: "pods", namespace };
-    return await this.#client.list(pods, this.#selector, podsMax, signal);
-  }
-
-  async #find(signal: AbortSignal): Promise<string> {
-    const { namespace } = this.#client;
-    const name = field(
-      (await this.#all(signal)).find((pod) => this.#isThis(pod)),
-      "metadata",
-      "name",
-    );
-    if (typeof name === "string") return name;
-    throw new MetaMasterError(
-      "KubeNotFound",
-      `No pod in namespace ${namespace} with the label ${this.#selector} has the UID ${this.#uid}.`,
-      {
-        hint: "Set `election.podUid` from metadata.uid, and add that label to the pod template.",
-      },
-    );
   }
 }
 
@@ -213,16 +161,18 @@ export function podView(pod: unknown): PodView {
   const containers = field(pod, "status", "containerStatuses");
   const statuses: readonly unknown[] = Array.isArray(containers) ? containers : [];
   const master = isObject(annotations) ? annotations[MASTER_ANNOTATION] : undefined;
-  const backingOff = statuses.find(
-    (each) =>
-      field(each, "state", "waiting", "reason") === "CrashLoopBackOff" &&
-      (master === undefined || field(each, "name") === master),
+  const masters = statuses.filter((each) => master === undefined || field(each, "name") === master);
+  const backingOff = masters.find(
+    (each) => field(each, "state", "waiting", "reason") === "CrashLoopBackOff",
   );
   return {
+    name: String(field(pod, "metadata", "name")),
+    resourceVersion: versionOf(pod),
     annotations: isObject(annotations) ? annotations : {},
     labels: isObject(labels) ? labels : {},
     isTerminating: isTerminating(pod),
     masterStarted: statuses.some((each) => masterStarted(each)),
+    masterReady: masters.length > 0 && masters.every((each) => field(each, "ready") === true),
     sidecarsRestarted: sidecarsRestarted(pod),
     backOff: backingOff === undefined ? undefined : exitText(backingOff),
     master: typeof master === "string" ? masterView(pod, master) : undefined,

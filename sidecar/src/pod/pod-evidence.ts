@@ -1,7 +1,6 @@
 import type { KubeClient } from "../kube/kube-client.ts";
 import { field, isObject } from "../kube/json.ts";
-
-const podsMax = 500;
+import type { ClusterPods } from "./cluster-pods.ts";
 
 /**
  * Proves that a pod's containers have ended for good: the kubelet reported them as terminated, will
@@ -10,25 +9,38 @@ const podsMax = 500;
  */
 export class PodEvidence {
   readonly #client: KubeClient;
-  readonly #labels: string;
+  readonly #pods: ClusterPods;
+  /** The pod that was asked for last. Without a name it is gone. */
+  #last: { readonly uid: string; readonly name: string | undefined } | undefined;
 
-  /** `labels`: a label selector for the cluster's pods. */
-  constructor(client: KubeClient, labels: string) {
+  constructor(client: KubeClient, pods: ClusterPods) {
     this.#client = client;
-    this.#labels = labels;
+    this.#pods = pods;
   }
 
   async hasEnded(uid: string, signal: AbortSignal): Promise<boolean> {
-    const { namespace } = this.#client;
-    const pods = { group: "", version: "v1", resource: "pods", namespace };
-    const all = await this.#client.list(pods, this.#labels, podsMax, signal);
-    const pod = all.find((each) => field(each, "metadata", "uid") === uid);
+    const pod = await this.#find(uid, signal);
     if (pod === undefined || !allContainersEnded(pod) || mayStartAgain(pod)) return false;
     const node = field(pod, "spec", "nodeName");
     if (typeof node !== "string" || node === "") return false;
     return isNodeReady(
       await this.#client.get({ group: "", version: "v1", resource: "nodes", name: node }, signal),
     );
+  }
+
+  async #find(uid: string, signal: AbortSignal): Promise<unknown> {
+    if (this.#last?.uid === uid) {
+      const { name } = this.#last;
+      const pod = name === undefined ? undefined : await this.#pods.get(name, signal);
+      return field(pod, "metadata", "uid") === uid ? pod : undefined;
+    }
+    for await (const pod of this.#pods.all(signal)) {
+      if (field(pod, "metadata", "uid") !== uid) continue;
+      this.#last = { uid, name: String(field(pod, "metadata", "name")) };
+      return pod;
+    }
+    this.#last = { uid, name: undefined };
+    return undefined;
   }
 }
 

@@ -1,19 +1,12 @@
 import { expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
 import { JumpingClock } from "../base/testing/test-clock.ts";
-import type { PodView } from "./own-pod.ts";
+import { podView, type PodView } from "./own-pod.ts";
 import { silent } from "../base/testing/silent-logger.ts";
 import { PodWatch } from "./pod-watch.ts";
 
 function view(annotations: PodView["annotations"] = {}, isTerminating = false): PodView {
-  return {
-    annotations,
-    labels: {},
-    isTerminating,
-    masterStarted: false,
-    backOff: undefined,
-    sidecarsRestarted: false,
-  };
+  return { ...podView({}), annotations, isTerminating };
 }
 
 type Sight = PodView | "gone" | "away";

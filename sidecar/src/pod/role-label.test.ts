@@ -1,33 +1,33 @@
 import { setImmediate } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { ManualClock } from "../base/testing/test-clock.ts";
-import type { PodView } from "./own-pod.ts";
+import type { MetadataPatch } from "./cluster-pods.ts";
+import { podView, type PodView } from "./own-pod.ts";
 import { Notify } from "../base/concurrency/notify.ts";
 import { RoleBoard } from "../member/role-board.ts";
 import { silent } from "../base/testing/silent-logger.ts";
-import { keepRoleLabel, ROLE_LABEL } from "./role-label.ts";
+import { keepRoleLabel, ROLE_LABEL, SERVING_LABEL } from "./role-label.ts";
 
 class SeenPod {
   readonly changed = new Notify();
   view: PodView | undefined;
   readonly patched: unknown[] = [];
 
-  /** A patch is seen as it is made. */
-  async label(labels: Readonly<Record<string, string | null>>): Promise<void> {
-    this.patched.push(labels[ROLE_LABEL]);
-    this.show(labels[ROLE_LABEL] ?? null);
+  isReady = false;
+
+  async get(): Promise<PodView | undefined> {
+    return this.view;
   }
 
-  show(role: string | null): void {
-    const labels = role === null ? {} : { [ROLE_LABEL]: role };
-    this.view = {
-      annotations: {},
-      labels,
-      isTerminating: false,
-      masterStarted: false,
-      backOff: undefined,
-      sidecarsRestarted: false,
-    };
+  /** A patch is seen as it is made. */
+  async patch({ labels = {} }: MetadataPatch): Promise<void> {
+    this.patched.push(labels[ROLE_LABEL]);
+    this.show(labels[ROLE_LABEL] ?? null, labels[SERVING_LABEL]);
+  }
+
+  show(role: string | null, serving: string | null = null): void {
+    const labels = { [ROLE_LABEL]: role, [SERVING_LABEL]: serving };
+    this.view = { ...podView({}), labels, masterReady: this.isReady };
     this.changed.notify();
   }
 }
@@ -86,7 +86,7 @@ test("an old state that the watch shows late causes no new patch", async () => {
 
 test("a watch without news causes no new patch", async () => {
   const { view } = pod;
-  pod.label = async (labels) => void pod.patched.push(labels[ROLE_LABEL]);
+  pod.patch = async ({ labels = {} }) => void pod.patched.push(labels[ROLE_LABEL]);
   roles.enter("Standby", "test");
   await pass(120_000);
   expect(pod.view).toBe(view);
@@ -94,7 +94,7 @@ test("a watch without news causes no new patch", async () => {
 });
 
 test("while another client keeps changing the label, it is set less and less often", async () => {
-  pod.label = async (labels) => {
+  pod.patch = async ({ labels = {} }) => {
     pod.patched.push(labels[ROLE_LABEL]);
     pod.show("mine");
   };
@@ -105,6 +105,41 @@ test("while another client keeps changing the label, it is set less and less oft
   roles.enter("Primary", "test");
   await settle();
   expect(pod.patched.at(-1)).toBe("primary");
+});
+
+const all = ["Syncing", "Standby", "Promoting", "Primary", "Fencing", "Halted"] as const;
+
+test.each(all)("in the role %s, only a ready primary is in the Service", async (role) => {
+  roles.enter(role, "test");
+  await settle();
+  for (const isReady of [true, false, true]) {
+    const { labels = {} } = pod.view ?? {};
+    pod.isReady = isReady;
+    pod.show(labels[ROLE_LABEL] as string | null, labels[SERVING_LABEL] as string | null);
+    await settle();
+    expect(pod.view?.labels[SERVING_LABEL]).toBe(isReady && role === "Primary" ? "true" : null);
+  }
+});
+
+test("a primary joins the Service although its watch misses that the master is ready", async () => {
+  roles.enter("Primary", "test");
+  await settle();
+  const ready = { ...podView({}), labels: { [ROLE_LABEL]: "primary" }, masterReady: true };
+  const patches: unknown[] = [];
+  pod.get = async () => ready;
+  pod.patch = async ({ labels }) => void patches.push(labels);
+  await pass(10_000);
+  expect(patches).toEqual([{ [ROLE_LABEL]: "primary", [SERVING_LABEL]: "true" }]);
+});
+
+test("a term that ends while the pod is read sets no primary's label", async () => {
+  pod.get = async () => {
+    roles.enter("Fencing", "test");
+    return pod.view;
+  };
+  roles.enter("Primary", "test");
+  await settle();
+  expect(pod.patched).not.toContain("primary");
 });
 
 test("the label is removed at the end", async () => {

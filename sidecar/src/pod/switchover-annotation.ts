@@ -41,13 +41,11 @@ export async function obeyAnnotation(
     logger.warn({ to }, `Refused to switch over to ${to}: ${notStandby}`);
   const refused = notStandby ?? (await switchOver(deps, to, signal));
   if (refused === undefined) {
-    if (!isPodReplaced) await pod.annotate({ [SWITCHOVER_TO]: null }, signal);
+    if (!isPodReplaced) await pod.patch({ annotations: { [SWITCHOVER_TO]: null } }, signal);
     return true;
   }
-  await pod.annotate(
-    { [SWITCHOVER_TO]: null, [SWITCHOVER_REFUSED]: refused.slice(0, REASON_LENGTH_MAX) },
-    signal,
-  );
+  const reason = refused.slice(0, REASON_LENGTH_MAX);
+  await pod.patch({ annotations: { [SWITCHOVER_TO]: null, [SWITCHOVER_REFUSED]: reason } }, signal);
   return false;
 }
 

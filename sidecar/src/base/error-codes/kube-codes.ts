@@ -29,8 +29,7 @@ export const kubeErrorCodes = {
     kind: "invalid",
     meaning:
       "The process does not run in a Kubernetes pod, or its service account token is not mounted.",
-    remedy:
-      "Run it in a pod with `automountServiceAccountToken: true`, or set `election.type: Log`.",
+    remedy: "Run it in a pod and mount the token in its container, or set `election.type: Log`.",
   },
   KubeRequestInvalid: {
     kind: "invalid",

@@ -1,0 +1,147 @@
+import { expect } from "@jest/globals";
+import { setTimeout as sleep } from "node:timers/promises";
+import { nodeReady, type Cluster } from "../../cluster/cluster.ts";
+import { deadWebhook } from "../../cluster/dead-webhook.ts";
+import { eventually } from "../../tools/wait.ts";
+import { recordMeasurement } from "../measurements.ts";
+import { installOperator, MetaCluster } from "../meta-cluster.ts";
+import { untilEndpoints } from "../primary-endpoints.ts";
+import { whileServing, type ServiceClient } from "../service-client.ts";
+import { setUpTestBed } from "../test-bed.ts";
+
+// The Service leads to the primary, and only there. No operator runs (docs/decisions/0037).
+const TOKEN = "/var/run/secrets/kubernetes.io/serviceaccount/token";
+const UNREADY = "/tmp/unready";
+const GOAL_MS = 1000;
+const options = { withoutOperator: true };
+
+let cluster: Cluster;
+let meta: MetaCluster;
+
+const scenario = setUpTestBed(2, async (testBed) => {
+  cluster = testBed.cluster;
+  await installOperator(cluster, undefined, ["replicas=1"]);
+  const readinessProbe = {
+    exec: { command: ["sh", "-c", `test ! -e ${UNREADY}`] },
+    periodSeconds: 2,
+    timeoutSeconds: 5,
+    failureThreshold: 1,
+  };
+  meta = await MetaCluster.create(cluster, testBed.store, "meta", {
+    replicas: 2,
+    master: { readinessProbe, volumeMounts: [{ name: "tmp", mountPath: "/tmp" }] },
+    pod: { volumes: [{ name: "tmp", emptyDir: {} }] },
+  });
+  await meta.apply();
+  await meta.untilStable(2);
+  const operator = ["-n", "metamaster-system"];
+  await cluster.kubectl(["scale", "deployment", ...operator, "--all", "--replicas=0"]);
+  await cluster.kubectl(["wait", ...operator, "--for=delete", "pod", "--all", "--timeout=60s"]);
+});
+
+function inMaster(pod: string, script: string): Promise<string> {
+  return cluster.kubectl(["exec", pod, "-c", "master", "--", "sh", "-c", script]);
+}
+
+/** Records the time from the new master's readiness to the first write after which none fails. */
+async function measureSwitch(name: string, old: string, client: ServiceClient): Promise<void> {
+  const primary = await meta.untilOtherPrimary(old);
+  await untilEndpoints(meta, [primary]);
+  await client.untilAcknowledged(50);
+  const { roleHistory } = await meta.memberStatus(primary);
+  const readyMs = Date.parse(roleHistory.findLast(({ role }) => role === "Primary")?.since ?? "");
+  const writes = await client.writes();
+  const first = writes[writes.findLastIndex(({ isAcknowledged }) => !isAcknowledged) + 1];
+  await recordMeasurement(`Service: ${name}`, {
+    goalMs: GOAL_MS,
+    ms: (first?.atMs ?? 0) - readyMs,
+  });
+  expect((await meta.labelledPrimaries()).map((each) => each.name)).toEqual([primary]);
+}
+
+async function withDeadWebhook(body: () => Promise<void>): Promise<void> {
+  await cluster.kubectl(["apply", "-f", "-"], JSON.stringify(deadWebhook));
+  try {
+    const change = ["annotate", "--dry-run=server", "pod", "meta-0", "a=b"];
+    await eventually("pods can't be changed", () =>
+      cluster.kubectl(change).then(
+        () => false,
+        () => true,
+      ),
+    );
+    await body();
+  } finally {
+    await cluster.kubectl(["delete", "-f", "-"], JSON.stringify(deadWebhook));
+  }
+}
+
+scenario("the master has no token, but can read the sidecar's as the same user", async () => {
+  expect(await inMaster("meta-0", `test -e ${TOKEN} || echo none`)).toBe("none\n");
+  // SECURITY.md says so.
+  const through = `for f in /proc/[0-9]*/root${TOKEN}; do test -r $f && echo readable; done; true`;
+  expect(await inMaster("meta-0", through)).toContain("readable");
+  const asMember = ["--as", "system:serviceaccount:default:meta"];
+  await expect(cluster.kubectl(["get", "pods", ...asMember])).rejects.toThrow("Forbidden");
+  const image = ["set", "image", "pod/meta-0", "master=x", ...asMember];
+  await expect(cluster.kubectl(image)).rejects.toThrow(/forbidden/i);
+});
+
+scenario("the master's readiness probe decides, and a deleted slice or label returns", async () => {
+  const { name } = await meta.primaryAndNode();
+  await inMaster(name, `echo > ${UNREADY}`);
+  await untilEndpoints(meta, []);
+  await inMaster(name, `rm ${UNREADY}`);
+  await untilEndpoints(meta, [name]);
+  await cluster.kubectl(["delete", "endpointslices", "-l", "metamaster.io/cluster=meta"]);
+  await untilEndpoints(meta, [name]);
+  const other = name === "meta-0" ? "meta-1" : "meta-0";
+  await cluster.kubectl(["label", "pod", name, "metamaster.io/serving-"]);
+  await cluster.kubectl(["label", "pod", other, "metamaster.io/serving=true"]);
+  await eventually("the labels are corrected", async () => {
+    const serving = ["get", "pods", "-l", "metamaster.io/serving", "-o", "name"];
+    return (await cluster.kubectl(serving)) === `pod/${name}\n`;
+  });
+  await untilEndpoints(meta, [name]);
+});
+
+scenario("a primary whose node is not Ready stays in the Service", async () => {
+  const { name, node } = await meta.primaryAndNode();
+  const body = async (client: ServiceClient): Promise<void> => {
+    await node.stopKubelet();
+    try {
+      await eventually(`${node.name} is not Ready`, async () => {
+        return (await nodeReady(cluster, node)) !== "True";
+      });
+      await cluster.kubectl(["wait", "--for=condition=Ready=false", "pod", name]);
+      await sleep(2000);
+      await client.untilAcknowledged();
+      await untilEndpoints(meta, [name]);
+    } finally {
+      await node.startKubelet();
+    }
+  };
+  await whileServing(meta, "node not Ready", body, { ...options, goalMs: 0 });
+});
+
+scenario("a deleted primary is replaced while a webhook for pods is down", async () => {
+  const { name } = await meta.primaryAndNode();
+  const body = (client: ServiceClient): Promise<void> =>
+    withDeadWebhook(async () => {
+      await cluster.kubectl(["delete", "pod", name, "--wait=false"]);
+      await measureSwitch("pod deleted, webhook down", name, client);
+    });
+  await whileServing(meta, "pod deleted, webhook down", body, options);
+  await eventually(`${name} is a standby`, async () => {
+    return (await meta.memberStatus(name)).roleHistory.at(-1)?.role === "Standby";
+  });
+});
+
+scenario("a crashed node leaves the Service while a webhook for pods is down", async () => {
+  const { name, node } = await meta.primaryAndNode();
+  const body = (client: ServiceClient): Promise<void> =>
+    withDeadWebhook(async () => {
+      await node.crash();
+      await measureSwitch("node crashed, webhook down", name, client);
+    });
+  await whileServing(meta, "node crashed, webhook down", body, options);
+});
