@@ -1,5 +1,6 @@
 import { openApiSchema } from "./crd.ts";
 import { GROUP, KIND, SHORT_NAME, VERSION } from "./constants.ts";
+import { effectOf, effectTexts } from "./spec-effects.ts";
 import { conditionReasons } from "./status.ts";
 import type { Structural } from "./structural-schema.ts";
 
@@ -64,6 +65,15 @@ function fields(node: Structural, path: string): Line[] {
   });
 }
 
+/** The outermost fields below `path` that have one effect. */
+function fieldsWith(effect: string, node: Structural | undefined, path: string[]): string[] {
+  return Object.entries(node?.properties ?? {}).flatMap(([name, child]) => {
+    const at = [...path, name];
+    if (effectOf(at) === undefined) return fieldsWith(effect, child, at);
+    return effectOf(at) === effect ? [`\`${at.join(".")}\``] : [];
+  });
+}
+
 /** docs/reference/api.md */
 export function apiPage(): string {
   const schema = openApiSchema();
@@ -88,6 +98,12 @@ export function apiPage(): string {
       rulesOf(schema)
         .map((rule) => `- ${rule}`)
         .join("\n"),
+      "## Changes",
+      "How a change of the spec takes effect. The condition `Progressing` is true until it has.",
+      ...Object.entries(effectTexts).map(
+        ([effect, text]) =>
+          `**${text}** ${fieldsWith(effect, schema.properties?.["spec"], []).join(", ")}`,
+      ),
       ...parts,
       "## Conditions",
       table(["type", "reason", "description"], conditions),

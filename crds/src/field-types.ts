@@ -39,12 +39,19 @@ export function duration(description: string, least: string, most: string): z.Zo
 }
 
 /** A whole number and a binary unit, as in the sidecar's configuration. */
-export function size(description: string): z.ZodString {
+export function size(description: string, least: string): z.ZodString {
+  const bytes = "quantity(self.replace('B', ''))";
   return z
     .string()
     .max(12)
     .regex(/^[0-9]{1,9}(KiB|MiB|GiB|TiB)$/)
-    .meta({ description });
+    .meta({
+      description,
+      ...rules({
+        rule: `${bytes}.compareTo(quantity('${least.replace("B", "")}')) >= 0 && ${bytes}.compareTo(quantity('1Pi')) <= 0`,
+        message: `must be a size such as 256MiB or 8GiB, between ${least} and 1024TiB`,
+      }),
+    });
 }
 
 /** A Kubernetes quantity: text or a plain number. */

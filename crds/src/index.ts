@@ -16,6 +16,7 @@ export {
 } from "./constants.ts";
 export { customResourceDefinition } from "./crd.ts";
 export { resource, type MetaMasterCluster, type ObjectMeta } from "./resource.ts";
+export { effectOf } from "./spec-effects.ts";
 export type { Spec } from "./spec.ts";
 export { HOST_NETWORK_MESSAGE, PORT_MESSAGE } from "./spec/pod-template.ts";
 export {

@@ -8,6 +8,7 @@ import {
 import { bootstrap } from "./spec/bootstrap.ts";
 import { bucket } from "./spec/bucket.ts";
 import { failover, health, stop, switchover } from "./spec/failover.ts";
+import { inheritedMetadata } from "./spec/inherited-metadata.ts";
 import { template } from "./spec/pod-template.ts";
 import { checkpoint, retention, wal } from "./spec/replication.ts";
 import { primaryService } from "./spec/primary-service.ts";
@@ -72,6 +73,7 @@ export const spec = z
     }),
     sidecar,
     serviceAccount,
+    inheritedMetadata,
   })
   .meta({
     description: "spec is the desired state of the cluster.",

@@ -84,6 +84,7 @@ export const conditionReasons = {
     Stable: "Nothing is changing.",
     Scaling: "Members are being added or removed.",
     Updating: "Pods are being replaced to apply a new pod template.",
+    Reloading: "A member has not reported yet that it uses the settings of the spec.",
     Resizing: "Volumes are growing.",
     SwitchingOver: "The primary is about to change as planned.",
     SwitchoverRefused:

@@ -205,6 +205,17 @@ describe("the API server refuses", () => {
       { "spec.failover": { leaseDuration: "15500ms" } },
       /leaseDuration must be whole seconds/,
     ],
+    ["too little space for WALs", { "spec.wal": { maxRetained: "1MiB" } }, /between 16MiB and/],
+    [
+      "a label that no pod could have",
+      { "spec.inheritedMetadata.labels": { "my team": "a" } },
+      /correct the key/,
+    ],
+    [
+      "an inherited label that would switch off a Service",
+      { "spec.inheritedMetadata.labels": { "service.kubernetes.io/service-proxy-name": "a" } },
+      /must not have keys of kubernetes.io/,
+    ],
     ["a duration in days", { "spec.checkpoint": { interval: "1d" } }, /spec\.checkpoint\.interval/],
     [
       "two health checks",

@@ -59,6 +59,18 @@ scenario("a second cluster with the same bucket prefix halts", async () => {
   expect(await meta.pods()).toEqual(before);
 });
 
+scenario("settings and labels change without a restart", async () => {
+  const before = await meta.pods();
+  const inheritedMetadata = { labels: { team: "storage" } };
+  await meta.apply({ retention: { window: "48h" }, inheritedMetadata });
+  await meta.untilStable(2);
+  for (const name of before.keys())
+    expect(await meta.memberStatus(name)).toHaveProperty(["settings", "retention.window"], "48h");
+  expect(await cluster.api.list("pod", "team=storage")).toHaveLength(2);
+  expect(await cluster.api.get("statefulset", "meta")).toHaveProperty("status.updatedReplicas", 2);
+  expect(await meta.pods()).toEqual(before);
+});
+
 scenario("a new image and HTTPS are rolled out to every pod", async () => {
   const before = await meta.pods();
   const sidecar = { imagePullPolicy: "Never", tls: { secretRef: { name: "meta-tls" } } };

@@ -495,6 +495,9 @@ spec:
                       maxLength: 12
                       pattern: ^[0-9]{1,9}(KiB|MiB|GiB|TiB)$
                       description: maxRetained is the most disk space for files that RocksDB has deleted but that are not uploaded yet. Defaults to "8GiB".
+                      x-kubernetes-validations:
+                        - rule: quantity(self.replace('B', '')).compareTo(quantity('16Mi')) >= 0 && quantity(self.replace('B', '')).compareTo(quantity('1Pi')) <= 0
+                          message: must be a size such as 256MiB or 8GiB, between 16MiB and 1024TiB
                 checkpoint:
                   description: checkpoint configures how often the primary uploads a checkpoint. A checkpoint limits how much WAL a new primary must replay.
                   default:
@@ -517,6 +520,9 @@ spec:
                       maxLength: 12
                       pattern: ^[0-9]{1,9}(KiB|MiB|GiB|TiB)$
                       description: walBytes is the amount of shipped WAL after which the next checkpoint starts early. Defaults to "256MiB".
+                      x-kubernetes-validations:
+                        - rule: quantity(self.replace('B', '')).compareTo(quantity('1Mi')) >= 0 && quantity(self.replace('B', '')).compareTo(quantity('1Pi')) <= 0
+                          message: must be a size such as 256MiB or 8GiB, between 1MiB and 1024TiB
                 retention:
                   description: retention configures what the bucket keeps.
                   default:
@@ -904,6 +910,40 @@ spec:
                         maxLength: 4096
                       description: annotations are added to the ServiceAccount, for example to grant access to the bucket by workload identity.
                       maxProperties: 64
+                inheritedMetadata:
+                  description: inheritedMetadata is added to all objects that the operator manages, also to running pods. The operator's own keys and those of template, primaryService, serviceAccount and volumeClaimTemplate take precedence.
+                  default:
+                    labels: &a5 {}
+                    annotations: &a6 {}
+                  type: object
+                  properties:
+                    labels:
+                      default: *a5
+                      type: object
+                      additionalProperties:
+                        type: string
+                        maxLength: 63
+                        pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                      description: labels are added to each object.
+                      maxProperties: 64
+                      x-kubernetes-validations:
+                        - rule: self.all(key, size(key) <= 253 && key.matches('^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                          message: must have keys such as team or example.com/team; correct the key
+                        - rule: self.all(key, key.startsWith('app.kubernetes.io/') || !key.matches('^(([^/]*[.])?(kubernetes.io|k8s.io|metamaster.io)/|controller-revision-hash$)'))
+                          message: must not have keys of kubernetes.io, k8s.io or metamaster.io, except app.kubernetes.io; set them for one kind of object, in template, primaryService or volumeClaimTemplate
+                    annotations:
+                      default: *a6
+                      type: object
+                      additionalProperties:
+                        type: string
+                        maxLength: 4096
+                      description: annotations are added to each object.
+                      maxProperties: 64
+                      x-kubernetes-validations:
+                        - rule: self.all(key, size(key) <= 253 && key.matches('^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                          message: must have keys such as team or example.com/team; correct the key
+                        - rule: self.all(key, key.startsWith('app.kubernetes.io/') || !key.matches('^(([^/]*[.])?(kubernetes.io|k8s.io|metamaster.io)/|controller-revision-hash$)'))
+                          message: must not have keys of kubernetes.io, k8s.io or metamaster.io, except app.kubernetes.io; set them for one kind of object, in template, primaryService or volumeClaimTemplate
               required:
                 - bucket
                 - template

@@ -9,6 +9,7 @@ export const wal = section("wal configures how the write-ahead log is shipped to
   ).default("500ms"),
   maxRetained: size(
     "maxRetained is the most disk space for files that RocksDB has deleted but that are not uploaded yet.",
+    "16MiB",
   ).default("8GiB"),
 });
 
@@ -18,6 +19,7 @@ export const checkpoint = section(
     interval: duration("interval is the time between two checkpoints.", "1s", "24h").default("5m"),
     walBytes: size(
       "walBytes is the amount of shipped WAL after which the next checkpoint starts early.",
+      "1MiB",
     ).default("256MiB"),
   },
 );

@@ -21,6 +21,10 @@ export const PROXIED_PORTS_LABEL = `${GROUP}/proxied-ports`;
  * which may lack the volumes, ports and probes that belong to the new settings.
  */
 export const CONFIG_ANNOTATION = `${GROUP}/config`;
+/** On a pod: the settings that its sidecar reloads, as JSON. */
+export const SETTINGS_ANNOTATION = `${GROUP}/settings`;
+/** On a pod: the digest of its template without what can change while it runs. */
+export const TEMPLATE_ANNOTATION = `${GROUP}/template`;
 /** On a pod: the name of the master's container. kubectl uses it, too. */
 export const MASTER_ANNOTATION = "kubectl.kubernetes.io/default-container";
 /** On a pod: `https` if its sidecar serves HTTPS. The chart's PodMonitor uses it, too. */

@@ -16,6 +16,8 @@ export interface ClusterState {
     | undefined;
   /** Why Kubernetes can't create missing pods. */
   readonly podCreationError?: string | undefined;
+  /** Why running pods can't get the settings, labels and annotations of the spec. */
+  readonly podUpdateError?: string | undefined;
   readonly resize?: ResizeState;
   /** The image of the members' sidecars, if this operator would use another one. */
   readonly outdatedSidecar?: string | undefined;

@@ -7,6 +7,7 @@ import type { EventRecorder } from "../kube/event-recorder.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
 import { primaryOf, unreachablePrimary, type Member } from "../members/member.ts";
+import { inheriting } from "../objects/live-metadata.ts";
 import { bypassError, proxyLabels } from "../objects/reply-proxy.ts";
 import { servedPorts, type ServedPorts } from "../objects/served-ports.ts";
 import { disruptionBudget, primaryService } from "../objects/services.ts";
@@ -55,7 +56,7 @@ export class EssentialObjects {
     this.#backoffs.set(kind, backoff);
     if (backoff.rejectionOf(kind) !== undefined) return;
     try {
-      await writer.apply(manifest, store.current(manifest));
+      await writer.apply(inheriting(cluster, manifest), store.current(manifest));
       backoff.reset();
     } catch (error) {
       if (!(error instanceof RejectedError)) throw error;

@@ -37,6 +37,7 @@ const WORST_FIRST: readonly (Reason | "WritesUnprotected")[] = [
   "Scaling",
   "NoStandby",
   "MembersMissing",
+  "Reloading",
   "Resizing",
   "RecentFailover",
 ];

@@ -13,6 +13,7 @@ import { observeMembers } from "../members/observe-members.ts";
 import { ReplicationLag } from "../members/replication-lag.ts";
 import type { ReadMemberReport } from "../members/status-client.ts";
 import { clusterObjects } from "../objects/cluster-objects.ts";
+import { inheriting } from "../objects/live-metadata.ts";
 import { FINALIZER, namespaceOf } from "../objects/metadata.ts";
 import {
   currentRendering,
@@ -22,6 +23,7 @@ import {
 } from "../objects/rendering.ts";
 import { nothing, type Action } from "./action.ts";
 import { applyObjects, volumeClaimTemplatesOf } from "./apply.ts";
+import { PodUpdater, withCurrentRevisions } from "./changes/pod-updater.ts";
 import type { ClusterState } from "./cluster-state.ts";
 import { continueDeletion } from "./delete.ts";
 import { currentPorts, EssentialObjects } from "./essential-objects.ts";
@@ -63,6 +65,7 @@ export interface ReconcilerDeps {
 interface Memory {
   readonly lag: ReplicationLag;
   readonly podCreation: PodCreation;
+  readonly pods: PodUpdater;
   readonly volumes: VolumeUpdater;
   readonly switchovers: SwitchoverRequests;
   readonly attempt: SwitchoverAttempt;
@@ -119,7 +122,7 @@ export class Reconciler {
       readReport,
     });
     const set = store.get("StatefulSet", name, namespace);
-    const context: Context = { cluster, members, set, memory };
+    const context: Context = { cluster, members: withCurrentRevisions(members, set), set, memory };
     try {
       return cluster.metadata.deletionTimestamp === undefined
         ? await this.#reconcileSpec(context)
@@ -136,6 +139,7 @@ export class Reconciler {
     return {
       lag: new ReplicationLag(clock),
       podCreation: new PodCreation(this.#deps),
+      pods: new PodUpdater(this.#deps),
       volumes: new VolumeUpdater(this.#deps),
       switchovers: new SwitchoverRequests(this.#deps),
       attempt: new SwitchoverAttempt(),
@@ -193,6 +197,7 @@ export class Reconciler {
       action: shown,
       replicas: cluster.spec.replicas,
       podCreationError: await this.#podCreationError(context),
+      podUpdateError: await memory.pods.update(members, set),
       resize,
       switchoverError,
       outdatedSidecar: rendering && outdatedSidecar(cluster, rendering, this.#config.image),
@@ -343,7 +348,7 @@ export class Reconciler {
     memory,
   }: Context): Promise<NonNullable<ClusterState["resize"]>> {
     const claims = this.#deps.store.listOf("PersistentVolumeClaim", cluster);
-    await memory.volumes.update(claims, cluster.spec.volumeClaimTemplate);
+    await memory.volumes.update(claims, inheriting(cluster, cluster.spec.volumeClaimTemplate));
     const podNames = members.map(({ name }) => name);
     const { error, progress } = resizeStateOf(claims, podNames);
     return { error: memory.volumes.error ?? error, progress };

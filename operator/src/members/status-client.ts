@@ -43,6 +43,7 @@ const report = z.looseObject({
   lastError: z.string().optional(),
   bucketError: z.string().optional(),
   warning: z.string().optional(),
+  settings: z.record(z.string(), z.unknown()).optional(),
   canTakeOver: z.boolean().optional(),
   isCompletingSwitchover: z.boolean().optional(),
   failedCanary: z

@@ -1,6 +1,7 @@
 import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Manifest } from "../base/object.ts";
+import { inheriting } from "./live-metadata.ts";
 import { clusterRoleBinding, role, roleBinding, serviceAccount } from "./rbac.ts";
 import { inputsOf, renderedAnnotation, restartedAt, type Rendering } from "./rendering.ts";
 import { disruptionBudget, headlessService, primaryService, standbyService } from "./services.ts";
@@ -40,7 +41,7 @@ export function clusterObjects(
       template: rendering.template,
       annotations: renderedAnnotation(rendering),
     }),
-  ];
+  ].map((manifest) => inheriting(cluster, manifest));
 }
 
 function render(cluster: MetaMasterCluster, image: string): Rendering {

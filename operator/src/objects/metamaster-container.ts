@@ -7,13 +7,14 @@ import type {
   V1VolumeMount,
 } from "@kubernetes/client-node";
 import { SIDECAR_CONTAINER, type Spec } from "../../../crds/src/index.ts";
-import { CONFIG_ANNOTATION } from "../base/labels.ts";
+import { CONFIG_ANNOTATION, SETTINGS_ANNOTATION } from "../base/labels.ts";
 import {
   CA_DIRECTORY,
   CONFIG_DIRECTORY,
   CONFIG_FILE,
   CREDENTIALS_DIRECTORY,
   KEYS_DIRECTORY,
+  SETTINGS_FILE,
 } from "./sidecar-config.ts";
 
 // The sidecar's image, its configuration and its access to the bucket.
@@ -81,9 +82,12 @@ export function sidecarMounts({ bucket }: Spec): V1VolumeMount[] {
 
 export function sidecarVolumes({ bucket }: Spec): V1Volume[] {
   const { credentials, ca, encryption } = bucket;
-  const config = fieldRef(`metadata.annotations['${CONFIG_ANNOTATION}']`);
+  const items = [
+    { path: CONFIG_FILE, ...fieldRef(`metadata.annotations['${CONFIG_ANNOTATION}']`) },
+    { path: SETTINGS_FILE, ...fieldRef(`metadata.annotations['${SETTINGS_ANNOTATION}']`) },
+  ];
   return [
-    { name: CONFIG_VOLUME, downwardAPI: { items: [{ path: CONFIG_FILE, ...config }] } },
+    { name: CONFIG_VOLUME, downwardAPI: { items } },
     { name: TEMPORARY_VOLUME, emptyDir: {} },
     ...(credentials === undefined
       ? []

@@ -230,7 +230,7 @@ function configOf(changes: object): string | undefined {
 }
 
 test("a change of the configuration changes the pod template, a change of the replicas doesn't", () => {
-  expect(configOf({ checkpoint: { interval: "1m" } })).not.toBe(configOf({}));
+  expect(configOf({ exclude: ["logs"] })).not.toBe(configOf({}));
   expect(configOf({ replicas: 5 })).toBe(configOf({}));
 });
 
@@ -292,7 +292,7 @@ test("another version of the operator keeps the rendering until the spec changes
   const irrelevant = cluster({ replicas: 7, deletionPolicy: "Delete" });
   expect(currentRendering(irrelevant, set, 1)).toEqual(rendering);
   expect(currentRendering(cluster(), set, 0)).toBeUndefined();
-  expect(currentRendering(cluster({ checkpoint: { interval: "1m" } }), set, 1)).toBeUndefined();
+  expect(currentRendering(cluster({ exclude: ["logs"] }), set, 1)).toBeUndefined();
   const annotations = { "metamaster.io/restarted-at": "now" };
   const restarted = { ...cluster(), metadata: { ...cluster().metadata, annotations } };
   expect(currentRendering(restarted, set, 1)).toBeUndefined();
@@ -305,12 +305,12 @@ test("another version of the operator keeps the rendering until the spec changes
 
 test("fields with their default value don't affect the rendering, because a new operator may add some", () => {
   const more = structuredClone(cluster());
-  const { checkpoint, ...spec } = more.spec;
-  expect(inputsOf({ ...more, spec: { ...spec, checkpoint: {} } as typeof more.spec })).toBe(
+  const { stop, ...spec } = more.spec;
+  expect(inputsOf({ ...more, spec: { ...spec, stop: {} } as typeof more.spec })).toBe(
     inputsOf(cluster()),
   );
   expect(inputsOf(cluster({ exclude: ["logs"] }))).not.toBe(inputsOf(cluster()));
-  expect(checkpoint.interval).not.toBe("");
+  expect(stop.grace).not.toBe("");
 });
 
 test("the keys of an encrypted cluster are mounted for the sidecar and not for the master", () => {

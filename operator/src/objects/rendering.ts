@@ -1,5 +1,6 @@
 import type { V1PodTemplateSpec, V1StatefulSet } from "@kubernetes/client-node";
 import {
+  effectOf,
   GROUP,
   resource,
   SIDECAR_CONTAINER,
@@ -26,18 +27,6 @@ export interface Rendering {
   readonly template: V1PodTemplateSpec;
 }
 
-/** Fields of the spec that don't affect pods. */
-const IGNORED: ReadonlySet<string> = new Set([
-  "replicas",
-  "switchover",
-  "update",
-  "deletionPolicy",
-  "primaryEviction",
-  "primaryService",
-  "volumeClaimTemplate",
-  "serviceAccount",
-]);
-
 /** A spec with all defaults, and with required values that no one uses. */
 const defaults = resource.shape.spec.parse({
   bucket: { url: "s3://none/none" },
@@ -50,13 +39,23 @@ const defaults = resource.shape.spec.parse({
  * version of the operator can add fields.
  */
 export function inputsOf({ spec, metadata }: MetaMasterCluster): string {
-  const relevant = Object.entries(spec).filter(([key]) => !IGNORED.has(key));
   return digestOf([
-    canonical(withoutDefaults(Object.fromEntries(relevant), defaults)),
+    canonical(withoutDefaults(podFields(spec, []), defaults)),
     restartedAt(metadata),
-    // Of serviceAccount, only this reaches the pods.
+    // Of serviceAccount.annotations, only this reaches the pods.
     ...Object.keys(identityLabels(spec)),
   ]);
+}
+
+/** The fields that a running pod can't take on. */
+function podFields(value: unknown, path: readonly string[]): unknown {
+  const effect = effectOf(path);
+  if (effect !== undefined) return effect === "NewPods" || effect === "Never" ? value : undefined;
+  return Object.fromEntries(
+    Object.entries(isRecord(value) ? value : {})
+      .map(([key, each]) => [key, podFields(each, [...path, key])] as const)
+      .filter(([, each]) => each !== undefined),
+  );
 }
 
 export function restartedAt({ annotations }: MetaMasterCluster["metadata"]): string | undefined {

@@ -1,5 +1,10 @@
 import { stringify } from "yaml";
-import { HTTP_PORT, LOCAL_HTTP_PORT, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import {
+  HTTP_PORT,
+  LOCAL_HTTP_PORT,
+  type MetaMasterCluster,
+  type Spec,
+} from "../../../crds/src/index.ts";
 import { podName } from "./metadata.ts";
 import { probeSettings } from "./held-master.ts";
 import { proxiedPorts } from "./reply-proxy.ts";
@@ -7,6 +12,7 @@ import { TLS_DIRECTORY } from "./sidecar-tls.ts";
 import { syncDirectory } from "./sync-library.ts";
 
 export const CONFIG_FILE = "metamaster.yaml";
+export const SETTINGS_FILE = "settings.json";
 export const CONFIG_DIRECTORY = "/etc/metamaster";
 export const CREDENTIALS_DIRECTORY = "/etc/metamaster-credentials";
 export const CA_DIRECTORY = "/etc/metamaster-ca";
@@ -45,11 +51,8 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
       listen: `*:${proxyPort}`,
       master: `127.0.0.1:${port}`,
     })),
-    wal: spec.wal,
-    checkpoint: spec.checkpoint,
-    retention: spec.retention,
+    settingsFile: SETTINGS_FILE,
     election: { type: "Lease", lease: spec.failover.leaseDuration },
-    failover: { restartGrace: spec.failover.restartGrace },
     health: spec.health,
     stop: spec.stop,
     http: {
@@ -57,6 +60,22 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
       remoteAddress: `*:${HTTP_PORT}`,
       tlsDirectory: spec.sidecar.tls && TLS_DIRECTORY,
     },
-    logging: { level: spec.sidecar.logLevel, format: "Json" },
+    logging: { format: "Json" },
   });
+}
+
+/** The fields of the spec that a running sidecar reloads, by the names of its settings. */
+export function sidecarSettings(spec: Spec): Readonly<Record<string, string | number>> {
+  const { wal, checkpoint, retention } = spec;
+  return {
+    "wal.maxDelay": wal.maxDelay,
+    "wal.maxRetained": wal.maxRetained,
+    "checkpoint.interval": checkpoint.interval,
+    "checkpoint.walBytes": checkpoint.walBytes,
+    "retention.snapshots": retention.snapshots,
+    "retention.window": retention.window,
+    "retention.gracePeriod": retention.gracePeriod,
+    "failover.restartGrace": spec.failover.restartGrace,
+    "logging.level": spec.sidecar.logLevel,
+  };
 }

@@ -19,6 +19,7 @@ import { CONFIG_ANNOTATION, MASTER_ANNOTATION } from "../base/labels.ts";
 import type { Manifest } from "../base/object.ts";
 import { affinityOf } from "./affinity.ts";
 import { heldCommands } from "./held-master.ts";
+import { withLiveMetadata } from "./live-metadata.ts";
 import { identityLabels, labelsOf, ownedMetadata, selectorLabels } from "./metadata.ts";
 import {
   sidecarMounts,
@@ -78,7 +79,7 @@ export function statefulSet(
       // A member that comes back reuses the data on its volume.
       persistentVolumeClaimRetentionPolicy: { whenDeleted: "Retain", whenScaled: "Retain" },
       selector: { matchLabels: selectorLabels(cluster) },
-      template: config.template,
+      template: withLiveMetadata(cluster, config.template),
       volumeClaimTemplates: [...(config.volumeClaimTemplates ?? [volumeClaimTemplate(cluster)])],
     },
   };

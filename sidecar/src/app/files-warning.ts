@@ -21,7 +21,8 @@ export async function reportFilesWarning(
     const found = warning();
     if (found === served.filesWarning) continue;
     served.filesWarning = found;
-    if (found === undefined) logger.info({}, "The files with credentials and keys are valid again");
+    if (found === undefined)
+      logger.info({}, "The files with credentials, keys and settings are valid again");
     else logger.warn({}, found);
   }
 }

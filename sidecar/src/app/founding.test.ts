@@ -29,7 +29,7 @@ test.each(
 )("founding needs a request and no earlier cluster: `%s` and %s", async (setting, state, read) => {
   const { config } = parseConfig(BASE + setting, { file: "f", assignments: [], environment: {} });
   const lease = (read && { store: { read } as unknown as LeaseStore }) as Wiring["lease"];
-  const wiring = { config: layerConfigOf(config, "nonce"), lease };
+  const wiring = { config: layerConfigOf({ config }, "nonce"), lease };
   const checked = checkMayFound(wiring, "url", new AbortController().signal);
   // Any error that is not transient ends the member.
   const result = await checked.then(

@@ -32,18 +32,25 @@ export interface LayerConfig {
   readonly verifier: DiskVerifierConfig;
 }
 
-/** `nonce` identifies this run of the process. */
-export function layerConfigOf(config: Config, nonce: string): LayerConfig {
+/** `config` changes with the settings file. */
+type Live = { readonly config: Config };
+
+/**
+ * `nonce` identifies this run of the process. The settings that can change are getters, so a layer
+ * must read them each time.
+ */
+export function layerConfigOf(live: Live, nonce: string): LayerConfig {
+  const { config } = live;
   return {
     cluster: config.cluster,
-    member: memberConfigOf(config, nonce),
+    member: memberConfigOf(live, nonce),
     onBucketLoss: config.election.onBucketLoss,
     location: locationOf(config),
     bootstrapFrom: config.bootstrapFrom,
-    ship: shipConfigOf(config),
+    ship: shipConfigOf(live),
     put: putDefaults,
     fetch: fetchDefaults,
-    collector: collectorConfigOf(config),
+    collector: collectorConfigOf(live),
     verifier: diskVerifierDefaults,
   };
 }
@@ -78,8 +85,9 @@ export function layoutOf({ dataDirectory, databases, exclude }: Config): Layout 
   return { dataDirectory, databases, exclude };
 }
 
-function memberConfigOf(config: Config, nonce: string): MemberConfig {
-  const { member, election, health, failover, stop } = config;
+function memberConfigOf(live: Live, nonce: string): MemberConfig {
+  const { config } = live;
+  const { member, election, health, stop } = config;
   return {
     ...defaultMemberConfig({ member, nonce }, election.lease),
     bootstrap: bootstrapOf(config),
@@ -92,7 +100,9 @@ function memberConfigOf(config: Config, nonce: string): MemberConfig {
       hasNoCheck: healthCheck(config).type === "None",
     },
     failover: {
-      restartGraceMs: failover.restartGrace,
+      get restartGraceMs() {
+        return live.config.failover.restartGrace;
+      },
       openTimeoutMs: health.startupTimeout,
       triesAfterRestart: election.type !== "Lease",
     },
@@ -100,12 +110,26 @@ function memberConfigOf(config: Config, nonce: string): MemberConfig {
   };
 }
 
-function shipConfigOf(config: Config): ShipConfig {
+function shipConfigOf(live: Live): ShipConfig {
   return {
     ...shipDefaults,
-    layout: layoutOf(config),
-    wal: { maxDelayMs: config.wal.maxDelay, maxRetainedBytes: config.wal.maxRetained },
-    checkpoint: { intervalMs: config.checkpoint.interval, walBytes: config.checkpoint.walBytes },
+    layout: layoutOf(live.config),
+    wal: {
+      get maxDelayMs() {
+        return live.config.wal.maxDelay;
+      },
+      get maxRetainedBytes() {
+        return live.config.wal.maxRetained;
+      },
+    },
+    checkpoint: {
+      get intervalMs() {
+        return live.config.checkpoint.interval;
+      },
+      get walBytes() {
+        return live.config.checkpoint.walBytes;
+      },
+    },
   };
 }
 
@@ -117,13 +141,18 @@ function bootstrapOf({ bootstrap, bootstrapFrom }: Config): Config["bootstrap"] 
   return bootstrapFrom === undefined ? bootstrap : "Adopt";
 }
 
-function collectorConfigOf({ retention }: Config): CollectorConfig {
-  const { snapshots, window, gracePeriod } = retention;
+function collectorConfigOf(live: Live): CollectorConfig {
   return {
     ...collectorDefaults,
     // Tests and demonstrations set a short grace period and want to see its effect.
-    intervalMs: Math.min(collectorDefaults.intervalMs, Math.max(MIN_ROUND_MS, gracePeriod)),
-    retention: { snapshots, windowMs: window, gracePeriodMs: gracePeriod },
+    get intervalMs() {
+      const { gracePeriod } = live.config.retention;
+      return Math.min(collectorDefaults.intervalMs, Math.max(MIN_ROUND_MS, gracePeriod));
+    },
+    get retention() {
+      const { snapshots, window, gracePeriod } = live.config.retention;
+      return { snapshots, windowMs: window, gracePeriodMs: gracePeriod };
+    },
   };
 }
 

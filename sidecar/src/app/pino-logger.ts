@@ -11,8 +11,15 @@ export interface LoggerConfig {
   readonly member: string;
 }
 
+export interface LevelLogger extends Logger {
+  setLevel(level: LoggerConfig["level"]): void;
+}
+
 /** Logs to standard error without blocking: readable text on a terminal, JSON elsewhere. */
-export async function createLogger(config: LoggerConfig, isTerminal: boolean): Promise<Logger> {
+export async function createLogger(
+  config: LoggerConfig,
+  isTerminal: boolean,
+): Promise<LevelLogger> {
   const output = { write: (line: string): void => standardError.write(line) };
   const readable = config.format === "Pretty" || (config.format === "Auto" && isTerminal);
   return adapt(pinoLogger(config, readable ? await prettyStream(output, isTerminal) : output));
@@ -54,8 +61,9 @@ function rounded(_key: string, value: unknown): unknown {
 /** Longer than other lines, because an error ends with what to do. */
 const ERROR_MAX = 2000;
 
-export function adapt(logger: PinoLogger): Logger {
+export function adapt(logger: PinoLogger): LevelLogger {
   return {
+    setLevel: (level) => void (logger.level = level.toLowerCase()),
     debug: (fields, message) => logger.debug(fields, redact(message)),
     info: (fields, message) => logger.info(fields, redact(message)),
     warn: (fields, message) => logger.warn(fields, redact(message)),

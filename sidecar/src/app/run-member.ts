@@ -8,6 +8,7 @@ import { checkReplyProgram, REPLY_PROGRAM } from "../durability/native-replies.t
 import { ReplyProxy } from "../durability/reply-proxy.ts";
 import { SyncServer } from "../durability/sync-server.ts";
 import { parseFileName } from "../formats/rocksdb/file-names.ts";
+import type { LiveConfig } from "../config/live-config.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import type { Master } from "../master/master.ts";
 import type { MemberEnd } from "../member/member-context.ts";
@@ -44,7 +45,9 @@ import { productVersion, type System } from "./system.ts";
 import { lockDirectoriesOf } from "./layer-config.ts";
 
 export interface RunMemberDeps {
+  /** As it was at the start. */
   readonly config: LoadedConfig["config"];
+  readonly live: LiveConfig;
   readonly master: MasterMaker;
   readonly system: System;
   readonly logger: Logger;
@@ -131,6 +134,7 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
   const served: RunningMember = new RunningMember(made, facts, metrics, {
     clock: system.clock,
     gate: deps.master.container?.containerGate,
+    live: deps.live,
   });
   const listeners = new MemberListeners(config, { ...system, logger, member: served });
   served.certificate = listeners.certificate;
@@ -139,6 +143,7 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
   const inBackground: ServedRun["inBackground"] = (task) => void tasks.push(task(ended.signal));
   try {
     url = await listeners.listen();
+    inBackground((signal) => deps.live.run(signal));
     return await runMaster({ ...deps, made, metrics, served, inBackground }, master);
   } finally {
     ended.abort(new Error("the member has ended"));
@@ -149,11 +154,11 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
 }
 
 function environmentOf(
-  { config, system, logger, progress, kubernetes }: RunDeps,
+  { config, live, system, logger, progress, kubernetes }: RunDeps,
   metrics: MemberMetrics,
 ): Omit<Wiring, "master" | "hooks"> {
   return {
-    config: layerConfigOf(config, Buffer.from(system.random.bytes(16)).toString("hex")),
+    config: layerConfigOf(live, Buffer.from(system.random.bytes(16)).toString("hex")),
     system,
     logger,
     progress,
@@ -189,7 +194,9 @@ async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
   for (const proxy of proxies) inBackground((signal) => proxy.run(served.board, signal));
   if (run.master.container !== undefined) inBackground(run.master.container.guard);
   const warning = (): string | undefined =>
-    made.replica()?.bucket.history.store.warning?.() ?? kubernetes?.warning();
+    made.replica()?.bucket.history.store.warning?.() ??
+    kubernetes?.warning() ??
+    run.live.settings?.problem;
   inBackground((signal) => reportFilesWarning({ ...system, logger, served, warning }, signal));
   return await made.run(scope.signal);
 }

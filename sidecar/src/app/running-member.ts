@@ -1,5 +1,6 @@
 import type { Clock } from "../base/clock.ts";
 import { sharedCall } from "../base/concurrency/shared-call.ts";
+import type { LiveConfig } from "../config/live-config.ts";
 import type { MasterInspector } from "../durability/master-inspector.ts";
 import { protectionOf, type Verdict } from "../durability/protection.ts";
 import type { ReplyProxy } from "../durability/reply-proxy.ts";
@@ -27,6 +28,7 @@ const METRICS_EVERY_MS = 200;
 interface RunningMemberDeps {
   readonly clock: Clock;
   readonly gate: Gate | undefined;
+  readonly live: Pick<LiveConfig, "settings">;
 }
 
 /** The member as HTTP and the metrics show it, with what the process around it knows. */
@@ -38,6 +40,7 @@ export class RunningMember implements ServedMember {
   readonly #metrics: MemberMetrics;
   readonly #metricsText: () => Promise<string>;
   readonly #facts: ProcessFacts;
+  readonly #live: RunningMemberDeps["live"];
   readonly #replica: MadeMember["replica"];
   /** Set before the member starts. */
   inspector: Pick<MasterInspector, "latest" | "masterStarting"> | undefined;
@@ -70,6 +73,7 @@ export class RunningMember implements ServedMember {
     this.board = made.member.roles;
     this.gate = gate;
     this.#facts = facts;
+    this.#live = deps.live;
     this.#replica = () => made.replica();
     this.#metrics = metrics;
     this.#metricsText = sharedCall(clock, METRICS_EVERY_MS, () => metrics.registry.metrics());
@@ -131,6 +135,7 @@ export class RunningMember implements ServedMember {
       clusterUid: replica?.bucket.history.cluster.uid,
       bucketError: memberStatus.writeError ?? replica?.bucketError,
       warning: this.filesWarning,
+      settings: this.#live.settings?.values,
       verification: replica?.verification,
       acknowledgedWrites: this.acknowledgedWrites,
       serving: this.servingCheck?.serving,

@@ -46,10 +46,12 @@ export class WiredReplica {
     this.#wiring = wiring;
     this.#replica = replica;
     this.verifier = new DiskVerifier(config.verifier, replica);
-    this.#bucketRepair = new BucketRepair(
-      { intervalMs: config.ship.checkpoint.intervalMs },
-      { replica, snapshots: history.snapshots, random: system.random, onDiffers: this.#onDiffers },
-    );
+    this.#bucketRepair = new BucketRepair(config.ship.checkpoint, {
+      replica,
+      snapshots: history.snapshots,
+      random: system.random,
+      onDiffers: this.#onDiffers,
+    });
     this.replication = wrapped(wiring, "replication", this.#makeReplication());
   }
 

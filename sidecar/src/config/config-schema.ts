@@ -224,6 +224,9 @@ export const configSchema = z.strictObject({
     ).prefault("HoldProcess"),
   ),
   probes: operatorOnly(probes),
+  settingsFile: operatorOnly(
+    path("JSON file with the settings that change while the member runs.").optional(),
+  ),
   watchdogSocket: operatorOnly(
     path("Socket of `metamaster watchdog`. `metamaster sidecar` needs it.").optional(),
   ),

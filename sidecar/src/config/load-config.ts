@@ -9,6 +9,7 @@ import { explainIssue, problemText, type PlainIssue, type Problem } from "./prob
 import { configSchema, type Config } from "./config-schema.ts";
 import { realPath } from "./real-path.ts";
 import { pathText } from "./schema-walk.ts";
+import { overridesOf, readSettings, type Settings } from "./settings-file.ts";
 
 export const DEFAULT_CONFIG_FILE = "metamaster.yaml";
 const FILE_BYTES_MAX = 1024 * 1024;
@@ -30,6 +31,8 @@ export interface LoadedConfig {
   /** The settings as they were written, with overrides applied. */
   readonly input: Readonly<Record<string, unknown>>;
   readonly warnings: readonly string[];
+  /** From `settingsFile`. */
+  readonly settings?: Settings;
 }
 
 /** Lists every problem at once. */
@@ -48,7 +51,23 @@ export class ConfigInvalid extends MetaMasterError {
 
 /** Throws `ConfigMissing`, or `ConfigInvalid` with every problem at once. */
 export async function loadConfig(source: ConfigSource): Promise<LoadedConfig> {
-  return parseConfig(await readConfigFile(source.file), source);
+  return await reloadSettings(parseConfig(await readConfigFile(source.file), source));
+}
+
+/** Reads `settingsFile`, which overrides everything else. Returns `loaded` if nothing has changed. */
+export async function reloadSettings(loaded: LoadedConfig): Promise<LoadedConfig> {
+  const { settingsFile } = loaded.config;
+  if (settingsFile === undefined) return loaded;
+  const settings = await readSettings(settingsFile, loaded.settings);
+  if (JSON.stringify(settings) === JSON.stringify(loaded.settings)) return loaded;
+  const overrides = [
+    ...loaded.overrides.filter(({ source }) => source !== settingsFile),
+    ...overridesOf(settings, settingsFile),
+  ];
+  const input = applyOverrides(loaded.document.value, overrides);
+  const { wal, checkpoint, retention, failover, logging } = configSchema.parse(input);
+  const config = { ...loaded.config, wal, checkpoint, retention, failover, logging };
+  return { ...loaded, config, overrides, input, settings };
 }
 
 async function readConfigFile(file: string): Promise<string> {
@@ -123,6 +142,7 @@ function withAbsolutePaths(config: Config, base: string): Config & { readonly me
     member: config.member ?? hostname().slice(0, 63),
     dataDirectory: realPath(dataDirectory),
     watchdogSocket: absolute(config.watchdogSocket),
+    settingsFile: absolute(config.settingsFile),
     election: { ...election, serviceAccount: resolve(base, election.serviceAccount) },
     bucket: {
       ...bucket,

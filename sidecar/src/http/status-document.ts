@@ -38,6 +38,8 @@ interface StartedFacts {
   readonly bucketError: string | undefined;
   /** The member works with earlier credentials, keys or an earlier CA, and a restart would fail. */
   readonly warning: string | undefined;
+  /** In a pod: the values in use of the settings that change without a restart. */
+  readonly settings?: Readonly<Record<string, unknown>> | undefined;
   readonly verification: Verification | undefined;
   readonly acknowledgedWrites: AcknowledgedWrites | undefined;
 }
@@ -105,7 +107,15 @@ export interface StatusDocument extends Omit<StartedFacts, "verification"> {
 export function statusDocument(
   status: MemberStatus,
   facts: ProcessFacts,
-  { clusterUid, bucketError, warning, verification, acknowledgedWrites, serving }: StartedFacts,
+  {
+    clusterUid,
+    bucketError,
+    warning,
+    settings,
+    verification,
+    acknowledgedWrites,
+    serving,
+  }: StartedFacts,
 ): StatusDocument {
   const { role, primary, failovers } = status;
   return {
@@ -125,6 +135,7 @@ export function statusDocument(
     lastError: status.lastError ?? status.ship?.lastError,
     bucketError,
     warning,
+    settings,
     acknowledgedWrites,
     lastFailover: failovers.at(-1),
     failovers,

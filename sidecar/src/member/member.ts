@@ -328,7 +328,9 @@ function emptyMemory(config: MemberConfig, { clock }: MemberDeps): MemberMemory 
   const failedTerms = new FailedTerms({
     member,
     reservedMs: switchover.reservedMs,
-    startMsMax: failover.openTimeoutMs + 2 * failover.restartGraceMs,
+    get startMsMax() {
+      return failover.openTimeoutMs + 2 * failover.restartGraceMs;
+    },
     triesAfterRestart: failover.triesAfterRestart === true,
   });
   return {

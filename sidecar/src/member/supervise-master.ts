@@ -46,7 +46,7 @@ export async function superviseMaster(
 ): Promise<MasterFailure | undefined> {
   const { deps, config, memory, status } = context;
   const { clock, logger, master } = deps;
-  const { restartGraceMs, openTimeoutMs } = config.failover;
+  const { openTimeoutMs } = config.failover;
   const backoff = new Backoff(config.retry, deps.random);
   let failingSinceMs: number | undefined;
   let lastExit: string | undefined;
@@ -56,10 +56,11 @@ export async function superviseMaster(
     const untilMs =
       failingSinceMs === undefined
         ? clock.monotonicMs() + openTimeoutMs
-        : failingSinceMs + restartGraceMs;
+        : failingSinceMs + config.failover.restartGraceMs;
     const run = await runMasterOnce(context, term, untilMs, signal);
     if (signal.aborted) return undefined;
     const nowMs = clock.monotonicMs();
+    const { restartGraceMs } = config.failover;
     const isFirst = failingSinceMs === undefined || run.healthyForMs >= restartGraceMs;
     if (failingSinceMs === undefined || isFirst) {
       failingSinceMs = nowMs;

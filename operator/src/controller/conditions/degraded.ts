@@ -42,6 +42,7 @@ export function degraded(state: ClusterState): Value {
     .map(({ pod }) => lastOutOfMemory(pod))
     .find((each) => each !== undefined && state.nowMs - each.atMs < OUT_OF_MEMORY_RECENT_MS);
   if (outOfMemory !== undefined) return problem("OutOfMemory", outOfMemory.message);
+  if (state.podUpdateError !== undefined) return problem("ApplyRejected", state.podUpdateError);
   if (resize?.error !== undefined) return problem("VolumeUpdateFailed", resize.error);
   for (const { name, report } of members)
     if (report?.warning !== undefined)

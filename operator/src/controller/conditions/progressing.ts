@@ -1,6 +1,7 @@
 import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
 import { RESTARTED_ANNOTATION } from "../../objects/rendering.ts";
 import type { ProgressReason } from "../action.ts";
+import { pendingReload } from "../changes/reloading.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { hasHadPrimary } from "../failover.ts";
 import type { ConditionValue } from "./condition.ts";
@@ -41,6 +42,8 @@ export function progressing(state: ClusterState): Value {
     const message = [`Waiting until ${starting.name} is ready`, describeMember(starting)];
     return active(planned, sentences(message));
   }
+  const reload = pendingReload(cluster, members);
+  if (reload !== undefined) return active("Reloading", reload);
   if (resize?.progress !== undefined) return active("Resizing", resize.progress);
   return { status: "False", reason: "Stable", message: stableMessage(state) };
 }

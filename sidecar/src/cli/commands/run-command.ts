@@ -12,6 +12,7 @@ import {
 } from "../../app/make-master.ts";
 import { runMember } from "../../app/run-member.ts";
 import { createLogger } from "../../app/pino-logger.ts";
+import { LiveConfig } from "../../config/live-config.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { ProgressView } from "../progress-view.ts";
@@ -60,7 +61,8 @@ async function runUntilStopped(
   signals: RunSignals,
   masterOf: (deps: MakeMasterDeps) => MasterMaker,
 ): Promise<number> {
-  const { config, warnings } = await context.config();
+  const loaded = await context.config();
+  const { config, warnings } = loaded;
   const { isTerminal } = context.console;
   const logger = await createLogger({ ...config.logging, member: config.member }, isTerminal);
   for (const warning of warnings) logger.warn({}, warning);
@@ -87,10 +89,16 @@ async function runUntilStopped(
   signals.onDefect((error) => void dieOf(error, logger, running?.master, signals));
   const line = (text: string, fields: object): void => logger.info(fields, text);
   const progress = new ProgressView(context.system.clock, isTerminal ? { line, draw } : { line });
+  const live = new LiveConfig(loaded, {
+    clock: context.system.clock,
+    logger,
+    onChange: ({ logging }) => logger.setLevel(logging.level),
+  });
   try {
     const end = await runMember(
       {
         config,
+        live,
         master: masterOf({ config, system: context.system, logger }),
         system: context.system,
         logger,

@@ -13,7 +13,7 @@ const QUIET_ROUNDS = 4;
 const POLL_MS = 5_000;
 
 export interface PacerDeps {
-  readonly maxDelayMs: number;
+  readonly wal: { readonly maxDelayMs: number };
   readonly directories: () => readonly string[];
   /** Bytes of WAL on the disk that were not read yet. */
   readonly peek: () => Promise<number>;
@@ -57,13 +57,13 @@ export class Pacer {
     this.#backoff.reset();
     this.#quiet = outcome === "shipped" ? 0 : this.#quiet + 1;
     if (this.#deps.isUrgent()) return;
-    if (this.#quiet < QUIET_ROUNDS) await this.#flow(startedMs + this.#deps.maxDelayMs, signal);
+    if (this.#quiet < QUIET_ROUNDS) await this.#flow(startedMs + this.#deps.wal.maxDelayMs, signal);
     else await this.#idle(signal);
   }
 
   /** Measures the WALs until the delay is over or much was written. */
   async #flow(untilMs: number, signal: AbortSignal): Promise<void> {
-    const tickMs = Math.max(TICK_MS_MIN, this.#deps.maxDelayMs / TICKS_PER_DELAY);
+    const tickMs = Math.max(TICK_MS_MIN, this.#deps.wal.maxDelayMs / TICKS_PER_DELAY);
     for (;;) {
       const leftMs = untilMs - this.#clock.monotonicMs();
       if (leftMs <= 0) return;

@@ -153,7 +153,7 @@ export class PrimaryShipper implements Shipper {
       isFinishing: () => this.#isFinishing,
     });
     this.#pacer = new Pacer(fs, clock, {
-      maxDelayMs: wal.maxDelayMs,
+      wal,
       directories: () => this.#files.directories(),
       peek: () => this.#files.peek(),
       isUrgent: () => this.#isUrgent,

@@ -55,8 +55,8 @@ export class WalRetention {
 
   /** Until stopped or the signal aborts (rejects). */
   async run(signal: AbortSignal): Promise<void> {
-    const everyMs = Math.max(PEEK_MS_MIN, this.#config.maxDelayMs);
     while (!this.#isStopped) {
+      const everyMs = Math.max(PEEK_MS_MIN, this.#config.maxDelayMs);
       await sleepOrNotified(this.#clock, everyMs, { notify: this.#stopping, since: 0 }, signal);
       signal.throwIfAborted();
       try {

@@ -102,7 +102,7 @@ export class BucketRepair {
     this.#replica = deps.replica;
     this.#snapshots = deps.snapshots;
     this.#onDiffers = deps.onDiffers;
-    this.#verifier = new BucketVerifier(config.intervalMs, deps);
+    this.#verifier = new BucketVerifier(config, deps);
   }
 
   /** Keys of damaged or archived objects, while this primary replaces them. */
@@ -139,18 +139,18 @@ export class BucketRepair {
    */
   async #run(shipper: RepairingShipper, signal: AbortSignal): Promise<void> {
     const { clock } = this.#replica;
-    const { intervalMs } = this.#config;
     const notify = shipper.snapshotStored;
     let since = notify.count;
-    let nextMs = -Infinity;
+    let checkedMs = -Infinity;
     this.#isRunning = true;
     try {
       while (!signal.aborted) {
         await this.#attempt(signal, () => this.#checkIdentity(shipper, signal));
         if (isClusterGone(this.#identityProblem)) throw this.#identityProblem;
-        if (clock.monotonicMs() >= nextMs || since !== notify.count) {
+        const { intervalMs } = this.#config;
+        if (clock.monotonicMs() >= checkedMs + intervalMs || since !== notify.count) {
           since = notify.count;
-          nextMs = clock.monotonicMs() + intervalMs;
+          checkedMs = clock.monotonicMs();
           await this.#attempt(signal, async () => {
             const lost = await this.#findLost(shipper, signal);
             if (lost.length > 0) await this.#handle(lost, shipper, signal);

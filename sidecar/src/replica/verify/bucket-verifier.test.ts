@@ -19,7 +19,10 @@ beforeEach(async () => {
     return get(key, call);
   };
   const { replica, deps } = world.member("a");
-  verifier = new BucketVerifier(300_000, { ...deps, replica, random: world.random });
+  verifier = new BucketVerifier(
+    { intervalMs: 300_000 },
+    { ...deps, replica, random: world.random },
+  );
 });
 afterEach(() => world.close());
 

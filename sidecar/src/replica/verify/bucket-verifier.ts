@@ -40,7 +40,7 @@ type ObjectProblem = "Damaged" | "Archived";
  * changed, then those that it has not read yet, then those that it has read longest ago.
  */
 export class BucketVerifier {
-  readonly #intervalMs: number;
+  readonly #config: { readonly intervalMs: number };
   readonly #replica: ReplicaDeps;
   readonly #snapshots: SnapshotReader;
   readonly #random: Random;
@@ -51,10 +51,10 @@ export class BucketVerifier {
 
   /** `intervalMs`: the usual time between two checks. */
   constructor(
-    intervalMs: number,
+    config: { readonly intervalMs: number },
     deps: { replica: ReplicaDeps; snapshots: SnapshotReader; random: Random },
   ) {
-    this.#intervalMs = intervalMs;
+    this.#config = config;
     this.#replica = deps.replica;
     this.#snapshots = deps.snapshots;
     this.#random = deps.random;
@@ -78,7 +78,8 @@ export class BucketVerifier {
     const others = objects.filter(({ key }) => !key.startsWith(LOG_PREFIX));
     const entries = objects.filter(({ key }) => key.startsWith(LOG_PREFIX));
     const bytes = others.reduce((sum, { size }) => sum + size, 0);
-    const budget = Math.max(CHECK_BYTES, (bytes * this.#intervalMs) / PASS_MS_MAX) - this.#debt;
+    const budget =
+      Math.max(CHECK_BYTES, (bytes * this.#config.intervalMs) / PASS_MS_MAX) - this.#debt;
     const chosen = this.#choose(others, budget);
     this.#debt = Math.max(0, chosen.bytes - budget);
     const all = new Set([

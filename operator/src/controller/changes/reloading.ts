@@ -1,0 +1,27 @@
+import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
+import { SETTINGS_ANNOTATION } from "../../base/labels.ts";
+import type { Member } from "../../members/member.ts";
+import { sidecarSettings } from "../../objects/sidecar-config.ts";
+
+/** Which member has not confirmed the settings of the spec; undefined: all have. */
+export function pendingReload(
+  { spec, status }: MetaMasterCluster,
+  members: readonly Member[],
+): string | undefined {
+  const wanted = sidecarSettings(spec);
+  const wasPending = status?.conditions?.some(({ reason }) => reason === "Reloading") === true;
+  for (const { name, pod, report } of members) {
+    const given = pod.metadata?.annotations?.[SETTINGS_ANNOTATION];
+    if (given === undefined) continue;
+    if (report === undefined) {
+      if (wasPending || given !== JSON.stringify(wanted))
+        return `Waiting for ${name} to report its settings. It doesn't answer.`;
+      continue;
+    }
+    const missing = Object.entries(wanted)
+      .filter(([key, value]) => report.settings?.[key] !== value)
+      .map(([key, value]) => `${key}=${value}`);
+    if (missing.length > 0) return `Waiting until ${name} uses ${missing.join(", ")}.`;
+  }
+  return undefined;
+}
