@@ -90,6 +90,8 @@ export const conditionReasons = {
     SwitchoverRefused:
       "A planned switchover can't be made, because the primary refuses it or no pod has the requested name. The message says why. The operator keeps trying.",
     DrainBlocked: "The primary's node is being drained, but no other member can take over.",
+    ReplacementBlocked:
+      "A pod must be replaced, but its successor would be refused or would find no node. The pod stays, and the message says why.",
     Deleting: "The resource is being deleted.",
   },
   Degraded: {

@@ -127,6 +127,9 @@ describe("an operator for all namespaces", () => {
       ["list", "events"],
       ["delete", "leases.coordination.k8s.io"],
       ["list", "nodes"],
+      ["create", "pods"],
+      ["get", "persistentvolumes"],
+      ["get", "storageclasses.storage.k8s.io"],
     ] as const)
       expect([verb, resource, await can(verb, resource, "-n", "meta")]).toEqual([
         verb,
@@ -147,7 +150,6 @@ describe("an operator for all namespaces", () => {
       ["list", "secrets"],
       ["create", "secrets"],
       ["patch", "nodes"],
-      ["create", "pods"],
       ["create", "jobs"],
       ["create", "pods/exec"],
       ["delete", "metamasterclusters.metamaster.io"],

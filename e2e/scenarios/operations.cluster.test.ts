@@ -71,8 +71,11 @@ scenario("all nodes with members and their local volumes can be replaced", async
   await cluster.kubectl(["taint", "node", ...nodes, "pool=old:NoSchedule"]);
   await whileWriting(meta, "nodes replaced", async () => {
     await eventually("the way out is shown", async () =>
-      (await meta.message("Degraded")).includes(`annotate pod ${standby} metamaster.io/new-volume`),
+      (await meta.message("Progressing")).includes(
+        `annotate pod ${standby} metamaster.io/new-volume`,
+      ),
     );
+    expect(await meta.pods()).toEqual(members);
     await cluster.kubectl(["annotate", "pod", standby, "metamaster.io/new-volume=true"]);
     await eventually("the primary can be evicted", async () => await isEvicted(name));
     expect((await meta.primaryAndNode()).name).toBe(standby);

@@ -82,6 +82,7 @@ const OPERATOR_ONLY: ReadonlySet<string> = new Set([
   "PodCreationFailed",
   "VolumeUpdateFailed",
   "SwitchoverRefused",
+  "ReplacementBlocked",
 ]);
 /** A member that starts for longer is a problem. */
 const STARTING_MS_MAX = 5 * 60_000;

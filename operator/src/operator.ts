@@ -4,6 +4,7 @@ import type { Logger } from "../../sidecar/src/base/logger.ts";
 import { keyOf } from "./base/object.ts";
 import { Reconciler } from "./controller/reconciler.ts";
 import { WorkQueue } from "./controller/work-queue.ts";
+import { ApiLookup } from "./kube/api-lookup.ts";
 import { EventReader } from "./kube/event-reader.ts";
 import { EventRecorder } from "./kube/event-recorder.ts";
 import { ObjectStore } from "./kube/object-store.ts";
@@ -55,6 +56,7 @@ export class Operator {
         ...deps,
         store: this.#store,
         writer: this.writer,
+        lookup: new ApiLookup(kubeConfig),
         events: new EventReader(kubeConfig),
         recorder: new EventRecorder(this.writer, clock, logger),
       },

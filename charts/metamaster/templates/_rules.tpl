@@ -35,6 +35,10 @@
 - apiGroups: [""]
   resources: ["pods/status"]
   verbs: ["patch"]
+# Only for dry runs: no pod or volume is deleted if its successor would be refused.
+- apiGroups: [""]
+  resources: ["pods", "persistentvolumeclaims"]
+  verbs: ["create"]
 # The operator only deletes a cluster's Lease. The other verbs are here because it grants them to the members, and RBAC only allows granting what one has.
 - apiGroups: ["coordination.k8s.io"]
   resources: ["leases"]

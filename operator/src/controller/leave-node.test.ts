@@ -1,8 +1,18 @@
 import { expect, test } from "@jest/globals";
 import { actionText, testMembers } from "../testing/test-members.ts";
+import { wait } from "./action.ts";
 import { leaveNode, type NodeGoal } from "./leave-node.ts";
+import type { HoldBack } from "./placement/replacement-check.ts";
 
-const goal: NodeGoal = { currentReplicas: 2, maxLagSeconds: 10, hasOpenNode: false };
+const goal: NodeGoal = { currentReplicas: 2, maxLagSeconds: 10 };
+const allow: HoldBack = (action) => action;
+const keeping =
+  (...pods: string[]): HoldBack =>
+  (action) =>
+    action.type === "DeletePod" && pods.includes(action.pod)
+      ? wait("ReplacementBlocked", `${action.pod} stays.`)
+      : action;
+const keep = keeping("m-1", "m-2");
 
 test.each([
   ["P0 S1", "Nothing"],
@@ -19,17 +29,17 @@ test.each([
   ["P0 S1%", "Nothing"],
   ["U0% S1", "Nothing"],
 ])("%s, because of the primary's node: %s", (text, expected) => {
-  expect(actionText(leaveNode(testMembers(text), goal))).toBe(expected);
+  expect(actionText(leaveNode(testMembers(text), goal, keep))).toBe(expected);
 });
 
 test("a blocked drain says what to do", () => {
-  expect(leaveNode(testMembers("P0!"), goal)).toMatchObject({
+  expect(leaveNode(testMembers("P0!"), goal, keep)).toMatchObject({
     reason: "DrainBlocked",
     message: expect.stringMatching(/no standby\. Increase spec\.replicas/),
   });
-  expect(leaveNode(testMembers("P0! S1!"), goal)).toMatchObject({
+  expect(leaveNode(testMembers("P0! S1!"), goal, keep)).toMatchObject({
     reason: "DrainBlocked",
-    message: expect.stringMatching(/nodes of all standbys are being drained/),
+    message: expect.stringMatching(/no standby is on a node that stays\. m-1 stays/),
   });
 });
 
@@ -41,6 +51,11 @@ test.each([
   ["P0! S1! S2~4", "Switchover m-2"],
   ["P0% S1! S2!", "Wait"],
 ])("%s, when all old nodes are drained and there are new ones: %s", (text, expected) => {
-  const action = leaveNode(testMembers(text), { ...goal, currentReplicas: 3, hasOpenNode: true });
+  const action = leaveNode(testMembers(text), { ...goal, currentReplicas: 3 }, allow);
   expect(actionText(action)).toBe(expected);
+});
+
+test("another standby moves if the last one can't", () => {
+  const action = leaveNode(testMembers("P0! S1! S2!"), goal, keeping("m-2"));
+  expect(actionText(action)).toBe("DeletePod m-1");
 });

@@ -1,20 +1,19 @@
 import { isFollowing, primaryOf, type Member } from "../members/member.ts";
 import { nothing, wait, type Action } from "./action.ts";
+import type { HoldBack } from "./placement/replacement-check.ts";
 import { bestTarget, isOnGoodNode } from "./switchover.ts";
 
 export interface NodeGoal {
   /** The number of pods that must exist before one is moved to another node. */
   readonly currentReplicas: number;
   readonly maxLagSeconds: number;
-  /** There is a node that is Ready and accepts new pods. */
-  readonly hasOpenNode: boolean;
 }
 
 /**
  * Moves the primary off a node that is being drained, which unblocks the eviction of its pod, or
  * off a node that is not Ready, where Kubernetes will evict it.
  */
-export function leaveNode(members: readonly Member[], goal: NodeGoal): Action {
+export function leaveNode(members: readonly Member[], goal: NodeGoal, holdBack: HoldBack): Action {
   const primary = primaryOf(members);
   if (primary === undefined || isOnGoodNode(primary)) return nothing;
   const { name, nodeDrained } = primary;
@@ -24,11 +23,17 @@ export function leaveNode(members: readonly Member[], goal: NodeGoal): Action {
     const message = `Switching over to ${target.name}. ${state}.`;
     return { type: "Switchover", target: target.name, message };
   }
-  const moved = standbyToMove(members, primary, goal);
-  if (moved !== undefined) {
-    const message = `Moving ${moved.name} to another node, so that it can take over. The nodes of all members are being drained.`;
-    return { type: "DeletePod", pod: moved.name, message };
-  }
+  const moves = standbysToMove(members, primary, goal).map(({ name: pod }) => {
+    const message = `Moving ${pod} to another node, so that it can take over. The nodes of all members are being drained.`;
+    return holdBack({ type: "DeletePod", pod, message });
+  });
+  const move = moves.find(({ type }) => type === "DeletePod") ?? moves[0];
+  if (move?.type === "Wait")
+    return wait(
+      "DrainBlocked",
+      `${state}, and no standby is on a node that stays. ${move.message}`,
+    );
+  if (move !== undefined) return move;
   const reason = nodeDrained === undefined ? "SwitchingOver" : "DrainBlocked";
   return wait(reason, `${state}, and ${whyNoTarget(members, primary)}`);
 }
@@ -37,18 +42,17 @@ export function leaveNode(members: readonly Member[], goal: NodeGoal): Action {
  * Upgrades of node pools cordon all old nodes before they drain the first one. Then no standby is
  * on a node where the primary could stay, and the drain would wait forever.
  */
-function standbyToMove(
+function standbysToMove(
   members: readonly Member[],
   primary: Member,
-  { currentReplicas, hasOpenNode }: NodeGoal,
-): Member | undefined {
+  { currentReplicas }: NodeGoal,
+): readonly Member[] {
   const standbys = members.filter((member) => member !== primary);
   const canMove =
-    hasOpenNode &&
     primary.nodeDrained !== undefined &&
     members.length >= currentReplicas &&
     standbys.every((each) => isFollowing(each) && each.nodeDrained !== undefined);
-  return canMove ? standbys.at(-1) : undefined;
+  return canMove ? standbys.toReversed() : [];
 }
 
 function whyNoTarget(members: readonly Member[], primary: Member): string {

@@ -2,12 +2,12 @@ import type { V1StatefulSet } from "@kubernetes/client-node";
 import { expect, test } from "@jest/globals";
 import { testCluster } from "../testing/test-cluster.ts";
 import { actionText, testMembers } from "../testing/test-members.ts";
+import { wait } from "./action.ts";
 import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
 
 const goal: Goal = {
   currentReplicas: 3,
   replicas: 3,
-  hasOpenNode: false,
   switchover: undefined,
   revision: "new",
   updatePolicy: "StandbysFirst",
@@ -25,11 +25,22 @@ test.each<[string, Partial<Goal>, string]>([
   ["S0 S1~60 P2", { switchover, replicas: 2 }, "Wait"],
   ["P0! S1~60 S2", { switchover }, "Switchover m-2"],
   ["P0! S1 S2", { switchover: { ...switchover, target: "m-7" } }, "Switchover m-1"],
-  ["P0! S1! S2!", { replicas: 5 }, "SetReplicas 5"],
-  ["P0! S1! S2!", { hasOpenNode: true }, "DeletePod m-2"],
+  ["P0! S1% S2%", { replicas: 5 }, "SetReplicas 5"],
+  ["P0! S1! S2!", {}, "DeletePod m-2"],
   ["P0 P1 S2'", { replicas: 1 }, "Wait"],
 ])("the first step for %s with %o: %s", (text, changes, expected) => {
   expect(actionText(nextAction(testMembers(text), { ...goal, ...changes }))).toBe(expected);
+});
+
+test("a pod that can't come back stays, and later steps continue", () => {
+  const stays = wait("ReplacementBlocked", "It stays.");
+  const next = (text: string, changes: Partial<Goal>) =>
+    nextAction(testMembers(text), { ...goal, ...changes }, (action) =>
+      action.type === "DeletePod" ? stays : action,
+    );
+  expect(next("P0 S1 S2'", {})).toBe(stays);
+  expect(next("P0! S1! S2!", {})).toMatchObject({ reason: "DrainBlocked" });
+  expect(actionText(next("P0! S1! S2!", { replicas: 5 }))).toBe("SetReplicas 5");
 });
 
 test("no state of the members leads to the deletion of a primary with standbys, or removes it by scaling in", () => {
@@ -90,7 +101,7 @@ test.each<[string, object, string, string, string]>([
   (_what, spec, text, normal, maintenance) => {
     const cluster = testCluster(spec);
     const members = testMembers(text);
-    const goals = [goalOf(cluster, set, true), maintenanceGoalOf(cluster, set, members, true)];
+    const goals = [goalOf(cluster, set), maintenanceGoalOf(cluster, set, members)];
     expect(goals.map((each) => actionText(nextAction(members, each)))).toEqual([
       normal,
       maintenance,
@@ -103,6 +114,6 @@ test.each([
   ["P0' S1' Y2'", "Nothing"],
 ])("without a StatefulSet, the next step for %s: %s", (text, expected) => {
   const members = testMembers(text);
-  const withoutSet = maintenanceGoalOf(testCluster(), undefined, members, true);
+  const withoutSet = maintenanceGoalOf(testCluster(), undefined, members);
   expect(actionText(nextAction(members, withoutSet))).toBe(expected);
 });

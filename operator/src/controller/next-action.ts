@@ -5,6 +5,7 @@ import type { Member } from "../members/member.ts";
 import { nothing, wait, type Action } from "./action.ts";
 import { leaveNode, type NodeGoal } from "./leave-node.ts";
 import { newVolume } from "./new-volume.ts";
+import type { HoldBack } from "./placement/replacement-check.ts";
 import { rollout, type RolloutGoal } from "./rollout.ts";
 import { scale, type ScaleGoal } from "./scale.ts";
 import { pendingSwitchover, requestedSwitchover } from "./switchover.ts";
@@ -14,13 +15,12 @@ export interface Goal extends ScaleGoal, RolloutGoal, NodeGoal {
 }
 
 /** What the spec asks for. */
-export function goalOf(cluster: MetaMasterCluster, set: V1StatefulSet, hasOpenNode: boolean): Goal {
+export function goalOf(cluster: MetaMasterCluster, set: V1StatefulSet): Goal {
   const { spec } = cluster;
   const switchover = pendingSwitchover(cluster);
   return {
     currentReplicas: set.spec?.replicas ?? spec.replicas,
     replicas: spec.replicas,
-    hasOpenNode,
     switchover: switchover && {
       target: switchover.target,
       maxLagSeconds: secondsOf(switchover.maxLag),
@@ -37,14 +37,12 @@ export function maintenanceGoalOf(
   cluster: MetaMasterCluster,
   set: V1StatefulSet | undefined,
   members: readonly Member[],
-  hasOpenNode: boolean,
 ): Goal {
   const replicas = set?.spec?.replicas ?? members.length;
   const { updatePolicy, ...goal } = rolloutGoalOf(cluster, set);
   return {
     currentReplicas: replicas,
     replicas,
-    hasOpenNode,
     switchover: undefined,
     ...goal,
     updatePolicy: updatePolicy === "OnDelete" ? "OnDelete" : "BrokenOnly",
@@ -70,7 +68,11 @@ function rolloutGoalOf(
  * must leave, requested volumes, the number of members, the pod template. A step that waits lets
  * the later ones continue, as long as they don't change the primary.
  */
-export function nextAction(members: readonly Member[], goal: Goal): Action {
+export function nextAction(
+  members: readonly Member[],
+  goal: Goal,
+  holdBack: HoldBack = (action) => action,
+): Action {
   const primaries = members.filter(({ role }) => role === "Primary").map(({ name }) => name);
   if (primaries.length > 1) {
     return wait(
@@ -79,7 +81,7 @@ export function nextAction(members: readonly Member[], goal: Goal): Action {
     );
   }
   const requested = requestedSwitchover(members, goal.switchover, goal.replicas);
-  const fromNode = leaveNode(members, goal);
+  const fromNode = leaveNode(members, goal, holdBack);
   const steps: readonly (() => Action)[] = [
     () => requested,
     () => fromNode,
@@ -89,7 +91,7 @@ export function nextAction(members: readonly Member[], goal: Goal): Action {
   ];
   let waiting: Action = nothing;
   for (const step of steps) {
-    const action = step();
+    const action = holdBack(step());
     if (action.type === "Nothing") continue;
     if (action.type === "Wait") {
       if (waiting.type === "Nothing") waiting = action;

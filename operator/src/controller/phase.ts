@@ -31,6 +31,7 @@ const WORST_FIRST: readonly (Reason | "WritesUnprotected")[] = [
   "VolumeUpdateFailed",
   "StandbyLagging",
   "DrainBlocked",
+  "ReplacementBlocked",
   "SwitchoverRefused",
   "SwitchingOver",
   "Updating",

@@ -1,11 +1,11 @@
-import type { V1PodSpec, V1StatefulSet } from "@kubernetes/client-node";
+import type { V1StatefulSet } from "@kubernetes/client-node";
 import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
 import { RejectedError, statusCodeOf } from "../kube/api-errors.ts";
+import type { ApiLookup } from "../kube/api-lookup.ts";
 import type { EventReader } from "../kube/event-reader.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
-import { nodeState } from "../kube/node-state.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
 import { primaryOf, type Member } from "../members/member.ts";
@@ -27,7 +27,8 @@ import { PodUpdater, withCurrentRevisions } from "./changes/pod-updater.ts";
 import type { ClusterState } from "./cluster-state.ts";
 import { continueDeletion } from "./delete.ts";
 import { currentPorts, EssentialObjects } from "./essential-objects.ts";
-import { goalOf, maintenanceGoalOf, nextAction } from "./next-action.ts";
+import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
+import { ReplacementCheck } from "./placement/replacement-check.ts";
 import { PodCreation } from "./pod-creation.ts";
 import { requeueInterval, type RequeueIntervals } from "./requeue-interval.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
@@ -55,6 +56,7 @@ export interface ReconcilerDeps {
   readonly store: ObjectStore;
   readonly writer: Writer;
   readonly events: EventReader;
+  readonly lookup: ApiLookup;
   readonly recorder: EventRecorder;
   readonly readReport: ReadMemberReport;
   readonly clock: Clock;
@@ -66,6 +68,7 @@ interface Memory {
   readonly lag: ReplicationLag;
   readonly podCreation: PodCreation;
   readonly pods: PodUpdater;
+  readonly replacements: ReplacementCheck;
   readonly volumes: VolumeUpdater;
   readonly switchovers: SwitchoverRequests;
   readonly attempt: SwitchoverAttempt;
@@ -140,6 +143,7 @@ export class Reconciler {
       lag: new ReplicationLag(clock),
       podCreation: new PodCreation(this.#deps),
       pods: new PodUpdater(this.#deps),
+      replacements: new ReplacementCheck(this.#deps),
       volumes: new VolumeUpdater(this.#deps),
       switchovers: new SwitchoverRequests(this.#deps),
       attempt: new SwitchoverAttempt(),
@@ -171,8 +175,8 @@ export class Reconciler {
     const next =
       set === undefined || switchoverError !== undefined
         ? nothing
-        : nextAction(members, {
-            ...goalOf(cluster, set, this.#hasOpenNode(cluster)),
+        : await this.#nextAction(context, {
+            ...goalOf(cluster, set),
             failedTarget: memory.failedTarget.nameIn(members),
           });
     const rendering = currentRendering(cluster, set, members.length);
@@ -218,10 +222,7 @@ export class Reconciler {
   ): Promise<number> {
     const { cluster, members, set, memory } = context;
     if (set !== undefined) await memory.essentials.apply(cluster, members, specProblem.message);
-    const next = nextAction(
-      members,
-      maintenanceGoalOf(cluster, set, members, this.#hasOpenNode(cluster)),
-    );
+    const next = await this.#nextAction(context, maintenanceGoalOf(cluster, set, members));
     const { action, shown } = memory.switchovers.pace(next, primaryOf(members));
     await this.#act(context, action, shown);
     await this.#updateStatus(memory, {
@@ -241,13 +242,10 @@ export class Reconciler {
     return Math.min(requeueAfterMs, memory.applyBackoff.remainingMs);
   }
 
-  /** A node where the scheduler may place a pod of the cluster. */
-  #hasOpenNode({ spec }: MetaMasterCluster): boolean {
-    const { tolerations } = spec.template.spec as V1PodSpec;
-    return this.#deps.store.list("Node").some((node) => {
-      const { drained, notReady } = nodeState(node, tolerations);
-      return drained === undefined && !notReady;
-    });
+  async #nextAction({ members, set, memory }: Context, goal: Goal): Promise<Action> {
+    return await memory.replacements.allowedAction(members, set, (holdBack) =>
+      nextAction(members, goal, holdBack),
+    );
   }
 
   #requeueAfterMs({ members, memory }: Context, isBusy: boolean): number {

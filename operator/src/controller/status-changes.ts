@@ -33,6 +33,7 @@ function textOf(value: unknown): string {
  */
 const WARNINGS: ReadonlySet<string> = new Set([
   "DrainBlocked",
+  "ReplacementBlocked",
   "SwitchoverRefused",
   "SpecInvalid",
   "ApplyRejected",

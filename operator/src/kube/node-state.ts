@@ -17,17 +17,10 @@ const PASSING_TAINT = /^node\.kubernetes\.io\/|not-ready|uninitialized/;
  * `tolerations`: those of a pod on the node. Autoscalers, Karpenter and the handlers of spot
  * instances taint a node before they drain it, each with a key of its own.
  */
-export function nodeState(
-  { spec, status }: V1Node,
-  tolerations: readonly V1Toleration[] = [],
-): NodeState {
+export function nodeState(node: V1Node, tolerations: readonly V1Toleration[] = []): NodeState {
+  const { spec, status } = node;
   const ready = status?.conditions?.find(({ type }) => type === "Ready");
-  const taint = spec?.taints?.find(
-    (each) =>
-      each.effect !== "PreferNoSchedule" &&
-      !PASSING_TAINT.test(each.key) &&
-      !tolerations.some((toleration) => tolerates(toleration, each)),
-  );
+  const taint = blockingTaint(node, tolerations, PASSING_TAINT);
   const tainted = taint && `has the taint ${taint.key}`;
   return {
     drained: spec?.unschedulable === true ? "is cordoned" : tainted,
@@ -36,19 +29,36 @@ export function nodeState(
   };
 }
 
+/** A taint that keeps new pods away. By default only those of the condition Ready are ignored. */
+export function blockingTaint(
+  { spec }: V1Node,
+  tolerations: readonly V1Toleration[] = [],
+  ignored = /^node\.kubernetes\.io\/(not-ready|unreachable)$/,
+): V1Taint | undefined {
+  return spec?.taints?.find(
+    (each) =>
+      each.effect !== "PreferNoSchedule" &&
+      !ignored.test(each.key) &&
+      !tolerations.some((toleration) => tolerates(toleration, each)),
+  );
+}
+
 function tolerates({ key, operator, value, effect }: V1Toleration, taint: V1Taint): boolean {
   if (effect !== undefined && effect !== "" && effect !== taint.effect) return false;
   if (operator === "Exists") return key === undefined || key === "" || key === taint.key;
   return key === taint.key && (value ?? "") === (taint.value ?? "");
 }
 
-/** Removes everything that `nodeState` doesn't need: a node can have 50 KB. */
+/** Removes everything that the operator doesn't need: a node can have 50 KB. */
 export function trimNode(object: KubernetesObject): void {
   const node: V1Node = object;
-  const { name, resourceVersion } = node.metadata ?? {};
+  const { name, resourceVersion, labels } = node.metadata ?? {};
   const { unschedulable, taints } = node.spec ?? {};
   const ready = node.status?.conditions?.filter(({ type }) => type === "Ready") ?? [];
-  node.metadata = { name, resourceVersion } as NonNullable<V1Node["metadata"]>;
+  node.metadata = { name, resourceVersion, labels } as NonNullable<V1Node["metadata"]>;
   node.spec = { unschedulable, taints } as NonNullable<V1Node["spec"]>;
-  node.status = { conditions: ready.map(({ type, status }) => ({ type, status })) };
+  node.status = {
+    allocatable: node.status?.allocatable ?? {},
+    conditions: ready.map(({ type, status }) => ({ type, status })),
+  };
 }

@@ -66,12 +66,32 @@ export class ObjectApi extends KubernetesObjectApi {
     return await this.requestPromise(context);
   }
 
+  async getJson<T extends object>(
+    path: string,
+    query: Readonly<Record<string, string>> = {},
+  ): Promise<T> {
+    const context = this.#request(path, HttpMethod.GET);
+    for (const [name, value] of Object.entries(query)) context.setQueryParam(name, value);
+    return await this.requestPromise<T>(context, UNCHANGED);
+  }
+
+  /** Passes the object through admission without saving it. */
+  async dryRunCreate<T extends Manifest>(manifest: T): Promise<T> {
+    const { apiVersion, kind, metadata } = manifest;
+    const path = await this.specUriPath({ apiVersion, kind, metadata: { ...metadata } }, "create");
+    const context = this.#request(path, HttpMethod.POST);
+    context.setHeaderParam("Content-Type", "application/json");
+    context.setQueryParam("dryRun", "All");
+    context.setBody(JSON.stringify(manifest));
+    return await this.requestPromise<T>(context, UNCHANGED);
+  }
+
   /** The library would drop `metadata.continue` of a list, and with it all pages but the first. */
   protected override async processResponse<T extends KubernetesObject>(
     response: ResponseContext,
     type?: string,
   ): Promise<T> {
-    return type === UNCHANGED && response.httpStatusCode === 200
+    return type === UNCHANGED && response.httpStatusCode < 300
       ? (JSON.parse(await response.body.text()) as T)
       : await super.processResponse(response, type);
   }

@@ -1,0 +1,168 @@
+import type {
+  V1Node,
+  V1PersistentVolumeClaim,
+  V1Pod,
+  V1PodSpec,
+  V1StatefulSet,
+} from "@kubernetes/client-node";
+import { DATA_VOLUME } from "../../../../crds/src/index.ts";
+import { NEW_VOLUME_ANNOTATION } from "../../base/labels.ts";
+import { nameOf, type Manifest } from "../../base/object.ts";
+import type { ApiLookup } from "../../kube/api-lookup.ts";
+import type { ObjectStore } from "../../kube/object-store.ts";
+import { isFollowing, type Member } from "../../members/member.ts";
+import { reachesVolume, whyFull, whyUnfit, type PendingPod } from "./node-filter.ts";
+import { claimUsage, fitsAfterDeletion, podUsage } from "./resource-usage.ts";
+
+/** Each costs a request. If there are more nodes, one of the others is assumed to have room. */
+const NODES_MEASURED_MAX = 20;
+
+export interface ReplacementDeps {
+  readonly store: Pick<ObjectStore, "get" | "list">;
+  readonly lookup: ApiLookup;
+}
+
+export interface Replacement {
+  readonly member: Member;
+  readonly withVolume: boolean;
+  readonly members: readonly Member[];
+  readonly set: V1StatefulSet;
+}
+
+/**
+ * Why a member would not come back if its pod were deleted now, and what to do about it. Undefined:
+ * no reason is known. Without the right to read nodes, only admission is checked.
+ */
+export async function replacementObstacle(
+  replacement: Replacement,
+  deps: ReplacementDeps,
+): Promise<string | undefined> {
+  const { member, withVolume, set } = replacement;
+  const { store, lookup } = deps;
+  const nodeName = member.pod.spec?.nodeName;
+  // Nothing runs in this pod, so nothing can be lost.
+  if (nodeName === undefined || member.pod.status?.phase === "Failed") return undefined;
+  if (member.nodeNotReady && (!withVolume || isFollowing(member)))
+    return `its node ${nodeName} is not Ready, so the pod would never finish terminating. Repair or delete the node.`;
+  const { namespace = "" } = set.metadata ?? {};
+  const claim = store.get("PersistentVolumeClaim", claimNameOf(member), namespace);
+  const knowsNodes = store.get("Node", nodeName) !== undefined;
+  const ofClaim = withVolume ? await claimObstacle(set, claim, knowsNodes, lookup) : undefined;
+  if (ofClaim !== undefined) return ofClaim;
+  const manifest = nextPod(replacement);
+  const { admitted, refusal } = await lookup.dryRunCreate(manifest);
+  let pod = admitted ?? manifest;
+  if (refusal !== undefined) {
+    const old = (await lookup.pod(member.name, namespace)) ?? member.pod;
+    if (!fitsAfterDeletion(refusal, (name) => podUsage(old, name)))
+      return refused("pod", refusal, manifest);
+    // Admission may have added these, and would do so again.
+    const tolerations = [...(pod.spec.tolerations ?? []), ...(old.spec?.tolerations ?? [])];
+    pod = { ...pod, spec: { ...pod.spec, tolerations, priority: old.spec?.priority ?? 0 } };
+  }
+  if (!knowsNodes) return undefined;
+  const volumeName = withVolume ? undefined : claim?.spec?.volumeName;
+  const volume = volumeName === undefined ? undefined : await lookup.volume(volumeName);
+  const peerNodes = replacement.members
+    .filter((each) => each !== member)
+    .flatMap((each) => store.get("Node", each.pod.spec?.nodeName ?? "") ?? []);
+  return await nodeObstacle(member, { pod, volume, peerNodes }, deps);
+}
+
+function claimNameOf({ name }: Member): string {
+  return `${DATA_VOLUME}-${name}`;
+}
+
+/** A name that is free: with that of the old object, the API server would answer nothing else. */
+function trialName(set: V1StatefulSet): string {
+  return `${nameOf(set)}-next`;
+}
+
+/** The pod that the StatefulSet would create. */
+function nextPod({ member, set }: Replacement): Manifest<V1Pod> & { readonly spec: V1PodSpec } {
+  const { metadata, spec = { containers: [] } } = set.spec?.template ?? {};
+  const { namespace = "", uid = "" } = set.metadata ?? {};
+  const data = { name: DATA_VOLUME, persistentVolumeClaim: { claimName: claimNameOf(member) } };
+  const owner = { apiVersion: "apps/v1", kind: "StatefulSet", name: nameOf(set), uid };
+  return {
+    apiVersion: "v1",
+    kind: "Pod",
+    metadata: {
+      ...metadata,
+      name: trialName(set),
+      namespace,
+      ownerReferences: [{ ...owner, controller: true }],
+    },
+    spec: {
+      ...spec,
+      hostname: member.name,
+      subdomain: nameOf(set),
+      volumes: [data, ...(spec.volumes ?? []).filter(({ name }) => name !== DATA_VOLUME)],
+    },
+  };
+}
+
+async function claimObstacle(
+  set: V1StatefulSet,
+  old: V1PersistentVolumeClaim | undefined,
+  mayReadClasses: boolean,
+  lookup: ApiLookup,
+): Promise<string | undefined> {
+  const { metadata, spec = {} } = set.spec?.volumeClaimTemplates?.[0] ?? {};
+  const manifest = {
+    apiVersion: "v1",
+    kind: "PersistentVolumeClaim",
+    metadata: {
+      ...metadata,
+      name: trialName(set),
+      namespace: set.metadata?.namespace ?? "",
+      labels: { ...metadata?.labels, ...set.spec?.selector.matchLabels },
+    },
+    spec,
+  };
+  const { refusal } = await lookup.dryRunCreate(manifest);
+  const freed = (name: string): number => (old === undefined ? 0 : claimUsage(old, name));
+  if (refusal !== undefined && !fitsAfterDeletion(refusal, freed))
+    return refused("volume claim", refusal, manifest);
+  const { storageClassName = "" } = spec;
+  // Volumes that an administrator creates by hand may have a class that exists only as a name.
+  const isNew = storageClassName !== "" && storageClassName !== old?.spec?.storageClassName;
+  return isNew && mayReadClasses && !(await lookup.hasStorageClass(storageClassName))
+    ? `the StorageClass ${storageClassName} doesn't exist. Correct spec.volumeClaimTemplate.`
+    : undefined;
+}
+
+function refused(what: string, refusal: string, { metadata }: Manifest): string {
+  const cause = refusal.replace(` "${metadata.name}"`, "").replace(/\.$/, "");
+  return `the API server refuses the new ${what}: ${cause}. Correct the spec, or what refuses it.`;
+}
+
+async function nodeObstacle(
+  member: Member,
+  pending: PendingPod,
+  { store, lookup }: ReplacementDeps,
+): Promise<string | undefined> {
+  const { name, pod } = member;
+  const isOwn = (node: V1Node): boolean => nameOf(node) === pod.spec?.nodeName;
+  const all = store.list("Node");
+  const nodes = all
+    .filter((node) => reachesVolume(node, pending))
+    .toSorted((a, b) => Number(isOwn(b)) - Number(isOwn(a)));
+  const reasons: string[] = [];
+  let measured = 0;
+  for (const node of nodes) {
+    let reason = whyUnfit(node, pending);
+    if (reason === undefined && ++measured <= NODES_MEASURED_MAX) {
+      const pods = await lookup.podsOn(nameOf(node));
+      const others = pods.filter(({ metadata }) => metadata?.uid !== pod.metadata?.uid);
+      reason = whyFull(node, pending.pod, others);
+    }
+    if (reason === undefined) return undefined;
+    // A tenant may not know the other nodes.
+    reasons.push(`${isOwn(node) ? `its node ${nameOf(node)}` : "another node"} ${reason}`);
+  }
+  const why = [...new Set(reasons)].slice(0, 3).join(", and ");
+  return nodes.length < all.length
+    ? `no node that can use its volume accepts the new pod: ${why || "there is none"}. To let it restore its data on another node, run: kubectl annotate pod ${name} ${NEW_VOLUME_ANNOTATION}=true`
+    : `no node accepts the new pod: ${why}. Correct the template or add a node. If an autoscaler would add one, run: kubectl delete pod ${name}`;
+}

@@ -1,0 +1,57 @@
+import type { V1Container, V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
+import { amountOf } from "../../base/quantity.ts";
+
+/** Sums of fractions such as `100m` aren't exact. */
+const ROUNDING = 1e-6;
+
+export function exceeds(amount: number, limit: number): boolean {
+  return amount > limit + ROUNDING;
+}
+
+/** What the scheduler and a quota count for a pod. Init containers run before the others. */
+export function podAmount({ spec }: V1Pod, kind: "requests" | "limits", resource: string): number {
+  const of = ({ resources }: Pick<V1Container, "resources">): number =>
+    amountOf(resources?.[kind]?.[resource] ?? resources?.limits?.[resource] ?? 0);
+  let running = 0;
+  let peak = 0;
+  for (const container of spec?.initContainers ?? []) {
+    if (container.restartPolicy === "Always") running += of(container);
+    else peak = Math.max(peak, running + of(container));
+  }
+  for (const container of spec?.containers ?? []) running += of(container);
+  return Math.max(running, peak, of(spec ?? {})) + amountOf(spec?.overhead?.[resource] ?? 0);
+}
+
+/** `name`: an entry of a ResourceQuota, such as `limits.cpu`. */
+export function podUsage(pod: V1Pod, name: string): number {
+  if (name === "pods" || name === "count/pods") return 1;
+  const kind = name.startsWith("limits.") ? "limits" : "requests";
+  return podAmount(pod, kind, name.replace(/^(limits|requests)\./, ""));
+}
+
+export function claimUsage({ spec }: V1PersistentVolumeClaim, name: string): number {
+  const [, storageClass] = /^(.*)\.storageclass\.storage\.k8s\.io\//.exec(name) ?? [];
+  if (storageClass !== undefined && storageClass !== spec?.storageClassName) return 0;
+  return name.endsWith("storage") ? amountOf(spec?.resources?.requests?.["storage"] ?? 0) : 1;
+}
+
+/**
+ * Whether a dry run has only failed because a quota still counts the object that is to be replaced.
+ * Quotas are checked last, so everything else has accepted the new object. `freed`: what the old
+ * object uses.
+ */
+export function fitsAfterDeletion(refusal: string, freed: (name: string) => number): boolean {
+  const match = /exceeded quota: \S+, requested: (\S+), used: (\S+), limited: (\S+)/.exec(refusal);
+  if (match === null) return false;
+  const [requested, used, limited] = match.slice(1).map(amountsOf);
+  return [...(requested ?? [])].every(
+    ([name, amount]) =>
+      !exceeds((used?.get(name) ?? 0) - freed(name) + amount, limited?.get(name) ?? 0),
+  );
+}
+
+/** Parses `limits.cpu=1,pods=3`. */
+function amountsOf(list: string): ReadonlyMap<string, number> {
+  const entries = list.split(",").map((entry) => entry.split("="));
+  return new Map(entries.map(([name = "", quantity = ""]) => [name, amountOf(quantity)]));
+}

@@ -1,0 +1,57 @@
+import type { KubeConfig, V1PersistentVolume, V1Pod } from "@kubernetes/client-node";
+import type { Manifest } from "../base/object.ts";
+import { apiMessage, statusCodeOf } from "./api-errors.ts";
+import { ObjectApi } from "./object-api.ts";
+
+/** Requests that change nothing, for what is needed too rarely to watch it. */
+export class ApiLookup {
+  readonly #api: ObjectApi;
+
+  constructor(kubeConfig: KubeConfig) {
+    this.#api = kubeConfig.makeApiClient(ObjectApi);
+  }
+
+  /** The object as admission would store it, or why it would be refused. */
+  async dryRunCreate<T extends Manifest>(
+    manifest: T,
+  ): Promise<{ readonly admitted?: T; readonly refusal?: string }> {
+    try {
+      return { admitted: await this.#api.dryRunCreate(manifest) };
+    } catch (error) {
+      const refusal = apiMessage(error);
+      if (refusal === undefined) throw error;
+      return { refusal };
+    }
+  }
+
+  /** With its whole spec, which the store doesn't keep. */
+  async pod(name: string, namespace: string): Promise<V1Pod | undefined> {
+    return await this.#find(`/api/v1/namespaces/${namespace}/pods/${name}`);
+  }
+
+  /** The pods of all namespaces that use the node's resources. */
+  async podsOn(node: string): Promise<readonly V1Pod[]> {
+    const fieldSelector = `spec.nodeName=${node},status.phase!=Succeeded,status.phase!=Failed`;
+    // Only the API server's cache has an index of the pods by node.
+    const query = { fieldSelector, resourceVersion: "0" };
+    return (await this.#api.getJson<{ readonly items: V1Pod[] }>("/api/v1/pods", query)).items;
+  }
+
+  async volume(name: string): Promise<V1PersistentVolume | undefined> {
+    return await this.#find(`/api/v1/persistentvolumes/${name}`);
+  }
+
+  async hasStorageClass(name: string): Promise<boolean> {
+    const path = `/apis/storage.k8s.io/v1/storageclasses/${encodeURIComponent(name)}`;
+    return (await this.#find(path)) !== undefined;
+  }
+
+  async #find<T extends object>(path: string): Promise<T | undefined> {
+    try {
+      return await this.#api.getJson<T>(path);
+    } catch (error) {
+      if (statusCodeOf(error) === 404) return undefined;
+      throw error;
+    }
+  }
+}
