@@ -60,7 +60,7 @@ export const spec = z
     primaryService,
     primaryEviction: z.enum(["AfterSwitchover", "Immediate"]).default("AfterSwitchover").meta({
       description:
-        "primaryEviction determines when a drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits, and writes are interrupted until a member has taken over.",
+        "primaryEviction determines when a drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits for the primary, and writes are interrupted until a member has taken over.",
     }),
     bootstrap,
     deletionPolicy: z.enum(["Retain", "Delete"]).default("Retain").meta({
@@ -69,7 +69,7 @@ export const spec = z
     }),
     gate: z.enum(["HoldStart", "HoldProcess", "RoleAware"]).default("HoldProcess").meta({
       description:
-        "gate determines where the master runs. With `HoldProcess` its container runs on every member, and its process starts when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready. With `RoleAware` the master runs on every member and must follow its member's role itself.",
+        "gate determines where the master runs. With `HoldProcess` its container runs on every member, and its process starts when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready, and Kubernetes may evict all of them at once. With `RoleAware` the master runs on every member and must follow its member's role itself.",
     }),
     sidecar,
     serviceAccount,

@@ -43,10 +43,10 @@ test("the operator creates the objects of a cluster, restores them after changes
     const edited = (await fixture.get("service", `${name}-primary`)) as V1Service;
     return edited.spec?.selector?.["typo"] === undefined;
   });
-  await fixture.patch("pdb", { spec: { maxUnavailable: 1 } }, `${name}-primary`);
+  await fixture.patch("pdb", { spec: { minAvailable: 0 } }, `${name}-primary`);
   await fixture.until("the budget is restored", async () => {
     const budget = (await fixture.get("pdb", `${name}-primary`)) as V1PodDisruptionBudget;
-    return budget.spec?.maxUnavailable === 0;
+    return budget.spec?.minAvailable === 1;
   });
 });
 

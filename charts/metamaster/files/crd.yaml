@@ -788,7 +788,7 @@ spec:
                           maxLength: 317
                 primaryEviction:
                   default: AfterSwitchover
-                  description: primaryEviction determines when a drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits, and writes are interrupted until a member has taken over. Defaults to "AfterSwitchover".
+                  description: primaryEviction determines when a drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits for the primary, and writes are interrupted until a member has taken over. Defaults to "AfterSwitchover".
                   type: string
                   enum:
                     - AfterSwitchover
@@ -835,7 +835,7 @@ spec:
                     - Delete
                 gate:
                   default: HoldProcess
-                  description: gate determines where the master runs. With `HoldProcess` its container runs on every member, and its process starts when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready. With `RoleAware` the master runs on every member and must follow its member's role itself. Defaults to "HoldProcess".
+                  description: gate determines where the master runs. With `HoldProcess` its container runs on every member, and its process starts when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready, and Kubernetes may evict all of them at once. With `RoleAware` the master runs on every member and must follow its member's role itself. Defaults to "HoldProcess".
                   type: string
                   enum:
                     - HoldStart

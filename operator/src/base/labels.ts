@@ -31,3 +31,5 @@ export const MASTER_ANNOTATION = "kubectl.kubernetes.io/default-container";
 export const SCHEME_ANNOTATION = `${GROUP}/scheme`;
 /** On a pod: `true` replaces it together with its volume. Set by the user. */
 export const NEW_VOLUME_ANNOTATION = `${GROUP}/new-volume`;
+/** On a node. Since Kubernetes 1.35 its pods have it, too. */
+export const ZONE_LABEL = "topology.kubernetes.io/zone";

@@ -7,10 +7,11 @@ import type { EventRecorder } from "../kube/event-recorder.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
 import { primaryOf, unreachablePrimary, type Member } from "../members/member.ts";
+import { disruptionBudgets } from "../objects/disruption-budgets.ts";
 import { inheriting } from "../objects/live-metadata.ts";
 import { bypassError, proxyLabels } from "../objects/reply-proxy.ts";
 import { servedPorts, type ServedPorts } from "../objects/served-ports.ts";
-import { disruptionBudget, primaryService } from "../objects/services.ts";
+import { primaryService } from "../objects/services.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
 
 export interface EssentialObjectsDeps {
@@ -23,7 +24,7 @@ export interface EssentialObjectsDeps {
 /** Applies the objects that a failover needs while the rest of the spec can't be applied. */
 export class EssentialObjects {
   readonly #deps: EssentialObjectsDeps;
-  /** By the kind of the object. */
+  /** By the kind and the name of the object. */
   readonly #backoffs = new Map<string, RetryBackoff>();
 
   constructor(deps: EssentialObjectsDeps) {
@@ -36,8 +37,12 @@ export class EssentialObjects {
     members: readonly Member[],
     specProblem: string,
   ): Promise<void> {
-    // Without the budget a drain would stop the primary at once.
-    await this.#applyOne(cluster, disruptionBudget(cluster), specProblem);
+    const { name, namespace } = cluster.metadata;
+    const replicas = this.#deps.store.get("StatefulSet", name, namespace)?.spec?.replicas ?? 0;
+    const pods = members.map(({ pod }) => pod);
+    // Without the budgets a drain would stop the primary at once.
+    for (const budget of disruptionBudgets(cluster, replicas, pods))
+      await this.#applyOne(cluster, budget, specProblem);
     // With this error, clients could bypass the sidecar. The Service stays as it is.
     if (bypassError(cluster.spec) !== undefined) return;
     // A new primary may have other ports.
@@ -51,17 +56,17 @@ export class EssentialObjects {
     specProblem: string,
   ): Promise<void> {
     const { store, writer, recorder, clock } = this.#deps;
-    const { kind } = manifest;
-    const backoff = this.#backoffs.get(kind) ?? new RetryBackoff(clock);
-    this.#backoffs.set(kind, backoff);
-    if (backoff.rejectionOf(kind) !== undefined) return;
+    const key = `${manifest.kind} ${manifest.metadata.name}`;
+    const backoff = this.#backoffs.get(key) ?? new RetryBackoff(clock);
+    this.#backoffs.set(key, backoff);
+    if (backoff.rejectionOf(key) !== undefined) return;
     try {
       await writer.apply(inheriting(cluster, manifest), store.current(manifest));
       backoff.reset();
     } catch (error) {
       if (!(error instanceof RejectedError)) throw error;
       const { message } = error;
-      backoff.rejected(kind, message);
+      backoff.rejected(key, message);
       if (message !== specProblem)
         await recorder.record(cluster, { type: "Warning", reason: "ApplyRejected", message });
     }

@@ -279,6 +279,7 @@ export class Reconciler {
       served: currentPorts(cluster, members, this.#deps.store),
       clusterWide,
       replicas,
+      pods: members.map(({ pod }) => pod),
       rendering,
       volumeClaimTemplates: set && volumeClaimTemplatesOf(set),
     });

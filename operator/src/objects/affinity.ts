@@ -1,25 +1,27 @@
 import type { V1Affinity, V1PodSpec, V1WeightedPodAffinityTerm } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import { ZONE_LABEL } from "../base/labels.ts";
 import { selectorLabels } from "./metadata.ts";
 
 /**
- * Places the members on different nodes and in different zones if possible, unless the template has
- * rules of its own.
+ * The template's affinity, and a preference for different nodes and zones. A preference never keeps
+ * a pod from being scheduled, so the template's required rules win.
  */
-export function affinityOf(
-  cluster: MetaMasterCluster,
-  { affinity, topologySpreadConstraints }: V1PodSpec,
-): V1Affinity | undefined {
-  if (affinity !== undefined || topologySpreadConstraints !== undefined) return affinity;
+export function affinityOf(cluster: MetaMasterCluster, { affinity }: V1PodSpec): V1Affinity {
   const apart = (topologyKey: string, weight: number): V1WeightedPodAffinityTerm => ({
     weight,
     podAffinityTerm: { topologyKey, labelSelector: { matchLabels: selectorLabels(cluster) } },
   });
+  const own = affinity?.podAntiAffinity?.preferredDuringSchedulingIgnoredDuringExecution;
   return {
+    ...affinity,
     podAntiAffinity: {
+      ...affinity?.podAntiAffinity,
       preferredDuringSchedulingIgnoredDuringExecution: [
+        // The API server rejects other values when it gets the StatefulSet.
+        ...[own ?? []].flat(),
         apart("kubernetes.io/hostname", 100),
-        apart("topology.kubernetes.io/zone", 50),
+        apart(ZONE_LABEL, 50),
       ],
     },
   };

@@ -1,10 +1,11 @@
-import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
+import type { V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Manifest } from "../base/object.ts";
+import { disruptionBudgets } from "./disruption-budgets.ts";
 import { inheriting } from "./live-metadata.ts";
 import { clusterRoleBinding, role, roleBinding, serviceAccount } from "./rbac.ts";
 import { inputsOf, renderedAnnotation, restartedAt, type Rendering } from "./rendering.ts";
-import { disruptionBudget, headlessService, primaryService, standbyService } from "./services.ts";
+import { headlessService, primaryService, standbyService } from "./services.ts";
 import type { ServedPorts } from "./served-ports.ts";
 import { podTemplate, statefulSet } from "./stateful-set.ts";
 
@@ -12,6 +13,7 @@ export interface ClusterObjectsConfig {
   /** The sidecar's image if the spec names none. */
   readonly image: string;
   readonly replicas: number;
+  readonly pods?: readonly V1Pod[];
   readonly volumeClaimTemplates?: readonly V1PersistentVolumeClaim[] | undefined;
   /** What the existing pods were made from, if they must keep it. */
   readonly rendering?: Rendering | undefined;
@@ -35,7 +37,7 @@ export function clusterObjects(
     headlessService(cluster),
     primaryService(cluster, config.served),
     standbyService(cluster),
-    disruptionBudget(cluster),
+    ...disruptionBudgets(cluster, config.replicas, config.pods ?? []),
     statefulSet(cluster, {
       ...config,
       template: rendering.template,

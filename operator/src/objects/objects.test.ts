@@ -263,16 +263,6 @@ test("the data volume is not mounted twice, and the API server rejects another v
   expect(mounts([other!])).toEqual([other, data]);
 });
 
-test("a ready primary can't be evicted", () => {
-  expect(find("PodDisruptionBudget").spec).toMatchObject({
-    maxUnavailable: 0,
-    unhealthyPodEvictionPolicy: "AlwaysAllow",
-  });
-  const immediate = find("PodDisruptionBudget", cluster({ primaryEviction: "Immediate" })).spec;
-  expect(immediate).toMatchObject({ minAvailable: 0 });
-  expect(immediate).not.toHaveProperty("maxUnavailable");
-});
-
 test("the members' permissions are limited to the Lease and the pods of their cluster", () => {
   const { rules } = find("Role");
   expect(rules?.[1]?.resourceNames).toEqual(["meta"]);

@@ -1,6 +1,5 @@
 import type {
   V1ContainerPort,
-  V1PodDisruptionBudget,
   V1Service,
   V1ServicePort,
   V1ServiceSpec,
@@ -83,27 +82,6 @@ function roleService(
       type: "ClusterIP",
       ports: masterPorts(ports),
       selector: { ...selectorLabels(cluster), [ROLE_LABEL]: role },
-    },
-  };
-}
-
-/**
- * Protects the primary from eviction until another member has taken over. Standbys can be evicted
- * at any time, and so can a pod that isn't ready: a dead sidecar can't remove its pod's role label.
- * With `primaryEviction: Immediate` the budget allows each eviction.
- */
-export function disruptionBudget(cluster: MetaMasterCluster): Manifest<V1PodDisruptionBudget> {
-  return {
-    apiVersion: "policy/v1",
-    kind: "PodDisruptionBudget",
-    metadata: ownedMetadata(cluster, `${cluster.metadata.name}-primary`),
-    spec: {
-      // With maxUnavailable: 1, Kubernetes would count the standbys as missing.
-      ...(cluster.spec.primaryEviction === "Immediate"
-        ? { minAvailable: 0 }
-        : { maxUnavailable: 0 }),
-      unhealthyPodEvictionPolicy: "AlwaysAllow",
-      selector: { matchLabels: { ...selectorLabels(cluster), [ROLE_LABEL]: "primary" } },
     },
   };
 }

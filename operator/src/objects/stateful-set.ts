@@ -122,10 +122,9 @@ function volumeClaimTemplate({ spec }: MetaMasterCluster): V1PersistentVolumeCla
 function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec {
   const { spec, metadata } = cluster;
   const user = userPodSpec(spec);
-  const affinity = affinityOf(cluster, user);
   return {
     ...user,
-    ...(affinity === undefined ? {} : { affinity }),
+    affinity: affinityOf(cluster, user),
     serviceAccountName: metadata.name,
     automountServiceAccountToken: user.automountServiceAccountToken ?? false,
     shareProcessNamespace: true,

@@ -133,11 +133,11 @@ test("an obstacle names the member's own node and the way out", async () => {
   );
 });
 
-  const using = (memory: string, more = {}) => ({
-    name: "c",
-    resources: { limits: { memory } },
-    ...more,
-  });
+const using = (memory: string, more = {}) => ({
+  name: "c",
+  resources: { limits: { memory } },
+  ...more,
+});
 
 test("a pod uses the sum of its containers and sidecars, or what an init container needs", () => {
   const sidecar = using("512Mi", { restartPolicy: "Always" });

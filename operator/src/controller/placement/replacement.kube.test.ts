@@ -97,7 +97,10 @@ test.each<[string, Case, RegExp]>([
   const created = await create("Namespace", namespace, {});
   const pod = await create("Pod", "m-0", { spec: { ...podSpec("1"), nodeName: "own" } });
   const claim = { spec: claimSpec({ storage: "10Gi" }) };
-  await api.replace({ ...created, metadata: { name: namespace, labels: { ...given.namespaceLabels } } });
+  await api.replace({
+    ...created,
+    metadata: { name: namespace, labels: { ...given.namespaceLabels } },
+  });
   if (given.object !== undefined) await api.create(given.object(namespace));
   if (given.quota !== undefined) {
     const [name, limit, use] = given.quota;

@@ -1,0 +1,55 @@
+import type { V1Pod, V1PodDisruptionBudget } from "@kubernetes/client-node";
+import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import { ROLE_LABEL } from "../base/labels.ts";
+import type { Manifest } from "../base/object.ts";
+import { ownedMetadata, selectorLabels } from "./metadata.ts";
+
+/**
+ * One budget protects the primary until another member has taken over. The other one lets one
+ * standby go at a time. Both select by the role label, so they work without the operator.
+ *
+ * They use `minAvailable`, because `maxUnavailable` counts all pods of the StatefulSet, also those
+ * with the other role. Neither demands more than a healthy cluster has, or alerts would fire.
+ */
+export function disruptionBudgets(
+  cluster: MetaMasterCluster,
+  replicas: number,
+  pods: readonly V1Pod[],
+): readonly Manifest<V1PodDisruptionBudget>[] {
+  const { spec, status } = cluster;
+  const isLedElsewhere = status?.conditions?.some(({ reason }) => reason === "LedElsewhere");
+  const hasPrimary = replicas > 0 && isLedElsewhere !== true;
+  const standbys = pods.filter(
+    ({ metadata }) =>
+      metadata?.labels?.[ROLE_LABEL] === "standby" && metadata.deletionTimestamp === undefined,
+  );
+  // With `RoleAware`, a readiness probe may pass only on the primary. No budget protects such pods.
+  const areNeverReady =
+    spec.gate === "HoldStart" || (standbys.length > 0 && !standbys.some(isReady));
+  return [
+    budget(cluster, "primary", hasPrimary && spec.primaryEviction !== "Immediate" ? 1 : 0),
+    budget(cluster, "standby", areNeverReady ? 0 : replicas - (hasPrimary ? 2 : 1)),
+  ];
+}
+
+function isReady({ status }: V1Pod): boolean {
+  return (status?.conditions ?? []).some((each) => each.type === "Ready" && each.status === "True");
+}
+
+function budget(
+  cluster: MetaMasterCluster,
+  role: "primary" | "standby",
+  minAvailable: number,
+): Manifest<V1PodDisruptionBudget> {
+  return {
+    apiVersion: "policy/v1",
+    kind: "PodDisruptionBudget",
+    metadata: ownedMetadata(cluster, `${cluster.metadata.name}-${role}`),
+    spec: {
+      minAvailable: Math.max(0, minAvailable),
+      // A broken member must not block a drain, and a dead sidecar can't remove its role label.
+      unhealthyPodEvictionPolicy: "AlwaysAllow",
+      selector: { matchLabels: { ...selectorLabels(cluster), [ROLE_LABEL]: role } },
+    },
+  };
+}
