@@ -14,13 +14,20 @@ export type ConditionType = (typeof conditionTypes)[number];
 /** Part of the API: alerts and scripts depend on them. */
 export const conditionReasons = {
   Ready: {
-    AllMembersReady: "There is a primary, and all other members follow it.",
+    AllMembersReady:
+      "True: clients can write through the Service, and all other members follow the primary.",
+    MembersMissing: "True: clients can write, but fewer members are ready than desired.",
+    SwitchingOver: "The primary changes as planned. After 30 s this counts as an outage.",
     NoPrimary: "There is no primary, so the service is down.",
+    PrimaryNodeLost: "The primary doesn't answer, and its node has failed. The message names it.",
     PrimaryUnreachable:
-      "The operator can't reach the primary. As far as Kubernetes knows, it is running.",
-    PrimaryPodNotReady:
-      "There is a primary, but Kubernetes sends no clients to it, because its pod isn't ready.",
-    MembersMissing: "There is a primary, but fewer members are ready than desired.",
+      "Unknown: the Service leads to a member that doesn't answer the operator. No failure of its node is known.",
+    MasterNotReady:
+      "There is a primary, but its master isn't running, fails its readiness probe, or listens on none of its ports.",
+    NoEndpoint: "The Service is missing, or doesn't lead to the primary on all of its ports.",
+    WrongEndpoint: "The Service sends clients to another address than the primary's.",
+    WritesNotDurable:
+      "Writes don't reach the bucket. False if they are known to wait for it, as with `OnSync` and `OnReply`, and otherwise Unknown.",
     ScaledToZero: "replicas is 0 and no pod runs. The data is in the bucket.",
     ScalingToZero: "replicas is 0 and some pods are still stopping.",
     SpecInvalid: "No pod can be created from this spec. The message names the field.",
@@ -40,6 +47,7 @@ export const conditionReasons = {
     StandbyLagging: "A standby is behind by more than `checkpoint.interval`.",
     WritesNotDurable: "The primary can't upload its writes to the bucket.",
     NoPrimary: "There is no primary.",
+    SwitchingOver: "The primary changes as planned.",
     PrimaryUnreachable: "The operator can't reach the primary.",
   },
   BucketReachable: {
@@ -78,6 +86,7 @@ export const conditionReasons = {
     MasterStarting:
       "The primary's master is starting, or has opened no database in the data directory.",
     NoPrimary: "There is no primary.",
+    SwitchingOver: "The primary changes as planned.",
     PrimaryUnreachable: "The operator can't reach the primary.",
   },
   Progressing: {
@@ -100,12 +109,14 @@ export const conditionReasons = {
     ApplyRejected:
       "An object of the cluster can't be created or updated: the API server rejects it, or an object with that name belongs to something else. The spec is not applied.",
     MemberHalted: "A member has halted and needs a decision. The message says which one.",
+    NodeFailing:
+      "The node of a member is not Ready, is gone, or no longer renews its Lease. The message names it.",
     MemberFailing:
       "A member reports an error, or its containers don't start or keep crashing. The message says why.",
     OutOfMemory:
       "A container ran out of memory and was killed in the last hour. The message names the limit to raise.",
     MemberUnreachable:
-      "The operator can't reach a member that is running as far as Kubernetes knows. Most often a NetworkPolicy blocks it.",
+      "The operator can't reach a member that is running as far as Kubernetes knows. The message says whether its node works.",
     PodCreationFailed: "Kubernetes can't create a member's pod. The message says why.",
     VolumeUpdateFailed:
       "A volume can't grow, or its claim can't be changed. Most often the StorageClass lacks `allowVolumeExpansion`.",

@@ -50,11 +50,19 @@ function member(name: string, role: string, slots = `0+5${STEADY}`): Series {
 }
 
 /** The metrics of the operator's leader about the cluster. */
-function operator({ desired = 3, ready = 3, primary = 1, isReady = 1, degraded = 0 } = {}): Series {
+function operator({
+  desired = 3,
+  ready = 3,
+  primary = 1,
+  isReady = 1,
+  degraded = 0,
+  isKnown = true,
+} = {}): Series {
   const labels = `${of.join(",")},pod="operator-0"`;
   return {
     'metamaster_operator_leader{pod="operator-0"}': `1+0${STEADY}`,
     'metamaster_operator_leader{pod="operator-1"}': `0+0${STEADY}`,
+    ...(isKnown ? { [`metamaster_cluster_serving{${labels}}`]: `${isReady}+0${STEADY}` } : {}),
     [`metamaster_cluster_members_desired{${labels}}`]: `${desired}+0${STEADY}`,
     [`metamaster_cluster_members_ready{${labels}}`]: `${ready}+0${STEADY}`,
     [`metamaster_cluster_condition{${labels},condition="PrimaryElected"}`]: `${primary}+0${STEADY}`,
@@ -83,7 +91,10 @@ const cases: Readonly<Record<string, Case>> = {
     given: { ...member("meta-0", "Primary"), ...operator({ desired: 1, ready: 1 }) },
     after: { "2h": {} },
   },
-  "scaled to zero": { given: operator({ desired: 0, ready: 0, primary: 0 }), after: { "2h": {} } },
+  "scaled to zero": {
+    given: operator({ desired: 0, ready: 0, primary: 0, isReady: 0 }),
+    after: { "2h": {} },
+  },
   "no pod is running": {
     given: operator({ ready: 0, primary: 0, isReady: 0 }),
     after: {
@@ -97,8 +108,20 @@ const cases: Readonly<Record<string, Case>> = {
     },
   },
   "the pods of the standbys are not running": {
-    given: { ...member("meta-0", "Primary"), ...operator({ ready: 1, isReady: 0 }) },
+    given: { ...member("meta-0", "Primary"), ...operator({ ready: 1 }) },
     after: { "14m": {}, "16m": { MetaMasterNoStandby: [CLUSTER] } },
+  },
+  "one of two standbys is missing": {
+    given: {
+      ...member("meta-0", "Primary"),
+      ...member("meta-1", "Standby"),
+      ...operator({ ready: 2 }),
+    },
+    after: { "29m": {}, "31m": { MetaMasterNotReady: [CLUSTER] } },
+  },
+  "the Service doesn't lead to the primary": {
+    given: { ...three, ...operator({ isReady: 0 }) },
+    after: { "0m": {}, "2m": { MetaMasterServiceDown: [CLUSTER] } },
   },
   "no member is primary, and the operator is down": {
     given: { ...member("meta-0", "Standby"), ...member("meta-1", "Standby") },
@@ -108,7 +131,7 @@ const cases: Readonly<Record<string, Case>> = {
     },
   },
   "only the operator can't reach the members": {
-    given: { ...three, ...operator({ ready: 0, primary: 0, isReady: 0 }) },
+    given: { ...three, ...operator({ ready: 0, primary: 0, isReady: 0, isKnown: false }) },
     after: { "10m": {}, "16m": { MetaMasterNoStandby: [CLUSTER] } },
   },
   "the leader of the operator changes while a member is missing": {
@@ -190,6 +213,7 @@ const cases: Readonly<Record<string, Case>> = {
       "31m": {
         MetaMasterHalted: [{ ...CLUSTER, pod: "meta-1", reason: "Diverged" }],
         MetaMasterNoStandby: [CLUSTER],
+        MetaMasterNotReady: [CLUSTER],
         MetaMasterMemberStuck: [{ ...CLUSTER, pod: "meta-2", role: "Syncing" }],
       },
     },

@@ -1,14 +1,15 @@
-import type { V1EndpointSlice, V1Pod } from "@kubernetes/client-node";
+import type { V1EndpointSlice, V1Lease, V1Node, V1Pod, V1Service } from "@kubernetes/client-node";
 import type { MetaMasterCluster, Status } from "../../crds/src/index.ts";
 import { CLUSTER_LABEL } from "../../operator/src/base/labels.ts";
 import { nothing } from "../../operator/src/controller/action.ts";
 import { statusOf } from "../../operator/src/controller/status.ts";
 import type { Member } from "../../operator/src/members/member.ts";
 import { observeMembers } from "../../operator/src/members/observe-members.ts";
+import { NODE_LEASES, NodeCheck } from "../../operator/src/members/node-check.ts";
 import { ReplicationLag } from "../../operator/src/members/replication-lag.ts";
 import type { Clock } from "../../sidecar/src/base/clock.ts";
 import { findCluster } from "./find-cluster.ts";
-import type { KubeApi } from "./kube-api.ts";
+import { ApiError, type KubeApi } from "./kube-api.ts";
 import { MemberReader } from "./member-reader.ts";
 
 /** The lag of a standby that is a few entries behind is known only after a second answer. */
@@ -42,6 +43,7 @@ export class Observer {
   readonly #name: string | undefined;
   readonly #lag: ReplicationLag;
   readonly #reader: MemberReader;
+  readonly #nodes: NodeCheck;
 
   constructor(api: KubeApi, clock: Clock, name: string | undefined) {
     this.#api = api;
@@ -49,6 +51,16 @@ export class Observer {
     this.#name = name;
     this.#lag = new ReplicationLag(clock);
     this.#reader = new MemberReader(api, clock);
+    const leases = `/apis/coordination.k8s.io/v1/namespaces/${NODE_LEASES}/leases`;
+    // Most users may not read these.
+    this.#nodes = new NodeCheck({
+      clock,
+      node: (node) =>
+        api
+          .get<V1Node>(`/api/v1/nodes/${node}`)
+          .catch((error: unknown) => (isMissing(error) ? "Gone" : undefined)),
+      lease: (node) => api.get<V1Lease>(`${leases}/${node}`).catch(() => undefined),
+    });
   }
 
   async observe(): Promise<Observation> {
@@ -64,10 +76,28 @@ export class Observer {
       await this.#clock.sleep(AGAIN_MS);
       members = await this.#members(cluster, pods, slices);
     }
+    members = await this.#nodes.examine(members);
+    const service = await this.#service(cluster);
     const nowMs = this.#clock.wallMs();
     const { replicas } = cluster.spec;
-    const status = statusOf({ cluster, members, action: nothing, replicas, nowMs });
+    const status = statusOf({
+      cluster,
+      members,
+      service,
+      slices,
+      action: nothing,
+      replicas,
+      nowMs,
+    });
     return { cluster, members, status, silent: new Set(this.#reader.failures.keys()), nowMs };
+  }
+
+  async #service({ metadata }: MetaMasterCluster): Promise<V1Service | undefined> {
+    const path = `/api/v1/namespaces/${metadata.namespace ?? ""}/services/${metadata.name}-primary`;
+    return await this.#api.get<V1Service>(path).catch((error: unknown) => {
+      if (isMissing(error)) return undefined;
+      throw error;
+    });
   }
 
   async #members(
@@ -87,6 +117,10 @@ export class Observer {
       podFailure: member.podFailure ?? this.#reader.failures.get(member.name),
     }));
   }
+}
+
+function isMissing(error: unknown): boolean {
+  return error instanceof ApiError && error.status === 404;
 }
 
 function isLagUnknown({ role, lagSeconds }: Member): boolean {

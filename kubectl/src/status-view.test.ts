@@ -6,6 +6,7 @@ import type { Member } from "../../operator/src/members/member.ts";
 import type { MemberReport } from "../../operator/src/members/status-client.ts";
 import { testCluster } from "../../operator/src/testing/test-cluster.ts";
 import { testMember } from "../../operator/src/testing/test-members.ts";
+import { testRoute } from "../../operator/src/testing/test-status.ts";
 import type { Observation } from "./observe.ts";
 import { plain } from "./paint.ts";
 import { statusText } from "./status-text.ts";
@@ -48,7 +49,7 @@ function observe(members: readonly Member[], spec: object = {}, reported?: Statu
   return {
     cluster,
     members,
-    status: statusOf({ cluster, members, action: nothing, replicas, nowMs }),
+    status: statusOf({ cluster, members, ...testRoute(members), action: nothing, replicas, nowMs }),
     silent: new Set(members.filter(({ role }) => role === "Unknown").map(({ name }) => name)),
     nowMs,
   };
@@ -98,7 +99,7 @@ describe("the health", () => {
 
   test("is Unknown, never fine, while a member that may be primary doesn't answer", () => {
     expect(health([silent(0, { maybePrimary: true }), standby(1), standby(2)])).toBe("Unknown");
-    expect(health([silent(0), silent(1), silent(2)])).toBe("Unknown");
+    expect(health([silent(0, { serving: true }), silent(1), silent(2)])).toBe("Unknown");
   });
 
   test("is Down without a primary, without its master, and without members", () => {

@@ -21,8 +21,8 @@ import type { Observation } from "./observe.ts";
 
 /**
  * `Starting`: takes writes, and some members have just started. `NotDurable`: the primary can't
- * upload its writes, so barriers fail. `Down`: no member takes writes. `Unknown`: a member that may
- * be primary doesn't answer.
+ * upload its writes, so barriers fail. `Down`: clients can't write. `Unknown`: a member that may be
+ * primary doesn't answer.
  */
 export type Health = "Ready" | "Starting" | "Degraded" | "NotDurable" | "Down" | "Unknown";
 
@@ -133,20 +133,15 @@ function conditionOf(status: Status | undefined, type: ConditionType): Condition
   return status?.conditions?.find((each) => each.type === type);
 }
 
+/** Follows from the condition Ready, which was computed from what the members report now. */
 function healthOf(observation: Observation): Health {
-  const { members, status, cluster, silent } = observation;
-  const primary = primaryOf(members);
-  if (primary !== undefined) {
-    if (primary.report?.["masterRunning"] === false) return "Down";
-    if (conditionOf(status, "Replicating")?.reason === "WritesNotDurable") return "NotDurable";
-    if (conditionOf(status, "Ready")?.status === "True") return "Ready";
-    const count = members.filter(isReady).length + startingMembers(observation).length;
-    return count >= cluster.spec.replicas ? "Starting" : "Degraded";
-  }
-  if (cluster.spec.replicas === 0 || members.some(isPromoting)) return "Down";
-  const mayBePrimary = ({ name, maybePrimary }: Member): boolean =>
-    maybePrimary || (silent.has(name) && members.length === silent.size);
-  return members.some(mayBePrimary) ? "Unknown" : "Down";
+  const { members, status, cluster } = observation;
+  const ready = conditionOf(status, "Ready");
+  if (ready?.reason === "WritesNotDurable") return "NotDurable";
+  if (ready?.status !== "True") return ready?.status === "False" ? "Down" : "Unknown";
+  if (ready.reason === "AllMembersReady") return "Ready";
+  const count = members.filter(isReady).length + startingMembers(observation).length;
+  return count >= cluster.spec.replicas ? "Starting" : "Degraded";
 }
 
 function isPromoting({ role }: Member): boolean {
@@ -177,7 +172,8 @@ function summaryOf(observation: Observation, health: Health): string {
   if (health === "Down") {
     if (replicas === 0)
       return "No pod runs, because spec.replicas is 0. The data is in the bucket.";
-    if (primary !== undefined) return `${primary} is primary, but its master isn't running.`;
+    const { reason, message = "" } = conditionOf(status, "Ready") ?? {};
+    if (reason !== "NoPrimary") return message;
     if (conditionOf(status, "PrimaryElected")?.reason === "LedElsewhere")
       return "The members here follow a primary outside of this MetaMasterCluster.";
     const next = members.find(isPromoting);
@@ -265,10 +261,15 @@ function operatorProblems({ cluster, status, nowMs }: Observation): Problem[] {
   const { metadata, status: reported } = cluster;
   const sinceMs = nowMs - Date.parse(status.lastFailover?.time ?? metadata.creationTimestamp ?? "");
   const missed = reported === undefined || (reported.epoch ?? 0) < (status.epoch ?? 0);
-  if (!missed || sinceMs < OPERATOR_MS_MAX) return [];
-  const message =
-    "The operator doesn't update this cluster. Failover works without it, but changes are not applied. Check it with: kubectl get pods -A -l app.kubernetes.io/name=metamaster-operator";
-  return [{ reason: "OperatorSilent", message }];
+  const check = "kubectl get pods -A -l app.kubernetes.io/name=metamaster-operator";
+  if (missed && sinceMs >= OPERATOR_MS_MAX) {
+    const message = `The operator doesn't update this cluster. Failover works without it, but changes are not applied. Check it with: ${check}`;
+    return [{ reason: "OperatorSilent", message }];
+  }
+  const [shown, actual] = [reported, status].map((each) => conditionOf(each, "Ready")?.status);
+  if (shown !== "True" || actual !== "False") return [];
+  const message = `The resource still shows Ready, so no alert fires. If that lasts for more than 10 s, check the operator with: ${check}`;
+  return [{ reason: "StatusOutdated", message }];
 }
 
 function progressOf(reported: Status | undefined): string | undefined {

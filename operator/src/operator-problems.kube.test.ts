@@ -84,6 +84,29 @@ test("an invalid pod template is reported with the field, until it is corrected"
   expect(await fixture.condition("Ready")).toMatch(/^True AllMembersReady/);
 });
 
+test("Ready follows the Service's endpoints, and a node with an old Lease is named", async () => {
+  const { name, pods, server } = fixture;
+  await fixture.apply();
+  const node = await startOnNode();
+  await pods.serve([0, 1]);
+  await fixture.untilCondition("Ready", /^False WrongEndpoint .* some clients to meta\d+-1/);
+  await pods.serve([]);
+  await fixture.untilCondition("Ready", /^False NoEndpoint/);
+  const metadata = { name: node, namespace: "kube-node-lease" };
+  const spec = { renewTime: "2020-01-01T00:00:00.000000Z" };
+  await fixture.create({ apiVersion: "coordination.k8s.io/v1", kind: "Lease", metadata, spec });
+  pods.silence(0);
+  await pods.serve([0]);
+  await fixture.untilCondition("Ready", /^False PrimaryNodeLost .* its Lease since 2020-01-01T/);
+  pods.setRole(1, "Primary", 9, 2);
+  await pods.serve([1]);
+  await fixture.untilCondition("Ready", /^True MembersMissing .* its node /);
+  // No kubelet runs, so the pod stays.
+  await server.kubectl(["delete", "pod", `${name}-0`, "--wait=false"]);
+  await server.kubectl(["annotate", "pod", `${name}-0`, "metamaster.io/new-volume=true"]);
+  await fixture.until("the pod is gone", () => fixture.isPodGone(0));
+});
+
 test("if Kubernetes can't create pods, the conditions say why", async () => {
   const { name } = fixture;
   await fixture.apply();

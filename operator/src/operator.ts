@@ -9,6 +9,7 @@ import { EventReader } from "./kube/event-reader.ts";
 import { EventRecorder } from "./kube/event-recorder.ts";
 import { ObjectStore } from "./kube/object-store.ts";
 import { Writer } from "./kube/writer.ts";
+import { nodeReader } from "./members/node-reader.ts";
 import type { ReadMemberReport } from "./members/status-client.ts";
 import { OperatorMetrics } from "./metrics/operator-metrics.ts";
 
@@ -58,6 +59,7 @@ export class Operator {
         writer: this.writer,
         lookup: new ApiLookup(kubeConfig),
         events: new EventReader(kubeConfig),
+        nodes: nodeReader(this.#store, { kubeConfig, clock, clusterWide }),
         recorder: new EventRecorder(this.writer, clock, logger),
       },
     );

@@ -14,6 +14,16 @@ groups:
         severity: critical
         summary: "{{ $labels.namespace }}/{{ $labels.metamaster_cluster }} has no primary."
         description: "No member has been primary for a minute. The service is down."
+      - alert: MetaMasterServiceDown
+        expr: |-
+          max by (namespace, metamaster_cluster) (metamaster_cluster_serving) == 0
+            and on (namespace, metamaster_cluster) metamaster_cluster_members_desired > 0
+            unless on (namespace, metamaster_cluster) ALERTS{alertname="MetaMasterNoPrimary", alertstate="firing"}
+        for: 1m
+        severity: critical
+        summary: "Clients of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} can't write."
+        description:
+          "Writes through the Service have failed for a minute. The condition Ready says why."
       - alert: MetaMasterTwoPrimaries
         expr: |-
           sum by (namespace, metamaster_cluster) (metamaster_role{role="Primary"}) > 1
@@ -63,7 +73,12 @@ groups:
         description: "A failover to this member takes as long as it needs to catch up."
       - alert: MetaMasterNotReady
         expr: |-
-          max by (namespace, metamaster_cluster) (metamaster_cluster_condition{condition="Ready"}) == 0
+          (
+            max by (namespace, metamaster_cluster) (metamaster_cluster_condition{condition="Ready"}) == 0
+              unless on (namespace, metamaster_cluster) metamaster_cluster_members_desired == 0
+          )
+            or max by (namespace, metamaster_cluster) (metamaster_cluster_members_ready)
+              < max by (namespace, metamaster_cluster) (metamaster_cluster_members_desired)
             or max by (namespace, metamaster_cluster) (metamaster_cluster_condition{condition="Degraded"}) == 1
         for: 30m
         severity: warning

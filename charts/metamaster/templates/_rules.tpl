@@ -39,7 +39,7 @@
 - apiGroups: [""]
   resources: ["pods", "persistentvolumeclaims"]
   verbs: ["create"]
-# The operator only deletes a cluster's Lease. The other verbs are here because it grants them to the members, and RBAC only allows granting what one has.
+# The operator deletes a cluster's Lease, and reads the Lease of a node whose member doesn't answer. The other verbs are here because it grants them to the members, and RBAC only allows granting what one has.
 - apiGroups: ["coordination.k8s.io"]
   resources: ["leases"]
   verbs: ["create", "get", "update", "delete"]

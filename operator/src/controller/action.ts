@@ -16,6 +16,8 @@ export type Action =
       readonly type: "DeletePod";
       readonly pod: string;
       readonly withVolume?: boolean;
+      /** Without waiting for the pod's kubelet. */
+      readonly force?: boolean;
       readonly message: string;
     }
   | { readonly type: "SetReplicas"; readonly replicas: number; readonly message: string };

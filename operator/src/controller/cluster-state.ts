@@ -1,3 +1,4 @@
+import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Member } from "../members/member.ts";
 import type { Action } from "./action.ts";
@@ -7,6 +8,10 @@ import type { ResizeState } from "./volumes.ts";
 export interface ClusterState {
   readonly cluster: MetaMasterCluster;
   readonly members: readonly Member[];
+  /** `<name>-primary`; undefined: it doesn't exist. */
+  readonly service: V1Service | undefined;
+  /** All with the cluster's label. */
+  readonly slices: readonly V1EndpointSlice[];
   readonly action: Action;
   /** The number of members that should run. While the spec can't be applied, the previous one. */
   readonly replicas: number;

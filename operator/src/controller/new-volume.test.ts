@@ -5,13 +5,17 @@ import { newVolume } from "./new-volume.ts";
 
 test.each([
   ["P0 U1 S2", { type: "DeletePod", pod: "m-1", withVolume: true }],
-  ["P0 U1- S2", { type: "Nothing" }],
+  ["P0 U1- S2", { withVolume: true, force: false, message: expect.stringContaining("--force") }],
+  ["P0 U1% S2", { withVolume: true, force: true }],
+  ["P0 U1-% S2", { withVolume: true, force: true }],
+  ["S0 U1-% S2", { type: "Wait", message: expect.stringContaining("there is no primary") }],
   ["S0 U1 S2", { type: "Wait", message: expect.stringContaining("there is no primary") }],
   ["S0 P1 S2", { type: "Wait", message: expect.stringContaining("Switch over") }],
 ])("a new volume for m-1 in %s: %o", (text, expected) => {
   const members = testMembers(text).map((member) => {
     const annotations = member.ordinal === 1 ? { [NEW_VOLUME_ANNOTATION]: "true" } : {};
-    return { ...member, pod: { metadata: { annotations } } };
+    const nodeFailure = member.nodeNotReady ? "its node is not Ready" : undefined;
+    return { ...member, nodeFailure, pod: { metadata: { annotations } } };
   });
   expect(newVolume(members)).toMatchObject(expected);
   expect(newVolume(testMembers(text))).toEqual({ type: "Nothing" });

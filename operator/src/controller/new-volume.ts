@@ -9,8 +9,7 @@ import { nothing, wait, type Action } from "./action.ts";
  */
 export function newVolume(members: readonly Member[]): Action {
   const member = members.find(
-    ({ pod, deleting }) =>
-      !deleting && pod.metadata?.annotations?.[NEW_VOLUME_ANNOTATION] === "true",
+    ({ pod }) => pod.metadata?.annotations?.[NEW_VOLUME_ANNOTATION] === "true",
   );
   if (member === undefined) return nothing;
   const primary = primaryOf(members);
@@ -21,6 +20,18 @@ export function newVolume(members: readonly Member[]): Action {
         : "it is primary. Switch over to another member";
     return wait("Updating", `Can't replace the volume of ${member.name}, because ${reason}.`);
   }
-  const message = `Replacing ${member.name} and its volume, as its annotation ${NEW_VOLUME_ANNOTATION} requests.`;
-  return { type: "DeletePod", pod: member.name, withVolume: true, message };
+  // A dead kubelet never confirms the end of a pod, and its name would stay taken. If the old pod
+  // still runs, it has a volume of its own, and the log fences it.
+  const force = member.report === undefined && member.nodeFailure !== undefined;
+  const message = `Replacing ${member.name} and its volume, as its annotation ${NEW_VOLUME_ANNOTATION} requests.${obstacle(member, force)}`;
+  return { type: "DeletePod", pod: member.name, withVolume: true, force, message };
+}
+
+function obstacle({ name, pod, deleting }: Member, force: boolean): string {
+  const { finalizers = [] } = pod.metadata ?? {};
+  if (!deleting) return "";
+  if (finalizers.length > 0) return ` The pod waits for its finalizers: ${finalizers.join(", ")}.`;
+  return force
+    ? ""
+    : ` The pod waits until node ${pod.spec?.nodeName ?? ""} has stopped it. If that node is dead, run: kubectl delete pod ${name} --force`;
 }

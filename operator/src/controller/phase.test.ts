@@ -23,14 +23,14 @@ test.each([
   ["Ready=True/AllMembersReady AcknowledgedWritesDurable=False/NeverSyncs", "WritesUnprotected"],
   ["Ready=True/AllMembersReady AcknowledgedWritesDurable=Unknown/MasterStarting", "Healthy"],
   ["Ready=False/NoPrimary PrimaryElected=False/LedElsewhere", "LedElsewhere"],
-  ["Ready=True/ScaledToZero Replicating=False/NoPrimary", "ScaledToZero"],
+  ["Ready=False/ScaledToZero Replicating=False/NoPrimary", "ScaledToZero"],
   ["Ready=False/NoPrimary Progressing=True/Deleting", "Deleting"],
 ])("the phase for %s is %s", (text, expected) => {
   expect(phaseOf(conditions(text), { phase: "Healthy", epoch: 1 }, 0)).toBe(expected);
 });
 
 test("missing members are normal until all have been ready once, but errors are not", () => {
-  const missing = conditions("Ready=False/MembersMissing Replicating=False/NoStandby");
+  const missing = conditions("Ready=True/MembersMissing Replicating=False/NoStandby");
   const none = conditions("Ready=False/NoPrimary");
   const failing = [...none, ...conditions("Degraded=True/MemberFailing")];
   const [starting, running] = ["Starting", "Healthy"].map((phase) => ({ phase, epoch: 1 }));

@@ -4,6 +4,7 @@ import type {
   ConditionType,
   Status,
 } from "../../../crds/src/index.ts";
+import { HANDOVER_MS_MAX } from "./conditions/switching-over.ts";
 import { hasHadPrimary } from "./failover.ts";
 
 type Reason = { [T in ConditionType]: keyof (typeof conditionReasons)[T] }[ConditionType];
@@ -16,12 +17,16 @@ const WORST_FIRST: readonly (Reason | "WritesUnprotected")[] = [
   "BucketAccessDenied",
   "BucketUnreachable",
   "LedElsewhere",
+  "PrimaryNodeLost",
   "NoPrimary",
   "PrimaryUnreachable",
-  "PrimaryPodNotReady",
+  "MasterNotReady",
+  "WrongEndpoint",
+  "NoEndpoint",
   "WritesNotDurable",
   "WritesUnprotected",
   "MemberHalted",
+  "NodeFailing",
   "SpecInvalid",
   "ApplyRejected",
   "PodCreationFailed",
@@ -50,8 +55,8 @@ const STARTING: ReadonlySet<string> = new Set([
   "MembersMissing",
 ]);
 
-/** A planned switchover has no primary for about this long. */
-const SWITCHOVER_MS_MAX = 10_000;
+/** Normal for a short time after the first election. */
+const UNSERVED: ReadonlySet<string> = new Set(["MasterNotReady", "NoEndpoint"]);
 
 /**
  * The column STATUS of `kubectl get`: the worst problem, or else what is in progress, in one word.
@@ -62,24 +67,23 @@ export function phaseOf(
   before: Status | undefined,
   nowMs: number,
 ): string {
+  const ready = conditions.find(({ type }) => type === "Ready");
+  if (ready?.reason === "SwitchingOver") return ready.reason;
   const reasons = new Set(conditions.map(wordOf));
-  if (before?.phase === "SwitchingOver" && isBetweenPrimaries(conditions, nowMs))
-    reasons.delete("NoPrimary");
-  const isReady = conditions.some(({ type, status }) => type === "Ready" && status === "True");
   const isNew =
     !hasHadPrimary(before) || before?.phase === "Starting" || before?.phase === "ScaledToZero";
-  const isStarting = isNew && !isReady;
-  const worst = WORST_FIRST.find(
-    (reason) => reasons.has(reason) && !(isStarting && STARTING.has(reason)),
-  );
-  return worst ?? (isStarting ? "Starting" : "Healthy");
-}
-
-function isBetweenPrimaries(conditions: readonly Condition[], nowMs: number): boolean {
+  const hasFailed =
+    ready?.status !== "True" &&
+    before?.conditions?.find(({ type }) => type === "Ready")?.status === "True";
+  const isStarting = isNew && !hasFailed && ready?.reason !== "AllMembersReady";
   const elected = conditions.find(({ type }) => type === "PrimaryElected");
-  const isPlanned = conditions.some(({ reason }) => reason === "SwitchingOver");
-  const sinceMs = Date.parse(elected?.lastTransitionTime ?? "");
-  return isPlanned && elected?.status === "False" && nowMs - sinceMs < SWITCHOVER_MS_MAX;
+  const isJustElected = nowMs - Date.parse(elected?.lastTransitionTime ?? "") < HANDOVER_MS_MAX;
+  const isNormal = (reason: string): boolean =>
+    isStarting && (STARTING.has(reason) || (isJustElected && UNSERVED.has(reason)));
+  // Other conditions only know that the primary doesn't answer.
+  if (ready?.status === "False") reasons.delete("PrimaryUnreachable");
+  const worst = WORST_FIRST.find((reason) => reasons.has(reason) && !isNormal(reason));
+  return worst ?? (isStarting ? "Starting" : "Healthy");
 }
 
 function wordOf({ type, status, reason }: Condition): string {

@@ -10,6 +10,7 @@ import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
 import { primaryOf, type Member } from "../members/member.ts";
 import { observeMembers } from "../members/observe-members.ts";
+import { NodeCheck, type NodeCheckDeps } from "../members/node-check.ts";
 import { ReplicationLag } from "../members/replication-lag.ts";
 import type { ReadMemberReport } from "../members/status-client.ts";
 import { clusterObjects } from "../objects/cluster-objects.ts";
@@ -33,7 +34,7 @@ import { PodCreation } from "./pod-creation.ts";
 import { requeueInterval, type RequeueIntervals } from "./requeue-interval.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
 import { changeOf, eventsOf } from "./status-changes.ts";
-import { statusOf } from "./status.ts";
+import { statusOf, withCurrentReady } from "./status.ts";
 import { pendingSwitchover } from "./switchover.ts";
 import { FailedTarget, SwitchoverAttempt } from "./switchover-attempt.ts";
 import { SwitchoverRequests } from "./switchover-requests.ts";
@@ -57,6 +58,7 @@ export interface ReconcilerDeps {
   readonly writer: Writer;
   readonly events: EventReader;
   readonly lookup: ApiLookup;
+  readonly nodes: NodeCheckDeps;
   readonly recorder: EventRecorder;
   readonly readReport: ReadMemberReport;
   readonly clock: Clock;
@@ -66,6 +68,7 @@ export interface ReconcilerDeps {
 /** What the operator remembers of a cluster between two reconciliations. */
 interface Memory {
   readonly lag: ReplicationLag;
+  readonly nodes: NodeCheck;
   readonly podCreation: PodCreation;
   readonly pods: PodUpdater;
   readonly replacements: ReplacementCheck;
@@ -117,13 +120,14 @@ export class Reconciler {
     const cluster = parsed.data as MetaMasterCluster;
     const memory = this.#memories.get(key) ?? this.#createMemory();
     this.#memories.set(key, memory);
-    const members = await observeMembers(cluster, {
+    const observed = await observeMembers(cluster, {
       pods: store.listOf("Pod", cluster),
       slices: store.listOf("EndpointSlice", cluster),
       nodeNamed: (node) => store.get("Node", node),
       lag: memory.lag,
       readReport,
     });
+    const members = await memory.nodes.examine(observed);
     const set = store.get("StatefulSet", name, namespace);
     const context: Context = { cluster, members: withCurrentRevisions(members, set), set, memory };
     try {
@@ -133,6 +137,7 @@ export class Reconciler {
     } catch (error) {
       // An object has changed since it was read. The watch delivers the change soon.
       if (statusCodeOf(error) === 409) return this.#config.busyMs;
+      await this.#updateReady(context).catch(() => undefined);
       throw error;
     }
   }
@@ -141,6 +146,7 @@ export class Reconciler {
     const { clock } = this.#deps;
     return {
       lag: new ReplicationLag(clock),
+      nodes: new NodeCheck(this.#deps.nodes),
       podCreation: new PodCreation(this.#deps),
       pods: new PodUpdater(this.#deps),
       replacements: new ReplacementCheck(this.#deps),
@@ -314,7 +320,8 @@ export class Reconciler {
           });
         // Before the pod: its successor waits until the old claim is gone.
         if (action.withVolume === true) await this.#deleteVolume(cluster, action.pod);
-        await writer.delete(pod);
+        if (action.force === true || pod.metadata?.deletionTimestamp === undefined)
+          await writer.delete(pod, action.force);
         return;
       }
       case "Switchover": {
@@ -338,7 +345,8 @@ export class Reconciler {
     const claim = store
       .listOf("PersistentVolumeClaim", cluster)
       .find((each) => podNameOf(each) === podName);
-    if (claim !== undefined) await writer.delete(claim);
+    if (claim !== undefined && claim.metadata?.deletionTimestamp === undefined)
+      await writer.delete(claim);
   }
 
   async #updateVolumes({
@@ -360,10 +368,13 @@ export class Reconciler {
     );
   }
 
-  async #updateStatus(memory: Memory, state: Omit<ClusterState, "nowMs">): Promise<void> {
+  async #updateStatus(
+    memory: Memory,
+    state: Omit<ClusterState, "nowMs" | "service" | "slices">,
+  ): Promise<void> {
     const { writer, recorder, clock } = this.#deps;
     const { cluster } = state;
-    const status = statusOf({ ...state, nowMs: clock.wallMs() });
+    const status = statusOf({ ...state, ...this.#route(cluster), nowMs: clock.wallMs() });
     const change = changeOf(cluster.status, status);
     const nowMs = clock.monotonicMs();
     const isDue = change === "Significant" || nowMs - memory.statusUpdatedMs >= SLOTS_EVERY_MS;
@@ -372,6 +383,21 @@ export class Reconciler {
     if (change === "Significant") memory.statusChangedMs = nowMs;
     await writer.updateStatus(cluster, status);
     for (const event of eventsOf(cluster.status, status)) await recorder.record(cluster, event);
+  }
+
+  /** `Ready` must follow the members also while a failing request ends each reconciliation. */
+  async #updateReady({ cluster, members, set }: Context): Promise<void> {
+    const { writer, clock } = this.#deps;
+    const replicas = set?.spec?.replicas ?? cluster.spec.replicas;
+    const state = { cluster, members, replicas, action: nothing, nowMs: clock.wallMs() };
+    const status = withCurrentReady({ ...state, ...this.#route(cluster) });
+    if (status !== undefined) await writer.updateStatus(cluster, status);
+  }
+
+  #route(cluster: MetaMasterCluster): Pick<ClusterState, "service" | "slices"> {
+    const { store } = this.#deps;
+    const service = store.get("Service", `${cluster.metadata.name}-primary`, namespaceOf(cluster));
+    return { service, slices: store.listOf("EndpointSlice", cluster) };
   }
 
   async #delete({ cluster, members, memory }: Context): Promise<number | undefined> {

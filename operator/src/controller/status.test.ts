@@ -11,15 +11,6 @@ const unreachable =
 const diskFull = "Could not write to /data/meta/000012.sst: no space is left on the device.";
 
 const podFailure = "container master: ImagePullBackOff (no such image)";
-const notReadyPod = {
-  status: {
-    conditions: [{ type: "Ready", status: "False", reason: "ContainersNotReady" }],
-    containerStatuses: [
-      { name: "master", ready: true, restartCount: 0, image: "", imageID: "" },
-      { name: "exporter", ready: false, restartCount: 0, image: "", imageID: "" },
-    ],
-  },
-} satisfies V1Pod;
 const noBucket =
   "container metamaster: CrashLoopBackOff (404 NoSuchBucket; code: BucketNotFound (docs/reference/errors.md))";
 
@@ -37,7 +28,7 @@ test.each([
     "only the primary can't reach the bucket",
     [member(0, "Primary", { bucketError: unreachable }), member(1, "Standby")],
     {
-      Ready: "True AllMembersReady",
+      Ready: "Unknown WritesNotDurable",
       BucketReachable: "False BucketUnreachable",
       Replicating: "False WritesNotDurable",
       Degraded: "True MemberFailing",
@@ -178,38 +169,22 @@ test.each([
     { PrimaryElected: "True Elected" },
   ],
   [
-    "a container beside the primary's master isn't ready",
-    [
-      member(0, "Primary", { since: "1969-12-31T23:59:00Z" }, { pod: notReadyPod }),
-      member(1, "Standby"),
-    ],
-    { Ready: "False PrimaryPodNotReady", PrimaryElected: "True Elected" },
-  ],
-  [
-    "the readiness probe hasn't noticed the new primary yet",
-    [
-      member(0, "Primary", { since: "1969-12-31T23:59:50Z" }, { pod: notReadyPod }),
-      member(1, "Standby"),
-    ],
-    { Ready: "True AllMembersReady" },
-  ],
-  [
     "a member has halted",
     [
       member(0, "Primary"),
       member(1, "Halted", { halt: { reason: "LogGap", remedy: "Bring it back." } }),
     ],
-    { Ready: "False MembersMissing", Degraded: "True MemberHalted" },
+    { Ready: "True MembersMissing", Degraded: "True MemberHalted" },
   ],
   [
     "the only standby still checks the bucket",
     [member(0, "Primary"), member(1, "Standby", { canTakeOver: false })],
-    { Ready: "False MembersMissing", Replicating: "True Following" },
+    { Ready: "True MembersMissing", Replicating: "True Following" },
   ],
   [
     "the only standby is Syncing",
     [member(0, "Primary"), member(1, "Syncing")],
-    { Ready: "False MembersMissing", Replicating: "False NoStandby" },
+    { Ready: "True MembersMissing", Replicating: "False NoStandby" },
   ],
   [
     "a standby is behind by an unknown but too long time",
@@ -260,7 +235,7 @@ test("a container that ran out of memory is reported for an hour", () => {
   expect(conditions(members, { nowMs: 3_600_000 })["Degraded"]).toBe("False AsExpected");
 });
 
-test("a cluster that is scaled to zero is ready once all members have stopped", () => {
+test("a cluster that is scaled to zero says so once all members have stopped", () => {
   const lastFailover = {
     to: "meta-0",
     cause: "LeaseExpired",
@@ -275,7 +250,7 @@ test("a cluster that is scaled to zero is ready once all members have stopped", 
     Degraded: "True RecentFailover",
   });
   expect(conditions([], changes)).toMatchObject({
-    Ready: "True ScaledToZero",
+    Ready: "False ScaledToZero",
     Degraded: "False AsExpected",
   });
 });
@@ -308,7 +283,7 @@ test.each<[string, readonly Member[], Action, Changes, object]>([
     [member(0, "Primary"), member(1, "Syncing")],
     nothing,
     { specProblem: invalid, replicas: 2, spec: { replicas: 0 } },
-    { Ready: "False MembersMissing", Replicating: "False NoStandby", Progressing: "False Stable" },
+    { Ready: "True MembersMissing", Replicating: "False NoStandby", Progressing: "False Stable" },
   ],
   [
     "the primary's node is drained",

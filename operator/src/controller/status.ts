@@ -68,6 +68,16 @@ export function statusOf(state: ClusterState): Status {
   };
 }
 
+/** The previous status with the current `Ready` and phase; undefined: `Ready` is as before. */
+export function withCurrentReady(state: ClusterState): Status | undefined {
+  const { status: before } = state.cluster;
+  const now = conditionOf("Ready", state);
+  const was = before?.conditions?.find(({ type }) => type === "Ready");
+  if (was === undefined || was.status === now.status) return undefined;
+  const all = (before?.conditions ?? []).map((each) => (each === was ? now : each));
+  return { ...before, conditions: all, phase: phaseOf(all, before, state.nowMs) };
+}
+
 function conditionOf(type: ConditionType, state: ClusterState): Condition {
   const { metadata, status } = state.cluster;
   const value = conditions[type](state);
@@ -83,11 +93,11 @@ function conditionOf(type: ConditionType, state: ClusterState): Condition {
 }
 
 function memberStatus(member: Member): MemberStatus {
-  const { name, role, slot, lagSeconds, report, podFailure, tlsError } = member;
+  const { name, role, slot, lagSeconds, report, podFailure, tlsError, nodeFailure } = member;
   const { halt, lastError, warning, since } = report ?? {};
   const error =
     halt === undefined
-      ? (podFailure ?? lastError ?? warning ?? tlsError)
+      ? (nodeFailure ?? podFailure ?? lastError ?? warning ?? tlsError)
       : `${halt.reason}: ${halt.remedy}`;
   return {
     name,

@@ -132,7 +132,7 @@ export class Writer {
   }
 
   /** Does nothing if the object is gone. Fails (409) if another object has its name by now. */
-  async delete(object: KubeObject): Promise<void> {
+  async delete(object: KubeObject, force = false): Promise<void> {
     const uid = object.metadata?.uid;
     this.#beforeWrite();
     try {
@@ -146,6 +146,7 @@ export class Writer {
         // The body takes precedence over the parameters.
         {
           propagationPolicy: "Background",
+          ...(force ? { gracePeriodSeconds: 0 } : {}),
           ...(uid === undefined ? {} : { preconditions: { uid } }),
         },
       );

@@ -36,6 +36,10 @@ export interface Member {
   readonly nodeDrained: string | undefined;
   /** The pod's node is not Ready, so Kubernetes has removed the pod from all Services. */
   readonly nodeNotReady: boolean;
+  /** How the pod's node has failed, for example `its node n1 is not Ready`. See `NodeCheck`. */
+  readonly nodeFailure?: string | undefined;
+  /** The member doesn't answer, but its node has shown since then that it runs. */
+  readonly nodeWorks?: boolean;
 }
 
 export function isFollowing(member: Member): boolean {

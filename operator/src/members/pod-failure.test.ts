@@ -131,23 +131,36 @@ test.each<[string, V1Pod, string]>([
   [
     "can't be reached",
     { metadata: { labels: { [ROLE_LABEL]: "standby" } }, status: { podIP: "10.0.0.1" } },
-    "the sidecar doesn't answer at 10.0.0.1:8400; check",
+    "the sidecar doesn't answer at 10.0.0.1:8400, although its node works; check",
   ],
-  ["has just got its address", { status: { podIP: "10.0.0.1" } }, "the sidecar is starting; if"],
+  ["has just got its address", { status: { podIP: "10.0.0.1" } }, "the sidecar is starting on"],
   [
     "is being deleted",
     { metadata: { deletionTimestamp: new Date(0) }, status: { podIP: "10.0.0.1" } },
     "being deleted",
   ],
 ])("a member that doesn't answer because its pod %s", (_why, pod, expected) => {
-  expect(noAnswerReason(pod)).toContain(expected);
+  expect(noAnswerReason(pod, true)).toContain(expected);
 });
 
 test("a sidecar that runs again after a crash doesn't answer yet, and its last error is shown", () => {
   const pod = crashing("metamaster", 2, log);
-  expect(noAnswerReason({ status: { ...pod.status, podIP: "10.0.0.1" } })).toMatch(
+  expect(noAnswerReason({ status: { ...pod.status, podIP: "10.0.0.1" } }, true)).toMatch(
     /has crashed and is restarting \(s3:\/\/b\/p\/ belongs to another cluster/,
   );
+});
+
+test("a crash from which the sidecar has recovered doesn't explain a later silence", () => {
+  const [crashed] = crashing("metamaster", 5, log).status?.initContainerStatuses ?? [];
+  const initContainerStatuses = [{ ...crashed!, ready: true, state: { running: {} } }];
+  const pod = {
+    spec: { nodeName: "n1", containers: [] },
+    status: { podIP: "10.0.0.1", initContainerStatuses },
+  };
+  expect([isCrashing(pod), noAnswerReason(pod, false)]).toEqual([
+    false,
+    "the sidecar doesn't answer at 10.0.0.1:8400, and it is not known yet whether node n1 works",
+  ]);
 });
 
 test("the first crash counts if the sidecar has never had a role, and later the third one", () => {

@@ -10,8 +10,6 @@ const RESTARTS_MIN = 3;
 const QUICK_MS = 10_000;
 /** Exit codes of a master that was stopped: in order, by SIGKILL and by SIGTERM. */
 const STOPPED: ReadonlySet<number> = new Set([0, 137, 143]);
-/** A pod that isn't ready for less time is normal, for example after a switchover. */
-const NOT_READY_MS = 30_000;
 const TEXT_CHARS_MAX = 600;
 /** Reasons of containers that wait or have ended as planned. */
 const EXPECTED: ReadonlySet<string> = new Set([
@@ -33,23 +31,11 @@ export function podFailure(pod: V1Pod): string | undefined {
   return `the pod can't be scheduled: ${message.slice(0, TEXT_CHARS_MAX)}${remedy}`;
 }
 
-/**
- * Why no Service sends clients to the pod, although it runs. `since`: when its member got its role.
- * A readiness probe may only notice a new primary after its next periods.
- */
-export function whyNotReady(
-  pod: V1Pod,
-  since: string | undefined,
-  nowMs: number,
-): string | undefined {
-  const ready = pod.status?.conditions?.find(({ type }) => type === "Ready");
-  if (ready?.status !== "False") return undefined;
-  const changes = [since, ready.lastTransitionTime].map(timeOf).filter((ms) => !Number.isNaN(ms));
-  if (nowMs - Math.max(...changes) < NOT_READY_MS) return undefined;
+/** Which containers keep the pod from being ready; undefined: none. */
+export function whyNotReady(pod: V1Pod): string | undefined {
   const waiting = containerStatuses(pod).filter((container) => !container.ready);
   const names = waiting.map(({ name }) => name).join(", ");
-  if (names === "") return ready.message ?? ready.reason ?? "no reason is given";
-  return `the readiness probe of ${names} fails, or it doesn't run`;
+  return names === "" ? undefined : `the readiness probe of ${names} fails, or it doesn't run`;
 }
 
 /**
@@ -140,36 +126,56 @@ function imageFieldOf(container: string): string {
     : "its image in spec.template";
 }
 
-/** Why a member doesn't answer although its pod has no failure. */
-export function noAnswerReason(pod: V1Pod): string {
-  if (pod.metadata?.deletionTimestamp !== undefined) return "the pod is being deleted";
+/**
+ * Why a member doesn't answer although its pod has no failure. `nodeWorks`: the node has shown
+ * since then that it runs. Until it does, the pod's status may be from before the node died.
+ */
+export function noAnswerReason(pod: V1Pod, nodeWorks: boolean): string {
+  const node = pod.spec?.nodeName === undefined ? "its node" : `node ${pod.spec.nodeName}`;
+  if (pod.metadata?.deletionTimestamp !== undefined) return `the pod is being deleted on ${node}`;
   const address = pod.status?.podIP;
   if (address === undefined)
     return `the pod is starting; if that lasts, see: kubectl describe pod ${nameOf(pod)}`;
   const error = sidecarExitError(pod);
   if (error !== undefined) return `the sidecar has crashed and is restarting (${error})`;
-  // The sidecar sets the label once it is a standby or primary.
-  const state =
-    pod.metadata?.labels?.[ROLE_LABEL] === undefined
-      ? "the sidecar is starting; if that lasts,"
-      : `the sidecar doesn't answer at ${address}:${HTTP_PORT};`;
-  return `${state} check that it is running, and that no NetworkPolicy blocks the operator`;
+  const check = "check that it is running, and that no NetworkPolicy blocks the operator";
+  if (!hasRun(pod))
+    return `the sidecar is starting on ${node}${nodeWorks ? `; if that lasts, ${check}` : ""}`;
+  const what = `the sidecar doesn't answer at ${address}:${HTTP_PORT}`;
+  return nodeWorks
+    ? `${what}, although ${node} works; ${check}`
+    : `${what}, and it is not known yet whether ${node} works`;
+}
+
+/** The sidecar sets the label once it is a standby or primary. A new primary may remove it. */
+function hasRun(pod: V1Pod): boolean {
+  return pod.metadata?.labels?.[ROLE_LABEL] !== undefined || isSidecarReady(pod);
+}
+
+export function isSidecarReady(pod: V1Pod): boolean {
+  return containerStatuses(pod).some(({ name, ready }) => name === SIDECAR_CONTAINER && ready);
 }
 
 /**
  * The sidecar keeps crashing, also if it happens to run at the moment. One that has never got as
  * far as a role has most likely a wrong setting, so its first error counts.
  */
-export function isCrashing({ metadata, status }: V1Pod): boolean {
-  const hasRun = metadata?.labels?.[ROLE_LABEL] !== undefined;
-  return (status?.initContainerStatuses ?? []).some(
-    (each) => (!hasRun || each.restartCount >= RESTARTS_MIN) && exitError(each) !== undefined,
+export function isCrashing(pod: V1Pod): boolean {
+  return unrecovered(pod).some(
+    (each) => (!hasRun(pod) || each.restartCount >= RESTARTS_MIN) && exitError(each) !== undefined,
   );
 }
 
-function sidecarExitError({ status }: V1Pod): string | undefined {
-  const [error] = (status?.initContainerStatuses ?? []).flatMap((each) => exitError(each) ?? []);
+function sidecarExitError(pod: V1Pod): string | undefined {
+  const [error] = unrecovered(pod).flatMap((each) => exitError(each) ?? []);
   return error?.slice(0, TEXT_CHARS_MAX);
+}
+
+/** The kubelet keeps a container's last crash forever, but it explains nothing after a recovery. */
+function unrecovered(pod: V1Pod): readonly V1ContainerStatus[] {
+  return (pod.status?.initContainerStatuses ?? []).filter(
+    ({ state }) => state?.running === undefined || !hasRun(pod),
+  );
 }
 
 /**

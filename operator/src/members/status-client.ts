@@ -44,6 +44,7 @@ const report = z.looseObject({
   bucketError: z.string().optional(),
   warning: z.string().optional(),
   settings: z.record(z.string(), z.unknown()).optional(),
+  masterRunning: z.boolean().optional(),
   canTakeOver: z.boolean().optional(),
   isCompletingSwitchover: z.boolean().optional(),
   failedCanary: z

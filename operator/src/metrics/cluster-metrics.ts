@@ -29,6 +29,20 @@ export function registerClusterMetrics(
     },
   });
   void new Gauge({
+    name: "metamaster_cluster_serving",
+    help: "1 if clients can write through the Service, 0 if they can't. Missing if that is unknown.",
+    labelNames: LABELS,
+    registers,
+    collect() {
+      this.reset();
+      for (const cluster of clusters()) {
+        const ready = cluster.status?.conditions?.find(({ type }) => type === "Ready")?.status;
+        if (ready === "True" || ready === "False")
+          this.set(labelsOf(cluster), ready === "True" ? 1 : 0);
+      }
+    },
+  });
+  void new Gauge({
     name: "metamaster_cluster_members_desired",
     help: "Desired number of members.",
     labelNames: LABELS,

@@ -54,6 +54,7 @@ test("each cluster has its members and conditions as metrics for as long as it e
     `metamaster_cluster_condition{${of},condition="Ready"} 0`,
     `metamaster_cluster_condition{${of},condition="PrimaryElected"} 1`,
     `metamaster_cluster_condition{${of},condition="BucketReachable"} 0`,
+    `metamaster_cluster_serving{${of}} 0`,
     `metamaster_cluster_members_desired{${of}} 3`,
     'metamaster_cluster_members_desired{namespace="prod",metamaster_cluster="new"} 1',
     `metamaster_cluster_members_ready{${of}} 2`,

@@ -61,6 +61,11 @@ export class FakePods {
     this.#updateSlice().catch(() => undefined);
   }
 
+  /** The member no longer answers. */
+  silence(ordinal: number): void {
+    this.#reports.delete(`http://10.0.0.${ordinal + 1}:8400`);
+  }
+
   /**
    * Sets the ready endpoints of the primary's Service. Undefined, as at the start: they are the
    * members that report to be primary.

@@ -23,7 +23,7 @@ export function testMember(
     lagSecondsMin: undefined,
     revision: "new",
     deleting: false,
-    serving: role === "Primary",
+    serving: role === "Primary" || changes.maybePrimary === true,
     nodeDrained: undefined,
     nodeNotReady: false,
     ...changes,

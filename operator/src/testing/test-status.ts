@@ -1,7 +1,9 @@
 import type { MetaMasterCluster, Status } from "../../../crds/src/index.ts";
+import { SERVICE_NAME_LABEL } from "../base/labels.ts";
 import { nothing } from "../controller/action.ts";
 import type { ClusterState } from "../controller/cluster-state.ts";
 import { statusOf } from "../controller/status.ts";
+import { addressesOf } from "../members/endpoints.ts";
 import type { Member } from "../members/member.ts";
 import type { MemberReport } from "../members/status-client.ts";
 import { testCluster } from "./test-cluster.ts";
@@ -30,6 +32,15 @@ export function member(
   });
 }
 
+/** A Service without ports, whose endpoints are the members that serve. */
+export function testRoute(members: readonly Member[]): Pick<ClusterState, "service" | "slices"> {
+  const endpoints = members
+    .filter(({ serving }) => serving)
+    .map(({ pod }) => ({ addresses: addressesOf(pod) }));
+  const metadata = { labels: { [SERVICE_NAME_LABEL]: "meta-primary" } };
+  return { service: {}, slices: [{ metadata, addressType: "IPv4", endpoints }] };
+}
+
 export interface Changes extends Partial<Omit<ClusterState, "members">> {
   readonly spec?: object;
 }
@@ -38,7 +49,15 @@ export interface Changes extends Partial<Omit<ClusterState, "members">> {
 export function status(members: readonly Member[], { spec, ...changes }: Changes = {}): Status {
   const cluster: MetaMasterCluster = testCluster({ replicas: 2, ...spec }, { generation: 3 });
   const { replicas } = cluster.spec;
-  return statusOf({ cluster, members, action: nothing, replicas, nowMs: 0, ...changes });
+  return statusOf({
+    cluster,
+    members,
+    ...testRoute(members),
+    action: nothing,
+    replicas,
+    nowMs: 0,
+    ...changes,
+  });
 }
 
 /** `True AllMembersReady`, by type. */

@@ -74,6 +74,8 @@ test.each<[string, object, readonly Member[], string]>([
   ["no primary", { durability: "OnReply" }, [member(0, "Standby")], "Unknown NoPrimary"],
 ])("acknowledged writes are durable with %s: %o", (_what, spec, members, expected) => {
   const { status, reason } = acknowledgedWritesDurable({
+    service: undefined,
+    slices: [],
     cluster: testCluster(spec),
     members,
     action: nothing,

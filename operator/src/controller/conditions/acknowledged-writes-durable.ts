@@ -2,6 +2,7 @@ import { primaryOf, unreachablePrimary } from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import type { ConditionValue } from "./condition.ts";
 import { describeUnreachablePrimary } from "./member-text.ts";
+import { noPrimaryReason } from "./switching-over.ts";
 
 type Value = ConditionValue<"AcknowledgedWritesDurable">;
 
@@ -27,7 +28,8 @@ function isInForce(reason: string): reason is keyof typeof STATUS_BY_REASON {
 }
 
 /** Depends on what the primary reports, not on what the spec says. */
-export function acknowledgedWritesDurable({ cluster, members }: ClusterState): Value {
+export function acknowledgedWritesDurable(state: ClusterState): Value {
+  const { cluster, members } = state;
   if (cluster.spec.durability === "Async") {
     const message =
       "A write that the master acknowledges without calling the barrier can be lost with its machine. To prevent that, set spec.durability to OnSync or OnReply.";
@@ -40,7 +42,7 @@ export function acknowledgedWritesDurable({ cluster, members }: ClusterState): V
   }
   const primary = primaryOf(members);
   if (primary === undefined)
-    return { status: "Unknown", reason: "NoPrimary", message: "There is no primary." };
+    return { status: "Unknown", reason: noPrimaryReason(state), message: "There is no primary." };
   const { name, report } = primary;
   const { reason = "Async", message = "" } = report?.acknowledgedWrites ?? {};
   const canBeLost = `Acknowledged writes of the master of ${name} can be lost`;

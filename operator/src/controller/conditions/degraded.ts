@@ -1,9 +1,11 @@
 import type { Status } from "../../../../crds/src/index.ts";
+import { NEW_VOLUME_ANNOTATION } from "../../base/labels.ts";
+import type { Member } from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { causeText, isUnplanned, latestFailover } from "../failover.ts";
 import { lastOutOfMemory } from "../../members/pod-failure.ts";
 import type { ConditionValue } from "./condition.ts";
-import { describeMember, reportsError, sentences } from "./member-text.ts";
+import { describeMember, isUnreachable, reportsError, sentences } from "./member-text.ts";
 
 type Value = ConditionValue<"Degraded">;
 
@@ -28,14 +30,13 @@ export function degraded(state: ClusterState): Value {
   }
   const halted = members.find(({ role }) => role === "Halted");
   if (halted !== undefined) return problem("MemberHalted", describeMember(halted));
+  const stranded = members.filter(({ nodeFailure }) => nodeFailure !== undefined);
+  if (stranded.length > 0) return problem("NodeFailing", describeNodes(stranded));
   if (podCreationError !== undefined)
     return problem("PodCreationFailed", `Kubernetes can't create pods: ${podCreationError}`);
   const failing = members.find(reportsError);
   if (failing !== undefined) return problem("MemberFailing", describeMember(failing));
-  const unreachable = members.filter(
-    ({ maybePrimary, maybeStandby, tlsError }) =>
-      maybePrimary || maybeStandby || tlsError !== undefined,
-  );
+  const unreachable = members.filter(isUnreachable);
   if (unreachable.length > 0)
     return problem("MemberUnreachable", sentences(unreachable.map(describeMember)));
   const outOfMemory = members
@@ -54,6 +55,17 @@ export function degraded(state: ClusterState): Value {
     return problem("RecentFailover", message);
   }
   return { status: "False", reason: "AsExpected", message: "No problem is known." };
+}
+
+function describeNodes(members: readonly Member[]): string {
+  const lost = members.find(({ report }) => report === undefined);
+  const remedy =
+    lost &&
+    `If the node is gone forever, move the member to a new volume: kubectl annotate pod ${lost.name} ${NEW_VOLUME_ANNOTATION}=true`;
+  return sentences([
+    ...members.map(({ name, nodeFailure }) => `${name}: ${nodeFailure}`),
+    ...(remedy === undefined ? [] : [remedy]),
+  ]);
 }
 
 function recentFailover({ cluster, members, nowMs }: ClusterState): Status["lastFailover"] {

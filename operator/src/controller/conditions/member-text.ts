@@ -1,5 +1,5 @@
 import { canTakeOver, isFollowing, type Member } from "../../members/member.ts";
-import { isCrashing, noAnswerReason } from "../../members/pod-failure.ts";
+import { isCrashing, isSidecarReady, noAnswerReason } from "../../members/pod-failure.ts";
 
 /** `meta-1 is Syncing: ...` */
 export function describeMember(member: Member): string {
@@ -26,25 +26,46 @@ export function roleText(role: Member["role"]): string {
 }
 
 /** Explains why the operator can't say whether there is a primary. */
-export function describeUnreachablePrimary({ name, pod, tlsError }: Member): string {
+export function describeUnreachablePrimary(member: Member): string {
+  const { name, pod, tlsError, nodeFailure, nodeWorks = false } = member;
+  if (nodeFailure !== undefined && tlsError === undefined)
+    return `${name} was primary, but doesn't answer: ${nodeFailure}.`;
   return sentences([
     `${name} was primary when it last updated its pod's role label, and its sidecar is running as far as Kubernetes knows`,
-    `But ${tlsError ?? noAnswerReason(pod)}`,
+    `But ${tlsError ?? noAnswerReason(pod, nodeWorks)}`,
   ]);
 }
 
+/** The member has run, and doesn't answer although its pod shows no reason. */
+export function isUnreachable(member: Member): boolean {
+  const { report, pod, deleting, maybePrimary, maybeStandby, tlsError } = member;
+  if (maybePrimary || maybeStandby || tlsError !== undefined) return true;
+  return report === undefined && !deleting && isSidecarReady(pod);
+}
+
 /** The member's error with a remedy, or else why it has its role. */
-export function explain({ pod, report, podFailure, tlsError }: Member): string {
+export function explain(member: Member): string {
+  const { pod, report, podFailure, tlsError, nodeFailure, nodeWorks = false } = member;
+  // The pod's status is from before the failure of its node.
+  if (report === undefined && nodeFailure !== undefined) return nodeFailure;
   const { halt, lastError, bucketError, reason } = report ?? {};
   if (halt !== undefined)
     return `${(halt.message ?? halt.reason).replace(/\.$/, "")}. ${halt.remedy}`;
   // A container that doesn't start is the cause of what the sidecar then reports.
-  return podFailure ?? lastError ?? bucketError ?? reason ?? tlsError ?? noAnswerReason(pod);
+  return (
+    podFailure ??
+    lastError ??
+    bucketError ??
+    nodeFailure ??
+    reason ??
+    tlsError ??
+    noAnswerReason(pod, nodeWorks)
+  );
 }
 
-export function reportsError({ pod, report, podFailure }: Member): boolean {
+export function reportsError({ pod, report, podFailure, nodeFailure }: Member): boolean {
   const { halt, lastError, bucketError } = report ?? {};
-  if ((halt ?? lastError ?? bucketError ?? podFailure) !== undefined) return true;
+  if ((halt ?? lastError ?? bucketError ?? podFailure ?? nodeFailure) !== undefined) return true;
   return report === undefined && isCrashing(pod);
 }
 

@@ -42,18 +42,6 @@ test("a pod that disappears without a plan is missing, not part of scaling", () 
   expect(status([primary, member(1, "Syncing")], after("Stable")).phase).toBe("NoStandby");
 });
 
-test("a planned switchover is shown as such while there is no primary, but not for long", () => {
-  const members = [member(0, "Fencing"), member(1, "Promoting")];
-  const changes = after("SwitchingOver", "SwitchingOver");
-  expect(status(members, changes).phase).toBe("SwitchingOver");
-  const { conditions: before = [] } = status(members, changes);
-  const cluster = { ...testCluster({ replicas: 2 }), status: { phase: "SwitchingOver", epoch: 4 } };
-  const later = { cluster: { ...cluster, status: { ...cluster.status, conditions: before } } };
-  expect(status(members, { ...later, nowMs: 9000 }).phase).toBe("SwitchingOver");
-  expect(status(members, { ...later, nowMs: 15_000 }).phase).toBe("NoPrimary");
-  expect(status(members, after("Stable")).phase).toBe("NoPrimary");
-});
-
 test("pods that are being removed are named", () => {
   const members = [member(0, "Primary"), member(1, "Standby"), member(2, "Standby")];
   expect(message("Progressing", members)).toBe("Waiting for meta-2 to stop.");

@@ -11,12 +11,10 @@ import {
   sentences,
 } from "./member-text.ts";
 import { standbyCount } from "./ready.ts";
+import { noPrimaryReason } from "./switching-over.ts";
 
-export function replicating({
-  cluster,
-  members,
-  replicas,
-}: ClusterState): ConditionValue<"Replicating"> {
+export function replicating(state: ClusterState): ConditionValue<"Replicating"> {
+  const { cluster, members, replicas } = state;
   const primary = primaryOf(members);
   const unreachable = unreachablePrimary(members);
   if (unreachable !== undefined) {
@@ -24,7 +22,7 @@ export function replicating({
     return { status: "Unknown", reason: "PrimaryUnreachable", message };
   }
   if (primary === undefined)
-    return { status: "False", reason: "NoPrimary", message: "There is no primary." };
+    return { status: "False", reason: noPrimaryReason(state), message: "There is no primary." };
   const { ship, bucketError } = primary.report ?? {};
   const error = ship?.lastError ?? bucketError;
   if (error !== undefined)

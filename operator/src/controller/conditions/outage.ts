@@ -1,0 +1,169 @@
+import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
+import { addressesOf, primarySlices, readyAddresses } from "../../members/endpoints.ts";
+import { primaryOf, unreachablePrimary, type Member } from "../../members/member.ts";
+import { sidecarFailure, whyNotReady } from "../../members/pod-failure.ts";
+import { servedPorts } from "../../objects/served-ports.ts";
+import type { ClusterState } from "../cluster-state.ts";
+import { acknowledgedWritesDurable } from "./acknowledged-writes-durable.ts";
+import { bucketReachable } from "./bucket-reachable.ts";
+import type { ConditionValue } from "./condition.ts";
+import { describeMember, describeUnreachablePrimary, explain, sentences } from "./member-text.ts";
+import { explainNoPrimary } from "./no-primary.ts";
+import { isSwitchingOver } from "./switching-over.ts";
+
+type Outage = ConditionValue<"Ready">;
+
+/**
+ * Why a write of a client that connects to the Service now would fail, or may fail. `Ready`, the
+ * column STATUS, the alerts and the exit code of the kubectl plugin all follow from this rule.
+ *
+ * Undefined, which means that the write succeeds, needs evidence of each step on its way:
+ *
+ * 1. A member reports now that it is primary, and that its master runs.
+ * 2. The Service exists and leads to that member, with all ports, and to no other address. The master
+ *    listens there.
+ * 3. The member's writes reach the bucket.
+ *
+ * The status is False if a step is known to fail, and otherwise Unknown.
+ */
+export function outageOf(state: ClusterState): Outage | undefined {
+  const primary = primaryOf(state.members);
+  const outage =
+    primary === undefined
+      ? withoutPrimary(state)
+      : (masterOutage(primary) ?? routeOutage(state, primary) ?? bucketOutage(state, primary));
+  const needsTime = outage?.reason !== "WritesNotDurable" && outage?.reason !== "PrimaryNodeLost";
+  return outage !== undefined && needsTime && isSwitchingOver(state)
+    ? down("SwitchingOver", `The primary changes as planned. ${outage.message}`)
+    : outage;
+}
+
+function down(reason: Outage["reason"], message: string): Outage {
+  return { status: "False", reason, message };
+}
+
+/** No member reports that it is primary, but one that doesn't answer may still get the clients. */
+function withoutPrimary(state: ClusterState): Outage {
+  const { members, service } = state;
+  const silent = members.filter(({ report }) => report === undefined);
+  const served = silent.filter(({ serving, pod }) => serving && sidecarFailure(pod) === undefined);
+  const last =
+    served.find(({ nodeFailure }) => nodeFailure === undefined) ??
+    served[0] ??
+    unreachablePrimary(members);
+  if (last?.nodeFailure !== undefined) {
+    const others = members.filter((member) => member !== last).map(describeMember);
+    const cause = `${last.name} was primary, but doesn't answer: ${last.nodeFailure}`;
+    return down("PrimaryNodeLost", sentences([cause, ...others]));
+  }
+  if (last === undefined || members.some(({ role }) => role === "Promoting"))
+    return down("NoPrimary", explainNoPrimary(state));
+  const message = describeUnreachablePrimary(last);
+  return last.serving && service !== undefined
+    ? { status: "Unknown", reason: "PrimaryUnreachable", message }
+    : down("NoEndpoint", sentences([`${serviceText(state)} leads to no primary`, message]));
+}
+
+function masterOutage(primary: Member): Outage | undefined {
+  const { name, report, podFailure } = primary;
+  if (report?.masterRunning !== false) return undefined;
+  const cause = podFailure ?? report.lastError;
+  const what = `${name} is primary, but its master isn't running`;
+  return down("MasterNotReady", sentences([cause === undefined ? what : `${what}: ${cause}`]));
+}
+
+function routeOutage(state: ClusterState, primary: Member): Outage | undefined {
+  const { cluster, members, service } = state;
+  const { name, pod } = primary;
+  const but = `${name} is primary, but the Service ${cluster.metadata.name}-primary`;
+  if (service === undefined)
+    return down("NoEndpoint", `${but} doesn't exist. The operator creates it.`);
+  const slices = primarySlices(cluster, state.slices);
+  const own = addressesOf(pod);
+  const [stray] = readyAddresses(slices).filter((address) => !own.includes(address));
+  const see = `See: kubectl describe service ${cluster.metadata.name}-primary`;
+  if (stray !== undefined) {
+    const other = members.find((member) => addressesOf(member.pod).includes(stray));
+    const who = other === undefined ? `${stray}, which is no member` : other.name;
+    const why = other?.nodeFailure === undefined ? [] : [describeMember(other)];
+    const what = `${but} sends ${primary.serving ? "some" : "all"} clients to ${who}`;
+    return down("WrongEndpoint", sentences([what, ...why, see]));
+  }
+  if (!primary.serving) {
+    const probe = primary.report?.serving?.problem ?? whyNotReady(pod);
+    if (probe !== undefined && primary.nodeFailure === undefined) {
+      const message = `${but} sends no clients to its master: ${probe}. See: kubectl describe pod ${name}`;
+      return down("MasterNotReady", message);
+    }
+    const why = primary.deleting ? "its pod is being deleted" : problemOf(primary);
+    const what = `${but} has no ready endpoint`;
+    return down(
+      "NoEndpoint",
+      sentences([what, ...(why === undefined ? [] : [`${name}: ${why}`]), see]),
+    );
+  }
+  const port = missingPort(service, slices);
+  return port === undefined
+    ? portOutage(state, primary)
+    : down("NoEndpoint", `${but} has no endpoint for its port ${port}. ${see}`);
+}
+
+/** One open port is enough, because a container may list a port that its master never opens. */
+function portOutage(state: ClusterState, primary: Member): Outage | undefined {
+  const { closed, isAll } = closedPorts(state, primary);
+  if (!isAll) return undefined;
+  const message = `${primary.name} is primary, but nothing listens on port ${closed.join(", ")} of its pod's address. Check the ports in spec.template and spec.primaryService, and that the master doesn't listen on 127.0.0.1 only.`;
+  return down("MasterNotReady", message);
+}
+
+/** The TCP ports to which clients are sent, and on which the primary reports no listener. */
+export function closedPorts(
+  { cluster, slices }: ClusterState,
+  { pod, report }: Member,
+): { readonly closed: readonly number[]; readonly isAll: boolean } {
+  const open = report?.serving?.ports;
+  const { proxied } = servedPorts(pod);
+  const targets = primarySlices(cluster, slices)
+    .flatMap(({ ports }) => ports ?? [])
+    .flatMap(({ port, protocol = "TCP" }) => (protocol === "TCP" ? (port ?? []) : []));
+  // The sidecar's proxy listens also if the master behind it doesn't.
+  const groups = [targets, proxied].map((ports) => ({
+    closed: [...new Set(ports)].filter((port) => open?.includes(port) === false),
+    isAll: ports.length > 0 && ports.every((port) => open?.includes(port) === false),
+  }));
+  const closed = groups.flatMap((group) => group.closed);
+  return { closed, isAll: groups.some(({ isAll }) => isAll) };
+}
+
+function problemOf(member: Member): string | undefined {
+  return member.hasError || member.nodeFailure !== undefined ? explain(member) : undefined;
+}
+
+/** A slice lacks a port of its Service if the pod has no port with the name of `targetPort`. */
+function missingPort({ spec }: V1Service, slices: readonly V1EndpointSlice[]): number | undefined {
+  const names = slices
+    .filter((slice) => readyAddresses([slice]).length > 0)
+    .flatMap(({ ports }) => ports ?? [])
+    .map(({ name }) => name ?? "");
+  return spec?.ports?.find(({ name = "" }) => !names.includes(name))?.port;
+}
+
+/** Only a master whose writes are known to wait for the bucket is known to acknowledge none. */
+function bucketOutage(state: ClusterState, { name, report }: Member): Outage | undefined {
+  const bucket = bucketReachable(state);
+  const error = bucket.status === "False" ? bucket.message : report?.ship?.lastError;
+  if (error === undefined) return undefined;
+  const isBlocked = acknowledgedWritesDurable(state).status === "True";
+  const effect = isBlocked
+    ? "so none is acknowledged"
+    : "so barriers fail, and other writes can be lost";
+  return {
+    status: isBlocked ? "False" : "Unknown",
+    reason: "WritesNotDurable",
+    message: `${name} is primary, but its writes don't reach the bucket, ${effect}. ${error}`,
+  };
+}
+
+function serviceText({ cluster }: ClusterState): string {
+  return `The Service ${cluster.metadata.name}-primary`;
+}

@@ -1,0 +1,33 @@
+import { primaryOf, type Member } from "../../members/member.ts";
+import { SWITCHOVER_ANNOTATION } from "../../objects/metadata.ts";
+import type { ClusterState } from "../cluster-state.ts";
+
+/** A change of the primary that takes longer is an outage, even if it was planned. */
+export const HANDOVER_MS_MAX = 30_000;
+
+/**
+ * An interruption now is part of a planned change of the primary: it began when the primary was
+ * asked to hand over, and it is still short.
+ */
+export function isSwitchingOver({ cluster, members, replicas, nowMs }: ClusterState): boolean {
+  if (replicas === 0 || cluster.metadata.deletionTimestamp !== undefined) return false;
+  const { conditions, primary: before } = cluster.status ?? {};
+  const ready = conditions?.find(({ type }) => type === "Ready");
+  if (ready?.reason === "SwitchingOver")
+    return nowMs - Date.parse(ready.lastTransitionTime) < HANDOVER_MS_MAX;
+  if (ready?.status !== "True" || members.length < 2) return false;
+  const { name, report } = primaryOf(members) ?? {};
+  if (name !== undefined && name !== before) return report?.lastFailover?.cause === "Released";
+  return members.some((member) => member.name === before && isHandingOver(member));
+}
+
+/** A primary whose pod is deleted hands over, too. */
+function isHandingOver({ pod, deleting, nodeFailure }: Member): boolean {
+  const isAsked = pod.metadata?.annotations?.[SWITCHOVER_ANNOTATION] !== undefined;
+  return (isAsked || deleting) && nodeFailure === undefined;
+}
+
+/** For conditions that need a primary. */
+export function noPrimaryReason(state: ClusterState): "SwitchingOver" | "NoPrimary" {
+  return isSwitchingOver(state) ? "SwitchingOver" : "NoPrimary";
+}
