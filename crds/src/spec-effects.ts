@@ -53,10 +53,11 @@ const effects: Effects<Spec> = {
     imagePullPolicy: "NewPods",
     resources: "NewPods",
     watchdogResources: "NewPods",
+    env: "NewPods",
     logLevel: "Reload",
     tls: "NewPods",
   },
-  serviceAccount: { annotations: "AtOnce" },
+  serviceAccount: { name: "NewPods", annotations: "AtOnce" },
   inheritedMetadata: "AtOnce",
 };
 

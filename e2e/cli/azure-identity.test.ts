@@ -9,6 +9,7 @@ import { CertificateAuthority } from "../cluster/local/certificates.ts";
 import { HttpTransport } from "../../sidecar/src/base/http-transport.ts";
 import { binaryPath } from "../servers/catalog.ts";
 import { describeStore } from "../servers/describe-store.ts";
+import { ForwardProxy } from "../servers/forward-proxy.ts";
 import { GuardedProcess } from "../servers/guarded-process.ts";
 import { accessKey, azuriteLaunch } from "../servers/server.ts";
 import { listenLocally } from "../tools/local-server.ts";
@@ -66,11 +67,11 @@ describeStore("azurite", "a workload identity of AKS", () => {
     const folder = mkdtempSync(join(tmpdir(), "metamaster-azure-"));
     const authority = new CertificateAuthority(folder);
     await authority.create();
-    await authority.issue("store", "/CN=store", ["IP:127.0.0.1"]);
+    await authority.issue("store", "/CN=store", ["IP:127.0.0.1", "DNS:*.proxied.test"]);
     const [key, cert] = [authority.path("store.key"), authority.path("store.crt")];
     const caFile = authority.path("ca.crt");
     const { args, env = {} } = azuriteLaunch("127.0.0.1", "0", folder);
-    const oauth = ["--oauth", "basic", "--key", key, "--cert", cert];
+    const oauth = ["--disableProductStyleUrl", "--oauth", "basic", "--key", key, "--cert", cert];
     azurite = await GuardedProcess.start([binaryPath("azurite"), ...args, ...oauth], env, folder);
     let endpoint: string | undefined;
     while ((endpoint = /listens on (https:\S+)\n/.exec(azurite.output)?.[1]) === undefined) {
@@ -110,6 +111,27 @@ describeStore("azurite", "a workload identity of AKS", () => {
     expect(result).toMatchObject({ code: 0, out: expect.stringContaining("is safe to use") });
     // One, unless the machine is busy and a slow request is repeated.
     expect(tokens).toBeLessThan(10);
+  });
+
+  test("gets its token and reaches the store through an HTTP proxy", async () => {
+    writeFileSync(tokenFile, POD_TOKEN);
+    const proxy = new ForwardProxy();
+    await proxy.start(cluster.root);
+    const hidden = (name: string, url = ""): string => {
+      proxy.hosts.set(`${name}.proxied.test`, Number(new URL(url).port));
+      return url.replace("127.0.0.1", `${name}.proxied.test`);
+    };
+    const member = cluster.member("alpha", {
+      store: { ...store, endpoint: hidden("store", store.endpoint) },
+      environment: {
+        ...environment,
+        AZURE_AUTHORITY_HOST: hidden("entra", environment["AZURE_AUTHORITY_HOST"]),
+        HTTPS_PROXY: proxy.url,
+      },
+    });
+    const result = await member.cli("probe").finally(() => proxy.stop());
+    expect(result).toMatchObject({ code: 0, out: expect.stringContaining("is safe to use") });
+    expect(proxy.requested).toEqual(new Set(proxy.hosts.keys()));
   });
 
   test("that is rejected is reported with the reason and without its token", async () => {

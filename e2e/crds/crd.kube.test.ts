@@ -181,7 +181,7 @@ describe("the API server refuses", () => {
     [
       "a service account",
       { "spec.template.spec.serviceAccountName": "me" },
-      /serviceAccount\.annotations/,
+      /serviceAccount\.name/,
     ],
     [
       "a termination grace period",
@@ -215,6 +215,16 @@ describe("the API server refuses", () => {
       "an inherited label that would switch off a Service",
       { "spec.inheritedMetadata.labels": { "service.kubernetes.io/service-proxy-name": "a" } },
       /must not have keys of kubernetes.io/,
+    ],
+    [
+      "a variable that overrides the spec",
+      { "spec.sidecar.env": [{ name: "METAMASTER_DURABILITY", value: "Async" }] },
+      /would override the spec/,
+    ],
+    [
+      "annotations for an existing ServiceAccount",
+      { "spec.serviceAccount": { name: "mine", annotations: { a: "b" } } },
+      /annotate it yourself/,
     ],
     ["a duration in days", { "spec.checkpoint": { interval: "1d" } }, /spec\.checkpoint\.interval/],
     [

@@ -351,7 +351,7 @@ spec:
                         - rule: "!has(self.restartPolicy) || self.restartPolicy == 'Always'"
                           message: restartPolicy must be Always; remove it
                         - rule: "!has(self.serviceAccountName)"
-                          message: serviceAccountName must not be set, because the operator creates a ServiceAccount with the rights a member needs; remove it, and put annotations for workload identity into serviceAccount.annotations
+                          message: serviceAccountName must not be set, because the operator must grant the ServiceAccount the rights of a member; set serviceAccount.name instead
                         - rule: "!has(self.terminationGracePeriodSeconds)"
                           message: terminationGracePeriodSeconds must not be set, because it is the sum of stop.grace and stop.shipTimeout; set those instead
                   required:
@@ -869,6 +869,36 @@ spec:
                       properties: {}
                       description: watchdogResources are the watchdog's resource requirements, as in a Container. It uses about 70 MB, most of it shared with the sidecar. If unset, its memory is limited to 128Mi.
                       x-kubernetes-preserve-unknown-fields: true
+                    env:
+                      description: env lists more environment variables of the sidecar, such as `HTTPS_PROXY` and `NO_PROXY` for the way to the bucket.
+                      x-kubernetes-list-type: map
+                      x-kubernetes-list-map-keys:
+                        - name
+                      x-kubernetes-validations:
+                        - rule: "!self.exists(v, v.name.startsWith('METAMASTER_'))"
+                          message: must not contain names that begin with METAMASTER_, which would override the spec; set the field of the spec instead
+                      maxItems: 64
+                      type: array
+                      items:
+                        type: object
+                        properties:
+                          name:
+                            type: string
+                            minLength: 1
+                            maxLength: 253
+                            description: name is the name of the variable.
+                          value:
+                            description: value is its value.
+                            type: string
+                            maxLength: 4096
+                          valueFrom:
+                            type: object
+                            properties: {}
+                            description: valueFrom is the source of its value, as in a Container.
+                            x-kubernetes-preserve-unknown-fields: true
+                        required:
+                          - name
+                        description: An EnvVar.
                     logLevel:
                       default: Info
                       description: logLevel is the lowest level that the sidecar logs. Defaults to "Info".
@@ -900,15 +930,23 @@ spec:
                   description: serviceAccount configures the pods' ServiceAccount.
                   default:
                     annotations: &a4 {}
+                  x-kubernetes-validations:
+                    - rule: "!has(self.name) || size(self.annotations) == 0"
+                      message: annotations can't be combined with name, because the operator doesn't change an existing ServiceAccount; annotate it yourself
                   type: object
                   properties:
+                    name:
+                      description: name is an existing ServiceAccount in the same namespace. The operator grants it the rights of a member, so no other pods should use it. If unset, the operator creates one with the cluster's name.
+                      type: string
+                      maxLength: 253
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     annotations:
                       default: *a4
                       type: object
                       additionalProperties:
                         type: string
                         maxLength: 4096
-                      description: annotations are added to the ServiceAccount, for example to grant access to the bucket by workload identity.
+                      description: annotations are added to the ServiceAccount that the operator creates, for example to grant access to the bucket by workload identity.
                       maxProperties: 64
                 inheritedMetadata:
                   description: inheritedMetadata is added to all objects that the operator manages, also to running pods. The operator's own keys and those of template, primaryService, serviceAccount and volumeClaimTemplate take precedence.

@@ -139,7 +139,7 @@ const podSpec = z
       {
         rule: "!has(self.serviceAccountName)",
         message:
-          "serviceAccountName must not be set, because the operator creates a ServiceAccount with the rights a member needs; remove it, and put annotations for workload identity into serviceAccount.annotations",
+          "serviceAccountName must not be set, because the operator must grant the ServiceAccount the rights of a member; set serviceAccount.name instead",
       },
       {
         rule: "!has(self.terminationGracePeriodSeconds)",

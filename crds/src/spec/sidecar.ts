@@ -1,5 +1,13 @@
 import * as z from "zod";
-import { opaque, secretRef, section, strings } from "../field-types.ts";
+import { opaque, rules, secretRef, section, strings } from "../field-types.ts";
+
+const variable = z
+  .object({
+    name: z.string().min(1).max(253).meta({ description: "name is the name of the variable." }),
+    value: z.string().max(4096).optional().meta({ description: "value is its value." }),
+    valueFrom: opaque("valueFrom is the source of its value, as in a Container.").optional(),
+  })
+  .meta({ description: "An EnvVar." });
 
 export const sidecar = section("sidecar configures the container that replicates the databases.", {
   image: z.string().min(1).max(512).optional().meta({
@@ -14,6 +22,21 @@ export const sidecar = section("sidecar configures the container that replicates
   watchdogResources: opaque(
     "watchdogResources are the watchdog's resource requirements, as in a Container. It uses about 70 MB, most of it shared with the sidecar. If unset, its memory is limited to 128Mi.",
   ).optional(),
+  env: z
+    .array(variable)
+    .max(64)
+    .optional()
+    .meta({
+      description:
+        "env lists more environment variables of the sidecar, such as `HTTPS_PROXY` and `NO_PROXY` for the way to the bucket.",
+      "x-kubernetes-list-type": "map",
+      "x-kubernetes-list-map-keys": ["name"],
+      ...rules({
+        rule: "!self.exists(v, v.name.startsWith('METAMASTER_'))",
+        message:
+          "must not contain names that begin with METAMASTER_, which would override the spec; set the field of the spec instead",
+      }),
+    }),
   logLevel: z.enum(["Debug", "Info", "Warn", "Error"]).default("Info").meta({
     description: "logLevel is the lowest level that the sidecar logs.",
   }),
@@ -23,8 +46,25 @@ export const sidecar = section("sidecar configures the container that replicates
   }),
 });
 
-export const serviceAccount = section("serviceAccount configures the pods' ServiceAccount.", {
-  annotations: strings(
-    "annotations are added to the ServiceAccount, for example to grant access to the bucket by workload identity.",
-  ).default({}),
-});
+export const serviceAccount = section(
+  "serviceAccount configures the pods' ServiceAccount.",
+  {
+    name: z
+      .string()
+      .max(253)
+      .regex(/^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/)
+      .optional()
+      .meta({
+        description:
+          "name is an existing ServiceAccount in the same namespace. The operator grants it the rights of a member, so no other pods should use it. If unset, the operator creates one with the cluster's name.",
+      }),
+    annotations: strings(
+      "annotations are added to the ServiceAccount that the operator creates, for example to grant access to the bucket by workload identity.",
+    ).default({}),
+  },
+  rules({
+    rule: "!has(self.name) || size(self.annotations) == 0",
+    message:
+      "annotations can't be combined with name, because the operator doesn't change an existing ServiceAccount; annotate it yourself",
+  }),
+);

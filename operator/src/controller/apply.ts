@@ -1,8 +1,10 @@
 import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
+import { TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import type { Manifest } from "../base/object.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
+import type { Member } from "../members/member.ts";
 
 export interface ApplyDeps {
   readonly store: Pick<ObjectStore, "current">;
@@ -40,4 +42,13 @@ export function volumeClaimTemplatesOf(
     const { creationTimestamp: _creationTimestamp, ...rest } = metadata;
     return { ...claim, metadata: rest };
   });
+}
+
+/** Only of pods from the StatefulSet's template: any pod can take the cluster's label. */
+export function accountsOf(members: readonly Member[]): readonly string[] {
+  return members.flatMap(({ pod: { metadata, spec } }) =>
+    metadata?.annotations?.[TEMPLATE_ANNOTATION] === undefined
+      ? []
+      : (spec?.serviceAccountName ?? []),
+  );
 }

@@ -23,7 +23,7 @@ import {
   type Rendering,
 } from "../objects/rendering.ts";
 import { nothing, type Action } from "./action.ts";
-import { applyObjects, volumeClaimTemplatesOf } from "./apply.ts";
+import { accountsOf, applyObjects, volumeClaimTemplatesOf } from "./apply.ts";
 import { PodUpdater, withCurrentRevisions } from "./changes/pod-updater.ts";
 import type { ClusterState } from "./cluster-state.ts";
 import { continueDeletion } from "./delete.ts";
@@ -283,6 +283,7 @@ export class Reconciler {
     const manifests = clusterObjects(cluster, {
       image,
       served: currentPorts(cluster, members, this.#deps.store),
+      accounts: accountsOf(members),
       clusterWide,
       replicas,
       pods: members.map(({ pod }) => pod),

@@ -74,9 +74,10 @@ export const kinds: Readonly<Record<keyof Watched, Kind>> = {
 /** A pod's spec is three quarters of its size. Other code may only read these fields of it. */
 function trimPod(object: KubernetesObject): void {
   const pod: V1Pod = object;
-  const { nodeName, tolerations, containers = [] } = pod.spec ?? {};
+  const { nodeName, serviceAccountName, tolerations, containers = [] } = pod.spec ?? {};
   pod.spec = {
     nodeName,
+    serviceAccountName,
     tolerations,
     containers: containers.map(({ name, ports }) => ({ name, ports })),
   } as V1PodSpec;

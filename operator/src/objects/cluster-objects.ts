@@ -17,6 +17,8 @@ export interface ClusterObjectsConfig {
   readonly volumeClaimTemplates?: readonly V1PersistentVolumeClaim[] | undefined;
   /** What the existing pods were made from, if they must keep it. */
   readonly rendering?: Rendering | undefined;
+  /** The ServiceAccounts of existing pods, which keep their rights until they are replaced. */
+  readonly accounts?: readonly string[];
   /** The ports of the primary's pod. */
   readonly served: ServedPorts;
   /** The operator may create ClusterRoleBindings. */
@@ -29,11 +31,12 @@ export function clusterObjects(
   config: ClusterObjectsConfig,
 ): readonly Manifest[] {
   const rendering = config.rendering ?? render(cluster, config.image);
+  const accounts = [rendering.template.spec?.serviceAccountName ?? "", ...(config.accounts ?? [])];
   return [
-    serviceAccount(cluster),
+    ...(cluster.spec.serviceAccount.name === undefined ? [serviceAccount(cluster)] : []),
     role(cluster),
-    roleBinding(cluster),
-    ...(config.clusterWide ? [clusterRoleBinding(cluster)] : []),
+    roleBinding(cluster, accounts),
+    ...(config.clusterWide ? [clusterRoleBinding(cluster, accounts)] : []),
     headlessService(cluster),
     primaryService(cluster, config.served),
     standbyService(cluster),

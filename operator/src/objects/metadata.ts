@@ -18,6 +18,10 @@ export function podName(cluster: MetaMasterCluster, ordinal: number): string {
   return `${cluster.metadata.name}-${ordinal}`;
 }
 
+export function serviceAccountName({ metadata, spec }: MetaMasterCluster): string {
+  return spec.serviceAccount.name ?? metadata.name;
+}
+
 /** Selects the pods of a cluster within its namespace. */
 export function selectorLabels(cluster: MetaMasterCluster): Record<string, string> {
   return { [CLUSTER_LABEL]: cluster.metadata.name };

@@ -61,13 +61,16 @@ function podNameCount({ spec, status }: MetaMasterCluster): number {
   return Math.min(MEMBERS_MAX, Math.ceil(most / 10) * 10);
 }
 
-export function roleBinding(cluster: MetaMasterCluster): Manifest<V1RoleBinding> {
+export function roleBinding(
+  cluster: MetaMasterCluster,
+  accounts: readonly string[],
+): Manifest<V1RoleBinding> {
   return {
     apiVersion: API_VERSION,
     kind: "RoleBinding",
     metadata: ownedMetadata(cluster),
     roleRef: { apiGroup: API_GROUP, kind: "Role", name: cluster.metadata.name },
-    subjects: [subject(cluster)],
+    subjects: subjects(cluster, accounts),
   };
 }
 
@@ -76,16 +79,22 @@ export function clusterRoleBindingName(cluster: MetaMasterCluster): string {
 }
 
 /** Cluster-scoped, so it can't have an owner in a namespace: the operator deletes it. */
-export function clusterRoleBinding(cluster: MetaMasterCluster): Manifest<V1ClusterRoleBinding> {
+export function clusterRoleBinding(
+  cluster: MetaMasterCluster,
+  accounts: readonly string[],
+): Manifest<V1ClusterRoleBinding> {
   return {
     apiVersion: API_VERSION,
     kind: "ClusterRoleBinding",
     metadata: { name: clusterRoleBindingName(cluster), labels: labelsWithoutOwner(cluster) },
     roleRef: { apiGroup: API_GROUP, kind: "ClusterRole", name: MEMBER_CLUSTER_ROLE },
-    subjects: [subject(cluster)],
+    subjects: subjects(cluster, accounts),
   };
 }
 
-function subject(cluster: MetaMasterCluster): RbacV1Subject {
-  return { kind: "ServiceAccount", name: cluster.metadata.name, namespace: namespaceOf(cluster) };
+function subjects(cluster: MetaMasterCluster, accounts: readonly string[]): RbacV1Subject[] {
+  const namespace = namespaceOf(cluster);
+  return [...new Set(accounts)]
+    .toSorted()
+    .map((name) => ({ kind: "ServiceAccount", name, namespace }));
 }

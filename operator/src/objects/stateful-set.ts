@@ -1,5 +1,6 @@
 import type {
   V1Container,
+  V1EnvVar,
   V1PersistentVolumeClaim,
   V1PodSpec,
   V1PodTemplateSpec,
@@ -20,7 +21,13 @@ import type { Manifest } from "../base/object.ts";
 import { affinityOf } from "./affinity.ts";
 import { heldCommands } from "./held-master.ts";
 import { withLiveMetadata } from "./live-metadata.ts";
-import { identityLabels, labelsOf, ownedMetadata, selectorLabels } from "./metadata.ts";
+import {
+  identityLabels,
+  labelsOf,
+  ownedMetadata,
+  selectorLabels,
+  serviceAccountName,
+} from "./metadata.ts";
 import {
   sidecarMounts,
   sidecarVolumes,
@@ -120,12 +127,12 @@ function volumeClaimTemplate({ spec }: MetaMasterCluster): V1PersistentVolumeCla
 }
 
 function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec {
-  const { spec, metadata } = cluster;
+  const { spec } = cluster;
   const user = userPodSpec(spec);
   return {
     ...user,
     affinity: affinityOf(cluster, user),
-    serviceAccountName: metadata.name,
+    serviceAccountName: serviceAccountName(cluster),
     automountServiceAccountToken: user.automountServiceAccountToken ?? false,
     shareProcessNamespace: true,
     terminationGracePeriodSeconds:
@@ -185,7 +192,11 @@ function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Conta
   return {
     ...metamasterContainer(spec, image),
     restartPolicy: "Always",
-    env: [memberEnv, { name: "METAMASTER_ELECTION_POD_UID", valueFrom: fieldRef("metadata.uid") }],
+    env: [
+      memberEnv,
+      { name: "METAMASTER_ELECTION_POD_UID", valueFrom: fieldRef("metadata.uid") },
+      ...((spec.sidecar.env ?? []) as V1EnvVar[]),
+    ],
     ports: [
       { name: "metamaster", containerPort: HTTP_PORT, protocol: "TCP" },
       ...proxiedPorts(spec).map(({ proxyPort }) => ({

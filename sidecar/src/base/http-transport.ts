@@ -1,4 +1,4 @@
-import type { Agent, IncomingMessage } from "node:http";
+import type { Agent, AgentOptions, IncomingMessage } from "node:http";
 import { Agent as HttpsAgent, request as httpsRequest } from "node:https";
 import { http } from "./system/node-http.ts";
 import { SLICE_BYTES, slicedBody } from "./sliced-body.ts";
@@ -18,6 +18,8 @@ export interface HttpTransportConfig {
   /** PEM of the CA that replaces the system's. */
   readonly ca: string | undefined;
   readonly maxSockets: number;
+  /** Without it, every connection is direct. */
+  readonly proxy?: Pick<AgentOptions, "proxyEnv" | "timeout">;
 }
 
 export interface ConnectionOptions {
@@ -40,8 +42,8 @@ export class HttpTransport {
   readonly #http: Agent;
   readonly #https: HttpsAgent;
 
-  constructor({ ca, maxSockets }: HttpTransportConfig) {
-    const options = connectionOptions(maxSockets);
+  constructor({ ca, maxSockets, proxy }: HttpTransportConfig) {
+    const options = { ...connectionOptions(maxSockets), ...proxy };
     this.#http = new http.Agent(options);
     this.#https = new HttpsAgent(ca === undefined ? options : { ...options, ca });
   }

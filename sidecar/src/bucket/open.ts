@@ -21,6 +21,7 @@ import { isDirectoryBucket, parseBucketUrl, redactedUrl } from "./bucket-url.ts"
 import { EncryptedBucket, type EncryptedBucketDeps } from "./encryption/encrypted-bucket.ts";
 import { EncryptionKeys } from "./encryption/encryption-keys.ts";
 import { FileBucket } from "./file/file-bucket.ts";
+import { useProxy } from "./http-proxy.ts";
 import { normalizePrefix } from "./keys.ts";
 import type { RetryDeps } from "./retrying-bucket.ts";
 import { transferDefaults } from "./transfer.ts";
@@ -166,11 +167,12 @@ async function openAzure(config: BucketConfig, url: URL, deps: OpenDeps): Promis
   ]);
   const credentials = credentialsOf(config, AZURE_CREDENTIAL_FILES, azureSecretOf, deps);
   const ca = await caOf(config, deps);
+  const transport = await transportOf(config, ca);
   const api = new AzureApi(
     { account, containerUrl: `${accountUrl}/${container}` },
     {
       credentials: await azureAuth(credentials, accountUrl, deps.clock),
-      transport: await transportOf(config, ca),
+      transport,
     },
   );
   const prefix = path.slice(container.length + 1);
@@ -181,7 +183,11 @@ async function openAzure(config: BucketConfig, url: URL, deps: OpenDeps): Promis
 async function transportOf(config: BucketConfig, ca: CaFile | undefined): Promise<HttpTransport> {
   const http = await import("../base/http-transport.ts");
   const maxSockets = config.maxSockets ?? MAX_SOCKETS;
-  const transport = new http.HttpTransport({ ca: ca?.pem, maxSockets });
+  const transport = new http.HttpTransport({
+    ca: ca?.pem,
+    maxSockets,
+    proxy: useProxy(process.env),
+  });
   ca?.attach((pem) => transport.trust(pem));
   return transport;
 }

@@ -204,6 +204,12 @@ function withoutAnswer(code: string, message: string): Classification {
       `${retried} If this persists, check \`bucket.endpoint\` and any proxy in front of the store.`,
     ];
   }
+  if (code === "ERR_PROXY_TUNNEL") {
+    return [
+      "BucketUnavailable",
+      `${retried} If this persists, check HTTPS_PROXY and that the proxy admits this host, or add the host to NO_PROXY.`,
+    ];
+  }
   if (code === "ENOTFOUND" || code === "EAI_AGAIN") {
     return [
       "BucketUnavailable",
@@ -213,7 +219,7 @@ function withoutAnswer(code: string, message: string): Classification {
   if (code === "ECONNREFUSED") {
     return [
       "BucketUnavailable",
-      `${retried} If this persists, check \`bucket.endpoint\` and that the store is running.`,
+      `${retried} If this persists, check \`bucket.endpoint\` and that the store is running, or the proxy if there is one.`,
     ];
   }
   if (code === "TimeoutError" || code === "ETIMEDOUT" || code === "ESOCKETTIMEDOUT") {

@@ -8,6 +8,7 @@ import type { ListedObject } from "../bucket.ts";
 import type { CaFile } from "../credentials/ca-file.ts";
 import type { S3Credentials } from "../credentials/credential-files.ts";
 import { RenewingCredentials } from "../credentials/renewing-credentials.ts";
+import { useProxy } from "../http-proxy.ts";
 import type { S3Api, S3Upload } from "./s3-api.ts";
 import { isHttpRequest, setPayloadHash } from "./s3-request.ts";
 import { confirmPut, isHttpResponse } from "./s3-response.ts";
@@ -41,7 +42,7 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<S3Api> {
   const sdk = await import("@aws-sdk/client-s3");
   const { defaultProvider } = await import("@aws-sdk/credential-provider-node");
   const { region, endpoint, ca, maxSockets, credentials } = settings;
-  const agent = connectionOptions(maxSockets);
+  const agent = { ...connectionOptions(maxSockets), ...useProxy(process.env) };
   const httpsAgent = new HttpsAgent(agent);
   // For new connections. Node does not reuse a connection that was made with another CA.
   ca?.attach((pem) => {
