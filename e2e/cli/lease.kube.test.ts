@@ -16,11 +16,10 @@ let server: ApiServer;
 let pods: PodObjects;
 
 const rules = [
-  { apiGroups: ["coordination.k8s.io"], resources: ["leases"], verbs: ["create"] },
   {
     apiGroups: ["coordination.k8s.io"],
     resources: ["leases"],
-    verbs: ["get", "update"],
+    verbs: ["create", "get", "update"],
     resourceNames: ["test"],
   },
   { apiGroups: [""], resources: ["pods"], verbs: ["get", "watch"] },

@@ -24,11 +24,10 @@ let pods: PodObjects;
 const names = Array.from({ length: 10 }, (_, ordinal) => `test-${ordinal}`);
 const [ALPHA, BETA] = ["test-0", "test-1"];
 const withoutDelete: readonly Rule[] = [
-  { apiGroups: ["coordination.k8s.io"], resources: ["leases"], verbs: ["create"] },
   {
     apiGroups: ["coordination.k8s.io"],
     resources: ["leases"],
-    verbs: ["get", "update"],
+    verbs: ["create", "get", "update"],
     resourceNames: ["test"],
   },
   { apiGroups: [""], resources: ["pods"], verbs: ["get", "watch"], resourceNames: names },

@@ -1,10 +1,11 @@
 import { expect } from "@jest/globals";
+import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { nodeReady, type Cluster } from "../../cluster/cluster.ts";
 import { deadWebhook } from "../../cluster/dead-webhook.ts";
 import { eventually } from "../../tools/wait.ts";
 import { recordMeasurement } from "../measurements.ts";
-import { installOperator, MetaCluster } from "../meta-cluster.ts";
+import { installOperator, MASTER_PORT, MetaCluster, type PrimaryPod } from "../meta-cluster.ts";
 import { untilEndpoints } from "../primary-endpoints.ts";
 import { whileServing, type ServiceClient } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
@@ -13,10 +14,26 @@ import { setUpTestBed } from "../test-bed.ts";
 const TOKEN = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 const UNREADY = "/tmp/unready";
 const GOAL_MS = 1000;
+/**
+ * Begins a connection every 50 ms, so that a lost one delays no other. Prints when the last failed
+ * one began.
+ */
+const PROBE = `
+let [lastMs, good] = [0, 0];
+const begin = () => {
+  if (lastMs > 0 && good > 100) { console.log(lastMs); process.exit(); }
+  const atMs = Date.now();
+  const socket = require("node:net").connect(${MASTER_PORT}, process.argv[1]);
+  const end = (isOpen) => { [lastMs, good] = isOpen ? [lastMs, good + 1] : [Math.max(lastMs, atMs), 0]; socket.destroy(); };
+  socket.setTimeout(900, () => end(false)).on("error", () => end(false)).on("connect", () => end(true));
+};
+setInterval(begin, 50);`;
 const options = { withoutOperator: true };
 
 let cluster: Cluster;
 let meta: MetaCluster;
+/** Its master's container starts only on the primary. */
+let late: MetaCluster;
 
 const scenario = setUpTestBed(2, async (testBed) => {
   cluster = testBed.cluster;
@@ -32,8 +49,14 @@ const scenario = setUpTestBed(2, async (testBed) => {
     master: { readinessProbe, volumeMounts: [{ name: "tmp", mountPath: "/tmp" }] },
     pod: { volumes: [{ name: "tmp", emptyDir: {} }] },
   });
+  late = await MetaCluster.create(cluster, testBed.store, "late", {
+    replicas: 2,
+    spec: { gate: "HoldStart" },
+  });
   await meta.apply();
+  await late.apply();
   await meta.untilStable(2);
+  await late.untilStable(2);
   const operator = ["-n", "metamaster-system"];
   await cluster.kubectl(["scale", "deployment", ...operator, "--all", "--replicas=0"]);
   await cluster.kubectl(["wait", ...operator, "--for=delete", "pod", "--all", "--timeout=60s"]);
@@ -43,21 +66,32 @@ function inMaster(pod: string, script: string): Promise<string> {
   return cluster.kubectl(["exec", pod, "-c", "master", "--", "sh", "-c", script]);
 }
 
-/** Records the time from the new master's readiness to the first write after which none fails. */
-async function measureSwitch(name: string, old: string, client: ServiceClient): Promise<void> {
-  const primary = await meta.untilOtherPrimary(old);
-  await untilEndpoints(meta, [primary]);
-  await client.untilAcknowledged(50);
-  const { roleHistory } = await meta.memberStatus(primary);
-  const readyMs = Date.parse(roleHistory.findLast(({ role }) => role === "Primary")?.since ?? "");
-  const writes = await client.writes();
-  const first = writes[writes.findLastIndex(({ isAcknowledged }) => !isAcknowledged) + 1];
-  await recordMeasurement(`Service: ${name}`, {
-    goalMs: GOAL_MS,
-    ms: (first?.atMs ?? 0) - readyMs,
-  });
-  expect((await meta.labelledPrimaries()).map((each) => each.name)).toEqual([primary]);
+/** Records the time from the new master's readiness until no new connection fails. */
+async function measureSwitch(of: MetaCluster, name: string, fault: Fault): Promise<PrimaryPod> {
+  const old = await of.primaryAndNode();
+  const path = "jsonpath={.spec.clusterIP}";
+  const address = await cluster.kubectl(["get", "service", `${of.name}-primary`, "-o", path]);
+  const body = async (client: ServiceClient): Promise<void> => {
+    const exec = ["exec", `${of.name}-client`, "--", "/bin/node", "-e", PROBE, address];
+    const [lastFailed] = await Promise.all([
+      cluster.kubectl(exec),
+      client.untilAcknowledged().then(() => fault(old)),
+    ]);
+    const primary = await of.untilOtherPrimary(old.name);
+    await untilEndpoints(of, [primary]);
+    expect((await of.labelledPrimaries()).map((each) => each.name)).toEqual([primary]);
+    const { roleHistory } = await of.memberStatus(primary);
+    const readyMs = Date.parse(roleHistory.findLast(({ role }) => role === "Primary")?.since ?? "");
+    const ms = Number(lastFailed) - readyMs;
+    await recordMeasurement(`Service: ${name}`, { goalMs: GOAL_MS, ms, load: loadavg()[0] });
+  };
+  await whileServing(of, name, (client) => withDeadWebhook(() => body(client)), options);
+  return old;
 }
+
+type Fault = (primary: PrimaryPod) => Promise<unknown>;
+
+const deletePod: Fault = ({ name }) => cluster.kubectl(["delete", "pod", name, "--wait=false"]);
 
 async function withDeadWebhook(body: () => Promise<void>): Promise<void> {
   await cluster.kubectl(["apply", "-f", "-"], JSON.stringify(deadWebhook));
@@ -88,6 +122,9 @@ scenario("the master has no token, but can read the sidecar's as the same user",
 
 scenario("the master's readiness probe decides, and a deleted slice or label returns", async () => {
   const { name } = await meta.primaryAndNode();
+  // Finds the pod as `kubectl port-forward` does.
+  const through = ["exec", "service/meta-primary", "--", "sh", "-c", "echo $HOSTNAME"];
+  expect(await cluster.kubectl(through)).toBe(`${name}\n`);
   await inMaster(name, `echo > ${UNREADY}`);
   await untilEndpoints(meta, []);
   await inMaster(name, `rm ${UNREADY}`);
@@ -98,7 +135,8 @@ scenario("the master's readiness probe decides, and a deleted slice or label ret
   await cluster.kubectl(["label", "pod", name, "metamaster.io/serving-"]);
   await cluster.kubectl(["label", "pod", other, "metamaster.io/serving=true"]);
   await eventually("the labels are corrected", async () => {
-    const serving = ["get", "pods", "-l", "metamaster.io/serving", "-o", "name"];
+    const selector = "metamaster.io/cluster=meta,metamaster.io/serving";
+    const serving = ["get", "pods", "-l", selector, "-o", "name"];
     return (await cluster.kubectl(serving)) === `pod/${name}\n`;
   });
   await untilEndpoints(meta, [name]);
@@ -123,25 +161,17 @@ scenario("a primary whose node is not Ready stays in the Service", async () => {
   await whileServing(meta, "node not Ready", body, { ...options, goalMs: 0 });
 });
 
+scenario("with HoldStart, the Service follows while a webhook for pods is down", async () => {
+  await measureSwitch(late, "HoldStart, pod deleted, webhook down", deletePod);
+});
+
 scenario("a deleted primary is replaced while a webhook for pods is down", async () => {
-  const { name } = await meta.primaryAndNode();
-  const body = (client: ServiceClient): Promise<void> =>
-    withDeadWebhook(async () => {
-      await cluster.kubectl(["delete", "pod", name, "--wait=false"]);
-      await measureSwitch("pod deleted, webhook down", name, client);
-    });
-  await whileServing(meta, "pod deleted, webhook down", body, options);
+  const { name } = await measureSwitch(meta, "pod deleted, webhook down", deletePod);
   await eventually(`${name} is a standby`, async () => {
     return (await meta.memberStatus(name)).roleHistory.at(-1)?.role === "Standby";
   });
 });
 
 scenario("a crashed node leaves the Service while a webhook for pods is down", async () => {
-  const { name, node } = await meta.primaryAndNode();
-  const body = (client: ServiceClient): Promise<void> =>
-    withDeadWebhook(async () => {
-      await node.crash();
-      await measureSwitch("node crashed, webhook down", name, client);
-    });
-  await whileServing(meta, "node crashed, webhook down", body, options);
+  await measureSwitch(meta, "node crashed, webhook down", ({ node }) => node.crash());
 });

@@ -265,9 +265,9 @@ test("the data volume is not mounted twice, and the API server rejects another v
 
 test("the members' permissions are limited to the Lease and the pods of their cluster", () => {
   const { rules } = find("Role");
-  expect(rules?.[1]?.resourceNames).toEqual(["meta"]);
+  expect(rules?.[0]?.resourceNames).toEqual(["meta"]);
   const resourceNames = expect.arrayContaining(["meta-0", "meta-9"]);
-  expect(rules?.slice(2)).toMatchObject([
+  expect(rules?.slice(1)).toMatchObject([
     { resources: ["pods"], verbs: ["get", "watch", "delete"], resourceNames },
     { resources: ["pods/status"], verbs: ["patch"], resourceNames },
   ]);

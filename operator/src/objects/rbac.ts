@@ -26,7 +26,7 @@ export function serviceAccount(cluster: MetaMasterCluster): Manifest<V1ServiceAc
   };
 }
 
-/** The permissions of a member (docs/reference/permissions.md), limited to names where possible. */
+/** The permissions of a member (docs/reference/permissions.md), each limited to names. */
 export function role(cluster: MetaMasterCluster): Manifest<V1Role> {
   const { name } = cluster.metadata;
   const pods = Array.from({ length: podNameCount(cluster) }, (_, ordinal) =>
@@ -37,11 +37,10 @@ export function role(cluster: MetaMasterCluster): Manifest<V1Role> {
     kind: "Role",
     metadata: ownedMetadata(cluster),
     rules: [
-      { apiGroups: ["coordination.k8s.io"], resources: ["leases"], verbs: ["create"] },
       {
         apiGroups: ["coordination.k8s.io"],
         resources: ["leases"],
-        verbs: ["get", "update"],
+        verbs: ["create", "get", "update"],
         resourceNames: [name],
       },
       {

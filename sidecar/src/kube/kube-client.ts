@@ -55,10 +55,18 @@ export class KubeClient {
     );
   }
 
-  create(resource: KubeResource, body: KubeObject, signal: AbortSignal): Promise<KubeObject> {
-    const { name: _, ...collection } = resource;
-    const url = this.#url(collection);
-    return this.#object({ verb: "create", resource }, { method: "POST", url, body }, signal);
+  /**
+   * Sends a PUT, because RBAC can limit only that to a name. So it works only for kinds that an
+   * update creates, like Leases. No object has the version 1, so an existing one is a conflict.
+   */
+  create(resource: KubeResource, object: KubeObject, signal: AbortSignal): Promise<KubeObject> {
+    const { metadata } = object;
+    const body = {
+      ...object,
+      metadata: { ...(isObject(metadata) ? metadata : {}), resourceVersion: "1" },
+    };
+    const url = this.#url(resource);
+    return this.#object({ verb: "create", resource }, { method: "PUT", url, body }, signal);
   }
 
   /** Conditional if `body` has a `metadata.resourceVersion`. */

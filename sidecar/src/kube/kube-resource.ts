@@ -33,10 +33,11 @@ export function nameOf({ resource, namespace, name }: KubeResource): string {
   return `${resource.slice(0, -1)} ${namespace === undefined ? "" : `${namespace}/`}${name}`;
 }
 
-/** The RBAC rule that a call needs. A rule for `create` can't have a name. */
+/** The RBAC rule that a call needs. A Lease is created by an update. */
 export function ruleOf(verb: KubeVerb, of: KubeResource): string {
   const { group, resource, namespace, name } = of;
-  const names = name === undefined || verb === "create" ? "" : `, resourceNames: ["${name}"]`;
+  const names = name === undefined ? "" : `, resourceNames: ["${name}"]`;
+  const verbs = verb === "create" ? '"create", "update"' : `"${verb}"`;
   const where = namespace === undefined ? "ClusterRole" : `Role in namespace ${namespace}`;
-  return `a ${where} with {apiGroups: ["${group}"], resources: ["${resource}${suffixOf(of)}"], verbs: ["${verb}"]${names}}`;
+  return `a ${where} with {apiGroups: ["${group}"], resources: ["${resource}${suffixOf(of)}"], verbs: [${verbs}]${names}}`;
 }

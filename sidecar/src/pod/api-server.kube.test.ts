@@ -84,6 +84,17 @@ test("a Lease is written conditionally on its version and keeps the fields of ot
   expect(await leases.read(never)).toBeUndefined();
 });
 
+test("of several members that create a Lease at once, one succeeds", async () => {
+  const leases = new KubeLeaseStore(clientOf(), "contested", {});
+  const tries = ["a", "b", "c", "d"].map((holder) =>
+    leases.create({ ...record, holder }, never).then(
+      () => "won",
+      (error: unknown) => String(field(error, "code")),
+    ),
+  );
+  expect((await Promise.all(tries)).filter((each) => each !== "KubeConflict")).toEqual(["won"]);
+});
+
 test("a missing RBAC rule is named in the error, and adding it is enough", async () => {
   const kubeconfig = await readFile(await server.kubeconfigOf("default", "member"), "utf8");
   const token = /token"?: "?([^"\s]+)/.exec(kubeconfig)?.[1] ?? "";
@@ -93,11 +104,10 @@ test("a missing RBAC rule is named in the error, and adding it is enough", async
     hint: 'Grant the pod\'s service account a Role in namespace default with {apiGroups: ["coordination.k8s.io"], resources: ["leases"], verbs: ["get"], resourceNames: ["guarded"]}.',
   });
   const rules = [
-    { apiGroups: ["coordination.k8s.io"], resources: ["leases"], verbs: ["create"] },
     {
       apiGroups: ["coordination.k8s.io"],
       resources: ["leases"],
-      verbs: ["get", "update"],
+      verbs: ["create", "get", "update"],
       resourceNames: ["guarded"],
     },
   ];
@@ -117,6 +127,8 @@ test("a missing RBAC rule is named in the error, and adding it is enough", async
   ]);
   const made = await until(async () => await leases.create(record, never));
   await leases.update((await leases.read(never)) ?? made, record, never);
+  const other = new KubeLeaseStore(clientOf({ token }), "of-another-program", {});
+  await expect(other.create(record, never)).rejects.toMatchObject({ code: "KubeAccessDenied" });
 });
 
 test("a wrong token and a wrong CA are reported", async () => {
