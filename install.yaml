@@ -1440,7 +1440,6 @@ rules:
       - events
     verbs:
       - create
-      - list
   - apiGroups:
       - ""
     resources:

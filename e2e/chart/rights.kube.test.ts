@@ -124,7 +124,6 @@ describe("an operator for all namespaces", () => {
       ["patch", "persistentvolumeclaims"],
       ["delete", "persistentvolumeclaims"],
       ["create", "events"],
-      ["list", "events"],
       ["delete", "leases.coordination.k8s.io"],
       ["list", "nodes"],
       ["create", "pods"],

@@ -6,16 +6,29 @@ import { buildPrograms } from "../cluster/programs.ts";
 import { GuardedProcess } from "../servers/guarded-process.ts";
 import { freePort } from "../tools/free-port.ts";
 import { eventually } from "../tools/wait.ts";
+import { activeAlerts, parseSeries } from "./general-rules.ts";
+import { OPERATOR_NAMESPACE } from "./meta-cluster.ts";
 
-/**
- * Evaluates kube-prometheus' alerts about pods on the metrics of kube-state-metrics. Ignores their
- * `for` durations: an alert is active as soon as its condition holds.
- */
+const SCRAPE_MS_MAX = 10_000;
+/** The ports that the chart's PodMonitors scrape, by namespace. */
+const TARGETS = [
+  { namespace: "default", labels: "metamaster.io/cluster", port: 8400 },
+  { namespace: OPERATOR_NAMESPACE, labels: "", port: 8080 },
+];
+
+interface Pod {
+  readonly metadata: { readonly name: string };
+  readonly status: { readonly podIP?: string };
+}
+
+/** Evaluates kube-prometheus' alerts on kube-state-metrics and on the metrics of our pods. */
 export class GeneralAlerts {
+  readonly #cluster: Cluster;
   readonly #url: string;
   readonly #process: GuardedProcess;
 
-  private constructor(url: string, process: GuardedProcess) {
+  private constructor(cluster: Cluster, url: string, process: GuardedProcess) {
+    this.#cluster = cluster;
     this.#url = url;
     this.#process = process;
   }
@@ -29,37 +42,44 @@ export class GeneralAlerts {
       `--port=${port}`,
       "--telemetry-host=127.0.0.1",
       `--telemetry-port=${telemetryPort}`,
-      "--namespaces=default",
-      "--resources=pods,statefulsets",
+      `--namespaces=default,${OPERATOR_NAMESPACE}`,
+      "--resources=pods,statefulsets,deployments,poddisruptionbudgets,persistentvolumes",
     ];
     const folder = await mkdtemp(join(tmpdir(), "metamaster-alerts-"));
     const process = await GuardedProcess.start([program, ...options], {}, folder);
-    return new GeneralAlerts(`http://127.0.0.1:${port}/metrics`, process);
+    return new GeneralAlerts(cluster, `http://127.0.0.1:${port}/metrics`, process);
   }
 
-  /** The alerts that have a reason, each with its pod or StatefulSet. */
+  /** The alerts that have a reason, each with its object. */
   async active(): Promise<readonly string[]> {
-    const series = await eventually("kube-state-metrics has listed the pods", async () => {
-      const found = parse(await (await fetch(this.#url)).text());
-      const names = new Set(found.map(({ name }) => name));
-      return names.has("kube_pod_status_phase") && names.has("kube_statefulset_replicas") && found;
+    const scrapes = await this.#scrapes();
+    // Fails while a metric of a rule is missing, so that no rule is silent for lack of data.
+    return await eventually("kube-state-metrics has listed all objects", async () => [
+      ...activeAlerts(parseSeries(await (await fetch(this.#url)).text())),
+      ...scrapes,
+    ]);
+  }
+
+  /** Waits until exactly these alerts are active. Kubernetes' controllers need a moment. */
+  async untilActive(expected: readonly string[]): Promise<void> {
+    await eventually(`the active alerts are [${expected.join(", ")}]`, async () => {
+      const found = (await this.active()).toSorted().join(", ");
+      if (found !== expected.toSorted().join(", ")) throw new Error(`Active: ${found}`);
+      return true;
     });
-    const valuesOf = (metric: string): readonly Series[] =>
-      series.filter(({ name }) => name === metric);
-    const desired = new Map(
-      valuesOf("kube_statefulset_replicas").map(({ labels, value }) => [labels.statefulset, value]),
-    );
-    return [
-      ...valuesOf("kube_pod_status_phase")
-        .filter(({ labels, value }) => value > 0 && /Pending|Unknown/.test(labels.phase ?? ""))
-        .map(({ labels }) => `KubePodNotReady ${labels.pod}`),
-      ...valuesOf("kube_pod_container_status_waiting_reason")
-        .filter(({ value }) => value > 0)
-        .map(({ labels }) => `KubeContainerWaiting ${labels.pod}`),
-      ...valuesOf("kube_statefulset_status_replicas_ready")
-        .filter(({ labels, value }) => value !== desired.get(labels.statefulset))
-        .map(({ labels }) => `KubeStatefulSetReplicasMismatch ${labels.statefulset}`),
-    ];
+  }
+
+  async #scrapes(): Promise<string[]> {
+    const alerts: string[] = [];
+    for (const { namespace, labels, port } of TARGETS) {
+      const pods = (await this.#cluster.api.list("pod", labels, namespace)) as unknown as Pod[];
+      for (const { metadata, status } of pods) {
+        // Prometheus has no target for a pod without an address.
+        const alert = status.podIP && (await scrape(`http://${status.podIP}:${port}/metrics`));
+        if (alert !== undefined && alert !== "") alerts.push(`${alert} ${metadata.name}`);
+      }
+    }
+    return alerts;
   }
 
   async stop(): Promise<void> {
@@ -67,22 +87,12 @@ export class GeneralAlerts {
   }
 }
 
-interface Series {
-  readonly name: string;
-  readonly labels: {
-    readonly pod?: string;
-    readonly phase?: string;
-    readonly statefulset?: string;
-  };
-  readonly value: number;
-}
-
-function parse(metrics: string): readonly Series[] {
-  return [...metrics.matchAll(/^(\w+)\{(.*)\} (\S+)$/gm)].map(([, name = "", all = "", value]) => ({
-    name,
-    labels: Object.fromEntries(
-      [...all.matchAll(/(\w+)="([^"]*)"/g)].map(([, label = "", text = ""]) => [label, text]),
-    ),
-    value: Number(value),
-  }));
+/** The alert that this target would cause in Prometheus. */
+async function scrape(url: string): Promise<string | undefined> {
+  const text = await fetch(url, { signal: AbortSignal.timeout(SCRAPE_MS_MAX) })
+    .then(async (answer) => (answer.ok ? await answer.text() : ""))
+    .catch(() => "");
+  const names = parseSeries(text).map(({ name, labels }) => JSON.stringify([name, labels]));
+  if (names.length === 0) return "TargetDown";
+  return new Set(names).size < names.length ? "PrometheusDuplicateTimestamps" : undefined;
 }

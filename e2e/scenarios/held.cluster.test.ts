@@ -34,10 +34,8 @@ const scenario = setUpTestBed(3, async (testBed) => {
 });
 afterAll(() => alerts?.stop());
 
-scenario("the general alerts about pods stay silent", async () => {
-  const selector = "metamaster.io/cluster=meta";
-  await cluster.kubectl(["wait", "--for=condition=Ready", "pod", "-l", selector, "--timeout=60s"]);
-  expect(await alerts.active()).toEqual([]);
+scenario("the general alerts of kube-prometheus stay silent", async () => {
+  await alerts.untilActive([]);
 });
 
 scenario("a switchover replaces no pod, and can be requested again", async () => {
@@ -78,4 +76,5 @@ scenario("a wrong image stops at the first standby, and a correct one replaces i
     await meta.apply();
     await meta.untilStable(3);
   });
+  await alerts.untilActive([]);
 });

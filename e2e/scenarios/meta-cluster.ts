@@ -5,7 +5,7 @@ import { newBucket } from "../servers/stores.ts";
 import { IMAGE, MASTER_IMAGE } from "./images.ts";
 import { eventually } from "../tools/wait.ts";
 
-const OPERATOR_NAMESPACE = "metamaster-system";
+export const OPERATOR_NAMESPACE = "metamaster-system";
 const SECRET_NAME = "meta-bucket";
 /** The status is up to a few seconds old, so a state must last for this time. */
 const STABLE_MS = 4000;

@@ -1,11 +1,11 @@
 import { expect } from "@jest/globals";
-import { setTimeout as sleep } from "node:timers/promises";
 import { eventually } from "../tools/wait.ts";
-import { interruptionsOf, longestDisagreement, type Claim, type Write } from "./client-timeline.ts";
+import { interruptionsOf, longestDisagreement, type Write } from "./client-timeline.ts";
 import { IMAGE } from "./images.ts";
 import { recordMeasurement } from "./measurements.ts";
 import { MASTER_PORT, type MetaCluster } from "./meta-cluster.ts";
 import { readRows } from "./row-writer.ts";
+import { watchClaims } from "./status-claims.ts";
 
 const CALL_MS = 1000;
 const PAUSE_MS = 50;
@@ -160,15 +160,15 @@ export async function whileServing(
   try {
     await client.untilAcknowledged(5);
     const fromMs = (await client.writes()).findLast((write) => write.isAcknowledged)?.atMs ?? 0;
-    const claims = watchStatus(meta, over.signal);
+    const claims = watchClaims(meta, withoutOperator, over.signal);
     await body(client);
     await client.untilAcknowledged();
     over.abort();
     const writes = (await client.writes()).filter(({ atMs }) => atMs >= fromMs);
     const interruptions = interruptionsOf(writes);
-    const disagreement = withoutOperator
-      ? undefined
-      : longestDisagreement(await claims, interruptions);
+    const [disagreement] = (await claims)
+      .flatMap((each) => longestDisagreement(each, interruptions) ?? [])
+      .toSorted((a, b) => b.ms - a.ms);
     await recordMeasurement(`client: ${name}`, { goalMs, interruptions, disagreement });
     expect(await client.findLostRows(() => readRows(meta))).toEqual([]);
     if ((disagreement?.ms ?? 0) > DISAGREEMENT_MS_MAX)
@@ -183,16 +183,4 @@ async function nodeWithoutPrimary(meta: MetaCluster): Promise<string | undefined
   const { node } = await meta.primaryAndNode();
   const nodes = (await meta.cluster.api.list("node")) as { metadata: { name: string } }[];
   return nodes.findLast(({ metadata }) => metadata.name !== node.name)?.metadata.name;
-}
-
-async function watchStatus(meta: MetaCluster, signal: AbortSignal): Promise<readonly Claim[]> {
-  const claims: Claim[] = [];
-  while (!signal.aborted) {
-    // Scenarios stop the API server.
-    const text = await meta.condition("Ready").catch(() => "");
-    const serves = /^(True|False) /.test(text) ? text.startsWith("True") : undefined;
-    claims.push({ atMs: Date.now(), serves, text });
-    await sleep(LOOK_MS);
-  }
-  return claims;
 }

@@ -1,6 +1,5 @@
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/globals";
 import { setTimeout as sleep } from "node:timers/promises";
-import { failedCreateEvent } from "./testing/failed-create-event.ts";
 import { OperatorFixture, type Json } from "./testing/operator-fixture.ts";
 
 let fixture: OperatorFixture;
@@ -107,19 +106,18 @@ test("Ready follows the Service's endpoints, and a node with an old Lease is nam
   await fixture.until("the pod is gone", () => fixture.isPodGone(0));
 });
 
-test("if Kubernetes can't create pods, the conditions say why", async () => {
+test("if Kubernetes can't create pods, the conditions say why for as long as it is so", async () => {
   const { name } = fixture;
-  await fixture.apply();
-  await fixture.until("the StatefulSet exists", async () => !(await fixture.isGone("statefulset")));
-  const message = `create Pod ${name}-0 in StatefulSet ${name} failed error: Pod "${name}-0" is invalid: spec.containers[0].image: Required value`;
-  await fixture.create(failedCreateEvent(name, message));
-  await fixture.untilCondition("Degraded", /^True PodCreationFailed .*image: Required value/);
-  expect(await fixture.condition("Ready")).toBe(
-    `False NoPrimary There is no pod yet. Kubernetes can't create pods: ${message}.`,
+  await fixture.apply(fixture.template({}, { priorityClassName: name }));
+  await fixture.untilCondition("Degraded", /^True PodCreationFailed .*no PriorityClass with name/);
+  expect(await fixture.condition("Ready")).toMatch(
+    /^False NoPrimary There is no pod yet\. Kubernetes can't create pods: .*PriorityClass/,
   );
   expect(await eventsWith("PodCreationFailed")).toHaveLength(1);
-  await fixture.startMembers(3);
+  await fixture.server.kubectl(["create", "priorityclass", name, "--value=1"]);
   await fixture.untilCondition("Degraded", /^False AsExpected/);
+  const { annotations } = (await fixture.statefulSet()).metadata ?? {};
+  expect(annotations).toHaveProperty(["metamaster.io/retry-at"]);
 });
 
 test("a resource in another namespace that names the same prefix has no effect", async () => {

@@ -5,7 +5,6 @@ import { keyOf } from "./base/object.ts";
 import { Reconciler } from "./controller/reconciler.ts";
 import { WorkQueue } from "./controller/work-queue.ts";
 import { ApiLookup } from "./kube/api-lookup.ts";
-import { EventReader } from "./kube/event-reader.ts";
 import { EventRecorder } from "./kube/event-recorder.ts";
 import { ObjectStore } from "./kube/object-store.ts";
 import { Writer } from "./kube/writer.ts";
@@ -58,7 +57,6 @@ export class Operator {
         store: this.#store,
         writer: this.writer,
         lookup: new ApiLookup(kubeConfig),
-        events: new EventReader(kubeConfig),
         nodes: nodeReader(this.#store, { kubeConfig, clock, clusterWide }),
         recorder: new EventRecorder(this.writer, clock, logger),
       },

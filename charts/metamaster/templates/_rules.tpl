@@ -43,8 +43,7 @@
 - apiGroups: ["coordination.k8s.io"]
   resources: ["leases"]
   verbs: ["create", "get", "update", "delete"]
-# Kubernetes reports in events only why it can't create the pods of a StatefulSet.
 - apiGroups: [""]
   resources: ["events"]
-  verbs: ["create", "list"]
+  verbs: ["create"]
 {{- end }}

@@ -1,50 +1,61 @@
+import type { V1StatefulSet } from "@kubernetes/client-node";
+import { GROUP } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
-import type { EventReader, PodOwner } from "../kube/event-reader.ts";
+import { keyOf, nameOf } from "../base/object.ts";
+import type { Writer } from "../kube/writer.ts";
+import type { Member } from "../members/member.ts";
+import { creationObstacle, type ReplacementDeps } from "./placement/replacement-obstacle.ts";
 
 /** Kubernetes normally creates pods within this time. */
 const CREATION_MS = 5000;
 const CHECK_EVERY_MS = 15_000;
+/** On the StatefulSet. Kubernetes tries again at each change, and otherwise after up to 16 minutes. */
+const RETRY_ANNOTATION = `${GROUP}/retry-at`;
 
-export interface PodCreationDeps {
-  readonly events: Pick<EventReader, "podCreationError">;
+export interface PodCreationDeps extends ReplacementDeps {
+  readonly writer: Pick<Writer, "patch">;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs">;
   readonly logger: Logger;
 }
 
 /**
- * Finds out why the pods of a StatefulSet are missing. Kubernetes validates their template only
- * when it creates a pod, and reports errors (an invalid field, Pod Security, a quota) only in
- * events. They are read every 15 s while pods are missing.
+ * Finds out why a pod of a StatefulSet is missing (an invalid field, Pod Security, a quota), with a
+ * dry run every 15 s. Kubernetes' own events outlast their cause.
  */
 export class PodCreation {
   readonly #deps: PodCreationDeps;
-  #missingSinceMs: number | undefined;
-  #checkedMs = -Infinity;
+  #dueMs: number | undefined;
   #error: string | undefined;
 
   constructor(deps: PodCreationDeps) {
     this.#deps = deps;
   }
 
-  /** `owner`: the object whose pods are missing; undefined: none is missing. */
-  async errorOf(owner: PodOwner | undefined): Promise<string | undefined> {
-    const { events, clock, logger } = this.#deps;
-    if (owner === undefined) {
-      this.#missingSinceMs = undefined;
+  async errorOf(
+    set: V1StatefulSet | undefined,
+    members: readonly Member[],
+  ): Promise<string | undefined> {
+    const { writer, clock, logger } = this.#deps;
+    const ordinals = Array.from({ length: set?.spec?.replicas ?? 0 }, (_, ordinal) => ordinal);
+    const missing = ordinals.find((each) => !members.some(({ ordinal }) => ordinal === each));
+    if (set === undefined || missing === undefined) {
+      this.#dueMs = undefined;
       this.#error = undefined;
       return undefined;
     }
     const nowMs = clock.monotonicMs();
-    this.#missingSinceMs ??= nowMs;
-    const isDue =
-      nowMs - this.#missingSinceMs >= CREATION_MS && nowMs - this.#checkedMs >= CHECK_EVERY_MS;
-    if (!isDue) return this.#error;
-    this.#checkedMs = nowMs;
+    this.#dueMs ??= nowMs + CREATION_MS;
+    if (nowMs < this.#dueMs) return this.#error;
+    this.#dueMs = nowMs + CHECK_EVERY_MS;
     try {
-      this.#error = await events.podCreationError(owner, clock.wallMs());
+      const error = await creationObstacle(`${nameOf(set)}-${missing}`, set, this.#deps);
+      const annotations = { [RETRY_ANNOTATION]: new Date(clock.wallMs()).toISOString() };
+      if (error === undefined && this.#error !== undefined)
+        await writer.patch(set, { metadata: { annotations } });
+      this.#error = error;
     } catch (error) {
-      logger.warn({ err: error, ...owner }, "Can't read the events about missing pods, retrying");
+      logger.warn({ err: error, key: keyOf(set) }, "Can't check why a pod is missing, retrying");
     }
     return this.#error;
   }

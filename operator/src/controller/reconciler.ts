@@ -4,7 +4,6 @@ import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
 import { RejectedError, statusCodeOf } from "../kube/api-errors.ts";
 import type { ApiLookup } from "../kube/api-lookup.ts";
-import type { EventReader } from "../kube/event-reader.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
@@ -56,7 +55,6 @@ export interface ReconcilerConfig extends RequeueIntervals {
 export interface ReconcilerDeps {
   readonly store: ObjectStore;
   readonly writer: Writer;
-  readonly events: EventReader;
   readonly lookup: ApiLookup;
   readonly nodes: NodeCheckDeps;
   readonly recorder: EventRecorder;
@@ -206,7 +204,7 @@ export class Reconciler {
       members,
       action: shown,
       replicas: cluster.spec.replicas,
-      podCreationError: await this.#podCreationError(context),
+      podCreationError: await memory.podCreation.errorOf(set, members),
       podUpdateError: await memory.pods.update(members, set),
       resize,
       switchoverError,
@@ -237,7 +235,7 @@ export class Reconciler {
       action: shown,
       replicas: set?.spec?.replicas ?? cluster.spec.replicas,
       specProblem,
-      podCreationError: await this.#podCreationError(context),
+      podCreationError: await memory.podCreation.errorOf(set, members),
     });
     // The cause may disappear without a change of this cluster, for example with another object
     // that has its name.
@@ -360,13 +358,6 @@ export class Reconciler {
     const podNames = members.map(({ name }) => name);
     const { error, progress } = resizeStateOf(claims, podNames);
     return { error: memory.volumes.error ?? error, progress };
-  }
-
-  async #podCreationError({ cluster, members, set, memory }: Context): Promise<string | undefined> {
-    const isMissing = members.length < (set?.spec?.replicas ?? 0);
-    return await memory.podCreation.errorOf(
-      isMissing ? { namespace: namespaceOf(cluster), name: cluster.metadata.name } : undefined,
-    );
   }
 
   async #updateStatus(

@@ -49,7 +49,7 @@ export async function replacementObstacle(
   const knowsNodes = store.get("Node", nodeName) !== undefined;
   const ofClaim = withVolume ? await claimObstacle(set, claim, knowsNodes, lookup) : undefined;
   if (ofClaim !== undefined) return ofClaim;
-  const manifest = nextPod(replacement);
+  const manifest = nextPod(member, set);
   const { admitted, refusal } = await lookup.dryRunCreate(manifest);
   let pod = admitted ?? manifest;
   if (refusal !== undefined) {
@@ -69,7 +69,24 @@ export async function replacementObstacle(
   return await nodeObstacle(member, { pod, volume, peerNodes }, deps);
 }
 
-function claimNameOf({ name }: Member): string {
+/** Why the API server would refuse this missing pod, or its claim, now. */
+export async function creationObstacle(
+  name: string,
+  set: V1StatefulSet,
+  { store, lookup }: ReplacementDeps,
+): Promise<string | undefined> {
+  const member = { name };
+  const claim = store.get("PersistentVolumeClaim", claimNameOf(member), set.metadata?.namespace);
+  if (claim?.metadata?.deletionTimestamp !== undefined)
+    return `the claim ${nameOf(claim)} is still being deleted. See: kubectl describe pvc ${nameOf(claim)}`;
+  const ofClaim = claim === undefined ? await claimObstacle(set, claim, false, lookup) : undefined;
+  if (ofClaim !== undefined) return ofClaim;
+  const manifest = nextPod(member, set);
+  const { refusal } = await lookup.dryRunCreate(manifest);
+  return refusal === undefined ? undefined : refused("pod", refusal, manifest);
+}
+
+function claimNameOf({ name }: Pick<Member, "name">): string {
   return `${DATA_VOLUME}-${name}`;
 }
 
@@ -79,7 +96,10 @@ function trialName(set: V1StatefulSet): string {
 }
 
 /** The pod that the StatefulSet would create. */
-function nextPod({ member, set }: Replacement): Manifest<V1Pod> & { readonly spec: V1PodSpec } {
+function nextPod(
+  member: Pick<Member, "name">,
+  set: V1StatefulSet,
+): Manifest<V1Pod> & { readonly spec: V1PodSpec } {
   const { metadata, spec = { containers: [] } } = set.spec?.template ?? {};
   const { namespace = "", uid = "" } = set.metadata ?? {};
   const data = { name: DATA_VOLUME, persistentVolumeClaim: { claimName: claimNameOf(member) } };
