@@ -165,7 +165,8 @@ async function observe(cell: Cell) {
   const state = { cluster, members, service, slices, action: nothing, replicas: 2, nowMs: NOW_MS };
   const status = statusOf(state);
   const silent = new Set(cell.report === "none" ? ["meta-0"] : []);
-  return { cluster, status, view: statusView({ ...state, status, silent }) };
+  const withOperator = statusView({ ...state, cluster: { ...cluster, status }, status, silent });
+  return { cluster, status, withOperator, view: statusView({ ...state, status, silent }) };
 }
 
 const OUTAGES =
@@ -179,18 +180,23 @@ test("Ready, STATUS, the metric and the exit code say what a client would find",
     clusters: () => current,
   });
   for (const cell of cells) {
-    const { cluster, status, view } = await observe(cell);
+    const { cluster, status, view, withOperator } = await observe(cell);
     current = [{ ...cluster, status }];
     const metric = await registry.getSingleMetric("metamaster_cluster_serving")?.get();
     const client = expected(cell);
     const failure = client === "unknown" && cell.report === "none" ? 5 : 4;
+    const code = client === "writes" ? Number(hasNodeFailed(cell)) * 3 : failure;
+    // The plugin alone can't tell a dead node from one that only the control plane can't reach.
+    const isOpen =
+      cell.report === "none" && ["primary", "both"].includes(cell.endpoints) && hasNodeFailed(cell);
     expect({
       cell,
       ready: status.conditions?.find(({ type }) => type === "Ready")?.status,
       showsOutage: OUTAGES.test(status.phase ?? ""),
       isHealthy: status.phase === "Healthy",
       metric: metric?.values[0]?.value,
-      code: healthCodes[view.health],
+      code: healthCodes[withOperator.health],
+      codeWithoutOperator: healthCodes[view.health],
       namesOldStatus: view.problems.some(({ reason }) => reason === "StatusOutdated"),
     }).toEqual({
       cell,
@@ -198,8 +204,9 @@ test("Ready, STATUS, the metric and the exit code say what a client would find",
       showsOutage: client !== "writes",
       isHealthy: client === "writes" && !hasNodeFailed(cell),
       metric: { writes: 1, fails: 0, unknown: undefined }[client],
-      code: client === "writes" ? Number(hasNodeFailed(cell)) * 3 : failure,
-      namesOldStatus: client === "fails",
+      code,
+      codeWithoutOperator: isOpen ? 5 : code,
+      namesOldStatus: client === "fails" && !isOpen,
     });
   }
 }, 60_000);

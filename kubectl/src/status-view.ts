@@ -138,10 +138,21 @@ function healthOf(observation: Observation): Health {
   const { members, status, cluster } = observation;
   const ready = conditionOf(status, "Ready");
   if (ready?.reason === "WritesNotDurable") return "NotDurable";
+  if (ready?.reason === "PrimaryNodeLost" && isOnlyCutOff(observation)) return "Unknown";
   if (ready?.status !== "True") return ready?.status === "False" ? "Down" : "Unknown";
   if (ready.reason === "AllMembersReady") return "Ready";
   const count = members.filter(isReady).length + startingMembers(observation).length;
   return count >= cluster.spec.replicas ? "Starting" : "Degraded";
+}
+
+/**
+ * This program reaches members through the control plane. A node that is cut off from it looks
+ * dead, but may still serve clients. The operator asks the members directly.
+ */
+function isOnlyCutOff({ cluster, members }: Observation): boolean {
+  const isServed = members.some(({ serving, report }) => serving && report === undefined);
+  const isConfirmed = conditionOf(cluster.status, "Ready")?.status === "False";
+  return isServed && !isConfirmed && !members.some(isPromoting);
 }
 
 function isPromoting({ role }: Member): boolean {
@@ -257,7 +268,8 @@ function whoseProblem(members: readonly Member[]): string {
 }
 
 /** Without the operator, failover still works, but its part of the status may be out of date. */
-function operatorProblems({ cluster, status, nowMs }: Observation): Problem[] {
+function operatorProblems(observation: Observation): Problem[] {
+  const { cluster, status, nowMs } = observation;
   const { metadata, status: reported } = cluster;
   const sinceMs = nowMs - Date.parse(status.lastFailover?.time ?? metadata.creationTimestamp ?? "");
   const missed = reported === undefined || (reported.epoch ?? 0) < (status.epoch ?? 0);
@@ -267,7 +279,7 @@ function operatorProblems({ cluster, status, nowMs }: Observation): Problem[] {
     return [{ reason: "OperatorSilent", message }];
   }
   const [shown, actual] = [reported, status].map((each) => conditionOf(each, "Ready")?.status);
-  if (shown !== "True" || actual !== "False") return [];
+  if (shown !== "True" || actual !== "False" || healthOf(observation) === "Unknown") return [];
   const message = `The resource still shows Ready, so no alert fires. If that lasts for more than 10 s, check the operator with: ${check}`;
   return [{ reason: "StatusOutdated", message }];
 }

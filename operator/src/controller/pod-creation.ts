@@ -10,7 +10,7 @@ import { creationObstacle, type ReplacementDeps } from "./placement/replacement-
 /** Kubernetes normally creates pods within this time. */
 const CREATION_MS = 5000;
 const CHECK_EVERY_MS = 15_000;
-/** On the StatefulSet. Kubernetes tries again at each change, and otherwise after up to 16 minutes. */
+/** Kubernetes tries again when the StatefulSet changes, and otherwise after up to 16 minutes. */
 const RETRY_ANNOTATION = `${GROUP}/retry-at`;
 
 export interface PodCreationDeps extends ReplacementDeps {

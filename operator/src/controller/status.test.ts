@@ -169,6 +169,16 @@ test.each([
     { PrimaryElected: "True Elected" },
   ],
   [
+    "a checkpoint fails, but the log takes the writes",
+    [member(0, "Primary", { ship: { durableLagSeconds: 0, lastError: "checkpoint: no" } })],
+    { Ready: "True MembersMissing", Replicating: "False NoStandby" },
+  ],
+  [
+    "a checkpoint fails, and writes wait for it",
+    [member(0, "Primary", { ship: { durableLagSeconds: 9, lastError: "checkpoint: no" } })],
+    { Ready: "Unknown WritesNotDurable", Replicating: "False WritesNotDurable" },
+  ],
+  [
     "a member has halted",
     [
       member(0, "Primary"),

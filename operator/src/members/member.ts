@@ -54,6 +54,16 @@ export function canTakeOver(member: Member): boolean {
   return isFollowing(member) && member.report?.canTakeOver !== false;
 }
 
+/** A write that waits for the bucket for less time is not stuck. */
+const STUCK_SECONDS = 5;
+
+/** Only checkpoints or their tables fail, while the log still takes the primary's writes. */
+export function onlyCheckpointsFail({ report }: Member): boolean {
+  const { lastError = "", durableLagSeconds = Infinity } = report?.ship ?? {};
+  const isOfCheckpoint = /^(checkpoint: |snapshot: |upload of )/.test(lastError);
+  return isOfCheckpoint && report?.bucketError === undefined && durableLagSeconds < STUCK_SECONDS;
+}
+
 /** After a failover, the old primary may report its role for a while: the newest epoch counts. */
 export function primaryOf(members: readonly Member[]): Member | undefined {
   return members

@@ -1,6 +1,11 @@
 import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
 import { addressesOf, primarySlices, readyAddresses } from "../../members/endpoints.ts";
-import { primaryOf, unreachablePrimary, type Member } from "../../members/member.ts";
+import {
+  onlyCheckpointsFail,
+  primaryOf,
+  unreachablePrimary,
+  type Member,
+} from "../../members/member.ts";
 import { sidecarFailure, whyNotReady } from "../../members/pod-failure.ts";
 import { servedPorts } from "../../objects/served-ports.ts";
 import type { ClusterState } from "../cluster-state.ts";
@@ -149,7 +154,9 @@ function missingPort({ spec }: V1Service, slices: readonly V1EndpointSlice[]): n
 }
 
 /** Only a master whose writes are known to wait for the bucket is known to acknowledge none. */
-function bucketOutage(state: ClusterState, { name, report }: Member): Outage | undefined {
+function bucketOutage(state: ClusterState, primary: Member): Outage | undefined {
+  if (onlyCheckpointsFail(primary)) return undefined;
+  const { name, report } = primary;
   const bucket = bucketReachable(state);
   const error = bucket.status === "False" ? bucket.message : report?.ship?.lastError;
   if (error === undefined) return undefined;

@@ -48,7 +48,11 @@ function primaryText(state: ClusterState): string {
   const primary = primaryOf(state.members);
   const closed = primary === undefined ? [] : closedPorts(state, primary).closed;
   const note = closed.length === 0 ? "" : `, but nothing listens on its port ${closed.join(", ")}`;
-  return `${primary?.name} is primary${note}`;
+  const local =
+    state.service?.spec?.internalTrafficPolicy === "Local"
+      ? ". With internalTrafficPolicy: Local, only pods on its node reach it"
+      : "";
+  return `${primary?.name} is primary${note}${local}`;
 }
 
 function scaledToZero(members: readonly Member[]): ConditionValue<"Ready"> {

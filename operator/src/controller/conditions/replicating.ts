@@ -1,6 +1,11 @@
 import { SIDECAR_CONTAINER } from "../../../../crds/src/index.ts";
 import { secondsOf } from "../../base/duration.ts";
-import { primaryOf, unreachablePrimary, type Member } from "../../members/member.ts";
+import {
+  onlyCheckpointsFail,
+  primaryOf,
+  unreachablePrimary,
+  type Member,
+} from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import type { ConditionValue } from "./condition.ts";
 import {
@@ -25,7 +30,7 @@ export function replicating(state: ClusterState): ConditionValue<"Replicating"> 
     return { status: "False", reason: noPrimaryReason(state), message: "There is no primary." };
   const { ship, bucketError } = primary.report ?? {};
   const error = ship?.lastError ?? bucketError;
-  if (error !== undefined)
+  if (error !== undefined && !onlyCheckpointsFail(primary))
     return { status: "False", reason: "WritesNotDurable", message: `${primary.name}: ${error}` };
   const standbys = members.filter(({ role }) => role === "Standby");
   const wanted = Math.max(0, replicas - 1);
