@@ -156,6 +156,14 @@ const cases: Readonly<Record<string, Case>> = {
     given: { ...three, ...member("meta-2", "Standby", "0+5x10 50+0x200"), ...operator() },
     after: { "15m": {}, "40m": { MetaMasterStandbyBehind: [{ ...CLUSTER, pod: "meta-2" }] } },
   },
+  "the API server is away": {
+    given: {
+      ...three,
+      ...operator(),
+      [`metamaster_primary_without_lease{${ofPod0}}`]: "1+0x10 0+0x20",
+    },
+    after: { "1m": {}, "3m": { MetaMasterPrimaryWithoutLease: [pod0] }, "15m": {} },
+  },
   "frequent failovers": {
     given: { ...three, ...operator(), [`metamaster_epoch{${ofPod0}}`]: "1+0x70 12+0x100" },
     after: { "70m": {}, "75m": { MetaMasterFailoversFrequent: [CLUSTER] }, "150m": {} },

@@ -102,14 +102,22 @@ test("a sidecar that restarts in place does not wait for the end of its own leas
   expect(await holder()).toContain(await pods.uidOf("alpha"));
 });
 
-test("the master stops when the API server is down for longer than the lease, and restarts later", async () => {
+test("a primary takes writes without the API server, but a restarted one waits for it", async () => {
   const alpha = await startPrimary("alpha");
   await put(await alpha.masterUrl(), "first", "1");
   await server.crash();
-  await alpha.untilRole("Standby");
-  expect((await alpha.cli("barrier")).code).not.toBe(0);
-  await server.boot();
-  expect(await listKeys(await alpha.masterUrl())).toEqual(["first"]);
+  try {
+    await alpha.untilError(/only the log keeps this member primary/);
+    await put(await alpha.masterUrl(), "second", "2");
+    expect(await alpha.status()).toMatchObject({ role: "Primary", epoch: 1, isWithoutLease: true });
+    alpha.signal("SIGKILL");
+    await alpha.ended;
+    alpha.startKeyValueMaster();
+    await alpha.untilError(/can't become primary: It can't read or take the Lease/);
+  } finally {
+    await server.boot();
+  }
+  expect(await listKeys(await alpha.masterUrl())).toEqual(["first", "second"]);
 });
 
 test("a member reports a missing pod, a missing UID and a missing permission", async () => {

@@ -10,7 +10,7 @@ const SECRET_NAME = "meta-bucket";
 /** The status is up to a few seconds old, so a state must last for this time. */
 const STABLE_MS = 4000;
 const CALL_MS = 5000;
-const SIDECAR_PORT = 8400;
+export const SIDECAR_PORT = 8400;
 export const MASTER_PORT = 8080;
 
 /** Installs or upgrades the operator with helm. `values` are like `replicas=1`. */

@@ -60,7 +60,7 @@ scenario("a frozen primary is replaced, and its unshipped rows are quarantined",
   expect(await isQuarantined(name, UNSHIPPED)).toBe(true);
 });
 
-scenario.slow("a primary without the API server is replaced", async () => {
+scenario.slow("a primary that alone is without the API server hands over", async () => {
   const { name, node } = await meta.primaryAndNode();
   await whileWriting(meta, "primary without API server", async (writer) => {
     await whileDisconnected(node, ["api-server"], async () => {
@@ -97,7 +97,8 @@ scenario.slow("no pod restarts while the bucket is down for two minutes", async 
   for (const [name, { uid }] of before) expect([name, after.get(name)?.uid]).toEqual([name, uid]);
 });
 
-scenario("writes continue after the API server was down for longer than the lease", async () => {
+scenario("the primary stays while the API server is down for longer than the lease", async () => {
+  const before = await lastChanges();
   await whileWriting(meta, "API server down", async (writer) => {
     await cluster.apiServer.crash();
     await sleep(2 * LEASE_MS);
@@ -105,6 +106,7 @@ scenario("writes continue after the API server was down for longer than the leas
     await writer.untilAcknowledged();
   });
   await meta.untilStable(3);
+  expect(await lastChanges()).toEqual(before);
 });
 
 scenario("wrong credentials are reported, and the last good ones stay in use", async () => {

@@ -1,8 +1,9 @@
+import { withApiOutage } from "./api-outage-scenario.ts";
 import { noFaults, type NetworkFaults } from "./environment/network.ts";
 import type { SeededRandom } from "./environment/seeded-random.ts";
 import { withHanging } from "./hanging-profile.ts";
 import { masterProfile } from "./master/model-profile.ts";
-import { dataDirectory, type Adoption, type Profile, type Scenario } from "./profile.ts";
+import { apiFaults, dataDirectory, type Adoption, type Profile, type Scenario } from "./profile.ts";
 import { withRejoin } from "./rejoin-scenario.ts";
 
 /**
@@ -22,6 +23,8 @@ export function profileOf(
   if (scenario === "Hanging") return withHanging(plain, random.stream("hanging"));
   if (scenario === "Bootstrap") return withBootstrap(plain, random.stream("seed"));
   if (scenario === "Rejoin") return withRejoin(plain);
+  if (scenario === "ApiOutage")
+    return withApiOutage(plain, random.stream("API fault").pick(apiFaults));
   if (scenario === "Suspension") return withSuspensions(plain);
   if (scenario === "ControlPlanes") return withControlPlanes(plain);
   if (scenario === "Cluster" && random.stream("broken member").chance(0.02))
@@ -37,6 +40,7 @@ function randomScenario(random: SeededRandom): Scenario {
   if (random.stream("loss").chance(0.04)) return "Loss";
   if (random.stream("control planes").chance(0.03)) return "ControlPlanes";
   if (random.stream("rejoin family").chance(0.01)) return "Rejoin";
+  if (random.stream("API outage family").chance(0.03)) return "ApiOutage";
   return random.stream("hanging family").chance(0.02) ? "Hanging" : "Cluster";
 }
 

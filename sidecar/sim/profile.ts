@@ -58,6 +58,18 @@ export interface BootstrapPlan {
   readonly powerLossShare: number;
 }
 
+/** Who loses the API server, or what else happens to the Lease. */
+export const apiFaults = [
+  "All",
+  "Standbys",
+  "Primary",
+  "Edit",
+  "ApiThenBucket",
+  "BucketThenApi",
+  "OldRelease",
+] as const;
+export type ApiFault = (typeof apiFaults)[number];
+
 /** What a run tests. Each scenario but the first has a file of its own. */
 export const scenarios = [
   "Cluster",
@@ -70,6 +82,7 @@ export const scenarios = [
   "Hanging",
   "Damage",
   "Rejoin",
+  "ApiOutage",
 ] as const;
 export type Scenario = (typeof scenarios)[number];
 
@@ -82,6 +95,8 @@ export interface Profile {
   readonly bootstrap: BootstrapPlan | undefined;
   /** Only in scenario `Damage`. */
   readonly cell?: Cell;
+  /** Only in scenario `ApiOutage`. */
+  readonly apiFault?: ApiFault;
   readonly members: number;
   readonly leaseMs: number;
   readonly onBucketLoss: "Fence" | "Hold";

@@ -1,3 +1,4 @@
+import { runApiOutageScenario } from "./api-outage-scenario.ts";
 import { runRejoinScenario } from "./rejoin-scenario.ts";
 import { withDamageCell, runDamageScenario } from "./damage-scenario.ts";
 import { cells } from "./damage-table.ts";
@@ -123,6 +124,7 @@ class SimulationRun implements ScenarioContext {
     if (scenario === "ControlPlanes") return await runControlPlanesScenario(this);
     if (scenario === "Damage") return await runDamageScenario(this);
     if (scenario === "Rejoin") return await runRejoinScenario(this);
+    if (scenario === "ApiOutage") return await runApiOutageScenario(this);
     if (scenario === "Hanging") return await runHangingScenario(this);
     const cluster = this.addCluster("", "m");
     cluster.start();

@@ -218,6 +218,14 @@ groups:
         description:
           "The primary re-creates them from its disk and acknowledges no write until then. Find out
           what deletes objects."
+      - alert: MetaMasterPrimaryWithoutLease
+        expr: |-
+          metamaster_primary_without_lease == 1
+        for: 2m
+        severity: warning
+        summary: "The primary {{ $labels.namespace }}/{{ $labels.pod }} can't renew its Lease."
+        description:
+          "Only the log keeps it alive. It takes writes, but probably no standby can take over."
       - alert: MetaMasterMasterRestarting
         expr: |-
           increase(metamaster_master_restarts_total[30m]) > 3

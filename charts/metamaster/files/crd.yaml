@@ -570,7 +570,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: leaseDuration is how long a standby waits without a renewal by the primary before it takes over. A primary that can't renew its lease stops its master after two thirds of this time. Defaults to "15s".
+                      description: leaseDuration is how long a standby waits without a renewal by the primary before it takes over. A primary that reaches neither the API server nor the bucket stops its master after two thirds of this time. Defaults to "15s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('1s') && duration(self) <= duration('10m')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 10m

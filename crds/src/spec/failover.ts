@@ -5,7 +5,7 @@ export const failover = section(
   "failover configures the election of the primary.",
   {
     leaseDuration: duration(
-      "leaseDuration is how long a standby waits without a renewal by the primary before it takes over. A primary that can't renew its lease stops its master after two thirds of this time.",
+      "leaseDuration is how long a standby waits without a renewal by the primary before it takes over. A primary that reaches neither the API server nor the bucket stops its master after two thirds of this time.",
       "1s",
       "10m",
     ).default("15s"),

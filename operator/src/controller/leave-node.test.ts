@@ -32,6 +32,14 @@ test.each([
   expect(actionText(leaveNode(testMembers(text), goal, keep))).toBe(expected);
 });
 
+test("a node that has only just turned not Ready is left only if it is drained too", () => {
+  const actions = ["P0% S1", "P0%! S1"].map((text) => {
+    const members = testMembers(text).map((each) => ({ ...each, nodeJustNotReady: true }));
+    return actionText(leaveNode(members, goal, allow));
+  });
+  expect(actions).toEqual(["Nothing", "Switchover m-1"]);
+});
+
 test("a blocked drain says what to do", () => {
   expect(leaveNode(testMembers("P0!"), goal, keep)).toMatchObject({
     reason: "DrainBlocked",

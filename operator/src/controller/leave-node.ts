@@ -17,6 +17,7 @@ export function leaveNode(members: readonly Member[], goal: NodeGoal, holdBack: 
   const primary = primaryOf(members);
   if (primary === undefined || isOnGoodNode(primary)) return nothing;
   const { name, nodeDrained } = primary;
+  if (nodeDrained === undefined && primary.nodeJustNotReady === true) return nothing;
   const state = `The node of the primary ${name} ${nodeDrained ?? "is not Ready"}`;
   const target = bestTarget(members, goal.maxLagSeconds);
   if (target !== undefined) {

@@ -1,6 +1,6 @@
 import type { V1Node, V1Taint, V1Toleration } from "@kubernetes/client-node";
 import { expect, test } from "@jest/globals";
-import { nodeState, trimNode } from "./node-state.ts";
+import { hasJustTurnedNotReady, nodeState, trimNode } from "./node-state.ts";
 
 const node = (ready: string, spec: NonNullable<V1Node["spec"]> = {}): V1Node => ({
   metadata: { name: "node-1", resourceVersion: "7", annotations: { "example.com/a": "b" } },
@@ -48,6 +48,21 @@ test.each<[string, V1Node, string | undefined, boolean]>([
   trimNode(found);
   expect(nodeState(found)).toEqual({ drained, notReady });
   expect(JSON.stringify(found)).not.toMatch(/registry|DiskPressure|annotations/);
+});
+
+test.each([
+  ["Unknown", 29, true],
+  ["False", -5, true],
+  ["Unknown", 30, false],
+  ["False", -3600, false],
+  ["True", 5, false],
+])("a node with Ready=%s for %i s has just turned not Ready: %s", (status, seconds, expected) => {
+  const lastTransitionTime = new Date("2026-01-01T00:00:00Z");
+  const found: V1Node = { status: { conditions: [{ type: "Ready", status, lastTransitionTime }] } };
+  trimNode(found);
+  expect(hasJustTurnedNotReady(found, lastTransitionTime.getTime() + 1000 * seconds)).toBe(
+    expected,
+  );
 });
 
 const taint: V1Taint = { key: "dedicated", value: "storage", effect: "NoSchedule" };

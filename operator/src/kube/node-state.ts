@@ -43,6 +43,19 @@ export function blockingTaint(
   );
 }
 
+/**
+ * After an outage of the API server all nodes may be marked as not Ready, until each kubelet has
+ * reported again. That takes up to 10 s.
+ */
+const NOT_READY_GRACE_MS = 30_000;
+
+export function hasJustTurnedNotReady(node: V1Node, wallMs: number): boolean {
+  const ready = node.status?.conditions?.find(({ type }) => type === "Ready");
+  const ageMs = wallMs - new Date(ready?.lastTransitionTime ?? 0).getTime();
+  // The time comes from another clock, so it may be in the future.
+  return nodeState(node).notReady && Math.abs(ageMs) < NOT_READY_GRACE_MS;
+}
+
 function tolerates({ key, operator, value, effect }: V1Toleration, taint: V1Taint): boolean {
   if (effect !== undefined && effect !== "" && effect !== taint.effect) return false;
   if (operator === "Exists") return key === undefined || key === "" || key === taint.key;
@@ -57,8 +70,10 @@ export function trimNode(object: KubernetesObject): void {
   const ready = node.status?.conditions?.filter(({ type }) => type === "Ready") ?? [];
   node.metadata = { name, resourceVersion, labels } as NonNullable<V1Node["metadata"]>;
   node.spec = { unschedulable, taints } as NonNullable<V1Node["spec"]>;
-  node.status = {
-    allocatable: node.status?.allocatable ?? {},
-    conditions: ready.map(({ type, status }) => ({ type, status })),
-  };
+  const conditions = ready.map(({ type, status, lastTransitionTime }) => ({
+    type,
+    status,
+    ...(lastTransitionTime && { lastTransitionTime }),
+  }));
+  node.status = { allocatable: node.status?.allocatable ?? {}, conditions };
 }

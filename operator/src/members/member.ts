@@ -40,6 +40,8 @@ export interface Member {
   readonly nodeFailure?: string | undefined;
   /** The member doesn't answer, but its node has shown since then that it runs. */
   readonly nodeWorks?: boolean;
+  /** The node has been not Ready so briefly that only its report may be late. */
+  readonly nodeJustNotReady?: boolean;
 }
 
 export function isFollowing(member: Member): boolean {

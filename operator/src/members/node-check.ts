@@ -1,6 +1,6 @@
 import type { V1Lease, V1Node, V1Pod } from "@kubernetes/client-node";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
-import { nodeState } from "../kube/node-state.ts";
+import { hasJustTurnedNotReady, nodeState } from "../kube/node-state.ts";
 import type { Member } from "./member.ts";
 
 /** The namespace of the Leases that the kubelets renew. */
@@ -28,7 +28,7 @@ interface Silence {
   verdict: Verdict;
 }
 
-type Verdict = Pick<Member, "nodeFailure" | "nodeWorks">;
+type Verdict = Pick<Member, "nodeFailure" | "nodeWorks" | "nodeJustNotReady">;
 
 const unknown: Verdict = { nodeFailure: undefined, nodeWorks: false };
 
@@ -58,8 +58,10 @@ export class NodeCheck {
     if (name === undefined) return unknown;
     const node = await this.#deps.node(name);
     if (node === "Gone") return isSilent(member) ? failed(name, "no longer exists") : unknown;
-    if (node === undefined ? isMarked(member.pod) : nodeState(node).notReady)
-      return failed(name, "is not Ready");
+    if (node === undefined ? isMarked(member.pod) : nodeState(node).notReady) {
+      const nodeJustNotReady = hasJustTurnedNotReady(node ?? {}, this.#deps.clock.wallMs());
+      return { ...failed(name, "is not Ready"), nodeJustNotReady };
+    }
     return isSilent(member) ? await this.#byLease(member, name) : unknown;
   }
 

@@ -4,7 +4,7 @@ import { withControlPlanes } from "../draw-profile.ts";
 import type { Profile } from "../profile.ts";
 import { ForeignPrimary } from "../../src/election/foreign-primary.ts";
 import { LeaseClient } from "../../src/election/lease-client.ts";
-import { noFaults } from "../environment/network.ts";
+import { withApiOutage } from "../api-outage-scenario.ts";
 import type { FaultWeights } from "../cluster/fault-kinds.ts";
 
 /** Leadership is renewed although the master is dead. */
@@ -43,10 +43,7 @@ function alwaysHealthy(): PlantedBug {
   };
 }
 
-/**
- * A primary assumes that it still leads as long as no append fails. (Counting the lease from the
- * response instead of the request is a smaller mistake, which the margins of the election absorb.)
- */
+/** A primary assumes that it still leads as long as no append fails. */
 export function leaseWithoutRenewal(): PlantedBug {
   return {
     adjust: (profile) => onlyFaults(profile, { partition: 1 }),
@@ -137,7 +134,8 @@ export function noWatchdog(): PlantedBug {
 /** The Lease is updated without a condition on its version. */
 export function updateLeaseUnconditionally(): PlantedBug {
   return {
-    adjust: (profile) => byLease(profile, { partition: 2, freezeSidecar: 2 }),
+    scenario: "ApiOutage",
+    adjust: (profile) => withApiOutage(profile, "Edit"),
     leases: (store) =>
       overriding(store, {
         update: async (_from, record, signal) => {
@@ -150,31 +148,18 @@ export function updateLeaseUnconditionally(): PlantedBug {
   };
 }
 
-/** A renewal counts from its response, not from its request. */
+/** A renewal without a response counts from the read that finds it, not from its request. */
 export function countLeaseFromResponse(): PlantedBug {
   return {
-    // Shows when a member is frozen between the server's update and the response for longer than
-    // the lease.
-    adjust: (profile) => ({
-      ...byLease(profile, { freeze: 3, partition: 2 }),
-      network: { ...noFaults, delayMsMax: 150 },
-      chaosMs: 30 * profile.leaseMs,
-      faultEveryMs: profile.leaseMs / 2,
-    }),
+    scenario: "ApiOutage",
+    adjust: (profile) => withApiOutage(profile, "BucketThenApi"),
     install: () =>
       patched(
         LeaseClient.prototype,
-        "attempt",
-        (attempt) =>
-          function (this: LeaseClient) {
-            const { clock } = this;
-            const { stamp } = attempt.call(this);
-            return {
-              stamp,
-              get sentMs() {
-                return clock.monotonicMs();
-              },
-            };
+        "sentMs",
+        (sentMs) =>
+          function (this: LeaseClient, stamp) {
+            return sentMs.call(this, stamp) === undefined ? undefined : this.clock.monotonicMs();
           },
       ),
   };

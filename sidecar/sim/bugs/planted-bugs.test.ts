@@ -29,8 +29,6 @@ const startOf: Readonly<Record<string, number>> = {
   ignoreSuspensions: 4,
   skipFsync: 11,
   shipPartialRecords: 13,
-  updateLeaseUnconditionally: 706,
-  countLeaseFromResponse: 655,
   trustLeaseTimestamps: 34,
   unreachableMeansDead: 106,
   dropPreparedTransactions: 13,
@@ -38,6 +36,7 @@ const startOf: Readonly<Record<string, number>> = {
   trustObjectNames: 2,
   ignorePrimarySettings: 12,
   waitForHungUploads: 29,
+  neverAskForHandover: 3,
 };
 
 async function firstFailure(name: string): Promise<Outcome | undefined> {

@@ -73,6 +73,15 @@ import {
   skipFsync,
   dropPreparedTransactions,
 } from "./ship-bugs.ts";
+import {
+  leadByLeaseAlone,
+  claimDespiteLog,
+  claimDespiteLease,
+  countEntryFromResponse,
+  trustOldRelease,
+  switchOverWithoutApi,
+  neverAskForHandover,
+} from "./api-outage-bugs.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 
 /** All planted bugs by name. Every run creates a new instance. */
@@ -140,4 +149,11 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   trustObjectNames,
   forgetFailures,
   ignorePrimarySettings,
+  leadByLeaseAlone,
+  claimDespiteLog,
+  claimDespiteLease,
+  countEntryFromResponse,
+  trustOldRelease,
+  switchOverWithoutApi,
+  neverAskForHandover,
 };

@@ -6,6 +6,7 @@ import { isForeignHolder } from "./lease-record.ts";
 export class CandidateProblems {
   readonly #logger: Logger;
   #error: unknown;
+  #unreachable: MetaMasterError | undefined;
   #foreignHolder: MetaMasterError | undefined;
   #isLedElsewhere = false;
 
@@ -17,7 +18,17 @@ export class CandidateProblems {
     return this.#error ?? this.#foreignHolder;
   }
 
+  /** Set from the second failure in a row. */
+  get unreachable(): Error | undefined {
+    return this.#unreachable;
+  }
+
   failed(error: unknown): void {
+    if (this.#error !== undefined) {
+      const message = `It can't read or take the Lease: ${messageOf(error)}`;
+      const hint = error instanceof MetaMasterError ? error.hint : undefined;
+      this.#unreachable = new MetaMasterError("LeaseUnreachable", message, { cause: error, hint });
+    }
     const level = this.#error === undefined ? "warn" : "debug";
     this.#logger[level](
       { err: error },
@@ -29,6 +40,7 @@ export class CandidateProblems {
   succeeded(): void {
     if (this.#error !== undefined) this.#logger.info({}, "The Lease can be read and written again");
     this.#error = undefined;
+    this.#unreachable = undefined;
   }
 
   /**

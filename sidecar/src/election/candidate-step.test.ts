@@ -7,6 +7,7 @@ import {
   pauseMs,
   startCandidate,
   step,
+  wantsHandover,
   type CandidateEvent,
   type CandidateState,
   type Now,
@@ -20,8 +21,8 @@ const config = { member: "b", self: { uid: "pod-b", nonce: "b" }, leaseMs: 15_00
 /** An event at a time, and the facts that differ from the usual ones. */
 type Timed = readonly [number, CandidateEvent, Partial<Now>?];
 
-function entryOf(kind: EntryKind): ReadEntry {
-  const writer = { member: "a", nonce: "a" };
+function entryOf(kind: EntryKind, nonce = "a"): ReadEntry {
+  const writer = { member: "a", nonce };
   return {
     header: header({ kind, writer }),
     operations: [],
@@ -48,9 +49,9 @@ const stop: CandidateEvent = { kind: "Stop" };
 const ended: CandidateEvent = { kind: "HolderEnded", check: "Holder" };
 const polled = (atMs: number): Timed => [atMs, { kind: "EndOfLog", atMs }];
 const wanted = (atMs: number): Timed => [atMs, { kind: "Wanted", atMs }];
-const entry = (atMs: number, kind: EntryKind): Timed => [
+const entry = (atMs: number, kind: EntryKind, nonce?: string): Timed => [
   atMs,
-  { kind: "Entry", entry: entryOf(kind), atMs, jitter: 0 },
+  { kind: "Entry", entry: entryOf(kind, nonce), atMs, jitter: 0 },
 ];
 
 function read(
@@ -119,7 +120,11 @@ describe("a candidate without the Lease", () => {
     ["checks the holder once a renewal is overdue", [...watching, read(3000, ofA)], "Check"],
     ["takes it if the holder has ended", [...watching, [3000, ended]], "Take"],
     ["leaves it if the check outlasted the wish", [...watching, [7501, ended]], ""],
-    ["checks its own earlier run at once", [polled(0), wanted(0), read(0, ofEarlierRun)], "Check"],
+    [
+      "checks its own earlier run at once",
+      [entry(0, "wal", "old"), polled(0), wanted(0), read(0, ofEarlierRun)],
+      "Check",
+    ],
     [
       "does not take it before it expires",
       [...watching, wanted(14_000), read(14_999, ofA)],
@@ -148,10 +153,15 @@ describe("a candidate without the Lease", () => {
       [...watching, entry(10, "release"), polled(20), read(30, ofA)],
       "Take",
     ],
+    [
+      "polls the log again if the holder has written the Lease since its release",
+      [polled(0), wanted(0), entry(10, "release"), polled(20), read(30, ofA)],
+      "PollLog",
+    ],
     ["polls the log before it takes a free one", [...watching, read(10, free)], "PollLog"],
     [
       "takes a free one after that poll",
-      [...watching, read(10, free), polled(20), read(30, free)],
+      [...watching, read(10, free), entry(15, "release"), polled(20), read(30, free)],
       "Take",
     ],
     ["polls the log again when it has won", holding, "Keep PollLog"],
@@ -209,6 +219,12 @@ describe("a candidate with the Lease", () => {
       [[16_000, tick, { ...held(), foreignUntilMs: 99_000 }]],
       "GiveBack",
     ],
+    ["keeps it after a late entry", [entry(16_000, "wal"), [17_000, tick, held()]], "Renew"],
+    [
+      "gives it back to a primary that continues for a lease",
+      [entry(30_011, "heartbeat"), [30_020, tick, held()]],
+      "GiveBack",
+    ],
     ["gives it back when it stops", [[16_000, stop, held()]], "GiveBack"],
   ])("%s", (_name, events, kinds) => {
     expect(kindsOf(play([...holding, ...events]))).toBe(kinds);
@@ -222,6 +238,18 @@ describe("a candidate with the Lease", () => {
     ["after a poll that was sent after the win", [polled(15_010)], nowOf(16_000, held()), true],
     ["after an older poll", [polled(15_009)], nowOf(16_000, held()), false],
     ["after a new entry", [polled(15_010), entry(15_020, "wal")], nowOf(16_000, held()), false],
+    [
+      "after a new entry and a poll",
+      [entry(15_020, "wal"), polled(30_019)],
+      nowOf(30_019, held({ untilMs: 40_000 })),
+      false,
+    ],
+    [
+      "a lease after a new entry",
+      [entry(15_020, "wal"), polled(30_020)],
+      nowOf(30_020, held({ untilMs: 40_000 })),
+      true,
+    ],
     ["after the renew deadline", [polled(15_010)], nowOf(25_000, held()), false],
     ["after the Lease is lost", [polled(15_010)], nowOf(16_000, lost), false],
     ["after the Lease is given back", [polled(15_010)], nowOf(16_000), false],
@@ -234,6 +262,28 @@ describe("a candidate with the Lease", () => {
   ])("may claim or not %s", (_name, events, now, may) => {
     const won = { reason: "LeaseExpired", detectMs: 2000, leaseMs: 13_010 };
     expect(candidacyOf(play([...holding, ...events]).state, now)).toEqual(may ? won : undefined);
+  });
+
+  test.each([
+    ["the last entry's", "a", true],
+    ["another run's", "c", false],
+  ])("waits for the log or not if %s master has ended", (_name, nonce, may) => {
+    const taken: Timed = [3010, { kind: "Taken", stored: own, sentMs: 3000 }];
+    const events = [...watching, [3000, ended] as const, taken, entry(3020, "wal", nonce)];
+    const { state } = play([...events, polled(3030)]);
+    expect(candidacyOf(state, nowOf(3040, held({ sinceMs: 3010 }))) !== undefined).toBe(may);
+  });
+
+  test("asks a primary that continues for a handover, and takes over after its release", () => {
+    const continued = [...holding, entry(16_000, "heartbeat"), polled(16_010)];
+    const { state } = play(continued);
+    expect([17_009, 17_010].map((ms) => wantsHandover(state, nowOf(ms, held())))).toEqual([
+      false,
+      true,
+    ]);
+    const released = play([...continued, entry(18_000, "release"), polled(18_010)]).state;
+    expect(wantsHandover(released, nowOf(18_020, held()))).toBe(false);
+    expect(candidacyOf(released, nowOf(18_020, held()))?.reason).toBe("Released");
   });
 });
 

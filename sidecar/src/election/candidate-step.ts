@@ -3,7 +3,6 @@ import type { StoredLease } from "../kube/lease-store.ts";
 import { retryPeriodMs, stopAfterMs } from "./deadlines.ts";
 import type { Candidacy, StandbyStart } from "./election.ts";
 import {
-  logIsOlder,
   mayTakeLease,
   observeLease,
   type LeaseDecision,
@@ -46,8 +45,10 @@ export interface CandidateState {
   /** Random for each wait, from 0 to 1. */
   readonly jitter: number;
   readonly log: LogObservation;
-  /** The run that wrote the release, if the last entry is one. */
-  readonly releasedBy: string | undefined;
+  /** The run that wrote the last entry. */
+  readonly writer: string | undefined;
+  /** A run whose master is known to have ended for good. */
+  readonly ended: string | undefined;
   readonly lease: LeaseObservation | undefined;
   /** The reason of the last attempt to take the Lease. It may have succeeded without an answer. */
   readonly tried: Candidacy["reason"] | undefined;
@@ -56,7 +57,8 @@ export interface CandidateState {
   /** When the member last polled the log or wanted to lead. */
   readonly activeMs: number;
   readonly wantedMs: number;
-  readonly pausedUntilMs: number;
+  /** When the last request to the API server failed. */
+  readonly failedMs: number;
 }
 
 /** The present, with the facts that outlive a candidate. */
@@ -144,13 +146,14 @@ export function startCandidate(
     ownEpoch: start.ownEpoch,
     jitter,
     log: startObservation(start, config.member),
-    releasedBy: releasedBy(start.last),
+    writer: start.last?.header.writer.nonce,
+    ended: undefined,
     lease: undefined,
     tried: undefined,
     won,
     activeMs: -Infinity,
     wantedMs: -Infinity,
-    pausedUntilMs: -Infinity,
+    failedMs: -Infinity,
   };
 }
 
@@ -159,8 +162,8 @@ export function step(state: CandidateState, event: CandidateEvent, now: Now): St
     case "Entry": {
       const { entry, atMs, jitter } = event;
       const log = observeEntry(state.log, entry, atMs, state.config.member);
-      const next = { ...state, log, jitter, releasedBy: releasedBy(entry), activeMs: atMs };
-      return next.releasedBy === undefined ? to(next) : to(next, { kind: "Wake" });
+      const next = { ...state, log, jitter, writer: entry.header.writer.nonce, activeMs: atMs };
+      return entry.header.kind === "release" ? to(next, { kind: "Wake" }) : to(next);
     }
     case "EndOfLog": {
       const activeMs = Math.max(state.activeMs, event.atMs);
@@ -172,15 +175,17 @@ export function step(state: CandidateState, event: CandidateEvent, now: Now): St
       return onTick(state, now);
     case "LeaseRead":
       return onLeaseRead(state, event, now);
-    case "HolderEnded":
-      return take(state, event.check === "OwnMaster" ? "OwnEpoch" : "Evidence", now);
+    case "HolderEnded": {
+      const ended = parseHolder(state.lease?.stored?.record.holder ?? "")?.nonce;
+      return take({ ...state, ended }, event.check === "OwnMaster" ? "OwnEpoch" : "Evidence", now);
+    }
     case "Taken":
       return win(state, event.stored, event.sentMs, now);
     case "Conflict":
       // Another member was faster, or an earlier attempt without an answer has succeeded.
       return send(state, { kind: "Read", afterConflict: true });
     case "Failed":
-      return to({ ...state, pausedUntilMs: now.ms + retryDelayMs(state.config.leaseMs) });
+      return to({ ...state, failedMs: now.ms });
     case "Stop":
       break;
   }
@@ -190,13 +195,28 @@ export function step(state: CandidateState, event: CandidateEvent, now: Now): St
   return mayHold ? send(state, { kind: "GiveBack" }) : to(state);
 }
 
-/** The Lease is confirmed, and a poll of the log that was sent afterwards found nothing new. */
+/**
+ * The Lease is confirmed, no entry keeps a primary alive, and a poll of the log that was sent after
+ * the win found nothing new.
+ */
 export function candidacyOf(state: CandidateState, now: Now): Candidacy | undefined {
-  const { held } = now;
-  if (held === undefined || held.lost !== undefined || now.ms >= held.untilMs) return undefined;
-  if (now.ms < waitUntilMs(state, now)) return undefined;
-  const { lastEmptyMs } = state.log;
-  return lastEmptyMs !== undefined && lastEmptyMs >= held.sinceMs ? state.won : undefined;
+  const { log, won } = state;
+  if (won === undefined || !holds(now) || now.ms < waitUntilMs(state, now)) return undefined;
+  if (isPrimaryAlive(state, now)) return undefined;
+  const sinceMs = now.held?.sinceMs ?? Infinity;
+  if (log.lastEmptyMs === undefined || log.lastEmptyMs < sinceMs) return undefined;
+  if (log.lastAtMs <= sinceMs || log.last.kind !== "Release") return won;
+  // The primary has handed over since the win.
+  return { reason: "Released", detectMs: 0, leaseMs: Math.max(0, now.ms - log.lastAtMs) };
+}
+
+/**
+ * This member holds the Lease, but the primary continues by the log. One retry period lets a
+ * primary that reaches the API server find that out.
+ */
+export function wantsHandover(state: CandidateState, now: Now): boolean {
+  const heldMs = now.ms - (now.held?.sinceMs ?? Infinity);
+  return holds(now) && heldMs >= retryPeriodMs(state.config.leaseMs) && isPrimaryAlive(state, now);
 }
 
 /** Until the next `Tick`. */
@@ -206,7 +226,7 @@ export function pauseMs(state: CandidateState, now: Now): number {
     const dueMs = now.held.dueMs - now.ms;
     return dueMs > 0 ? Math.min(dueMs, periodMs) : Math.max(1, periodMs / 4);
   }
-  if (now.ms < state.pausedUntilMs) return Math.max(1, state.pausedUntilMs - now.ms);
+  if (now.ms < pausedUntilMs(state)) return Math.max(1, pausedUntilMs(state) - now.ms);
   const usual = periodMs * (1 + state.jitter / 5);
   const decision = decide(state, now);
   if (decision === undefined || decision.may) return usual;
@@ -242,11 +262,14 @@ function onWanted(state: CandidateState, atMs: number, now: Now): Step {
 function onTick(state: CandidateState, now: Now): Step {
   const { held } = now;
   if (held === undefined)
-    return now.ms < state.pausedUntilMs
+    return now.ms < pausedUntilMs(state)
       ? to(state)
       : send(state, { kind: "Read", afterConflict: false });
   // A primary that was elected elsewhere has claimed since this member took the Lease.
   if (now.ms < waitUntilMs(state, now)) return send(state, { kind: "GiveBack" });
+  // The primary has not handed over, so it should get its Lease back.
+  if (isPrimaryAlive(state, now) && state.log.lastAtMs - held.sinceMs > state.config.leaseMs)
+    return send(state, { kind: "GiveBack" });
   if (held.lost !== undefined)
     return to({ ...state, lease: undefined }, { kind: "Forget" }, { kind: "Wake" });
   // A member that makes no progress lets the Lease expire, so that another one can try.
@@ -257,9 +280,10 @@ function onTick(state: CandidateState, now: Now): Step {
 function onLeaseRead(before: CandidateState, read: LeaseRead, now: Now): Step {
   const lease = observeLease(before.lease, read.stored, { sentMs: read.sentMs, readMs: now.ms });
   const next = afterRead({ ...before, lease }, read, now);
-  const log = logFacts(before, now);
   const isNew = lease.readAtMs !== before.lease?.readAtMs;
-  const needsPoll = isNew && log !== undefined && logIsOlder(lease, log);
+  // A release is in the log before the Lease is cleared, and counts only after a newer poll.
+  const isFreed = lease.stored?.record.holder === "" || before.log.last.kind === "Release";
+  const needsPoll = isNew && isFreed && next.request === undefined;
   return needsPoll ? { ...next, actions: [...next.actions, { kind: "PollLog" }] } : next;
 }
 
@@ -296,24 +320,43 @@ function win(state: CandidateState, stored: StoredLease, sentMs: number, now: No
 
 /** Undefined until both the Lease and the end of the log were read. */
 function decide(state: CandidateState, now: Now): LeaseDecision | undefined {
-  const { lease, config, jitter } = state;
+  const { lease, config, jitter, failedMs } = state;
   const log = logFacts(state, now);
   if (lease === undefined || log === undefined) return undefined;
   const dueMs = waitUntilMs(state, now);
   if (now.ms < dueMs) return { may: false, dueMs };
-  return mayTakeLease(lease, log, { self: config.self, leaseMs: config.leaseMs, jitter });
+  return mayTakeLease(lease, log, { self: config.self, leaseMs: config.leaseMs, jitter, failedMs });
 }
 
 /** Undefined until the end of the log is reached, because the last writer is unknown. */
 function logFacts(state: CandidateState, now: Now): LogFacts | undefined {
   const { lastEmptyMs, last } = state.log;
   if (lastEmptyMs === undefined) return undefined;
-  const mayClaim = candidacyByLog(state.log, logConfig(state), now.ms) !== undefined;
-  return { last: last.kind, mayClaim, releasedBy: state.releasedBy, polledMs: lastEmptyMs };
+  const mayClaim =
+    last.kind === "Alive"
+      ? !isPrimaryAlive(state, now)
+      : candidacyByLog(state.log, logConfig(state), now.ms) !== undefined;
+  return { last: last.kind, mayClaim, writer: state.writer, polledMs: lastEmptyMs };
+}
+
+/** The log's last entry may still keep a master running, whatever the Lease says. */
+function isPrimaryAlive(state: CandidateState, now: Now): boolean {
+  const { log, writer, ended, config } = state;
+  if (log.last.kind !== "Alive") return false;
+  if (writer !== undefined && (writer === ended || writer === config.self.nonce)) return false;
+  return candidacyByLog(log, logConfig(state), now.ms) === undefined;
+}
+
+function holds({ held, ms }: Now): boolean {
+  return held !== undefined && held.lost === undefined && ms < held.untilMs;
+}
+
+function pausedUntilMs({ failedMs, config }: CandidateState): number {
+  return failedMs + retryDelayMs(config.leaseMs);
 }
 
 function logConfig({ config: { member, leaseMs }, jitter }: CandidateState): LogObservationConfig {
-  // The Lease shows that a primary has died or stopped, so the log needs no closer watch.
+  // A takeover also waits for the Lease, so the log needs no closer watch than that.
   return { member, leaseMs, jitter, idlePollMs: retryPeriodMs(leaseMs) };
 }
 
@@ -330,8 +373,4 @@ function isWanted({ wantedMs, config }: CandidateState, nowMs: number): boolean 
 function isRenewalOverdue({ lease, config }: CandidateState): boolean {
   const { readAtMs = 0, lastUnchangedMs = 0 } = lease ?? {};
   return lastUnchangedMs - readAtMs >= missedRetries * retryPeriodMs(config.leaseMs);
-}
-
-function releasedBy(entry: ReadEntry | undefined): string | undefined {
-  return entry?.header.kind === "release" ? entry.header.writer.nonce : undefined;
 }

@@ -8,14 +8,14 @@ test.each<[string, Proofs, Deadlines]>([
     { fromMs: 100, stopMs: 10_100, deadMs: 12_600, renewLeaseMs: Infinity, heartbeatMs: 5100 },
   ],
   [
-    "with a Lease a later entry extends nothing",
+    "an entry after the last renewal of the Lease extends the term",
     { leaseSentMs: 100, logSentMs: 9000 },
-    { fromMs: 100, stopMs: 10_100, deadMs: 12_600, renewLeaseMs: 2100, heartbeatMs: Infinity },
+    { fromMs: 9000, stopMs: 19_000, deadMs: 21_500, renewLeaseMs: 2100, heartbeatMs: 14_000 },
   ],
   [
     "with a Lease an old entry shortens nothing",
     { leaseSentMs: 50_000, logSentMs: 100 },
-    { fromMs: 50_000, stopMs: 60_000, deadMs: 62_500, renewLeaseMs: 52_000, heartbeatMs: Infinity },
+    { fromMs: 50_000, stopMs: 60_000, deadMs: 62_500, renewLeaseMs: 52_000, heartbeatMs: 55_000 },
   ],
   [
     "Hold postpones the watchdog, but not the end of barriers",

@@ -1,7 +1,7 @@
 /**
- * When is a master killed? A primary leads because it has a proof: a write that is known to have
- * succeeded. Time counts from when the last one was SENT, so before any other member could read
- * it.
+ * When is a master killed? A primary leads because it has a proof: a write to the Lease or to the
+ * log that is known to have succeeded. Time counts from when the last one was SENT, so before any
+ * other member could read it. Either proof is enough, because a standby waits for both to expire.
  *
  *     sent              2/3 of the lease        5/6             the whole lease
  *      |-- leads, renews --|-- the member kills --|-- margin --|-- another member may claim
@@ -18,8 +18,8 @@
  *
  * These end a master before its deadline:
  *
- * - Another member has claimed or holds the Lease, the cluster is gone, or shipping can't continue
- *   (the calls of `lose` in member/term.ts).
+ * - Another member has claimed, the cluster is gone, or shipping can't continue (the calls of `lose`
+ *   in member/term.ts).
  * - It fails its health checks (member/supervise-master.ts).
  * - Its disk is damaged, or a switchover or a stop is requested (member/roles/primary.ts).
  * - The member enters Syncing or Halted, or finds the master of an earlier run
@@ -31,8 +31,9 @@ export interface Deadlines {
   readonly fromMs: number;
   readonly stopMs: number;
   readonly deadMs: number;
-  /** When to make the next proof, in the Lease and in the log. Infinity: not there. */
+  /** Infinity without a Lease. */
   readonly renewLeaseMs: number;
+  /** Never reached while the renewals of the Lease succeed. */
   readonly heartbeatMs: number;
 }
 
@@ -50,15 +51,14 @@ export interface Proofs {
 
 export function deadlinesOf(leaseMs: number, proofs: Proofs): Deadlines {
   const { leaseSentMs, logSentMs, excusedMs } = proofs;
-  // Standbys with a Lease wait only for the Lease, so an entry proves nothing to them.
-  const provenMs = leaseSentMs ?? logSentMs;
+  const provenMs = Math.max(leaseSentMs ?? -Infinity, logSentMs);
   const fromMs = excusedMs ?? provenMs;
   return {
     fromMs,
     stopMs: provenMs + stopAfterMs(leaseMs),
     deadMs: fromMs + Math.floor((leaseMs * 5) / 6),
     renewLeaseMs: (leaseSentMs ?? Infinity) + retryPeriodMs(leaseMs),
-    heartbeatMs: leaseSentMs === undefined ? logSentMs + leaseMs / 3 : Infinity,
+    heartbeatMs: provenMs + leaseMs / 3,
   };
 }
 

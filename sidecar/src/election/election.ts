@@ -44,8 +44,14 @@ export interface Election {
   endStandby(): Promise<void>;
   /** For the status. */
   readonly lastError: unknown;
-  /** Why a standby leaves the cluster to another primary, whatever the lease says. */
+  /** Why a standby can't take over, whatever the lease says. */
   readonly ineligibleReason: Error | undefined;
+  /** This primary's Lease has run out, and only its entries in the log keep it alive. */
+  readonly isWithoutLease: boolean;
+  /** The same, because its requests to the API server fail. */
+  readonly isCutOff: boolean;
+  /** This standby has won the Lease from a primary that continues by the log. */
+  readonly wantsHandover: boolean;
   /** False: this run does not belong to the members that take part in this election. */
   isElectedHere(writer: WriterId): boolean;
   /** Notified when `candidacy` may have changed without a new observation. */

@@ -2,7 +2,8 @@ import { hasCode, isKind, messageOf, MetaMasterError } from "../base/errors.ts";
 import type { StoredLease } from "../kube/lease-store.ts";
 import { deadlinesOf, stopAfterMs, type Deadlines } from "./deadlines.ts";
 import type { LeaseClient } from "./lease-client.ts";
-import { holderText, released, renewed } from "./lease-record.ts";
+import { afterExpiry, observeLease, type LeaseObservation } from "./lease-observation.ts";
+import { holderText, released, renewed, takenBy } from "./lease-record.ts";
 import { retryDelayMs, callTimeoutMs } from "./lease-times.ts";
 import { Scope } from "../base/concurrency/scope.ts";
 
@@ -13,7 +14,8 @@ const retryAfterOfDeadline = 1 / 5;
 
 /**
  * A Lease that this run has won. A renewal counts from the moment its request was SENT, once an
- * answer or a later read confirms it.
+ * answer or a later read confirms it. If the Lease is lost, further renewals watch it and take it
+ * back once it has expired: a primary continues by the log in the meantime.
  */
 export class HeldLease {
   readonly #client: LeaseClient;
@@ -28,6 +30,8 @@ export class HeldLease {
   #isUncertain = false;
   #renewal: Promise<void> | undefined;
   #lost: MetaMasterError | undefined;
+  /** What is in the Lease while it is lost. */
+  #other: LeaseObservation | undefined;
   lastError: unknown;
 
   /** `sentMs`: before the request that won the Lease. `onChange`: called after each renewal. */
@@ -54,21 +58,20 @@ export class HeldLease {
     return this.#sinceMs;
   }
 
-  /** Set once it is certain that another holder, or none, is in the Lease. */
+  /** Set while it is certain that another holder, or none, is in the Lease. */
   get lost(): MetaMasterError | undefined {
     return this.#lost;
   }
 
   /** When to renew next; Infinity during a renewal. */
   get dueMs(): number {
-    if (this.#renewal !== undefined || this.#lost !== undefined) return Infinity;
+    if (this.#renewal !== undefined) return Infinity;
     return Math.max(this.#deadlines().renewLeaseMs, this.#notBeforeMs);
   }
 
   /** Starts a renewal unless one is running. */
   renew(): void {
-    if (this.#renewal !== undefined || this.#lost !== undefined || this.#scope.signal.aborted)
-      return;
+    if (this.#renewal !== undefined || this.#scope.signal.aborted) return;
     this.#notBeforeMs = this.#client.clock.monotonicMs() + retryDelayMs(this.#client.leaseMs);
     this.#renewal = this.#renewOnce().finally(() => {
       this.#renewal = undefined;
@@ -124,17 +127,20 @@ export class HeldLease {
     const { signal } = this.#scope;
     const { logger, clock, leaseMs } = this.#client;
     try {
-      if (this.#isUncertain) await this.#reload(signal);
+      if (this.#lost !== undefined) await this.#takeBack(signal);
+      else if (this.#isUncertain) await this.#reload(signal);
       if (this.#lost === undefined) await this.#renew(signal);
+      if (this.lastError !== undefined) logger.info({}, "The Lease can be read and written again");
       this.lastError = undefined;
     } catch (error) {
       if (signal.aborted) return;
+      const level = this.lastError === undefined ? "warn" : "debug";
       this.lastError = error;
       const askedMs =
         error instanceof MetaMasterError ? Number(error.details["retryAfterMs"] ?? 0) : 0;
       const retryAfterMs = Math.min(askedMs, stopAfterMs(leaseMs) * retryAfterOfDeadline);
       this.#notBeforeMs = Math.max(this.#notBeforeMs, clock.monotonicMs() + retryAfterMs);
-      logger.warn({ err: error }, `Can't renew the Lease, retrying: ${messageOf(error)}`);
+      logger[level]({ err: error }, `Can't renew the Lease, retrying: ${messageOf(error)}`);
     }
   }
 
@@ -159,6 +165,28 @@ export class HeldLease {
     }
   }
 
+  /**
+   * The write is sent in the turn that called `renew`, in which the primary still had a proof. A
+   * Lease that was won after a gap would prove nothing: another member may have claimed in it.
+   */
+  async #takeBack(signal: AbortSignal): Promise<void> {
+    const { self, leaseMs } = this.#client;
+    const other = this.#other;
+    if (other === undefined || !afterExpiry(other, { leaseMs, jitter: 0 }).may)
+      return await this.#reload(signal);
+    const attempt = this.#client.attempt();
+    const record = takenBy(self, leaseMs, attempt.stamp, other.stored);
+    // Whatever the outcome, the next attempt reads first.
+    this.#other = { ...other, lastUnchangedMs: undefined };
+    try {
+      const stored = await this.#client.write("taking the Lease", other.stored, record, signal);
+      this.#confirm(stored, attempt.sentMs);
+    } catch (error) {
+      if (!isKind(error, "conflict")) throw error;
+      await this.#reload(signal);
+    }
+  }
+
   async #write(record: StoredLease["record"], signal: AbortSignal): Promise<StoredLease> {
     const from = this.#stored;
     // The stored Lease is unknown until there is an answer.
@@ -177,21 +205,30 @@ export class HeldLease {
 
   /** Reads the Lease and finds out whether this run still holds it. */
   async #reload(signal: AbortSignal): Promise<void> {
+    const { clock, self } = this.#client;
+    const readSentMs = clock.monotonicMs();
     const stored = await this.#client.read(signal);
     this.#isUncertain = false;
-    if (stored !== undefined && stored.record.holder !== holderText(this.#client.self)) {
-      const now = stored.record.holder === "" ? "no member" : stored.record.holder;
-      this.#lost = new MetaMasterError("LeaseTaken", `The Lease is held by ${now}.`);
+    const holder = stored?.record.holder;
+    const isOwn = stored !== undefined && holder === holderText(self);
+    const sentMs = isOwn ? this.#client.sentMs(stored.record.renewTime) : undefined;
+    if (isOwn && sentMs !== undefined) return this.#confirm(stored, sentMs);
+    if (this.#lost === undefined && (isOwn || stored === undefined)) {
+      this.#stored = stored;
       return;
     }
-    const sentMs = stored === undefined ? undefined : this.#client.sentMs(stored.record.renewTime);
-    if (stored !== undefined && sentMs !== undefined) this.#confirm(stored, sentMs);
-    else this.#stored = stored;
+    const times = { sentMs: readSentMs, readMs: clock.monotonicMs() };
+    this.#other = observeLease(this.#other, stored, times);
+    const by = holder === undefined || holder === "" ? "no member" : holder;
+    this.#lost = new MetaMasterError("LeaseTaken", `The Lease is held by ${by}.`);
   }
 
   #confirm(stored: StoredLease, sentMs: number): void {
     const nowMs = this.#client.clock.monotonicMs();
     if (nowMs >= this.untilMs) this.#sinceMs = nowMs;
+    if (this.#lost !== undefined) this.#client.logger.info({}, "Took the Lease back");
+    this.#lost = undefined;
+    this.#other = undefined;
     this.#stored = stored;
     this.#record = stored.record;
     this.#renewedMs = Math.max(this.#renewedMs, sentMs);

@@ -61,13 +61,12 @@ export class Leadership {
       const since = wake.count;
       if (signal.aborted) return { reason: "Stopped" };
       if (writer.fenced !== undefined) return { reason: "Fenced", cause: writer.fenced };
-      if (lease?.lost !== undefined) return { reason: "LeaseLost", cause: lease.lost };
       const nowMs = clock.monotonicMs();
       const mayRenew = term.mayRenew();
       const isLate = nowMs >= this.#deadlines().stopMs;
       if (isLate && !(mayRenew && this.#config.onBucketLoss === "Hold")) {
         const ofLog = this.#heartbeatError ?? writer.lastError;
-        return { reason: "LeaseLost", cause: lease === undefined ? ofLog : lease.lastError };
+        return { reason: "LeaseLost", cause: ofLog ?? lease?.lastError ?? lease?.lost };
       }
       this.#logExcuse(isLate, nowMs);
       const deadlines = this.#deadlines(isLate ? nowMs : undefined);

@@ -12,6 +12,7 @@ import {
   pauseMs,
   startCandidate,
   step,
+  wantsHandover,
   type CandidateAction,
   type CandidateConfig,
   type CandidateEvent,
@@ -100,7 +101,15 @@ export class LeaseCandidate {
     return logPollDelayMs(this.#state, nowMs);
   }
 
+  get wantsHandover(): boolean {
+    return wantsHandover(this.#state, this.#now());
+  }
+
   get ineligibleReason(): Error | undefined {
+    return this.#problems.unreachable ?? this.#ledElsewhere;
+  }
+
+  get #ledElsewhere(): Error | undefined {
     if (followsItself(this.#state)) return undefined;
     return this.#deps.foreignPrimary.reason(this.#now().ms);
   }
@@ -225,7 +234,7 @@ export class LeaseCandidate {
     const stored = await client.read(this.#scope.signal);
     foreignPrimary.leaseRead(stored, sentMs);
     this.#problems.heldBy(stored?.record.holder ?? "");
-    this.#problems.ledElsewhere(this.ineligibleReason);
+    this.#problems.ledElsewhere(this.#ledElsewhere);
     const writtenMs = stored === undefined ? undefined : client.sentMs(stored.record.renewTime);
     return this.#step({ kind: "LeaseRead", stored, sentMs, writtenMs, afterConflict });
   }

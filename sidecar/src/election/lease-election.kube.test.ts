@@ -57,7 +57,7 @@ function world(): RealTimeElections {
 electionContract("through a lease of a real API server", world);
 
 describe("a real API server", () => {
-  test("a short outage changes nothing, a long one ends leadership", async () => {
+  test("an outage changes nothing, and a takeover waits for its end", async () => {
     const elections = world();
     const [a, b] = [elections.contender("a"), elections.contender("b")];
     a.stand();
@@ -70,8 +70,10 @@ describe("a real API server", () => {
     await elections.pass(leaseMs);
     expect([a.leads, b.leads, a.wins]).toEqual([true, false, 1]);
     await server.crash();
+    await elections.until(() => a.election.isCutOff);
+    expect([a.leads, a.ended]).toEqual([true, undefined]);
+    a.stop();
     await elections.until(() => !a.leads);
-    expect(a.ended?.reason).toBe("LeaseLost");
     expect(b.leads).toBe(false);
     await server.boot();
     await elections.until(() => b.leads);

@@ -1,7 +1,10 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
+import { overriding } from "../../sim/bugs/patching.ts";
 import { LeaseServer, SimulatedLeases } from "../../sim/environment/lease-server.ts";
 import { noFaults, type NetworkFaults, type Route } from "../../sim/environment/network.ts";
-import type { LeaseStore } from "../kube/lease-store.ts";
+import { MetaMasterError } from "../base/errors.ts";
+import { responseError } from "../kube/kube-errors.ts";
+import type { LeaseRecord, LeaseStore } from "../kube/lease-store.ts";
 import { LeaseElection } from "./lease-election.ts";
 import { electionContract } from "./testing/election-contract.ts";
 import { SimulatedContender, SimulatedElections } from "./testing/contender.ts";
@@ -12,6 +15,8 @@ class LeaseWorld extends SimulatedElections {
   readonly routes = new Map<string, Route>();
   readonly faults: NetworkFaults;
   readonly dead = new Set<string>();
+  /** The API server answers these requests with an error. */
+  refusal: { readonly error: Error; readonly isReadable: boolean } | undefined;
   /** How often the holder was checked. */
   asked = 0;
 
@@ -25,12 +30,19 @@ class LeaseWorld extends SimulatedElections {
     const route: Route = { faults: this.faults, state: "open" };
     this.routes.set(name, route);
     const random = this.random.stream(name);
-    const store: LeaseStore = new SimulatedLeases(this.server, {
+    const real = new SimulatedLeases(this.server, {
       ...place,
       scheduler: this.scheduler,
       random,
       route,
     });
+    const refuse = (): Promise<never> | undefined =>
+      this.refusal && Promise.reject(this.refusal.error);
+    const store: LeaseStore = {
+      read: (signal) => (this.refusal?.isReadable ? undefined : refuse()) ?? real.read(signal),
+      create: (...given) => refuse() ?? real.create(...given),
+      update: (...given) => refuse() ?? real.update(...given),
+    };
     const election = new LeaseElection(
       {
         member: name,
@@ -133,19 +145,6 @@ describe("the Lease", () => {
     world.close();
   });
 
-  test("survives a short outage of the API server", async () => {
-    const { world, a } = await led();
-    for (let outages = 0; outages < 5; outages++) {
-      for (const name of ["a", "b"]) world.cutOffApi(name, true);
-      await world.pass(world.leaseMs / 3);
-      for (const name of ["a", "b"]) world.cutOffApi(name, false);
-      await world.pass(world.leaseMs / 3);
-    }
-    expect(a.leads).toBe(true);
-    expect(a.wins).toBe(1);
-    world.close();
-  });
-
   test("is needed for a claim, whatever the log shows", async () => {
     const { world, b } = await led();
     world.cutOffApi("b", true);
@@ -235,29 +234,6 @@ describe("the Lease", () => {
     world.close();
   });
 
-  test("ends leadership at the next renewal if a person gives it to another member", async () => {
-    const { world, a } = await led();
-    const { stored } = world.server;
-    if (stored === undefined) throw new Error("no lease");
-    world.server.overwrite({ ...stored.record, holder: "another_holder" });
-    await world.until(() => !a.leads, world.leaseMs / 4);
-    expect(a.ended?.reason).toBe("LeaseLost");
-    world.close();
-  });
-
-  test("counts as held after a person has cleared it, until its holder's master is dead", async () => {
-    for (let round = 0; round < 20; round++) {
-      const { world, a, b } = await led();
-      await world.pass((round * world.leaseMs) / 100);
-      const { stored } = world.server;
-      if (stored === undefined) throw new Error("no lease");
-      world.server.overwrite({ ...stored.record, holder: "" });
-      await world.until(() => b.leads || a.wins > 1);
-      if (a.wins === 1) expect(world.nowMs).toBeGreaterThanOrEqual(a.deadMs ?? Infinity);
-      world.close();
-    }
-  });
-
   test("has no holder after a release, but keeps it after a stop without one", async () => {
     const { world, a, b } = await led();
     await a.release("");
@@ -284,6 +260,112 @@ describe("the Lease", () => {
     expect(world.server.stored?.record.holder).toBe("uid-a_a");
     void a.election.endStandby();
     await world.until(() => world.server.stored?.record.holder === "", 1000);
+    world.close();
+  });
+});
+
+type Fault = (world: LeaseWorld, isOn: boolean) => void;
+const cut =
+  (...names: readonly string[]): Fault =>
+  (world, isOn) => {
+    for (const name of names) world.cutOffApi(name, isOn);
+  };
+const answers =
+  (status: number, isReadable = false): Fault =>
+  (world, isOn) => {
+    const resource = { group: "coordination.k8s.io", version: "v1", resource: "leases" };
+    const error = responseError({ verb: "update", resource }, status, {}, "60");
+    world.refusal = isOn ? { error, isReadable } : undefined;
+  };
+const edited =
+  (changes: Partial<LeaseRecord>): Fault =>
+  ({ server }, isOn) => {
+    if (isOn && server.stored) server.overwrite({ ...server.stored.record, ...changes });
+  };
+
+describe("a primary without its Lease", () => {
+  const outages: readonly [string, Fault][] = [
+    ["the API server hangs", cut("a", "b")],
+    ["it is cut off from the API server", cut("a")],
+    ...[401, 403, 404, 429, 500].map((status): [string, Fault] => [
+      `the API server answers ${status}`,
+      answers(status),
+    ]),
+    ["etcd is full, so only reads succeed", answers(500, true)],
+  ];
+  const edits: readonly [string, Fault][] = [
+    ["a person clears the holder", edited({ holder: "" })],
+    ["a backup with a released Lease is restored", edited({ holder: "", durationMs: 1000 })],
+    ["a backup with the standby's earlier run is restored", edited({ holder: "uid-b_old" })],
+    ["a person gives the Lease to the standby", edited({ holder: "uid-b_b" })],
+  ];
+
+  test.each([...outages, ...edits])("leads on and gets it back if %s", async (_name, fault) => {
+    const { world, a, b } = await led();
+    // The log is quiet by now.
+    await world.pass(1.5 * world.leaseMs);
+    fault(world, true);
+    await world.pass(10 * world.leaseMs);
+    fault(world, false);
+    await world.pass(5 * world.leaseMs);
+    expect([a.leads, a.wins, b.wins]).toEqual([true, 1, 0]);
+    expect([a.election.lastError, a.election.isWithoutLease]).toEqual([undefined, false]);
+    for (const name of ["a", "b"]) world.log.cutOff.add(name);
+    await world.pass(3 * world.leaseMs);
+    expect(a.leads).toBe(true);
+    world.close();
+  });
+
+  test.each(outages)("reports it, and stops without the bucket if %s", async (_name, fault) => {
+    const { world, a } = await led();
+    fault(world, true);
+    await world.pass(3 * world.leaseMs);
+    expect(a.election).toMatchObject({
+      isWithoutLease: true,
+      isCutOff: true,
+      lastError: { code: "LeaseNotRenewed", cause: expect.any(MetaMasterError) },
+    });
+    world.log.cutOff.add("a");
+    await world.until(() => !a.leads, (world.leaseMs * 2) / 3);
+    expect(a.ended?.reason).toBe("LeaseLost");
+    world.close();
+  });
+
+  test("keeps it after an outage, although the standby is back first", async () => {
+    const { world, b } = await led();
+    cut("a", "b")(world, true);
+    await world.pass(10 * world.leaseMs);
+    expect(b.election.ineligibleReason).toMatchObject({ code: "LeaseUnreachable" });
+    cut("b")(world, false);
+    await world.pass(world.leaseMs / 2);
+    expect(b.election.ineligibleReason).toBeUndefined();
+    cut("a")(world, false);
+    await world.pass(3 * world.leaseMs);
+    expect(world.server.transfers).toBe(1);
+    world.close();
+  });
+
+  test("takes it back only after the other holder has stopped renewing it", async () => {
+    const { world, a } = await led();
+    for (let renewals = 0; renewals < 10; renewals++) {
+      edited({ holder: "another_holder", renewTime: String(renewals) })(world, true);
+      await world.pass(0.9 * world.leaseMs);
+      expect(world.server.stored?.record.holder).toBe("another_holder");
+    }
+    expect(a.election).toMatchObject({ isWithoutLease: true, isCutOff: false });
+    await world.until(() => !a.election.isWithoutLease, world.leaseMs / 2);
+    world.close();
+  });
+
+  test("does not lead with a claim that was sent before the Lease was won", async () => {
+    const world = new LeaseWorld();
+    const a = world.contender("a");
+    const lead = a.election.lead.bind(a.election);
+    a.election.lead = (term, signal) =>
+      lead({ ...term, writer: overriding(term.writer, { lastSentMs: 0 }) }, signal);
+    a.stand();
+    await world.until(() => a.ended !== undefined, world.leaseMs / 2);
+    expect([a.ended?.reason, a.provenUntilMs]).toEqual(["LeaseLost", undefined]);
     world.close();
   });
 });

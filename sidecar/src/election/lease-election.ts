@@ -1,4 +1,5 @@
 import type { Clock } from "../base/clock.ts";
+import { messageOf, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Random } from "../base/random.ts";
 import type { ReadEntry, WriterId } from "../formats/entry.ts";
@@ -30,7 +31,8 @@ export interface LeaseElectionDeps {
 /**
  * Election through a Kubernetes Lease (docs/decisions/0011). The Lease only says which member
  * should try; after winning it, the member must still find the end of the log and claim. A primary
- * without a bucket keeps its Lease; its barriers just fail.
+ * without a bucket keeps its Lease, and its barriers just fail. A primary without the API server
+ * continues by the log (docs/decisions/0036).
  */
 export class LeaseElection implements Election {
   readonly changed = new Notify();
@@ -52,7 +54,26 @@ export class LeaseElection implements Election {
   }
 
   get lastError(): unknown {
-    return this.#hold?.lastError ?? this.#candidate?.lastError;
+    const cause = this.#hold?.lastError ?? this.#hold?.lost;
+    if (cause === undefined) return this.#candidate?.lastError;
+    if (!this.isWithoutLease) return cause;
+    return new MetaMasterError(
+      "LeaseNotRenewed",
+      `The Lease is not renewed, so only the log keeps this member primary: ${messageOf(cause)}`,
+      { cause, hint: cause instanceof MetaMasterError ? cause.hint : undefined },
+    );
+  }
+
+  get isWithoutLease(): boolean {
+    return this.#deps.clock.monotonicMs() >= (this.#hold?.untilMs ?? Infinity);
+  }
+
+  get isCutOff(): boolean {
+    return this.isWithoutLease && this.#hold?.lastError !== undefined;
+  }
+
+  get wantsHandover(): boolean {
+    return this.#candidate?.wantsHandover ?? false;
   }
 
   get ineligibleReason(): Error | undefined {
@@ -115,11 +136,15 @@ export class LeaseElection implements Election {
   async lead(term: LeadershipTerm, signal: AbortSignal): Promise<LeadershipEnd> {
     const hold = this.#candidate?.transfer()?.hold;
     this.#candidate = undefined;
-    if (hold === undefined) return { reason: "LeaseLost" };
+    // Between the claim and a later win, another member may have won the Lease and claimed too.
+    if (hold === undefined || hold.sinceMs > term.writer.lastSentMs) {
+      hold?.close();
+      return { reason: "LeaseLost" };
+    }
     this.#hold = hold;
     this.#releasing = undefined;
     this.#leadership = new Leadership(
-      // Without its Lease a primary always stops its master.
+      // Without both the Lease and the log, a primary always stops its master.
       { leaseMs: this.#config.leaseMs, onBucketLoss: "Fence" },
       { ...this.#deps, term, signal, lease: hold, wake: this.#wake },
     );

@@ -9,7 +9,7 @@ import {
 } from "./lease-observation.ts";
 
 const self = { uid: "uid-a", nonce: "a2" };
-const settings = { self, leaseMs: 6000, jitter: 0 };
+const settings = { self, leaseMs: 6000, jitter: 0, failedMs: -Infinity };
 
 function storing(record: LeaseRecord): StoredLease {
   return { resourceVersion: "1", record, object: {} };
@@ -34,10 +34,12 @@ function observed(stored: StoredLease | undefined, ...readsMs: number[]): LeaseO
   return view;
 }
 
-const life: LogFacts = { last: "Alive", mayClaim: false, releasedBy: undefined, polledMs: 1000 };
-const nothing: LogFacts = { ...life, last: "NoHistory", mayClaim: true };
+/** The log of the primary b1 was quiet for a lease, or it continues. */
+const life: LogFacts = { last: "Alive", mayClaim: true, writer: "b1", polledMs: 1000 };
+const busy: LogFacts = { ...life, mayClaim: false };
+const nothing: LogFacts = { ...life, last: "NoHistory", writer: undefined };
 const own: LogFacts = { ...nothing, last: "OwnEpoch" };
-const freed: LogFacts = { ...life, last: "Release", mayClaim: true, releasedBy: "b1" };
+const freed: LogFacts = { ...life, last: "Release" };
 const reserved: LogFacts = { ...freed, mayClaim: false };
 
 const yes = (reason: string) => ({ may: true, reason });
@@ -64,18 +66,22 @@ describe("may this member take the lease", () => {
     ],
     ["no lease, released in the log", observed(undefined), freed, yes("Released")],
     ["released", observed(lease("")), freed, yes("Released")],
-    ["released without a claim", observed(lease("", "1", 1000)), life, yes("Released")],
-    [
-      "released, but the successor is not read yet",
-      observed(lease("", "1", 1000)),
-      { ...life, polledMs: 999 },
-      until(Infinity),
-    ],
+    ["released, but not in the log", observed(lease("", "1", 1000)), life, until(7000)],
+    ["cleared while the log continues", observed(lease(""), 12_999), busy, until(13_000)],
+    ["cleared, and not taken back", observed(lease(""), 13_000), busy, yes("LeaseExpired")],
+    ["expired while the log continues", observed(other, 7000), busy, yes("LeaseExpired")],
     ["cleared by a person, just read", observed(lease("")), life, until(7000)],
     ["cleared by a person, for a lease", observed(lease(""), 7000), life, yes("LeaseExpired")],
     ["released, but reserved for another member", observed(lease("")), reserved, until(Infinity)],
     ["held, but reserved for another member", observed(other, 99_000), reserved, until(Infinity)],
     ["held, released in the log by its holder", observed(other), freed, yes("Released")],
+    [
+      "held by a run that had released before the Lease was read",
+      observed(other),
+      { ...freed, polledMs: 999 },
+      until(Infinity),
+    ],
+    ["held by another run than the primary", observed(lease("uid-c_c1")), life, until(7000)],
     [
       "held by another than who released in the log",
       observed(lease("uid-c_c1")),
@@ -115,7 +121,7 @@ describe("may this member take the lease", () => {
       life,
       unless("Holder", 7000),
     ],
-    ["held by another program", observed(lease("another-program")), life, unless("Holder", 7000)],
+    ["held by another program", observed(lease("another-program")), life, until(7000)],
     [
       "held by another member, and an earlier run of this pod wrote last",
       observed(other),
@@ -126,8 +132,14 @@ describe("may this member take the lease", () => {
     [
       "held by an earlier run of this pod",
       observed(lease("uid-a_a1")),
-      life,
+      { ...busy, writer: "a1" },
       unless("OwnMaster", Infinity),
+    ],
+    [
+      "held by an earlier run of this pod that was not the last primary",
+      observed(lease("uid-a_a1")),
+      life,
+      until(7000),
     ],
     ["held by this run, which stepped down", observed(lease("uid-a_a2"), 6999), life, until(7000)],
     [
@@ -140,6 +152,13 @@ describe("may this member take the lease", () => {
 
   test.each(cases)("%s", (_name, view, log, expected) => {
     expect(mayTakeLease(view, log, settings)).toEqual(expected);
+  });
+
+  test("the time of an outage counts only if the log was quiet too", () => {
+    const afterOutage = { ...settings, failedMs: 50_000 };
+    const view = observed(other, 51_000);
+    expect(mayTakeLease(view, busy, afterOutage)).toEqual(unless("Holder", 56_000));
+    expect(mayTakeLease(view, life, afterOutage)).toEqual(yes("LeaseExpired"));
   });
 
   test("jitter only extends the wait", () => {

@@ -2,7 +2,7 @@ import type { StoredLease } from "../kube/lease-store.ts";
 import type { Candidacy } from "./election.ts";
 import type { LastSeen } from "./log-observation.ts";
 import { leaseMsMax } from "./lease-times.ts";
-import { isReleased, parseHolder, type Holder } from "./lease-record.ts";
+import { parseHolder, type Holder } from "./lease-record.ts";
 
 /**
  * What a candidate knows about the Lease. All times are monotonic ms of this process; the
@@ -49,12 +49,12 @@ export function observeLease(
 export interface LogFacts {
   readonly last: LastSeen["kind"];
   /**
-   * The log alone would let this member claim: there is no primary to wait for, or a reservation
-   * has expired.
+   * The log alone would let this member claim: there is no primary to wait for, the log was quiet
+   * for a lease, or a reservation has expired.
    */
   readonly mayClaim: boolean;
-  /** The run that wrote the release, if the last entry is one. */
-  readonly releasedBy: string | undefined;
+  /** The run that wrote the last entry, if that is known. */
+  readonly writer: string | undefined;
   /** When the latest poll that found no new entry was sent. */
   readonly polledMs: number;
 }
@@ -64,6 +64,8 @@ export interface LeaseDecisionConfig {
   readonly leaseMs: number;
   /** Random for each wait, from 0 to 1. */
   readonly jitter: number;
+  /** When this member's last request to the API server failed. */
+  readonly failedMs: number;
 }
 
 export type LeaseDecision =
@@ -83,43 +85,47 @@ export function mayTakeLease(
   log: LogFacts,
   config: LeaseDecisionConfig,
 ): LeaseDecision {
+  if (log.last === "Alive") return fromPrimary(lease, log, config);
   const { stored } = lease;
+  const never = { may: false, dueMs: Infinity } as const;
   // Another member has the reservation, or the poll is older than the release.
-  if (log.last === "Release" && !log.mayClaim) return { may: false, dueMs: Infinity };
-  if (stored === undefined) {
-    if (log.last === "Alive") return afterExpiry(lease, config);
-    return log.mayClaim
-      ? { may: true, reason: reasonOf(log.last) }
-      : { may: false, dueMs: Infinity };
-  }
-  const { holder } = stored.record;
-  if (holder === "") {
-    if (log.last !== "Alive") return { may: true, reason: reasonOf(log.last) };
-    // A person cleared the holder. The old primary notices at its next renewal, and its master runs
-    // until then.
-    if (!isReleased(stored.record)) return afterExpiry(lease, config);
-    return logIsOlder(lease, log)
-      ? { may: false, dueMs: Infinity }
-      : { may: true, reason: "Released" };
-  }
+  if (!log.mayClaim && (log.last === "Release" || stored === undefined)) return never;
+  const holder = stored?.record.holder ?? "";
+  if (holder === "") return { may: true, reason: reasonOf(log.last) };
   const of = parseHolder(holder);
   if (of?.uid === config.self.uid) {
-    if (of.nonce !== config.self.nonce) return { may: false, check: "OwnMaster", dueMs: Infinity };
+    if (of.nonce !== config.self.nonce) return { ...never, check: "OwnMaster" };
     // This run held the Lease and gave up. The others go first, unless this disk holds the last
     // writes.
     return log.last === "OwnEpoch" ? { may: true, reason: "OwnEpoch" } : afterExpiry(lease, config);
   }
-  if (of !== undefined && of.nonce === log.releasedBy) return { may: true, reason: "Released" };
+  // The run that released may have won the Lease again and claimed since an older poll.
+  if (log.last === "Release" && of !== undefined && of.nonce === log.writer)
+    return log.polledMs < lease.readAtMs ? never : { may: true, reason: "Released" };
   const decision = afterExpiry(lease, config);
   return decision.may ? decision : { ...decision, check: "Holder" };
 }
 
 /**
- * A primary writes its release to the log before it clears the Lease, and names its successor
- * there. A poll from before may have missed that.
+ * The log shows a primary that may be alive. Only the end of that very run shortens the wait: a
+ * Lease that names another run, or none, may have been edited or restored from a backup.
  */
-export function logIsOlder(lease: LeaseObservation, log: LogFacts): boolean {
-  return lease.stored?.record.holder === "" && log.polledMs < lease.readAtMs;
+function fromPrimary(
+  lease: LeaseObservation,
+  log: LogFacts,
+  config: LeaseDecisionConfig,
+): LeaseDecision {
+  const { self, leaseMs, failedMs } = config;
+  const of = parseHolder(lease.stored?.record.holder ?? "");
+  const isOfPrimary = of !== undefined && of.nonce === log.writer && of.nonce !== self.nonce;
+  if (isOfPrimary && of.uid === self.uid)
+    return { may: false, check: "OwnMaster", dueMs: Infinity };
+  // While the log continues, the Lease only allows to ask for a handover. That makes sense if the
+  // API server works for this member and not for the primary. So the time of an outage doesn't
+  // count, and the primary gets a head start to take its Lease back.
+  const askFromMs = Math.max(lease.readAtMs, failedMs) + (isOfPrimary ? 0 : leaseMs);
+  const decision = afterExpiry(log.mayClaim ? lease : { ...lease, readAtMs: askFromMs }, config);
+  return decision.may || !isOfPrimary ? decision : { ...decision, check: "Holder" };
 }
 
 function reasonOf(last: Exclude<LastSeen["kind"], "Alive">): Candidacy["reason"] {
@@ -127,9 +133,9 @@ function reasonOf(last: Exclude<LastSeen["kind"], "Alive">): Candidacy["reason"]
 }
 
 /** The holder may have promised a longer lease than ours. */
-function afterExpiry(
+export function afterExpiry(
   lease: LeaseObservation,
-  { leaseMs, jitter }: LeaseDecisionConfig,
+  { leaseMs, jitter }: Pick<LeaseDecisionConfig, "leaseMs" | "jitter">,
 ): LeaseDecision {
   const promisedMs = Math.max(leaseMs, Math.min(lease.stored?.record.durationMs ?? 0, leaseMsMax));
   const dueMs = lease.readAtMs + promisedMs * (1 + jitter * jitterOfLease);

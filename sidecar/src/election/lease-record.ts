@@ -61,16 +61,9 @@ export function renewed(record: LeaseRecord, durationMs: number, stamp: string):
   return { ...record, durationMs, renewTime: stamp };
 }
 
-/**
- * The shortest duration that the API accepts. No holder promises so little, so it marks a release:
- * a Lease that a person cleared has a longer one.
- */
+/** The shortest duration that the API accepts. Kubernetes' own client releases with it too. */
 const releasedMs = 1000;
 
 export function released(record: LeaseRecord, stamp: string): LeaseRecord {
   return { ...record, holder: "", durationMs: releasedMs, renewTime: stamp };
-}
-
-export function isReleased({ holder, durationMs }: LeaseRecord): boolean {
-  return holder === "" && durationMs <= releasedMs;
 }

@@ -39,6 +39,9 @@ export class LogElection implements Election {
   readonly changed = new Notify();
   /** The log's reader and writer report its errors. */
   readonly lastError = undefined;
+  readonly isWithoutLease = false;
+  readonly isCutOff = false;
+  readonly wantsHandover = false;
   readonly #foreignPrimary: ForeignPrimary;
   #observation: LogObservation;
   #leadership: Leadership | undefined;

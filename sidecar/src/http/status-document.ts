@@ -84,6 +84,8 @@ export interface StatusDocument extends Omit<StartedFacts, "verification"> {
       }
     | undefined;
   readonly masterRunning: boolean;
+  /** This primary's Kubernetes Lease has run out, and only the log keeps it alive. */
+  readonly isWithoutLease: boolean;
   /** Would this standby become primary if the current one ended now? */
   readonly canTakeOver: boolean;
   /** A switchover to this member may still go back, because its master is only starting. */
@@ -148,6 +150,7 @@ export function statusDocument(
       lastLoss: verification.lastLoss && lossDocument(verification.lastLoss),
     },
     masterRunning: status.masterRunning,
+    isWithoutLease: status.isWithoutLease,
     canTakeOver: status.canTakeOver,
     isCompletingSwitchover: status.isCompletingSwitchover,
     failedCanary: status.failedCanary,

@@ -31,6 +31,7 @@ const base: MemberStatus = {
   halt: undefined,
   lastError: undefined,
   writeError: undefined,
+  isWithoutLease: false,
   failovers: [],
   restarts: 2,
   fencedTotal: 3,

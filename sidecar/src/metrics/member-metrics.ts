@@ -176,6 +176,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       const { halt } = status();
       if (halt !== undefined) gauge.set({ reason: halt.reason }, 1);
     });
+    this.#watchLease(deps);
     this.#watchVerification(deps);
     this.#watchOutput();
     this.#readCounter(
@@ -187,6 +188,15 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       "master_restarts_total",
       "Number of times the master was restarted in place",
       () => status().restarts,
+    );
+  }
+
+  #watchLease({ status }: MemberMetricsDeps): void {
+    this.#read(
+      "primary_without_lease",
+      "1 while this primary can't renew its Kubernetes Lease, and only the log keeps it alive",
+      [],
+      (gauge) => gauge.set(Number(status().isWithoutLease)),
     );
   }
 

@@ -53,11 +53,22 @@ export const memberErrorCodes = {
     remedy:
       "Rename the other program's Lease, or give `cluster` another name on all members: the Lease has the cluster's name.",
   },
+  LeaseNotRenewed: {
+    kind: "transient",
+    meaning:
+      "The primary can't renew the Kubernetes Lease. It takes writes for as long as it can write to the bucket.",
+    remedy: "Check the API server, this node's connection to it, and the pod's service account.",
+  },
   LeaseTaken: {
     kind: "fenced",
     meaning: "This member lost the Kubernetes Lease: another member holds it, or it has no holder.",
     remedy:
-      "Nothing to do after a failover. If no member took over, the Lease was edited by hand: leave it to the members.",
+      "Nothing to do. A primary continues by the log and takes the Lease back. Don't edit the Lease by hand.",
+  },
+  LeaseUnreachable: {
+    kind: "transient",
+    meaning: "This standby can't read or take the Kubernetes Lease, so it can't take over.",
+    remedy: "Check the API server, this node's connection to it, and the pod's service account.",
   },
   LedElsewhere: {
     kind: "conflict",

@@ -4,6 +4,7 @@ import { announce, releaseFailed, stopAndRelease, type Handover } from "../switc
 import { canaryReason } from "../switchover/failed-canary.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { superviseMaster, type MasterFailure } from "../supervise-master.ts";
+import { handOverIfCutOff } from "../switchover/cut-off-primary.ts";
 import { ANY_STANDBY } from "../switchover/switchover-answers.ts";
 import { switchoverFailed, type PendingSwitchover } from "../switchover/switchover.ts";
 import type { Term } from "../term.ts";
@@ -21,6 +22,8 @@ type Event =
 export async function runPrimary(context: MemberContext, term: Term): Promise<Next> {
   const supervision = new Scope(term.signal);
   const failed = term.track(superviseMaster(context, term, supervision.signal));
+  if (context.config.settings.election === "Lease")
+    void term.track(handOverIfCutOff(context, supervision.signal));
   try {
     for (;;) {
       const event = await nextEvent(context, term, failed);

@@ -8,6 +8,7 @@ import { noteEntry, stopped, type MemberContext, type Next } from "../member-con
 import { isOwnEpoch } from "../decisions.ts";
 import { pollLog, afterPollError, afterStale, observeIdentity } from "../poll-log.ts";
 import { RoleAwareRunner } from "../role-aware.ts";
+import { HandoverRequest } from "../switchover/cut-off-primary.ts";
 import { answerHandover } from "../switchover/switchover-answers.ts";
 import { sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { pause } from "../../base/concurrency/scope.ts";
@@ -28,6 +29,7 @@ export async function runStandby(
   memory.tracker = tracker;
   const backoff = new Backoff(config.retry, deps.random);
   const roleAware = new RoleAwareRunner(context);
+  const handoverRequest = new HandoverRequest(context);
   const handovers: ReadEntry[] = [];
   let hasJoined = false;
   let savedMs = clock.monotonicMs();
@@ -58,6 +60,7 @@ export async function runStandby(
         election.wantToLead(nowMs);
         const candidacy = election.candidacy(nowMs);
         if (candidacy !== undefined) return { to: "Promoting", tracker, candidacy };
+        if (election.wantsHandover) await handoverRequest.send();
       }
       // There may be more entries to read.
       if (entries.length > 0) continue;

@@ -27,6 +27,8 @@ export interface MemberStatus {
   readonly restarts: number;
   readonly fencedTotal: number;
   readonly masterRunning: boolean;
+  /** This primary's Kubernetes Lease has run out, and only the log keeps it alive. */
+  readonly isWithoutLease: boolean;
   /**
    * False for a standby that would not become primary now: the bucket is still being checked, or
    * its master can't be started.
@@ -68,6 +70,7 @@ export function statusOf(shown: Shown): MemberStatus {
     restarts: status.restarts,
     fencedTotal: status.fencedTotal,
     masterRunning: deps.master.running,
+    isWithoutLease: deps.election.isWithoutLease,
     canTakeOver: role === "Standby" && status.canTakeOver,
     isCompletingSwitchover: term?.fallback !== undefined,
     failedCanary: memory.failedCanary,

@@ -1,0 +1,95 @@
+import type { Election } from "../../src/election/election.ts";
+import { withApiOutage } from "../api-outage-scenario.ts";
+import type { ApiFault } from "../profile.ts";
+import { overriding } from "./patching.ts";
+import type { PlantedBug, PlantedBugDeps } from "./planted-bug.ts";
+
+function inElection(
+  fault: ApiFault,
+  changes: (election: Election, deps: PlantedBugDeps) => Partial<Election>,
+): PlantedBug {
+  return {
+    scenario: "ApiOutage",
+    adjust: (profile) => withApiOutage(profile, fault),
+    election: (election, deps) => overriding(election, changes(election, deps)),
+  };
+}
+
+/** Only the Lease keeps a primary alive. */
+export function leadByLeaseAlone(): PlantedBug {
+  return inElection("All", (election) => ({
+    lead: (term, signal) => {
+      const writer = overriding(term.writer, { lastSentMs: term.writer.lastSentMs });
+      return election.lead({ ...term, writer }, signal);
+    },
+  }));
+}
+
+/** A standby claims once it has the Lease, although the log continues. */
+export function claimDespiteLog(): PlantedBug {
+  return inElection("Primary", (election, { leaseMs }) => ({
+    observed: (entry, atMs) => election.observed(entry, atMs - 2 * leaseMs),
+  }));
+}
+
+/** A standby claims once the log is quiet, although the Lease is renewed. */
+export function claimDespiteLease(): PlantedBug {
+  return inElection("Standbys", (election, { leaseMs }) => {
+    let lastMs = Infinity;
+    return {
+      observed: (entry, atMs) => {
+        lastMs = atMs;
+        election.observed(entry, atMs);
+      },
+      candidacy: (nowMs) =>
+        nowMs - lastMs > leaseMs
+          ? { reason: "LeaseExpired", detectMs: 0, leaseMs }
+          : election.candidacy(nowMs),
+    };
+  });
+}
+
+/** An entry counts from its response, not from its request. */
+export function countEntryFromResponse(): PlantedBug {
+  return inElection("ApiThenBucket", (election, { clock }) => {
+    let answeredMs = 0;
+    return {
+      durable: () => {
+        answeredMs = clock.monotonicMs();
+        election.durable();
+      },
+      lead: (term, signal) => {
+        const writer = overriding(term.writer, {
+          get lastSentMs() {
+            return Math.max(answeredMs, term.writer.lastSentMs);
+          },
+        });
+        return election.lead({ ...term, writer }, signal);
+      },
+    };
+  });
+}
+
+/** A release frees the Lease although the last poll is older than the read of the Lease. */
+export function trustOldRelease(): PlantedBug {
+  return inElection("OldRelease", (election, { leaseMs }) => {
+    let aheadMs = 0;
+    return {
+      observed: (entry, atMs) => {
+        aheadMs = entry.header.kind === "release" ? leaseMs : 0;
+        election.observed(entry, atMs);
+      },
+      observedEnd: (atMs) => election.observedEnd(atMs + aheadMs),
+    };
+  });
+}
+
+/** A standby accepts a switchover although it can't take the Lease. */
+export function switchOverWithoutApi(): PlantedBug {
+  return inElection("All", () => ({ ineligibleReason: undefined }));
+}
+
+/** A primary that alone is cut off from the API server stays forever. */
+export function neverAskForHandover(): PlantedBug {
+  return inElection("Primary", () => ({ wantsHandover: false }));
+}

@@ -1,0 +1,66 @@
+import { withDeadline } from "../../base/concurrency/deadline.ts";
+import { pause } from "../../base/concurrency/scope.ts";
+import { messageOf } from "../../base/errors.ts";
+import { retryPeriodMs } from "../../election/deadlines.ts";
+import type { MemberContext } from "../member-context.ts";
+
+// A primary that alone is cut off from the API server continues by the log. But clients may not
+// reach it either, and it would not notice that its pod is deleted. So the standby that wins the
+// Lease asks it to hand over. They only share the bucket.
+
+/** The request is an answer to this slot, which never holds a handover. */
+const REQUEST_SLOT = 0;
+
+/** On a standby that wants a handover. */
+export class HandoverRequest {
+  readonly #context: MemberContext;
+  #sentMs = -Infinity;
+
+  constructor(context: MemberContext) {
+    this.#context = context;
+  }
+
+  /** Repeats the request, because the primary removes those that may be old. Never rejects. */
+  async send(): Promise<void> {
+    const { deps, config, stop, replication } = this.#context;
+    const { clock, logger } = deps;
+    const ms = retryPeriodMs(config.leaseMs);
+    if (clock.monotonicMs() < this.#sentMs + ms) return;
+    this.#sentMs = clock.monotonicMs();
+    logger.info({}, "This member holds the Lease, asking the primary to hand over");
+    try {
+      await withDeadline(
+        { clock, ms, signal: stop, what: "the request for a handover" },
+        (signal) => replication.standbyAnswers.answer(REQUEST_SLOT, config.member, signal),
+      );
+    } catch (error) {
+      if (!stop.aborted)
+        logger.warn({ err: error }, `Can't ask for a handover: ${messageOf(error)}`);
+    }
+  }
+}
+
+/** On the primary, until `signal` aborts. Costs no request unless it is cut off. Never rejects. */
+export async function handOverIfCutOff(context: MemberContext, signal: AbortSignal): Promise<void> {
+  const { deps, config, switchovers, board, replication } = context;
+  const { clock, election, logger } = deps;
+  const { standbyAnswers } = replication;
+  let hasCleared = false;
+  while (await pause(clock, retryPeriodMs(config.leaseMs), signal)) {
+    hasCleared &&= election.isCutOff;
+    if (!election.isCutOff) continue;
+    try {
+      // A request from an earlier outage says nothing about this one.
+      if (!hasCleared) await standbyAnswers.clearBefore(REQUEST_SLOT + 1, signal);
+      hasCleared = true;
+      const asking = await standbyAnswers.present(REQUEST_SLOT, signal);
+      const to = asking.find((member) => member !== config.member);
+      const isFree = board.state.role === "Primary" && switchovers.pending === undefined;
+      if (to === undefined || !isFree || !election.isCutOff || signal.aborted) continue;
+      logger.warn({ to }, `This member can't reach the API server, but ${to} can: handing over`);
+      switchovers.begin({ to });
+    } catch (error) {
+      logger.debug({ err: error }, `Can't look for a request to hand over: ${messageOf(error)}`);
+    }
+  }
+}
