@@ -44,6 +44,7 @@ const effects: Effects<Spec> = {
   switchover: "AtOnce",
   update: "AtOnce",
   primaryService: "AtOnce",
+  primaryPlacement: "AtOnce",
   primaryEviction: "AtOnce",
   bootstrap: "Never",
   deletionPolicy: "AtOnce",

@@ -11,6 +11,7 @@ import { failover, health, stop, switchover } from "./spec/failover.ts";
 import { inheritedMetadata } from "./spec/inherited-metadata.ts";
 import { template } from "./spec/pod-template.ts";
 import { checkpoint, retention, wal } from "./spec/replication.ts";
+import { primaryPlacement } from "./spec/primary-placement.ts";
 import { primaryService } from "./spec/primary-service.ts";
 import { serviceAccount, sidecar } from "./spec/sidecar.ts";
 import { databases, exclude, volumeClaimTemplate } from "./spec/storage.ts";
@@ -58,6 +59,7 @@ export const spec = z
       }),
     }),
     primaryService,
+    primaryPlacement,
     primaryEviction: z.enum(["AfterSwitchover", "Immediate"]).default("AfterSwitchover").meta({
       description:
         "primaryEviction determines when a drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits for the primary, and writes are interrupted until a member has taken over.",

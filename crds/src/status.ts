@@ -8,6 +8,7 @@ export const conditionTypes = [
   "AcknowledgedWritesDurable",
   "Progressing",
   "Degraded",
+  "Spread",
 ] as const;
 export type ConditionType = (typeof conditionTypes)[number];
 
@@ -98,7 +99,8 @@ export const conditionReasons = {
     SwitchingOver: "The primary is about to change as planned.",
     SwitchoverRefused:
       "A planned switchover can't be made, because the primary refuses it or no pod has the requested name. The message says why. The operator keeps trying.",
-    DrainBlocked: "The primary's node is being drained, but no other member can take over.",
+    DrainBlocked:
+      "A member's node is being drained, but no other member can take over, or an evicted one isn't back.",
     ReplacementBlocked:
       "A pod must be replaced, but its successor would be refused or would find no node. The pod stays, and the message says why.",
     Deleting: "The resource is being deleted.",
@@ -121,6 +123,12 @@ export const conditionReasons = {
     VolumeUpdateFailed:
       "A volume can't grow, or its claim can't be changed. Most often the StorageClass lacks `allowVolumeExpansion`.",
     RecentFailover: "The primary failed less than five minutes ago, and another member took over.",
+  },
+  Spread: {
+    SeparateNodes: "No two members share a node.",
+    SharedNode: "Members share a node, so they fail together.",
+    NotInPreferredZone: "No member is known to be in `primaryPlacement.preferredZone`.",
+    NotScheduled: "No member has a node.",
   },
 } as const satisfies Readonly<Record<ConditionType, Readonly<Record<string, string>>>>;
 
@@ -194,6 +202,24 @@ const lastFailover = z
   })
   .meta({ description: "lastFailover describes the latest change of the primary." });
 
+const lastRebalance = z
+  .object({
+    target: z.string().max(63).meta({ description: "target is the member that was chosen." }),
+    time: time("time is when the operator chose it."),
+    epoch: z.int().min(0).meta({
+      description: "epoch is the epoch of the primary at that time.",
+      format: "int64",
+    }),
+    generation: z.int().min(0).meta({
+      description: "generation is the generation of the spec at that time.",
+      format: "int64",
+    }),
+  })
+  .meta({
+    description:
+      "lastRebalance is the latest move for primaryPlacement.rebalance. If its target isn't primary, the next one waits for a day or for a change of the spec.",
+  });
+
 export const status = z
   .object({
     conditions: z
@@ -252,6 +278,7 @@ export const status = z
       .optional()
       .meta({ description: "lastSnapshot is the newest snapshot in the bucket." }),
     lastFailover: lastFailover.optional(),
+    lastRebalance: lastRebalance.optional(),
     switchover: z
       .object({
         target: z

@@ -1,6 +1,7 @@
 import { expect } from "@jest/globals";
 import type { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../tools/wait.ts";
+import { isEvicted } from "./eviction.ts";
 import { installOperator, MetaCluster } from "./meta-cluster.ts";
 import { RowWriter, whileWriting } from "./row-writer.ts";
 import { setUpTestBed } from "./test-bed.ts";
@@ -56,6 +57,9 @@ scenario("draining the node of the primary starts with a switchover", async () =
     const pods = "--pod-selector=metamaster.io/cluster=meta";
     await cluster.kubectl(["drain", node.name, ...options, pods]);
     expect(await meta.primary()).not.toBe(name);
+    // The evicted member waits for the node with its volume, so the other two must stay.
+    for (const other of (await meta.pods()).keys())
+      if (other !== name) expect([other, await isEvicted(cluster, other)]).toEqual([other, false]);
   });
   await cluster.kubectl(["uncordon", node.name]);
   await meta.untilStable(3);
@@ -77,25 +81,13 @@ scenario("all nodes with members and their local volumes can be replaced", async
     );
     expect(await meta.pods()).toEqual(members);
     await cluster.kubectl(["annotate", "pod", standby, "metamaster.io/new-volume=true"]);
-    await eventually("the primary can be evicted", async () => await isEvicted(name));
+    await eventually("the primary can be evicted", async () => await isEvicted(cluster, name));
     expect((await meta.primaryAndNode()).name).toBe(standby);
   });
   await cluster.kubectl(["taint", "node", ...nodes, "pool:NoSchedule-"]);
   await scale(3);
   await meta.untilStable(3);
 });
-
-async function isEvicted(name: string): Promise<boolean> {
-  const eviction = { apiVersion: "policy/v1", kind: "Eviction", metadata: { name } };
-  const path = `/api/v1/namespaces/default/pods/${name}/eviction`;
-  return await cluster
-    .kubectl(["create", "--raw", path, "-f", "-"], JSON.stringify(eviction))
-    .then(() => true)
-    .catch((error: unknown) => {
-      if (/disruption budget/.test(String(error))) return false;
-      throw error;
-    });
-}
 
 scenario.slow("a deleted cluster without volumes gets all rows back from the bucket", async () => {
   const writer = new RowWriter(meta);

@@ -100,7 +100,7 @@ scenario("the commands of the quick start create three members, then five", asyn
   ]);
   expect(status).toMatch(/^role +Primary/m);
   expect(conditions.trim()).toBe(
-    "Ready=True PrimaryElected=True Replicating=True BucketReachable=True AcknowledgedWritesDurable=False Progressing=False Degraded=False",
+    "Ready=True PrimaryElected=True Replicating=True BucketReachable=True AcknowledgedWritesDurable=False Progressing=False Degraded=False Spread=False",
   );
 });
 

@@ -786,6 +786,21 @@ spec:
                           description: internalTrafficPolicy is as in a Service.
                           type: string
                           maxLength: 317
+                primaryPlacement:
+                  description: primaryPlacement determines where the primary runs. Each switchover for a rollout, a drain or a scale-in chooses the node with the fewest primaries of all clusters, and then the zone with the fewest.
+                  default:
+                    rebalance: false
+                  type: object
+                  properties:
+                    preferredZone:
+                      description: preferredZone is a value of the node label `topology.kubernetes.io/zone`. Switchovers prefer members in that zone to all others. Without rebalance it causes no switchover.
+                      type: string
+                      minLength: 1
+                      maxLength: 63
+                    rebalance:
+                      default: false
+                      description: rebalance lets the operator switch over only because a standby has a better place. It moves one cluster a minute, and only a healthy one that has not changed for ten minutes. A primary that switchover.target names stays. Defaults to false.
+                      type: boolean
                 primaryEviction:
                   default: AfterSwitchover
                   description: primaryEviction determines when a drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits for the primary, and writes are interrupted until a member has taken over. Defaults to "AfterSwitchover".
@@ -1010,7 +1025,7 @@ spec:
                       type:
                         type: string
                         maxLength: 316
-                        description: type is one of Ready, PrimaryElected, Replicating, BucketReachable, AcknowledgedWritesDurable, Progressing, Degraded.
+                        description: type is one of Ready, PrimaryElected, Replicating, BucketReachable, AcknowledgedWritesDurable, Progressing, Degraded, Spread.
                       status:
                         type: string
                         enum:
@@ -1193,6 +1208,34 @@ spec:
                     - time
                     - milliseconds
                   description: lastFailover describes the latest change of the primary.
+                lastRebalance:
+                  type: object
+                  properties:
+                    target:
+                      type: string
+                      maxLength: 63
+                      description: target is the member that was chosen.
+                    time:
+                      type: string
+                      maxLength: 64
+                      description: time is when the operator chose it.
+                      format: date-time
+                    epoch:
+                      type: integer
+                      minimum: 0
+                      description: epoch is the epoch of the primary at that time.
+                      format: int64
+                    generation:
+                      type: integer
+                      minimum: 0
+                      description: generation is the generation of the spec at that time.
+                      format: int64
+                  required:
+                    - target
+                    - time
+                    - epoch
+                    - generation
+                  description: lastRebalance is the latest move for primaryPlacement.rebalance. If its target isn't primary, the next one waits for a day or for a change of the spec.
                 switchover:
                   description: switchover is the result of the latest switchover of the spec.
                   type: object

@@ -2,6 +2,7 @@ import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Member } from "../members/member.ts";
 import type { Action } from "./action.ts";
+import type { Rebalance } from "./placement/rebalance.ts";
 import type { ResizeState } from "./volumes.ts";
 
 /** Everything that the status of a cluster is computed from. */
@@ -28,6 +29,8 @@ export interface ClusterState {
   readonly outdatedSidecar?: string | undefined;
   /** Why the switchover of the spec has failed. */
   readonly switchoverError?: string | undefined;
+  /** A move of the primary that starts once the status has it. */
+  readonly rebalance?: Rebalance | undefined;
   /** What the deletion of the cluster waits for. */
   readonly deletion?: string;
   readonly nowMs: number;

@@ -12,6 +12,7 @@ import { inheriting } from "../objects/live-metadata.ts";
 import { bypassError, proxyLabels } from "../objects/reply-proxy.ts";
 import { servedPorts, type ServedPorts } from "../objects/served-ports.ts";
 import { primaryService } from "../objects/services.ts";
+import { strandedCount } from "./placement/stranded-members.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
 
 export interface EssentialObjectsDeps {
@@ -40,8 +41,13 @@ export class EssentialObjects {
     const { name, namespace } = cluster.metadata;
     const replicas = this.#deps.store.get("StatefulSet", name, namespace)?.spec?.replicas ?? 0;
     const pods = members.map(({ pod }) => pod);
+    const claims = this.#deps.store.listOf("PersistentVolumeClaim", cluster);
     // Without the budgets a drain would stop the primary at once.
-    for (const budget of disruptionBudgets(cluster, replicas, pods))
+    for (const budget of disruptionBudgets(
+      cluster,
+      replicas - strandedCount(members, claims),
+      pods,
+    ))
       await this.#applyOne(cluster, budget, specProblem);
     // With this error, clients could bypass the sidecar. The Service stays as it is.
     if (bypassError(cluster.spec) !== undefined) return;

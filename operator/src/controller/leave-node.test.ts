@@ -1,8 +1,9 @@
 import { expect, test } from "@jest/globals";
-import { actionText, testMembers } from "../testing/test-members.ts";
+import { actionText, testMember, testMembers } from "../testing/test-members.ts";
 import { wait } from "./action.ts";
 import { leaveNode, type NodeGoal } from "./leave-node.ts";
 import type { HoldBack } from "./placement/replacement-check.ts";
+import { strandedCount } from "./placement/stranded-members.ts";
 
 const goal: NodeGoal = { currentReplicas: 2, maxLagSeconds: 10 };
 const allow: HoldBack = (action) => action;
@@ -66,4 +67,23 @@ test.each([
 test("another standby moves if the last one can't", () => {
   const action = leaveNode(testMembers("P0! S1! S2!"), goal, keeping("m-2"));
   expect(actionText(action)).toBe("DeletePod m-1");
+});
+
+test("a drain waits for an evicted member, unless that member waits for the same node", () => {
+  const status = { conditions: [{ type: "PodScheduled", status: "False" }] };
+  const pod = { spec: { nodeName: "a", containers: [] } };
+  const members = [
+    testMember(0, "Primary"),
+    testMember(1, "Standby", { pod, nodeDrained: "is cordoned" }),
+    testMember(2, "Unknown", { pod: { status } }),
+  ];
+  expect(leaveNode(members, goal, allow)).toMatchObject({
+    reason: "DrainBlocked",
+    message: expect.stringMatching(/^The node of m-1 is cordoned, but its eviction waits for m-2/),
+  });
+  const stranded = ["a", "b"].map((node) => {
+    const annotations = { "volume.kubernetes.io/selected-node": node };
+    return strandedCount(members, [{ metadata: { name: "data-m-2", annotations } }]);
+  });
+  expect(stranded).toEqual([1, 0]);
 });

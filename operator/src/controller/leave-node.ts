@@ -1,6 +1,8 @@
+import { NEW_VOLUME_ANNOTATION } from "../base/labels.ts";
 import { isFollowing, primaryOf, type Member } from "../members/member.ts";
 import { nothing, wait, type Action } from "./action.ts";
 import type { HoldBack } from "./placement/replacement-check.ts";
+import { isUnschedulable } from "./placement/stranded-members.ts";
 import { bestTarget, isOnGoodNode } from "./switchover.ts";
 
 export interface NodeGoal {
@@ -15,7 +17,8 @@ export interface NodeGoal {
  */
 export function leaveNode(members: readonly Member[], goal: NodeGoal, holdBack: HoldBack): Action {
   const primary = primaryOf(members);
-  if (primary === undefined || isOnGoodNode(primary)) return nothing;
+  if (primary === undefined) return nothing;
+  if (isOnGoodNode(primary)) return blockedStandby(members);
   const { name, nodeDrained } = primary;
   if (nodeDrained === undefined && primary.nodeJustNotReady === true) return nothing;
   const state = `The node of the primary ${name} ${nodeDrained ?? "is not Ready"}`;
@@ -29,7 +32,7 @@ export function leaveNode(members: readonly Member[], goal: NodeGoal, holdBack: 
     return holdBack({ type: "DeletePod", pod, message });
   });
   const move = moves.find(({ type }) => type === "DeletePod") ?? moves[0];
-  if (move?.type === "Wait")
+  if (move?.type === "Wait" && move.reason === "ReplacementBlocked")
     return wait(
       "DrainBlocked",
       `${state}, and no standby is on a node that stays. ${move.message}`,
@@ -37,6 +40,17 @@ export function leaveNode(members: readonly Member[], goal: NodeGoal, holdBack: 
   if (move !== undefined) return move;
   const reason = nodeDrained === undefined ? "SwitchingOver" : "DrainBlocked";
   return wait(reason, `${state}, and ${whyNoTarget(members, primary)}`);
+}
+
+/** The budget lets the next standby go only after the previous one is back. */
+function blockedStandby(members: readonly Member[]): Action {
+  const away = members.find(isUnschedulable);
+  const next = members.find((each) => isFollowing(each) && each.nodeDrained !== undefined);
+  if (away === undefined || next === undefined) return nothing;
+  return wait(
+    "DrainBlocked",
+    `The node of ${next.name} ${next.nodeDrained ?? ""}, but its eviction waits for ${away.name}, which has no node. Uncordon or add a node. If ${away.name} has a local volume, run: kubectl annotate pod ${away.name} ${NEW_VOLUME_ANNOTATION}=true`,
+  );
 }
 
 /**

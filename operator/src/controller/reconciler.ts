@@ -28,7 +28,9 @@ import type { ClusterState } from "./cluster-state.ts";
 import { continueDeletion } from "./delete.ts";
 import { currentPorts, EssentialObjects } from "./essential-objects.ts";
 import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
+import { PrimaryPlacement } from "./placement/primary-placement.ts";
 import { ReplacementCheck } from "./placement/replacement-check.ts";
+import { strandedCount } from "./placement/stranded-members.ts";
 import { PodCreation } from "./pod-creation.ts";
 import { requeueInterval, type RequeueIntervals } from "./requeue-interval.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
@@ -94,10 +96,12 @@ export class Reconciler {
   readonly #config: ReconcilerConfig;
   readonly #deps: ReconcilerDeps;
   readonly #memories = new Map<string, Memory>();
+  readonly #placement: PrimaryPlacement;
 
   constructor(config: ReconcilerConfig, deps: ReconcilerDeps) {
     this.#config = config;
     this.#deps = deps;
+    this.#placement = new PrimaryPlacement(deps);
   }
 
   /**
@@ -110,6 +114,7 @@ export class Reconciler {
     const current = store.get("MetaMasterCluster", name, namespace);
     if (current === undefined) {
       this.#memories.delete(key);
+      this.#placement.forget(key);
       return undefined;
     }
     const parsed = resource.safeParse(current);
@@ -208,6 +213,10 @@ export class Reconciler {
       podUpdateError: await memory.pods.update(members, set),
       resize,
       switchoverError,
+      rebalance:
+        next.type === "Nothing"
+          ? await this.#placement.propose(context, memory.replacements)
+          : undefined,
       outdatedSidecar: rendering && outdatedSidecar(cluster, rendering, this.#config.image),
     });
     const isBusy = changed || action.type !== "Nothing";
@@ -246,9 +255,9 @@ export class Reconciler {
     return Math.min(requeueAfterMs, memory.applyBackoff.remainingMs);
   }
 
-  async #nextAction({ members, set, memory }: Context, goal: Goal): Promise<Action> {
+  async #nextAction({ cluster, members, set, memory }: Context, goal: Goal): Promise<Action> {
     return await memory.replacements.allowedAction(members, set, (holdBack) =>
-      nextAction(members, goal, holdBack),
+      this.#placement.choose(cluster, members, (ranked) => nextAction(ranked, goal, holdBack)),
     );
   }
 
@@ -285,6 +294,7 @@ export class Reconciler {
       clusterWide,
       replicas,
       pods: members.map(({ pod }) => pod),
+      stranded: strandedCount(members, this.#deps.store.listOf("PersistentVolumeClaim", cluster)),
       rendering,
       volumeClaimTemplates: set && volumeClaimTemplatesOf(set),
     });

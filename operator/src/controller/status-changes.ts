@@ -34,6 +34,8 @@ function textOf(value: unknown): string {
 const WARNINGS: ReadonlySet<string> = new Set([
   "DrainBlocked",
   "ReplacementBlocked",
+  "SharedNode",
+  "NotInPreferredZone",
   "SwitchoverRefused",
   "SpecInvalid",
   "ApplyRejected",
@@ -47,7 +49,7 @@ const WARNINGS: ReadonlySet<string> = new Set([
 export function eventsOf(before: Status | undefined, after: Status): readonly RecordedEvent[] {
   const changed = (after.conditions ?? []).filter(
     ({ type, reason, message }) =>
-      (type === "Progressing" || type === "Degraded") &&
+      ["Progressing", "Degraded", "Spread"].includes(type) &&
       WARNINGS.has(reason) &&
       !before?.conditions?.some(
         (each) => each.type === type && each.reason === reason && each.message === message,

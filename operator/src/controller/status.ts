@@ -15,6 +15,7 @@ import { degraded } from "./conditions/degraded.ts";
 import { progressing } from "./conditions/progressing.ts";
 import { isReady, primaryElected, ready } from "./conditions/ready.ts";
 import { replicating } from "./conditions/replicating.ts";
+import { spread } from "./conditions/spread.ts";
 import { latestFailover } from "./failover.ts";
 import { phaseOf } from "./phase.ts";
 import { completedSwitchover } from "./switchover.ts";
@@ -31,6 +32,7 @@ const conditions: {
   AcknowledgedWritesDurable: acknowledgedWritesDurable,
   Progressing: progressing,
   Degraded: degraded,
+  Spread: spread,
 };
 
 /** The complete status. What no member reports at the moment is kept from the previous status. */
@@ -64,6 +66,7 @@ export function statusOf(state: ClusterState): Status {
     members: members.map(memberStatus),
     ...given("lastSnapshot", snapshotOf(ship) ?? before?.lastSnapshot),
     ...given("lastFailover", latestFailover(members, before)),
+    ...given("lastRebalance", state.rebalance ?? before?.lastRebalance),
     ...given("switchover", completedSwitchover(spec.switchover, before?.switchover, result, nowMs)),
   };
 }

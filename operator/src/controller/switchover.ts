@@ -6,6 +6,9 @@ import { roleText } from "./conditions/member-text.ts";
 type Requested = NonNullable<Spec["switchover"]>;
 type Completed = NonNullable<Status["switchover"]>;
 
+/** A smaller lag says nothing about a standby, because the operator measures once a second. */
+export const CAUGHT_UP_SECONDS = 2;
+
 const lag = ({ lagSeconds = Infinity }: Member): number => lagSeconds;
 
 /** The node keeps its pods, and Services lead to them. */
@@ -13,7 +16,10 @@ export function isOnGoodNode({ nodeDrained, nodeNotReady }: Member): boolean {
   return nodeDrained === undefined && !nodeNotReady;
 }
 
-/** The best standby to take over: first one without errors, then the one with the least lag. */
+/**
+ * The best standby to take over: first one without errors, then one that has caught up, then the
+ * one in the best place.
+ */
 export function bestTarget(
   members: readonly Member[],
   maxLagSeconds: number,
@@ -23,7 +29,12 @@ export function bestTarget(
     .filter((each) => canTakeOver(each) && isOnGoodNode(each) && isAllowed(each))
     .filter((each) => lag(each) <= maxLagSeconds)
     .toSorted(
-      (a, b) => Number(a.hasError) - Number(b.hasError) || lag(a) - lag(b) || a.ordinal - b.ordinal,
+      (a, b) =>
+        Number(a.hasError) - Number(b.hasError) ||
+        Math.max(lag(a), CAUGHT_UP_SECONDS) - Math.max(lag(b), CAUGHT_UP_SECONDS) ||
+        (a.placementRank ?? 0) - (b.placementRank ?? 0) ||
+        lag(a) - lag(b) ||
+        a.ordinal - b.ordinal,
     )[0];
 }
 

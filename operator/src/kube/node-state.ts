@@ -1,4 +1,11 @@
-import type { KubernetesObject, V1Node, V1Taint, V1Toleration } from "@kubernetes/client-node";
+import type {
+  KubernetesObject,
+  V1Node,
+  V1Pod,
+  V1Taint,
+  V1Toleration,
+} from "@kubernetes/client-node";
+import { ZONE_LABEL } from "../base/labels.ts";
 
 export interface NodeState {
   /** Why no pod like this one would be placed on the node now; undefined: it would. */
@@ -27,6 +34,11 @@ export function nodeState(node: V1Node, tolerations: readonly V1Toleration[] = [
     // A new node without the condition has no pods that were ever ready.
     notReady: ready?.status === "False" || ready?.status === "Unknown",
   };
+}
+
+/** `node`: undefined if the operator may not read nodes. */
+export function zoneOf(pod: V1Pod, node: V1Node | undefined): string | undefined {
+  return (node ?? pod).metadata?.labels?.[ZONE_LABEL];
 }
 
 /** A taint that keeps new pods away. By default only those of the condition Ready are ignored. */

@@ -30,6 +30,9 @@ export interface Member {
   /** The revision of the pod template that the pod was created from. */
   readonly revision: string;
   readonly deleting: boolean;
+  readonly zone?: string | undefined;
+  /** How good the member's place is for a primary; lower is better. Set while a step is chosen. */
+  readonly placementRank?: number;
   /** The pod is a ready endpoint of the Service `<name>-primary`: it gets new connections. */
   readonly serving: boolean;
   /** Why the pod's node accepts no such pod now, usually because it is being drained. */

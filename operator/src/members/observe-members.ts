@@ -2,7 +2,7 @@ import type { V1EndpointSlice, V1Node, V1Pod } from "@kubernetes/client-node";
 import { HTTP_PORT, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { ROLE_LABEL, SCHEME_ANNOTATION } from "../base/labels.ts";
 import { nameOf } from "../base/object.ts";
-import { nodeState } from "../kube/node-state.ts";
+import { nodeState, zoneOf } from "../kube/node-state.ts";
 import { addressesOf, primarySlices, readyAddresses } from "./endpoints.ts";
 import { primaryOf, type Member } from "./member.ts";
 import { masterFailure, podFailure, sidecarFailure } from "./pod-failure.ts";
@@ -109,6 +109,7 @@ function memberOf(
     revision: pod.metadata?.labels?.["controller-revision-hash"] ?? "",
     deleting: pod.metadata?.deletionTimestamp !== undefined,
     serving,
+    zone: zoneOf(pod, node),
     nodeDrained: drained,
     nodeNotReady: notReady,
   };

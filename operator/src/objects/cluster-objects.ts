@@ -14,6 +14,8 @@ export interface ClusterObjectsConfig {
   readonly image: string;
   readonly replicas: number;
   readonly pods?: readonly V1Pod[];
+  /** The number of members that the disruption budgets don't wait for. */
+  readonly stranded?: number;
   readonly volumeClaimTemplates?: readonly V1PersistentVolumeClaim[] | undefined;
   /** What the existing pods were made from, if they must keep it. */
   readonly rendering?: Rendering | undefined;
@@ -40,7 +42,7 @@ export function clusterObjects(
     headlessService(cluster),
     primaryService(cluster, config.served),
     standbyService(cluster),
-    ...disruptionBudgets(cluster, config.replicas, config.pods ?? []),
+    ...disruptionBudgets(cluster, config.replicas - (config.stranded ?? 0), config.pods ?? []),
     statefulSet(cluster, {
       ...config,
       template: rendering.template,

@@ -1,5 +1,6 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
 import type { Clock } from "../../../../sidecar/src/base/clock.ts";
+import { messageOf } from "../../../../sidecar/src/base/errors.ts";
 import { digestOf } from "../../base/digest.ts";
 import { apiMessage } from "../../kube/api-errors.ts";
 import type { Member } from "../../members/member.ts";
@@ -7,19 +8,28 @@ import { wait, type Action } from "../action.ts";
 import { replacementObstacle, type ReplacementDeps } from "./replacement-obstacle.ts";
 
 const RETRY_MS = 10_000;
+/** A webhook may hang for 30 s. The status must not wait for it. */
+const WAIT_MS = 2000;
 
 type DeletePod = Extract<Action, { readonly type: "DeletePod" }>;
+type Deps = ReplacementDeps & { readonly clock: Pick<Clock, "monotonicMs" | "sleep"> };
 
 /** Returns the action, or a `Wait` in place of the deletion of a pod that can't come back. */
 export type HoldBack = (action: Action) => Action;
 
+interface Check {
+  /** What to do in place of the deletion; undefined: the pod can come back. */
+  instead: Action | undefined;
+  /** Infinity: the check is still running. */
+  endedMs: number;
+}
+
 /** Every deletion of a member's pod passes this check: no pod is deleted unless it can come back. */
 export class ReplacementCheck {
-  readonly #deps: ReplacementDeps & { readonly clock: Pick<Clock, "monotonicMs"> };
-  /** Only obstacles are remembered. Each deletion needs a new check. */
-  readonly #obstacles = new Map<string, { readonly text: string; readonly atMs: number }>();
+  readonly #deps: Deps;
+  #checks = new Map<string, Check>();
 
-  constructor(deps: ReplacementDeps & { readonly clock: Pick<Clock, "monotonicMs"> }) {
+  constructor(deps: Deps) {
     this.#deps = deps;
   }
 
@@ -29,31 +39,49 @@ export class ReplacementCheck {
     set: V1StatefulSet | undefined,
     choose: (holdBack: HoldBack) => Action,
   ): Promise<Action> {
-    const { clock } = this.#deps;
-    for (const [key, { atMs }] of this.#obstacles)
-      if (clock.monotonicMs() - atMs >= RETRY_MS) this.#obstacles.delete(key);
+    const nowMs = this.#deps.clock.monotonicMs();
+    const earlier = this.#checks;
+    const checks = new Map([...earlier].filter(([, { endedMs }]) => nowMs - endedMs < RETRY_MS));
+    this.#checks = checks;
     const memberOf = ({ pod }: DeletePod): Member | undefined =>
       members.find(({ name }) => name === pod);
     const keyOf = (action: DeletePod): string =>
-      [memberOf(action)?.pod.metadata?.uid, action.withVolume, digestOf(set?.spec ?? {})].join();
-    const holdBack: HoldBack = (action) => {
-      if (action.type !== "DeletePod") return action;
-      const obstacle = this.#obstacles.get(keyOf(action));
-      return obstacle === undefined ? action : blocked(action, obstacle.text);
-    };
+      digestOf([memberOf(action)?.pod.metadata?.uid, action.pod, action.withVolume, set?.spec]);
+    const holdBack: HoldBack = (action) =>
+      (action.type === "DeletePod" ? checks.get(keyOf(action))?.instead : undefined) ?? action;
     for (;;) {
       const action = holdBack(choose(holdBack));
       const member = action.type === "DeletePod" ? memberOf(action) : undefined;
       if (action.type !== "DeletePod" || member === undefined) return action;
-      const text = await this.#obstacle(member, action.withVolume === true, members, set);
-      if (text === undefined) return action;
-      this.#obstacles.set(keyOf(action), { text, atMs: clock.monotonicMs() });
+      const key = keyOf(action);
+      // The check has passed. Its result counts once.
+      if (checks.delete(key)) return action;
+      const checking = wait("Updating", `Checking whether ${member.name} would come back.`);
+      const check: Check = { instead: earlier.get(key)?.instead ?? checking, endedMs: Infinity };
+      checks.set(key, check);
+      await this.#run(check, member, this.#obstacle(member, action, members, set));
     }
   }
 
+  /** A slow check continues, and a later reconciliation finds its result. */
+  async #run(check: Check, { name }: Member, obstacle: Promise<string | undefined>): Promise<void> {
+    const { clock } = this.#deps;
+    const ended = new AbortController();
+    const waited = clock.sleep(WAIT_MS, ended.signal).catch(() => undefined);
+    const finish = async (): Promise<void> => {
+      const text = await obstacle;
+      const message = `${name} must be replaced, but stays, because ${text ?? ""}`;
+      check.instead = text === undefined ? undefined : wait("ReplacementBlocked", message);
+      check.endedMs = clock.monotonicMs();
+      ended.abort();
+    };
+    await Promise.race([finish(), waited]);
+  }
+
+  /** Never rejects. */
   async #obstacle(
     member: Member,
-    withVolume: boolean,
+    { withVolume = false }: DeletePod,
     members: readonly Member[],
     set: V1StatefulSet | undefined,
   ): Promise<string | undefined> {
@@ -61,14 +89,8 @@ export class ReplacementCheck {
     try {
       return await replacementObstacle({ member, withVolume, members, set }, this.#deps);
     } catch (error) {
-      // A missing permission must not stop the status and the other steps.
-      const message = apiMessage(error);
-      if (message === undefined) throw error;
-      return `the operator can't check whether it would come back: ${message}`;
+      const cause = apiMessage(error) ?? messageOf(error);
+      return `the operator can't check whether it would come back: ${cause}`;
     }
   }
-}
-
-function blocked({ pod }: DeletePod, obstacle: string): Action {
-  return wait("ReplacementBlocked", `${pod} must be replaced, but stays, because ${obstacle}`);
 }

@@ -40,8 +40,9 @@ export async function replacementObstacle(
   const { member, withVolume, set } = replacement;
   const { store, lookup } = deps;
   const nodeName = member.pod.spec?.nodeName;
-  // Nothing runs in this pod, so nothing can be lost.
-  if (nodeName === undefined || member.pod.status?.phase === "Failed") return undefined;
+  // This pod doesn't run, or ends anyway.
+  if (nodeName === undefined || member.deleting || member.pod.status?.phase === "Failed")
+    return undefined;
   if (member.nodeNotReady && (!withVolume || isFollowing(member)))
     return `its node ${nodeName} is not Ready, so the pod would never finish terminating. Repair or delete the node.`;
   const { namespace = "" } = set.metadata ?? {};
@@ -183,6 +184,6 @@ async function nodeObstacle(
   }
   const why = [...new Set(reasons)].slice(0, 3).join(", and ");
   return nodes.length < all.length
-    ? `no node that can use its volume accepts the new pod: ${why || "there is none"}. To let it restore its data on another node, run: kubectl annotate pod ${name} ${NEW_VOLUME_ANNOTATION}=true`
+    ? `no node that can use its volume accepts the new pod: ${why || "there is none"}. Correct that, or let it restore its data on another node: kubectl annotate pod ${name} ${NEW_VOLUME_ANNOTATION}=true`
     : `no node accepts the new pod: ${why}. Correct the template or add a node. If an autoscaler would add one, run: kubectl delete pod ${name}`;
 }

@@ -1,0 +1,85 @@
+import type { V1Pod } from "@kubernetes/client-node";
+import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
+import { ROLE_LABEL } from "../../base/labels.ts";
+import { keyOf, nameOf } from "../../base/object.ts";
+import { zoneOf } from "../../kube/node-state.ts";
+import type { ObjectStore } from "../../kube/object-store.ts";
+import { SWITCHOVER_ANNOTATION } from "../../objects/metadata.ts";
+
+/** More primaries than a zone has. */
+const WEIGHT = 1_000_000;
+
+export type PlacementStore = Pick<ObjectStore, "get" | "list" | "listOf">;
+
+interface Place {
+  readonly node: string;
+  readonly zone: string | undefined;
+}
+
+/** The member that a pod was asked to hand over to. */
+export function requestedTarget(pod: V1Pod | undefined): string | undefined {
+  return pod?.metadata?.annotations?.[SWITCHOVER_ANNOTATION];
+}
+
+/**
+ * Counts the primaries of all clusters by node and zone. A switchover counts at its target from the
+ * moment it is chosen, or all clusters of a drained node would choose the same one.
+ */
+export class PrimaryLoad {
+  readonly #store: PlacementStore;
+  /** By the key of the cluster. */
+  readonly #places = new Map<string, Place>();
+  readonly #byNode = new Map<string, number>();
+  readonly #byZone = new Map<string | undefined, number>();
+
+  /** Starts from the pods' labels, because most clusters were not reconciled yet. */
+  constructor(store: PlacementStore) {
+    this.#store = store;
+    for (const cluster of store.list("MetaMasterCluster")) {
+      const pods = store.listOf("Pod", cluster);
+      const labeled = pods.find(({ metadata }) => metadata?.labels?.[ROLE_LABEL] === "primary");
+      // The old primary loses its label first, and the request last.
+      const name = pods.map(requestedTarget).find((target) => target !== undefined);
+      this.set(keyOf(cluster), pods.find((pod) => nameOf(pod) === name) ?? labeled);
+    }
+  }
+
+  /** `pod`: that of the cluster's primary, or of its next one. */
+  set(key: string, pod: V1Pod | undefined): void {
+    this.#count(this.#places.get(key), -1);
+    const place = pod && this.#placeOf(pod);
+    if (place === undefined) this.#places.delete(key);
+    else this.#places.set(key, place);
+    this.#count(place, 1);
+  }
+
+  /**
+   * Lower is better for the cluster's primary: first the preferred zone, then the fewest other
+   * primaries on the node, then in the zone.
+   */
+  rank(cluster: MetaMasterCluster, pod: V1Pod): number {
+    const { node, zone } = this.#placeOf(pod);
+    const own = this.#places.get(keyOf(cluster));
+    const { preferredZone = zone } = cluster.spec.primaryPlacement;
+    const onNode = (this.#byNode.get(node) ?? 0) - Number(own?.node === node);
+    const inZone = (this.#byZone.get(zone) ?? 0) - Number(own !== undefined && own.zone === zone);
+    return (Number(zone !== preferredZone) * WEIGHT + onNode) * WEIGHT + inZone;
+  }
+
+  #placeOf(pod: V1Pod): Place {
+    const node = pod.spec?.nodeName ?? "";
+    return { node, zone: zoneOf(pod, this.#store.get("Node", node)) };
+  }
+
+  #count(place: Place | undefined, change: number): void {
+    if (place === undefined) return;
+    add(this.#byNode, place.node, change);
+    add(this.#byZone, place.zone, change);
+  }
+}
+
+function add<K>(counts: Map<K, number>, key: K, change: number): void {
+  const count = (counts.get(key) ?? 0) + change;
+  if (count === 0) counts.delete(key);
+  else counts.set(key, count);
+}
