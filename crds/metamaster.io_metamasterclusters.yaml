@@ -694,16 +694,40 @@ spec:
                 update:
                   description: update configures how a changed pod template is rolled out.
                   default:
-                    policy: StandbysFirst
+                    policy: Automatic
+                    paused: false
+                    minReady: 30s
                   type: object
                   properties:
                     policy:
-                      default: StandbysFirst
-                      description: policy determines who replaces the pods. With `StandbysFirst` the operator replaces the standbys one by one, switches over to one of them, and then replaces the old primary. With `OnDelete` a pod is replaced when you delete it. Defaults to "StandbysFirst".
+                      default: Automatic
+                      description: policy determines who replaces the pods. With `Automatic` the operator replaces one standby, the canary, and switches over to it. It replaces the other pods once the canary has served for minReady, and goes back if the canary fails. With `Supervised` it waits for you before the switchover. With `OnDelete` a pod is replaced when you delete it, and nothing goes back. Defaults to "Automatic".
                       type: string
                       enum:
-                        - StandbysFirst
+                        - Automatic
+                        - Supervised
                         - OnDelete
+                    paused:
+                      default: false
+                      description: paused stops a rollout where it is. A canary that fails is still replaced by the previous template. Defaults to false.
+                      type: boolean
+                    minReady:
+                      default: 30s
+                      type: string
+                      maxLength: 10
+                      pattern: ^[0-9]{1,8}(ms|s|m|h)$
+                      description: minReady is how long the canary must serve before the last pods of the previous template are replaced. Defaults to "30s".
+                      x-kubernetes-validations:
+                        - rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
+                          message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 24h
+                    startTimeout:
+                      type: string
+                      maxLength: 10
+                      pattern: ^[0-9]{1,8}(ms|s|m|h)$
+                      description: startTimeout is how long the canary's master may take until it serves. If unset, it is 5 s plus twice the time that the current master took.
+                      x-kubernetes-validations:
+                        - rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
+                          message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 24h
                 primaryService:
                   description: primaryService configures the Service `<name>-primary`, for example to expose the primary through a load balancer.
                   default:
@@ -1236,6 +1260,68 @@ spec:
                     - epoch
                     - generation
                   description: lastRebalance is the latest move for primaryPlacement.rebalance. If its target isn't primary, the next one waits for a day or for a change of the spec.
+                rollout:
+                  type: object
+                  properties:
+                    change:
+                      type: string
+                      maxLength: 64
+                      description: change is a digest of the spec that is tried.
+                    state:
+                      type: string
+                      enum:
+                        - Preparing
+                        - Proving
+                        - Failed
+                      description: state is Preparing until the canary is primary, and then Proving. Failed lasts until the spec changes.
+                    member:
+                      description: member is the canary.
+                      type: string
+                      maxLength: 63
+                    epoch:
+                      type: integer
+                      minimum: 0
+                      description: epoch is the latest epoch of a primary with another template.
+                      format: int64
+                    interruptions:
+                      type: integer
+                      minimum: 0
+                      description: interruptions counts the canary's terms that ended without a verdict.
+                      format: int64
+                    startMs:
+                      type: integer
+                      minimum: 0
+                      description: startMs is how long the master of the previous template took until it served.
+                      format: int64
+                    servingSince:
+                      type: string
+                      maxLength: 64
+                      description: servingSince is since when the canary serves clients.
+                      format: date-time
+                    servingEpoch:
+                      type: integer
+                      minimum: 0
+                      description: servingEpoch is the epoch in which it does.
+                      format: int64
+                    failedAt:
+                      type: string
+                      maxLength: 64
+                      description: failedAt is when the operator saw the failure.
+                      format: date-time
+                    reason:
+                      description: reason is why the canary failed.
+                      type: string
+                      maxLength: 1024
+                    lastLines:
+                      description: "lastLines is the end of the failed master's log. To keep it out of the status, set terminationMessagePolicy: File in the master's container."
+                      type: string
+                      maxLength: 2048
+                  required:
+                    - change
+                    - state
+                    - epoch
+                    - interruptions
+                  description: rollout is set while the pod template of the spec is not proven.
                 switchover:
                   description: switchover is the result of the latest switchover of the spec.
                   type: object

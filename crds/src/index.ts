@@ -25,5 +25,6 @@ export {
   type Condition,
   type ConditionType,
   type MemberStatus,
+  type RolloutStatus,
   type Status,
 } from "./status.ts";

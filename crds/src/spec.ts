@@ -15,7 +15,8 @@ import { primaryPlacement } from "./spec/primary-placement.ts";
 import { primaryService } from "./spec/primary-service.ts";
 import { serviceAccount, sidecar } from "./spec/sidecar.ts";
 import { databases, exclude, volumeClaimTemplate } from "./spec/storage.ts";
-import { label, rules, section } from "./field-types.ts";
+import { update } from "./spec/update.ts";
+import { label, rules } from "./field-types.ts";
 
 export const spec = z
   .object({
@@ -52,12 +53,7 @@ export const spec = z
     health,
     stop,
     switchover,
-    update: section("update configures how a changed pod template is rolled out.", {
-      policy: z.enum(["StandbysFirst", "OnDelete"]).default("StandbysFirst").meta({
-        description:
-          "policy determines who replaces the pods. With `StandbysFirst` the operator replaces the standbys one by one, switches over to one of them, and then replaces the old primary. With `OnDelete` a pod is replaced when you delete it.",
-      }),
-    }),
+    update,
     primaryService,
     primaryPlacement,
     primaryEviction: z.enum(["AfterSwitchover", "Immediate"]).default("AfterSwitchover").meta({

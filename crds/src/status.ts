@@ -95,6 +95,7 @@ export const conditionReasons = {
     Scaling: "Members are being added or removed.",
     Updating: "Pods are being replaced to apply a new pod template.",
     Reloading: "A member has not reported yet that it uses the settings of the spec.",
+    UpdatePaused: "A rollout waits for you. The message says how to continue.",
     Resizing: "Volumes are growing.",
     SwitchingOver: "The primary is about to change as planned.",
     SwitchoverRefused:
@@ -110,6 +111,10 @@ export const conditionReasons = {
     SpecInvalid: "The spec is invalid and not applied. The message names the field.",
     ApplyRejected:
       "An object of the cluster can't be created or updated: the API server rejects it, or an object with that name belongs to something else. The spec is not applied.",
+    RolloutFailed:
+      "The new pod template has failed, and the members run the previous one. The message says why.",
+    ServicePortClosed:
+      "The primary doesn't listen on a port of `primaryService`, so the Service keeps its previous ports.",
     MemberHalted: "A member has halted and needs a decision. The message says which one.",
     NodeFailing:
       "The node of a member is not Ready, is gone, or no longer renews its Lease. The message names it.",
@@ -220,6 +225,39 @@ const lastRebalance = z
       "lastRebalance is the latest move for primaryPlacement.rebalance. If its target isn't primary, the next one waits for a day or for a change of the spec.",
   });
 
+const count = (description: string) => z.int().min(0).meta({ description, format: "int64" });
+
+const rollout = z
+  .object({
+    change: z
+      .string()
+      .max(64)
+      .meta({ description: "change is a digest of the spec that is tried." }),
+    state: z.enum(["Preparing", "Proving", "Failed"]).meta({
+      description:
+        "state is Preparing until the canary is primary, and then Proving. Failed lasts until the spec changes.",
+    }),
+    member: z.string().max(63).optional().meta({ description: "member is the canary." }),
+    epoch: count("epoch is the latest epoch of a primary with another template."),
+    interruptions: count("interruptions counts the canary's terms that ended without a verdict."),
+    startMs: count(
+      "startMs is how long the master of the previous template took until it served.",
+    ).optional(),
+    servingSince: time("servingSince is since when the canary serves clients.").optional(),
+    servingEpoch: count("servingEpoch is the epoch in which it does.").optional(),
+    failedAt: time("failedAt is when the operator saw the failure.").optional(),
+    reason: z
+      .string()
+      .max(1024)
+      .optional()
+      .meta({ description: "reason is why the canary failed." }),
+    lastLines: z.string().max(2048).optional().meta({
+      description:
+        "lastLines is the end of the failed master's log. To keep it out of the status, set terminationMessagePolicy: File in the master's container.",
+    }),
+  })
+  .meta({ description: "rollout is set while the pod template of the spec is not proven." });
+
 export const status = z
   .object({
     conditions: z
@@ -279,6 +317,7 @@ export const status = z
       .meta({ description: "lastSnapshot is the newest snapshot in the bucket." }),
     lastFailover: lastFailover.optional(),
     lastRebalance: lastRebalance.optional(),
+    rollout: rollout.optional(),
     switchover: z
       .object({
         target: z
@@ -302,3 +341,4 @@ export const status = z
 export type Status = z.output<typeof status>;
 export type Condition = z.output<typeof condition>;
 export type MemberStatus = z.output<typeof member>;
+export type RolloutStatus = z.output<typeof rollout>;

@@ -5,6 +5,7 @@ import { GeneralAlerts } from "./general-alerts.ts";
 import { MASTER_IMAGE } from "./images.ts";
 import { installOperator, MASTER_PORT, MetaCluster } from "./meta-cluster.ts";
 import { whileWriting, type RowWriter } from "./row-writer.ts";
+import { whileServing } from "./service-client.ts";
 import { setUpTestBed } from "./test-bed.ts";
 
 // `gate: HoldProcess`: the master's container runs on every member.
@@ -78,3 +79,18 @@ scenario("a wrong image stops at the first standby, and a correct one replaces i
   });
   await alerts.untilActive([]);
 });
+
+scenario(
+  "a master that ends at its start is replaced, and the status has its last lines",
+  async () => {
+    await whileServing(meta, "master ends at its start", async () => {
+      meta.change({ masterModule: `console.error("a mistake"); process.exit(7);` });
+      await meta.apply();
+      await eventually("the failure is shown", async () =>
+        /exited with code 7\. Its last lines: "a mistake"/.test(await meta.message("Degraded")),
+      );
+      await meta.untilStable(3);
+    });
+    expect(await meta.condition("Degraded")).toBe("True RolloutFailed");
+  },
+);

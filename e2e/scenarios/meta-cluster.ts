@@ -242,6 +242,8 @@ export class MetaCluster {
           restartGrace: "10s",
         },
         sidecar: { imagePullPolicy: "Never" },
+        // On a busy machine a good master may miss the default.
+        update: { minReady: "2s", startTimeout: "60s" },
         ...spec,
         ...changes,
       },

@@ -50,6 +50,45 @@ test("restart sets the annotation that the operator obeys", async () => {
   expect(annotations?.["metamaster.io/restarted-at"]).toMatch(/^\d{4}-/);
 });
 
+test("rollout pauses and resumes a supervised change, reports its failure, and undoes it", async () => {
+  const { name, pods } = fixture;
+  const rollout = (action: string) => plugin.run("rollout", action, name);
+  await fixture.apply({ replicas: 2, update: { policy: "Supervised" } });
+  await fixture.startMembers(2);
+  const { spec } = await fixture.cluster();
+  await rollout("pause");
+  await fixture.patch("mmc", { spec: { ...fixture.template({ image: "typo" }), exclude: ["x"] } });
+  expect(await rollout("status")).toMatchObject({ code: 3, out: "spec.update.paused is true.\n" });
+  await rollout("resume");
+  await fixture.createCanary();
+  await fixture.untilCondition("Progressing", /^True UpdatePaused .* rollout resume/);
+  expect(await fixture.offeredImage()).toBe(spec.template.spec.containers[0]?.["image"]);
+  const resumed = rollout("resume");
+  await fixture.until("the switchover is requested", async () => {
+    return (await fixture.requestedTarget(0)) === 1;
+  });
+  pods.setRole(0, "Standby", 9, 2);
+  pods.setRole(1, "Primary", 9, 2);
+  expect(await resumed).toMatchObject({ code: 0 });
+  const terminated = { exitCode: 2, message: "unknown option --typo" };
+  const master = { name: "master", image: "", imageID: "", ready: false, restartCount: 1 };
+  const containerStatuses = [{ ...master, lastState: { terminated } }];
+  await fixture.patchStatus("pod", `${name}-1`, { containerStatuses });
+  const failedCanary = { member: `${name}-1`, epoch: 2, reason: "its process has ended" };
+  pods.setRole(1, "Standby", 9, 3);
+  pods.setRole(0, "Primary", 9, 3);
+  pods.report(0, { failedCanary });
+  await fixture.untilCondition("Degraded", /^True RolloutFailed .*--typo/);
+  expect(await rollout("status")).toMatchObject({
+    code: 1,
+    out: expect.stringContaining("it exited with code 2\nIts last lines:\nunknown option --typo"),
+  });
+  await fixture.createCanary();
+  expect(await rollout("undo")).toMatchObject({ code: 0 });
+  expect((await fixture.cluster()).spec).toMatchObject({ template: spec.template, exclude: [] });
+  expect(await rollout("status")).toMatchObject({ code: 0 });
+});
+
 test("members that don't answer are Unknown", async () => {
   const { name } = fixture;
   await fixture.apply();

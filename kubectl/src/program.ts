@@ -1,10 +1,11 @@
-import { Command, InvalidArgumentError, Option } from "commander";
+import { Argument, Command, InvalidArgumentError, Option } from "commander";
 import { waitSeconds } from "../../sidecar/src/cli/option-parsers.ts";
 import { parseDuration } from "../../sidecar/src/config/units.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
 import { checkpointCommand, promoteCommand, restartCommand } from "./commands/change-commands.ts";
 import { logsCommand } from "./commands/logs-command.ts";
 import { reportCommand } from "./commands/report-command.ts";
+import { rolloutActions, rolloutCommand, type RolloutAction } from "./commands/rollout-command.ts";
 import { statusCommand } from "./commands/status-command.ts";
 
 /** Runs a command's work with a context made from its options. */
@@ -27,6 +28,7 @@ export function buildProgram(invoke: Invoke, version: string): Command {
   addReport(program, invoke, version);
   program.commandsGroup("Change:");
   addChanges(program, invoke);
+  addRollout(program, invoke);
   for (const command of program.commands) addCommonOptions(command);
   return program;
 }
@@ -105,7 +107,7 @@ function addChanges(program: Command, invoke: Invoke): void {
     .command("restart")
     .summary("replace all pods, one by one")
     .description(
-      "Sets the annotation `metamaster.io/restarted-at`. The operator then replaces the standbys one by one, switches over, and replaces the old primary.",
+      "Sets the annotation `metamaster.io/restarted-at`. The operator then replaces one standby, switches over to it, and replaces the others once it has served.",
     )
     .argument(...name)
     .action((cluster: string, options: CommonOptions) =>
@@ -122,13 +124,28 @@ function addChanges(program: Command, invoke: Invoke): void {
     );
 }
 
-function timeoutOption(): Option {
+function addRollout(program: Command, invoke: Invoke): void {
+  program
+    .command("rollout")
+    .summary("follow, pause, resume or undo a change of the pods")
+    .description(
+      "status: waits for the end of the rollout. Exit codes: 0 complete, 1 failed, 3 it waits for you.\n\npause: sets `spec.update.paused`.\n\nresume: ends a pause, makes the switchover of a supervised rollout, or tries a failed template again.\n\nundo: puts the previous pod template back into the spec.",
+    )
+    .addArgument(new Argument("<action>", "what to do").choices(rolloutActions))
+    .argument("<name>", "the cluster")
+    .addOption(timeoutOption(600))
+    .action((action: RolloutAction, name: string, options: CommonOptions & { timeout: number }) =>
+      invoke(options, (context) => rolloutCommand(context, action, name, options)),
+    );
+}
+
+function timeoutOption(seconds = 120): Option {
   return new Option(
     "--timeout <seconds>",
     "how long to wait; the operation may still complete later",
   )
     .argParser(waitSeconds)
-    .default(120);
+    .default(seconds);
 }
 
 function sinceOption(): Option {

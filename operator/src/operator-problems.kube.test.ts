@@ -189,7 +189,7 @@ test("while the spec is invalid, nothing is applied, and the running members are
   pods.setRole(0, "Standby", 9, 2);
   pods.setRole(1, "Primary", 9, 2);
   await fixture.untilCondition("PrimaryElected", new RegExp(`${name}-1 is primary in epoch 2`));
-  await fixture.setRevision("r2");
+  await fixture.outdatePod(2);
   await sleep(3000);
   expect(await fixture.isPodGone(2)).toBe(false);
   pods.setRole(2, "Syncing", 9);
@@ -238,8 +238,9 @@ test("a rejected template is retried ever less often, and a drained primary stil
   expect(operator.writer.writes - writes).toBeLessThan(6);
   expect(await eventsWith("ApplyRejected")).toHaveLength(1);
   await fixture.apply(fixture.template({ image: "another" }));
-  await fixture.until("the corrected template is applied at once", async () =>
-    JSON.stringify(await fixture.statefulSet()).includes('"image":"another"'),
+  await fixture.until(
+    "the corrected template is accepted at once",
+    async () => (await fixture.cluster()).status?.rollout?.state === "Preparing",
   );
 });
 
@@ -347,7 +348,7 @@ test("events say why a drain is blocked, and why a pod is replaced", async () =>
   );
   expect(await eventsWith("DrainBlocked")).toHaveLength(1);
   await server.kubectl(["delete", "node", node]);
-  await fixture.setRevision("r2");
+  await fixture.outdatePod(0);
   // Without a kubelet the pod stays in this state.
   await fixture.until("the pod is being deleted", async () =>
     JSON.stringify(await fixture.get("pod", `${name}-0`)).includes("deletionTimestamp"),

@@ -71,7 +71,7 @@ test("values that the API server normalizes are not applied again and again", as
   await fixture.patch("mmc", { spec: { switchover: null } });
   await server.kubectl(["scale", "mmc", name, "--replicas=2"]);
   await fixture.until("there are two replicas", async () => (await replicas()) === 2);
-  await fixture.setRevision("r2");
+  await server.kubectl(["annotate", "mmc", name, "metamaster.io/restarted-at=now"]);
   await fixture.until("the standby is replaced", () => fixture.isPodGone(1));
 });
 
@@ -95,28 +95,28 @@ test("scaling out is immediate, scaling in waits until the primary remains", asy
   expect(await fixture.events()).toContain("Scaling Scaling from 5 to 2 members.");
 });
 
-test("a rollout replaces the standbys one by one, then switches over and replaces the old primary", async () => {
+test("a rollout switches over to a canary, and replaces the other pods once it has served", async () => {
   const { name, pods } = fixture;
-  await fixture.apply();
+  await fixture.apply({ update: { minReady: "0s" } });
   await fixture.startMembers(3);
-  await fixture.setRevision("r2");
-  for (const ordinal of [2, 1]) {
-    await fixture.until(`standby ${ordinal} is replaced`, () => fixture.isPodGone(ordinal));
-    expect(await fixture.isPodGone(0)).toBe(false);
-    await pods.create(ordinal, "r2");
-  }
+  await fixture.patch("mmc", { spec: fixture.template({ image: "next" }) });
+  await fixture.createCanary();
   await fixture.until(
-    "a switchover is requested",
-    async () => (await fixture.requestedTarget(0)) !== undefined,
+    "the switchover is requested",
+    async () => (await fixture.requestedTarget(0)) === 1,
   );
   pods.setRole(0, "Standby", 9, 2);
   pods.setRole(1, "Primary", 9, 2);
-  await fixture.until("the old primary is replaced", () => fixture.isPodGone(0));
-  await pods.create(0, "r2");
-  await fixture.setRevision("r3");
-  await fixture.until("the next rollout begins", () => fixture.isPodGone(2));
-  const event = `ReplacingPod Replacing ${name}-2, which has the previous pod template.`;
-  expect((await fixture.events()).filter((each) => each === event)).toHaveLength(2);
+  for (const ordinal of [2, 0]) {
+    await fixture.until(`standby ${ordinal} is replaced`, () => fixture.isPodGone(ordinal));
+    expect(await fixture.offeredImage()).toBe("next");
+    await pods.create(ordinal, "r2");
+  }
+  await fixture.untilCondition("Progressing", /^False Stable/);
+  expect(JSON.stringify(await fixture.get("pod", `${name}-1`))).not.toContain("canary");
+  expect(await fixture.events()).toContain(
+    `ReplacingPod Replacing ${name}-2, which has the previous pod template.`,
+  );
 });
 
 test("a requested switchover is made once, and again only if it is requested again", async () => {

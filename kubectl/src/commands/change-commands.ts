@@ -106,7 +106,7 @@ function restartText({ metadata, spec }: MetaMasterCluster, { flags }: KubeApi):
   const how =
     spec.update.policy === "OnDelete"
       ? "update.policy is OnDelete, so each pod is replaced when you delete it."
-      : "The operator replaces the standbys one by one, switches over, and replaces the old primary.";
+      : "The operator replaces one standby, switches over to it, and replaces the others once it has served.";
   return `${how}\nFollow it with: kubectl metamaster status ${metadata.name} --watch ${flags}`;
 }
 

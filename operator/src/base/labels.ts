@@ -25,6 +25,8 @@ export const CONFIG_ANNOTATION = `${GROUP}/config`;
 export const SETTINGS_ANNOTATION = `${GROUP}/settings`;
 /** On a pod: the digest of its template without what can change while it runs. */
 export const TEMPLATE_ANNOTATION = `${GROUP}/template`;
+/** On a pod whose template has not served yet: when and where its sidecar must hand over. */
+export const CANARY_ANNOTATION = `${GROUP}/canary`;
 /** On a pod: the name of the master's container. kubectl uses it, too. */
 export const MASTER_ANNOTATION = "kubectl.kubernetes.io/default-container";
 /** On a pod: `https` if its sidecar serves HTTPS. The chart's PodMonitor uses it, too. */

@@ -10,7 +10,13 @@ export type ProgressReason = Exclude<keyof (typeof conditionReasons)["Progressin
 export type Action =
   | { readonly type: "Nothing" }
   /** Something must be done, but not yet. */
-  | { readonly type: "Wait"; readonly reason: ProgressReason; readonly message: string }
+  | {
+      readonly type: "Wait";
+      readonly reason: ProgressReason;
+      readonly message: string;
+      /** A pod is about to be deleted for the canary. */
+      readonly forCanary?: boolean;
+    }
   | { readonly type: "Switchover"; readonly target: string; readonly message: string }
   | {
       readonly type: "DeletePod";
@@ -18,6 +24,15 @@ export type Action =
       readonly withVolume?: boolean;
       /** Without waiting for the pod's kubelet. */
       readonly force?: boolean;
+      /** The pod comes back with the unproven template. */
+      readonly forCanary?: boolean;
+      readonly message: string;
+    }
+  /** Sets or removes the annotation that makes a pod a canary. */
+  | {
+      readonly type: "MarkCanary";
+      readonly pod: string;
+      readonly terms: string | null;
       readonly message: string;
     }
   | { readonly type: "SetReplicas"; readonly replicas: number; readonly message: string };

@@ -1,5 +1,5 @@
 import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
-import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import type { MetaMasterCluster, RolloutStatus } from "../../../crds/src/index.ts";
 import type { Member } from "../members/member.ts";
 import type { Action } from "./action.ts";
 import type { Rebalance } from "./placement/rebalance.ts";
@@ -31,6 +31,10 @@ export interface ClusterState {
   readonly switchoverError?: string | undefined;
   /** A move of the primary that starts once the status has it. */
   readonly rebalance?: Rebalance | undefined;
+  /** Undefined: the spec is not applied, so the status keeps what it has. */
+  readonly rollout?: { readonly status: RolloutStatus | undefined };
+  /** Why the Service doesn't have the ports of the spec. */
+  readonly portProblem?: string | undefined;
   /** What the deletion of the cluster waits for. */
   readonly deletion?: string;
   readonly nowMs: number;

@@ -1,8 +1,12 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
 import { expect, test } from "@jest/globals";
+import { clusterObjects, render } from "../objects/cluster-objects.ts";
+import { offeredRevision } from "../objects/rendering.ts";
+import { servedPorts } from "../objects/served-ports.ts";
 import { testCluster } from "../testing/test-cluster.ts";
 import { actionText, testMembers } from "../testing/test-members.ts";
 import { wait } from "./action.ts";
+import { safeChange } from "./canary/safe-change.ts";
 import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
 
 const goal: Goal = {
@@ -67,11 +71,13 @@ test("no state of the members leads to the deletion of a primary with standbys, 
   expect(checked).toBe(35 * 35 * 4);
 });
 
-const set: V1StatefulSet = {
-  metadata: { generation: 2 },
-  spec: { replicas: 3, selector: {}, template: {} },
-  status: { observedGeneration: 2, updateRevision: "new", replicas: 3 },
-};
+const set: V1StatefulSet =
+  clusterObjects(testCluster(), {
+    image: "i",
+    replicas: 3,
+    served: servedPorts({}),
+    clusterWide: false,
+  }).at(-1) ?? {};
 
 test.each<[string, object, string, string, string]>([
   ["nothing changes", {}, "P0 S1 S2", "Nothing", "Nothing"],
@@ -100,8 +106,11 @@ test.each<[string, object, string, string, string]>([
   "%s: the next step, and the one while the spec can't be applied",
   (_what, spec, text, normal, maintenance) => {
     const cluster = testCluster(spec);
-    const members = testMembers(text);
-    const goals = [goalOf(cluster, set), maintenanceGoalOf(cluster, set, members)];
+    const members = testMembers(text).map((each) =>
+      each.revision === "new" ? { ...each, revision: offeredRevision(set) ?? "" } : each,
+    );
+    const plan = safeChange({ cluster, members, set }, render(cluster, "i"), 0);
+    const goals = [goalOf(cluster, set, plan), maintenanceGoalOf(cluster, set, members)];
     expect(goals.map((each) => actionText(nextAction(members, each)))).toEqual([
       normal,
       maintenance,

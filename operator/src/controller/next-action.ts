@@ -2,7 +2,10 @@ import type { V1StatefulSet } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { secondsOf } from "../base/duration.ts";
 import type { Member } from "../members/member.ts";
+import { offeredRevision, storedRendering } from "../objects/rendering.ts";
 import { nothing, wait, type Action } from "./action.ts";
+import { leaveCanary, markCanaries, tryCanary, type CanaryGoal } from "./canary/canary-step.ts";
+import type { RolloutPlan } from "./canary/rollout-plan.ts";
 import { leaveNode, type NodeGoal } from "./leave-node.ts";
 import { newVolume } from "./new-volume.ts";
 import type { HoldBack } from "./placement/replacement-check.ts";
@@ -11,21 +14,28 @@ import { scale, type ScaleGoal } from "./scale.ts";
 import { pendingSwitchover, requestedSwitchover } from "./switchover.ts";
 
 export interface Goal extends ScaleGoal, RolloutGoal, NodeGoal {
+  readonly canary?: CanaryGoal | undefined;
+  readonly keepsPods?: boolean;
   readonly switchover: { readonly target: string; readonly maxLagSeconds: number } | undefined;
 }
 
 /** What the spec asks for. */
-export function goalOf(cluster: MetaMasterCluster, set: V1StatefulSet): Goal {
+export function goalOf(cluster: MetaMasterCluster, set: V1StatefulSet, plan: RolloutPlan): Goal {
   const { spec } = cluster;
   const switchover = pendingSwitchover(cluster);
   return {
     currentReplicas: set.spec?.replicas ?? spec.replicas,
-    replicas: spec.replicas,
+    replicas: plan.replicas,
     switchover: switchover && {
       target: switchover.target,
       maxLagSeconds: secondsOf(switchover.maxLag),
     },
-    ...rolloutGoalOf(cluster, set),
+    revision: plan.proven.revision,
+    updatePolicy: spec.update.policy === "OnDelete" ? "OnDelete" : "StandbysFirst",
+    isPaused: spec.update.paused,
+    canary: plan.canary,
+    keepsPods: plan.keepsPods,
+    maxLagSeconds: secondsOf(spec.checkpoint.interval),
   };
 }
 
@@ -39,34 +49,25 @@ export function maintenanceGoalOf(
   members: readonly Member[],
 ): Goal {
   const replicas = set?.spec?.replicas ?? members.length;
-  const { updatePolicy, ...goal } = rolloutGoalOf(cluster, set);
+  const { spec } = cluster;
+  const revision = set && offeredRevision(set);
+  // No pod is deleted that would come back with an unproven template.
+  const stored = storedRendering(set);
+  const isProven = stored !== undefined && stored.revision === revision;
   return {
     currentReplicas: replicas,
     replicas,
     switchover: undefined,
-    ...goal,
-    updatePolicy: updatePolicy === "OnDelete" ? "OnDelete" : "BrokenOnly",
-  };
-}
-
-function rolloutGoalOf(
-  { spec }: MetaMasterCluster,
-  set: V1StatefulSet | undefined,
-): Pick<RolloutGoal, "revision" | "updatePolicy" | "maxLagSeconds"> {
-  const revision = set?.status?.updateRevision ?? "";
-  // Kubernetes sets the revision some time after the template has changed.
-  const isCurrent = set?.status?.observedGeneration === set?.metadata?.generation;
-  return {
-    revision,
-    updatePolicy: isCurrent && revision !== "" ? spec.update.policy : "OnDelete",
+    revision: revision ?? "",
+    updatePolicy: isProven && spec.update.policy !== "OnDelete" ? "BrokenOnly" : "OnDelete",
     maxLagSeconds: secondsOf(spec.checkpoint.interval),
   };
 }
 
 /**
- * The next step towards the goal. The order is: the requested switchover, nodes that the primary
- * must leave, requested volumes, the number of members, the pod template. A step that waits lets
- * the later ones continue, as long as they don't change the primary.
+ * The next step towards the goal. The order is: canaries, the requested switchover, nodes that the
+ * primary must leave, requested volumes, the number of members, the pod template. A step that waits
+ * lets the later ones continue, as long as they don't change the primary.
  */
 export function nextAction(
   members: readonly Member[],
@@ -83,11 +84,13 @@ export function nextAction(
   const requested = requestedSwitchover(members, goal.switchover, goal.replicas);
   const fromNode = leaveNode(members, goal, holdBack);
   const steps: readonly (() => Action)[] = [
+    () => markCanaries(members, goal),
+    () => leaveCanary(members, goal),
     () => requested,
     () => fromNode,
     () => newVolume(members),
-    () => scale(members, goal),
-    () => rollout(members, goal),
+    () => (goal.keepsPods === true ? nothing : scale(members, goal)),
+    () => update(members, goal),
   ];
   let waiting: Action = nothing;
   for (const step of steps) {
@@ -102,4 +105,9 @@ export function nextAction(
     if (!competes) return action;
   }
   return waiting;
+}
+
+function update(members: readonly Member[], goal: Goal): Action {
+  if (goal.keepsPods === true) return wait("Updating", "Waiting for the last lines of the master.");
+  return goal.canary === undefined ? rollout(members, goal) : tryCanary(members, goal, goal.canary);
 }

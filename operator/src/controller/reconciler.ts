@@ -2,6 +2,7 @@ import type { V1StatefulSet } from "@kubernetes/client-node";
 import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
+import { CANARY_ANNOTATION } from "../base/labels.ts";
 import { RejectedError, statusCodeOf } from "../kube/api-errors.ts";
 import type { ApiLookup } from "../kube/api-lookup.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
@@ -12,24 +13,27 @@ import { observeMembers } from "../members/observe-members.ts";
 import { NodeCheck, type NodeCheckDeps } from "../members/node-check.ts";
 import { ReplicationLag } from "../members/replication-lag.ts";
 import type { ReadMemberReport } from "../members/status-client.ts";
-import { clusterObjects } from "../objects/cluster-objects.ts";
+import { clusterObjects, render } from "../objects/cluster-objects.ts";
 import { inheriting } from "../objects/live-metadata.ts";
 import { FINALIZER, namespaceOf } from "../objects/metadata.ts";
-import {
-  currentRendering,
-  outdatedSidecar,
-  restartedAt,
-  type Rendering,
-} from "../objects/rendering.ts";
+import { outdatedSidecar, restartedAt, type Rendering } from "../objects/rendering.ts";
 import { nothing, type Action } from "./action.ts";
 import { accountsOf, applyObjects, volumeClaimTemplatesOf } from "./apply.ts";
-import { PodUpdater, withCurrentRevisions } from "./changes/pod-updater.ts";
+import { PodUpdater } from "./changes/pod-updater.ts";
+import {
+  currentSafePorts,
+  offeredCanary,
+  safeChange,
+  withCandidate,
+  isNewChange,
+  type SafeChange,
+} from "./canary/safe-change.ts";
 import type { ClusterState } from "./cluster-state.ts";
 import { continueDeletion } from "./delete.ts";
 import { currentPorts, EssentialObjects } from "./essential-objects.ts";
 import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
 import { PrimaryPlacement } from "./placement/primary-placement.ts";
-import { ReplacementCheck } from "./placement/replacement-check.ts";
+import { ReplacementCheck, type HoldBack } from "./placement/replacement-check.ts";
 import { strandedCount } from "./placement/stranded-members.ts";
 import { PodCreation } from "./pod-creation.ts";
 import { requeueInterval, type RequeueIntervals } from "./requeue-interval.ts";
@@ -132,7 +136,7 @@ export class Reconciler {
     });
     const members = await memory.nodes.examine(observed);
     const set = store.get("StatefulSet", name, namespace);
-    const context: Context = { cluster, members: withCurrentRevisions(members, set), set, memory };
+    const context: Context = { cluster, members, set, memory };
     try {
       return cluster.metadata.deletionTimestamp === undefined
         ? await this.#reconcileSpec(context)
@@ -180,18 +184,24 @@ export class Reconciler {
     await this.#addFinalizer(cluster);
     const requested = pendingSwitchover(cluster);
     const switchoverError = memory.attempt.errorOf(requested, members);
+    const change = safeChange(
+      context,
+      render(cluster, this.#config.image),
+      this.#deps.clock.wallMs(),
+    );
+    const goal = set && {
+      ...goalOf(cluster, set, change),
+      failedTarget: memory.failedTarget.nameIn(members),
+    };
     // The next step is chosen once the status has the error.
     const next =
-      set === undefined || switchoverError !== undefined
+      goal === undefined || switchoverError !== undefined
         ? nothing
-        : await this.#nextAction(context, {
-            ...goalOf(cluster, set),
-            failedTarget: memory.failedTarget.nameIn(members),
-          });
-    const rendering = currentRendering(cluster, set, members.length);
+        : await this.#nextAction(context, goal, withCandidate(context, change));
+    const canary = goal && offeredCanary(context, change, goal, next);
     let changed: boolean;
     try {
-      changed = await this.#apply(context, next, rendering);
+      changed = await this.#apply(context, next, change, canary);
     } catch (error) {
       if (!(error instanceof RejectedError)) throw error;
       applyBackoff.rejected(request, error.message);
@@ -217,7 +227,11 @@ export class Reconciler {
         next.type === "Nothing"
           ? await this.#placement.propose(context, memory.replacements)
           : undefined,
-      outdatedSidecar: rendering && outdatedSidecar(cluster, rendering, this.#config.image),
+      rollout: change,
+      portProblem: change.ports.problem,
+      outdatedSidecar: change.status
+        ? undefined
+        : outdatedSidecar(cluster, change.proven, this.#config.image),
     });
     const isBusy = changed || action.type !== "Nothing";
     if (members.length === 0 && cluster.spec.replicas === 0 && !isBusy)
@@ -234,7 +248,12 @@ export class Reconciler {
     specProblem: NonNullable<ClusterState["specProblem"]>,
   ): Promise<number> {
     const { cluster, members, set, memory } = context;
-    if (set !== undefined) await memory.essentials.apply(cluster, members, specProblem.message);
+    if (set !== undefined)
+      await memory.essentials.apply(
+        currentSafePorts(context).cluster,
+        members,
+        specProblem.message,
+      );
     const next = await this.#nextAction(context, maintenanceGoalOf(cluster, set, members));
     const { action, shown } = memory.switchovers.pace(next, primaryOf(members));
     await this.#act(context, action, shown);
@@ -255,10 +274,14 @@ export class Reconciler {
     return Math.min(requeueAfterMs, memory.applyBackoff.remainingMs);
   }
 
-  async #nextAction({ cluster, members, set, memory }: Context, goal: Goal): Promise<Action> {
-    return await memory.replacements.allowedAction(members, set, (holdBack) =>
-      this.#placement.choose(cluster, members, (ranked) => nextAction(ranked, goal, holdBack)),
-    );
+  async #nextAction(
+    { cluster, members, set, memory }: Context,
+    goal: Goal,
+    canarySet = set,
+  ): Promise<Action> {
+    const choose = (holdBack: HoldBack): Action =>
+      this.#placement.choose(cluster, members, (ranked) => nextAction(ranked, goal, holdBack));
+    return await memory.replacements.allowedAction(members, set, choose, canarySet);
   }
 
   #requeueAfterMs({ members, memory }: Context, isBusy: boolean): number {
@@ -280,14 +303,16 @@ export class Reconciler {
   }
 
   async #apply(
-    { cluster, members, set }: Context,
+    { members, set }: Context,
     next: Action,
-    rendering: Rendering | undefined,
+    change: SafeChange,
+    canary: Rendering | undefined,
   ): Promise<boolean> {
     const { image, clusterWide } = this.#config;
+    const { cluster } = change.ports;
     const replicas =
       next.type === "SetReplicas" ? next.replicas : (set?.spec?.replicas ?? cluster.spec.replicas);
-    const manifests = clusterObjects(cluster, {
+    const config = {
       image,
       served: currentPorts(cluster, members, this.#deps.store),
       accounts: accountsOf(members),
@@ -295,14 +320,22 @@ export class Reconciler {
       replicas,
       pods: members.map(({ pod }) => pod),
       stranded: strandedCount(members, this.#deps.store.listOf("PersistentVolumeClaim", cluster)),
-      rendering,
+      rendering: change.proven,
       volumeClaimTemplates: set && volumeClaimTemplatesOf(set),
-    });
-    return await applyObjects(manifests, this.#deps);
+    };
+    // The API server must accept the template now, even if no pod gets it yet.
+    if (set !== undefined && isNewChange(cluster, change))
+      for (const manifest of clusterObjects(cluster, { ...config, canary: change.candidate }))
+        if (manifest.kind === "StatefulSet") await this.#deps.writer.dryRun(manifest, set);
+    return await applyObjects(clusterObjects(cluster, { ...config, canary }), this.#deps);
   }
 
   /** `shown`: what the status shows, if the primary has refused the action. */
-  async #act({ cluster, members, memory }: Context, action: Action, shown: Action): Promise<void> {
+  async #act(
+    { cluster, members, set, memory }: Context,
+    action: Action,
+    shown: Action,
+  ): Promise<void> {
     const { writer, recorder } = this.#deps;
     switch (action.type) {
       case "Nothing":
@@ -317,9 +350,18 @@ export class Reconciler {
           step: `${cluster.metadata.generation}`,
         });
         return;
+      case "MarkCanary": {
+        const pod = members.find(({ name }) => name === action.pod)?.pod;
+        const annotations = { [CANARY_ANNOTATION]: action.terms };
+        if (pod !== undefined)
+          await writer.patch(pod, { metadata: { uid: pod.metadata?.uid, annotations } });
+        return;
+      }
       case "DeletePod": {
         const pod = members.find(({ name }) => name === action.pod)?.pod;
-        if (pod === undefined) return;
+        // Until Kubernetes has seen the template, the pod would come back with the one before.
+        const isObserved = set?.status?.observedGeneration === set?.metadata?.generation;
+        if (pod === undefined || !isObserved) return;
         for (const object of [cluster, pod])
           await recorder.record(object, {
             type: "Normal",

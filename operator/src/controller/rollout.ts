@@ -1,5 +1,6 @@
 import {
   canTakeOver,
+  isCanary,
   isFollowing,
   primaryOf,
   unreachablePrimary,
@@ -17,21 +18,24 @@ export interface RolloutGoal {
   readonly revision: string;
   /** `BrokenOnly` replaces only members that are neither the primary nor follow it. */
   readonly updatePolicy: "StandbysFirst" | "OnDelete" | "BrokenOnly";
+  readonly isPaused?: boolean;
   readonly maxLagSeconds: number;
   /** A switchover to this member went back to the primary. */
   readonly failedTarget?: string | undefined;
 }
 
 /**
+ * Brings all pods to a template that is proven, or needs no proof (see canary/ for the others).
  * Replaces the standbys one by one, each only while all other members follow the primary. Then it
  * switches over to a standby and replaces the old primary.
  */
-export function rollout(
-  members: readonly Member[],
-  { currentReplicas, revision, updatePolicy, maxLagSeconds, failedTarget }: RolloutGoal,
-): Action {
+export function rollout(members: readonly Member[], goal: RolloutGoal): Action {
+  const { currentReplicas, revision, updatePolicy, maxLagSeconds, failedTarget } = goal;
   const isOld = (member: Member): boolean => member.revision !== revision;
   if (updatePolicy === "OnDelete" || !members.some(isOld)) return nothing;
+  // A canary that has failed or was withdrawn must not win a failover.
+  if (goal.isPaused === true && !members.some((member) => isOld(member) && isCanary(member)))
+    return wait("UpdatePaused", "spec.update.paused is true.");
   const deleting = members.find((member) => member.deleting);
   if (deleting !== undefined)
     return wait("Updating", `Waiting for ${deleting.name} to be replaced.`);
@@ -43,7 +47,13 @@ export function rollout(
   const primary = primaryOf(members);
   const standbys = members.filter((member) => member !== primary);
   const leader = primary ?? unreachablePrimary(members);
-  const broken = standbys.find((member) => isOld(member) && isExpendable(member, leader));
+  const old = standbys.filter(isOld);
+  const withdrawn = primary && old.find(isCanary);
+  if (withdrawn !== undefined) {
+    const message = `Replacing ${withdrawn.name}, whose pod template has failed or was withdrawn.`;
+    return { type: "DeletePod", pod: withdrawn.name, message };
+  }
+  const broken = old.find((member) => isExpendable(member, leader));
   if (broken !== undefined) return replace(broken, `${roleText(broken.role)} and `);
   if (updatePolicy === "BrokenOnly") return nothing;
   const notFollowing = standbys.find((member) => !isFollowing(member));
@@ -69,11 +79,9 @@ export function rollout(
   const unproven = standbys.find((member) => !isOld(member) && !canTakeOver(member));
   if (unproven !== undefined)
     return wait("Updating", `Waiting until ${unproven.name} can take over.`);
-  const next = standbys
-    .filter(isOld)
-    .toSorted(
-      (a, b) => Number(canTakeOver(a)) - Number(canTakeOver(b)) || b.ordinal - a.ordinal,
-    )[0];
+  const next = old.toSorted(
+    (a, b) => Number(canTakeOver(a)) - Number(canTakeOver(b)) || b.ordinal - a.ordinal,
+  )[0];
   return next === undefined ? replacePrimary(members, primary, maxLagSeconds) : replace(next);
 }
 
@@ -124,5 +132,6 @@ function isExpendable(
   const mayRun = tlsError !== undefined && sidecarFailure(pod) === undefined;
   if (role === "Unknown") return !maybePrimary && !maybeStandby && !mayRun;
   const isBroken = hasError || podFailure !== undefined;
+  if (role === "Promoting") return podFailure !== undefined;
   return role === "Syncing" || (role === "Standby" && primary === undefined && isBroken);
 }

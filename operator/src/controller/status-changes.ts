@@ -39,6 +39,8 @@ const WARNINGS: ReadonlySet<string> = new Set([
   "SwitchoverRefused",
   "SpecInvalid",
   "ApplyRejected",
+  "RolloutFailed",
+  "ServicePortClosed",
   "MemberHalted",
   "OutOfMemory",
   "PodCreationFailed",

@@ -7,6 +7,7 @@ import {
 } from "../../../crds/src/index.ts";
 import { primaryOf, type Member } from "../members/member.ts";
 import { selectorLabels } from "../objects/metadata.ts";
+import { rolloutStatusOf } from "./canary/rollout-problem.ts";
 import type { ClusterState } from "./cluster-state.ts";
 import { acknowledgedWritesDurable } from "./conditions/acknowledged-writes-durable.ts";
 import { bucketReachable } from "./conditions/bucket-reachable.ts";
@@ -67,6 +68,7 @@ export function statusOf(state: ClusterState): Status {
     ...given("lastSnapshot", snapshotOf(ship) ?? before?.lastSnapshot),
     ...given("lastFailover", latestFailover(members, before)),
     ...given("lastRebalance", state.rebalance ?? before?.lastRebalance),
+    ...given("rollout", rolloutStatusOf(state)),
     ...given("switchover", completedSwitchover(spec.switchover, before?.switchover, result, nowMs)),
   };
 }

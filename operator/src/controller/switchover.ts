@@ -1,5 +1,5 @@
 import type { Spec, Status } from "../../../crds/src/index.ts";
-import { canTakeOver, isFollowing, primaryOf, type Member } from "../members/member.ts";
+import { canTakeOver, isCanary, isFollowing, primaryOf, type Member } from "../members/member.ts";
 import { nothing, wait, type Action } from "./action.ts";
 import { roleText } from "./conditions/member-text.ts";
 
@@ -17,8 +17,8 @@ export function isOnGoodNode({ nodeDrained, nodeNotReady }: Member): boolean {
 }
 
 /**
- * The best standby to take over: first one without errors, then one that has caught up, then the
- * one in the best place.
+ * The best standby to take over: first one that is no canary and has no errors, then one that has
+ * caught up, then the one in the best place.
  */
 export function bestTarget(
   members: readonly Member[],
@@ -30,6 +30,7 @@ export function bestTarget(
     .filter((each) => lag(each) <= maxLagSeconds)
     .toSorted(
       (a, b) =>
+        Number(isCanary(a)) - Number(isCanary(b)) ||
         Number(a.hasError) - Number(b.hasError) ||
         Math.max(lag(a), CAUGHT_UP_SECONDS) - Math.max(lag(b), CAUGHT_UP_SECONDS) ||
         (a.placementRank ?? 0) - (b.placementRank ?? 0) ||

@@ -8,6 +8,7 @@ import {
 } from "../../../crds/src/index.ts";
 import { holdError } from "../objects/held-master.ts";
 import { bypassError } from "../objects/reply-proxy.ts";
+import { sizeError } from "../objects/rendering.ts";
 import { isTcp, userPodSpec } from "../objects/user-pod.ts";
 
 /**
@@ -18,7 +19,12 @@ import { isTcp, userPodSpec } from "../objects/user-pod.ts";
  * prefix (docs/decisions/0039).
  */
 export function specError(cluster: MetaMasterCluster, hasCertificate: boolean): string | undefined {
-  return sourceError(cluster) ?? templateError(cluster) ?? tlsError(cluster, hasCertificate);
+  return (
+    sourceError(cluster) ??
+    templateError(cluster) ??
+    sizeError(cluster) ??
+    tlsError(cluster, hasCertificate)
+  );
 }
 
 /** Otherwise a rollout would stop at the first member, which the operator couldn't read. */

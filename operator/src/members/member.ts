@@ -1,5 +1,6 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import type { MemberStatus } from "../../../crds/src/index.ts";
+import { CANARY_ANNOTATION } from "../base/labels.ts";
 import type { MemberReport } from "./status-client.ts";
 
 /** A pod of the cluster and what its sidecar reports. */
@@ -45,6 +46,11 @@ export interface Member {
   readonly nodeWorks?: boolean;
   /** The node has been not Ready so briefly that only its report may be late. */
   readonly nodeJustNotReady?: boolean;
+}
+
+/** The pod's template has not proven itself yet, or has failed. */
+export function isCanary({ pod }: Member): boolean {
+  return pod.metadata?.annotations?.[CANARY_ANNOTATION] !== undefined;
 }
 
 export function isFollowing(member: Member): boolean {

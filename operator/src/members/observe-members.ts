@@ -1,6 +1,6 @@
 import type { V1EndpointSlice, V1Node, V1Pod } from "@kubernetes/client-node";
 import { HTTP_PORT, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { ROLE_LABEL, SCHEME_ANNOTATION } from "../base/labels.ts";
+import { ROLE_LABEL, SCHEME_ANNOTATION, TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import { nameOf } from "../base/object.ts";
 import { nodeState, zoneOf } from "../kube/node-state.ts";
 import { addressesOf, primarySlices, readyAddresses } from "./endpoints.ts";
@@ -106,7 +106,7 @@ function memberOf(
     maybeStandby: false,
     lagSeconds: undefined,
     lagSecondsMin: undefined,
-    revision: pod.metadata?.labels?.["controller-revision-hash"] ?? "",
+    revision: pod.metadata?.annotations?.[TEMPLATE_ANNOTATION] ?? "",
     deleting: pod.metadata?.deletionTimestamp !== undefined,
     serving,
     zone: zoneOf(pod, node),

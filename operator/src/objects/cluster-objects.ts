@@ -1,10 +1,17 @@
 import type { V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import { digestOf } from "../base/digest.ts";
 import type { Manifest } from "../base/object.ts";
 import { disruptionBudgets } from "./disruption-budgets.ts";
 import { inheriting } from "./live-metadata.ts";
 import { clusterRoleBinding, role, roleBinding, serviceAccount } from "./rbac.ts";
-import { inputsOf, renderedAnnotation, restartedAt, type Rendering } from "./rendering.ts";
+import {
+  inputsOf,
+  renderedAnnotation,
+  restartedAt,
+  sourceOf,
+  type Rendering,
+} from "./rendering.ts";
 import { headlessService, primaryService, standbyService } from "./services.ts";
 import type { ServedPorts } from "./served-ports.ts";
 import { podTemplate, statefulSet } from "./stateful-set.ts";
@@ -17,10 +24,12 @@ export interface ClusterObjectsConfig {
   /** The number of members that the disruption budgets don't wait for. */
   readonly stranded?: number;
   readonly volumeClaimTemplates?: readonly V1PersistentVolumeClaim[] | undefined;
-  /** What the existing pods were made from, if they must keep it. */
+  /** The last rendering that has served. Default: that of the spec. */
   readonly rendering?: Rendering | undefined;
   /** The ServiceAccounts of existing pods, which keep their rights until they are replaced. */
   readonly accounts?: readonly string[];
+  /** What new pods get instead, while a canary is created. */
+  readonly canary?: Rendering | undefined;
   /** The ports of the primary's pod. */
   readonly served: ServedPorts;
   /** The operator may create ClusterRoleBindings. */
@@ -33,7 +42,11 @@ export function clusterObjects(
   config: ClusterObjectsConfig,
 ): readonly Manifest[] {
   const rendering = config.rendering ?? render(cluster, config.image);
-  const accounts = [rendering.template.spec?.serviceAccountName ?? "", ...(config.accounts ?? [])];
+  const { template } = config.canary ?? rendering;
+  const accounts = [
+    ...[rendering.template, template].map(({ spec }) => spec?.serviceAccountName ?? ""),
+    ...(config.accounts ?? []),
+  ];
   return [
     ...(cluster.spec.serviceAccount.name === undefined ? [serviceAccount(cluster)] : []),
     role(cluster),
@@ -45,16 +58,21 @@ export function clusterObjects(
     ...disruptionBudgets(cluster, config.replicas - (config.stranded ?? 0), config.pods ?? []),
     statefulSet(cluster, {
       ...config,
-      template: rendering.template,
+      template,
       annotations: renderedAnnotation(rendering),
     }),
   ].map((manifest) => inheriting(cluster, manifest));
 }
 
-function render(cluster: MetaMasterCluster, image: string): Rendering {
+export function render(cluster: MetaMasterCluster, image: string): Rendering {
   const template = podTemplate(cluster, {
     image,
     restartedAt: restartedAt(cluster.metadata),
   });
-  return { inputs: inputsOf(cluster), template };
+  return {
+    inputs: inputsOf(cluster),
+    template,
+    revision: digestOf(template),
+    source: sourceOf(cluster),
+  };
 }

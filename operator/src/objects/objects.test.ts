@@ -9,7 +9,7 @@ import type { V1Container, V1PodSpec, V1VolumeMount } from "@kubernetes/client-n
 import type { Manifest } from "../base/object.ts";
 import type { Watched } from "../kube/kinds.ts";
 import { clusterObjects } from "./cluster-objects.ts";
-import { currentRendering, inputsOf } from "./rendering.ts";
+import { inputsOf, storedRendering } from "./rendering.ts";
 import { CONFIG_FILE, sidecarConfig } from "./sidecar-config.ts";
 
 const quickstart = parse(
@@ -273,24 +273,20 @@ test("the members' permissions are limited to the Lease and the pods of their cl
   ]);
 });
 
-test("another version of the operator keeps the rendering until the spec changes, a restart is requested, or no pod exists", () => {
+test("the StatefulSet records its rendering, which another version of the operator can keep", () => {
   const set = find("StatefulSet");
-  const rendering = currentRendering(cluster(), set, 1);
-  expect(rendering).toBeDefined();
+  const rendering = storedRendering(set);
+  expect(rendering?.inputs).toBe(inputsOf(cluster({ replicas: 7, deletionPolicy: "Delete" })));
   const next = clusterObjects(cluster(), { ...config, image: "metamaster:2", rendering });
   expect(next).toContainEqual(set);
-  const irrelevant = cluster({ replicas: 7, deletionPolicy: "Delete" });
-  expect(currentRendering(irrelevant, set, 1)).toEqual(rendering);
-  expect(currentRendering(cluster(), set, 0)).toBeUndefined();
-  expect(currentRendering(cluster({ exclude: ["logs"] }), set, 1)).toBeUndefined();
   const annotations = { "metamaster.io/restarted-at": "now" };
   const restarted = { ...cluster(), metadata: { ...cluster().metadata, annotations } };
-  expect(currentRendering(restarted, set, 1)).toBeUndefined();
+  expect(inputsOf(restarted)).not.toBe(rendering?.inputs);
   expect(find("StatefulSet", restarted).spec?.template.metadata?.annotations).toMatchObject(
     annotations,
   );
   const edited = { ...set, metadata: { annotations: { "metamaster.io/rendered": "{" } } };
-  expect(currentRendering(cluster(), edited, 1)).toBeUndefined();
+  expect(storedRendering(edited)).toBeUndefined();
 });
 
 test("fields with their default value don't affect the rendering, because a new operator may add some", () => {

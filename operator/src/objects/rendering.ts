@@ -1,4 +1,4 @@
-import type { V1PodTemplateSpec, V1StatefulSet } from "@kubernetes/client-node";
+import type { V1PodTemplateSpec, V1ServicePort, V1StatefulSet } from "@kubernetes/client-node";
 import {
   effectOf,
   GROUP,
@@ -7,14 +7,15 @@ import {
   type MetaMasterCluster,
 } from "../../../crds/src/index.ts";
 import { canonical, digestOf, isRecord } from "../base/digest.ts";
+import { TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import { identityLabels } from "./metadata.ts";
 
-/** On the StatefulSet: the current `Rendering`. */
+/** On the StatefulSet: the last `Rendering` that has served. */
 const RENDERED_ANNOTATION = `${GROUP}/rendered`;
 /** On the cluster: a new value replaces all pods, one by one, with what this operator renders. */
 export const RESTARTED_ANNOTATION = `${GROUP}/restarted-at`;
-/** Kubernetes allows 256 KiB for all annotations of an object. */
-const RENDERED_CHARS_MAX = 128 * 1024;
+/** A rendering has it three times, and Kubernetes allows 256 KiB for all annotations. */
+const SOURCE_BYTES_MAX = 64 * 1024;
 
 /**
  * What the operator has made of a spec, as far as a change would replace pods. Another version of
@@ -25,6 +26,20 @@ export interface Rendering {
   /** Digest of what the user has set. */
   readonly inputs: string;
   readonly template: V1PodTemplateSpec;
+  /** Digest of the template. Pods have it in an annotation. */
+  readonly revision: string;
+  /** What the user has set, for `kubectl metamaster rollout undo`. */
+  readonly source: Source;
+  /** The source of the rendering before this one. */
+  readonly previous?: Source | undefined;
+  /** The last `primaryService.spec.ports` that worked. */
+  readonly servicePorts?: readonly V1ServicePort[] | undefined;
+}
+
+/** The part of a resource that reaches its pods. */
+export interface Source {
+  readonly spec: unknown;
+  readonly restartedAt?: string | undefined;
 }
 
 /** A spec with all defaults, and with required values that no one uses. */
@@ -62,20 +77,31 @@ export function restartedAt({ annotations }: MetaMasterCluster["metadata"]): str
   return annotations?.[RESTARTED_ANNOTATION];
 }
 
-/** The rendering that the existing pods must keep; undefined: render the spec again. */
-export function currentRendering(
-  cluster: MetaMasterCluster,
-  set: V1StatefulSet | undefined,
-  pods: number,
-): Rendering | undefined {
-  const rendering = parsed(set?.metadata?.annotations?.[RENDERED_ANNOTATION]);
-  return pods > 0 && rendering?.inputs === inputsOf(cluster) ? rendering : undefined;
+export function sourceOf({ spec, metadata }: MetaMasterCluster): Source {
+  return { spec: podFields(spec, []), restartedAt: restartedAt(metadata) };
 }
 
-/** Empty if the rendering is too long. Then an upgrade of the operator restarts the pods. */
+/** The revision of the pods that the StatefulSet creates now. */
+export function offeredRevision({ spec }: V1StatefulSet): string | undefined {
+  return spec?.template.metadata?.annotations?.[TEMPLATE_ANNOTATION];
+}
+
+export function storedRendering(set: V1StatefulSet | undefined): Rendering | undefined {
+  return parsed(set?.metadata?.annotations?.[RENDERED_ANNOTATION]);
+}
+
 export function renderedAnnotation(rendering: Rendering): Readonly<Record<string, string>> {
-  const value = JSON.stringify(rendering);
-  return value.length > RENDERED_CHARS_MAX ? {} : { [RENDERED_ANNOTATION]: value };
+  const { inputs, template, revision, source, previous, servicePorts } = rendering;
+  // In a fixed order, because another text would be another write.
+  const value = JSON.stringify({ inputs, template, revision, source, previous, servicePorts });
+  return { [RENDERED_ANNOTATION]: value };
+}
+
+/** Without its rendering in the annotation, a rollout could not go back. */
+export function sizeError(cluster: MetaMasterCluster): string | undefined {
+  const bytes = Buffer.byteLength(JSON.stringify(sourceOf(cluster)));
+  if (bytes <= SOURCE_BYTES_MAX) return undefined;
+  return `spec.template has about ${Math.ceil(bytes / 1024)} KiB, and the operator can keep ${SOURCE_BYTES_MAX / 1024} KiB to go back to. Move long scripts and values into a ConfigMap.`;
 }
 
 /** The sidecars' image if this operator would use another one. */
@@ -93,8 +119,10 @@ function parsed(annotation: string | undefined): Rendering | undefined {
   try {
     const value: unknown = JSON.parse(annotation ?? "null");
     if (!isRecord(value)) return undefined;
-    const { inputs, template } = value;
-    return typeof inputs === "string" && isRecord(template) ? { inputs, template } : undefined;
+    const { inputs, template, revision, source } = value;
+    if (typeof inputs !== "string" || typeof revision !== "string") return undefined;
+    if (!isRecord(template) || !isRecord(source)) return undefined;
+    return { ...value, inputs, template, revision, source: { ...source, spec: source["spec"] } };
   } catch {
     return undefined;
   }

@@ -172,6 +172,8 @@ function masterContainer(cluster: MetaMasterCluster, container: V1Container): V1
   );
   const url = { name: "METAMASTER_URL", value: `http://127.0.0.1:${LOCAL_HTTP_PORT}` };
   return {
+    // The status shows why a canary has failed.
+    terminationMessagePolicy: "FallbackToLogsOnError",
     ...container,
     ...heldCommands(cluster.spec, container),
     ...stopHook(cluster.spec, container),

@@ -1,6 +1,9 @@
-import type { V1Service } from "@kubernetes/client-node";
+import type { V1Service, V1StatefulSet } from "@kubernetes/client-node";
 import type { ApiServer } from "../../../e2e/cluster/api-server.ts";
+import { SETTINGS_ANNOTATION, TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import type { MemberReport } from "../members/status-client.ts";
+import { sidecarSettings } from "../objects/sidecar-config.ts";
+import { testCluster } from "./test-cluster.ts";
 
 type Role = MemberReport["role"];
 
@@ -21,11 +24,26 @@ export class FakePods {
   async create(ordinal: number, revision: string, nodeName?: string): Promise<void> {
     const name = `${this.#cluster}-${ordinal}`;
     const labels = { "metamaster.io/cluster": this.#cluster, "controller-revision-hash": revision };
+    const set: V1StatefulSet | undefined = await this.#server.api.find(
+      "statefulset",
+      this.#cluster,
+    );
+    const annotations = Object.fromEntries(
+      [TEMPLATE_ANNOTATION, SETTINGS_ANNOTATION].map((key) => [
+        key,
+        set?.spec?.template.metadata?.annotations?.[key],
+      ]),
+    );
     const node = nodeName === undefined ? {} : { nodeName };
     const spec = { containers: [{ name: "master", image: "none" }], ...node };
     await this.#server.kubectl(
       ["apply", "-f", "-"],
-      JSON.stringify({ apiVersion: "v1", kind: "Pod", metadata: { name, labels }, spec }),
+      JSON.stringify({
+        apiVersion: "v1",
+        kind: "Pod",
+        metadata: { name, labels, annotations },
+        spec,
+      }),
     );
     const status = {
       phase: "Running",
@@ -55,6 +73,7 @@ export class FakePods {
       epoch,
       since: "2026-01-01T00:00:00.000Z",
       position: { slot },
+      settings: sidecarSettings(testCluster().spec),
       ...(ship === undefined ? {} : { ship }),
     });
     // The API server may have stopped in the meantime.
@@ -64,6 +83,13 @@ export class FakePods {
   /** The member no longer answers. */
   silence(ordinal: number): void {
     this.#reports.delete(`http://10.0.0.${ordinal + 1}:8400`);
+  }
+
+  /** Adds fields to the member's report, until its next role. */
+  report(ordinal: number, fields: Partial<MemberReport>): void {
+    const url = `http://10.0.0.${ordinal + 1}:8400`;
+    const report = this.#reports.get(url);
+    if (report !== undefined) this.#reports.set(url, { ...report, ...fields });
   }
 
   /**

@@ -203,6 +203,23 @@ export class OperatorFixture {
     );
   }
 
+  /** The master's image in pods that the StatefulSet would create now. */
+  async offeredImage(): Promise<string | undefined> {
+    return (await this.statefulSet()).spec?.template.spec?.containers[0]?.image;
+  }
+
+  /** Waits until member 1 is deleted, and creates it again. */
+  async createCanary(): Promise<void> {
+    await this.until("a standby is replaced", () => this.isPodGone(1));
+    await this.pods.create(1, "r2");
+  }
+
+  /** Gives a pod the template from before the last proven one. */
+  async outdatePod(ordinal: number): Promise<void> {
+    const metadata = { annotations: { "metamaster.io/template": "old" } };
+    await this.patch("pod", { metadata }, `${this.name}-${ordinal}`);
+  }
+
   /** Sets the revision of the pod template, as the controller of StatefulSets does. */
   async setRevision(updateRevision: string): Promise<void> {
     const observedGeneration = (await this.statefulSet()).metadata?.generation;
@@ -210,9 +227,17 @@ export class OperatorFixture {
     await this.patchStatus("statefulset", this.name, status);
   }
 
+  /** The operator deletes no pod before the controller of StatefulSets has seen each change. */
+  async #observeTemplate(): Promise<void> {
+    const { metadata, status } = await this.statefulSet().catch((): V1StatefulSet => ({}));
+    const isBehind = (status?.observedGeneration ?? Infinity) < (metadata?.generation ?? 0);
+    if (isBehind) await this.setRevision(status?.updateRevision ?? "").catch(() => undefined);
+  }
+
   async until(what: string, holds: () => Promise<boolean>): Promise<void> {
     for (let waitedMs = 0; waitedMs < WAIT_MS_MAX; waitedMs += POLL_MS) {
       if (await holds().catch(() => false)) return;
+      await this.#observeTemplate();
       await sleep(POLL_MS);
     }
     throw new Error(`Timed out waiting until ${what}\n${this.logged.join("\n")}`);

@@ -15,20 +15,7 @@ export interface PodUpdaterDeps {
   readonly clock: Pick<Clock, "monotonicMs">;
 }
 
-/**
- * Each change of the template is a new revision for Kubernetes. A pod that differs from it only in
- * what can be patched counts as that revision, so that no rollout replaces it.
- */
-export function withCurrentRevisions(
-  members: readonly Member[],
-  set: V1StatefulSet | undefined,
-): readonly Member[] {
-  return members.map((member) => ({
-    ...member,
-    revision: (set && revisionOf(member.pod, set)) ?? member.revision,
-  }));
-}
-
+/** A pod that differs from the template only in what can be patched has Kubernetes' new revision. */
 function revisionOf({ metadata }: V1Pod, set: V1StatefulSet): string | undefined {
   const own = metadata?.annotations?.[TEMPLATE_ANNOTATION];
   const isSame = own === set.spec?.template.metadata?.annotations?.[TEMPLATE_ANNOTATION];

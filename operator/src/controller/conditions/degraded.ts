@@ -1,6 +1,7 @@
 import type { Status } from "../../../../crds/src/index.ts";
 import { NEW_VOLUME_ANNOTATION } from "../../base/labels.ts";
 import type { Member } from "../../members/member.ts";
+import { rolloutProblem } from "../canary/rollout-problem.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { causeText, isUnplanned, latestFailover } from "../failover.ts";
 import { lastOutOfMemory } from "../../members/pod-failure.ts";
@@ -32,6 +33,8 @@ export function degraded(state: ClusterState): Value {
   if (halted !== undefined) return problem("MemberHalted", describeMember(halted));
   const stranded = members.filter(({ nodeFailure }) => nodeFailure !== undefined);
   if (stranded.length > 0) return problem("NodeFailing", describeNodes(stranded));
+  const rollout = rolloutProblem(state);
+  if (rollout !== undefined) return problem(rollout.reason, rollout.message);
   if (podCreationError !== undefined)
     return problem("PodCreationFailed", `Kubernetes can't create pods: ${podCreationError}`);
   const failing = members.find(reportsError);

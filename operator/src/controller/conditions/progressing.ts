@@ -14,6 +14,7 @@ const reasons = {
   Switchover: "SwitchingOver",
   SetReplicas: "Scaling",
   DeletePod: "Updating",
+  MarkCanary: "Updating",
 } as const;
 
 export function progressing(state: ClusterState): Value {

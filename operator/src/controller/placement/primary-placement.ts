@@ -62,7 +62,12 @@ export class PrimaryPlacement {
       planned.type === "Nothing"
         ? recordedRebalance(cluster, ranked, this.#clock.wallMs())
         : planned;
-    const name = action.type === "Switchover" ? action.target : requested;
+    // A canary will be primary, so the canaries of other clusters go elsewhere.
+    const { state, member } = cluster.status?.rollout ?? {};
+    const canary =
+      action.type === "DeletePod" && action.forCanary === true ? action.pod : undefined;
+    const later = requested ?? canary ?? (state === "Preparing" ? member : undefined);
+    const name = action.type === "Switchover" ? action.target : later;
     const coming = members.find((each) => each.name === name) ?? primary;
     // Between two primaries the cluster keeps its place.
     if (coming !== undefined || members.length === 0) this.#load.set(keyOf(cluster), coming?.pod);

@@ -38,7 +38,9 @@ export class ReplacementCheck {
     members: readonly Member[],
     set: V1StatefulSet | undefined,
     choose: (holdBack: HoldBack) => Action,
+    canarySet = set,
   ): Promise<Action> {
+    const setOf = ({ forCanary }: DeletePod): typeof set => (forCanary === true ? canarySet : set);
     const nowMs = this.#deps.clock.monotonicMs();
     const earlier = this.#checks;
     const checks = new Map([...earlier].filter(([, { endedMs }]) => nowMs - endedMs < RETRY_MS));
@@ -46,7 +48,12 @@ export class ReplacementCheck {
     const memberOf = ({ pod }: DeletePod): Member | undefined =>
       members.find(({ name }) => name === pod);
     const keyOf = (action: DeletePod): string =>
-      digestOf([memberOf(action)?.pod.metadata?.uid, action.pod, action.withVolume, set?.spec]);
+      digestOf([
+        memberOf(action)?.pod.metadata?.uid,
+        action.pod,
+        action.withVolume,
+        setOf(action)?.spec,
+      ]);
     const holdBack: HoldBack = (action) =>
       (action.type === "DeletePod" ? checks.get(keyOf(action))?.instead : undefined) ?? action;
     for (;;) {
@@ -56,10 +63,16 @@ export class ReplacementCheck {
       const key = keyOf(action);
       // The check has passed. Its result counts once.
       if (checks.delete(key)) return action;
-      const checking = wait("Updating", `Checking whether ${member.name} would come back.`);
+      const message = `Checking whether ${member.name} would come back.`;
+      const checking: Action = {
+        type: "Wait",
+        reason: "Updating",
+        message,
+        forCanary: action.forCanary === true,
+      };
       const check: Check = { instead: earlier.get(key)?.instead ?? checking, endedMs: Infinity };
       checks.set(key, check);
-      await this.#run(check, member, this.#obstacle(member, action, members, set));
+      await this.#run(check, member, this.#obstacle(member, action, members, setOf(action)));
     }
   }
 

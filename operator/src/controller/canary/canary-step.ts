@@ -1,0 +1,151 @@
+import { CANARY_ANNOTATION } from "../../base/labels.ts";
+import { canTakeOver, isCanary, primaryOf, type Member } from "../../members/member.ts";
+import { nothing, wait, type Action } from "../action.ts";
+import { describeMember, sentences } from "../conditions/member-text.ts";
+import { rollout, type RolloutGoal } from "../rollout.ts";
+import { bestTarget } from "../switchover.ts";
+import { isPodReady, type CanaryTerms } from "./canary-terms.ts";
+
+export interface CanaryGoal {
+  /** The revision of the unproven template. */
+  readonly revision: string;
+  readonly terms: (canary: Member) => CanaryTerms | undefined;
+  /** The pods of standbys are ready, so one that isn't would fail as primary. */
+  readonly needsReadyPod: boolean;
+  readonly isSupervised: boolean;
+  readonly proofSeconds: number;
+}
+
+/** `revision` is that of the last good template. */
+export type CanaryStepGoal = RolloutGoal & { readonly canary?: CanaryGoal | undefined };
+
+/** Gives each canary its terms, and removes them once its template is proven. */
+export function markCanaries(
+  members: readonly Member[],
+  { revision, canary }: CanaryStepGoal,
+): Action {
+  for (const member of members.filter(({ deleting }) => !deleting)) {
+    const { name, pod } = member;
+    if (member.revision === revision && isCanary(member))
+      return { type: "MarkCanary", pod: name, terms: null, message: `${name} is proven.` };
+    const terms = member.revision === canary?.revision ? canary.terms(member) : undefined;
+    const text = terms && JSON.stringify(terms);
+    if (text !== undefined && text !== pod.metadata?.annotations?.[CANARY_ANNOTATION])
+      return { type: "MarkCanary", pod: name, terms: text, message: `${name} is the canary.` };
+  }
+  return nothing;
+}
+
+/** The primary's template has failed or was withdrawn. Usually its sidecar has gone back already. */
+export function leaveCanary(members: readonly Member[], goal: CanaryStepGoal): Action {
+  const primary = primaryOf(members);
+  if (primary === undefined || !isCanary(primary)) return nothing;
+  if ([goal.revision, goal.canary?.revision].includes(primary.revision)) return nothing;
+  const isGood = ({ revision, name }: Member): boolean =>
+    revision === goal.revision && name !== goal.failedTarget;
+  const target = bestTarget(members, goal.maxLagSeconds, isGood);
+  if (target === undefined) return nothing;
+  const message = `Switching over to ${target.name}, because the pod template of ${primary.name} has failed or was withdrawn.`;
+  return { type: "Switchover", target: target.name, message };
+}
+
+/** Gives one standby the new template and makes it primary. The others stay until it is proven. */
+export function tryCanary(
+  members: readonly Member[],
+  goal: CanaryStepGoal,
+  canary: CanaryGoal,
+): Action {
+  const canaries = members.filter(({ revision }) => revision === canary.revision);
+  const primary = primaryOf(members);
+  if (goal.isPaused) return wait("UpdatePaused", "spec.update.paused is true.");
+  const [first] = canaries;
+  if (first === undefined) return createCanary(members, goal, canary);
+  // Pods that were all deleted at once have all come back as canaries.
+  const spare = canaries.findLast(({ role }) => role !== "Primary" && role !== "Promoting");
+  const isAllNew = canaries.length >= Math.max(2, goal.currentReplicas);
+  if (isAllNew && spare !== undefined && !canaries.some(({ deleting }) => deleting)) {
+    const message = `Replacing ${spare.name}, so that one pod has the previous template.`;
+    return { type: "DeletePod", pod: spare.name, message };
+  }
+  const leading = canaries.find(({ role }) => role === "Primary" || role === "Promoting");
+  if (leading !== undefined) {
+    const message = `${leading.name} has the new pod template. The other pods are replaced once it has served for ${canary.proofSeconds} s.`;
+    return wait("Updating", message);
+  }
+  const isFit = (member: Member): boolean =>
+    canaries.includes(member) &&
+    !member.hasError &&
+    member.podFailure === undefined &&
+    (isPodReady(member) || !canary.needsReadyPod);
+  const target = bestTarget(members, goal.maxLagSeconds, isFit);
+  if (target === undefined) return wait("Updating", whyNotFit(first));
+  if (primary === undefined) return wait("Updating", "Waiting for a primary.");
+  if (canary.isSupervised) {
+    const cluster = target.name.replace(/-\d+$/, "");
+    const message = `${target.name} has the new pod template and can take over. To switch over to it, run: kubectl metamaster rollout resume ${cluster}`;
+    return wait("UpdatePaused", message);
+  }
+  const message = `Switching over to ${target.name}, to try the new pod template.`;
+  return { type: "Switchover", target: target.name, message };
+}
+
+function createCanary(
+  members: readonly Member[],
+  goal: CanaryStepGoal,
+  canary: CanaryGoal,
+): Action {
+  const action = rollout(members, { ...goal, revision: canary.revision });
+  if (action.type !== "DeletePod") return action;
+  const good = members.filter(({ revision }) => revision === goal.revision);
+  if (good.length === 1 && good[0]?.name === action.pod) {
+    // Pods with an even earlier template go first.
+    const earlier = rollout(members, goal);
+    if (earlier.type !== "Nothing") return earlier;
+    return wait("Updating", `${action.pod} stays, because it is the last pod that has served.`);
+  }
+  // The canary will be primary, so it replaces the best of equal standbys. Their lag changes all the
+  // time, and with a stale list of pods another choice would delete a second pod.
+  const chosen = members.find(({ name }) => name === action.pod);
+  const isEqual = chosen !== undefined && canTakeOver(chosen) && good.length === members.length;
+  const steady = members.map((member) => ({ ...member, lagSeconds: 0 }));
+  return replace((isEqual ? bestTarget(steady, 0)?.name : undefined) ?? action.pod);
+}
+
+function replace(pod: string): Action {
+  const message = `Replacing ${pod}, to try the new pod template.`;
+  return { type: "DeletePod", pod, forCanary: true, message };
+}
+
+function whyNotFit(canary: Member): string {
+  const { name, hasError, podFailure } = canary;
+  const goal = `Waiting until ${name}, which has the new pod template, can take over`;
+  if (!canTakeOver(canary) || hasError || podFailure !== undefined)
+    return sentences([goal, describeMember(canary)]);
+  return isPodReady(canary)
+    ? sentences([goal, "It is behind, or its node is being drained"])
+    : sentences([goal, `Its pod is not ready; see: kubectl describe pod ${name}`]);
+}
+
+interface OfferFacts {
+  readonly members: readonly Member[];
+  readonly goal: CanaryStepGoal;
+  readonly action: Action;
+  /** The StatefulSet has the unproven template, or the change has just arrived. */
+  readonly isOffered: boolean;
+}
+
+/**
+ * Whether the StatefulSet gets the unproven template. It has it only from the deletion of a pod for
+ * the canary until the canary exists, so that every other pod comes back with the good one.
+ */
+export function offersCanary({ members, goal, action, isOffered }: OfferFacts): boolean {
+  const { canary, revision, currentReplicas, isPaused } = goal;
+  if (canary === undefined || isPaused) return false;
+  const staying = members.filter(({ deleting }) => !deleting);
+  if (staying.some((each) => each.revision === canary.revision)) return false;
+  if (action.type === "DeletePod") return action.forCanary === true;
+  if (!staying.some((each) => each.revision === revision)) return false;
+  if (action.type === "SetReplicas") return action.replicas > currentReplicas;
+  const isImminent = action.type === "Wait" && action.forCanary === true;
+  return isOffered && (isImminent || staying.length < currentReplicas);
+}

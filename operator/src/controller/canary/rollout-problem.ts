@@ -1,0 +1,32 @@
+import type { RolloutStatus } from "../../../../crds/src/index.ts";
+import type { ClusterState } from "../cluster-state.ts";
+
+const LINES_CHARS_MAX = 400;
+const REASON_CHARS_MAX = 250;
+
+export function rolloutStatusOf({ rollout, cluster }: ClusterState): RolloutStatus | undefined {
+  return rollout === undefined ? cluster.status?.rollout : rollout.status;
+}
+
+/** Why the members or the Service don't follow the spec. */
+export function rolloutProblem(
+  state: ClusterState,
+):
+  | { readonly reason: "RolloutFailed" | "ServicePortClosed"; readonly message: string }
+  | undefined {
+  const status = rolloutStatusOf(state);
+  if (status?.state === "Failed")
+    return { reason: "RolloutFailed", message: failureText(state.cluster.metadata.name, status) };
+  // The next primary may listen on the port.
+  if (status !== undefined || state.portProblem === undefined) return undefined;
+  return { reason: "ServicePortClosed", message: state.portProblem };
+}
+
+function failureText(cluster: string, status: RolloutStatus): string {
+  const { member = "the canary", reason = "", lastLines = "" } = status;
+  const lines = lastLines.slice(-LINES_CHARS_MAX).replaceAll(/\s*\n\s*/g, " | ");
+  const slow = reason.startsWith("it did not serve")
+    ? " If the master only needs more time, set spec.update.startTimeout."
+    : "";
+  return `The new pod template failed on ${member}: ${reason.slice(0, REASON_CHARS_MAX).replace(/\.$/, "")}.${lines === "" ? "" : ` Its last lines: "${lines}".`} The operator went back to the previous template.${slow} Correct the spec, or run: kubectl metamaster rollout undo ${cluster}`;
+}

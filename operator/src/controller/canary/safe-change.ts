@@ -1,0 +1,66 @@
+import type { V1ServiceSpec, V1StatefulSet } from "@kubernetes/client-node";
+import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
+import type { Member } from "../../members/member.ts";
+import { withLiveMetadata } from "../../objects/live-metadata.ts";
+import { offeredRevision, storedRendering, type Rendering } from "../../objects/rendering.ts";
+import type { Action } from "../action.ts";
+import { offersCanary, type CanaryStepGoal } from "./canary-step.ts";
+import { planRollout, type RolloutPlan } from "./rollout-plan.ts";
+import { safePorts, type SafePorts } from "./service-ports.ts";
+
+export interface Observed {
+  readonly cluster: MetaMasterCluster;
+  readonly members: readonly Member[];
+  readonly set: V1StatefulSet | undefined;
+}
+
+/** Which parts of the spec may reach the objects now. */
+export interface SafeChange extends RolloutPlan {
+  /** What a canary gets. */
+  readonly candidate: Rendering;
+  readonly ports: SafePorts;
+}
+
+export function safeChange(observed: Observed, candidate: Rendering, nowMs: number): SafeChange {
+  const { cluster, members, set } = observed;
+  const stored = storedRendering(set);
+  const currentReplicas = set?.spec?.replicas ?? 0;
+  const plan = planRollout({ cluster, members, stored, candidate, currentReplicas, nowMs });
+  const ports = currentSafePorts(observed);
+  // Ports that work with a canary may not work after going back.
+  const { ports: applied }: V1ServiceSpec = ports.cluster.spec.primaryService.spec;
+  const servicePorts = plan.status === undefined ? applied : stored?.servicePorts;
+  return { ...plan, proven: { ...plan.proven, servicePorts }, candidate, ports };
+}
+
+export function currentSafePorts({ cluster, members, set }: Observed): SafePorts {
+  const stored = storedRendering(set);
+  if (stored === undefined || members.length === 0) return { cluster, problem: undefined };
+  return safePorts(cluster, members, stored.servicePorts);
+}
+
+/** The rendering that new pods get instead of the proven one while `action` is carried out. */
+export function offeredCanary(
+  { cluster, members, set }: Observed,
+  change: SafeChange,
+  goal: CanaryStepGoal,
+  action: Action,
+): Rendering | undefined {
+  // A pod that is missing when a change arrives may be what the change corrects.
+  const isOffered =
+    isNewChange(cluster, change) ||
+    (set !== undefined && offeredRevision(set) === goal.canary?.revision);
+  return offersCanary({ members, goal, action, isOffered }) ? change.candidate : undefined;
+}
+
+/** The change needs a canary, and the status doesn't have it yet. */
+export function isNewChange({ status }: MetaMasterCluster, change: SafeChange): boolean {
+  return change.status !== undefined && status?.rollout?.change !== change.status.change;
+}
+
+/** The StatefulSet as it will be while it creates the canary. */
+export function withCandidate({ cluster, set }: Observed, change: SafeChange): Observed["set"] {
+  if (set?.spec === undefined || change.canary === undefined) return set;
+  const template = withLiveMetadata(cluster, change.candidate.template);
+  return { ...set, spec: { ...set.spec, template } };
+}

@@ -1,0 +1,59 @@
+import type { V1Pod, V1ServicePort, V1ServiceSpec } from "@kubernetes/client-node";
+import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
+import { primaryOf, type Member } from "../../members/member.ts";
+import { isTcp } from "../../objects/user-pod.ts";
+
+// `spec.primaryService.spec.ports` reaches clients without a new pod, so no canary can prove it.
+
+export interface SafePorts {
+  /** The cluster with the ports that the Service may get now. */
+  readonly cluster: MetaMasterCluster;
+  /** Why those are not the ports of the spec. */
+  readonly problem: string | undefined;
+}
+
+/** Keeps `good`, the last ports that worked, until the primary listens on each new target. */
+export function safePorts(
+  cluster: MetaMasterCluster,
+  members: readonly Member[],
+  good: readonly V1ServicePort[] | undefined,
+): SafePorts {
+  const { ports, ...rest }: V1ServiceSpec = cluster.spec.primaryService.spec;
+  const known = new Set((good ?? []).map(targetOf));
+  const added = (ports ?? []).filter((port) => isTcp(port) && !known.has(targetOf(port)));
+  const primary = primaryOf(members);
+  const open = primary?.report?.serving?.ports;
+  const closed = added.find((port) => {
+    if (primary === undefined) return true;
+    const [number] = targetPorts([port], primary.pod);
+    return open !== undefined && (number === undefined || !open.includes(number));
+  });
+  if (closed === undefined) return { cluster, problem: undefined };
+  const spec = { ...rest, ...(good === undefined ? {} : { ports: good }) };
+  const primaryService = { ...cluster.spec.primaryService, spec };
+  return {
+    cluster: { ...cluster, spec: { ...cluster.spec, primaryService } },
+    problem:
+      primary &&
+      `spec.primaryService.spec.ports leads to port ${targetOf(closed)}, on which ${primary.name} doesn't listen. The Service keeps its previous ports. Correct targetPort, or let the master listen on it.`,
+  };
+}
+
+/** The TCP ports of the pod to which these ports of a Service lead. Unknown names lead nowhere. */
+export function targetPorts(ports: readonly V1ServicePort[], { spec }: V1Pod): number[] {
+  const listed = [...(spec?.containers ?? []), ...(spec?.initContainers ?? [])].flatMap(
+    (container) => container.ports ?? [],
+  );
+  return ports
+    .filter(isTcp)
+    .map(targetOf)
+    .flatMap((target) =>
+      typeof target === "number"
+        ? target
+        : (listed.find(({ name }) => name === target)?.containerPort ?? []),
+    );
+}
+
+function targetOf({ port, targetPort = port }: V1ServicePort): number | string {
+  return targetPort;
+}

@@ -1,0 +1,144 @@
+import type { V1ContainerStateTerminated } from "@kubernetes/client-node";
+import {
+  SIDECAR_CONTAINER,
+  type MetaMasterCluster,
+  type RolloutStatus,
+} from "../../../../crds/src/index.ts";
+import { isCanary, primaryOf, type Member } from "../../members/member.ts";
+import { isPodReady, termsOf } from "./canary-terms.ts";
+
+/** A slow node or API server may cause one. */
+const INTERRUPTIONS_MAX = 2;
+/** The kubelet reports the end of a container within this time. */
+const LINES_MS = 5000;
+const LINES_CHARS_MAX = 2000;
+const REASON_CHARS_MAX = 1024;
+/** On top of the time after which the canary's sidecar gives up by itself. */
+const ENDPOINT_MS = 15_000;
+
+export interface VerdictFacts {
+  readonly cluster: MetaMasterCluster;
+  readonly members: readonly Member[];
+  /** The revision of the new template. */
+  readonly revision: string;
+  readonly change: string;
+  /** The previous status about the same change. */
+  readonly before: RolloutStatus | undefined;
+  readonly nowMs: number;
+}
+
+/** What has been observed of the new template so far. A failure is final. */
+export function judge(facts: VerdictFacts): RolloutStatus {
+  const { members, revision, change, before, nowMs } = facts;
+  if (before?.state === "Failed") return withLastLines(before, facts);
+  const canaries = members.filter((member) => member.revision === revision);
+  const primary = primaryOf(members);
+  const leading = canaries.find((each) => each === primary);
+  const member = (leading ?? canaries[0])?.name ?? before?.member;
+  const newest = Math.max(0, ...members.map(({ report }) => report?.epoch ?? 0));
+  const epoch = before?.epoch ?? Math.max(0, newest - Number(leading !== undefined));
+  // The epoch in between was not seen, or was the canary's.
+  const isBack = primary !== undefined && leading === undefined && before?.member !== undefined;
+  const hasGoneBack = isBack && (primary.report?.epoch ?? 0) >= epoch + 2;
+  const interruptions = (before?.interruptions ?? 0) + Number(hasGoneBack);
+  const measured =
+    primary && !isCanary(primary) && leading === undefined
+      ? primary.report?.serving?.startMs
+      : undefined;
+  // An earlier change has measured it too.
+  const startMs = measured ?? facts.cluster.status?.rollout?.startMs;
+  const known = {
+    change,
+    epoch,
+    interruptions,
+    ...(member === undefined ? {} : { member }),
+    ...(startMs === undefined ? {} : { startMs: Math.max(0, Math.round(startMs)) }),
+  };
+  const failure =
+    reportedFailure(members, [member, ...canaries.map(({ name }) => name)], epoch) ??
+    canaries.flatMap((each) => observedFailure(each, facts) ?? [])[0] ??
+    (interruptions >= INTERRUPTIONS_MAX
+      ? { reason: `it took over ${interruptions} times, and did not stay primary` }
+      : undefined);
+  if (failure !== undefined) {
+    const reason = failure.reason.slice(0, REASON_CHARS_MAX);
+    const failedAt = new Date(nowMs).toISOString();
+    return withLastLines({ ...known, ...failure, state: "Failed", reason, failedAt }, facts);
+  }
+  if (leading === undefined)
+    return { ...known, state: "Preparing", epoch: primary?.report?.epoch ?? epoch };
+  if (!isServing(leading)) return { ...known, state: "Proving" };
+  const servingEpoch = leading.report?.epoch ?? 0;
+  const since = before?.servingEpoch === servingEpoch ? before.servingSince : undefined;
+  const servingSince = since ?? new Date(nowMs).toISOString();
+  return { ...known, state: "Proving", servingSince, servingEpoch };
+}
+
+interface Failure {
+  readonly member?: string;
+  readonly reason: string;
+}
+
+/** The canary's own verdict, which the other members have read in the log. */
+function reportedFailure(
+  members: readonly Member[],
+  names: readonly (string | undefined)[],
+  afterEpoch: number,
+): Failure | undefined {
+  const failed = members
+    .flatMap(({ report }) => report?.failedCanary ?? [])
+    .find(({ member, epoch }) => epoch > afterEpoch && names.includes(member));
+  return failed && { member: failed.member, reason: failed.reason };
+}
+
+/** What the canary's sidecar can't see or survive. */
+function observedFailure(canary: Member, { before, nowMs }: VerdictFacts): Failure | undefined {
+  const { name: member, pod, role, report, deleting, nodeNotReady } = canary;
+  if (deleting || nodeNotReady) return undefined;
+  const sidecar = pod.status?.initContainerStatuses?.find(({ name }) => name === SIDECAR_CONTAINER);
+  const ended = sidecar?.state?.terminated ?? sidecar?.lastState?.terminated;
+  if (ended?.reason === "OOMKilled")
+    return { member, reason: "its sidecar ran out of memory; see spec.sidecar.resources" };
+  const timeoutSeconds = termsOf(canary)?.timeoutSeconds;
+  // One reconciliation may fall between two changes of the endpoints.
+  const isUnseen = before?.state === "Proving" && before.servingSince === undefined;
+  if (role !== "Primary" || timeoutSeconds === undefined || !isUnseen || isServing(canary))
+    return undefined;
+  if (nowMs - Date.parse(report?.since ?? "") < timeoutSeconds * 1000 + ENDPOINT_MS)
+    return undefined;
+  if (report?.serving?.problem !== undefined) return undefined;
+  if (canary.hasError) return undefined;
+  const reason = canary.serving
+    ? "its pod did not become ready"
+    : "it did not become an endpoint of the primary's Service";
+  return { member, reason };
+}
+
+function isServing(member: Member): boolean {
+  const { serving, report, hasError, deleting } = member;
+  const isHealthy = !hasError && !deleting && report?.serving?.problem === undefined;
+  return serving && isHealthy && isPodReady(member);
+}
+
+export function isCollectingLines({ failedAt, lastLines }: RolloutStatus, nowMs: number): boolean {
+  return lastLines === undefined && nowMs - Date.parse(failedAt ?? "") < LINES_MS;
+}
+
+/** The kubelet keeps the end of the log of a container that has failed. */
+function withLastLines(status: RolloutStatus, facts: VerdictFacts): RolloutStatus {
+  const { cluster, members, revision } = facts;
+  const failed = members.find((each) => each.name === status.member && each.revision === revision);
+  const container = failed?.pod.status?.containerStatuses?.find(
+    ({ name }) => name === cluster.spec.masterContainer,
+  );
+  const ended = container?.state?.terminated ?? container?.lastState?.terminated;
+  if (status.lastLines !== undefined || ended === undefined) return status;
+  const lastLines = (ended.message ?? "").trim().slice(-LINES_CHARS_MAX);
+  return { ...status, reason: withExit(status.reason ?? "", ended), lastLines };
+}
+
+/** The sidecar sees that the master has ended before the kubelet says how. */
+function withExit(reason: string, { exitCode, reason: word }: V1ContainerStateTerminated): string {
+  if (word === "OOMKilled") return "it ran out of memory; see its memory limit in spec.template";
+  return reason === "its process has ended" ? `it exited with code ${exitCode}` : reason;
+}
