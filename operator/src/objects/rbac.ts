@@ -56,7 +56,9 @@ export function role(cluster: MetaMasterCluster): Manifest<V1Role> {
 
 /** Grows in steps of ten, so that the Role rarely changes with the number of members. */
 function podNameCount({ spec, status }: MetaMasterCluster): number {
-  const most = Math.max(spec.replicas, status?.replicas ?? 0, 1);
+  // A pod on a dead node outlasts a scale-down, and the next primary must remove its labels.
+  const counts = (status?.members ?? []).map(({ name }) => Number(name.split("-").at(-1)) + 1);
+  const most = Math.max(spec.replicas, status?.replicas ?? 0, 1, ...counts);
   return Math.min(MEMBERS_MAX, Math.ceil(most / 10) * 10);
 }
 

@@ -275,16 +275,15 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
   const { system, logger, kubernetes, served, scope, inBackground } = run;
   const { container } = run.master;
   const pod = kubernetes && watchPod(run, kubernetes.pod);
+  const term = { roles: served.board, checkLeads: () => served.member.checkLeads() };
   if (pod !== undefined) {
     inBackground((signal) => pod.watch.run(signal));
     const { proxies } = served;
     if (proxies.length > 0) served.preStop = makePreStop({ ...run, ...pod, proxies });
-    inBackground((signal) =>
-      keepRoleLabel({ ...system, logger, roles: served.board, ...pod }, signal),
-    );
+    inBackground((signal) => keepRoleLabel({ ...system, logger, ...term, ...pod }, signal));
   }
   if (kubernetes !== undefined) {
-    const fence = { member: run.config.member, roles: served.board, pods: kubernetes.pods };
+    const fence = { member: run.config.member, ...term, pods: kubernetes.pods };
     inBackground((signal) => fenceOtherPods({ ...system, logger, ...fence }, signal));
   }
   // The master's container may have been running since before this process was restarted.

@@ -52,6 +52,10 @@ export interface PrimaryFacts {
   readonly placement?: Placement | undefined;
 }
 
+export function leads({ isFenced, leadershipMs }: PrimaryFacts): boolean {
+  return !isFenced && leadershipMs > 0;
+}
+
 /** Why writes that the log has may still not be acknowledged. Undefined: they may. */
 export function barrierRefusal(
   facts: PrimaryFacts,
@@ -59,7 +63,7 @@ export function barrierRefusal(
   { absent }: Pick<ShippedCut, "absent">,
 ): unknown {
   if (!facts.role.writable) return notPrimary(facts.member, facts.role);
-  if (facts.isFenced || facts.leadershipMs <= 0) return leadershipUnproven(facts.epoch);
+  if (!leads(facts)) return leadershipUnproven(facts.epoch);
   if (facts.placement?.place === "Outside")
     return new MetaMasterError(
       "BarrierFailed",

@@ -2,7 +2,7 @@ import { messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
 import type { Standstill } from "./standstill.ts";
 import type { CheckpointReason } from "../replica/ship/ship-types.ts";
 import type { Position } from "../formats/entry.ts";
-import { notPrimary, type Barrier, type BarrierScope } from "./acknowledgement.ts";
+import { leads, notPrimary, type Barrier, type BarrierScope } from "./acknowledgement.ts";
 import type { AdoptionPhase } from "./adoption.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import {
@@ -122,6 +122,13 @@ export class Member {
    */
   async barrier(signal: AbortSignal, scope: BarrierScope = "Configured"): Promise<Barrier> {
     return await this.#writingTerm().barrier(signal, scope);
+  }
+
+  /** Throws `NotPrimary` if another member may have claimed. The role shows that only later. */
+  checkLeads(): void {
+    const { term } = this.#memory;
+    if (term === undefined || term.writer.released || !leads(term.facts))
+      throw new MetaMasterError("NotPrimary", "Another member may have taken over.");
   }
 
   /** Undefined unless databases from before the cluster are being uploaded for the first time. */

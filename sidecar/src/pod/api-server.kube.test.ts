@@ -246,7 +246,7 @@ test("a claim takes every other pod out of the Service for good, while a webhook
     podObject("db-2", "another", SERVING),
     podObject("db-4", "db", {}),
     podObject("db-9", "db", SERVING),
-    podObject("db-11", "db", SERVING),
+    podObject("db-31", "db", SERVING),
     deadWebhook,
   ];
   await server.kubectl(
@@ -261,11 +261,11 @@ test("a claim takes every other pod out of the Service for good, while a webhook
   const clock = new SystemClock();
   const roles = new RoleBoard(clock);
   const over = new AbortController();
-  const deps = { member: "db-9", roles, pods, clock, logger: silent };
+  const deps = { member: "db-9", roles, pods, clock, logger: silent, checkLeads: () => undefined };
   const fencing = fenceOtherPods(deps, over.signal);
   roles.enter("Promoting", "won", { epoch: 7 });
   await until(async () =>
-    expect((await view("db-11")).annotations[FENCED_ANNOTATION]).toBe("db-9 in epoch 7"),
+    expect((await view("db-31")).annotations[FENCED_ANNOTATION]).toBe("db-9 in epoch 7"),
   );
   over.abort(new Error("over"));
   await fencing;

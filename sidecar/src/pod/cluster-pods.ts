@@ -5,8 +5,7 @@ import { isNotFound } from "../kube/kube-errors.ts";
 import type { KubeResource } from "../kube/kube-resource.ts";
 
 export const CLUSTER_LABEL = "metamaster.io/cluster";
-/** So many pods in a row are missing only behind the last one. */
-const GAP_MAX = 5;
+const MEMBERS_MAX = 99;
 /** The members' Role names the pods in steps of ten. */
 const ROLE_STEP = 10;
 
@@ -48,19 +47,17 @@ export class ClusterPods {
     }
   }
 
-  /** In the order of their ordinals. */
+  /** All that the Role names, in order. A pod on a dead node may remain behind any gap. */
   async *all(signal: AbortSignal): AsyncGenerator<KubeObject> {
-    for (let ordinal = 0, end = GAP_MAX; ordinal < end; ordinal++) {
+    for (let ordinal = 0; ordinal < MEMBERS_MAX; ordinal++) {
       const pod = await this.get(`${this.#cluster}-${ordinal}`, signal).catch((error: unknown) => {
         const isBehindRole = ordinal > 0 && ordinal % ROLE_STEP === 0;
         if (!isBehindRole || !hasCode(error, "KubeAccessDenied")) throw error;
         return null;
       });
       if (pod === null) return;
-      if (pod === undefined || field(pod, "metadata", "labels", CLUSTER_LABEL) !== this.#cluster)
-        continue;
-      end = ordinal + 1 + GAP_MAX;
-      yield pod;
+      if (pod !== undefined && field(pod, "metadata", "labels", CLUSTER_LABEL) === this.#cluster)
+        yield pod;
     }
   }
 

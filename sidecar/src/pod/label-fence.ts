@@ -1,12 +1,12 @@
 import type { Clock } from "../base/clock.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import { pause } from "../base/concurrency/scope.ts";
-import { hasCode, messageWithHint } from "../base/errors.ts";
+import { messageWithHint } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { RoleBoard, RoleState } from "../member/role-board.ts";
 import type { ClusterPods } from "./cluster-pods.ts";
 import { podView, type PodView } from "./own-pod.ts";
-import { LABEL_BACKOFF, ROLE_LABEL, SERVING_LABEL } from "./role-label.ts";
+import { LABEL_BACKOFF, levelOf, ROLE_LABEL, SERVING_LABEL } from "./role-label.ts";
 
 /** On the other pods: the member and the epoch of the last claim. */
 export const FENCED_ANNOTATION = "metamaster.io/fenced-by";
@@ -14,6 +14,8 @@ export const FENCED_ANNOTATION = "metamaster.io/fenced-by";
 interface LabelFenceDeps {
   readonly member: string;
   readonly roles: RoleBoard;
+  /** `Member.checkLeads` */
+  readonly checkLeads: () => void;
   readonly pods: Pick<ClusterPods, "all" | "patch">;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -38,7 +40,7 @@ export async function fenceOtherPods(deps: LabelFenceDeps, signal: AbortSignal):
       await roles.after(state.version, signal);
     } catch (error) {
       if (signal.aborted) return;
-      logger[hasCode(error, "KubeConflict") ? "debug" : "warn"](
+      logger[levelOf(error)](
         { err: error, epoch },
         `Can't take the other pods out of the primary's Service, retrying: ${messageWithHint(error)}`,
       );
@@ -58,6 +60,7 @@ async function fence(deps: LabelFenceDeps, epoch: number, signal: AbortSignal): 
   for await (const pod of pods.all(signal)) {
     // Checked after the read: a successor that has labeled its pod by then has ended this term.
     if (ledEpoch(roles.state) !== epoch) return;
+    deps.checkLeads();
     const view = podView(pod);
     if (view.name === member) continue;
     await fenceOne(deps, view, epoch, signal).catch((error: unknown) => errors.push(error));

@@ -37,13 +37,22 @@ let pod: SeenPod;
 let roles: RoleBoard;
 let over: AbortController;
 let keeping: Promise<void>;
+let hasReleased: boolean;
+
+function checkLeads(): void {
+  if (hasReleased || roles.state.role !== "Primary") throw new Error("not the primary");
+}
 
 beforeEach(async () => {
   clock = new ManualClock();
   pod = new SeenPod();
   roles = new RoleBoard(clock);
   over = new AbortController();
-  keeping = keepRoleLabel({ roles, pod, watch: pod, clock, logger: silent }, over.signal);
+  hasReleased = false;
+  keeping = keepRoleLabel(
+    { roles, checkLeads, pod, watch: pod, clock, logger: silent },
+    over.signal,
+  );
   await settle();
 });
 
@@ -62,6 +71,15 @@ async function pass(ms: number): Promise<void> {
     await settle();
   }
 }
+
+test("a primary whose release has no answer yet doesn't undo its successor's fence", async () => {
+  roles.enter("Primary", "test");
+  await settle();
+  hasReleased = true;
+  pod.show(null);
+  await pass(5000);
+  expect(pod.patched).toEqual([null, "primary"]);
+});
 
 test("a late patch that had timed out is corrected", async () => {
   roles.enter("Primary", "test");

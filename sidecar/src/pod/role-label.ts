@@ -36,6 +36,8 @@ const NO_LABELS: Labels = { [ROLE_LABEL]: null, [SERVING_LABEL]: null };
 
 interface RoleLabelDeps {
   readonly roles: RoleBoard;
+  /** `Member.checkLeads` */
+  readonly checkLeads: () => void;
   readonly pod: Pick<OwnPod, "get" | "patch">;
   readonly watch: Pick<PodWatch, "changed" | "view">;
   readonly clock: Clock;
@@ -111,7 +113,8 @@ async function keepUntil(
         conflictMs = isConflict ? Math.min(CONFLICT_MS_MAX, 2 * conflictMs) : WATCH_LAG_MS;
         applied = undefined;
         before = view;
-        if (await setLabels(deps, wanted, signal)) applied = wanted;
+        await setLabels(deps, wanted, signal);
+        applied = wanted;
         appliedMs = clock.monotonicMs();
       } else if (isOther) {
         await sleepOrNotified(clock, conflictMs - sinceMs, { notify: changed, since }, signal);
@@ -125,7 +128,7 @@ async function keepUntil(
       backoff.reset();
     } catch (error) {
       if (signal.aborted) break;
-      logger[hasCode(error, "KubeConflict") ? "debug" : "warn"](
+      logger[levelOf(error)](
         { err: error, role },
         `Can't set this pod's labels, retrying: ${messageWithHint(error)}`,
       );
@@ -137,19 +140,22 @@ async function keepUntil(
 
 /**
  * A primary's labels are set only on a version of the pod that was read during the term. The
- * successor changes that version (`fenceOtherPods`), so a late patch fails. False: the term is
- * over.
+ * successor changes that version (`fenceOtherPods`), so a late patch fails.
  */
 async function setLabels(
-  { pod, roles }: RoleLabelDeps,
+  { pod, checkLeads }: RoleLabelDeps,
   labels: Labels,
   signal: AbortSignal,
-): Promise<boolean> {
+): Promise<void> {
   const isPrimary = labels[ROLE_LABEL] === "primary";
   const read = isPrimary ? await pod.get(signal) : undefined;
-  if (isPrimary && roles.state.role !== "Primary") return false;
+  if (isPrimary) checkLeads();
   await pod.patch({ labels, resourceVersion: read?.resourceVersion }, signal);
-  return true;
+}
+
+/** Both are usual while the primary changes. */
+export function levelOf(error: unknown): "debug" | "warn" {
+  return hasCode(error, "KubeConflict") || hasCode(error, "NotPrimary") ? "debug" : "warn";
 }
 
 async function removeLabels({ pod, clock, logger }: RoleLabelDeps): Promise<void> {
