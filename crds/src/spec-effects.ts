@@ -5,6 +5,7 @@ export const effectTexts = {
   AtOnce: "The operator applies it to the existing objects.",
   Reload: "The sidecars apply it within seconds, and no master restarts.",
   NewPods: "The pods are replaced, as update.policy says.",
+  NewVolumes: "The members get new volumes one at a time, unless theirs only have to grow.",
   Never: "The API server rejects a change.",
 } as const;
 
@@ -33,7 +34,7 @@ const effects: Effects<Spec> = {
   dataDirectory: "NewPods",
   exclude: "NewPods",
   databases: "NewPods",
-  volumeClaimTemplate: "AtOnce",
+  volumeClaimTemplate: { metadata: "AtOnce", spec: "NewVolumes" },
   durability: "NewPods",
   wal: "Reload",
   checkpoint: "Reload",

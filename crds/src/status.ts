@@ -93,9 +93,11 @@ export const conditionReasons = {
   Progressing: {
     Stable: "Nothing is changing.",
     Scaling: "Members are being added or removed.",
-    Updating: "Pods are being replaced to apply a new pod template.",
+    Updating: "Pods are being replaced to apply a new pod template or new volumes.",
     Reloading: "A member has not reported yet that it uses the settings of the spec.",
     UpdatePaused: "A rollout waits for you. The message says how to continue.",
+    VolumeReplacementStopped:
+      "A member doesn't work with its new volume, or can't get one. The other volumes stay. The message says what to do.",
     Resizing: "Volumes are growing.",
     SwitchingOver: "The primary is about to change as planned.",
     SwitchoverRefused:

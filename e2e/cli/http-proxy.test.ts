@@ -80,6 +80,15 @@ withStore("versitygw", (memberOf) => {
     expect(await (await memberOf(`http://${STORE}`)).cli("probe")).toMatchObject(SAFE);
   });
 
+  test("says that the proxy refuses, without its password", async () => {
+    const member = await memberOf(`https://${STORE}`, {
+      HTTPS_PROXY: proxy.url.replace("user", "other"),
+    });
+    member.start("sleep", "600");
+    await member.untilLogs(/ERR_PROXY_TUNNEL: .* 407/);
+    expect(member.output).not.toContain(PROXY_PASSWORD);
+  });
+
   test("is not reached through a proxy that isn't a URL", async () => {
     const member = await memberOf("direct", { HTTPS_PROXY: `user:${PROXY_PASSWORD}@proxy:3128` });
     const { err } = await member.cli("probe");

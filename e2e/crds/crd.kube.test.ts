@@ -256,16 +256,6 @@ describe("the API server refuses an update to", () => {
   test.each<[string, Json, RegExp]>([
     ["the bucket", { "spec.bucket.url": "s3://other/prefix" }, /spec\.bucket\.url: .*is immutable/],
     [
-      "a smaller volume",
-      { "spec.volumeClaimTemplate.spec.resources.requests.storage": "1Gi" },
-      /must not shrink/,
-    ],
-    [
-      "the storage class",
-      { "spec.volumeClaimTemplate.spec.storageClassName": "other" },
-      /storageClassName is immutable/,
-    ],
-    [
       "the bootstrap type",
       { "spec.bootstrap": { type: "Adopt" } },
       /spec\.bootstrap: .*is immutable/,
@@ -275,11 +265,12 @@ describe("the API server refuses an update to", () => {
     await expect(apply(variant("fixed", changes))).rejects.toThrow(message);
   });
 
-  test("but accepts a larger volume", async () => {
+  test("but accepts another size and class of volume", async () => {
     await apply(variant("grows"));
     await apply(
       variant("grows", { "spec.volumeClaimTemplate.spec.resources.requests.storage": "100Gi" }),
     );
+    await apply(variant("grows", { "spec.volumeClaimTemplate.spec.storageClassName": "other" }));
   });
 });
 

@@ -291,7 +291,11 @@ async function createVolume(ordinal: number, requested: string): Promise<string>
     apiVersion: "v1",
     kind: "PersistentVolumeClaim",
     metadata: { name, labels: { "metamaster.io/cluster": fixture.name } },
-    spec: { accessModes: ["ReadWriteOnce"], resources: { requests: { storage: requested } } },
+    spec: {
+      volumeName: name,
+      accessModes: ["ReadWriteOnce"],
+      resources: { requests: { storage: requested } },
+    },
   });
   return name;
 }

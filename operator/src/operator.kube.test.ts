@@ -202,3 +202,24 @@ test("an operator that is no longer the leader writes nothing", async () => {
     async () => !(await fixture.isGone("service", service)),
   );
 });
+
+test("for another storage class the StatefulSet is created again, and keeps its pods and sidecar", async () => {
+  await fixture.apply({ replicas: 1 });
+  await fixture.startMembers(1);
+  await fixture.restartOperator("metamaster:next");
+  const before = await fixture.statefulSet();
+  const volumeClaimTemplate = { spec: { storageClassName: "fast" } };
+  await fixture.patch("mmc", { spec: { volumeClaimTemplate } });
+  await fixture.until(
+    "the StatefulSet is deleted without its pods",
+    async () => (await fixture.statefulSet()).metadata?.finalizers?.includes("orphan") === true,
+  );
+  // As the garbage collector does.
+  await fixture.patch("statefulset", { metadata: { finalizers: [] } });
+  await fixture.until("it exists again", async () => {
+    const { spec } = await fixture.statefulSet();
+    return spec?.volumeClaimTemplates?.[0]?.spec?.storageClassName === "fast";
+  });
+  expect((await fixture.statefulSet()).spec?.template).toEqual(before.spec?.template);
+  expect(await fixture.isPodGone(0)).toBe(false);
+});

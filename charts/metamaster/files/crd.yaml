@@ -423,7 +423,7 @@ spec:
                       type: object
                       properties:
                         storageClassName:
-                          description: storageClassName is the name of the StorageClass. If unset, the Kubernetes cluster's default class is used. Immutable.
+                          description: storageClassName is the name of the StorageClass. If unset, the Kubernetes cluster's default class is used. Another class replaces the volumes.
                           type: string
                           maxLength: 253
                         accessModes:
@@ -445,7 +445,7 @@ spec:
                               type: object
                               properties:
                                 storage:
-                                  description: storage is the size of each member's volume. It can grow but not shrink.
+                                  description: storage is the size of each member's volume. A larger size expands the volumes, and a smaller one replaces them.
                                   x-kubernetes-int-or-string: true
                                   pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|Pi|k|M|G|T|P)?$
                               required:
@@ -457,11 +457,6 @@ spec:
                       required:
                         - resources
                       description: spec is a PersistentVolumeClaimSpec.
-                      x-kubernetes-validations:
-                        - rule: quantity(string(self.resources.requests.storage)).compareTo(quantity(string(oldSelf.resources.requests.storage))) >= 0
-                          message: resources.requests.storage must not shrink; keep the size or increase it
-                        - rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
-                          message: storageClassName is immutable; to use another class, create a new MetaMasterCluster with bootstrap.from
                   required:
                     - spec
                   description: volumeClaimTemplate describes each member's data volume. A lost volume is restored from the bucket.

@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { quantity, relativePath, rules, strings } from "../field-types.ts";
+import { quantity, relativePath, strings } from "../field-types.ts";
 
 export const exclude = z
   .array(relativePath("A path or a glob, relative to dataDirectory."))
@@ -38,7 +38,7 @@ export const volumeClaimTemplate = z
       .object({
         storageClassName: z.string().max(253).optional().meta({
           description:
-            "storageClassName is the name of the StorageClass. If unset, the Kubernetes cluster's default class is used. Immutable.",
+            "storageClassName is the name of the StorageClass. If unset, the Kubernetes cluster's default class is used. Another class replaces the volumes.",
         }),
         accessModes: z
           .array(z.enum(["ReadWriteOnce", "ReadWriteOncePod"]))
@@ -51,7 +51,7 @@ export const volumeClaimTemplate = z
             requests: z
               .object({
                 storage: quantity(
-                  "storage is the size of each member's volume. It can grow but not shrink.",
+                  "storage is the size of each member's volume. A larger size expands the volumes, and a smaller one replaces them.",
                 ),
               })
               .meta({ description: "requests holds the requested size." }),
@@ -60,20 +60,7 @@ export const volumeClaimTemplate = z
             description: "resources holds the requested size, as in a PersistentVolumeClaim.",
           }),
       })
-      .meta({
-        description: "spec is a PersistentVolumeClaimSpec.",
-        ...rules(
-          {
-            rule: "quantity(string(self.resources.requests.storage)).compareTo(quantity(string(oldSelf.resources.requests.storage))) >= 0",
-            message: "resources.requests.storage must not shrink; keep the size or increase it",
-          },
-          {
-            rule: "has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)",
-            message:
-              "storageClassName is immutable; to use another class, create a new MetaMasterCluster with bootstrap.from",
-          },
-        ),
-      }),
+      .meta({ description: "spec is a PersistentVolumeClaimSpec." }),
   })
   .meta({
     description:

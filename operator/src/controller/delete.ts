@@ -1,5 +1,6 @@
-import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
+import type { V1PersistentVolumeClaim, V1Pod, V1StatefulSet } from "@kubernetes/client-node";
 import { DATA_VOLUME, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import { TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import { nameOf } from "../base/object.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
@@ -26,6 +27,8 @@ export async function continueDeletion(
   const namespace = namespaceOf(cluster);
   const set = store.get("StatefulSet", name, namespace);
   if (set !== undefined && !isDeleting(set)) await writer.delete(set);
+  // For a moment they have no StatefulSet, while it is created again for new volumes.
+  for (const pod of store.listOf("Pod", cluster)) if (isOrphan(pod)) await writer.delete(pod);
   if (set !== undefined || store.listOf("Pod", cluster).length > 0)
     return "Waiting for the members to stop.";
   // Not the StatefulSet's retention policy: it is out of date while a spec can't be applied.
@@ -49,6 +52,12 @@ export async function continueDeletion(
 
 function isDeleting({ metadata }: V1StatefulSet | V1PersistentVolumeClaim): boolean {
   return metadata?.deletionTimestamp !== undefined;
+}
+
+function isOrphan({ metadata = {} }: V1Pod): boolean {
+  const { annotations, ownerReferences = [], deletionTimestamp } = metadata;
+  const isMember = annotations?.[TEMPLATE_ANNOTATION] !== undefined;
+  return isMember && ownerReferences.length === 0 && deletionTimestamp === undefined;
 }
 
 /** Only volumes that the StatefulSet has created, not those that a user has labeled. */

@@ -6,6 +6,7 @@ import { offeredRevision, storedRendering } from "../objects/rendering.ts";
 import { nothing, wait, type Action } from "./action.ts";
 import { leaveCanary, markCanaries, tryCanary, type CanaryGoal } from "./canary/canary-step.ts";
 import type { RolloutPlan } from "./canary/rollout-plan.ts";
+import { replaceVolumes, replicasForVolumes, type VolumeGoal } from "./changes/replace-volumes.ts";
 import { leaveNode, type NodeGoal } from "./leave-node.ts";
 import { newVolume } from "./new-volume.ts";
 import type { HoldBack } from "./placement/replacement-check.ts";
@@ -16,6 +17,7 @@ import { pendingSwitchover, requestedSwitchover } from "./switchover.ts";
 export interface Goal extends ScaleGoal, RolloutGoal, NodeGoal {
   readonly canary?: CanaryGoal | undefined;
   readonly keepsPods?: boolean;
+  readonly volumes?: VolumeGoal;
   readonly switchover: { readonly target: string; readonly maxLagSeconds: number } | undefined;
 }
 
@@ -83,14 +85,16 @@ export function nextAction(
   }
   const requested = requestedSwitchover(members, goal.switchover, goal.replicas);
   const fromNode = leaveNode(members, goal, holdBack);
+  const replicas = replicasForVolumes(members, goal);
   const steps: readonly (() => Action)[] = [
     () => markCanaries(members, goal),
     () => leaveCanary(members, goal),
     () => requested,
     () => fromNode,
     () => newVolume(members),
-    () => (goal.keepsPods === true ? nothing : scale(members, goal)),
+    () => (goal.keepsPods === true ? nothing : scale(members, { ...goal, replicas })),
     () => update(members, goal),
+    () => replaceVolumes(members, goal),
   ];
   let waiting: Action = nothing;
   for (const step of steps) {

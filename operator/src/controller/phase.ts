@@ -32,6 +32,7 @@ const WORST_FIRST: readonly (Reason | "WritesUnprotected")[] = [
   "RolloutFailed",
   "ServicePortClosed",
   "PodCreationFailed",
+  "VolumeReplacementStopped",
   "MemberFailing",
   "MemberUnreachable",
   "OutOfMemory",

@@ -14,11 +14,11 @@ import { NodeCheck, type NodeCheckDeps } from "../members/node-check.ts";
 import { ReplicationLag } from "../members/replication-lag.ts";
 import type { ReadMemberReport } from "../members/status-client.ts";
 import { clusterObjects, render } from "../objects/cluster-objects.ts";
-import { inheriting } from "../objects/live-metadata.ts";
 import { FINALIZER, namespaceOf } from "../objects/metadata.ts";
 import { outdatedSidecar, restartedAt, type Rendering } from "../objects/rendering.ts";
 import { nothing, type Action } from "./action.ts";
 import { accountsOf, applyObjects, volumeClaimTemplatesOf } from "./apply.ts";
+import { MemberVolumes } from "./changes/member-volumes.ts";
 import { PodUpdater } from "./changes/pod-updater.ts";
 import {
   currentSafePorts,
@@ -44,7 +44,7 @@ import { pendingSwitchover } from "./switchover.ts";
 import { FailedTarget, SwitchoverAttempt } from "./switchover-attempt.ts";
 import { SwitchoverRequests } from "./switchover-requests.ts";
 import { specError } from "./validate.ts";
-import { podNameOf, resizeStateOf, VolumeUpdater } from "./volumes.ts";
+import { podNameOf } from "./volumes.ts";
 
 /** The progress of the log alone is written to the status this often. */
 const SLOTS_EVERY_MS = 60_000;
@@ -76,7 +76,7 @@ interface Memory {
   readonly podCreation: PodCreation;
   readonly pods: PodUpdater;
   readonly replacements: ReplacementCheck;
-  readonly volumes: VolumeUpdater;
+  readonly volumes: MemberVolumes;
   readonly switchovers: SwitchoverRequests;
   readonly attempt: SwitchoverAttempt;
   readonly failedTarget: FailedTarget;
@@ -157,7 +157,7 @@ export class Reconciler {
       podCreation: new PodCreation(this.#deps),
       pods: new PodUpdater(this.#deps),
       replacements: new ReplacementCheck(this.#deps),
-      volumes: new VolumeUpdater(this.#deps),
+      volumes: new MemberVolumes(this.#deps),
       switchovers: new SwitchoverRequests(this.#deps),
       attempt: new SwitchoverAttempt(),
       failedTarget: new FailedTarget(),
@@ -172,6 +172,7 @@ export class Reconciler {
     const { cluster, members, set, memory } = context;
     const { applyBackoff, switchovers } = memory;
     const { hasCertificate } = this.#config;
+    if (await memory.volumes.replacer.finish(set)) return this.#config.busyMs;
     const invalid = specError(cluster, hasCertificate);
     if (invalid !== undefined) {
       applyBackoff.reset();
@@ -191,6 +192,7 @@ export class Reconciler {
     );
     const goal = set && {
       ...goalOf(cluster, set, change),
+      volumes: memory.volumes.goalOf(context),
       failedTarget: memory.failedTarget.nameIn(members),
     };
     // The next step is chosen once the status has the error.
@@ -213,7 +215,7 @@ export class Reconciler {
     memory.failedTarget.note(action, members);
     // After a change the next action may be another one.
     if (!changed || action.type === "SetReplicas") await this.#act(context, action, shown);
-    const resize = await this.#updateVolumes(context);
+    const resize = await memory.volumes.update(context, !changed);
     await this.#updateStatus(memory, {
       cluster,
       members,
@@ -398,18 +400,6 @@ export class Reconciler {
       .find((each) => podNameOf(each) === podName);
     if (claim !== undefined && claim.metadata?.deletionTimestamp === undefined)
       await writer.delete(claim);
-  }
-
-  async #updateVolumes({
-    cluster,
-    members,
-    memory,
-  }: Context): Promise<NonNullable<ClusterState["resize"]>> {
-    const claims = this.#deps.store.listOf("PersistentVolumeClaim", cluster);
-    await memory.volumes.update(claims, inheriting(cluster, cluster.spec.volumeClaimTemplate));
-    const podNames = members.map(({ name }) => name);
-    const { error, progress } = resizeStateOf(claims, podNames);
-    return { error: memory.volumes.error ?? error, progress };
   }
 
   async #updateStatus(

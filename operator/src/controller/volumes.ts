@@ -2,6 +2,7 @@ import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
 import { DATA_VOLUME, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import { nameOf } from "../base/object.ts";
+import { amountOf } from "../base/quantity.ts";
 import { apiMessage, statusCodeOf } from "../kube/api-errors.ts";
 import type { Writer } from "../kube/writer.ts";
 
@@ -26,6 +27,7 @@ interface Change {
 
 interface Attempt extends Pick<Change, "text"> {
   readonly claim: string;
+  readonly isGrowth: boolean;
   readonly error: string | undefined;
   readonly atMs: number;
 }
@@ -56,14 +58,18 @@ export class VolumeUpdater {
     const changes = new Map<string, { claim: V1PersistentVolumeClaim; change: Change }>();
     for (const claim of claims)
       for (const change of changesOf(claim, template))
-        changes.set(`${nameOf(claim)} ${JSON.stringify(change.patch)}`, { claim, change });
+        changes.set(`${claim.metadata?.uid ?? nameOf(claim)} ${JSON.stringify(change.patch)}`, {
+          claim,
+          change,
+        });
     for (const key of this.#attempts.keys()) if (!changes.has(key)) this.#attempts.delete(key);
     for (const [key, { claim, change }] of changes) {
       const last = this.#attempts.get(key);
       const atMs = this.#deps.clock.monotonicMs();
       if (last !== undefined && atMs - last.atMs < RETRY_MS) continue;
       const error = await this.#request(claim, change);
-      this.#attempts.set(key, { claim: nameOf(claim), text: change.text, error, atMs });
+      const isGrowth = "spec" in change.patch;
+      this.#attempts.set(key, { claim: nameOf(claim), isGrowth, text: change.text, error, atMs });
     }
   }
 
@@ -75,6 +81,12 @@ export class VolumeUpdater {
       if (statusCodeOf(error) !== 403 && statusCodeOf(error) !== 422) throw error;
       return apiMessage(error) ?? "The API server rejects the change without a reason.";
     }
+  }
+
+  cannotGrow(claim: V1PersistentVolumeClaim): boolean {
+    return [...this.#attempts.values()].some(
+      (each) => each.claim === nameOf(claim) && each.isGrowth && each.error !== undefined,
+    );
   }
 
   /** Why Kubernetes has rejected requests. */
@@ -91,7 +103,7 @@ function changesOf(claim: V1PersistentVolumeClaim, template: VolumeClaimTemplate
   const changes: Change[] = [];
   const { storage } = template.spec.resources.requests;
   const requested = requestedOf(claim);
-  if (requested !== undefined && bytesOf(requested) < bytesOf(storage))
+  if (requested !== undefined && amountOf(requested) < amountOf(storage))
     changes.push({
       patch: { spec: { resources: { requests: { storage } } } },
       text: `grow to ${storage}`,
@@ -144,7 +156,7 @@ function joined(
 function isGrowing(claim: V1PersistentVolumeClaim): boolean {
   const [requested, capacity] = [requestedOf(claim), capacityOf(claim)];
   if (requested === undefined || capacity === undefined) return false;
-  return bytesOf(capacity) < bytesOf(requested) || waitsForFileSystem(claim);
+  return amountOf(capacity) < amountOf(requested) || waitsForFileSystem(claim);
 }
 
 function requestedOf({ spec }: V1PersistentVolumeClaim): string | undefined {
@@ -182,24 +194,4 @@ function nextStepOf(claim: V1PersistentVolumeClaim): string {
   return waitsForFileSystem(claim)
     ? `: its file system is about to grow. If that doesn't happen, the storage driver needs a new pod: kubectl delete pod ${podNameOf(claim)} (the primary last).`
     : `. If that doesn't change, see: kubectl describe pvc ${nameOf(claim)}.`;
-}
-
-const UNITS: Readonly<Record<string, number>> = {
-  "": 1,
-  k: 1e3,
-  M: 1e6,
-  G: 1e9,
-  T: 1e12,
-  P: 1e15,
-  Ki: 2 ** 10,
-  Mi: 2 ** 20,
-  Gi: 2 ** 30,
-  Ti: 2 ** 40,
-  Pi: 2 ** 50,
-};
-
-/** NaN if the text is not a quantity. */
-function bytesOf(quantity: string): number {
-  const [, count = "NaN", unit = ""] = /^([0-9]+(?:\.[0-9]+)?)([A-Za-z]*)$/.exec(quantity) ?? [];
-  return Number(count) * (UNITS[unit] ?? Number.NaN);
 }

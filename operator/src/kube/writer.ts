@@ -132,7 +132,11 @@ export class Writer {
   }
 
   /** Does nothing if the object is gone. Fails (409) if another object has its name by now. */
-  async delete(object: KubeObject, force = false): Promise<void> {
+  async delete(
+    object: KubeObject,
+    force = false,
+    propagationPolicy: "Background" | "Orphan" = "Background",
+  ): Promise<void> {
     const uid = object.metadata?.uid;
     this.#beforeWrite();
     try {
@@ -142,10 +146,10 @@ export class Writer {
         undefined,
         undefined,
         undefined,
-        "Background",
+        propagationPolicy,
         // The body takes precedence over the parameters.
         {
-          propagationPolicy: "Background",
+          propagationPolicy,
           ...(force ? { gracePeriodSeconds: 0 } : {}),
           ...(uid === undefined ? {} : { preconditions: { uid } }),
         },

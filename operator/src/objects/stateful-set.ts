@@ -19,6 +19,7 @@ import { secondsOf } from "../base/duration.ts";
 import { CONFIG_ANNOTATION, MASTER_ANNOTATION } from "../base/labels.ts";
 import type { Manifest } from "../base/object.ts";
 import { affinityOf } from "./affinity.ts";
+import { claimTemplate } from "./claim-template.ts";
 import { heldCommands } from "./held-master.ts";
 import { withLiveMetadata } from "./live-metadata.ts";
 import {
@@ -87,7 +88,7 @@ export function statefulSet(
       persistentVolumeClaimRetentionPolicy: { whenDeleted: "Retain", whenScaled: "Retain" },
       selector: { matchLabels: selectorLabels(cluster) },
       template: withLiveMetadata(cluster, config.template),
-      volumeClaimTemplates: [...(config.volumeClaimTemplates ?? [volumeClaimTemplate(cluster)])],
+      volumeClaimTemplates: [...(config.volumeClaimTemplates ?? [claimTemplate(cluster)])],
     },
   };
 }
@@ -113,16 +114,6 @@ export function podTemplate(cluster: MetaMasterCluster, config: TemplateConfig):
       },
     },
     spec: podSpec(cluster, config),
-  };
-}
-
-function volumeClaimTemplate({ spec }: MetaMasterCluster): V1PersistentVolumeClaim {
-  const { metadata, spec: claim } = spec.volumeClaimTemplate as V1PersistentVolumeClaim;
-  return {
-    apiVersion: "v1",
-    kind: "PersistentVolumeClaim",
-    metadata: { name: DATA_VOLUME, ...metadata },
-    spec: { ...claim, volumeMode: "Filesystem" },
   };
 }
 

@@ -67,6 +67,9 @@ export class OperatorFixture {
     const query = ["get", "mmc", "-A", "-o", "jsonpath={.items[*].metadata.name}"];
     for (const name of (await this.server.kubectl(query)).split(" ").filter((each) => each !== ""))
       await this.patch("mmc", { metadata: { finalizers: [] } }, name).catch(() => "");
+    // No garbage collector ends a deletion that leaves the pods.
+    if ((await this.server.api.find("statefulset", this.name)) !== undefined)
+      await this.patch("statefulset", { metadata: { finalizers: [] } });
     const rest = ["delete", "pods,statefulsets", "--all", "--force", "--grace-period=0"];
     await this.server.kubectl(rest);
   }

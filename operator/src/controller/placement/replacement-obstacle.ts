@@ -11,6 +11,7 @@ import { nameOf, type Manifest } from "../../base/object.ts";
 import type { ApiLookup } from "../../kube/api-lookup.ts";
 import type { ObjectStore } from "../../kube/object-store.ts";
 import { isFollowing, type Member } from "../../members/member.ts";
+import { resourceRemedy } from "../../objects/resource-remedy.ts";
 import { reachesVolume, whyFull, whyUnfit, type PendingPod } from "./node-filter.ts";
 import { claimUsage, fitsAfterDeletion, podUsage } from "./resource-usage.ts";
 
@@ -56,7 +57,7 @@ export async function replacementObstacle(
   if (refusal !== undefined) {
     const old = (await lookup.pod(member.name, namespace)) ?? member.pod;
     if (!fitsAfterDeletion(refusal, (name) => podUsage(old, name)))
-      return refused("pod", refusal, manifest);
+      return refused("pod", refusal, manifest, manifest.spec);
     // Admission may have added these, and would do so again.
     const tolerations = [...(pod.spec.tolerations ?? []), ...(old.spec?.tolerations ?? [])];
     pod = { ...pod, spec: { ...pod.spec, tolerations, priority: old.spec?.priority ?? 0 } };
@@ -84,7 +85,7 @@ export async function creationObstacle(
   if (ofClaim !== undefined) return ofClaim;
   const manifest = nextPod(member, set);
   const { refusal } = await lookup.dryRunCreate(manifest);
-  return refusal === undefined ? undefined : refused("pod", refusal, manifest);
+  return refusal === undefined ? undefined : refused("pod", refusal, manifest, manifest.spec);
 }
 
 function claimNameOf({ name }: Pick<Member, "name">): string {
@@ -153,9 +154,10 @@ async function claimObstacle(
     : undefined;
 }
 
-function refused(what: string, refusal: string, { metadata }: Manifest): string {
+function refused(what: string, refusal: string, { metadata }: Manifest, pod?: V1PodSpec): string {
+  const remedy = resourceRemedy(refusal, pod) ?? "Correct the spec, or what refuses it.";
   const cause = refusal.replace(` "${metadata.name}"`, "").replace(/\.$/, "");
-  return `the API server refuses the new ${what}: ${cause}. Correct the spec, or what refuses it.`;
+  return `the API server refuses the new ${what}: ${cause}. ${remedy}`;
 }
 
 async function nodeObstacle(

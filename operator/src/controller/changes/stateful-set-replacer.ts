@@ -1,0 +1,67 @@
+import type { V1StatefulSet } from "@kubernetes/client-node";
+import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
+import type { Manifest } from "../../base/object.ts";
+import { RejectedError } from "../../kube/api-errors.ts";
+import type { ApiLookup } from "../../kube/api-lookup.ts";
+import type { Writer } from "../../kube/writer.ts";
+import { claimTemplate, recordOf } from "../../objects/claim-template.ts";
+import { ownedMetadata } from "../../objects/metadata.ts";
+
+export interface StatefulSetReplacerDeps {
+  readonly writer: Pick<Writer, "apply" | "delete">;
+  readonly lookup: Pick<ApiLookup, "dryRunCreate">;
+}
+
+/** Whether new claims get the size and class of the spec. */
+export function offersVolumes(cluster: MetaMasterCluster, set: V1StatefulSet): boolean {
+  return recordOf(set.spec?.volumeClaimTemplates?.[0]) === recordOf(claimTemplate(cluster));
+}
+
+/**
+ * Kubernetes doesn't allow changing a StatefulSet's claim template. So the StatefulSet is deleted
+ * without its pods, and a copy adopts them. If the operator restarts in between, it creates the
+ * StatefulSet from the spec.
+ */
+export class StatefulSetReplacer {
+  readonly #deps: StatefulSetReplacerDeps;
+  #pending: { readonly oldUid: string | undefined; readonly copy: Manifest } | undefined;
+
+  constructor(deps: StatefulSetReplacerDeps) {
+    this.#deps = deps;
+  }
+
+  /** Deletes the StatefulSet if its claim template is outdated. Returns why it can't. */
+  async begin(cluster: MetaMasterCluster, set: V1StatefulSet): Promise<string | undefined> {
+    const { metadata = {}, spec } = set;
+    if (offersVolumes(cluster, set) || metadata.deletionTimestamp !== undefined) return undefined;
+    const { labels = {}, annotations = {} } = metadata;
+    const copy = {
+      apiVersion: "apps/v1",
+      kind: "StatefulSet",
+      metadata: { ...ownedMetadata(cluster), labels, annotations },
+      spec: { ...spec, volumeClaimTemplates: [claimTemplate(cluster)] },
+    };
+    // The API server checks the name last.
+    const { refusal } = await this.#deps.lookup.dryRunCreate(copy);
+    if (refusal !== undefined && !refusal.endsWith("already exists"))
+      return `New volumes need a new StatefulSet, which the API server refuses: ${refusal}`;
+    this.#pending = { oldUid: metadata.uid, copy };
+    await this.#deps.writer.delete(set, false, "Orphan");
+    return undefined;
+  }
+
+  /** Creates the copy once the old StatefulSet is gone. True: the store doesn't have it yet. */
+  async finish(set: V1StatefulSet | undefined): Promise<boolean> {
+    if (set !== undefined && set.metadata?.uid !== this.#pending?.oldUid) this.#pending = undefined;
+    if (set !== undefined || this.#pending === undefined) return false;
+    try {
+      await this.#deps.writer.apply(this.#pending.copy, undefined);
+      return true;
+    } catch (error) {
+      if (!(error instanceof RejectedError)) throw error;
+      // The attempt with the spec reports it.
+      this.#pending = undefined;
+      return false;
+    }
+  }
+}
