@@ -32,6 +32,7 @@ export const conditionReasons = {
     ScaledToZero: "replicas is 0 and no pod runs. The data is in the bucket.",
     ScalingToZero: "replicas is 0 and some pods are still stopping.",
     SpecInvalid: "No pod can be created from this spec. The message names the field.",
+    TooLarge: "The operator doesn't manage this cluster, and doesn't know its state. See `Degraded`.",
   },
   PrimaryElected: {
     Elected: "There is a primary.",
@@ -110,6 +111,8 @@ export const conditionReasons = {
   },
   Degraded: {
     AsExpected: "No problem is known.",
+    TooLarge:
+      "The resource, one of its objects, or its whole namespace is too large for the operator, which has stopped managing the cluster. Running members continue, and fail over.",
     SpecInvalid: "The spec is invalid and not applied. The message names the field.",
     ApplyRejected:
       "An object of the cluster can't be created or updated: the API server rejects it, or an object with that name belongs to something else. The spec is not applied.",

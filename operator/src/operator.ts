@@ -1,7 +1,8 @@
 import type { KubeConfig } from "@kubernetes/client-node";
+import { getHeapStatistics } from "node:v8";
 import type { Clock } from "../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../sidecar/src/base/logger.ts";
-import { keyOf } from "./base/object.ts";
+import { Unmanaged } from "./controller/limits/unmanaged.ts";
 import { Reconciler } from "./controller/reconciler.ts";
 import { WorkQueue } from "./controller/work-queue.ts";
 import { ApiLookup } from "./kube/api-lookup.ts";
@@ -21,6 +22,8 @@ export interface OperatorConfig {
   readonly clusterWide: boolean;
   /** The operator has a client certificate for members that serve HTTPS. */
   readonly hasCertificate: boolean;
+  /** The memory for the watched objects. Default: a share of the heap. */
+  readonly cacheBytes?: number | undefined;
 }
 
 export interface OperatorDeps {
@@ -32,6 +35,8 @@ export interface OperatorDeps {
   readonly isLeader?: () => boolean;
 }
 
+/** The rest is for the program, and to parse one object of any size. */
+const CACHE_SHARE = 0.45;
 const QUEUE = { parallel: 8, backoffMsMin: 500, backoffMsMax: 60_000 };
 const INTERVALS = { steadyMs: 10_000, busyMs: 1000 };
 
@@ -44,12 +49,12 @@ export class Operator {
   readonly #store: ObjectStore;
   #isSynced = false;
 
-  constructor({ namespace, ...config }: OperatorConfig, deps: OperatorDeps) {
+  constructor({ namespace, cacheBytes = CACHE_SHARE * getHeapStatistics().heap_size_limit, ...config }: OperatorConfig, deps: OperatorDeps) {
     const { kubeConfig, clock, logger } = deps;
     const { clusterWide } = config;
     this.#deps = deps;
     this.writer = new Writer(kubeConfig, deps.isLeader);
-    this.#store = new ObjectStore({ ...deps, namespace, clusterWide }, (key) => this.#add(key));
+    this.#store = new ObjectStore({ ...deps, namespace, clusterWide, cacheBytes }, (key) => this.#add(key));
     const reconciler = new Reconciler(
       { ...config, ...INTERVALS },
       {
@@ -61,9 +66,14 @@ export class Operator {
         recorder: new EventRecorder(this.writer, clock, logger),
       },
     );
+    const unmanaged = new Unmanaged({ store: this.#store, writer: this.writer, clock });
     this.#queue = new WorkQueue(QUEUE, {
       clock,
       work: async (key) => {
+        if (unmanaged.includes(key)) {
+          reconciler.forget(key);
+          return await unmanaged.report(key);
+        }
         const stopTimer = this.metrics.seconds.startTimer();
         const requeueAfterMs = await reconciler.reconcile(key).finally(stopTimer);
         this.metrics.reconciles.inc({ result: "ok" });
@@ -74,7 +84,8 @@ export class Operator {
     this.metrics = new OperatorMetrics({
       depth: () => this.#queue.depth,
       writes: () => this.writer.writes,
-      clusters: () => this.#store.list("MetaMasterCluster"),
+      clusters: () => this.#store.summaries(),
+      cacheUsed: () => this.#store.usedShare,
     });
   }
 
@@ -87,15 +98,14 @@ export class Operator {
 
   async stop(): Promise<void> {
     await this.#queue.stop();
-    await this.#store.stop();
+    this.#store.stop();
   }
 
   /** Undefined: all clusters. */
   #add(key: string | undefined): void {
     // Before that, objects seem to be missing.
     if (!this.#isSynced) return;
-    const all = this.#store.list("MetaMasterCluster").map(keyOf);
-    for (const each of key === undefined ? all : [key]) this.#queue.add(each);
+    for (const each of key === undefined ? this.#store.keys() : [key]) this.#queue.add(each);
   }
 
   #onFailure(key: string, error: unknown, failures: number): void {

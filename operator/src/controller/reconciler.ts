@@ -149,6 +149,11 @@ export class Reconciler {
     }
   }
 
+  /** For a cluster that is no longer reconciled. */
+  forget(key: string): void {
+    this.#memories.delete(key);
+  }
+
   #createMemory(): Memory {
     const { clock } = this.#deps;
     return {

@@ -82,3 +82,13 @@ test("a key is processed again after the time that it asks for, until the queue 
   await settle();
   expect(runs).toBe(2);
 });
+
+test("namespaces take turns", async () => {
+  const processed: string[] = [];
+  const work = async (key: string): Promise<undefined> => void processed.push(key);
+  const queue = new WorkQueue(config, { clock: new ManualClock(), work, onFailure: ignore });
+  for (let index = 0; index < 100; index++) queue.add(`many/${index}`);
+  queue.add("other/only");
+  await settle();
+  expect(processed.slice(0, 4)).toContain("other/only");
+});

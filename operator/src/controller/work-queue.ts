@@ -22,11 +22,15 @@ export interface WorkQueueDeps {
 /**
  * A queue of keys. A key that is added several times is processed once. A key that is added while
  * it is being processed is processed once more afterwards, never twice at the same time.
+ *
+ * Keys have the form `namespace/name`. Namespaces take turns, so that many slow keys in one don't
+ * delay the others.
  */
 export class WorkQueue {
   readonly #config: WorkQueueConfig;
   readonly #deps: WorkQueueDeps;
-  readonly #waiting = new Set<string>();
+  /** By namespace, in the order of their turns. */
+  readonly #waiting = new Map<string, Set<string>>();
   readonly #running = new Map<string, Promise<void>>();
   /** Keys that wait for their time. */
   readonly #delayed = new Map<string, AbortController>();
@@ -40,15 +44,14 @@ export class WorkQueue {
 
   /** The number of keys that wait or are being processed. */
   get depth(): number {
-    return this.#waiting.size + this.#running.size;
+    return [...this.#waiting.values()].reduce((sum, { size }) => sum + size, this.#running.size);
   }
 
   /** A failed key still waits for its backoff. */
   add(key: string): void {
     if (this.#stopped || (this.#failures.has(key) && this.#delayed.has(key))) return;
     this.#cancelDelay(key);
-    this.#waiting.add(key);
-    this.#startNext();
+    this.#enqueue(key);
   }
 
   /** Resolves once no key is being processed. */
@@ -59,13 +62,28 @@ export class WorkQueue {
     await Promise.all(this.#running.values());
   }
 
+  #enqueue(key: string): void {
+    const namespace = namespaceIn(key);
+    this.#waiting.set(namespace, (this.#waiting.get(namespace) ?? new Set<string>()).add(key));
+    this.#startNext();
+  }
+
   #startNext(): void {
-    for (const key of this.#waiting) {
+    // The loop also visits a namespace that it has moved to the end.
+    for (const [namespace, keys] of this.#waiting) {
       if (this.#running.size >= this.#config.parallel) return;
-      if (this.#running.has(key)) continue;
-      this.#waiting.delete(key);
+      const key = this.#firstIdle(keys);
+      if (key === undefined) continue;
+      keys.delete(key);
+      this.#waiting.delete(namespace);
+      if (keys.size > 0) this.#waiting.set(namespace, keys);
       this.#running.set(key, this.#process(key));
     }
+  }
+
+  #firstIdle(keys: ReadonlySet<string>): string | undefined {
+    for (const key of keys) if (!this.#running.has(key)) return key;
+    return undefined;
   }
 
   async #process(key: string): Promise<void> {
@@ -88,15 +106,14 @@ export class WorkQueue {
   }
 
   #addAfter(key: string, ms: number): void {
-    if (this.#stopped || this.#waiting.has(key)) return;
+    if (this.#stopped || this.#waiting.get(namespaceIn(key))?.has(key) === true) return;
     this.#cancelDelay(key);
     const delay = new AbortController();
     this.#delayed.set(key, delay);
     const add = (): void => {
       if (delay.signal.aborted) return;
       this.#delayed.delete(key);
-      this.#waiting.add(key);
-      this.#startNext();
+      this.#enqueue(key);
     };
     this.#deps.clock.sleep(ms, delay.signal).then(add, () => undefined);
   }
@@ -105,4 +122,8 @@ export class WorkQueue {
     this.#delayed.get(key)?.abort();
     this.#delayed.delete(key);
   }
+}
+
+function namespaceIn(key: string): string {
+  return key.slice(0, key.indexOf("/") + 1);
 }

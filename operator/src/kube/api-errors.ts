@@ -1,6 +1,7 @@
 import type { KubeObject, Manifest } from "../base/object.ts";
 import { CLUSTER_LABEL, FIELD_MANAGER, MANAGED_BY_LABEL } from "../base/labels.ts";
 import { isRecord } from "../base/digest.ts";
+import { shortened } from "../base/heap-bytes.ts";
 
 /** An object can't be written until someone changes something. The message says what. */
 export class RejectedError extends Error {
@@ -22,7 +23,7 @@ export function rejectedOr(error: unknown, manifest: Manifest): unknown {
   const remedy = manifest.kind === "StatefulSet" ? " Correct spec.template." : "";
   return new RejectedError(
     manifest,
-    `The API server rejects it: ${message.replace(/\.$/, "")}.${remedy}`,
+    `The API server rejects it: ${shortened(message).replace(/\.$/, "")}.${remedy}`,
     error,
   );
 }

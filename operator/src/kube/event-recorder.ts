@@ -1,5 +1,6 @@
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
+import { digestOf } from "../base/digest.ts";
 import { FIELD_MANAGER } from "../base/labels.ts";
 import { keyOf, nameOf, type KubeObject } from "../base/object.ts";
 import type { Writer } from "./writer.ts";
@@ -42,8 +43,9 @@ export class EventRecorder {
    * doesn't flood the API server. An event that can't be written is only logged.
    */
   async record(about: KubeObject, event: RecordedEvent): Promise<void> {
-    const { type, reason, message, step = "" } = event;
-    if (this.#isRepeated(`${about.kind} ${keyOf(about)} ${reason} ${step} ${message}`)) return;
+    const { type, reason, step = "" } = event;
+    const message = event.message.slice(0, MESSAGE_CHARS_MAX);
+    if (this.#isRepeated(digestOf([about.kind, keyOf(about), reason, step, message]))) return;
     const fields = { object: keyOf(about), kind: about.kind, reason };
     this.#logger[type === "Warning" ? "warn" : "info"](fields, message);
     try {
@@ -51,7 +53,7 @@ export class EventRecorder {
         ...this.#body(about),
         type,
         reason,
-        message: message.slice(0, MESSAGE_CHARS_MAX),
+        message,
       });
     } catch (error) {
       this.#logger.warn({ ...fields, err: error }, "Can't write the event above to the API server");

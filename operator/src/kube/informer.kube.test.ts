@@ -6,7 +6,7 @@ import { silent } from "../../../sidecar/src/base/testing/silent-logger.ts";
 import { withSharedConnections } from "./connections.ts";
 import { BookmarkedWatch, Informer } from "./informer.ts";
 import { kinds } from "./kinds.ts";
-import { ObjectApi } from "./object-api.ts";
+import { ObjectCache } from "./object-cache.ts";
 
 let server: ApiServer;
 
@@ -58,15 +58,15 @@ test("an informer knows all existing objects, also if a list of them has several
   await Promise.all(names.map((name) => core.createNode({ body: { metadata: { name } } })));
   const deps = {
     kubeConfig,
-    api: kubeConfig.makeApiClient(ObjectApi),
+    cache: new ObjectCache(Infinity, () => undefined),
     namespace: undefined,
     clock: new SystemClock(),
     logger: silent,
   };
   const informer = new Informer("Node", kinds.Node, deps, () => undefined);
   await informer.start();
-  const known = informer.list().map(({ metadata }) => metadata?.name);
-  await informer.stop();
+  const known = deps.cache.entries("Node", "").keys();
+  informer.stop();
   expect(new Set(known)).toEqual(new Set(names));
 });
 

@@ -1,10 +1,10 @@
-import { ListWatch, Watch, type KubeConfig, type KubernetesObject } from "@kubernetes/client-node";
+import { Watch, type KubeConfig, type KubernetesObject } from "@kubernetes/client-node";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
-import { CLUSTER_LABEL } from "../base/labels.ts";
+import { keyOf } from "../base/object.ts";
 import { pathOf, type Kind } from "./kinds.ts";
-import type { ObjectApi } from "./object-api.ts";
-import { load, store, type StoredObject } from "./stored-object.ts";
+import { entryOf, objectOf, type Entry, type ObjectCache } from "./object-cache.ts";
+import { listEach } from "./object-list.ts";
 
 /**
  * A watch that receives nothing for this long is restarted from its last version, because its
@@ -13,26 +13,19 @@ import { load, store, type StoredObject } from "./stored-object.ts";
 const WATCH_TIMEOUT_MS = 90_000;
 const RETRY_MS_MIN = 1000;
 const RETRY_MS_MAX = 30_000;
-/** The events of a watch with an object. Others have a bookmark or an error. */
-const CHANGES: ReadonlySet<string> = new Set(["ADDED", "MODIFIED", "DELETED"]);
+/** The API server no longer has the changes since the requested version. */
+const GONE = 410;
 
 /**
  * Requests bookmarks. They keep the version of a quiet watch recent, so that it can be resumed
  * without listing all objects again.
  */
 export class BookmarkedWatch extends Watch {
-  readonly #convert: (object: KubernetesObject) => KubernetesObject;
   readonly #stopped: AbortSignal;
 
-  /** The handlers get each object as `convert` returns it. */
-  constructor(
-    kubeConfig: KubeConfig,
-    stopped: AbortSignal,
-    convert = (object: KubernetesObject): KubernetesObject => object,
-  ) {
+  constructor(kubeConfig: KubeConfig, stopped: AbortSignal) {
     super(kubeConfig);
     this.#stopped = stopped;
-    this.#convert = convert;
     // The library has no setting for this. Its 30 s would cost two requests a minute for each kind.
     Reflect.set(this, "requestTimeoutMs", WATCH_TIMEOUT_MS);
   }
@@ -43,22 +36,16 @@ export class BookmarkedWatch extends Watch {
     onEvent: Parameters<Watch["watch"]>[2],
     onEnd: Parameters<Watch["watch"]>[3],
   ): Promise<AbortController> {
-    const watch = await super.watch(
-      path,
-      { ...query, allowWatchBookmarks: true },
-      (phase: string, object: KubernetesObject) =>
-        onEvent(phase, CHANGES.has(phase) ? this.#convert(object) : object),
-      onEnd,
-    );
-    // The library starts it also if it was stopped during the list. The process would never end.
+    const watch = await super.watch(path, { ...query, allowWatchBookmarks: true }, onEvent, onEnd);
     if (this.#stopped.aborted) watch.abort();
+    else this.#stopped.addEventListener("abort", () => watch.abort(), { signal: watch.signal });
     return watch;
   }
 }
 
 export interface InformerDeps {
   readonly kubeConfig: KubeConfig;
-  readonly api: ObjectApi;
+  readonly cache: ObjectCache;
   /** Undefined: all namespaces. */
   readonly namespace: string | undefined;
   readonly clock: Clock;
@@ -66,119 +53,158 @@ export interface InformerDeps {
 }
 
 /**
- * Keeps a local copy of all objects of a kind: lists them once, then watches for changes. The
- * library's ListWatch stops at most errors; this restarts it with a growing delay.
+ * Keeps all objects of a kind in the cache: lists them once, then watches for changes. After an
+ * error it continues with a growing delay. The library's ListWatch can't limit its memory.
  *
  * Objects are plain JSON: what the library's types declare as Date is a string.
  */
 export class Informer {
-  readonly #kind: string;
-  /** The watch has `StoredObject`s. */
-  readonly #isStored: boolean;
-  readonly #watch: ListWatch<KubernetesObject>;
-  readonly #clock: Clock;
-  readonly #logger: Logger;
+  readonly #name: string;
+  readonly #kind: Kind;
+  readonly #path: string;
+  readonly #deps: InformerDeps;
+  readonly #onChange: (object: KubernetesObject) => void;
   readonly #stopped = new AbortController();
-  readonly #synced = Promise.withResolvers<void>();
-  #retryMs = RETRY_MS_MIN;
-  #startedMs = 0;
+  #watching = new AbortController();
+  /** Each waits for a list that begins after it was added. */
+  readonly #waiting: (() => void)[] = [];
+  /** Where the watch continues; undefined: a list is needed. */
+  #version: string | undefined;
 
   constructor(
-    kind: string,
-    watched: Kind,
-    { kubeConfig, api, namespace, clock, logger }: InformerDeps,
+    name: string,
+    kind: Kind,
+    deps: InformerDeps,
     onChange: (object: KubernetesObject) => void,
   ) {
+    this.#name = name;
     this.#kind = kind;
-    this.#isStored = watched.isParsed !== true;
-    this.#clock = clock;
-    this.#logger = logger;
-    const { apiVersion, labelSelector, clusterScoped = false, trim } = watched;
-    const convert = (object: KubernetesObject): KubernetesObject => {
-      // Half of an object's size, and never used.
-      delete object.metadata?.managedFields;
-      trim?.(object);
-      return this.#isStored ? store(object) : object;
-    };
-    const path = pathOf(watched, clusterScoped ? undefined : namespace);
-    this.#watch = new ListWatch(
-      path,
-      new BookmarkedWatch(kubeConfig, this.#stopped.signal, convert),
-      async () =>
-        // The items of a list don't have these fields, the objects of a watch do.
-        await api.listJson(path, labelSelector, (item) =>
-          convert(Object.assign(item, { apiVersion, kind })),
-        ),
-      false,
-      labelSelector,
-    );
-    for (const event of ["add", "update", "delete"] as const)
-      this.#watch.on(event, (object) => onChange(this.#load(object)));
-    this.#watch.on("error", (error: unknown) => void this.#restart(error));
+    this.#path = pathOf(kind, kind.clusterScoped === true ? undefined : deps.namespace);
+    this.#deps = deps;
+    this.#onChange = onChange;
   }
 
   /** Resolves once all existing objects are known. */
   async start(): Promise<void> {
-    void this.#start();
-    await this.#synced.promise;
+    const listed = this.listAgain();
+    void this.#run();
+    await listed;
   }
 
-  async stop(): Promise<void> {
+  stop(): void {
     this.#stopped.abort();
-    this.#synced.resolve();
-    await this.#watch.stop();
+    this.#watching.abort();
+    for (const resolve of this.#waiting.splice(0)) resolve();
   }
 
-  get(name: string, namespace?: string): KubernetesObject | undefined {
-    const object = this.#watch.get(name, namespace);
-    return object && this.#load(object);
-  }
-
-  /** `cluster`: only the objects that are labeled with this name. */
-  list(namespace?: string, cluster?: string): readonly KubernetesObject[] {
-    const objects = this.#watch.list(namespace);
-    const wanted =
-      cluster === undefined
-        ? objects
-        : objects.filter((object) => this.#clusterOf(object) === cluster);
-    return wanted.map((object) => this.#load(object));
-  }
-
-  #load(object: KubernetesObject): KubernetesObject {
-    return this.#isStored ? load(object as StoredObject) : object;
-  }
-
-  #clusterOf(object: KubernetesObject): string | undefined {
-    return this.#isStored
-      ? (object as StoredObject).cluster
-      : object.metadata?.labels?.[CLUSTER_LABEL];
-  }
-
-  async #start(): Promise<void> {
-    this.#startedMs = this.#clock.monotonicMs();
-    try {
-      await this.#watch.start();
-      if (this.#watch.latestResourceVersion() === "") return;
-      this.#synced.resolve();
-    } catch (error) {
-      await this.#restart(error);
-    }
-  }
-
-  async #restart(error: unknown): Promise<void> {
+  /** Resolves once the cache was offered every object again. */
+  async listAgain(): Promise<void> {
     if (this.#stopped.signal.aborted) return;
-    // A watch without permission starts, and fails a moment later: only a long one was a success.
-    if (this.#clock.monotonicMs() - this.#startedMs > RETRY_MS_MAX) this.#retryMs = RETRY_MS_MIN;
-    this.#logger.warn(
-      { err: error, kind: this.#kind },
-      `Can't watch objects of kind ${this.#kind}, retrying in ${this.#retryMs} ms`,
-    );
-    try {
-      await this.#clock.sleep(this.#retryMs, this.#stopped.signal);
-    } catch {
-      return;
+    this.#watching.abort();
+    await new Promise<void>((resolve) => void this.#waiting.push(resolve));
+  }
+
+  async #run(): Promise<void> {
+    const { clock, logger } = this.#deps;
+    const { signal } = this.#stopped;
+    let retryMs = RETRY_MS_MIN;
+    while (!signal.aborted) {
+      const startedMs = clock.monotonicMs();
+      let pauseMs = 0;
+      try {
+        if (this.#version === undefined || this.#waiting.length > 0) await this.#list();
+        else if (await this.#watch()) pauseMs = startedMs + RETRY_MS_MIN - clock.monotonicMs();
+      } catch (error) {
+        if (signal.aborted) return;
+        // A watch without permission starts, and fails a moment later: only a long one was a success.
+        if (clock.monotonicMs() - startedMs > RETRY_MS_MAX) retryMs = RETRY_MS_MIN;
+        pauseMs = retryMs;
+        retryMs = Math.min(RETRY_MS_MAX, 2 * retryMs);
+        logger.warn(
+          { err: error, kind: this.#name },
+          `Can't watch objects of kind ${this.#name}, retrying in ${pauseMs} ms`,
+        );
+      }
+      if (clock.monotonicMs() - startedMs > RETRY_MS_MAX && pauseMs <= 0) retryMs = RETRY_MS_MIN;
+      if (pauseMs > 0) await clock.sleep(pauseMs, signal).catch(() => undefined);
     }
-    this.#retryMs = Math.min(RETRY_MS_MAX, 2 * this.#retryMs);
-    await this.#start();
+  }
+
+  async #list(): Promise<void> {
+    const { kubeConfig, cache } = this.#deps;
+    const { apiVersion, labelSelector } = this.#kind;
+    const waiting = this.#waiting.length;
+    const listed = new WeakSet<Entry>();
+    this.#version = undefined;
+    const version = await listEach(kubeConfig, this.#path, { labelSelector }, (item) => {
+      // The items of a list don't have these fields, the objects of a watch do.
+      const entry = this.#put(Object.assign(item, { apiVersion, kind: this.#name }));
+      if (entry !== undefined) listed.add(entry);
+      return !this.#stopped.signal.aborted;
+    });
+    if (version === undefined) return;
+    for (const namespace of cache.namespaces)
+      for (const [name, entry] of cache.entries(this.#name, namespace))
+        if (!listed.has(entry)) this.#remove(namespace, name);
+    this.#version = version;
+    for (const resolve of this.#waiting.splice(0, waiting)) resolve();
+  }
+
+  /** Resolves to true if the API server has ended the watch. */
+  async #watch(): Promise<boolean> {
+    this.#watching = new AbortController();
+    const { signal } = this.#watching;
+    const { labelSelector } = this.#kind;
+    const ended = Promise.withResolvers<unknown>();
+    signal.addEventListener("abort", () => ended.resolve(undefined));
+    void new BookmarkedWatch(this.#deps.kubeConfig, signal)
+      .watch(
+        this.#path,
+        { labelSelector, resourceVersion: this.#version },
+        (phase, object: KubernetesObject) => {
+          if (signal.aborted) return;
+          if (phase === "ERROR") ended.resolve(object);
+          else this.#onEvent(phase, object);
+        },
+        ended.resolve,
+      )
+      .catch(ended.resolve);
+    const error = await ended.promise;
+    if (signal.aborted) return false;
+    this.#watching.abort();
+    const { name, code, statusCode, message } = (error ?? {}) as Record<string, unknown>;
+    if (code === GONE || statusCode === GONE) this.#version = undefined;
+    else if (error !== null && error !== undefined && name !== "TimeoutError")
+      throw error instanceof Error ? error : new Error(String(message));
+    return true;
+  }
+
+  #onEvent(phase: string, object: KubernetesObject): void {
+    const { namespace = "", name = "", resourceVersion } = object.metadata ?? {};
+    if (phase === "DELETED") this.#remove(namespace, name);
+    else if (phase !== "BOOKMARK") this.#put(object);
+    this.#version = resourceVersion;
+  }
+
+  #put(object: KubernetesObject): Entry | undefined {
+    const { cache, logger } = this.#deps;
+    const { namespace = "", name = "", resourceVersion } = object.metadata ?? {};
+    if (!cache.accepts(namespace)) return undefined;
+    const before = cache.entries(this.#name, namespace).get(name);
+    if (before?.version === resourceVersion) return before;
+    const entry = entryOf(object, this.#kind);
+    if (entry.isTooLarge && before?.isTooLarge !== true)
+      logger.warn({ kind: this.#name, object: keyOf(object) }, "Ignoring an object that is too large");
+    cache.set(this.#name, namespace, name, entry);
+    this.#onChange(object);
+    return entry;
+  }
+
+  #remove(namespace: string, name: string): void {
+    const { cache } = this.#deps;
+    const entry = cache.entries(this.#name, namespace).get(name);
+    if (entry === undefined) return;
+    cache.set(this.#name, namespace, name, undefined);
+    this.#onChange(objectOf(entry));
   }
 }

@@ -14,6 +14,7 @@ import type {
   V1StatefulSet,
 } from "@kubernetes/client-node";
 import { GROUP, KIND, PLURAL, VERSION, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import { heapBytes } from "../base/heap-bytes.ts";
 import { CLUSTER_LABEL, FIELD_MANAGER, MANAGED_BY_LABEL } from "../base/labels.ts";
 import { trimNode } from "./node-state.ts";
 
@@ -27,6 +28,12 @@ export interface Kind {
   readonly trim?: (object: KubernetesObject) => void;
   /** Kept as objects instead of JSON, because all of them are read often. */
   readonly isParsed?: boolean;
+  /** A stricter limit than that for all objects. */
+  readonly isTooLarge?: (object: KubernetesObject) => boolean;
+  /** What is kept of an object that is too large, besides its name. */
+  readonly summary?: (object: KubernetesObject) => object;
+  /** The memory that the operator needs for each object outside the cache. */
+  readonly extraBytes?: number;
 }
 
 /** The kinds that the operator watches, with the type of their objects. */
@@ -45,13 +52,24 @@ export interface Watched {
   Node: V1Node;
 }
 
+/** A reconciliation makes several copies. The resource of the quick start takes about 5 KB. */
+const RESOURCE_BYTES_MAX = 256 * 1024;
+
 const rbac = "rbac.authorization.k8s.io/v1";
 const managed = { labelSelector: `${MANAGED_BY_LABEL}=${FIELD_MANAGER}` };
 // Kubernetes creates these for the operator's StatefulSets.
 const created = { labelSelector: CLUSTER_LABEL };
 
 export const kinds: Readonly<Record<keyof Watched, Kind>> = {
-  [KIND]: { apiVersion: `${GROUP}/${VERSION}`, plural: PLURAL, isParsed: true },
+  [KIND]: { apiVersion: `${GROUP}/${VERSION}`, plural: PLURAL, isParsed: true,
+    isTooLarge: (object) => heapBytes({ ...object, status: undefined }) > RESOURCE_BYTES_MAX,
+    summary: (object) => {
+      const { spec, status } = object as unknown as MetaMasterCluster;
+      const isSmall = heapBytes(status) <= RESOURCE_BYTES_MAX;
+      return { spec: { replicas: spec.replicas }, ...(isSmall ? { status } : {}) };
+    },
+    extraBytes: 5000,
+  },
   StatefulSet: { apiVersion: "apps/v1", plural: "statefulsets", ...managed },
   Pod: { apiVersion: "v1", plural: "pods", ...created, trim: trimPod },
   PersistentVolumeClaim: { apiVersion: "v1", plural: "persistentvolumeclaims", ...created },

@@ -2,15 +2,12 @@ import {
   HttpMethod,
   KubernetesObjectApi,
   PatchStrategy,
-  type KubernetesListObject,
   type KubernetesObject,
   type RequestContext,
   type ResponseContext,
 } from "@kubernetes/client-node";
 import type { Manifest } from "../base/object.ts";
 
-/** A node can have 50 KB, mostly a list of images. */
-const PAGE_OBJECTS = 100;
 /** The type of a response that `processResponse` returns unchanged. */
 const UNCHANGED = "unchanged";
 
@@ -19,32 +16,6 @@ const UNCHANGED = "unchanged";
  * classes and back, which costs memory and drops fields that it doesn't know.
  */
 export class ObjectApi extends KubernetesObjectApi {
-  /**
-   * Lists objects as `convert` returns them. It gets them exactly as the API server sends them, and
-   * runs after each page, so that no more than one page is complete in memory.
-   */
-  async listJson(
-    path: string,
-    labelSelector: string | undefined,
-    convert: (object: KubernetesObject) => KubernetesObject,
-  ): Promise<KubernetesListObject<KubernetesObject>> {
-    const items: KubernetesObject[] = [];
-    for (let next: string | undefined; ;) {
-      const context = this.#request(path, HttpMethod.GET);
-      context.setQueryParam("limit", String(PAGE_OBJECTS));
-      if (labelSelector !== undefined) context.setQueryParam("labelSelector", labelSelector);
-      if (next !== undefined) context.setQueryParam("continue", next);
-      const page: KubernetesListObject<KubernetesObject> = await this.requestPromise(
-        context,
-        UNCHANGED,
-      );
-      items.push(...page.items.map(convert));
-      // The library's type has the name after its conversion.
-      next = (page.metadata as { readonly continue?: string } | undefined)?.continue;
-      if (next === undefined || next === "") return { ...page, items };
-    }
-  }
-
   /**
    * Server-side apply, which takes over fields of other managers. Sends the manifest unchanged, so
    * that the API server can reject misspelled fields. `dryRun`: validates without saving.
@@ -86,7 +57,7 @@ export class ObjectApi extends KubernetesObjectApi {
     return await this.requestPromise<T>(context, UNCHANGED);
   }
 
-  /** The library would drop `metadata.continue` of a list, and with it all pages but the first. */
+  /** The library would drop fields that it doesn't know. */
   protected override async processResponse<T extends KubernetesObject>(
     response: ResponseContext,
     type?: string,

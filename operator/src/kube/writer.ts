@@ -7,6 +7,7 @@ import {
 } from "@kubernetes/client-node";
 import {
   GROUP,
+  KIND,
   PLURAL,
   VERSION,
   type MetaMasterCluster,
@@ -168,8 +169,8 @@ export class Writer {
   }
 
   /** Fails (409) if the resource has changed since it was read. */
-  async updateStatus(cluster: MetaMasterCluster, status: Status): Promise<void> {
-    const { name, namespace = "default" } = cluster.metadata;
+  async updateStatus(cluster: Pick<MetaMasterCluster, "metadata">, status: Status): Promise<void> {
+    const { name, namespace = "default", resourceVersion } = cluster.metadata;
     this.#beforeWrite();
     await this.#custom.replaceNamespacedCustomObjectStatus({
       group: GROUP,
@@ -177,7 +178,8 @@ export class Writer {
       plural: PLURAL,
       namespace,
       name,
-      body: { ...cluster, status },
+      // The API server ignores all but the status.
+      body: { apiVersion: `${GROUP}/${VERSION}`, kind: KIND, metadata: { name, namespace, resourceVersion }, status },
     });
   }
 

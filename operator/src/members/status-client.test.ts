@@ -4,14 +4,18 @@ import { expect, test } from "@jest/globals";
 import { StatusClient } from "./status-client.ts";
 
 const status = { role: "Standby", reason: "follows", epoch: 1, since: "2026-01-01T00:00:00Z" };
+const cautions = Array.from({ length: 100_000 }, () => "");
 
 test.each([
-  ["a status", 0, status],
-  ["an endless answer", Infinity, undefined],
-])("%s", async (_what, padding, expected) => {
+  ["a status", {}, 0, status],
+  ["an endless answer", {}, Infinity, undefined],
+  ["unknown fields", { more: Array.from({ length: 100_000 }, () => ({})) }, 0, status],
+  ["a long text", { reason: "x".repeat(500_000) }, 0, { ...status, reason: "x".repeat(4096) }],
+  ["a long list", { acknowledgedWrites: { durable: true, reason: "", cautions } }, 0, undefined],
+])("%s", async (_what, more, padding, expected) => {
   let sent = 0;
   const server = createServer((_request, response) => {
-    response.write(JSON.stringify(status));
+    response.write(JSON.stringify({ ...status, ...more }));
     const write = (): void => {
       while (sent < padding && !response.destroyed) {
         sent += 65_536;

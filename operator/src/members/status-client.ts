@@ -3,12 +3,18 @@ import { Agent, request as httpsRequest, type RequestOptions } from "node:https"
 import type { V1Pod } from "@kubernetes/client-node";
 import * as z from "zod";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
+import { heapBytes, shortened } from "../base/heap-bytes.ts";
 import { CLUSTER_LABEL } from "../base/labels.ts";
 
 const REQUEST_MS_MAX = 2000;
+// A tenant's pod may answer anything.
 const RESPONSE_BYTES_MAX = 1 << 20;
+/** For all answers from one namespace that are being read. */
+const NAMESPACE_BYTES_MAX = 8 << 20;
+/** For what the operator keeps of an answer. */
+const REPORT_BYTES_MAX = 64 << 10;
 
-const failover = z.looseObject({
+const failover = z.object({
   cause: z.string(),
   from: z.string().optional(),
   to: z.string(),
@@ -23,14 +29,14 @@ const failover = z.looseObject({
 });
 
 /** What the operator uses of a member's `GET /v1/status`. New versions only add fields to it. */
-const report = z.looseObject({
+const report = z.object({
   role: z.enum(["Syncing", "Standby", "Promoting", "Primary", "Fencing", "Halted"]),
   reason: z.string(),
   epoch: z.number(),
   since: z.string(),
-  position: z.looseObject({ slot: z.number() }).optional(),
+  position: z.object({ slot: z.number() }).optional(),
   ship: z
-    .looseObject({
+    .object({
       durableLagSeconds: z.number(),
       lastCheckpointSlot: z.number().optional(),
       lastCheckpointWallMs: z.number().optional(),
@@ -38,7 +44,7 @@ const report = z.looseObject({
     })
     .optional(),
   halt: z
-    .looseObject({ reason: z.string(), message: z.string().optional(), remedy: z.string() })
+    .object({ reason: z.string(), message: z.string().optional(), remedy: z.string() })
     .optional(),
   lastError: z.string().optional(),
   bucketError: z.string().optional(),
@@ -48,10 +54,10 @@ const report = z.looseObject({
   canTakeOver: z.boolean().optional(),
   isCompletingSwitchover: z.boolean().optional(),
   failedCanary: z
-    .looseObject({ member: z.string(), epoch: z.number(), reason: z.string() })
+    .object({ member: z.string(), epoch: z.number(), reason: z.string() })
     .optional(),
   serving: z
-    .looseObject({
+    .object({
       ports: z.array(z.number()).optional(),
       startMs: z.number().optional(),
       problem: z.string().optional(),
@@ -59,7 +65,7 @@ const report = z.looseObject({
     .optional(),
   ineligibleReason: z.string().optional(),
   acknowledgedWrites: z
-    .looseObject({
+    .object({
       durable: z.boolean(),
       reason: z.string(),
       message: z.string().optional(),
@@ -69,11 +75,22 @@ const report = z.looseObject({
   lastFailover: failover.optional(),
 });
 
-export type MemberReport = z.output<typeof report>;
+/** Only the kubectl plugin gets other fields. */
+export type MemberReport = z.output<typeof report> & Readonly<Record<string, unknown>>;
 
-/** Throws if the text is no answer of `GET /v1/status`. */
+/** Keeps unknown fields. Throws if the text is no answer of `GET /v1/status`. */
 export function parseMemberReport(text: string): MemberReport {
-  return report.parse(JSON.parse(text));
+  const answer: unknown = JSON.parse(text);
+  report.parse(answer);
+  return answer as MemberReport;
+}
+
+function smallReport(text: string): MemberReport | undefined {
+  const known = JSON.stringify(report.parse(JSON.parse(text)), (_key, value: unknown) =>
+    typeof value === "string" ? shortened(value) : value,
+  );
+  const small = JSON.parse(known) as MemberReport;
+  return heapBytes(small) > REPORT_BYTES_MAX ? undefined : small;
 }
 
 /** Undefined: no valid answer in time. Throws `TlsError`. */
@@ -94,6 +111,8 @@ interface ClientCertificate {
 /** Requests the members' status from their sidecars. */
 export class StatusClient {
   readonly #certificate: ClientCertificate | undefined;
+  /** By namespace. */
+  readonly #bytesBeingRead = new Map<string, number>();
   readonly #agent = new Agent({ keepAlive: true });
 
   /** `certificate`: the operator's own; undefined: it can only read members without TLS. */
@@ -109,10 +128,10 @@ export class StatusClient {
       const response = isSecure
         ? await answerOf(httpsRequest(path, { signal, ...(await this.#tlsOptions(pod)) }))
         : await answerOf(request(path, { signal }));
-      const text = await readText(response, RESPONSE_BYTES_MAX);
-      if (response.statusCode === 200) return parseMemberReport(text);
+      const text = await this.#readText(response, pod.metadata?.namespace ?? "");
+      if (response.statusCode === 200) return smallReport(text);
       if (response.statusCode !== 403 || !isSecure) return undefined;
-      const reason = messageIn(text).replace("Refused: ", "");
+      const reason = shortened(messageIn(text)).replace("Refused: ", "");
       throw new TlsError(`the member refuses the operator's certificate: ${reason}`);
     } catch (error) {
       if (error instanceof TlsError) throw error;
@@ -121,6 +140,31 @@ export class StatusClient {
       throw new TlsError(`the operator can't verify the member's certificate: ${messageOf(error)}`);
     }
   };
+
+  /** The length in the header may be missing, or wrong if the pod runs something else. */
+  async #readText(response: IncomingMessage, namespace: string): Promise<string> {
+    const chunks: Uint8Array[] = [];
+    let size = 0;
+    try {
+      for await (const chunk of response as AsyncIterable<Uint8Array>) {
+        size += chunk.length;
+        const total = this.#count(namespace, chunk.length);
+        if (size > RESPONSE_BYTES_MAX || total > NAMESPACE_BYTES_MAX)
+          throw new Error("The answer is too long");
+        chunks.push(chunk);
+      }
+      return Buffer.concat(chunks).toString();
+    } finally {
+      this.#count(namespace, -size);
+    }
+  }
+
+  #count(namespace: string, bytes: number): number {
+    const total = (this.#bytesBeingRead.get(namespace) ?? 0) + bytes;
+    if (total === 0) this.#bytesBeingRead.delete(namespace);
+    else this.#bytesBeingRead.set(namespace, total);
+    return total;
+  }
 
   /** The address of a pod changes, so its certificate has the pod's DNS name. */
   async #tlsOptions({ metadata }: V1Pod): Promise<RequestOptions> {
@@ -150,19 +194,7 @@ async function answerOf(sent: ClientRequest): Promise<IncomingMessage> {
   return await promise;
 }
 
-/** The length in the header may be missing, or wrong if the pod runs something else. */
-async function readText(response: IncomingMessage, bytesMax: number): Promise<string> {
-  const chunks: Uint8Array[] = [];
-  let size = 0;
-  for await (const chunk of response as AsyncIterable<Uint8Array>) {
-    size += chunk.length;
-    if (size > bytesMax) throw new Error(`The answer has more than ${bytesMax} bytes`);
-    chunks.push(chunk);
-  }
-  return Buffer.concat(chunks).toString();
-}
-
 function messageIn(problem: string): string {
-  const { message } = z.looseObject({ message: z.string() }).parse(JSON.parse(problem));
+  const { message } = z.object({ message: z.string() }).parse(JSON.parse(problem));
   return message;
 }

@@ -1,9 +1,14 @@
 import { Gauge, type Registry } from "prom-client";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 
+/** What the operator knows even of a resource that is too large. */
+export type CountedCluster = Pick<MetaMasterCluster, "metadata" | "status"> & {
+  readonly spec: { readonly replicas: number };
+};
+
 const LABELS = ["namespace", "metamaster_cluster"] as const;
 
-function labelsOf({ metadata }: MetaMasterCluster): Record<(typeof LABELS)[number], string> {
+function labelsOf({ metadata }: CountedCluster): Record<(typeof LABELS)[number], string> {
   return { namespace: metadata.namespace ?? "default", metamaster_cluster: metadata.name };
 }
 
@@ -13,7 +18,7 @@ function labelsOf({ metadata }: MetaMasterCluster): Record<(typeof LABELS)[numbe
  */
 export function registerClusterMetrics(
   registry: Registry,
-  clusters: () => readonly MetaMasterCluster[],
+  clusters: () => readonly CountedCluster[],
 ): void {
   const registers = [registry];
   void new Gauge({

@@ -1,13 +1,14 @@
 import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from "prom-client";
-import type { MetaMasterCluster } from "../../../crds/src/index.ts";
-import { registerClusterMetrics } from "./cluster-metrics.ts";
+import { registerClusterMetrics, type CountedCluster } from "./cluster-metrics.ts";
 
 export interface OperatorMetricsDeps {
   /** The number of clusters in the work queue. */
   readonly depth: () => number;
   /** The number of write requests since the start. */
   readonly writes: () => number;
-  readonly clusters: () => readonly MetaMasterCluster[];
+  readonly clusters: () => readonly CountedCluster[];
+  /** From 0 to 1. */
+  readonly cacheUsed?: () => number;
 }
 
 /** The operator's metrics (docs/reference/operator-metrics.md). */
@@ -20,7 +21,7 @@ export class OperatorMetrics {
   readonly apiWrites: Counter;
   readonly apiRequests: Counter<"verb" | "resource">;
 
-  constructor({ depth, writes, clusters }: OperatorMetricsDeps) {
+  constructor({ depth, writes, clusters, cacheUsed }: OperatorMetricsDeps) {
     const registers = [this.registry];
     registerClusterMetrics(this.registry, clusters);
     collectDefaultMetrics({ register: this.registry });
@@ -47,6 +48,14 @@ export class OperatorMetrics {
       registers,
       collect() {
         this.set(depth());
+      },
+    });
+    void new Gauge({
+      name: "metamaster_operator_cache_used_ratio",
+      help: "Used share of the memory for watched objects. At 1 the operator stops managing the largest namespace, so raise its memory limit before.",
+      registers,
+      collect() {
+        this.set(cacheUsed?.() ?? 0);
       },
     });
     let counted = 0;

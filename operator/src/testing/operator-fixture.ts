@@ -75,18 +75,18 @@ export class OperatorFixture {
   }
 
   /** Stops the operator and starts another one. */
-  async restartOperator(image = "metamaster:test"): Promise<void> {
+  async restartOperator(image = "metamaster:test", cacheBytes?: number): Promise<void> {
     await this.operator.stop();
     this.logged.length = 0;
-    this.operator = this.#createOperator(image);
+    this.operator = this.#createOperator(image, cacheBytes);
     await this.operator.start();
   }
 
-  #createOperator(image: string): Operator {
+  #createOperator(image: string, cacheBytes?: number): Operator {
     const log = (fields: object, message: string): void =>
       void this.logged.push(`${message} ${JSON.stringify(fields).slice(0, 2000)}`);
     return new Operator(
-      { image, namespace: undefined, clusterWide: true, hasCertificate: false },
+      { image, namespace: undefined, clusterWide: true, hasCertificate: false, cacheBytes },
       {
         kubeConfig: this.#kubeConfig,
         clock: new SystemClock(),

@@ -1,0 +1,82 @@
+import type { Condition } from "../../../../crds/src/index.ts";
+import type { Clock } from "../../../../sidecar/src/base/clock.ts";
+import { statusCodeOf } from "../../kube/api-errors.ts";
+import type { ClusterSummary, ObjectStore } from "../../kube/object-store.ts";
+import type { Writer } from "../../kube/writer.ts";
+
+const REASON = "TooLarge";
+const EFFECT = "Until then the operator neither changes nor deletes this cluster. Its members continue, and fail over.";
+/** Each check lists the namespace. */
+const CHECK_MS = 60_000;
+/** So many statuses are written in one turn of a namespace. */
+const BATCH = 20;
+
+export interface UnmanagedDeps {
+  readonly store: ObjectStore;
+  readonly writer: Pick<Writer, "updateStatus">;
+  readonly clock: Pick<Clock, "wallMs">;
+}
+
+/** Clusters whose objects don't fit into the operator's memory. Their status must say so. */
+export class Unmanaged {
+  readonly #deps: UnmanagedDeps;
+
+  constructor(deps: UnmanagedDeps) {
+    this.#deps = deps;
+  }
+
+  /** `key`: `namespace/name`, or `namespace/` for a suspended namespace. */
+  includes(key: string): boolean {
+    const [namespace = "", name = ""] = key.split("/");
+    const { store } = this.#deps;
+    return store.isSuspended(namespace) || store.tooLarge(namespace, name) !== undefined;
+  }
+
+  /** Resolves to the time in ms until the next call; undefined: not before something changes. */
+  async report(key: string): Promise<number | undefined> {
+    const [namespace = "", name = ""] = key.split("/");
+    if (name === "") return await this.#checkNamespace(namespace);
+    const found = this.#deps.store.tooLarge(namespace, name);
+    if (found === undefined) return undefined;
+    const message = `${found.what} too large for the operator, or nested too deeply. Move long texts and lists into a ConfigMap, and delete what isn't needed. ${EFFECT}`;
+    if (!hasMessage(found.cluster, message)) await this.#write(found.cluster, message);
+    return undefined;
+  }
+
+  async #checkNamespace(namespace: string): Promise<number> {
+    const { store } = this.#deps;
+    if (await store.resume(namespace)) return CHECK_MS;
+    const message = `The objects in the namespace ${namespace} don't fit into the operator's memory. Delete MetaMasterClusters or objects with their label, or raise the operator's memory limit. ${EFFECT}`;
+    const outdated: ClusterSummary[] = [];
+    await store.readSummaries(namespace, (cluster) => {
+      if (!hasMessage(cluster, message)) outdated.push(cluster);
+      return outdated.length < BATCH;
+    });
+    for (const cluster of outdated) await this.#write(cluster, message);
+    return outdated.length < BATCH ? CHECK_MS : 1000;
+  }
+
+  /** Removes what the operator no longer observes, and keeps what it must remember. */
+  async #write(cluster: ClusterSummary, message: string): Promise<void> {
+    const { writer, clock } = this.#deps;
+    const { primary: _p, members: _m, readyReplicas: _r, lag: _l, ...kept } = cluster.status ?? {};
+    const observedGeneration = cluster.metadata.generation ?? 0;
+    const lastTransitionTime = new Date(clock.wallMs()).toISOString().replace(/\.\d+Z$/, "Z");
+    const shared = { reason: REASON, message, lastTransitionTime, observedGeneration };
+    const conditions: Condition[] = [
+      { type: "Ready", status: "Unknown", ...shared },
+      { type: "Degraded", status: "True", ...shared },
+    ];
+    try {
+      await writer.updateStatus(cluster, { ...kept, conditions, phase: REASON, observedGeneration });
+    } catch (error) {
+      // The resource has changed in the meantime, and is checked again.
+      if (statusCodeOf(error) !== 404 && statusCodeOf(error) !== 409) throw error;
+    }
+  }
+}
+
+function hasMessage({ metadata, status }: ClusterSummary, message: string): boolean {
+  const isCurrent = status?.observedGeneration === metadata.generation;
+  return isCurrent && status?.conditions?.some((each) => each.message === message) === true;
+}

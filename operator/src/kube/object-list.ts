@@ -1,0 +1,61 @@
+import {
+  ApiException,
+  HttpMethod,
+  RequestContext,
+  type KubeConfig,
+  type KubernetesObject,
+} from "@kubernetes/client-node";
+import { fetch } from "undici";
+import { ListSplitter } from "./list-splitter.ts";
+
+const PAGE_OBJECTS = 100;
+
+export interface ListQuery {
+  readonly labelSelector?: string | undefined;
+  readonly fieldSelector?: string;
+}
+
+/**
+ * Lists objects exactly as the API server sends them. Only one of them is in memory at a time, as
+ * long as `take` doesn't keep it. Resolves to the version of the list; undefined: `take` has
+ * returned false to stop it.
+ */
+export async function listEach(
+  kubeConfig: KubeConfig,
+  path: string,
+  query: ListQuery,
+  take: (object: KubernetesObject) => boolean,
+): Promise<string | undefined> {
+  for (let next = ""; ;) {
+    const splitter = new ListSplitter();
+    const page = { ...query, limit: String(PAGE_OBJECTS), continue: next };
+    for await (const chunk of await bodyOf(kubeConfig, path, page))
+      for (const item of splitter.push(chunk))
+        if (!take(JSON.parse(item) as KubernetesObject)) return undefined;
+    const { metadata } = JSON.parse(splitter.rest) as {
+      readonly metadata: { readonly continue?: string; readonly resourceVersion: string };
+    };
+    next = metadata.continue ?? "";
+    if (next === "") return metadata.resourceVersion;
+  }
+}
+
+/** The library would read the whole body first. */
+async function bodyOf(
+  kubeConfig: KubeConfig,
+  path: string,
+  query: Readonly<Record<string, string | undefined>>,
+): Promise<AsyncIterable<Uint8Array>> {
+  const url = new URL(`${kubeConfig.getCurrentCluster()?.server ?? ""}${path}`);
+  for (const [name, value = ""] of Object.entries(query))
+    if (value !== "") url.searchParams.set(name, value);
+  const context = new RequestContext(url.href, HttpMethod.GET);
+  await kubeConfig.applySecurityAuthentication(context);
+  const dispatcher = context.getDispatcher();
+  const response = await fetch(url, {
+    headers: context.getHeaders(),
+    ...(dispatcher === undefined ? {} : { dispatcher }),
+  });
+  if (response.status === 200 && response.body !== null) return response.body;
+  throw new ApiException(response.status, `Can't list ${path}`, await response.text(), {});
+}
