@@ -6,6 +6,6 @@ description:
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-# Native sidecars (init containers with restartPolicy: Always) are enabled by default since 1.29.
-kubeVersion: ">=1.29.0-0"
+# ValidatingAdmissionPolicy is stable since 1.30.
+kubeVersion: ">=1.30.0-0"
 keywords: [rocksdb, metadata, replication, failover, object-store]

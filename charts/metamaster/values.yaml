@@ -77,6 +77,12 @@ rbac:
   # Let users with the ClusterRoles view, edit and admin read or manage MetaMasterClusters.
   aggregate: true
 
+# A ValidatingAdmissionPolicy that limits what the operator's ServiceAccount can write. SECURITY.md says what it prevents.
+admissionPolicy:
+  enabled: true
+  # The operator may write only to namespaces with all of these labels. By default it may write to all but kube-*.
+  namespaceLabels: {}
+
 # podMonitor and prometheusRule need the Prometheus operator.
 podMonitor:
   enabled: false

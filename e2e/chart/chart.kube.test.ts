@@ -37,6 +37,7 @@ const all = {
   prometheusRule: { enabled: true, runbookBaseUrl: "https://example.com/runbooks" },
   dashboard: { enabled: true, annotations: { folder: "MetaMaster" } },
   tls: { secretName: "metamaster-client" },
+  admissionPolicy: { namespaceLabels: { "example.com/tenant": "true", team: "storage" } },
   networkPolicy: {
     enabled: true,
     memberNamespaces: ["meta"],
@@ -110,7 +111,7 @@ describe.each(Object.entries(matrix))("the chart with %s", (_name, values) => {
     for (const { kind, metadata } of objects) {
       expect([kind, metadata.namespace === undefined]).toEqual([
         kind,
-        /^(Cluster|Custom)/.test(kind),
+        /^(Cluster|Custom|Validating)/.test(kind),
       ]);
     }
   });

@@ -8,6 +8,7 @@ import { startApiServer, type ApiServer } from "../cluster/api-server.ts";
 import { untilEstablished } from "../cluster/established.ts";
 import { until } from "../tools/wait.ts";
 import { chart, Helm, root } from "./helm.ts";
+import { admitted, denied, existing, statefulSet, type PolicyCase } from "./policy-cases.ts";
 
 // Runs the operator with the service account of the chart and only its permissions.
 
@@ -22,7 +23,7 @@ const logged: string[] = [];
 beforeAll(async () => {
   helm = await Helm.open();
   server = await startApiServer();
-  for (const name of ["metamaster-system", "meta"])
+  for (const name of ["metamaster-system", "meta", "hosts"])
     await server.kubectl(["create", "namespace", name]);
 }, 30 * 60_000);
 
@@ -40,6 +41,23 @@ async function install(...values: string[]): Promise<void> {
   const args = ["upgrade", "--install", "metamaster", chart, "-n", "metamaster-system", ...values];
   await helm.run(args, server.kubeconfig);
   await untilEstablished(server);
+}
+
+/** Returns the error, or "admitted". */
+async function asOperator({ args, stdin }: Omit<PolicyCase, "what">): Promise<string> {
+  return await server.kubectl([...args, "--as", ACCOUNT], JSON.stringify(stdin ?? {})).then(
+    () => "admitted",
+    (error: unknown) => String(error),
+  );
+}
+
+/** The API server needs a moment until a policy is in force. */
+async function untilAnswered(namespace: string, answer: string): Promise<void> {
+  const args = ["create", "-n", namespace, "--dry-run=server", "-f", "-"];
+  await untilLogged(`a StatefulSet in ${namespace} gets "${answer}"`, async () => {
+    logged[0] = await asOperator({ args, stdin: statefulSet({}) });
+    return logged[0].includes(answer);
+  });
 }
 
 async function startOperator(namespace?: string): Promise<void> {
@@ -96,17 +114,18 @@ function expectNothingForbidden(): void {
 async function createCluster(): Promise<void> {
   await server.kubectl(["apply", "-n", "meta", "-f", "-"], quickstart);
   await untilReconciled();
+  expectNothingForbidden();
   for (const kind of ["statefulset", "serviceaccount", "role", "rolebinding"]) {
     expect(await get(kind, "meta")).toMatch(/\/meta$/);
   }
   expect(await get("services")).toContain("service/meta-primary");
   expect(await get("poddisruptionbudget", "meta-primary")).not.toBe("");
-  expectNothingForbidden();
 }
 
 describe("an operator for all namespaces", () => {
   test("creates every object of a cluster and deletes the ClusterRoleBinding with it", async () => {
     await install();
+    await untilAnswered("kube-system", "namespaces of Kubernetes");
     await startOperator();
     await createCluster();
     expect(await get("clusterrolebinding", "metamaster:meta:meta")).not.toBe("");
@@ -186,6 +205,34 @@ describe("an operator for all namespaces", () => {
     await expect(server.kubectl([...admin, "--as", ACCOUNT])).rejects.toThrow(
       /attempting to grant RBAC permissions/,
     );
+  });
+});
+
+describe("the admission policy", () => {
+  beforeAll(async () => {
+    const list = JSON.stringify({ apiVersion: "v1", kind: "List", items: existing });
+    await server.kubectl(["create", "-n", "meta", "-f", "-"], list);
+    const kept = quickstart.replace(/^ {2}name: meta$/m, "  name: kept");
+    await server.kubectl(["create", "-n", "meta", "-f", "-"], kept);
+    await server.kubectl(["label", "namespace", "hosts", "metamaster.io/host-access=true"]);
+  });
+
+  test.each(admitted)("admits $what", async ({ args, stdin = {} }) => {
+    expect(await asOperator({ args: [...args, "--dry-run=server"], stdin })).toBe("admitted");
+  });
+
+  describe.each(Object.entries(denied))("says '%s' for", (message, cases) => {
+    test.each(cases)("$what", async (request) => {
+      expect(await asOperator(request)).toContain(message);
+    });
+  });
+
+  test("can limit the operator to namespaces with a label", async () => {
+    await install("--set-string", "admissionPolicy.namespaceLabels.tenant=true");
+    await untilAnswered("meta", "only to namespaces with the label tenant=true");
+    await server.kubectl(["label", "namespace", "meta", "tenant=true"]);
+    await untilAnswered("meta", "admitted");
+    await server.kubectl(["delete", "mmc", "kept", "-n", "meta"]);
   });
 });
 

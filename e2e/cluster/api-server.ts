@@ -186,6 +186,7 @@ async function launch(kube: string): Promise<Started> {
       "service-cluster-ip-range": "10.0.0.0/16",
       "cert-dir": join(folder, "run"),
       "authorization-mode": "RBAC",
+      "allow-privileged": true,
       "token-auth-file": join(folder, "tokens.csv"),
       // This plugin needs default service accounts, which no controller creates here.
       "disable-admission-plugins": "ServiceAccount",
