@@ -1804,3 +1804,107 @@ spec:
             matchLabels:
               app.kubernetes.io/name: metamaster-operator
               app.kubernetes.io/instance: metamaster
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: metamaster-operator.metamaster-system
+  labels:
+    app.kubernetes.io/name: metamaster-operator
+    app.kubernetes.io/instance: metamaster
+    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/part-of: metamaster
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups:
+          - ""
+          - apps
+          - policy
+          - rbac.authorization.k8s.io
+          - coordination.k8s.io
+          - metamaster.io
+        apiVersions:
+          - "*"
+        operations:
+          - CREATE
+          - UPDATE
+          - DELETE
+        resources:
+          - "*"
+          - pods/status
+    excludeResourceRules:
+      - apiGroups:
+          - ""
+        apiVersions:
+          - "*"
+        operations:
+          - CREATE
+        resources:
+          - events
+  matchConditions:
+    - name: operator
+      expression: request.userInfo.username == 'system:serviceaccount:metamaster-system:metamaster-operator'
+    - name: not-its-own-lease
+      expression: "!(request.kind.kind == 'Lease' && request.namespace == 'metamaster-system' && request.name == 'metamaster-operator')"
+  variables:
+    - name: kind
+      expression: request.kind.kind
+    - name: written
+      expression: "request.operation == 'DELETE' ? '' : variables.kind"
+    - name: versions
+      expression: "[object, oldObject].filter(o, o != null)"
+    - name: cluster
+      expression: variables.versions[0].metadata.?labels[?'metamaster.io/cluster'].orValue('')
+    - name: objectName
+      expression: variables.versions[0].metadata.name
+    - name: space
+      expression: "variables.kind == 'ClusterRoleBinding' ? (variables.objectName + ':').split(':')[1] : request.namespace"
+    - name: spaceLabels
+      expression: "variables.kind == 'ClusterRoleBinding' || !has(namespaceObject.metadata.labels) ? {} : namespaceObject.metadata.labels"
+    - name: pod
+      expression: object.spec.template.spec
+  validations:
+    - expression: variables.kind != 'MetaMasterCluster' || (request.operation == 'UPDATE' && object.metadata.generation == oldObject.metadata.generation)
+      message: the operator may not change the spec of a MetaMasterCluster
+    - expression: variables.kind == 'MetaMasterCluster' || !variables.space.startsWith('kube-')
+      message: the operator may not write to the namespaces of Kubernetes; create the cluster in another namespace
+    - expression: "variables.kind == 'MetaMasterCluster' || (variables.cluster != '' && variables.versions.all(o, o.metadata.?labels[?'metamaster.io/cluster'].orValue('') == variables.cluster) && (variables.kind == 'ClusterRoleBinding' ? variables.objectName == 'metamaster:' + variables.space + ':' + variables.cluster : (variables.objectName + '-').startsWith((variables.kind == 'PersistentVolumeClaim' ? 'data-' : '') + variables.cluster + '-')))"
+      message: the operator may write only objects that are named after a cluster and have its label metamaster.io/cluster
+    - expression: "!(variables.written in ['Pod', 'PersistentVolumeClaim']) || request.operation == 'UPDATE' || request.dryRun"
+      message: the operator may create pods and volume claims only as a dry run
+    - expression: variables.written != 'Pod' || request.operation == 'CREATE' || (object.spec == oldObject.spec && object.status == oldObject.status)
+      message: the operator may change only the metadata of a pod
+    - expression: variables.written != 'Service' || (object.spec.type != 'ExternalName' && object.spec.?externalIPs.orValue([]).all(ip, oldObject != null && ip in oldObject.spec.?externalIPs.orValue([])) && object.spec.?selector[?'metamaster.io/cluster'].orValue('') == variables.cluster)
+      message: a Service of the operator must select the pods of its cluster, and may have neither externalIPs nor the type ExternalName
+    - expression: "!(variables.written in ['StatefulSet', 'PodDisruptionBudget']) || object.spec.?selector.?matchLabels[?'metamaster.io/cluster'].orValue('') == variables.cluster"
+      message: the operator may select only the pods of the object's cluster
+    - expression: variables.written != 'Role' || object.rules == null || object.rules.all(rule, (rule.resources == ['leases'] && rule.verbs == ['create']) || (size(rule.?resourceNames.orValue([])) > 0 && ( (rule.resources == ['leases'] && rule.resourceNames == [variables.cluster]) || (rule.resourceNames.all(name, name.startsWith(variables.cluster + '-')) && ( rule.resources == ['pods/status'] || (rule.resources == ['pods'] && rule.verbs.all(verb, verb in ['get', 'watch', 'delete'])))))))
+      message: a Role of the operator may grant only what a member needs
+    - expression: "!(variables.written in ['RoleBinding', 'ClusterRoleBinding']) || (object.roleRef.kind + ' ' + object.roleRef.name == (variables.written == 'RoleBinding' ? 'Role ' + variables.cluster : 'ClusterRole metamaster-member') && object.?subjects.orValue([]).all(s, s.kind == 'ServiceAccount' && s.?namespace.orValue(variables.space) == variables.space))"
+      message: the operator may bind only a member's roles, and only to ServiceAccounts of the cluster's namespace
+    - expression: variables.written != 'StatefulSet' || variables.spaceLabels[?'metamaster.io/host-access'] == optional.of('true') || ( !variables.pod.?hostNetwork.orValue(false) && !variables.pod.?hostPID.orValue(false) && !variables.pod.?hostIPC.orValue(false) && !variables.pod.?securityContext.?windowsOptions.?hostProcess.orValue(false) && variables.pod.?volumes.orValue([]).all(v, !has(v.hostPath)) && (variables.pod.containers + variables.pod.?initContainers.orValue([])).all(c, !c.?securityContext.?privileged.orValue(false) && c.?securityContext.?capabilities.?add.orValue([]).all(name, name in [ 'AUDIT_WRITE', 'CHOWN', 'DAC_OVERRIDE', 'FOWNER', 'FSETID', 'IPC_LOCK', 'KILL', 'MKNOD', 'NET_BIND_SERVICE', 'SETFCAP', 'SETGID', 'SETPCAP', 'SETUID', 'SYS_CHROOT', 'SYS_NICE', 'SYS_PTRACE', 'SYS_RESOURCE'])))
+      message: privileged containers, hostPath, the node's namespaces and capabilities such as SYS_ADMIN need the label metamaster.io/host-access=true on the namespace; ask an administrator to add it
+    - expression: variables.written != 'StatefulSet' || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('').resource('secrets').check('get').allowed()
+      message: the pods' ServiceAccount may get secrets in the whole Kubernetes cluster; use one with fewer permissions
+    - expression: variables.written != 'StatefulSet' || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('').resource('secrets').check('list').allowed()
+      message: the pods' ServiceAccount may list secrets in the whole Kubernetes cluster; use one with fewer permissions
+    - expression: variables.written != 'StatefulSet' || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('').resource('pods').check('create').allowed()
+      message: the pods' ServiceAccount may create pods in the whole Kubernetes cluster; use one with fewer permissions
+    - expression: variables.written != 'StatefulSet' || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('rbac.authorization.k8s.io').resource('clusterrolebindings').check('create').allowed()
+      message: the pods' ServiceAccount may create clusterrolebindings in the whole Kubernetes cluster; use one with fewer permissions
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: metamaster-operator.metamaster-system
+  labels:
+    app.kubernetes.io/name: metamaster-operator
+    app.kubernetes.io/instance: metamaster
+    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/part-of: metamaster
+spec:
+  policyName: metamaster-operator.metamaster-system
+  validationActions:
+    - Deny

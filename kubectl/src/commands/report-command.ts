@@ -31,14 +31,16 @@ export async function reportCommand(
   const path =
     file ??
     `metamaster-${observation.cluster.metadata.name}-${time.slice(0, 19).replaceAll(":", "")}.txt`;
-  const redactor = new Redactor();
-  // Objects first: the redactor removes from the logs what it finds in them.
-  const objects = await objectSections(api, observation, redactor);
+  const objects = await objectsOf(api, observation);
+  const redactor = new Redactor(objects);
+  const operators = `/api/v1/pods?labelSelector=${encodeURIComponent(OPERATOR)}`;
   const text = [
     `MetaMaster report of ${time}, kubectl-metamaster ${version}.`,
-    "Secrets were removed as far as they can be recognized. Read it before you share it.",
+    "Values from the spec were removed. Logs may hold other secrets: read it before you share it.",
     section("status", redactor.text(screen(observation))),
-    ...objects,
+    ...objects.map(([title, value]) =>
+      section(title, JSON.stringify(redactor.object(value), undefined, 1)),
+    ),
     section("events", redactor.text(await eventsOf(api, observation.cluster.metadata.name))),
     section(
       "logs of the members",
@@ -47,11 +49,7 @@ export async function reportCommand(
     section(
       "logs of the operator",
       redactor.text(
-        await logsOf(
-          api,
-          `/api/v1/pods?labelSelector=${encodeURIComponent(OPERATOR)}`,
-          clock.wallMs() - since,
-        ),
+        await logsOf(api, operators, clock.wallMs() - since, ({ text: line }) => !isAboutOthers(line, observation.cluster)),
       ),
     ),
   ].join("\n");
@@ -72,11 +70,11 @@ function screen(observation: Observation): string {
   return statusText(statusView(observation), options);
 }
 
-async function objectSections(
+/** Each with its title. */
+async function objectsOf(
   api: KubeApi,
   { cluster, members }: Observation,
-  redactor: Redactor,
-): Promise<string[]> {
+): Promise<(readonly [string, unknown])[]> {
   const { name } = cluster.metadata;
   const inNamespace = `namespaces/${api.namespace}`;
   const own = `labelSelector=${encodeURIComponent(`metamaster.io/cluster=${name}`)}`;
@@ -99,7 +97,7 @@ async function objectSections(
     ["resource", cluster] as const,
     ["members' answers", Object.fromEntries(reports)] as const,
     ...found,
-  ].map(([title, value]) => section(title, JSON.stringify(redactor.object(value), undefined, 1)));
+  ];
 }
 
 /** Of the cluster and everything that is named after it, such as its pods. */
@@ -121,13 +119,21 @@ async function eventsOf(api: KubeApi, name: string): Promise<string> {
   }
 }
 
-async function logsOf(api: KubeApi, path: string, sinceMs: number): Promise<string> {
+async function logsOf(api: KubeApi, path: string, sinceMs: number, isWanted = (_line: LogLine): boolean => true): Promise<string> {
   try {
     const { items } = await api.get<{ readonly items: V1Pod[] }>(path);
-    return (await new MemberLogs(api, sinceMs).read(items)).map(lineOf).join("\n");
+    return (await new MemberLogs(api, sinceMs).read(items)).filter(isWanted).map(lineOf).join("\n");
   } catch (error) {
     return `not available: ${messageOf(error)}`;
   }
+}
+
+/** The operator's lines about other clusters may quote their secrets, which are not known here. */
+function isAboutOthers(line: string, { metadata }: Observation["cluster"]): boolean {
+  const own = `${metadata.namespace ?? ""}/${metadata.name}-`;
+  const key = /"(?:key|object)":"([^"]*)"/.exec(line)?.[1];
+  const namespace = /"namespace":"([^"]*)"/.exec(line)?.[1] ?? metadata.namespace;
+  return key === undefined ? namespace !== metadata.namespace : !`${key}-`.startsWith(own);
 }
 
 function lineOf({ time, pod, container, text }: LogLine): string {

@@ -1,13 +1,20 @@
-import type { KubeConfig, V1PersistentVolume, V1Pod } from "@kubernetes/client-node";
+import type { KubeConfig, V1Container, V1PersistentVolume, V1Pod } from "@kubernetes/client-node";
+import { heapBytes } from "../base/heap-bytes.ts";
 import type { Manifest } from "../base/object.ts";
 import { apiMessage, statusCodeOf } from "./api-errors.ts";
 import { ObjectApi } from "./object-api.ts";
+import { listEach } from "./object-list.ts";
+
+/** Enough for 100 containers. The pods belong to any tenant. */
+const REQUESTS_BYTES_MAX = 64 * 1024;
 
 /** Requests that change nothing, for what is needed too rarely to watch it. */
 export class ApiLookup {
+  readonly #kubeConfig: KubeConfig;
   readonly #api: ObjectApi;
 
   constructor(kubeConfig: KubeConfig) {
+    this.#kubeConfig = kubeConfig;
     this.#api = kubeConfig.makeApiClient(ObjectApi);
   }
 
@@ -29,12 +36,18 @@ export class ApiLookup {
     return await this.#find(`/api/v1/namespaces/${namespace}/pods/${name}`);
   }
 
-  /** The pods of all namespaces that use the node's resources. */
+  /** The pods of all namespaces that use the node's resources, with only what says how much. */
   async podsOn(node: string): Promise<readonly V1Pod[]> {
     const fieldSelector = `spec.nodeName=${node},status.phase!=Succeeded,status.phase!=Failed`;
     // Only the API server's cache has an index of the pods by node.
     const query = { fieldSelector, resourceVersion: "0" };
-    return (await this.#api.getJson<{ readonly items: V1Pod[] }>("/api/v1/pods", query)).items;
+    const pods: V1Pod[] = [];
+    await listEach(this.#kubeConfig, "/api/v1/pods", query, (pod) => {
+      const requests = requestsOf(pod);
+      if (heapBytes(requests) <= REQUESTS_BYTES_MAX) pods.push(requests);
+      return true;
+    });
+    return pods;
   }
 
   async volume(name: string): Promise<V1PersistentVolume | undefined> {
@@ -54,4 +67,16 @@ export class ApiLookup {
       throw error;
     }
   }
+}
+
+function requestsOf({ metadata, spec }: V1Pod): V1Pod {
+  const { priority, overhead, resources, containers, initContainers } = spec ?? {};
+  return {
+    metadata: { uid: metadata?.uid },
+    spec: { priority, overhead, resources, containers: containers?.map(containerRequestsOf), initContainers: initContainers?.map(containerRequestsOf) },
+  } as V1Pod;
+}
+
+function containerRequestsOf({ resources, restartPolicy }: V1Container): object {
+  return { resources, restartPolicy };
 }

@@ -59,8 +59,8 @@ export interface InformerDeps {
  * Objects are plain JSON: what the library's types declare as Date is a string.
  */
 export class Informer {
+  readonly kind: Kind;
   readonly #name: string;
-  readonly #kind: Kind;
   readonly #path: string;
   readonly #deps: InformerDeps;
   readonly #onChange: (object: KubernetesObject) => void;
@@ -78,7 +78,7 @@ export class Informer {
     onChange: (object: KubernetesObject) => void,
   ) {
     this.#name = name;
-    this.#kind = kind;
+    this.kind = kind;
     this.#path = pathOf(kind, kind.clusterScoped === true ? undefined : deps.namespace);
     this.#deps = deps;
     this.#onChange = onChange;
@@ -132,7 +132,7 @@ export class Informer {
 
   async #list(): Promise<void> {
     const { kubeConfig, cache } = this.#deps;
-    const { apiVersion, labelSelector } = this.#kind;
+    const { apiVersion, labelSelector } = this.kind;
     const waiting = this.#waiting.length;
     const listed = new WeakSet<Entry>();
     this.#version = undefined;
@@ -154,7 +154,7 @@ export class Informer {
   async #watch(): Promise<boolean> {
     this.#watching = new AbortController();
     const { signal } = this.#watching;
-    const { labelSelector } = this.#kind;
+    const { labelSelector } = this.kind;
     const ended = Promise.withResolvers<unknown>();
     signal.addEventListener("abort", () => ended.resolve(undefined));
     void new BookmarkedWatch(this.#deps.kubeConfig, signal)
@@ -180,7 +180,8 @@ export class Informer {
   }
 
   #onEvent(phase: string, object: KubernetesObject): void {
-    const { namespace = "", name = "", resourceVersion } = object.metadata ?? {};
+    const { name = "", resourceVersion } = object.metadata ?? {};
+    const namespace = object.metadata?.namespace ?? this.kind.tenantOf?.(name) ?? "";
     if (phase === "DELETED") this.#remove(namespace, name);
     else if (phase !== "BOOKMARK") this.#put(object);
     this.#version = resourceVersion;
@@ -188,11 +189,12 @@ export class Informer {
 
   #put(object: KubernetesObject): Entry | undefined {
     const { cache, logger } = this.#deps;
-    const { namespace = "", name = "", resourceVersion } = object.metadata ?? {};
+    const { name = "", resourceVersion } = object.metadata ?? {};
+    const namespace = object.metadata?.namespace ?? this.kind.tenantOf?.(name) ?? "";
     if (!cache.accepts(namespace)) return undefined;
     const before = cache.entries(this.#name, namespace).get(name);
     if (before?.version === resourceVersion) return before;
-    const entry = entryOf(object, this.#kind);
+    const entry = entryOf(object, this.kind);
     if (entry.isTooLarge && before?.isTooLarge !== true)
       logger.warn({ kind: this.#name, object: keyOf(object) }, "Ignoring an object that is too large");
     cache.set(this.#name, namespace, name, entry);

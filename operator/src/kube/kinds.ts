@@ -32,6 +32,8 @@ export interface Kind {
   readonly isTooLarge?: (object: KubernetesObject) => boolean;
   /** What is kept of an object that is too large, besides its name. */
   readonly summary?: (object: KubernetesObject) => object;
+  /** For a cluster-scoped object: the namespace that its memory counts for. */
+  readonly tenantOf?: (name: string) => string;
   /** The memory that the operator needs for each object outside the cache. */
   readonly extraBytes?: number;
 }
@@ -52,7 +54,7 @@ export interface Watched {
   Node: V1Node;
 }
 
-/** A reconciliation makes several copies. The resource of the quick start takes about 5 KB. */
+/** A reconciliation makes several copies. */
 const RESOURCE_BYTES_MAX = 256 * 1024;
 
 const rbac = "rbac.authorization.k8s.io/v1";
@@ -85,6 +87,7 @@ export const kinds: Readonly<Record<keyof Watched, Kind>> = {
     plural: "clusterrolebindings",
     ...managed,
     clusterScoped: true,
+    tenantOf: (name) => name.split(":")[1] ?? "",
   },
   Node: { apiVersion: "v1", plural: "nodes", clusterScoped: true, trim: trimNode, isParsed: true },
 };

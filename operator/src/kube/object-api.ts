@@ -37,12 +37,8 @@ export class ObjectApi extends KubernetesObjectApi {
     return await this.requestPromise(context);
   }
 
-  async getJson<T extends object>(
-    path: string,
-    query: Readonly<Record<string, string>> = {},
-  ): Promise<T> {
+  async getJson<T extends object>(path: string): Promise<T> {
     const context = this.#request(path, HttpMethod.GET);
-    for (const [name, value] of Object.entries(query)) context.setQueryParam(name, value);
     return await this.requestPromise<T>(context, UNCHANGED);
   }
 

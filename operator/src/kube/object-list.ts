@@ -13,6 +13,7 @@ const PAGE_OBJECTS = 100;
 export interface ListQuery {
   readonly labelSelector?: string | undefined;
   readonly fieldSelector?: string;
+  readonly resourceVersion?: string;
 }
 
 /**
@@ -28,7 +29,7 @@ export async function listEach(
 ): Promise<string | undefined> {
   for (let next = ""; ;) {
     const splitter = new ListSplitter();
-    const page = { ...query, limit: String(PAGE_OBJECTS), continue: next };
+    const page = { ...query, limit: String(PAGE_OBJECTS), continue: next, ...(next === "" ? {} : { resourceVersion: "" }) };
     for await (const chunk of await bodyOf(kubeConfig, path, page))
       for (const item of splitter.push(chunk))
         if (!take(JSON.parse(item) as KubernetesObject)) return undefined;

@@ -10,7 +10,7 @@ import { nodeState } from "./node-state.ts";
 import { entryOf, ObjectCache, objectOf, type Entry } from "./object-cache.ts";
 import { listEach } from "./object-list.ts";
 
-/** A reconciliation parses all objects of its cluster. 99 members take about half of this. */
+/** A reconciliation parses all objects of its cluster. */
 const CLUSTER_BYTES_MAX = 4 * 1024 * 1024;
 
 /** What the store has even of a resource that is too large. */
@@ -159,12 +159,11 @@ export class ObjectStore {
   /** Starts to load a suspended namespace if it fits into the cache by now. Returns whether it does. */
   async resume(namespace: string): Promise<boolean> {
     if (this.#cache.accepts(namespace)) return true;
-    const informers = [...this.#informers].filter(
-      ([kind]) => kinds[kind as keyof Watched].clusterScoped !== true,
-    );
+    const informers = [...this.#informers].filter(([kind]) => kind !== "Node");
     let bytes = 0;
     const fits = (): boolean => bytes <= this.#cache.roomBytes;
-    for (const [kind] of informers) {
+    for (const [kind, informer] of informers) {
+      if (informer.kind.clusterScoped === true) continue;
       await this.#readEntries(kind as keyof Watched, namespace, (entry) => {
         bytes += entry.bytes;
         return fits();
@@ -189,8 +188,9 @@ export class ObjectStore {
     );
   }
 
-  #get(kind: string, name: string, namespace = ""): KubernetesObject | undefined {
-    const entry = this.#complete(kind, namespace).get(name);
+  #get(kind: string, name: string, namespace?: string): KubernetesObject | undefined {
+    const tenant = namespace ?? this.#informers.get(kind)?.kind.tenantOf?.(name) ?? "";
+    const entry = this.#complete(kind, tenant).get(name);
     return entry && wholeObject(entry);
   }
 

@@ -1,0 +1,102 @@
+import { expect } from "@jest/globals";
+import type { Cluster } from "../../cluster/cluster.ts";
+import type { StoreServer } from "../../servers/server.ts";
+import { eventually } from "../../tools/wait.ts";
+import { installOperator, MetaCluster, operatorMetrics } from "../meta-cluster.ts";
+import { whileServing } from "../service-client.ts";
+import { setUpTestBed } from "../test-bed.ts";
+
+// What a tenant in the namespace `other` can do to the cluster `meta` in the namespace `default`.
+let cluster: Cluster;
+let store: StoreServer;
+let meta: MetaCluster;
+
+const scenario = setUpTestBed(1, async (testBed) => {
+  ({ cluster, store } = testBed);
+  await installOperator(cluster, undefined, ["replicas=1"]);
+  meta = await MetaCluster.create(cluster, store, "meta", { replicas: 2 });
+  await meta.apply();
+  await meta.untilStable(2);
+  await cluster.kubectl(["create", "namespace", "other"]);
+  const { data } = await cluster.api.get("secret", "meta-bucket");
+  await createInOther({ apiVersion: "v1", kind: "Secret", metadata: { name: "meta-bucket" }, data });
+});
+
+async function createInOther(manifest: object): Promise<void> {
+  const args = ["create", "-n", "other", "--validate=false", "-f", "-"];
+  await cluster.kubectl(args, JSON.stringify(manifest));
+}
+
+async function createCluster(name: string, url = meta.bucket.url, pod = {}): Promise<void> {
+  const options = { replicas: 1, bucket: { ...meta.bucket, url }, pod };
+  await createInOther((await MetaCluster.create(cluster, store, name, options)).manifest());
+}
+
+/** Returns the message of the condition. */
+async function untilReason(name: string, type: string, reason: string): Promise<string> {
+  return await eventually(`${type} of other/${name} is ${reason}`, async () => {
+    const { status } = (await cluster.api.get("mmc", name, "other")) as {
+      status?: { conditions?: { type: string; reason: string; message: string }[] };
+    };
+    const found = status?.conditions?.find((each) => each.type === type);
+    if (found?.reason !== reason) throw new Error(JSON.stringify(found));
+    return found.message;
+  });
+}
+
+scenario("resources with credentials and the same or a nested prefix disturb nothing", async () => {
+  const [before, epoch] = [await meta.pods(), await epochOfMeta()];
+  await whileServing(meta, "overlapping prefixes", async () => {
+    await createCluster("meta");
+    await createCluster("renamed");
+    await createCluster("inner", `${meta.bucket.url}/tables/0`);
+    await untilReason("meta", "PrimaryElected", "LedElsewhere");
+    const halt = await untilReason("renamed", "Degraded", "MemberHalted");
+    expect(halt).toMatch(/belongs to the cluster meta.*Check `bucket\.url`/);
+    await untilReason("inner", "PrimaryElected", "Elected");
+  });
+  expect([await meta.pods(), await epochOfMeta()]).toEqual([before, epoch]);
+  await cluster.kubectl(["delete", "mmc", "renamed", "inner", "-n", "other"]);
+});
+
+async function epochOfMeta(): Promise<unknown> {
+  return ((await meta.get())["status"] as { epoch?: number }).epoch;
+}
+
+scenario("another pod can't change a member through its port", async () => {
+  const { address } = await meta.primaryAndNode();
+  for (const call of ["barrier", "switchover", "checkpoint", "resume", "verify"]) {
+    const answer = await fetch(`http://${address}:8400/v1/${call}`, { method: "POST" });
+    expect([call, answer.status]).toEqual([call, 403]);
+  }
+  await expect(fetch(`http://${address}:8401/v1/status`)).rejects.toThrow();
+});
+
+scenario("a cluster moves to another namespace with its data", async () => {
+  const { address } = await meta.primaryAndNode();
+  const put = await fetch(`http://${address}:8080/kv/moved`, { method: "PUT", body: "row" });
+  expect(put.status).toBe(200);
+  const used = (await operatorMetrics(cluster)).get("metamaster_operator_cache_used_ratio");
+  console.log(JSON.stringify({ scenario: "cache for two clusters with three members", used }));
+  await meta.delete();
+  await untilReason("meta", "PrimaryElected", "Elected");
+  const { status } = (await cluster.api.get("pod", "meta-0", "other")) as {
+    status: { podIP: string };
+  };
+  expect(await (await fetch(`http://${status.podIP}:8080/kv/moved`)).text()).toBe("row");
+});
+
+scenario("eight huge resources stop no operator, neither a running nor a starting one", async () => {
+  const operators = ["pods", "-n", "metamaster-system"];
+  const restarts = (): Promise<string> =>
+    cluster.kubectl(["get", ...operators, "-o", "jsonpath={..restartCount}"]);
+  const unknown = Array.from({ length: 400_000 }, () => ({}));
+  for (let index = 0; index < 8; index++) await createCluster(`huge${index}`, undefined, { unknown });
+  await untilReason("huge7", "Degraded", "TooLarge");
+  expect(await restarts()).toBe("0");
+  await cluster.kubectl(["delete", ...operators, "--all"]);
+  const small = await MetaCluster.create(cluster, store, "small", { replicas: 0 });
+  await small.apply();
+  await small.untilStable(0);
+  expect(await restarts()).toBe("0");
+});
