@@ -1772,7 +1772,7 @@ spec:
             timeoutSeconds: 5
           resources:
             limits:
-              memory: 512Mi
+              memory: 768Mi
             requests:
               cpu: 50m
               memory: 128Mi
@@ -1880,7 +1880,7 @@ spec:
       message: a Service of the operator must select the pods of its cluster, and may have neither externalIPs nor the type ExternalName
     - expression: "!(variables.written in ['StatefulSet', 'PodDisruptionBudget']) || object.spec.?selector.?matchLabels[?'metamaster.io/cluster'].orValue('') == variables.cluster"
       message: the operator may select only the pods of the object's cluster
-    - expression: variables.written != 'Role' || object.rules == null || object.rules.all(rule, (rule.resources == ['leases'] && rule.verbs == ['create']) || (size(rule.?resourceNames.orValue([])) > 0 && ( (rule.resources == ['leases'] && rule.resourceNames == [variables.cluster]) || (rule.resourceNames.all(name, name.startsWith(variables.cluster + '-')) && ( rule.resources == ['pods/status'] || (rule.resources == ['pods'] && rule.verbs.all(verb, verb in ['get', 'watch', 'delete'])))))))
+    - expression: variables.written != 'Role' || object.rules == null || object.rules.all(rule, (size(rule.?resourceNames.orValue([])) > 0 && ( (rule.resources == ['leases'] && rule.resourceNames == [variables.cluster]) || (rule.resourceNames.all(name, name.startsWith(variables.cluster + '-')) && ( rule.resources == ['pods/status'] || (rule.resources == ['pods'] && rule.verbs.all(verb, verb in ['get', 'watch', 'delete'])))))))
       message: a Role of the operator may grant only what a member needs
     - expression: "!(variables.written in ['RoleBinding', 'ClusterRoleBinding']) || (object.roleRef.kind + ' ' + object.roleRef.name == (variables.written == 'RoleBinding' ? 'Role ' + variables.cluster : 'ClusterRole metamaster-member') && object.?subjects.orValue([]).all(s, s.kind == 'ServiceAccount' && s.?namespace.orValue(variables.space) == variables.space))"
       message: the operator may bind only a member's roles, and only to ServiceAccounts of the cluster's namespace

@@ -28,14 +28,14 @@ crds:
 replicas: 2
 # debug, info, warn or error.
 logLevel: info
-# Tested with 1,000 MetaMasterClusters and 5,000 nodes. Raise the memory limit for many more: the heap uses up to 30 % of
-# it.
+# Enough for about 1,000 MetaMasterClusters and 5,000 nodes. Raise the memory limit before the metric
+# metamaster_operator_cache_used_ratio reaches 1.
 resources:
   requests:
     cpu: 50m
     memory: 128Mi
   limits:
-    memory: 512Mi
+    memory: 768Mi
 
 nameOverride: ""
 fullnameOverride: ""

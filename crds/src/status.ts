@@ -32,7 +32,8 @@ export const conditionReasons = {
     ScaledToZero: "replicas is 0 and no pod runs. The data is in the bucket.",
     ScalingToZero: "replicas is 0 and some pods are still stopping.",
     SpecInvalid: "No pod can be created from this spec. The message names the field.",
-    TooLarge: "The operator doesn't manage this cluster, and doesn't know its state. See `Degraded`.",
+    TooLarge:
+      "The operator doesn't manage this cluster, and doesn't know its state. See `Degraded`.",
   },
   PrimaryElected: {
     Elected: "There is a primary.",

@@ -56,7 +56,10 @@ export const existing: readonly object[] = [
   object("v1", "ServiceAccount", {}, other),
   // kubectl reads a subresource before it patches it.
   { ...role("", "pods/status", "get"), metadata: { name: "kubectl" } },
-  binding("RoleBinding", "kubectl", "Role kubectl", { ...account("metamaster-system"), name: "metamaster-operator" }),
+  binding("RoleBinding", "kubectl", "Role kubectl", {
+    ...account("metamaster-system"),
+    name: "metamaster-operator",
+  }),
   binding("ClusterRoleBinding", "strong", OPERATOR_ROLE, { ...account("meta"), name: "strong" }),
 ];
 
@@ -78,8 +81,15 @@ export const admitted: readonly PolicyCase[] = [
   run("delete lease own"),
   create("a pod", pod({ name: "own-1" })),
   create("a claim", claim({ name: "data-own-1" })),
-  create("a sidecar as root", statefulSet({ containers: secured({ capabilities: { add: ["SYS_PTRACE"] } }) })),
-  create("host access by label", statefulSet({ containers: secured({ privileged: true }) }), "hosts"),
+  create(
+    "a sidecar as root",
+    statefulSet({ containers: secured({ capabilities: { add: ["SYS_PTRACE"] } }) }),
+  ),
+  create(
+    "host access by label",
+    statefulSet({ containers: secured({ privileged: true }) }),
+    "hosts",
+  ),
 ];
 
 /** By a part of the policy's message. */
@@ -90,7 +100,9 @@ export const denied: Readonly<Record<string, readonly PolicyCase[]>> = {
     create("a node's Lease", lease({}), "kube-node-lease"),
   ],
   "named after a cluster": [
-    ...["pod", "pvc", "statefulset", "lease"].map((kind) => run(`delete ${kind} other --wait=false`)),
+    ...["pod", "pvc", "statefulset", "lease"].map((kind) =>
+      run(`delete ${kind} other --wait=false`),
+    ),
     ...["service", "serviceaccount"].map((kind) =>
       run(`label ${kind} other metamaster.io/cluster=other`),
     ),
@@ -118,19 +130,41 @@ export const denied: Readonly<Record<string, readonly PolicyCase[]>> = {
   "only what a member needs": [
     ["apps", "statefulsets", "create"],
     ["", "pods", "delete"],
+    ["coordination.k8s.io", "leases", "create"],
     ["", "pods", "delete", "other"],
     ["", "pods", "patch", "own-0"],
     ["coordination.k8s.io", "leases", "update", "other"],
   ].map(([group = "", resource = "", verb = "", ...names]) => ({
     what: `${verb} ${resource} ${names.join()}`,
-    args: ["apply", "--server-side", "--force-conflicts", "--validate=false", "-n", "meta", "-f", "-"],
+    args: [
+      "apply",
+      "--server-side",
+      "--force-conflicts",
+      "--validate=false",
+      "-n",
+      "meta",
+      "-f",
+      "-",
+    ],
     stdin: role(group, resource, verb, names),
   })),
   "bind only a member's roles": [
-    create("its own role", binding("ClusterRoleBinding", "metamaster:meta:own", OPERATOR_ROLE, account("meta"))),
-    create("another namespace", binding("ClusterRoleBinding", "metamaster:meta:own", MEMBER_ROLE, account("default"))),
-    create("its own role in a namespace", binding("RoleBinding", "own", OPERATOR_ROLE, account("meta"))),
-    create("a group", binding("RoleBinding", "own", "Role own", { kind: "Group", name: "system:authenticated" })),
+    create(
+      "its own role",
+      binding("ClusterRoleBinding", "metamaster:meta:own", OPERATOR_ROLE, account("meta")),
+    ),
+    create(
+      "another namespace",
+      binding("ClusterRoleBinding", "metamaster:meta:own", MEMBER_ROLE, account("default")),
+    ),
+    create(
+      "its own role in a namespace",
+      binding("RoleBinding", "own", OPERATOR_ROLE, account("meta")),
+    ),
+    create(
+      "a group",
+      binding("RoleBinding", "own", "Role own", { kind: "Group", name: "system:authenticated" }),
+    ),
   ],
   "metamaster.io/host-access=true": [
     { hostNetwork: true },
@@ -143,6 +177,10 @@ export const denied: Readonly<Record<string, readonly PolicyCase[]>> = {
   "in the whole Kubernetes cluster": [
     create("a strong ServiceAccount", statefulSet({ serviceAccountName: "strong" })),
     create("its older field", statefulSet({ serviceAccount: "strong" })),
-    create("the operator's own", statefulSet({ serviceAccountName: "metamaster-operator" }), "metamaster-system"),
+    create(
+      "the operator's own",
+      statefulSet({ serviceAccountName: "metamaster-operator" }),
+      "metamaster-system",
+    ),
   ],
 };

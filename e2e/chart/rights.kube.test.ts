@@ -169,7 +169,6 @@ describe("an operator for all namespaces", () => {
       ["create", "secrets"],
       ["patch", "nodes"],
       ["create", "jobs"],
-      ["create", "pods/exec"],
       ["delete", "metamasterclusters.metamaster.io"],
       ["create", "clusterroles.rbac.authorization.k8s.io"],
       ["escalate", "roles.rbac.authorization.k8s.io"],
@@ -181,6 +180,7 @@ describe("an operator for all namespaces", () => {
         resource,
         false,
       ]);
+    expect(await can("create", "pods", "--subresource=exec", "-n", "meta")).toBe(false);
     const secrets = [
       "create",
       "role",

@@ -66,7 +66,9 @@ test("names, images, paths, resources and references to Secrets stay", () => {
     env: [{ name: "FROM", valueFrom: { secretKeyRef: { name: "credentials", key: "token" } } }],
     resources: { limits: { memory: "1Gi" } },
   };
-  const cluster = { spec: { durability: "OnSync", template: { spec: { containers: [container] } } } };
+  const cluster = {
+    spec: { durability: "OnSync", template: { spec: { containers: [container] } } },
+  };
   const redactor = new Redactor(cluster);
   expect(redactor.object(cluster)).toEqual(cluster);
   expect(redactor.text("the master opened /data/meta")).toBe("the master opened /data/meta");

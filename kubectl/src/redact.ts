@@ -58,9 +58,9 @@ export class Redactor {
     const found: Value[] = [];
     outsideSpec(objects, "", {
       show: (text) => {
- shown.add(text);
- return text;
- },
+        shown.add(text);
+        return text;
+      },
       hide: (text, name) => void found.push(...valuesIn(text, name)),
     });
     const values = found
@@ -122,7 +122,8 @@ function inSpec(value: unknown, key: string, visitor: Visitor): unknown {
 function mapValue(name: string, value: string, visitor: Visitor): string | undefined {
   if (SHOWN_ANNOTATIONS.test(name)) return visitor.show(value);
   // The probes have the master's headers.
-  if (name === CONFIG_ANNOTATION) return visitor.show(value.replace(/^probes:\n(?: .*\n|\n)*/m, ""));
+  if (name === CONFIG_ANNOTATION)
+    return visitor.show(value.replace(/^probes:\n(?: .*\n|\n)*/m, ""));
   if (!COPIES.test(name)) return hidden(value, name, visitor);
   try {
     // An older version of the spec may have other secrets.
@@ -138,7 +139,9 @@ function argument(text: string, before: string, visitor: Visitor): string {
   const option = OPTION.exec(text)?.[0];
   const name = before.startsWith("-") && !before.includes("=") ? before : "";
   if (option === undefined) return hidden(text, name, visitor);
-  return option === text ? text : `${option}=${hidden(text.slice(option.length + 1), option, visitor)}`;
+  return option === text
+    ? text
+    : `${option}=${hidden(text.slice(option.length + 1), option, visitor)}`;
 }
 
 function hidden(text: string, name: string, visitor: Visitor): string {
@@ -163,7 +166,10 @@ function valuesIn(text: string, name: string): Value[] {
       const isSecret = SECRET_NAME.test(words[index - 1] ?? name);
       const equals = word.indexOf("=");
       if (equals > 0)
-        values.push({ text: word.slice(equals + 1), isSecret: SECRET_NAME.test(word.slice(0, equals)) });
+        values.push({
+          text: word.slice(equals + 1),
+          isSecret: SECRET_NAME.test(word.slice(0, equals)),
+        });
       else if (/^-[^-]/.test(word)) values.push({ text: word.slice(2), isSecret });
       else if (!word.startsWith("--")) values.push({ text: word, isSecret });
     }

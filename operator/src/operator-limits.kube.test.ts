@@ -25,7 +25,12 @@ async function setUnknownField(json: string): Promise<void> {
 function labeledPod(name: string, namespace: string, pod: object, annotations = {}): object {
   const labels = { "metamaster.io/cluster": fixture.name };
   const spec = { containers: [{ name: "c", image: "i" }], ...pod };
-  return { apiVersion: "v1", kind: "Pod", metadata: { name, namespace, labels, annotations }, spec };
+  return {
+    apiVersion: "v1",
+    kind: "Pod",
+    metadata: { name, namespace, labels, annotations },
+    spec,
+  };
 }
 
 test("a cluster with a resource or object that is too large says so, until that is corrected", async () => {
@@ -69,7 +74,12 @@ test("a namespace that fills the cache is suspended, and others are still manage
 
   await server.kubectl(["delete", "pods", "--all", "--force", "-n", "greedy"]);
   // The next check is due in a minute. A change of a node brings it forward.
-  await create({ apiVersion: "v1", kind: "Node", metadata: { name }, spec: { unschedulable: true } });
+  await create({
+    apiVersion: "v1",
+    kind: "Node",
+    metadata: { name },
+    spec: { unschedulable: true },
+  });
   await fixture.until("the namespace is managed again", isDegraded(/^False AsExpected/));
   await server.kubectl(["delete", "mmc", name, "-n", "greedy"]);
 });

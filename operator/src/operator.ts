@@ -49,12 +49,21 @@ export class Operator {
   readonly #store: ObjectStore;
   #isSynced = false;
 
-  constructor({ namespace, cacheBytes = CACHE_SHARE * getHeapStatistics().heap_size_limit, ...config }: OperatorConfig, deps: OperatorDeps) {
+  constructor(
+    {
+      namespace,
+      cacheBytes = CACHE_SHARE * getHeapStatistics().heap_size_limit,
+      ...config
+    }: OperatorConfig,
+    deps: OperatorDeps,
+  ) {
     const { kubeConfig, clock, logger } = deps;
     const { clusterWide } = config;
     this.#deps = deps;
     this.writer = new Writer(kubeConfig, deps.isLeader);
-    this.#store = new ObjectStore({ ...deps, namespace, clusterWide, cacheBytes }, (key) => this.#add(key));
+    this.#store = new ObjectStore({ ...deps, namespace, clusterWide, cacheBytes }, (key) =>
+      this.#add(key),
+    );
     const reconciler = new Reconciler(
       { ...config, ...INTERVALS },
       {

@@ -79,7 +79,6 @@ spec:
     # This policy doesn't apply to the members, so the operator must not pass its own permissions on.
     - expression: >-
         variables.written != 'Role' || object.rules == null || object.rules.all(rule,
-        (rule.resources == ['leases'] && rule.verbs == ['create']) ||
         (size(rule.?resourceNames.orValue([])) > 0 && (
         (rule.resources == ['leases'] && rule.resourceNames == [variables.cluster]) ||
         (rule.resourceNames.all(name, name.startsWith(variables.cluster + '-')) && (

@@ -2,7 +2,7 @@ import { expect } from "@jest/globals";
 import type { Cluster } from "../../cluster/cluster.ts";
 import type { StoreServer } from "../../servers/server.ts";
 import { eventually } from "../../tools/wait.ts";
-import { installOperator, MetaCluster, operatorMetrics } from "../meta-cluster.ts";
+import { installOperator, MetaCluster } from "../meta-cluster.ts";
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
@@ -19,7 +19,12 @@ const scenario = setUpTestBed(1, async (testBed) => {
   await meta.untilStable(2);
   await cluster.kubectl(["create", "namespace", "other"]);
   const { data } = await cluster.api.get("secret", "meta-bucket");
-  await createInOther({ apiVersion: "v1", kind: "Secret", metadata: { name: "meta-bucket" }, data });
+  await createInOther({
+    apiVersion: "v1",
+    kind: "Secret",
+    metadata: { name: "meta-bucket" },
+    data,
+  });
 });
 
 async function createInOther(manifest: object): Promise<void> {
@@ -76,27 +81,31 @@ scenario("a cluster moves to another namespace with its data", async () => {
   const { address } = await meta.primaryAndNode();
   const put = await fetch(`http://${address}:8080/kv/moved`, { method: "PUT", body: "row" });
   expect(put.status).toBe(200);
-  const used = (await operatorMetrics(cluster)).get("metamaster_operator_cache_used_ratio");
-  console.log(JSON.stringify({ scenario: "cache for two clusters with three members", used }));
   await meta.delete();
   await untilReason("meta", "PrimaryElected", "Elected");
   const { status } = (await cluster.api.get("pod", "meta-0", "other")) as {
     status: { podIP: string };
   };
-  expect(await (await fetch(`http://${status.podIP}:8080/kv/moved`)).text()).toBe("row");
+  expect(await (await fetch(`http://${status.podIP}:8080/kv/moved`)).json()).toMatchObject({
+    value: "row",
+  });
 });
 
-scenario("eight huge resources stop no operator, neither a running nor a starting one", async () => {
-  const operators = ["pods", "-n", "metamaster-system"];
-  const restarts = (): Promise<string> =>
-    cluster.kubectl(["get", ...operators, "-o", "jsonpath={..restartCount}"]);
-  const unknown = Array.from({ length: 400_000 }, () => ({}));
-  for (let index = 0; index < 8; index++) await createCluster(`huge${index}`, undefined, { unknown });
-  await untilReason("huge7", "Degraded", "TooLarge");
-  expect(await restarts()).toBe("0");
-  await cluster.kubectl(["delete", ...operators, "--all"]);
-  const small = await MetaCluster.create(cluster, store, "small", { replicas: 0 });
-  await small.apply();
-  await small.untilStable(0);
-  expect(await restarts()).toBe("0");
-});
+scenario(
+  "eight huge resources stop no operator, neither a running nor a starting one",
+  async () => {
+    const operators = ["pods", "-n", "metamaster-system"];
+    const restarts = (): Promise<string> =>
+      cluster.kubectl(["get", ...operators, "-o", "jsonpath={..restartCount}"]);
+    const unknown = Array.from({ length: 400_000 }, () => ({}));
+    for (let index = 0; index < 8; index++)
+      await createCluster(`huge${index}`, undefined, { unknown });
+    await untilReason("huge7", "Degraded", "TooLarge");
+    expect(await restarts()).toBe("0");
+    await cluster.kubectl(["delete", ...operators, "--all"]);
+    const small = await MetaCluster.create(cluster, store, "small", { replicas: 0 });
+    await small.apply();
+    await small.untilStable(0);
+    expect(await restarts()).toBe("0");
+  },
+);

@@ -49,7 +49,12 @@ export async function reportCommand(
     section(
       "logs of the operator",
       redactor.text(
-        await logsOf(api, operators, clock.wallMs() - since, ({ text: line }) => !isAboutOthers(line, observation.cluster)),
+        await logsOf(
+          api,
+          operators,
+          clock.wallMs() - since,
+          ({ text: line }) => !isAboutOthers(line, observation.cluster),
+        ),
       ),
     ),
   ].join("\n");
@@ -119,7 +124,12 @@ async function eventsOf(api: KubeApi, name: string): Promise<string> {
   }
 }
 
-async function logsOf(api: KubeApi, path: string, sinceMs: number, isWanted = (_line: LogLine): boolean => true): Promise<string> {
+async function logsOf(
+  api: KubeApi,
+  path: string,
+  sinceMs: number,
+  isWanted = (_line: LogLine): boolean => true,
+): Promise<string> {
   try {
     const { items } = await api.get<{ readonly items: V1Pod[] }>(path);
     return (await new MemberLogs(api, sinceMs).read(items)).filter(isWanted).map(lineOf).join("\n");

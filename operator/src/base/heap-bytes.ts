@@ -25,5 +25,7 @@ const TEXT_CHARS_MAX = 4096;
 
 /** For a text that a tenant can influence. A slice alone would keep the whole text in memory. */
 export function shortened(text: string): string {
-  return text.length > TEXT_CHARS_MAX ? Buffer.from(text.slice(0, TEXT_CHARS_MAX)).toString() : text;
+  return text.length > TEXT_CHARS_MAX
+    ? Buffer.from(text.slice(0, TEXT_CHARS_MAX)).toString()
+    : text;
 }

@@ -103,7 +103,7 @@ function memberStatus(member: Member): MemberStatus {
   const error =
     halt === undefined
       ? (nodeFailure ?? podFailure ?? lastError ?? warning ?? tlsError)
-      : `${halt.reason}: ${halt.remedy}`;
+      : `${halt.reason}: ${halt.advice ?? halt.remedy}`;
   return {
     name,
     role,

@@ -73,7 +73,13 @@ function requestsOf({ metadata, spec }: V1Pod): V1Pod {
   const { priority, overhead, resources, containers, initContainers } = spec ?? {};
   return {
     metadata: { uid: metadata?.uid },
-    spec: { priority, overhead, resources, containers: containers?.map(containerRequestsOf), initContainers: initContainers?.map(containerRequestsOf) },
+    spec: {
+      priority,
+      overhead,
+      resources,
+      containers: containers?.map(containerRequestsOf),
+      initContainers: initContainers?.map(containerRequestsOf),
+    },
   } as V1Pod;
 }
 

@@ -196,7 +196,10 @@ export class Informer {
     if (before?.version === resourceVersion) return before;
     const entry = entryOf(object, this.kind);
     if (entry.isTooLarge && before?.isTooLarge !== true)
-      logger.warn({ kind: this.#name, object: keyOf(object) }, "Ignoring an object that is too large");
+      logger.warn(
+        { kind: this.#name, object: keyOf(object) },
+        "Ignoring an object that is too large",
+      );
     cache.set(this.#name, namespace, name, entry);
     this.#onChange(object);
     return entry;

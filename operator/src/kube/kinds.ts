@@ -30,7 +30,7 @@ export interface Kind {
   readonly isParsed?: boolean;
   /** A stricter limit than that for all objects. */
   readonly isTooLarge?: (object: KubernetesObject) => boolean;
-  /** What is kept of an object that is too large, besides its name. */
+  /** What is kept of an object that is too large, in addition to its name. */
   readonly summary?: (object: KubernetesObject) => object;
   /** For a cluster-scoped object: the namespace that its memory counts for. */
   readonly tenantOf?: (name: string) => string;
@@ -63,7 +63,10 @@ const managed = { labelSelector: `${MANAGED_BY_LABEL}=${FIELD_MANAGER}` };
 const created = { labelSelector: CLUSTER_LABEL };
 
 export const kinds: Readonly<Record<keyof Watched, Kind>> = {
-  [KIND]: { apiVersion: `${GROUP}/${VERSION}`, plural: PLURAL, isParsed: true,
+  [KIND]: {
+    apiVersion: `${GROUP}/${VERSION}`,
+    plural: PLURAL,
+    isParsed: true,
     isTooLarge: (object) => heapBytes({ ...object, status: undefined }) > RESOURCE_BYTES_MAX,
     summary: (object) => {
       const { spec, status } = object as unknown as MetaMasterCluster;

@@ -66,8 +66,8 @@ const NONE: ReadonlyMap<string, Entry> = new Map();
 
 /**
  * Holds the watched objects in a limited amount of memory. When it is full, it suspends the
- * namespace that takes the most: it drops that namespace's objects and accepts no more of them.
- * The namespace of cluster-scoped objects is "", and is never suspended.
+ * namespace that takes the most: it drops that namespace's objects and accepts no more of them. The
+ * namespace of cluster-scoped objects is "", and is never suspended.
  */
 export class ObjectCache {
   readonly #bytesMax: number;

@@ -29,7 +29,12 @@ export async function listEach(
 ): Promise<string | undefined> {
   for (let next = ""; ;) {
     const splitter = new ListSplitter();
-    const page = { ...query, limit: String(PAGE_OBJECTS), continue: next, ...(next === "" ? {} : { resourceVersion: "" }) };
+    const page = {
+      ...query,
+      limit: String(PAGE_OBJECTS),
+      continue: next,
+      ...(next === "" ? {} : { resourceVersion: "" }),
+    };
     for await (const chunk of await bodyOf(kubeConfig, path, page))
       for (const item of splitter.push(chunk))
         if (!take(JSON.parse(item) as KubernetesObject)) return undefined;

@@ -156,7 +156,7 @@ export class ObjectStore {
     );
   }
 
-  /** Starts to load a suspended namespace if it fits into the cache by now. Returns whether it does. */
+  /** Starts to load a suspended namespace if it fits by now. Returns whether it does. */
   async resume(namespace: string): Promise<boolean> {
     if (this.#cache.accepts(namespace)) return true;
     const informers = [...this.#informers].filter(([kind]) => kind !== "Node");
@@ -231,5 +231,7 @@ function clustersOf(object: KubeObject): string[] {
   if (object.kind === KIND) return [keyOf(object)];
   const { namespace, labels, ownerReferences = [] } = object.metadata ?? {};
   const name = ownerReferences.find(({ kind }) => kind === KIND)?.name ?? labels?.[CLUSTER_LABEL];
-  return namespace === undefined || name === undefined || name.length > NAME_MAX ? [] : [`${namespace}/${name}`];
+  return namespace === undefined || name === undefined || name.length > NAME_MAX
+    ? []
+    : [`${namespace}/${name}`];
 }

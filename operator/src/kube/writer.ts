@@ -179,7 +179,12 @@ export class Writer {
       namespace,
       name,
       // The API server ignores all but the status.
-      body: { apiVersion: `${GROUP}/${VERSION}`, kind: KIND, metadata: { name, namespace, resourceVersion }, status },
+      body: {
+        apiVersion: `${GROUP}/${VERSION}`,
+        kind: KIND,
+        metadata: { name, namespace, resourceVersion },
+        status,
+      },
     });
   }
 

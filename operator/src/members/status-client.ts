@@ -44,7 +44,12 @@ const report = z.object({
     })
     .optional(),
   halt: z
-    .object({ reason: z.string(), message: z.string().optional(), remedy: z.string() })
+    .object({
+      reason: z.string(),
+      message: z.string().optional(),
+      remedy: z.string(),
+      advice: z.string().optional(),
+    })
     .optional(),
   lastError: z.string().optional(),
   bucketError: z.string().optional(),
@@ -53,9 +58,7 @@ const report = z.object({
   masterRunning: z.boolean().optional(),
   canTakeOver: z.boolean().optional(),
   isCompletingSwitchover: z.boolean().optional(),
-  failedCanary: z
-    .object({ member: z.string(), epoch: z.number(), reason: z.string() })
-    .optional(),
+  failedCanary: z.object({ member: z.string(), epoch: z.number(), reason: z.string() }).optional(),
   serving: z
     .object({
       ports: z.array(z.number()).optional(),

@@ -50,7 +50,7 @@ export function explain(member: Member): string {
   if (report === undefined && nodeFailure !== undefined) return nodeFailure;
   const { halt, lastError, bucketError, reason } = report ?? {};
   if (halt !== undefined)
-    return `${(halt.message ?? halt.reason).replace(/\.$/, "")}. ${halt.remedy}`;
+    return `${(halt.message ?? halt.reason).replace(/\.$/, "")}. ${halt.advice ?? halt.remedy}`;
   // A container that doesn't start is the cause of what the sidecar then reports.
   return (
     podFailure ??

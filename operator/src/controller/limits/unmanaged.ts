@@ -5,7 +5,8 @@ import type { ClusterSummary, ObjectStore } from "../../kube/object-store.ts";
 import type { Writer } from "../../kube/writer.ts";
 
 const REASON = "TooLarge";
-const EFFECT = "Until then the operator neither changes nor deletes this cluster. Its members continue, and fail over.";
+const EFFECT =
+  "Until then the operator neither changes nor deletes this cluster. Its members continue, and fail over.";
 /** Each check lists the namespace. */
 const CHECK_MS = 60_000;
 /** So many statuses are written in one turn of a namespace. */
@@ -68,7 +69,12 @@ export class Unmanaged {
       { type: "Degraded", status: "True", ...shared },
     ];
     try {
-      await writer.updateStatus(cluster, { ...kept, conditions, phase: REASON, observedGeneration });
+      await writer.updateStatus(cluster, {
+        ...kept,
+        conditions,
+        phase: REASON,
+        observedGeneration,
+      });
     } catch (error) {
       // The resource has changed in the meantime, and is checked again.
       if (statusCodeOf(error) !== 404 && statusCodeOf(error) !== 409) throw error;
