@@ -1870,7 +1870,7 @@ spec:
       message: the operator may not change the spec of a MetaMasterCluster
     - expression: variables.kind == 'MetaMasterCluster' || !variables.space.startsWith('kube-')
       message: the operator may not write to the namespaces of Kubernetes; create the cluster in another namespace
-    - expression: "variables.kind == 'MetaMasterCluster' || (variables.cluster != '' && variables.versions.all(o, o.metadata.?labels[?'metamaster.io/cluster'].orValue('') == variables.cluster) && (variables.kind == 'ClusterRoleBinding' ? variables.objectName == 'metamaster:' + variables.space + ':' + variables.cluster : (variables.objectName + '-').startsWith((variables.kind == 'PersistentVolumeClaim' ? 'data-' : '') + variables.cluster + '-')))"
+    - expression: "variables.kind == 'MetaMasterCluster' || (variables.cluster != '' && variables.versions.all(o, o.metadata.?labels[?'metamaster.io/cluster'].orValue('') == variables.cluster) && (variables.kind == 'ClusterRoleBinding' ? variables.objectName == 'metamaster:' + variables.space + ':' + variables.cluster : (variables.objectName + '-').startsWith((variables.kind == 'PersistentVolumeClaim' && request.operation != 'CREATE' ? 'data-' : '') + variables.cluster + '-')))"
       message: the operator may write only objects that are named after a cluster and have its label metamaster.io/cluster
     - expression: "!(variables.written in ['Pod', 'PersistentVolumeClaim']) || request.operation == 'UPDATE' || request.dryRun"
       message: the operator may create pods and volume claims only as a dry run

@@ -80,7 +80,7 @@ export const admitted: readonly PolicyCase[] = [
   run("delete pvc data-own-0"),
   run("delete lease own"),
   create("a pod", pod({ name: "own-1" })),
-  create("a claim", claim({ name: "data-own-1" })),
+  create("a claim", claim({ name: "own-1" })),
   create(
     "a sidecar as root",
     statefulSet({ containers: secured({ capabilities: { add: ["SYS_PTRACE"] } }) }),
@@ -112,7 +112,7 @@ export const denied: Readonly<Record<string, readonly PolicyCase[]>> = {
   ],
   "only as a dry run": [
     create("a pod", pod({ name: "own-1" })),
-    create("a claim", claim({ name: "data-own-1" })),
+    create("a claim", claim({ name: "own-1" })),
   ],
   "only the metadata of a pod": [
     run("set image pod/own-0 c=another"),
