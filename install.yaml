@@ -1291,6 +1291,11 @@ spec:
                       minimum: 0
                       description: startMs is how long the master of the previous template took until it served.
                       format: int64
+                    unreachedSince:
+                      type: string
+                      maxLength: 64
+                      description: unreachedSince is since when the canary's master serves, but its pod is no ready endpoint.
+                      format: date-time
                     servingSince:
                       type: string
                       maxLength: 64

@@ -249,6 +249,9 @@ const rollout = z
     startMs: count(
       "startMs is how long the master of the previous template took until it served.",
     ).optional(),
+    unreachedSince: time(
+      "unreachedSince is since when the canary's master serves, but its pod is no ready endpoint.",
+    ).optional(),
     servingSince: time("servingSince is since when the canary serves clients.").optional(),
     servingEpoch: count("servingEpoch is the epoch in which it does.").optional(),
     failedAt: time("failedAt is when the operator saw the failure.").optional(),

@@ -113,7 +113,11 @@ test("a rollout switches over to a canary, and replaces the other pods once it h
     await pods.create(ordinal, "r2");
   }
   await fixture.untilCondition("Progressing", /^False Stable/);
-  expect(JSON.stringify(await fixture.get("pod", `${name}-1`))).not.toContain("canary");
+  expect(await fixture.get("pod", `${name}-1`)).not.toHaveProperty([
+    "metadata",
+    "annotations",
+    "metamaster.io/canary",
+  ]);
   expect(await fixture.events()).toContain(
     `ReplacingPod Replacing ${name}-2, which has the previous pod template.`,
   );

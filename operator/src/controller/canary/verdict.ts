@@ -67,10 +67,13 @@ export function judge(facts: VerdictFacts): RolloutStatus {
   }
   if (leading === undefined)
     return { ...known, state: "Preparing", epoch: primary?.report?.epoch ?? epoch };
+  const now = new Date(nowMs).toISOString();
+  if (isUnreached(leading))
+    return { ...known, state: "Proving", unreachedSince: before?.unreachedSince ?? now };
   if (!isServing(leading)) return { ...known, state: "Proving" };
   const servingEpoch = leading.report?.epoch ?? 0;
   const since = before?.servingEpoch === servingEpoch ? before.servingSince : undefined;
-  const servingSince = since ?? new Date(nowMs).toISOString();
+  const servingSince = since ?? now;
   return { ...known, state: "Proving", servingSince, servingEpoch };
 }
 
@@ -93,31 +96,33 @@ function reportedFailure(
 
 /** What the canary's sidecar can't see or survive. */
 function observedFailure(canary: Member, { before, nowMs }: VerdictFacts): Failure | undefined {
-  const { name: member, pod, role, report, deleting, nodeNotReady } = canary;
+  const { name: member, pod, deleting, nodeNotReady } = canary;
   if (deleting || nodeNotReady) return undefined;
   const sidecar = pod.status?.initContainerStatuses?.find(({ name }) => name === SIDECAR_CONTAINER);
   const ended = sidecar?.state?.terminated ?? sidecar?.lastState?.terminated;
   if (ended?.reason === "OOMKilled")
     return { member, reason: "its sidecar ran out of memory; see spec.sidecar.resources" };
-  const timeoutSeconds = termsOf(canary)?.timeoutSeconds;
-  // One reconciliation may fall between two changes of the endpoints.
-  const isUnseen = before?.state === "Proving" && before.servingSince === undefined;
-  if (role !== "Primary" || timeoutSeconds === undefined || !isUnseen || isServing(canary))
-    return undefined;
-  if (nowMs - Date.parse(report?.since ?? "") < timeoutSeconds * 1000 + ENDPOINT_MS)
-    return undefined;
-  if (report?.serving?.problem !== undefined) return undefined;
-  if (canary.hasError) return undefined;
+  const timeoutSeconds = termsOf(canary)?.timeoutSeconds ?? Infinity;
+  const unreachedMs = nowMs - Date.parse(before?.unreachedSince ?? "");
+  const isLate = unreachedMs >= timeoutSeconds * 1000 + ENDPOINT_MS;
+  if (!isLate || !isUnreached(canary)) return undefined;
   const reason = canary.serving
     ? "its pod did not become ready"
     : "it did not become an endpoint of the primary's Service";
   return { member, reason };
 }
 
+function isHealthy({ role, report, hasError, deleting }: Member): boolean {
+  return role === "Primary" && !hasError && !deleting && report?.serving?.problem === undefined;
+}
+
 function isServing(member: Member): boolean {
-  const { serving, report, hasError, deleting } = member;
-  const isHealthy = !hasError && !deleting && report?.serving?.problem === undefined;
-  return serving && isHealthy && isPodReady(member);
+  return isHealthy(member) && member.serving && isPodReady(member);
+}
+
+/** Its sidecar finds nothing wrong, but Kubernetes does. */
+function isUnreached(member: Member): boolean {
+  return isHealthy(member) && !isServing(member);
 }
 
 export function isCollectingLines({ failedAt, lastLines }: RolloutStatus, nowMs: number): boolean {

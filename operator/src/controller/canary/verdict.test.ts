@@ -1,0 +1,60 @@
+import { expect, test } from "@jest/globals";
+import type { RolloutStatus } from "../../../../crds/src/index.ts";
+import type { Member } from "../../members/member.ts";
+import { testCluster } from "../../testing/test-cluster.ts";
+import { testMember } from "../../testing/test-members.ts";
+import { judge } from "./verdict.ts";
+
+const terms = JSON.stringify({ fallback: "m-0", timeoutSeconds: 5, ports: [] });
+const metadata = { annotations: { "metamaster.io/canary": terms } };
+
+function member(
+  ordinal: number,
+  epoch: number,
+  isPrimary: boolean,
+  more: Partial<Member> = {},
+): Member {
+  const role = isPrimary ? "Primary" : "Standby";
+  const canary = ordinal === 1 ? { revision: "next", pod: { metadata } } : {};
+  const report = { role, reason: "", epoch, since: "2026-01-01T00:00:00Z" } as const;
+  return testMember(ordinal, role, { report, ...canary, ...more });
+}
+
+const old = (epoch: number): Member[] => [member(0, epoch, true), member(1, epoch, false)];
+const leading = (epoch: number, more: Partial<Member> = {}): Member[] => [
+  member(0, epoch, false),
+  member(1, epoch, true, more),
+];
+
+/** The status after these observations, which are 15 s apart. */
+function statusAfter(...observations: readonly Member[][]): RolloutStatus | undefined {
+  const facts = { cluster: testCluster(), revision: "next", change: "c" };
+  let before: RolloutStatus | undefined;
+  for (const [index, members] of observations.entries())
+    before = judge({ ...facts, members, before, nowMs: index * 15_000 });
+  return before;
+}
+
+const unreached = leading(2, { serving: false });
+
+test.each<[string, Member[][], RolloutStatus["state"]]>([
+  ["never becomes an endpoint", [old(1), unreached, unreached, unreached], "Failed"],
+  [
+    "is no endpoint for a moment",
+    [old(1), leading(2), leading(2), unreached, unreached],
+    "Proving",
+  ],
+  ["loses its term once without a verdict", [old(1), leading(2), old(3)], "Preparing"],
+  ["loses its term twice, unseen", [old(1), old(3), old(5)], "Failed"],
+  ["stays a standby in two failovers", [old(1), old(2), old(3)], "Preparing"],
+])("a canary that %s", (_what, observations, state) => {
+  expect(statusAfter(...observations)?.state).toBe(state);
+});
+
+test("the proof starts again with each term, and after each moment without clients", () => {
+  const sinceOf = (...last: Member[][]): number =>
+    Date.parse(statusAfter(old(1), leading(2), ...last)?.servingSince ?? "");
+  expect(sinceOf(leading(2))).toBe(15_000);
+  expect(sinceOf(leading(3))).toBe(30_000);
+  expect(sinceOf(unreached, leading(2))).toBe(45_000);
+});
