@@ -60,7 +60,7 @@ export function maintenanceGoalOf(
     currentReplicas: replicas,
     replicas,
     switchover: undefined,
-    revision: revision ?? "",
+    revision: stored?.revision ?? "",
     updatePolicy: isProven && spec.update.policy !== "OnDelete" ? "BrokenOnly" : "OnDelete",
     maxLagSeconds: secondsOf(spec.checkpoint.interval),
   };

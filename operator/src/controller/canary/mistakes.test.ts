@@ -29,6 +29,7 @@ const withoutPods: Readonly<Record<string, string>> = {
   update: "It only changes how the next template is tried.",
   volumeClaimTemplate: "Volumes grow in place, or are replaced on standbys.",
   primaryService: "service-ports.ts holds back closed targets. docs/limits.md has the rest.",
+  primaryPlacement: "It only chooses the target of a switchover.",
   primaryEviction: "It matters only in a drain.",
   deletionPolicy: "It matters only after a deletion.",
   serviceAccount: "Running pods keep their identity. docs/limits.md has the rest.",
