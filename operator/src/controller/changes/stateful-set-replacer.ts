@@ -1,7 +1,7 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
 import type { Manifest } from "../../base/object.ts";
-import { RejectedError } from "../../kube/api-errors.ts";
+import { apiMessage, RejectedError, statusCodeOf } from "../../kube/api-errors.ts";
 import type { ApiLookup } from "../../kube/api-lookup.ts";
 import type { Writer } from "../../kube/writer.ts";
 import { claimTemplate, recordOf } from "../../objects/claim-template.ts";
@@ -46,8 +46,14 @@ export class StatefulSetReplacer {
     if (refusal !== undefined && !refusal.endsWith("already exists"))
       return `New volumes need a new StatefulSet, which the API server refuses: ${refusal}`;
     this.#pending = { oldUid: metadata.uid, copy };
-    await this.#deps.writer.delete(set, false, "Orphan");
-    return undefined;
+    try {
+      await this.#deps.writer.delete(set, false, "Orphan");
+      return undefined;
+    } catch (error) {
+      const message = apiMessage(error);
+      if (message === undefined || statusCodeOf(error) === 409) throw error;
+      return `New volumes need a new StatefulSet, and the old one can't be deleted: ${message}`;
+    }
   }
 
   /** Creates the copy once the old StatefulSet is gone. True: the store doesn't have it yet. */
