@@ -37,6 +37,18 @@ export function connectionOptions(maxSockets: number): ConnectionOptions {
   return { keepAlive: true, maxSockets, maxFreeSockets: 2, scheduling: "lifo" };
 }
 
+/** Node's own agent leaves the connection to a proxy open after the proxy has refused a tunnel. */
+export class SecureAgent extends HttpsAgent {
+  override createConnection(
+    ...[options, callback]: Parameters<HttpsAgent["createConnection"]>
+  ): ReturnType<HttpsAgent["createConnection"]> {
+    return super.createConnection(options, (error, socket) => {
+      callback?.(error, socket);
+      if (error) socket.destroy();
+    });
+  }
+}
+
 /** HTTP over keep-alive connections: no retries, no redirects, can be aborted at any time. */
 export class HttpTransport {
   readonly #http: Agent;
@@ -45,7 +57,7 @@ export class HttpTransport {
   constructor({ ca, maxSockets, proxy }: HttpTransportConfig) {
     const options = { ...connectionOptions(maxSockets), ...proxy };
     this.#http = new http.Agent(options);
-    this.#https = new HttpsAgent(ca === undefined ? options : { ...options, ca });
+    this.#https = new SecureAgent(ca === undefined ? options : { ...options, ca });
   }
 
   /**

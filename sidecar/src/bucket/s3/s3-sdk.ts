@@ -1,7 +1,6 @@
-import { Agent as HttpsAgent } from "node:https";
 import { Readable } from "node:stream";
 import type { ListObjectsV2CommandOutput, S3Client } from "@aws-sdk/client-s3";
-import { connectionOptions } from "../../base/http-transport.ts";
+import { connectionOptions, SecureAgent } from "../../base/http-transport.ts";
 import { http } from "../../base/system/node-http.ts";
 import { SLICE_BYTES, slicedBody } from "../../base/sliced-body.ts";
 import type { ListedObject } from "../bucket.ts";
@@ -43,7 +42,7 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<S3Api> {
   const { defaultProvider } = await import("@aws-sdk/credential-provider-node");
   const { region, endpoint, ca, maxSockets, credentials } = settings;
   const agent = { ...connectionOptions(maxSockets), ...useProxy(process.env) };
-  const httpsAgent = new HttpsAgent(agent);
+  const httpsAgent = new SecureAgent(agent);
   // For new connections. Node does not reuse a connection that was made with another CA.
   ca?.attach((pem) => {
     httpsAgent.options.ca = pem;
