@@ -10,6 +10,8 @@ import { replacementObstacle, type ReplacementDeps } from "./replacement-obstacl
 const RETRY_MS = 10_000;
 /** A webhook may hang for 30 s. The status must not wait for it. */
 const WAIT_MS = 2000;
+/** The store shows a deletion within this time. */
+const STALE_MS = 5000;
 
 type DeletePod = Extract<Action, { readonly type: "DeletePod" }>;
 type Deps = ReplacementDeps & { readonly clock: Pick<Clock, "monotonicMs" | "sleep"> };
@@ -28,6 +30,9 @@ interface Check {
 export class ReplacementCheck {
   readonly #deps: Deps;
   #checks = new Map<string, Check>();
+  #allowed:
+    | { readonly name: string; readonly uid: string | undefined; readonly atMs: number }
+    | undefined;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -62,18 +67,26 @@ export class ReplacementCheck {
       if (action.type !== "DeletePod" || member === undefined) return action;
       const key = keyOf(action);
       // The check has passed. Its result counts once.
-      if (checks.delete(key)) return action;
-      const message = `Checking whether ${member.name} would come back.`;
-      const checking: Action = {
-        type: "Wait",
-        reason: "Updating",
-        message,
-        forCanary: action.forCanary === true,
-      };
+      if (checks.delete(key)) return this.#unlessSecond(action, member, members);
+      const checking = soon(action, `Checking whether ${member.name} would come back.`);
       const check: Check = { instead: earlier.get(key)?.instead ?? checking, endedMs: Infinity };
       checks.set(key, check);
       await this.#run(check, member, this.#obstacle(member, action, members, setOf(action)));
     }
+  }
+
+  /** With a stale list of pods and new loads, a step may choose another pod than it just did. */
+  #unlessSecond(action: DeletePod, member: Member, members: readonly Member[]): Action {
+    const atMs = this.#deps.clock.monotonicMs();
+    const last = this.#allowed;
+    const first = members.find(
+      ({ name, pod }) => name === last?.name && pod.metadata?.uid === last.uid,
+    );
+    const isRecent = last !== undefined && atMs - last.atMs < STALE_MS;
+    if (isRecent && first?.deleting === false && first !== member)
+      return soon(action, `Waiting for ${first.name} to be replaced.`);
+    this.#allowed = { name: member.name, uid: member.pod.metadata?.uid, atMs };
+    return action;
   }
 
   /** A slow check continues, and a later reconciliation finds its result. */
@@ -106,4 +119,9 @@ export class ReplacementCheck {
       return `the operator can't check whether it would come back: ${cause}`;
     }
   }
+}
+
+/** The wait for a deletion that is about to be made. */
+function soon({ forCanary = false }: DeletePod, message: string): Action {
+  return { type: "Wait", reason: "Updating", message, forCanary };
 }
