@@ -132,6 +132,9 @@ export class FakePods {
     this.#written = text;
   }
 
-  readonly readReport = async (url: string): Promise<MemberReport | undefined> =>
-    this.#reports.get(url);
+  readonly readReport = async (url: string): Promise<MemberReport | undefined> => {
+    // The slice follows the ports of the Service, which the operator may have changed.
+    this.#updateSlice().catch(() => undefined);
+    return this.#reports.get(url);
+  };
 }
