@@ -21,6 +21,7 @@ import { accountsOf, applyObjects, volumeClaimTemplatesOf } from "./apply.ts";
 import { MemberVolumes } from "./changes/member-volumes.ts";
 import { PodUpdater } from "./changes/pod-updater.ts";
 import {
+  lostTemplateError,
   currentSafePorts,
   offeredCanary,
   safeChange,
@@ -178,7 +179,9 @@ export class Reconciler {
     const { applyBackoff, switchovers } = memory;
     const { hasCertificate } = this.#config;
     if (await memory.volumes.replacer.finish(set)) return this.#config.busyMs;
-    const invalid = specError(cluster, hasCertificate);
+    const invalid =
+      specError(cluster, hasCertificate) ??
+      lostTemplateError(context, () => render(cluster, this.#config.image));
     if (invalid !== undefined) {
       applyBackoff.reset();
       return await this.#maintain(context, { reason: "SpecInvalid", message: invalid });

@@ -26,7 +26,10 @@ export function makeProbes(
   });
 }
 
-interface ServingDeps extends Pick<ServingCheckDeps, "watch" | "gate" | "clock" | "logger"> {
+interface ServingDeps extends Pick<
+  ServingCheckDeps,
+  "pod" | "watch" | "gate" | "clock" | "logger"
+> {
   readonly served: Pick<RunningMember, "member" | "probes">;
 }
 

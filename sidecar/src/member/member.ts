@@ -173,9 +173,12 @@ export class Member {
     if (this.#memory.masterFailure !== undefined) this.#memory.masterFailure = how;
   }
 
-  /** While `fallback` names a member, the first failure of the master hands over to it. */
+  /**
+   * While `fallback` names a member, the first failure of the master hands over to it. Not without
+   * the API server: that member could not take the Lease.
+   */
   setCanary(fallback: () => string | undefined): void {
-    this.#memory.canaryFallback = fallback;
+    this.#memory.canaryFallback = () => (this.#deps.election.isCutOff ? undefined : fallback());
   }
 
   /** Ends the current term, because its master runs but doesn't serve. */

@@ -23,6 +23,8 @@ interface Pod {
   ports: number[];
   probeFailure: string | undefined;
   ready: boolean;
+  /** What a request finds, if the watch is dead. */
+  fresh?: Partial<Pod> | "NoAnswer";
   terminated: object | undefined;
   deletionTimestamp: string | undefined;
 }
@@ -59,6 +61,12 @@ async function start(): Promise<
   };
   const check = new ServingCheck({
     member: next.member,
+    pod: {
+      get: async () => {
+        if (pod.fresh === "NoAnswer") throw new Error("the API server is away");
+        return podView(viewOf({ ...pod, ...pod.fresh }));
+      },
+    },
     watch: {
       get view() {
         return podView(viewOf(pod));
@@ -107,6 +115,17 @@ test.each(
     reason: expect.stringContaining(reason),
   });
 });
+
+test.each([{ ready: true }, "NoAnswer"] as const)(
+  "a canary stays if only a stale watch calls it unready, and a request finds %j",
+  async (fresh) => {
+    const { old, next, pod } = await start();
+    Object.assign(pod, { ready: false, fresh });
+    await world.settle(old.member.switchover({ to: "next" }, never));
+    await world.pass(60_000);
+    expect([next.role, next.master.epochs]).toEqual(["Primary", [2]]);
+  },
+);
 
 test("a canary that wins an unplanned failover hands over in the same way", async () => {
   const { old, next, spare, pod } = await start();

@@ -6,7 +6,7 @@ import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Member } from "../member/member.ts";
 import type { Gate } from "./gate.ts";
-import type { MasterView } from "./own-pod.ts";
+import type { MasterView, OwnPod } from "./own-pod.ts";
 import type { PodWatch } from "./pod-watch.ts";
 
 /** The operator sets it on a pod whose template has not served yet. */
@@ -20,6 +20,10 @@ const MEASURE_MS_MAX = 3_600_000;
 const PROBE_MS_MAX = 2000;
 /** A short list of sockets costs little, but a busy master may have a long one. */
 const PORTS_EVERY_MS = 5000;
+
+const NOT_READY = "the kubelet reports that its container is not ready";
+/** The log still takes writes in spite of these errors of shipping. */
+const OF_CHECKPOINT = /^(checkpoint: |snapshot: |upload of )/;
 
 const canarySchema = z.object({
   /** The member that takes over if the canary fails. */
@@ -42,7 +46,8 @@ export interface Serving {
 }
 
 export interface ServingCheckDeps {
-  readonly member: Pick<Member, "roles" | "setCanary" | "failCanary">;
+  readonly member: Pick<Member, "roles" | "status" | "setCanary" | "failCanary">;
+  readonly pod: Pick<OwnPod, "get">;
   readonly watch: Pick<PodWatch, "view">;
   readonly gate: Pick<Gate, "isOpen">;
   readonly ports: () => readonly number[] | undefined;
@@ -147,7 +152,11 @@ export class ServingCheck {
     run.failingSinceMs ??= beforeMs;
     const isLate =
       canary !== undefined && nowMs - run.failingSinceMs >= canary.timeoutSeconds * 1000;
-    if (isLate && this.#currentRun() === run)
+    if (!isLate) return;
+    // The watch may be dead. Without the API server this throws, and no member could take over.
+    const fresh = await this.#deps.pod.get(signal);
+    if (run.problem === NOT_READY && fresh?.master?.isReady === true) run.failingSinceMs = nowMs;
+    else if (this.#currentRun() === run)
       member.failCanary(`it did not serve for ${canary.timeoutSeconds} s: ${run.problem}`);
   }
 
@@ -177,6 +186,11 @@ export class ServingCheck {
     const { member, clock, probeFailure } = this.#deps;
     if (member.roles.state.role !== "Primary")
       return "it has opened no database in the data directory, or fails spec.health";
+    const { ship, writeError } = member.status;
+    const unshipped = ship?.lastError;
+    // No template is to blame for a bucket that is away.
+    if (unshipped !== undefined && !OF_CHECKPOINT.test(unshipped) && writeError === undefined)
+      return `its files can't be shipped: ${unshipped}`;
     const listening = this.#listening(0);
     const isClosed = (port: number): boolean => listening?.includes(port) === false;
     // A container may list a port that its master never opens.
@@ -189,7 +203,7 @@ export class ServingCheck {
       (inner) => probeFailure(master.host, inner),
     ).catch(messageOf);
     if (failure !== undefined) return failure;
-    return master.isReady ? undefined : "the kubelet reports that its container is not ready";
+    return master.isReady ? undefined : NOT_READY;
   }
 
   #listening(ageMsMax: number): Serving["ports"] {

@@ -1,17 +1,17 @@
-import { CANARY_ANNOTATION } from "../../base/labels.ts";
+import { CANARY_ANNOTATION, MASTER_ANNOTATION } from "../../base/labels.ts";
 import { canTakeOver, isCanary, primaryOf, type Member } from "../../members/member.ts";
 import { nothing, wait, type Action } from "../action.ts";
 import { describeMember, sentences } from "../conditions/member-text.ts";
 import { rollout, type RolloutGoal } from "../rollout.ts";
 import { bestTarget } from "../switchover.ts";
-import { isPodReady, type CanaryTerms } from "./canary-terms.ts";
+import type { CanaryTerms } from "./canary-terms.ts";
 
 export interface CanaryGoal {
   /** The revision of the unproven template. */
   readonly revision: string;
   readonly terms: (canary: Member) => CanaryTerms | undefined;
-  /** The pods of standbys are ready, so one that isn't would fail as primary. */
-  readonly needsReadyPod: boolean;
+  /** A waiting master's container is ready. Other containers may be ready only with the master. */
+  readonly needsReadyMaster: boolean;
   readonly isSupervised: boolean;
   readonly proofSeconds: number;
 }
@@ -76,7 +76,7 @@ export function tryCanary(
     canaries.includes(member) &&
     !member.hasError &&
     member.podFailure === undefined &&
-    (isPodReady(member) || !canary.needsReadyPod);
+    (isMasterReady(member) || !canary.needsReadyMaster);
   const target = bestTarget(members, goal.maxLagSeconds, isFit);
   if (target === undefined) return wait("Updating", whyNotFit(first));
   if (primary === undefined) return wait("Updating", "Waiting for a primary.");
@@ -116,14 +116,19 @@ function replace(pod: string): Action {
   return { type: "DeletePod", pod, forCanary: true, message };
 }
 
+function isMasterReady({ pod }: Member): boolean {
+  const master = pod.metadata?.annotations?.[MASTER_ANNOTATION];
+  return pod.status?.containerStatuses?.find(({ name }) => name === master)?.ready !== false;
+}
+
 function whyNotFit(canary: Member): string {
   const { name, hasError, podFailure } = canary;
   const goal = `Waiting until ${name}, which has the new pod template, can take over`;
   if (!canTakeOver(canary) || hasError || podFailure !== undefined)
     return sentences([goal, describeMember(canary)]);
-  return isPodReady(canary)
+  return isMasterReady(canary)
     ? sentences([goal, "It is behind, or its node is being drained"])
-    : sentences([goal, `Its pod is not ready; see: kubectl describe pod ${name}`]);
+    : sentences([goal, `Its master's container is not ready; see: kubectl describe pod ${name}`]);
 }
 
 interface OfferFacts {

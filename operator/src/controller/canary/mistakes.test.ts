@@ -4,7 +4,10 @@ import { openApiSchema } from "../../../../crds/src/crd.ts";
 import { effectOf, type Spec } from "../../../../crds/src/index.ts";
 import type { Structural } from "../../../../crds/src/structural-schema.ts";
 import { ALL_TESTS } from "../../../../e2e/tools/all-tests.ts";
+import { render } from "../../objects/cluster-objects.ts";
 import { RolloutModel, type Symptom } from "../../testing/rollout-model.ts";
+import { testMember } from "../../testing/test-members.ts";
+import { lostTemplateError } from "./safe-change.ts";
 
 // The rule: any mistake in the spec costs at most 10 s without writes. A field may have any symptom,
 // so one table shows that each field takes the canary's way, and another one tries each symptom.
@@ -222,4 +225,47 @@ test("a failed template is tried again with more time for its start", () => {
   model.change({ update: { ...model.cluster.spec.update, startTimeout: "1m" } }, "None");
   model.settle();
   expect(revisionsOf(model)).toEqual(allNew(model));
+});
+
+test.each([
+  ["renamed", [{ name: "web", containerPort: 80 }], { ports: [{ port: 80, targetPort: "http" }] }],
+  ["removed", [], {}],
+])("a template whose port is %s fails before the switchover", (_what, ports, spec) => {
+  const before = template({ ports: [{ name: "http", containerPort: 80 }] });
+  const model = new RolloutModel({ update, primaryService: { spec }, ...before });
+  model.change(template({ ports }));
+  model.settle();
+  expect(model.cluster.status).toMatchObject({ epoch: 1, rollout: { state: "Failed" } });
+});
+
+test("a mistake under OnDelete still needs a canary once the policy is Automatic", () => {
+  const model = new RolloutModel({ update: { ...update, policy: "OnDelete" } });
+  const before = revisionsOf(model);
+  model.change(template({ args: ["wrong"] }), "NeverServes");
+  model.settle();
+  model.change({ update: { ...model.cluster.spec.update, policy: "Automatic" } });
+  model.settle();
+  expect([model.cluster.status?.rollout?.state, revisionsOf(model)]).toEqual(["Failed", before]);
+});
+
+test("under OnDelete, a deleted pod comes back with the new template", () => {
+  const model = new RolloutModel({ update: { ...update, policy: "OnDelete" } });
+  model.change(template({ image: "next" }));
+  model.settle();
+  for (const pod of model.pods) pod.isDeleting = true;
+  model.settle();
+  expect(revisionsOf(model)).toEqual(allNew(model));
+});
+
+test("a failed template is not adopted when the StatefulSet is deleted", () => {
+  const model = new RolloutModel({ update });
+  model.change(template({ args: ["wrong"] }), "NeverServes");
+  model.settle();
+  const errorOf = ({ cluster }: RolloutModel): string | undefined =>
+    lostTemplateError({ cluster, members: [testMember(0, "Primary")], set: undefined }, () =>
+      render(cluster, "image"),
+    );
+  expect(errorOf(model)).toMatch(/Correct spec.template/);
+  model.change(template({}));
+  expect(errorOf(model)).toBeUndefined();
 });

@@ -41,12 +41,16 @@ export function planRollout(facts: RolloutFacts): RolloutPlan {
   if (stored.inputs === candidate.inputs)
     return settled(facts, members.length > 0 ? stored : { ...stored, ...candidate });
   const accepted = { ...stored, ...candidate, previous: stored.source };
-  // More time for the master's start is a correction, too.
-  const change = digestOf([candidate.inputs, cluster.spec.update.startTimeout]);
+  const change = changeOf(cluster, candidate);
   const before = cluster.status?.rollout?.change === change ? cluster.status.rollout : undefined;
-  if (needsNoProof(facts, stored) || (before === undefined && isBeyondProtection(facts, stored)))
+  const { revision } = candidate;
+  if (revision === stored.revision || (before === undefined && isBeyondProtection(facts, stored)))
     return settled(facts, accepted);
-  const revision = candidate.revision;
+  // The user replaces the pods. The template is still no good one before it has served.
+  if (cluster.spec.update.policy === "OnDelete") {
+    const hasServed = members.some((each) => each.revision === revision && each.serving);
+    return settled(facts, hasServed ? accepted : stored);
+  }
   const status = judge({ cluster, members, revision, change, before, nowMs });
   if (status.state === "Failed") {
     const keepsPods = isCollectingLines(status, nowMs);
@@ -63,7 +67,7 @@ export function planRollout(facts: RolloutFacts): RolloutPlan {
         proven: stored.revision,
         startMs: status.startMs,
       }),
-    needsReadyPod: cluster.spec.gate === "HoldProcess",
+    needsReadyMaster: cluster.spec.gate === "HoldProcess",
     isSupervised: policy === "Supervised",
     proofSeconds: seconds,
   };
@@ -90,8 +94,9 @@ function settled(
   };
 }
 
-function needsNoProof({ cluster, candidate }: RolloutFacts, stored: Rendering): boolean {
-  return cluster.spec.update.policy === "OnDelete" || candidate.revision === stored.revision;
+/** More time for the master's start is a correction too, and so are other ports of the Service. */
+export function changeOf({ spec }: MetaMasterCluster, { inputs }: Rendering): string {
+  return digestOf([inputs, spec.update.startTimeout, spec.primaryService.spec["ports"]]);
 }
 
 /** A change arrives while no member could serve with the old template, so it reaches all at once. */

@@ -5,7 +5,7 @@ import { withLiveMetadata } from "../../objects/live-metadata.ts";
 import { offeredRevision, storedRendering, type Rendering } from "../../objects/rendering.ts";
 import type { Action } from "../action.ts";
 import { offersCanary, type CanaryStepGoal } from "./canary-step.ts";
-import { planRollout, type RolloutPlan } from "./rollout-plan.ts";
+import { changeOf, planRollout, type RolloutPlan } from "./rollout-plan.ts";
 import { safePorts, type SafePorts } from "./service-ports.ts";
 
 export interface Observed {
@@ -46,6 +46,8 @@ export function offeredCanary(
   goal: CanaryStepGoal,
   action: Action,
 ): Rendering | undefined {
+  if (goal.updatePolicy === "OnDelete")
+    return change.candidate.inputs === change.proven.inputs ? undefined : change.candidate;
   // A pod that is missing when a change arrives may be what the change corrects.
   const isOffered =
     isNewChange(cluster, change) ||
@@ -63,4 +65,15 @@ export function withCandidate({ cluster, set }: Observed, change: SafeChange): O
   if (set?.spec === undefined || change.canary === undefined) return set;
   const template = withLiveMetadata(cluster, change.candidate.template);
   return { ...set, spec: { ...set.spec, template } };
+}
+
+/** Without its StatefulSet, the operator knows no template but that of the spec. */
+export function lostTemplateError(
+  { cluster, members, set }: Observed,
+  candidate: () => Rendering,
+): string | undefined {
+  const { state, change } = cluster.status?.rollout ?? {};
+  if (set !== undefined || members.length === 0 || state !== "Failed") return undefined;
+  if (change !== changeOf(cluster, candidate())) return undefined;
+  return "The StatefulSet was deleted with the last good pod template, and the template of the spec has failed. The pods continue to run, but none is created. Correct spec.template.";
 }

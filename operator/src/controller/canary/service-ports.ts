@@ -1,6 +1,7 @@
 import type { V1Pod, V1ServicePort, V1ServiceSpec } from "@kubernetes/client-node";
-import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
+import type { MetaMasterCluster, Spec } from "../../../../crds/src/index.ts";
 import { primaryOf, type Member } from "../../members/member.ts";
+import { servedPorts } from "../../objects/served-ports.ts";
 import { isTcp } from "../../objects/user-pod.ts";
 
 // `spec.primaryService.spec.ports` reaches clients without a new pod, so no canary can prove it.
@@ -56,4 +57,21 @@ export function targetPorts(ports: readonly V1ServicePort[], { spec }: V1Pod): n
 
 function targetOf({ port, targetPort = port }: V1ServicePort): number | string {
   return targetPort;
+}
+
+/** Why the Service would lead nowhere in the canary's pod, although it does in a good one. */
+export function lostPorts(spec: Spec, canary: V1Pod, good: V1Pod): string | undefined {
+  const { ports }: V1ServiceSpec = spec.primaryService.spec;
+  if (ports === undefined) {
+    const [has, had] = [canary, good].map((pod) => (servedPorts(pod).master ?? []).length > 0);
+    return had === true && has === false
+      ? "the master's container lists no port, so the Service would have none"
+      : undefined;
+  }
+  const lost = ports.find(
+    (port) => targetPorts([port], canary).length < targetPorts([port], good).length,
+  );
+  return (
+    lost && `no port has the name ${targetOf(lost)}, which spec.primaryService.spec.ports needs`
+  );
 }

@@ -6,6 +6,7 @@ import {
 } from "../../../../crds/src/index.ts";
 import { isCanary, primaryOf, type Member } from "../../members/member.ts";
 import { isPodReady, termsOf } from "./canary-terms.ts";
+import { lostPorts } from "./service-ports.ts";
 
 /** A slow node or API server may cause one. */
 const INTERRUPTIONS_MAX = 2;
@@ -95,9 +96,13 @@ function reportedFailure(
 }
 
 /** What the canary's sidecar can't see or survive. */
-function observedFailure(canary: Member, { before, nowMs }: VerdictFacts): Failure | undefined {
+function observedFailure(canary: Member, facts: VerdictFacts): Failure | undefined {
+  const { cluster, members, before, nowMs } = facts;
   const { name: member, pod, deleting, nodeNotReady } = canary;
   if (deleting || nodeNotReady) return undefined;
+  const good = members.find(({ revision }) => revision !== canary.revision);
+  const lost = good && lostPorts(cluster.spec, pod, good.pod);
+  if (lost !== undefined) return { member, reason: lost };
   const sidecar = pod.status?.initContainerStatuses?.find(({ name }) => name === SIDECAR_CONTAINER);
   const ended = sidecar?.state?.terminated ?? sidecar?.lastState?.terminated;
   if (ended?.reason === "OOMKilled")
