@@ -94,6 +94,9 @@ const faults: Readonly<Record<string, (pod: Pod, machine: Machine) => void>> = {
   "nothing listens on port 8080": (pod) => void (pod.ports = [8081]),
   "its readiness probe fails": (pod) => void (pod.probeFailure = "its readiness probe fails: 404"),
   "its container is not ready": (pod) => void (pod.ready = false),
+  "its files can't be shipped": (_pod, { shipper }) => {
+    if (shipper !== undefined) shipper.lastError = "Can't read a file";
+  },
 };
 
 test.each(
