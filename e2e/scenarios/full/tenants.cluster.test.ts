@@ -2,7 +2,7 @@ import { expect } from "@jest/globals";
 import type { Cluster } from "../../cluster/cluster.ts";
 import type { StoreServer } from "../../servers/server.ts";
 import { eventually } from "../../tools/wait.ts";
-import { installOperator, MetaCluster } from "../meta-cluster.ts";
+import { installOperator, MetaCluster, operatorMetrics } from "../meta-cluster.ts";
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
@@ -53,11 +53,11 @@ scenario("resources with credentials and the same or a nested prefix disturb not
   const [before, epoch] = [await meta.pods(), await epochOfMeta()];
   await whileServing(meta, "overlapping prefixes", async () => {
     await createCluster("meta");
-    await createCluster("renamed");
-    await createCluster("inner", `${meta.bucket.url}/tables/0`);
     await untilReason("meta", "PrimaryElected", "LedElsewhere");
+    await createCluster("renamed");
     const halt = await untilReason("renamed", "Degraded", "MemberHalted");
     expect(halt).toMatch(/belongs to the cluster meta.*Check `bucket\.url`/);
+    await createCluster("inner", `${meta.bucket.url}/tables/0`);
     await untilReason("inner", "PrimaryElected", "Elected");
   });
   expect([await meta.pods(), await epochOfMeta()]).toEqual([before, epoch]);
@@ -91,21 +91,48 @@ scenario("a cluster moves to another namespace with its data", async () => {
   });
 });
 
-scenario(
-  "eight huge resources stop no operator, neither a running nor a starting one",
-  async () => {
-    const operators = ["pods", "-n", "metamaster-system"];
-    const restarts = (): Promise<string> =>
-      cluster.kubectl(["get", ...operators, "-o", "jsonpath={..restartCount}"]);
-    const unknown = Array.from({ length: 400_000 }, () => ({}));
-    for (let index = 0; index < 8; index++)
-      await createCluster(`huge${index}`, undefined, { unknown });
-    await untilReason("huge7", "Degraded", "TooLarge");
-    expect(await restarts()).toBe("0");
-    await cluster.kubectl(["delete", ...operators, "--all"]);
-    const small = await MetaCluster.create(cluster, store, "small", { replicas: 0 });
-    await small.apply();
-    await small.untilStable(0);
-    expect(await restarts()).toBe("0");
-  },
-);
+const OPERATORS = ["pods", "-n", "metamaster-system"];
+const unknown = Array.from({ length: 400_000 }, () => ({}));
+
+async function cacheUsed(): Promise<number> {
+  return (await operatorMetrics(cluster)).get("metamaster_operator_cache_used_ratio") ?? 1;
+}
+
+async function expectOperatorToWork(name: string): Promise<void> {
+  const small = await MetaCluster.create(cluster, store, name, { replicas: 0 });
+  await small.apply();
+  await small.untilStable(0);
+  expect(await cluster.kubectl(["get", ...OPERATORS, "-o", "jsonpath={..restartCount}"])).toBe("0");
+}
+
+scenario("eight huge resources stop neither a running nor a starting operator", async () => {
+  for (let index = 0; index < 8; index++)
+    await createCluster(`huge${index}`, undefined, { unknown });
+  await untilReason("huge7", "Degraded", "TooLarge");
+  await expectOperatorToWork("before");
+  await cluster.kubectl(["delete", ...OPERATORS, "--all"]);
+  await expectOperatorToWork("after");
+});
+
+scenario("a namespace that fills the operator's memory stops only its own management", async () => {
+  const labels = { "app.kubernetes.io/managed-by": "metamaster-operator" };
+  const annotations = { text: "x".repeat(250_000) };
+  const fill = async (count: number): Promise<void> => {
+    const metadata = { generateName: "filler-", labels, annotations };
+    const item = { apiVersion: "v1", kind: "ServiceAccount", metadata };
+    await createInOther({
+      apiVersion: "v1",
+      kind: "List",
+      items: Array.from({ length: count }, () => item),
+    });
+  };
+  while ((await cacheUsed()) < 0.88) await fill(20);
+  // The worst moment to parse it.
+  await createCluster("last", undefined, { unknown });
+  await untilReason("last", "Degraded", "TooLarge");
+  await fill(60);
+  await eventually("the namespace is suspended", async () =>
+    (await untilReason("last", "Degraded", "TooLarge")).includes("namespace other"),
+  );
+  await expectOperatorToWork("neighbor");
+});
