@@ -52,14 +52,15 @@ async function scale(replicas: number): Promise<void> {
 
 scenario("draining the node of the primary starts with a switchover", async () => {
   const { name, node } = await meta.primaryAndNode();
+  const others = [...(await meta.pods())].filter(([, each]) => each.node !== node.name);
   await whileWriting(meta, "node drained", async () => {
     const options = ["--ignore-daemonsets", "--delete-emptydir-data", "--timeout=180s"];
     const pods = "--pod-selector=metamaster.io/cluster=meta";
     await cluster.kubectl(["drain", node.name, ...options, pods]);
     expect(await meta.primary()).not.toBe(name);
     // The evicted member waits for the node with its volume, so the other two must stay.
-    for (const other of (await meta.pods()).keys())
-      if (other !== name) expect([other, await isEvicted(cluster, other)]).toEqual([other, false]);
+    for (const [other] of others)
+      expect([other, await isEvicted(cluster, other)]).toEqual([other, false]);
   });
   await cluster.kubectl(["uncordon", node.name]);
   await meta.untilStable(3);
