@@ -1,3 +1,4 @@
+import type { V1PodDisruptionBudget } from "@kubernetes/client-node";
 import { expect } from "@jest/globals";
 import type { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../tools/wait.ts";
@@ -59,6 +60,10 @@ scenario("draining the node of the primary starts with a switchover", async () =
     await cluster.kubectl(["drain", node.name, ...options, pods]);
     expect(await meta.primary()).not.toBe(name);
     // The evicted member waits for the node with its volume, so the other two must stay.
+    await eventually("the budget no longer counts the new primary as a standby", async () => {
+      const { status } = (await cluster.api.get("pdb", "meta-standby")) as V1PodDisruptionBudget;
+      return status?.disruptionsAllowed === 0;
+    });
     for (const [other] of others)
       expect([other, await isEvicted(cluster, other)]).toEqual([other, false]);
   });

@@ -1,8 +1,14 @@
 import type { V1Pod, V1PodDisruptionBudget } from "@kubernetes/client-node";
-import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import { GROUP, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { ROLE_LABEL } from "../base/labels.ts";
-import type { Manifest } from "../base/object.ts";
+import { nameOf, type Manifest } from "../base/object.ts";
 import { ownedMetadata, selectorLabels } from "./metadata.ts";
+
+/**
+ * Kubernetes doesn't count again when a pod leaves a budget by a change of its label. A promoted
+ * standby would let the last one be evicted. A change of this annotation makes Kubernetes count.
+ */
+const STANDBYS_ANNOTATION = `${GROUP}/standbys`;
 
 /**
  * One budget protects the primary until another member has taken over. The other one lets one
@@ -26,9 +32,17 @@ export function disruptionBudgets(
   // With `RoleAware`, a readiness probe may pass only on the primary. No budget protects such pods.
   const areNeverReady =
     spec.gate === "HoldStart" || (standbys.length > 0 && !standbys.some(isReady));
+  const ofStandbys = budget(
+    cluster,
+    "standby",
+    areNeverReady ? 0 : replicas - (hasPrimary ? 2 : 1),
+  );
+  const annotations = {
+    [STANDBYS_ANNOTATION]: standbys.map(nameOf).toSorted().join(",") || "none",
+  };
   return [
     budget(cluster, "primary", hasPrimary && spec.primaryEviction !== "Immediate" ? 1 : 0),
-    budget(cluster, "standby", areNeverReady ? 0 : replicas - (hasPrimary ? 2 : 1)),
+    { ...ofStandbys, metadata: { ...ofStandbys.metadata, annotations } },
   ];
 }
 
