@@ -76,7 +76,8 @@ scenario("all nodes with members and their local volumes can be replaced", async
   const name = await meta.untilStable(2);
   const members = await meta.pods();
   const [standby = ""] = [...members.keys()].filter((each) => each !== name);
-  const nodes = [...members.values()].map(({ node }) => node);
+  // The standby's node comes first, or the primary would move there in between.
+  const nodes = [standby, name].map((each) => members.get(each)?.node ?? "");
   // Autoscalers taint a node before they evict its pods, and don't always cordon it.
   await cluster.kubectl(["taint", "node", ...nodes, "pool=old:NoSchedule"]);
   await whileWriting(meta, "nodes replaced", async () => {
