@@ -34,6 +34,7 @@ test("the reference has every setting except those that only the operator sets",
     "election.podUid",
     "election.serviceAccount",
     "probes",
+    "settingsFile",
     "syncDirectory",
     "watchdogSocket",
   ]);

@@ -12,9 +12,9 @@ const canary = JSON.stringify({ fallback: "spare", timeoutSeconds: 5, ports: [80
 let world: World;
 let over: AbortController;
 
-afterEach(async () => {
+afterEach(() => {
   over.abort();
-  await world.close();
+  world.close();
 });
 
 /** What the sidecar finds in the canary's pod. */

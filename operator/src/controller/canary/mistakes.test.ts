@@ -257,15 +257,16 @@ test("under OnDelete, a deleted pod comes back with the new template", () => {
   expect(revisionsOf(model)).toEqual(allNew(model));
 });
 
+function errorWithoutStatefulSet({ cluster }: RolloutModel): string | undefined {
+  const observed = { cluster, members: [testMember(0, "Primary")], set: undefined };
+  return lostTemplateError(observed, () => render(cluster, "image"));
+}
+
 test("a failed template is not adopted when the StatefulSet is deleted", () => {
   const model = new RolloutModel({ update });
   model.change(template({ args: ["wrong"] }), "NeverServes");
   model.settle();
-  const errorOf = ({ cluster }: RolloutModel): string | undefined =>
-    lostTemplateError({ cluster, members: [testMember(0, "Primary")], set: undefined }, () =>
-      render(cluster, "image"),
-    );
-  expect(errorOf(model)).toMatch(/Correct spec.template/);
+  expect(errorWithoutStatefulSet(model)).toMatch(/Correct spec.template/);
   model.change(template({}));
-  expect(errorOf(model)).toBeUndefined();
+  expect(errorWithoutStatefulSet(model)).toBeUndefined();
 });
