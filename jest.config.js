@@ -29,6 +29,8 @@ const slow =
     : ["/provider\\.cluster\\.test\\.ts$", "/scenarios/full/"];
 
 export default {
+  // More clusters that start at once on two CPUs let their leases expire.
+  maxConcurrency: 3,
   projects: [
     {
       ...common,
