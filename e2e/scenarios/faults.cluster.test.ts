@@ -208,34 +208,6 @@ scenario.concurrent("a missing Secret is named, and its creation needs no restar
   await late.delete();
 });
 
-scenario.concurrent("a master whose user is set only in its image can fail over", async () => {
-  const master = {
-    name: "master",
-    image: MASTER_IMAGE,
-    imagePullPolicy: "Never",
-    args: ["--db", "/data/meta", "--port", `${MASTER_PORT}`, "--host", "0.0.0.0"],
-    ports: [{ name: "http", containerPort: MASTER_PORT }],
-  };
-  // The user of the master is unknown, so its sidecar runs as root.
-  const template = { spec: { securityContext: { fsGroup: 65532 }, containers: [master] } };
-  const options = { replicas: 2, spec: { template } };
-  const rooted = await MetaCluster.create(cluster, store, "rooted", options);
-  await rooted.apply();
-  await rooted.untilStable(2);
-  await whileWriting(rooted, "user of the image", async (writer) => {
-    const first = await rooted.primaryAndNode();
-    await cluster.kubectl(["delete", "pod", first.name, "--wait=false"]);
-    await rooted.untilOtherPrimary(first.name);
-    await writer.untilAcknowledged();
-    await rooted.untilStable(2);
-    const second = await rooted.primaryAndNode();
-    await cluster.kubectl(["delete", "pod", second.name, "--force", "--grace-period=0"]);
-    await rooted.untilOtherPrimary(second.name);
-  });
-  await rooted.untilStable(2);
-  await rooted.delete();
-});
-
 scenario.concurrent(
   "with OnReply, clients see no row of an unmodified master that a crash can lose",
   async () => {
@@ -420,4 +392,32 @@ scenario.concurrent("a standby takes over from a primary whose volume is full", 
   await full.untilStable(2);
   await full.delete();
   await volumes.delete();
+});
+
+scenario.slow("a master whose user is set only in its image can fail over", async () => {
+  const master = {
+    name: "master",
+    image: MASTER_IMAGE,
+    imagePullPolicy: "Never",
+    args: ["--db", "/data/meta", "--port", `${MASTER_PORT}`, "--host", "0.0.0.0"],
+    ports: [{ name: "http", containerPort: MASTER_PORT }],
+  };
+  // The user of the master is unknown, so its sidecar runs as root.
+  const template = { spec: { securityContext: { fsGroup: 65532 }, containers: [master] } };
+  const options = { replicas: 2, spec: { template } };
+  const rooted = await MetaCluster.create(cluster, store, "rooted", options);
+  await rooted.apply();
+  await rooted.untilStable(2);
+  await whileWriting(rooted, "user of the image", async (writer) => {
+    const first = await rooted.primaryAndNode();
+    await cluster.kubectl(["delete", "pod", first.name, "--wait=false"]);
+    await rooted.untilOtherPrimary(first.name);
+    await writer.untilAcknowledged();
+    await rooted.untilStable(2);
+    const second = await rooted.primaryAndNode();
+    await cluster.kubectl(["delete", "pod", second.name, "--force", "--grace-period=0"]);
+    await rooted.untilOtherPrimary(second.name);
+  });
+  await rooted.untilStable(2);
+  await rooted.delete();
 });

@@ -71,7 +71,7 @@ scenario("draining the node of the primary starts with a switchover", async () =
   await meta.untilStable(3);
 });
 
-scenario("all nodes with members and their local volumes can be replaced", async () => {
+scenario.slow("all nodes with members and their local volumes can be replaced", async () => {
   await scale(2);
   const name = await meta.untilStable(2);
   const members = await meta.pods();

@@ -101,7 +101,7 @@ scenario("MariaDB and Restate lose no row when a machine is lost with its disks"
   });
 });
 
-scenario("MariaDB and Restate lose no row when a node is cut off", async () => {
+scenario.slow("MariaDB and Restate lose no row when a node is cut off", async () => {
   await expectNoLostRow("node cut off", async (workloads, node) => {
     // The clients still reach the node. Otherwise it couldn't acknowledge a row anyway.
     await whileDisconnected(node, ["host", "api-server"], async () => {

@@ -22,6 +22,14 @@ async function createVolume(name: string, cluster = fixture.name): Promise<void>
   });
 }
 
+/** The operator itself deletes a pod that has no StatefulSet. */
+async function startOwnedMember(): Promise<void> {
+  await fixture.startMembers(1);
+  const { name, uid } = (await fixture.statefulSet()).metadata ?? {};
+  const ownerReferences = [{ apiVersion: "apps/v1", kind: "StatefulSet", name, uid }];
+  await fixture.patch("pod", { metadata: { ownerReferences } }, `${fixture.name}-0`);
+}
+
 const isVolumeDeleting = async (name: string): Promise<boolean> =>
   ((await fixture.get("pvc", name)) as V1PersistentVolumeClaim).metadata?.deletionTimestamp !==
   undefined;
@@ -39,7 +47,7 @@ test("with Retain, the members stop before their permissions go, and the data st
   const { name } = fixture;
   const binding = `metamaster:default:${name}`;
   await fixture.apply();
-  await fixture.startMembers(1);
+  await startOwnedMember();
   await createVolume(`data-${name}-0`);
   await startDeletion();
   await fixture.until("the StatefulSet is gone", () => fixture.isGone("statefulset"));
@@ -54,7 +62,7 @@ test("with Retain, the members stop before their permissions go, and the data st
 test("with Delete, the volumes go after the members have stopped", async () => {
   const { name } = fixture;
   await fixture.apply({ deletionPolicy: "Delete" });
-  await fixture.startMembers(1);
+  await startOwnedMember();
   for (const ordinal of [0, 1]) await createVolume(`data-${name}-${ordinal}`);
   await createVolume(`data-${name}-2`, `${name}x`);
   await startDeletion();
