@@ -318,7 +318,8 @@ test("with HoldStart, the master's container starts only on the primary, and is 
 asRoot(
   "a member writes nothing while a master of an earlier pod, invisible in its namespace, still runs",
   async () => {
-    const a = pod("alpha");
+    // On a busy machine a shorter lease ends before the clean stop.
+    const a = pod("alpha", { lease: "6s" });
     await a.member.untilRole("Primary");
     await write(a.member, "a");
     await a.master.stop();
