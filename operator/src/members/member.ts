@@ -1,5 +1,6 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import type { MemberStatus } from "../../../crds/src/index.ts";
+import { isCheckpointError } from "../../../sidecar/src/base/errors.ts";
 import { CANARY_ANNOTATION } from "../base/labels.ts";
 import type { MemberReport } from "./status-client.ts";
 
@@ -71,7 +72,7 @@ const STUCK_SECONDS = 5;
 /** Only checkpoints or their tables fail, while the log still takes the primary's writes. */
 export function onlyCheckpointsFail({ report }: Member): boolean {
   const { lastError = "", durableLagSeconds = Infinity } = report?.ship ?? {};
-  const isOfCheckpoint = /^(checkpoint: |snapshot: |upload of )/.test(lastError);
+  const isOfCheckpoint = isCheckpointError(lastError);
   return isOfCheckpoint && report?.bucketError === undefined && durableLagSeconds < STUCK_SECONDS;
 }
 

@@ -51,3 +51,8 @@ export function messageWithHint(error: unknown): string {
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
+
+/** `message` is the last error of shipping. If true, the log still takes the primary's writes. */
+export function isCheckpointError(message: string): boolean {
+  return /^(checkpoint: |snapshot: |upload of )/.test(message);
+}

@@ -2,7 +2,7 @@ import * as z from "zod";
 import type { Clock } from "../base/clock.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
 import { pause } from "../base/concurrency/scope.ts";
-import { messageOf } from "../base/errors.ts";
+import { isCheckpointError, messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Member } from "../member/member.ts";
 import type { Gate } from "./gate.ts";
@@ -22,8 +22,6 @@ const PROBE_MS_MAX = 2000;
 const PORTS_EVERY_MS = 5000;
 
 const NOT_READY = "the kubelet reports that its container is not ready";
-/** The log still takes writes in spite of these errors of shipping. */
-const OF_CHECKPOINT = /^(checkpoint: |snapshot: |upload of )/;
 
 const canarySchema = z.object({
   /** The member that takes over if the canary fails. */
@@ -189,7 +187,7 @@ export class ServingCheck {
     const { ship, writeError } = member.status;
     const unshipped = ship?.lastError;
     // No template is to blame for a bucket that is away.
-    if (unshipped !== undefined && !OF_CHECKPOINT.test(unshipped) && writeError === undefined)
+    if (unshipped !== undefined && !isCheckpointError(unshipped) && writeError === undefined)
       return `its files can't be shipped: ${unshipped}`;
     const listening = this.#listening(0);
     const isClosed = (port: number): boolean => listening?.includes(port) === false;
