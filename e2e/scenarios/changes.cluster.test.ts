@@ -4,7 +4,8 @@ import type { StoreServer } from "../servers/server.ts";
 import { eventually } from "../tools/wait.ts";
 import { IMAGE, NEXT_IMAGE, NEXT_MASTER_IMAGE } from "./images.ts";
 import { installOperator, MetaCluster } from "./meta-cluster.ts";
-import { RowWriter, whileWriting } from "./row-writer.ts";
+import { missingRows } from "./read-rows.ts";
+import { whileServing, writeRows } from "./service-client.ts";
 import { setUpTestBed } from "./test-bed.ts";
 import { createTlsSecrets } from "./tls-secrets.ts";
 
@@ -47,13 +48,13 @@ scenario("invalid changes are refused with a remedy and change nothing", async (
 
 scenario("a second cluster with the same bucket prefix halts", async () => {
   const before = await meta.pods();
-  await whileWriting(meta, "same prefix", async (writer) => {
+  await whileServing(meta, "same prefix", async (client) => {
     const options = { bucket: meta.bucket, replicas: 1 };
     const second = await MetaCluster.create(cluster, store, "second", options);
     await second.apply();
     const message = await second.untilCondition("Degraded", "True MemberHalted");
     expect(message).toContain("belongs to the cluster meta");
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
     await second.delete();
   });
   expect(await meta.pods()).toEqual(before);
@@ -76,7 +77,7 @@ scenario("a new image and HTTPS are rolled out to every pod", async () => {
   const sidecar = { imagePullPolicy: "Never", tls: { secretRef: { name: "meta-tls" } } };
   const spec = { checkpoint: { interval: "1m" }, sidecar };
   meta.change({ masterImage: NEXT_MASTER_IMAGE, spec });
-  await whileWriting(meta, "rollout", async () => {
+  await whileServing(meta, "rollout", async () => {
     await meta.apply();
     await eventually("all pods are replaced", async () => {
       const after = await meta.pods();
@@ -95,7 +96,7 @@ scenario("a new image and HTTPS are rolled out to every pod", async () => {
 
 scenario("an upgrade of the operator restarts no member", async () => {
   const before = await meta.pods();
-  await whileWriting(meta, "operator upgraded", async () => {
+  await whileServing(meta, "operator upgraded", async () => {
     await installOperator(cluster, NEXT_IMAGE, TLS);
     await eventually("the older sidecars are reported", async () =>
       (await meta.message("Progressing")).includes(`The members run the sidecar ${IMAGE}`),
@@ -112,7 +113,7 @@ scenario("a declared switchover waits until the target has caught up", async () 
   const primary = await meta.primary();
   const target = primary === "meta-0" ? "meta-1" : "meta-0";
   const node = nodeNamed(cluster, (await meta.pods()).get(target)?.node ?? "");
-  await whileWriting(meta, "switchover delayed", async (writer) => {
+  await whileServing(meta, "switchover delayed", async (client) => {
     await whileDisconnected(node, ["host"], async () => {
       await eventually(`${target} lags`, async () => (await lagSecondsOf(target)) > 5);
       await meta.apply({ switchover: { target, maxLag: "1s" } });
@@ -120,7 +121,7 @@ scenario("a declared switchover waits until the target has caught up", async () 
       expect(message).toMatch(
         new RegExp(`over to ${target}, .* behind. switchover.maxLag allows 1 s`),
       );
-      await writer.untilAcknowledged();
+      await client.untilAcknowledged();
       expect(await meta.primary()).toBe(primary);
     });
     await eventually(`${target} is primary`, async () => (await meta.primary()) === target);
@@ -139,9 +140,7 @@ async function lagSecondsOf(name: string): Promise<number> {
 scenario.slow(
   "volumes of another cluster halt the members until the bucket is corrected",
   async () => {
-    const writer = new RowWriter(meta);
-    await writer.untilAcknowledged();
-    await writer.stop();
+    const rows = await writeRows(meta);
     const other = await MetaCluster.create(cluster, store, "other", { replicas: 1 });
     await other.apply();
     await other.untilStable(1);
@@ -161,6 +160,6 @@ scenario.slow(
     meta.change({ bucket: ownBucket });
     await meta.apply();
     await meta.untilStable(2);
-    expect(await writer.findLostRows("bucket corrected")).toEqual([]);
+    expect(await missingRows(meta, rows)).toEqual([]);
   },
 );

@@ -3,8 +3,9 @@ import { readCluster } from "../../sidecar/src/log/cluster-identity.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 import type { StoreServer } from "../servers/server.ts";
 import { open } from "../servers/stores.ts";
-import { readRows, whileWriting } from "./row-writer.ts";
 import { installOperator, MetaCluster } from "./meta-cluster.ts";
+import { missingRows } from "./read-rows.ts";
+import { writeRows } from "./service-client.ts";
 import { setUpTestBed } from "./test-bed.ts";
 import { eventually } from "../tools/wait.ts";
 
@@ -48,8 +49,7 @@ async function expectNothingLeft(): Promise<void> {
 }
 
 scenario("deletion removes the volumes, and the next cluster restores the data", async () => {
-  await whileWriting(meta, "before the deletion", async () => undefined);
-  const rows = await readRows(meta);
+  const rows = await writeRows(meta);
   const before = await uidInBucket();
   expect(before).toBeDefined();
   await cluster.kubectl(["delete", "mmc", "meta", "--timeout=240s"]);
@@ -57,7 +57,6 @@ scenario("deletion removes the volumes, and the next cluster restores the data",
   await meta.apply();
   await meta.untilStable(2);
   expect(await uidInBucket()).toBe(before);
-  const restored = await readRows(meta);
-  expect([...rows].filter((key) => !restored.has(key))).toEqual([]);
-  await whileWriting(meta, "after the deletion", async () => undefined);
+  expect(await missingRows(meta, rows)).toEqual([]);
+  await writeRows(meta);
 });

@@ -7,8 +7,8 @@ import { MASTER_IMAGE } from "./images.ts";
 import { killProcesses } from "./kill-processes.ts";
 import { installOperator, MASTER_PORT, MetaCluster } from "./meta-cluster.ts";
 import { untilEndpoints } from "./primary-endpoints.ts";
-import { readRows, whileWriting, type RowWriter } from "./row-writer.ts";
-import { ServiceClient, whileServing } from "./service-client.ts";
+import { missingRows, readRows } from "./read-rows.ts";
+import { whileServing, writeRows, type ServiceClient } from "./service-client.ts";
 import { SingleMasterCheck } from "./single-master-check.ts";
 import { FILLER_NAME, SmallVolumes } from "./small-volumes.ts";
 import { setUpTestBed } from "./test-bed.ts";
@@ -34,7 +34,7 @@ const scenario = setUpTestBed(NODES.length, async (testBed) => {
 
 scenario("scaling from one to three members does not restart the primary", async () => {
   const before = await meta.pods();
-  await whileWriting(meta, "one to three", async () => {
+  await whileServing(meta, "one to three", async () => {
     await cluster.kubectl(["scale", "mmc/meta", "--replicas=3"]);
     await meta.untilStable(3);
   });
@@ -42,21 +42,12 @@ scenario("scaling from one to three members does not restart the primary", async
   expect((await meta.pods()).get("meta-0")).toEqual(before.get("meta-0"));
 });
 
-scenario("the Service leads to the primary before and after a failover", async () => {
-  await whileServing(meta, "pod deleted", async () => {
-    const { name } = await meta.primaryAndNode();
-    await cluster.kubectl(["delete", "pod", name, "--wait=false"]);
-    await meta.untilOtherPrimary(name);
-  });
-  await meta.untilStable(3);
-});
-
 scenario("a primary without the bucket and the API server stops its master", async () => {
   const { name, address, node } = await meta.primaryAndNode();
-  await whileWriting(meta, "without bucket and API server", async (writer) => {
+  await whileServing(meta, "without bucket and API server", async (client) => {
     await whileDisconnected(node, ["api-server", "host"], async () => {
       await meta.untilOtherPrimary(name);
-      await writer.untilAcknowledged();
+      await client.untilAcknowledged();
       const request = fetch(`http://${address}:${MASTER_PORT}/kv/late`, {
         method: "PUT",
         body: "late",
@@ -71,7 +62,7 @@ scenario("a primary without the bucket and the API server stops its master", asy
 scenario.slow("a frozen kubelet causes no failover before its node is NotReady", async () => {
   const { name, node } = await meta.primaryAndNode();
   const primaries: string[] = [];
-  await whileWriting(meta, "kubelet frozen", async (writer) => {
+  await whileServing(meta, "kubelet frozen", async (client) => {
     await node.stopKubelet();
     try {
       await eventually(`${node.name} is not ready`, async () => {
@@ -81,7 +72,7 @@ scenario.slow("a frozen kubelet causes no failover before its node is NotReady",
       });
       expect(new Set(primaries.slice(0, -1))).toEqual(new Set([name]));
       await meta.untilOtherPrimary(name);
-      await writer.untilAcknowledged();
+      await client.untilAcknowledged();
     } finally {
       await node.startKubelet();
     }
@@ -93,18 +84,20 @@ scenario("failovers work without an operator, which later reports the right prim
   const operator = ["-n", "metamaster-system"];
   await cluster.kubectl(["scale", "deployment", ...operator, "--all", "--replicas=0"]);
   await cluster.kubectl(["wait", ...operator, "--for=delete", "pod", "--all", "--timeout=60s"]);
-  await whileWriting(meta, "without operator", async (writer) => {
-    const first = await meta.primaryAndNode();
+  const options = { withoutOperator: true };
+  const first = await meta.primaryAndNode();
+  const deletePod = async (): Promise<void> => {
     await cluster.kubectl(["delete", "pod", first.name, "--wait=false"]);
     await meta.untilOtherPrimary(first.name);
-    await writer.untilAcknowledged();
-    const second = await meta.primaryAndNode();
-    await whileDisconnected(second.node, ["everything"], async () => {
-      const third = await meta.untilOtherPrimary(second.name);
-      await writer.untilAcknowledged();
-      await untilEndpoints(meta, [third]);
+  };
+  await whileServing(meta, "pod deleted without operator", deletePod, options);
+  const second = await meta.primaryAndNode();
+  const disconnect = (client: ServiceClient): Promise<void> =>
+    whileDisconnected(second.node, ["everything"], async () => {
+      await untilEndpoints(meta, [await meta.untilOtherPrimary(second.name)]);
+      await client.untilAcknowledged();
     });
-  });
+  await whileServing(meta, "node disconnected without operator", disconnect, options);
   await installOperator(cluster);
   expect(await meta.untilStable(3)).toBe((await meta.primaryAndNode()).name);
 });
@@ -112,11 +105,11 @@ scenario("failovers work without an operator, which later reports the right prim
 /** Writes rows while `body` runs and checks that never two masters run at the same time. */
 async function withSingleMaster(
   name: string,
-  body: (writer: RowWriter) => Promise<void>,
+  body: (client: ServiceClient) => Promise<void>,
 ): Promise<void> {
   const check = new SingleMasterCheck(meta);
   try {
-    await whileWriting(meta, name, body);
+    await whileServing(meta, name, body);
   } finally {
     expect(await check.stop()).toEqual([]);
   }
@@ -153,17 +146,17 @@ scenario.slow("the watchdog stops the master of a sidecar in a crash loop", asyn
   await switchOverTo(name);
   // The kubelet counts restarts for each pod, so this must still be the same pod.
   expect((await meta.pods()).get(name)?.uid).toBe(before.get(name)?.uid);
-  await withSingleMaster("sidecar in a crash loop", async (writer) => {
+  await withSingleMaster("sidecar in a crash loop", async (client) => {
     await killProcesses(cluster, name, "sidecar");
     await meta.untilOtherPrimary(name);
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
   });
   await meta.apply();
   await meta.untilStable(3);
 });
 
 scenario("no row is lost when sidecar and watchdog are killed together", async () => {
-  await withSingleMaster("sidecar and watchdog killed", async (writer) => {
+  await withSingleMaster("sidecar and watchdog killed", async (client) => {
     const name = await findStandby();
     const before = await meta.pods();
     await killProcesses(cluster, name, "watchdog", "sidecar");
@@ -174,7 +167,7 @@ scenario("no row is lost when sidecar and watchdog are killed together", async (
     await meta.untilStable(3);
     await switchOverTo(name);
     await killProcesses(cluster, name, "watchdog", "sidecar");
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
     await meta.apply();
     await meta.untilStable(3);
   });
@@ -216,12 +209,9 @@ scenario.concurrent(
     await plain.apply();
     await plain.untilStable(2);
     expect(await plain.condition("AcknowledgedWritesDurable")).toBe("False Async");
-    plain.change({ spec: { durability: "OnReply" } });
-    await plain.apply();
-    const client = await ServiceClient.start(plain);
-    try {
-      // The Service leads to the old primary until a member with the new template takes over.
-      await client.untilAcknowledged();
+    await whileServing(plain, "OnReply, primary killed", async (client) => {
+      plain.change({ spec: { durability: "OnReply" } });
+      await plain.apply();
       const name = await plain.untilStable(2);
       await eventually(
         "replies are held back",
@@ -253,10 +243,7 @@ scenario.concurrent(
         "name",
       ];
       expect(await cluster.kubectl(failed)).toBe("");
-      expect(await client.findLostRows(() => readRows(plain))).toEqual([]);
-    } finally {
-      await client.stop();
-    }
+    });
     await plain.delete();
   },
 );
@@ -286,8 +273,7 @@ scenario.concurrent(
     });
     await synced.apply();
     const name = await synced.untilStable(2);
-    const client = await ServiceClient.start(synced);
-    try {
+    await whileServing(synced, "OnSync, primary killed", async (client) => {
       await client.untilAcknowledged();
       await eventually(
         "syncs wait for the bucket",
@@ -299,10 +285,7 @@ scenario.concurrent(
       await cluster.kubectl(["delete", "pod", name, "--force", "--grace-period=0"]);
       await synced.untilOtherPrimary(name);
       await client.untilAcknowledged();
-      expect(await client.findLostRows(() => readRows(synced))).toEqual([]);
-    } finally {
-      await client.stop();
-    }
+    });
     await synced.delete();
   },
 );
@@ -360,9 +343,8 @@ scenario.concurrent("a cluster can start with the state of another one", async (
   });
   await copy.apply();
   await copy.untilStable(2);
-  const copiedRows = await readRows(copy);
-  expect([...rows].filter((key) => !copiedRows.has(key))).toEqual([]);
-  await whileWriting(copy, "copied cluster", async () => undefined);
+  expect(await missingRows(copy, rows)).toEqual([]);
+  await writeRows(copy);
   await meta.untilStable(3);
   await copy.delete();
 });
@@ -379,10 +361,10 @@ scenario.concurrent("a standby takes over from a primary whose volume is full", 
   await full.apply();
   await full.untilStable(2);
   const { name, node } = await full.primaryAndNode();
-  await whileWriting(full, "volume full", async (writer) => {
+  await whileServing(full, "volume full", async (client) => {
     await volumes.fill(node.name);
     await full.untilOtherPrimary(name);
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
     await eventually("the full volume is reported", async () =>
       /no space is left/.test(await full.message("Degraded")),
     );
@@ -408,11 +390,11 @@ scenario.slow("a master whose user is set only in its image can fail over", asyn
   const rooted = await MetaCluster.create(cluster, store, "rooted", options);
   await rooted.apply();
   await rooted.untilStable(2);
-  await whileWriting(rooted, "user of the image", async (writer) => {
+  await whileServing(rooted, "user of the image", async (client) => {
     const first = await rooted.primaryAndNode();
     await cluster.kubectl(["delete", "pod", first.name, "--wait=false"]);
     await rooted.untilOtherPrimary(first.name);
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
     await rooted.untilStable(2);
     const second = await rooted.primaryAndNode();
     await cluster.kubectl(["delete", "pod", second.name, "--force", "--grace-period=0"]);

@@ -4,8 +4,7 @@ import { eventually } from "../tools/wait.ts";
 import { GeneralAlerts } from "./general-alerts.ts";
 import { MASTER_IMAGE } from "./images.ts";
 import { installOperator, MASTER_PORT, MetaCluster } from "./meta-cluster.ts";
-import { whileWriting, type RowWriter } from "./row-writer.ts";
-import { whileServing } from "./service-client.ts";
+import { whileServing, type ServiceClient } from "./service-client.ts";
 import { setUpTestBed } from "./test-bed.ts";
 
 // `gate: HoldProcess`: the master's container runs on every member.
@@ -43,32 +42,32 @@ scenario("a switchover replaces no pod, and can be requested again", async () =>
   const before = await meta.pods();
   const first = await meta.primary();
   const second = first === "meta-0" ? "meta-1" : "meta-0";
-  await whileWriting(meta, "held process switched over", async (writer) => {
-    await switchOver(second, writer);
+  await whileServing(meta, "held process switched over", async (client) => {
+    await switchOver(second, client);
     await meta.untilStable(3);
     const after = await meta.pods();
     for (const [name, { uid }] of before) expect([name, after.get(name)?.uid]).toEqual([name, uid]);
-    for (const target of [first, second]) await switchOver(target, writer);
+    for (const target of [first, second]) await switchOver(target, client);
   });
   await meta.apply();
   await meta.untilStable(3);
 });
 
-async function switchOver(target: string, writer: RowWriter): Promise<void> {
+async function switchOver(target: string, client: ServiceClient): Promise<void> {
   await meta.apply({ switchover: { target, maxLag: "10s" } });
   await eventually(`${target} is primary`, async () => (await meta.primary()) === target);
-  await writer.untilAcknowledged();
+  await client.untilAcknowledged();
 }
 
 scenario("a wrong image stops at the first standby, and a correct one replaces it", async () => {
   const primary = await meta.primary();
-  await whileWriting(meta, "wrong image", async (writer) => {
+  await whileServing(meta, "wrong image", async (client) => {
     meta.change({ masterImage: "example.invalid/missing:1" });
     await meta.apply();
     await eventually("the error is shown", async () =>
       /ErrImageNeverPull/.test(await meta.message("Degraded")),
     );
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
     expect(await meta.primary()).toBe(primary);
     expect(await alerts.active()).toEqual(
       expect.arrayContaining([expect.stringMatching(/^KubeContainerWaiting meta-/)]),

@@ -4,7 +4,8 @@ import type { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../tools/wait.ts";
 import { isEvicted } from "./eviction.ts";
 import { installOperator, MetaCluster } from "./meta-cluster.ts";
-import { RowWriter, whileWriting } from "./row-writer.ts";
+import { missingRows } from "./read-rows.ts";
+import { whileServing, writeRows, type ServiceClient } from "./service-client.ts";
 import { setUpTestBed } from "./test-bed.ts";
 
 // What an administrator does to a healthy cluster: scale, drain, delete and reinstall.
@@ -20,9 +21,7 @@ const scenario = setUpTestBed(3, async (testBed) => {
 });
 
 scenario("no row is lost while the cluster scales from 3 to 2, 1, 0 and back to 3", async () => {
-  const writer = new RowWriter(meta);
-  try {
-    await writer.untilAcknowledged();
+  const scaleIn = async (client: ServiceClient): Promise<void> => {
     for (const replicas of [2, 1]) {
       const before = await meta.pods();
       const oldPrimary = await meta.primary();
@@ -33,18 +32,15 @@ scenario("no row is lost while the cluster scales from 3 to 2, 1, 0 and back to 
         const wasReplaced = name === oldPrimary && name !== primary;
         if (!wasReplaced) expect([name, uid]).toEqual([name, before.get(name)?.uid]);
       }
-      await writer.untilAcknowledged();
+      await client.untilAcknowledged();
     }
     await scale(0);
     await eventually("all pods are deleted", async () => (await meta.pods()).size === 0);
     await meta.untilStable(0);
     await scale(3);
     await meta.untilStable(3);
-    await writer.untilAcknowledged();
-    expect(await writer.findLostRows("scaled")).toEqual([]);
-  } finally {
-    await writer.stop();
-  }
+  };
+  await whileServing(meta, "scaled to zero and back", scaleIn, { goalMs: 60_000 });
 });
 
 async function scale(replicas: number): Promise<void> {
@@ -54,7 +50,7 @@ async function scale(replicas: number): Promise<void> {
 scenario("draining the node of the primary starts with a switchover", async () => {
   const { name, node } = await meta.primaryAndNode();
   const others = [...(await meta.pods())].filter(([, each]) => each.node !== node.name);
-  await whileWriting(meta, "node drained", async () => {
+  await whileServing(meta, "node drained", async () => {
     const options = ["--ignore-daemonsets", "--delete-emptydir-data", "--timeout=180s"];
     const pods = "--pod-selector=metamaster.io/cluster=meta";
     await cluster.kubectl(["drain", node.name, ...options, pods]);
@@ -80,7 +76,7 @@ scenario.slow("all nodes with members and their local volumes can be replaced", 
   const nodes = [standby, name].map((each) => members.get(each)?.node ?? "");
   // Autoscalers taint a node before they evict its pods, and don't always cordon it.
   await cluster.kubectl(["taint", "node", ...nodes, "pool=old:NoSchedule"]);
-  await whileWriting(meta, "nodes replaced", async () => {
+  await whileServing(meta, "nodes replaced", async () => {
     await eventually("the way out is shown", async () =>
       (await meta.message("Progressing")).includes(
         `annotate pod ${standby} metamaster.io/new-volume`,
@@ -97,23 +93,21 @@ scenario.slow("all nodes with members and their local volumes can be replaced", 
 });
 
 scenario.slow("a deleted cluster without volumes gets all rows back from the bucket", async () => {
-  const writer = new RowWriter(meta);
-  await writer.untilAcknowledged();
-  await writer.stop();
+  const rows = await writeRows(meta);
   await meta.delete();
   await meta.apply();
   await meta.untilStable(3);
-  expect(await writer.findLostRows("applied again")).toEqual([]);
+  expect(await missingRows(meta, rows)).toEqual([]);
 });
 
 scenario.slow("reinstalling the operator restarts no member", async () => {
   const before = await meta.pods();
-  await whileWriting(meta, "operator reinstalled", async (writer) => {
+  await whileServing(meta, "operator reinstalled", async (client) => {
     await cluster.helm(["uninstall", "metamaster", "-n", "metamaster-system", "--wait"]);
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
     await installOperator(cluster);
     await meta.untilStable(3);
-  });
+  }, { withoutOperator: true });
   const after = await meta.pods();
   for (const [name, { uid }] of before) expect([name, after.get(name)?.uid]).toEqual([name, uid]);
 });

@@ -7,7 +7,8 @@ import { killProcesses } from "./kill-processes.ts";
 import { recordMeasurement } from "./measurements.ts";
 import { sidecarMegabytes } from "./member-measurements.ts";
 import { applySecret, installOperator, MASTER_PORT, MetaCluster } from "./meta-cluster.ts";
-import { readRows, whileWriting } from "./row-writer.ts";
+import { readRows } from "./read-rows.ts";
+import { whileServing } from "./service-client.ts";
 import { setUpTestBed } from "./test-bed.ts";
 
 // One dependency of a running cluster fails: the bucket, the API server, or the primary itself.
@@ -30,16 +31,16 @@ const scenario = setUpTestBed(NODES.length, async (testBed) => {
 });
 
 scenario("writes continue after the sidecar of the primary is killed", async () => {
-  await whileWriting(meta, "sidecar killed", async (writer) => {
+  await whileServing(meta, "sidecar killed", async (client) => {
     await killProcesses(cluster, await meta.primary(), "sidecar");
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
   });
   await meta.untilStable(3);
 });
 
 scenario("a frozen primary is replaced, and its unshipped rows are quarantined", async () => {
   const { name, address } = await meta.primaryAndNode();
-  await whileWriting(meta, "primary frozen", async (writer) => {
+  await whileServing(meta, "primary frozen", async (client) => {
     // Without the bucket the row is only on the disk of the primary.
     await store.kill();
     await expect(put(address, UNSHIPPED)).rejects.toThrow();
@@ -47,12 +48,12 @@ scenario("a frozen primary is replaced, and its unshipped rows are quarantined",
     try {
       await store.restart();
       await meta.untilOtherPrimary(name);
-      await writer.untilAcknowledged();
+      await client.untilAcknowledged();
       await sleep(2 * LEASE_MS);
     } finally {
       await frozen.thaw();
     }
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
     await expect(put(address, "after-the-freeze")).rejects.toThrow();
     await meta.untilStable(3);
     expect((await readRows(meta)).has(UNSHIPPED)).toBe(false);
@@ -62,10 +63,10 @@ scenario("a frozen primary is replaced, and its unshipped rows are quarantined",
 
 scenario.slow("a primary that alone is without the API server hands over", async () => {
   const { name, node } = await meta.primaryAndNode();
-  await whileWriting(meta, "primary without API server", async (writer) => {
+  await whileServing(meta, "primary without API server", async (client) => {
     await whileDisconnected(node, ["api-server"], async () => {
       await meta.untilOtherPrimary(name);
-      await writer.untilAcknowledged();
+      await client.untilAcknowledged();
     });
   });
   await meta.untilStable(3);
@@ -73,12 +74,12 @@ scenario.slow("a primary that alone is without the API server hands over", async
 
 scenario("a primary without the bucket remains primary and reports it", async () => {
   const { name, node } = await meta.primaryAndNode();
-  await whileWriting(meta, "primary without bucket", async (writer) => {
+  await whileServing(meta, "primary without bucket", async (client) => {
     await whileDisconnected(node, ["host"], async () => {
       await untilBucketReachable("False");
       expect(await meta.primary()).toBe(name);
     });
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
     expect(await meta.primary()).toBe(name);
   });
   await meta.untilStable(3);
@@ -86,11 +87,11 @@ scenario("a primary without the bucket remains primary and reports it", async ()
 
 scenario.slow("no pod restarts while the bucket is down for two minutes", async () => {
   const before = await meta.pods();
-  await whileWriting(meta, "bucket down", async (writer) => {
+  await whileServing(meta, "bucket down", async (client) => {
     for (const index of NODES) await cluster.node(index).disconnect("host");
     await sleep(BUCKET_OUTAGE_MS);
     for (const index of NODES) await cluster.node(index).reconnect();
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
   });
   await meta.untilStable(3);
   const after = await meta.pods();
@@ -99,11 +100,11 @@ scenario.slow("no pod restarts while the bucket is down for two minutes", async 
 
 scenario("the primary stays while the API server is down for longer than the lease", async () => {
   const before = await lastChanges();
-  await whileWriting(meta, "API server down", async (writer) => {
+  await whileServing(meta, "API server down", async (client) => {
     await cluster.apiServer.crash();
     await sleep(2 * LEASE_MS);
     await cluster.apiServer.boot();
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
   });
   await meta.untilStable(3);
   expect(await lastChanges()).toEqual(before);
@@ -111,7 +112,7 @@ scenario("the primary stays while the API server is down for longer than the lea
 
 scenario("wrong credentials are reported, and the last good ones stay in use", async () => {
   const before = await lastChanges();
-  await whileWriting(meta, "wrong credentials", async () => {
+  await whileServing(meta, "wrong credentials", async () => {
     await applySecret(cluster, "wrong");
     await untilWarned(true);
     expect(await meta.condition("BucketReachable")).toMatch(/^True/);

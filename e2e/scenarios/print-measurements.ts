@@ -21,29 +21,9 @@ interface NewMembers {
 }
 
 const seconds = ({ interruptions }: Interruptions): readonly number[] =>
-  interruptions.length === 0 ? [0.5] : interruptions.map(({ ms }) => ms / 1000);
-
-const longest = (measurement: Interruptions): readonly number[] => [
-  Math.max(...seconds(measurement)),
-];
+  interruptions.length === 0 ? [0] : interruptions.map(({ ms }) => ms / 1000);
 
 const rows: readonly Row[] = [
-  { what: "master killed", scenario: "master killed", goal: "3 s", limit: 3, valuesOf: seconds },
-  {
-    what: "pod deleted, once by force",
-    scenario: "pod deleted",
-    goal: "3 s",
-    limit: 3,
-    valuesOf: seconds,
-  },
-  {
-    what: "node disconnected, lease 6 s",
-    scenario: "node disconnected",
-    goal: "9 s",
-    limit: 9,
-    valuesOf: seconds,
-  },
-  { what: "switchover", scenario: "switchover", goal: "2 s", limit: 2, valuesOf: seconds },
   {
     what: "new member, without its restore",
     scenario: "new members",
@@ -72,9 +52,9 @@ const rows: readonly Row[] = [
 const measurements = await readMeasurements();
 // What `whileServing` has recorded.
 const clientRows = measurements.flatMap(({ scenario, ...values }): Row[] => {
-  if (!("goalMs" in values)) return [];
+  if (!("goalMs" in values && "interruptions" in values)) return [];
   const limit = Number(values.goalMs) / 1000;
-  return [{ what: scenario, scenario, goal: `${limit} s`, limit, valuesOf: longest }];
+  return [{ what: scenario, scenario, goal: `${limit} s`, limit, valuesOf: seconds }];
 });
 
 for (const { what, scenario, goal, limit, valuesOf } of [...rows, ...clientRows]) {

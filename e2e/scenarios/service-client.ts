@@ -4,22 +4,30 @@ import { interruptionsOf, longestDisagreement, type Write } from "./client-timel
 import { IMAGE } from "./images.ts";
 import { recordMeasurement } from "./measurements.ts";
 import { MASTER_PORT, type MetaCluster } from "./meta-cluster.ts";
-import { readRows } from "./row-writer.ts";
+import { missingRows } from "./read-rows.ts";
 import { watchClaims } from "./status-claims.ts";
 
 const CALL_MS = 1000;
 const PAUSE_MS = 50;
-const LOOK_MS = 500;
+const LOOK_MS = 200;
+const RESULTS_PORT = 8000;
+const RESULTS_MS_MAX = 20_000;
 const PREFIX = "service";
 const GOAL_MS = 10_000;
 /** The operator asks the members every 10 s. The rest is for a busy machine. */
 const DISAGREEMENT_MS_MAX = 20_000;
 
-/** Opens a connection for each row, because an open connection would stay with the old primary. */
+/**
+ * Opens a connection for each row, because an open connection would stay with the old primary. It
+ * serves its results itself, because scenarios stop kubelets and the API server.
+ */
 const PROGRAM = `
-const { request } = require("node:http");
+const { createServer, request } = require("node:http");
 const [, url] = process.argv;
 const prefix = "${PREFIX}" + Date.now();
+const writes = [];
+createServer(({ url }, answer) => answer.end(JSON.stringify(writes.slice(Number(url.slice(1))))))
+  .listen(${RESULTS_PORT});
 const put = (key) => new Promise((resolve) => {
   const sent = request(url + key, { method: "PUT", agent: false, timeout: ${CALL_MS} }, (answer) => {
     answer.resume();
@@ -33,20 +41,25 @@ const put = (key) => new Promise((resolve) => {
 (async () => {
   for (let row = 0; ; row++) {
     const key = prefix + String(row).padStart(9, "0");
-    console.log(key, await put(key), Date.now());
+    writes.push({ key, isAcknowledged: await put(key), atMs: Date.now() });
     await new Promise((resolve) => setTimeout(resolve, ${PAUSE_MS}));
   }
 })();
 `;
 
+type KeyWrite = Write & { readonly key: string };
+
 /** A pod that writes rows and knows only the Service of the primary. */
 export class ServiceClient {
   readonly #meta: MetaCluster;
   readonly #name: string;
+  readonly #address: string;
+  readonly #writes: KeyWrite[] = [];
 
-  private constructor(meta: MetaCluster, name: string) {
+  private constructor(meta: MetaCluster, name: string, address: string) {
     this.#meta = meta;
     this.#name = name;
+    this.#address = address;
   }
 
   /** `nodeName`: a node that the scenario leaves alone. Default: any. */
@@ -84,17 +97,23 @@ export class ServiceClient {
       },
     };
     await meta.cluster.kubectl(["apply", "-f", "-"], JSON.stringify(pod));
-    return new ServiceClient(meta, name);
+    return await eventually(`${name} is running`, async () => {
+      const { status } = (await meta.cluster.api.get("pod", name)) as { status: { podIP?: string } };
+      if (status.podIP === undefined) return undefined;
+      const client = new ServiceClient(meta, name, status.podIP);
+      await client.writes();
+      return client;
+    });
   }
 
   /** Returns all writes so far. */
-  async writes(): Promise<readonly (Write & { readonly key: string })[]> {
-    const text = await this.#meta.cluster.kubectl(["logs", this.#name]);
-    return [...text.matchAll(/^(\w+) (true|false) (\d+)\n/gm)].map(([, key = "", ok, atMs]) => ({
-      key,
-      isAcknowledged: ok === "true",
-      atMs: Number(atMs),
-    }));
+  async writes(): Promise<readonly KeyWrite[]> {
+    const known = this.#writes.length;
+    const signal = AbortSignal.timeout(RESULTS_MS_MAX);
+    const answer = await fetch(`http://${this.#address}:${RESULTS_PORT}/${known}`, { signal });
+    const added = (await answer.json()) as KeyWrite[];
+    for (const write of added.slice(this.#writes.length - known)) this.#writes.push(write);
+    return [...this.#writes];
   }
 
   /** Returns the keys of the acknowledged rows so far. */
@@ -104,11 +123,7 @@ export class ServiceClient {
 
   /** Waits for this number of further acknowledged rows. */
   async untilAcknowledged(count = 20): Promise<void> {
-    const before = await eventually(
-      "the pod of the client is running",
-      () => this.acknowledged().catch(() => undefined),
-      { timeoutMs: 120_000 },
-    );
+    const before = await this.acknowledged();
     const more = async (): Promise<boolean> =>
       (await this.acknowledged()).length >= before.length + count;
     await eventually("rows are acknowledged through the Service", more, {
@@ -117,22 +132,8 @@ export class ServiceClient {
     });
   }
 
-  /** Stops and returns the acknowledged rows that `keys` lacks. */
-  async findLostRows(keys: () => Promise<ReadonlySet<string>>): Promise<readonly string[]> {
-    const acknowledged = await this.acknowledged();
-    await this.stop();
-    const there = await keys();
-    return acknowledged.filter((key) => !there.has(key));
-  }
-
   async stop(): Promise<void> {
-    await this.#meta.cluster.kubectl([
-      "delete",
-      "pod",
-      this.#name,
-      "--ignore-not-found",
-      "--timeout=60s",
-    ]);
+    await this.#meta.cluster.kubectl(["delete", "pod", this.#name, "--timeout=60s"]);
   }
 }
 
@@ -147,14 +148,14 @@ export interface ServingOptions {
 
 /**
  * Writes rows through the Service while `body` runs. Checks that no acknowledged row is lost and
- * that the status agrees with the client. Records the interruptions.
+ * that the status agrees with the client. Records the interruptions, and returns the acknowledged keys.
  */
 export async function whileServing(
   meta: MetaCluster,
   name: string,
   body: (client: ServiceClient) => Promise<void>,
   { goalMs = GOAL_MS, clientNode, withoutOperator = false }: ServingOptions = {},
-): Promise<void> {
+): Promise<readonly string[]> {
   const client = await ServiceClient.start(meta, clientNode ?? (await nodeWithoutPrimary(meta)));
   const over = new AbortController();
   try {
@@ -170,11 +171,24 @@ export async function whileServing(
       .flatMap((each) => longestDisagreement(each, interruptions) ?? [])
       .toSorted((a, b) => b.ms - a.ms);
     await recordMeasurement(`client: ${name}`, { goalMs, interruptions, disagreement });
-    expect(await client.findLostRows(() => readRows(meta))).toEqual([]);
+    const acknowledged = await client.acknowledged();
+    expect(await missingRows(meta, acknowledged)).toEqual([]);
     if ((disagreement?.ms ?? 0) > DISAGREEMENT_MS_MAX)
       throw new Error(`The status disagreed with the client: ${JSON.stringify(disagreement)}`);
+    return acknowledged;
   } finally {
     over.abort();
+    await client.stop();
+  }
+}
+
+/** Writes some rows through the Service. Returns their keys. */
+export async function writeRows(meta: MetaCluster): Promise<readonly string[]> {
+  const client = await ServiceClient.start(meta);
+  try {
+    await client.untilAcknowledged();
+    return await client.acknowledged();
+  } finally {
     await client.stop();
   }
 }

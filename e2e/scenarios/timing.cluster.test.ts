@@ -7,7 +7,7 @@ import { killProcesses } from "./kill-processes.ts";
 import { recordMeasurement } from "./measurements.ts";
 import { measureNewMember } from "./member-measurements.ts";
 import { installOperator, MetaCluster, operatorMetrics } from "./meta-cluster.ts";
-import { whileWriting } from "./row-writer.ts";
+import { whileServing } from "./service-client.ts";
 import { setUpTestBed } from "./test-bed.ts";
 
 // These scenarios measure how long writes are interrupted and what an idle operator does. Other tests
@@ -46,52 +46,52 @@ scenario("a new cluster shows three members and healthy conditions", async () =>
 });
 
 scenario("a killed master restarts in place in the same epoch", async () => {
-  await whileWriting(meta, "master killed", async (writer) => {
+  await whileServing(meta, "master killed", async (client) => {
     const primary = await meta.primary();
     await killProcesses(cluster, primary, "master");
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
     expect(await meta.primary()).toBe(primary);
-  });
+  }, { goalMs: 3000 });
 });
 
 scenario("a standby takes over when the pod of the primary is deleted", async () => {
-  await whileWriting(meta, "pod deleted", async (writer) => {
+  await whileServing(meta, "pod deleted", async (client) => {
     const first = await meta.primary();
     await cluster.kubectl(["delete", "pod", first, "--wait=false"]);
     const second = await meta.untilOtherPrimary(first);
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
     await cluster.kubectl(["delete", "pod", second, "--force", "--grace-period=0"]);
     await meta.untilOtherPrimary(second);
-    await writer.untilAcknowledged();
-  });
+    await client.untilAcknowledged();
+  }, { goalMs: 3000 });
   await meta.untilStable(3);
 });
 
 scenario("a declared switchover makes the target primary", async () => {
-  await whileWriting(meta, "switchover", async (writer) => {
+  await whileServing(meta, "switchover", async (client) => {
     const target = (await meta.primary()) === "meta-0" ? "meta-1" : "meta-0";
     await meta.apply({ switchover: { target, maxLag: "10s" } });
     await eventually(`${target} is primary`, async () => (await meta.primary()) === target);
-    await writer.untilAcknowledged();
+    await client.untilAcknowledged();
     await meta.apply();
-  });
+  }, { goalMs: 2000 });
   await meta.untilStable(3);
 });
 
 scenario("a standby takes over when the node of the primary is disconnected", async () => {
   const { name, node } = await meta.primaryAndNode();
-  await whileWriting(meta, "node disconnected", async (writer) => {
+  await whileServing(meta, "node disconnected", async (client) => {
     await whileDisconnected(node, ["everything"], async () => {
       await meta.untilOtherPrimary(name);
-      await writer.untilAcknowledged();
+      await client.untilAcknowledged();
     });
-  });
+  }, { goalMs: 9000 });
   await meta.untilStable(3);
 });
 
 scenario("new members restore their databases from the bucket", async () => {
   const before = await meta.pods();
-  await whileWriting(meta, "scaled to five", async () => {
+  await whileServing(meta, "scaled to five", async () => {
     await cluster.kubectl(["scale", "mmc", "meta", "--replicas=5"]);
     await meta.untilStable(5);
   });
