@@ -24,7 +24,7 @@ export const conditionReasons = {
     PrimaryUnreachable:
       "Unknown: the Service leads to a member that doesn't answer the operator. No failure of its node is known.",
     MasterNotReady:
-      "There is a primary, but its master isn't running, fails its readiness probe, or listens on none of its ports.",
+      "There is a primary, but its master isn't running, fails its readiness probe, listens on none of its ports, or accepts no connections.",
     NoEndpoint: "The Service is missing, or doesn't lead to the primary on all of its ports.",
     WrongEndpoint: "The Service sends clients to another address than the primary's.",
     WritesNotDurable:
@@ -95,7 +95,7 @@ export const conditionReasons = {
   Progressing: {
     Stable: "Nothing is changing.",
     Scaling: "Members are being added or removed.",
-    Updating: "Pods are being replaced to apply a new pod template or new volumes.",
+    Updating: "Pods are being replaced, usually to apply a new pod template or new volumes.",
     Reloading: "A member has not reported yet that it uses the settings of the spec.",
     UpdatePaused: "A rollout waits for you. The message says how to continue.",
     VolumeReplacementStopped:

@@ -109,7 +109,7 @@ scenario("an upgrade of the operator restarts no member", async () => {
   expect(await meta.pods()).toEqual(before);
 });
 
-scenario("a declared switchover waits until the target has caught up", async () => {
+scenario.slow("a declared switchover waits until the target has caught up", async () => {
   const primary = await meta.primary();
   const target = primary === "meta-0" ? "meta-1" : "meta-0";
   const node = nodeNamed(cluster, (await meta.pods()).get(target)?.node ?? "");

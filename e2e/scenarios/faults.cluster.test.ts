@@ -155,7 +155,7 @@ scenario.slow("the watchdog stops the master of a sidecar in a crash loop", asyn
   await meta.untilStable(3);
 });
 
-scenario("no row is lost when sidecar and watchdog are killed together", async () => {
+scenario.slow("no row is lost when sidecar and watchdog are killed together", async () => {
   await withSingleMaster("sidecar and watchdog killed", async (client) => {
     const name = await findStandby();
     const before = await meta.pods();
@@ -349,7 +349,7 @@ scenario.concurrent("a cluster can start with the state of another one", async (
   await copy.delete();
 });
 
-scenario.concurrent("a standby takes over from a primary whose volume is full", async () => {
+scenario.slow("a standby takes over from a primary whose volume is full", async () => {
   const nodes = NODES.map((index) => cluster.node(index).name);
   const volumes = await SmallVolumes.create(cluster, "small", { nodes, mebibytes: VOLUME_MIB });
   const claim = {

@@ -59,25 +59,28 @@ async function switchOver(target: string, client: ServiceClient): Promise<void> 
   await client.untilAcknowledged();
 }
 
-scenario("a wrong image stops at the first standby, and a correct one replaces it", async () => {
-  const primary = await meta.primary();
-  await whileServing(meta, "wrong image", async (client) => {
-    meta.change({ masterImage: "example.invalid/missing:1" });
-    await meta.apply();
-    await eventually("the error is shown", async () =>
-      /ErrImageNeverPull/.test(await meta.message("Degraded")),
-    );
-    await client.untilAcknowledged();
-    expect(await meta.primary()).toBe(primary);
-    expect(await alerts.active()).toEqual(
-      expect.arrayContaining([expect.stringMatching(/^KubeContainerWaiting meta-/)]),
-    );
-    meta.change({ masterImage: MASTER_IMAGE });
-    await meta.apply();
-    await meta.untilStable(3);
-  });
-  await alerts.untilActive([]);
-});
+scenario.slow(
+  "a wrong image stops at the first standby, and a correct one replaces it",
+  async () => {
+    const primary = await meta.primary();
+    await whileServing(meta, "wrong image", async (client) => {
+      meta.change({ masterImage: "example.invalid/missing:1" });
+      await meta.apply();
+      await eventually("the error is shown", async () =>
+        /ErrImageNeverPull/.test(await meta.message("Degraded")),
+      );
+      await client.untilAcknowledged();
+      expect(await meta.primary()).toBe(primary);
+      expect(await alerts.active()).toEqual(
+        expect.arrayContaining([expect.stringMatching(/^KubeContainerWaiting meta-/)]),
+      );
+      meta.change({ masterImage: MASTER_IMAGE });
+      await meta.apply();
+      await meta.untilStable(3);
+    });
+    await alerts.untilActive([]);
+  },
+);
 
 scenario(
   "a master that ends at its start is replaced, and the status has its last lines",

@@ -9,13 +9,20 @@ const COMMAND_LINES = {
 
 type ProcessKind = keyof typeof COMMAND_LINES;
 
-/**
- * Kills processes of a pod at the same time. Runs in the sidecar's container, which sees all
- * processes of the pod and has no other program than Node.js.
- */
+/** Kills processes of a pod at the same time. */
 export async function killProcesses(
   cluster: Cluster,
   pod: string,
+  ...kinds: readonly ProcessKind[]
+): Promise<void> {
+  await signalProcesses(cluster, pod, "SIGKILL", ...kinds);
+}
+
+/** Runs in the sidecar's container, which sees all processes of the pod and has only Node.js. */
+export async function signalProcesses(
+  cluster: Cluster,
+  pod: string,
+  signal: NodeJS.Signals,
   ...kinds: readonly ProcessKind[]
 ): Promise<void> {
   const program = `
@@ -30,7 +37,7 @@ export async function killProcesses(
         return false;
       }
     });
-    for (const pid of found) process.kill(Number(pid), "SIGKILL");`;
+    for (const pid of found) process.kill(Number(pid), "${signal}");`;
   // The command fails if it kills its own container.
   await cluster
     .kubectl(["exec", pod, "-c", "metamaster", "--", "/bin/node", "-e", program])

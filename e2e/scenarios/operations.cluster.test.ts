@@ -102,12 +102,17 @@ scenario.slow("a deleted cluster without volumes gets all rows back from the buc
 
 scenario.slow("reinstalling the operator restarts no member", async () => {
   const before = await meta.pods();
-  await whileServing(meta, "operator reinstalled", async (client) => {
-    await cluster.helm(["uninstall", "metamaster", "-n", "metamaster-system", "--wait"]);
-    await client.untilAcknowledged();
-    await installOperator(cluster);
-    await meta.untilStable(3);
-  }, { withoutOperator: true });
+  await whileServing(
+    meta,
+    "operator reinstalled",
+    async (client) => {
+      await cluster.helm(["uninstall", "metamaster", "-n", "metamaster-system", "--wait"]);
+      await client.untilAcknowledged();
+      await installOperator(cluster);
+      await meta.untilStable(3);
+    },
+    { withoutOperator: true },
+  );
   const after = await meta.pods();
   for (const [name, { uid }] of before) expect([name, after.get(name)?.uid]).toEqual([name, uid]);
 });

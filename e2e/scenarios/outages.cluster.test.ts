@@ -72,7 +72,7 @@ scenario.slow("a primary that alone is without the API server hands over", async
   await meta.untilStable(3);
 });
 
-scenario("a primary without the bucket remains primary and reports it", async () => {
+scenario.slow("a primary without the bucket remains primary and reports it", async () => {
   const { name, node } = await meta.primaryAndNode();
   await whileServing(meta, "primary without bucket", async (client) => {
     await whileDisconnected(node, ["host"], async () => {
@@ -110,7 +110,7 @@ scenario("the primary stays while the API server is down for longer than the lea
   expect(await lastChanges()).toEqual(before);
 });
 
-scenario("wrong credentials are reported, and the last good ones stay in use", async () => {
+scenario.slow("wrong credentials are reported, and the last good ones stay in use", async () => {
   const before = await lastChanges();
   await whileServing(meta, "wrong credentials", async () => {
     await applySecret(cluster, "wrong");

@@ -98,7 +98,9 @@ export class ServiceClient {
     };
     await meta.cluster.kubectl(["apply", "-f", "-"], JSON.stringify(pod));
     return await eventually(`${name} is running`, async () => {
-      const { status } = (await meta.cluster.api.get("pod", name)) as { status: { podIP?: string } };
+      const { status } = (await meta.cluster.api.get("pod", name)) as {
+        status: { podIP?: string };
+      };
       if (status.podIP === undefined) return undefined;
       const client = new ServiceClient(meta, name, status.podIP);
       await client.writes();
@@ -148,7 +150,8 @@ export interface ServingOptions {
 
 /**
  * Writes rows through the Service while `body` runs. Checks that no acknowledged row is lost and
- * that the status agrees with the client. Records the interruptions, and returns the acknowledged keys.
+ * that the status agrees with the client. Records the interruptions, and returns the acknowledged
+ * keys.
  */
 export async function whileServing(
   meta: MetaCluster,

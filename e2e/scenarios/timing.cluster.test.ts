@@ -46,46 +46,66 @@ scenario("a new cluster shows three members and healthy conditions", async () =>
 });
 
 scenario("a killed master restarts in place in the same epoch", async () => {
-  await whileServing(meta, "master killed", async (client) => {
-    const primary = await meta.primary();
-    await killProcesses(cluster, primary, "master");
-    await client.untilAcknowledged();
-    expect(await meta.primary()).toBe(primary);
-  }, { goalMs: 3000 });
+  await whileServing(
+    meta,
+    "master killed",
+    async (client) => {
+      const primary = await meta.primary();
+      await killProcesses(cluster, primary, "master");
+      await client.untilAcknowledged();
+      expect(await meta.primary()).toBe(primary);
+    },
+    { goalMs: 3000 },
+  );
 });
 
 scenario("a standby takes over when the pod of the primary is deleted", async () => {
-  await whileServing(meta, "pod deleted", async (client) => {
-    const first = await meta.primary();
-    await cluster.kubectl(["delete", "pod", first, "--wait=false"]);
-    const second = await meta.untilOtherPrimary(first);
-    await client.untilAcknowledged();
-    await cluster.kubectl(["delete", "pod", second, "--force", "--grace-period=0"]);
-    await meta.untilOtherPrimary(second);
-    await client.untilAcknowledged();
-  }, { goalMs: 3000 });
+  await whileServing(
+    meta,
+    "pod deleted",
+    async (client) => {
+      const first = await meta.primary();
+      await cluster.kubectl(["delete", "pod", first, "--wait=false"]);
+      const second = await meta.untilOtherPrimary(first);
+      await client.untilAcknowledged();
+      await cluster.kubectl(["delete", "pod", second, "--force", "--grace-period=0"]);
+      await meta.untilOtherPrimary(second);
+      await client.untilAcknowledged();
+    },
+    { goalMs: 3000 },
+  );
   await meta.untilStable(3);
 });
 
 scenario("a declared switchover makes the target primary", async () => {
-  await whileServing(meta, "switchover", async (client) => {
-    const target = (await meta.primary()) === "meta-0" ? "meta-1" : "meta-0";
-    await meta.apply({ switchover: { target, maxLag: "10s" } });
-    await eventually(`${target} is primary`, async () => (await meta.primary()) === target);
-    await client.untilAcknowledged();
-    await meta.apply();
-  }, { goalMs: 2000 });
+  await whileServing(
+    meta,
+    "switchover",
+    async (client) => {
+      const target = (await meta.primary()) === "meta-0" ? "meta-1" : "meta-0";
+      await meta.apply({ switchover: { target, maxLag: "10s" } });
+      await eventually(`${target} is primary`, async () => (await meta.primary()) === target);
+      await client.untilAcknowledged();
+      await meta.apply();
+    },
+    { goalMs: 2000 },
+  );
   await meta.untilStable(3);
 });
 
 scenario("a standby takes over when the node of the primary is disconnected", async () => {
   const { name, node } = await meta.primaryAndNode();
-  await whileServing(meta, "node disconnected", async (client) => {
-    await whileDisconnected(node, ["everything"], async () => {
-      await meta.untilOtherPrimary(name);
-      await client.untilAcknowledged();
-    });
-  }, { goalMs: 9000 });
+  await whileServing(
+    meta,
+    "node disconnected",
+    async (client) => {
+      await whileDisconnected(node, ["everything"], async () => {
+        await meta.untilOtherPrimary(name);
+        await client.untilAcknowledged();
+      });
+    },
+    { goalMs: 9000 },
+  );
   await meta.untilStable(3);
 });
 

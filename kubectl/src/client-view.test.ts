@@ -21,7 +21,7 @@ const dimensions = {
   service: ["complete", "portMissing", "missing"],
   node: ["ready", "notReady", "gone", "leaseStale", "noRights", "noRightsMarked"],
   report: ["fresh", "none"],
-  master: ["runs", "stopped", "listensElsewhere", "listensOnOnePort"],
+  master: ["runs", "stopped", "listensElsewhere", "listensOnOnePort", "hangs"],
   bucket: ["reachable", "down"],
   durability: ["Async", "OnSync", "OnReply"],
 } as const;
@@ -40,7 +40,7 @@ function expected(cell: Cell): "writes" | "fails" | "unknown" {
     return mayArrive && !hasNodeFailed(cell) ? "unknown" : "fails";
   }
   const arrives = cell.service === "complete" && cell.endpoints === "primary";
-  if (!arrives || ["stopped", "listensElsewhere"].includes(cell.master)) return "fails";
+  if (!arrives || ["stopped", "listensElsewhere", "hangs"].includes(cell.master)) return "fails";
   if (cell.bucket === "reachable") return "writes";
   return cell.durability === "Async" ? "unknown" : "fails";
 }
@@ -90,6 +90,11 @@ function pod(ordinal: number, isMarked: boolean): V1Pod {
   };
 }
 
+const PORTS: Partial<Record<Cell["master"], number[]>> = {
+  listensElsewhere: [3],
+  listensOnOnePort: [2],
+};
+
 function reportOf(cell: Cell, { metadata }: V1Pod): MemberReport | undefined {
   const common = { reason: "test", epoch: 1, since: SINCE, position: { slot: 9 } };
   if (metadata?.name === "meta-1") return { ...common, role: "Standby" };
@@ -99,9 +104,8 @@ function reportOf(cell: Cell, { metadata }: V1Pod): MemberReport | undefined {
     role: "Primary",
     masterRunning: cell.master !== "stopped",
     serving: {
-      ports: { runs: [1, 2], stopped: [1, 2], listensElsewhere: [3], listensOnOnePort: [2] }[
-        cell.master
-      ],
+      ports: PORTS[cell.master] ?? [1, 2],
+      hungPorts: cell.master === "hangs" ? [2] : [9],
     },
     ship: { durableLagSeconds: 0 },
     acknowledgedWrites: { durable: cell.durability !== "Async", reason: cell.durability },

@@ -123,6 +123,20 @@ test("a rollout switches over to a canary, and replaces the other pods once it h
   );
 });
 
+test("a spec that turns invalid while the canary is created takes the unproven template back", async () => {
+  await fixture.apply();
+  await fixture.startMembers(3);
+  const good = await fixture.offeredImage();
+  await fixture.patch("mmc", { spec: fixture.template({ image: "next" }) });
+  await fixture.until("a standby is replaced", () => fixture.isPodGone(1));
+  expect(await fixture.offeredImage()).toBe("next");
+  await fixture.patch("mmc", { spec: { sidecar: { tls: { secretRef: { name: "tls" } } } } });
+  await fixture.until(
+    "the good template is back",
+    async () => (await fixture.offeredImage()) === good,
+  );
+});
+
 test("a requested switchover is made once, and again only if it is requested again", async () => {
   const { name, server, pods } = fixture;
   await fixture.apply({ switchover: { target: `${name}-1`, maxLag: "2s" } });

@@ -1,3 +1,4 @@
+import type { V1StatefulSet } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import { PROXIED_PORTS_LABEL } from "../base/labels.ts";
@@ -9,9 +10,12 @@ import type { Writer } from "../kube/writer.ts";
 import { primaryOf, unreachablePrimary, type Member } from "../members/member.ts";
 import { disruptionBudgets } from "../objects/disruption-budgets.ts";
 import { inheriting } from "../objects/live-metadata.ts";
+import { offeredRevision, renderedAnnotation, storedRendering } from "../objects/rendering.ts";
 import { bypassError, proxyLabels } from "../objects/reply-proxy.ts";
 import { servedPorts, type ServedPorts } from "../objects/served-ports.ts";
 import { primaryService } from "../objects/services.ts";
+import { statefulSet } from "../objects/stateful-set.ts";
+import { volumeClaimTemplatesOf } from "./apply.ts";
 import { strandedCount } from "./placement/stranded-members.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
 
@@ -39,7 +43,10 @@ export class EssentialObjects {
     specProblem: string,
   ): Promise<void> {
     const { name, namespace } = cluster.metadata;
-    const replicas = this.#deps.store.get("StatefulSet", name, namespace)?.spec?.replicas ?? 0;
+    const set = this.#deps.store.get("StatefulSet", name, namespace);
+    const replicas = set?.spec?.replicas ?? 0;
+    const withdrawn = set && withoutCanary(cluster, set);
+    if (withdrawn !== undefined) await this.#applyOne(cluster, withdrawn, specProblem);
     const pods = members.map(({ pod }) => pod);
     const claims = this.#deps.store.listOf("PersistentVolumeClaim", cluster);
     // Without the budgets a drain would stop the primary at once.
@@ -77,6 +84,19 @@ export class EssentialObjects {
         await recorder.record(cluster, { type: "Warning", reason: "ApplyRejected", message });
     }
   }
+}
+
+/** The StatefulSet with the last good template, if it still has the one that it got for a canary. */
+function withoutCanary(cluster: MetaMasterCluster, set: V1StatefulSet): Manifest | undefined {
+  const stored = storedRendering(set);
+  const isOffered = stored !== undefined && stored.revision !== offeredRevision(set);
+  if (!isOffered || cluster.spec.update.policy === "OnDelete") return undefined;
+  return statefulSet(cluster, {
+    template: stored.template,
+    annotations: renderedAnnotation(stored),
+    replicas: set.spec?.replicas ?? 0,
+    volumeClaimTemplates: volumeClaimTemplatesOf(set),
+  });
 }
 
 /** Those of the primary's pod. Without a primary, the Service keeps its ports if a pod has them. */

@@ -33,6 +33,7 @@ import type { ClusterState } from "./cluster-state.ts";
 import { continueDeletion } from "./delete.ts";
 import { currentPorts, EssentialObjects } from "./essential-objects.ts";
 import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
+import { CutOffPrimary } from "./placement/cut-off-primary.ts";
 import { PrimaryPlacement } from "./placement/primary-placement.ts";
 import { ReplacementCheck, type HoldBack } from "./placement/replacement-check.ts";
 import { strandedCount } from "./placement/stranded-members.ts";
@@ -74,6 +75,7 @@ export interface ReconcilerDeps {
 interface Memory {
   readonly lag: ReplicationLag;
   readonly nodes: NodeCheck;
+  readonly cutOff: CutOffPrimary;
   readonly podCreation: PodCreation;
   readonly pods: PodUpdater;
   readonly replacements: ReplacementCheck;
@@ -160,6 +162,7 @@ export class Reconciler {
     return {
       lag: new ReplicationLag(clock),
       nodes: new NodeCheck(this.#deps.nodes),
+      cutOff: new CutOffPrimary(clock),
       podCreation: new PodCreation(this.#deps),
       pods: new PodUpdater(this.#deps),
       replacements: new ReplacementCheck(this.#deps),
@@ -289,8 +292,9 @@ export class Reconciler {
     goal: Goal,
     canarySet = set,
   ): Promise<Action> {
+    const all = { ...goal, cutOff: memory.cutOff.actionFor(members) };
     const choose = (holdBack: HoldBack): Action =>
-      this.#placement.choose(cluster, members, (ranked) => nextAction(ranked, goal, holdBack));
+      this.#placement.choose(cluster, members, (ranked) => nextAction(ranked, all, holdBack));
     return await memory.replacements.allowedAction(members, set, choose, canarySet);
   }
 

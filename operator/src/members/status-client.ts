@@ -62,6 +62,7 @@ const report = z.object({
   serving: z
     .object({
       ports: z.array(z.number()).optional(),
+      hungPorts: z.array(z.number()).optional(),
       startMs: z.number().optional(),
       problem: z.string().optional(),
     })

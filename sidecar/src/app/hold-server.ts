@@ -7,7 +7,7 @@ import type { Gate } from "../pod/gate.ts";
 import { MasterProbes, probeTypes } from "../pod/master-probes.ts";
 import type { ProcessHold } from "../pod/process-hold.ts";
 import type { Logger } from "../base/logger.ts";
-import { listeningPorts } from "../pod/listening-ports.ts";
+import { readSockets } from "../pod/pod-sockets.ts";
 import { ServingCheck, type ServingCheckDeps } from "../pod/serving-check.ts";
 import type { RunningMember } from "./running-member.ts";
 
@@ -41,7 +41,7 @@ export function makeServingCheck(
   return new ServingCheck({
     ...deps,
     member: served.member,
-    ports: () => listeningPorts(proxied),
+    sockets: () => readSockets(proxied),
     probeFailure: async (host, signal) => await served.probes?.failure(host, signal),
   });
 }

@@ -21,6 +21,7 @@ afterEach(() => {
 interface Pod {
   annotation: string | undefined;
   ports: number[];
+  unaccepted?: () => [string, number][];
   probeFailure: string | undefined;
   ready: boolean;
   /** What a request finds, if the watch is dead. */
@@ -77,7 +78,7 @@ async function start(): Promise<
         return next.master.running;
       },
     },
-    ports: () => pod.ports,
+    sockets: () => ({ ports: pod.ports, unaccepted: new Map(pod.unaccepted?.()) }),
     probeFailure: async () => pod.probeFailure,
     clock: next.clock,
     logger: silent,
@@ -156,4 +157,22 @@ test.each<[string, Partial<Pod>]>([
   next.master.crash({ code: 1, signal: undefined });
   await world.pass(5000);
   expect([next.role, next.master.epochs]).toEqual(["Primary", [2, 2]]);
+});
+
+test("a port hangs while the same connection waits, and not while the master is only busy", async () => {
+  const { old, next, pod, check } = await start();
+  pod.annotation = undefined;
+  let connection = 0;
+  pod.unaccepted = () => [[`client:${connection++}`, 8080]];
+  old.member.switchover({ to: "next" }, never).catch(() => undefined);
+  await world.until(() => next.role === "Primary");
+  const hungAfter = async (ms: number) => {
+    await world.pass(ms);
+    return check.serving?.hungPorts;
+  };
+  expect(await hungAfter(20_000)).toEqual([]);
+  pod.unaccepted = () => [["client:stuck", 8080]];
+  expect(await hungAfter(7000)).toEqual([8080]);
+  pod.unaccepted = () => [];
+  expect(await hungAfter(4000)).toEqual([]);
 });

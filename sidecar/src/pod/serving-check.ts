@@ -7,6 +7,7 @@ import type { Logger } from "../base/logger.ts";
 import type { Member } from "../member/member.ts";
 import type { Gate } from "./gate.ts";
 import type { MasterView, OwnPod } from "./own-pod.ts";
+import type { Sockets } from "./pod-sockets.ts";
 import type { PodWatch } from "./pod-watch.ts";
 
 /** The operator sets it on a pod whose template has not served yet. */
@@ -18,8 +19,8 @@ const SLOW_AFTER_MS = 20_000;
 /** On other pods than a canary only the time of the start is measured, for at most this long. */
 const MEASURE_MS_MAX = 3_600_000;
 const PROBE_MS_MAX = 2000;
-/** A short list of sockets costs little, but a busy master may have a long one. */
-const PORTS_EVERY_MS = 5000;
+/** A master hangs if the same connection waits to be accepted in two samples this far apart. */
+const SAMPLE_MS = 3000;
 
 const NOT_READY = "the kubelet reports that its container is not ready";
 
@@ -37,6 +38,8 @@ type Canary = z.output<typeof canarySchema>;
 export interface Serving {
   /** The TCP ports on which other pods can reach this pod. */
   readonly ports: readonly number[] | undefined;
+  /** Ports on which a connection has waited for 3 s without being accepted. */
+  readonly hungPorts: readonly number[];
   /** From the master's start until it served. Undefined: it has not served yet. */
   readonly startMs: number | undefined;
   /** Why it doesn't serve. After the start, this is checked only on a canary. */
@@ -48,7 +51,7 @@ export interface ServingCheckDeps {
   readonly pod: Pick<OwnPod, "get">;
   readonly watch: Pick<PodWatch, "view">;
   readonly gate: Pick<Gate, "isOpen">;
-  readonly ports: () => readonly number[] | undefined;
+  readonly sockets: () => Sockets | undefined;
   /** See `MasterProbes.failure`. */
   readonly probeFailure: (host: string, signal: AbortSignal) => Promise<string | undefined>;
   readonly clock: Clock;
@@ -64,17 +67,19 @@ interface Run {
   failingSinceMs: number | undefined;
   startMs: number | undefined;
   problem: string | undefined;
+  sample: { readonly unaccepted: Sockets["unaccepted"]; readonly atMs: number } | undefined;
+  ports: Serving["ports"];
+  hungPorts: Serving["hungPorts"];
 }
 
 /**
- * Measures how long the master takes until it serves clients. While the pod is a canary, it hands
- * over when the master ends or doesn't serve in time. That needs no operator
+ * Measures how long the master takes until it serves clients, and watches its ports. While the pod
+ * is a canary, it hands over when the master ends or doesn't serve in time. That needs no operator
  * (docs/decisions/0035).
  */
 export class ServingCheck {
   readonly #deps: ServingCheckDeps;
   #run: Run | undefined;
-  #ports: { readonly list: Serving["ports"]; readonly atMs: number } | undefined;
 
   constructor(deps: ServingCheckDeps) {
     this.#deps = deps;
@@ -84,8 +89,8 @@ export class ServingCheck {
   /** Undefined unless the master runs as primary. */
   get serving(): Serving | undefined {
     if (this.#run === undefined) return undefined;
-    const { startMs, problem } = this.#run;
-    return { ports: this.#listening(PORTS_EVERY_MS), startMs, problem };
+    const { ports, hungPorts, startMs, problem } = this.#run;
+    return { ports, hungPorts, startMs, problem };
   }
 
   /** Runs until `signal` aborts, never rejects. */
@@ -121,11 +126,14 @@ export class ServingCheck {
     const { member, watch, clock } = this.#deps;
     const run = this.#currentRun();
     const master = watch.view?.master;
-    if (run === undefined || master === undefined) return;
+    if (run === undefined) return;
     const canary = this.#canary;
     const isMeasured =
       run.startMs !== undefined || clock.monotonicMs() - run.sinceMs > MEASURE_MS_MAX;
-    if (canary === undefined && isMeasured) {
+    const isSettled = canary === undefined && isMeasured;
+    this.#readSockets(run, isSettled);
+    if (master === undefined) return;
+    if (isSettled) {
       run.problem = undefined;
       run.failingSinceMs = undefined;
       return;
@@ -140,7 +148,7 @@ export class ServingCheck {
       return;
     }
     const beforeMs = clock.monotonicMs();
-    run.problem = await this.#problem(master, canary, signal);
+    run.problem = await this.#problem(master, run, canary, signal);
     const nowMs = clock.monotonicMs();
     if (run.problem === undefined) {
       run.startMs ??= Math.round(nowMs - run.sinceMs);
@@ -171,6 +179,9 @@ export class ServingCheck {
         failingSinceMs: sinceMs,
         startMs: undefined,
         problem: "it is starting",
+        sample: undefined,
+        ports: undefined,
+        hungPorts: [],
       };
     }
     return this.#run;
@@ -178,6 +189,7 @@ export class ServingCheck {
 
   async #problem(
     master: MasterView,
+    { ports: listening, hungPorts }: Run,
     canary: Canary | undefined,
     signal: AbortSignal,
   ): Promise<string | undefined> {
@@ -189,12 +201,13 @@ export class ServingCheck {
     // No template is to blame for a bucket that is away.
     if (unshipped !== undefined && !isCheckpointError(unshipped) && writeError === undefined)
       return `its files can't be shipped: ${unshipped}`;
-    const listening = this.#listening(0);
     const isClosed = (port: number): boolean => listening?.includes(port) === false;
     // A container may list a port that its master never opens.
     const closed =
       canary?.ports.find(isClosed) ?? (master.ports.every(isClosed) ? master.ports[0] : undefined);
     if (closed !== undefined) return `nothing listens on port ${closed} of the pod's address`;
+    const hung = canary?.ports.find((port) => hungPorts.includes(port));
+    if (hung !== undefined) return `it accepts no connection on port ${hung}`;
     // The kubelet has found the waiting container ready, and needs several periods to change that.
     const failure = await withDeadline(
       { clock, ms: PROBE_MS_MAX, signal, what: "a probe of its container" },
@@ -204,10 +217,15 @@ export class ServingCheck {
     return master.isReady ? undefined : NOT_READY;
   }
 
-  #listening(ageMsMax: number): Serving["ports"] {
-    const nowMs = this.#deps.clock.monotonicMs();
-    if (this.#ports === undefined || nowMs - this.#ports.atMs >= ageMsMax)
-      this.#ports = { list: this.#deps.ports(), atMs: nowMs };
-    return this.#ports.list;
+  #readSockets(run: Run, isSettled: boolean): void {
+    const atMs = this.#deps.clock.monotonicMs();
+    const isDue = atMs - (run.sample?.atMs ?? -Infinity) >= SAMPLE_MS;
+    if (isSettled && !isDue) return;
+    const { ports, unaccepted = new Map<string, number>() } = this.#deps.sockets() ?? {};
+    run.ports = ports;
+    if (!isDue) return;
+    const hung = [...unaccepted].filter(([addresses]) => run.sample?.unaccepted.has(addresses));
+    run.hungPorts = [...new Set(hung.map(([, port]) => port))];
+    run.sample = { unaccepted, atMs };
   }
 }

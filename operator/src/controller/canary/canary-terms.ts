@@ -10,7 +10,7 @@ import { isOnGoodNode } from "../switchover.ts";
 import { targetPorts } from "./service-ports.ts";
 
 /** With a switchover before it and one after it, this keeps a mistake below 10 s. */
-const TIMEOUT_S = 5;
+const TIMEOUT_S = 4;
 /** The default of `health.startupTimeout`, which also applies without a health check. */
 const STARTUP_TIMEOUT = "2m";
 

@@ -41,7 +41,7 @@ test.each([
     canaryTerms(testCluster().spec, members[1] as Member, members, { proven: "new", startMs: 400 }),
   ).toEqual({
     fallback: "m-0",
-    timeoutSeconds: 6,
+    timeoutSeconds: 5,
     ports,
   });
 });

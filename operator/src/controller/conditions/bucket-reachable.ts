@@ -114,7 +114,7 @@ function unreachable(
   return {
     status: "False",
     reason: "BucketUnreachable",
-    message: `${message} ${readers.map((member) => member.name).join(" and ")} can reach it, so check ${network}. The service is up, but new writes are not durable. To fail over, run: kubectl delete pod ${name}. Writes that are not in the bucket by then are moved to quarantine on its volume.`,
+    message: `${message} ${readers.map((member) => member.name).join(" and ")} can reach it, so check ${network}. New writes are not durable. To fail over, run: kubectl delete pod ${name}. Writes that are not in the bucket by then are moved to quarantine on its volume.`,
   };
 }
 

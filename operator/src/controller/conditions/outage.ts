@@ -26,7 +26,7 @@ type Outage = ConditionValue<"Ready">;
  *
  * 1. A member reports now that it is primary, and that its master runs.
  * 2. The Service exists and leads to that member, with all ports, and to no other address. The master
- *    listens there.
+ *    listens there, and leaves no connection waiting.
  * 3. The member's writes reach the bucket.
  *
  * The status is False if a step is known to fail, and otherwise Unknown.
@@ -115,24 +115,35 @@ function routeOutage(state: ClusterState, primary: Member): Outage | undefined {
 
 /** One open port is enough, because a container may list a port that its master never opens. */
 function portOutage(state: ClusterState, primary: Member): Outage | undefined {
+  const hung = clientPorts(state, primary)
+    .flat()
+    .find((port) => primary.report?.serving?.hungPorts?.includes(port));
+  if (hung !== undefined) {
+    const message = `${primary.name} is primary, but its master doesn't accept the connections that wait on port ${hung}. If it hangs, run: kubectl delete pod ${primary.name}. With spec.health, MetaMaster replaces such a master by itself.`;
+    return down("MasterNotReady", message);
+  }
   const { closed, isAll } = closedPorts(state, primary);
   if (!isAll) return undefined;
   const message = `${primary.name} is primary, but nothing listens on port ${closed.join(", ")} of its pod's address. Check the ports in spec.template and spec.primaryService, and that the master doesn't listen on 127.0.0.1 only.`;
   return down("MasterNotReady", message);
 }
 
-/** The TCP ports to which clients are sent, and on which the primary reports no listener. */
-export function closedPorts(
-  { cluster, slices }: ClusterState,
-  { pod, report }: Member,
-): { readonly closed: readonly number[]; readonly isAll: boolean } {
-  const open = report?.serving?.ports;
-  const { proxied } = servedPorts(pod);
+/** The TCP ports to which the Service sends clients, and those to which the sidecar's proxy does. */
+function clientPorts({ cluster, slices }: ClusterState, { pod }: Member): (readonly number[])[] {
   const targets = primarySlices(cluster, slices)
     .flatMap(({ ports }) => ports ?? [])
     .flatMap(({ port, protocol = "TCP" }) => (protocol === "TCP" ? (port ?? []) : []));
+  return [targets, servedPorts(pod).proxied];
+}
+
+/** The ports to which clients are sent, and on which the primary reports no listener. */
+export function closedPorts(
+  state: ClusterState,
+  primary: Member,
+): { readonly closed: readonly number[]; readonly isAll: boolean } {
+  const open = primary.report?.serving?.ports;
   // The sidecar's proxy listens also if the master behind it doesn't.
-  const groups = [targets, proxied].map((ports) => ({
+  const groups = clientPorts(state, primary).map((ports) => ({
     closed: [...new Set(ports)].filter((port) => open?.includes(port) === false),
     isAll: ports.length > 0 && ports.every((port) => open?.includes(port) === false),
   }));

@@ -1,13 +1,13 @@
 import { expect } from "@jest/globals";
-import { readCluster } from "../../sidecar/src/log/cluster-identity.ts";
-import type { Cluster } from "../cluster/cluster.ts";
-import type { StoreServer } from "../servers/server.ts";
-import { open } from "../servers/stores.ts";
-import { installOperator, MetaCluster } from "./meta-cluster.ts";
-import { missingRows } from "./read-rows.ts";
-import { writeRows } from "./service-client.ts";
-import { setUpTestBed } from "./test-bed.ts";
-import { eventually } from "../tools/wait.ts";
+import { readCluster } from "../../../sidecar/src/log/cluster-identity.ts";
+import type { Cluster } from "../../cluster/cluster.ts";
+import type { StoreServer } from "../../servers/server.ts";
+import { open } from "../../servers/stores.ts";
+import { installOperator, MetaCluster } from "../meta-cluster.ts";
+import { missingRows } from "../read-rows.ts";
+import { writeRows } from "../service-client.ts";
+import { setUpTestBed } from "../test-bed.ts";
+import { eventually } from "../../tools/wait.ts";
 
 // With the deletion policy Delete, only the data in the bucket remains.
 

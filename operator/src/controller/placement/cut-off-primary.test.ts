@@ -1,0 +1,51 @@
+import { expect, test } from "@jest/globals";
+import type { Member } from "../../members/member.ts";
+import { actionText, testMember, testMembers } from "../../testing/test-members.ts";
+import { CutOffPrimary } from "./cut-off-primary.ts";
+
+function primary(durable: boolean, bucketError: string | undefined, epoch = 1): Member {
+  const acknowledgedWrites = { durable, reason: durable ? "OnSync" : "NeverSyncs" };
+  const report = { role: "Primary", reason: "", since: "", epoch } as const;
+  return testMember(0, "Primary", { report: { ...report, bucketError, acknowledgedWrites } });
+}
+
+/** The actions for these observations, which are 10 s apart. */
+function actions(...observations: readonly (readonly [Member, string])[]): string[] {
+  let nowMs = 0;
+  const rule = new CutOffPrimary({ monotonicMs: () => (nowMs += 10_000) });
+  return observations.map(([first, others]) =>
+    actionText(rule.actionFor([first, ...testMembers(others)])),
+  );
+}
+
+test("a primary is ended only if that loses nothing, and a standby can do better", () => {
+  const standbys = ["", "S1", "S1^", "S1/", "S1-", "S1%", "Y1", "U1=", "S1^ S2"];
+  const replaced = [true, false].flatMap((durable) =>
+    ["no answer", undefined].flatMap((error) =>
+      standbys.flatMap((others) => {
+        const state = [primary(durable, error), others] as const;
+        const last = actions(state, state, state).at(-1);
+        return last === "Nothing" ? [] : [[durable, error, others, last]];
+      }),
+    ),
+  );
+  expect(replaced).toEqual([
+    [true, "no answer", "S1", "DeletePod m-0"],
+    [true, "no answer", "S1^ S2", "DeletePod m-0"],
+  ]);
+});
+
+test("the time begins again after the standby has failed too, and in a new epoch", () => {
+  const cutOff = [primary(true, "no answer"), "S1"] as const;
+  const next = [primary(true, "no answer", 2), "S1"] as const;
+  expect(actions(cutOff, cutOff, [cutOff[0], "S1^"], cutOff, cutOff, next, next, next)).toEqual([
+    "Wait",
+    "Wait",
+    "Nothing",
+    "Wait",
+    "Wait",
+    "Wait",
+    "Wait",
+    "DeletePod m-0",
+  ]);
+});

@@ -1,0 +1,45 @@
+import { expect, test } from "@jest/globals";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { connect, createServer, type AddressInfo } from "node:net";
+import { readSockets } from "./pod-sockets.ts";
+
+test("a port on loopback counts only if the sidecar forwards to it, and only while it is open", async () => {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address() as AddressInfo;
+  expect(readSockets([])?.ports ?? []).not.toContain(port);
+  expect(readSockets([port])?.ports).toContain(port);
+  await once(server.close(), "close");
+  expect(readSockets([port])?.ports ?? []).not.toContain(port);
+});
+
+/** Hangs from its first connection on, until its input ends. */
+const SERVER = `
+const server = require("node:net").createServer((socket) => {
+  require("node:fs").writeSync(1, "accepted");
+  require("node:fs").readFileSync(0);
+  socket.end();
+}).listen(0, "127.0.0.1", () => require("node:fs").writeSync(1, String(server.address().port)));`;
+
+test("only connections that wait to be accepted are listed, also if the client has given up", async () => {
+  const child = spawn(process.execPath, ["-e", SERVER], { stdio: ["pipe", "pipe", "inherit"] });
+  const port = Number(String(await once(child.stdout, "data")));
+  const open = () => connect(port, "127.0.0.1").on("error", () => undefined);
+  const waiting = () =>
+    [...(readSockets([port])?.unaccepted ?? [])].filter(([, to]) => to === port);
+  const sockets = [open()];
+  try {
+    await once(child.stdout, "data");
+    expect(waiting()).toEqual([]);
+    sockets.push(open(), open());
+    await Promise.all(sockets.slice(1).map((socket) => once(socket, "connect")));
+    const before = waiting();
+    expect(before).toHaveLength(2);
+    await once(sockets[1]!.end(), "finish");
+    expect(waiting()).toEqual(before);
+  } finally {
+    child.kill("SIGKILL");
+    for (const socket of sockets) socket.destroy();
+  }
+});
