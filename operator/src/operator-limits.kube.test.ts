@@ -56,6 +56,19 @@ test("a cluster with a resource or object that is too large says so, until that 
   }
 });
 
+test("an operator that starts next to a pod that is too large manages the other clusters", async () => {
+  const tolerations = Array.from({ length: 20_000 }, () => ({ operator: "Exists" }));
+  await fixture.apply();
+  await create(labeledPod("large", "default", { tolerations }));
+  await fixture.untilCondition("Degraded", /^True TooLarge/);
+  await fixture.restartOperator();
+  await fixture.apply({ replicas: 0 }, "other");
+  await fixture.untilCondition("Ready", /^False ScaledToZero/, "other");
+  await fixture.apply({ replicas: 1 }, "other");
+  await fixture.untilCondition("Ready", /^False (?!ScaledToZero)/, "other");
+  expect(await fixture.get("statefulset", "other")).toHaveProperty("spec.replicas", 1);
+});
+
 test("a namespace that fills the cache is suspended, and others are still managed", async () => {
   const { name, server } = fixture;
   await fixture.restartOperator(undefined, 1_000_000);

@@ -16,8 +16,6 @@ import { pendingSwitchover, requestedSwitchover } from "./switchover.ts";
 
 export interface Goal extends ScaleGoal, RolloutGoal, NodeGoal {
   readonly canary?: CanaryGoal | undefined;
-  /** See `CutOffPrimary`. */
-  readonly cutOff?: Action;
   readonly keepsPods?: boolean;
   readonly volumes?: VolumeGoal;
   readonly switchover: { readonly target: string; readonly maxLagSeconds: number } | undefined;
@@ -69,10 +67,9 @@ export function maintenanceGoalOf(
 }
 
 /**
- * The next step towards the goal. The order is: canaries, a primary without the bucket, the
- * requested switchover, nodes that the primary must leave, requested volumes, the number of
- * members, the pod template. A step that waits lets the later ones continue, as long as they don't
- * change the primary.
+ * The next step towards the goal. The order is: canaries, the requested switchover, nodes that the
+ * primary must leave, requested volumes, the number of members, the pod template. A step that waits
+ * lets the later ones continue, as long as they don't change the primary.
  */
 export function nextAction(
   members: readonly Member[],
@@ -92,7 +89,6 @@ export function nextAction(
   const steps: readonly (() => Action)[] = [
     () => markCanaries(members, goal),
     () => leaveCanary(members, goal),
-    () => goal.cutOff ?? nothing,
     () => requested,
     () => fromNode,
     () => newVolume(members),

@@ -2,6 +2,7 @@ import type { V1StatefulSet } from "@kubernetes/client-node";
 import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
+import { secondsOf } from "../base/duration.ts";
 import { CANARY_ANNOTATION } from "../base/labels.ts";
 import { RejectedError, statusCodeOf } from "../kube/api-errors.ts";
 import type { ApiLookup } from "../kube/api-lookup.ts";
@@ -292,9 +293,11 @@ export class Reconciler {
     goal: Goal,
     canarySet = set,
   ): Promise<Action> {
-    const all = { ...goal, cutOff: memory.cutOff.actionFor(members) };
+    // Every other step needs a primary that reaches the log, and may wait for a pod's successor.
+    const cutOff = memory.cutOff.actionFor(members, secondsOf(cluster.spec.failover.leaseDuration));
+    if (cutOff !== undefined) return cutOff;
     const choose = (holdBack: HoldBack): Action =>
-      this.#placement.choose(cluster, members, (ranked) => nextAction(ranked, all, holdBack));
+      this.#placement.choose(cluster, members, (ranked) => nextAction(ranked, goal, holdBack));
     return await memory.replacements.allowedAction(members, set, choose, canarySet);
   }
 

@@ -56,6 +56,7 @@ const report = z.object({
   warning: z.string().optional(),
   settings: z.record(z.string(), z.unknown()).optional(),
   masterRunning: z.boolean().optional(),
+  logReadSecondsAgo: z.number().optional(),
   canTakeOver: z.boolean().optional(),
   isCompletingSwitchover: z.boolean().optional(),
   failedCanary: z.object({ member: z.string(), epoch: z.number(), reason: z.string() }).optional(),

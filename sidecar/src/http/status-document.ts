@@ -88,6 +88,7 @@ export interface StatusDocument extends Omit<StartedFacts, "verification"> {
   readonly isWithoutLease: boolean;
   /** Would this standby become primary if the current one ended now? */
   readonly canTakeOver: boolean;
+  readonly logReadSecondsAgo?: MemberStatus["logReadSecondsAgo"];
   /** A switchover to this member may still go back, because its master is only starting. */
   readonly isCompletingSwitchover: boolean;
   readonly failedCanary?: MemberStatus["failedCanary"];
@@ -152,6 +153,7 @@ export function statusDocument(
     masterRunning: status.masterRunning,
     isWithoutLease: status.isWithoutLease,
     canTakeOver: status.canTakeOver,
+    logReadSecondsAgo: status.logReadSecondsAgo,
     isCompletingSwitchover: status.isCompletingSwitchover,
     failedCanary: status.failedCanary,
     serving,

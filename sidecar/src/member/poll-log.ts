@@ -32,6 +32,7 @@ export async function pollLog(
     election.observedEnd(sentMs);
   }
   status.lastError = undefined;
+  status.polledMs = sentMs;
   return entries;
 }
 

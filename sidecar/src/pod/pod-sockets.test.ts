@@ -38,6 +38,10 @@ test("only connections that wait to be accepted are listed, also if the client h
     expect(before).toHaveLength(2);
     await once(sockets[1]!.end(), "finish");
     expect(waiting()).toEqual(before);
+    sockets.push(...Array.from({ length: 20 }, open));
+    await Promise.all(sockets.slice(3).map((socket) => once(socket, "connect")));
+    await Promise.all(sockets.slice(2).map((socket) => once(socket.resetAndDestroy(), "close")));
+    expect(waiting()).toHaveLength(1);
   } finally {
     child.kill("SIGKILL");
     for (const socket of sockets) socket.destroy();

@@ -9,6 +9,8 @@ const UNACCEPTED = /^\s*\d+: (\w+:([0-9A-F]{4}) \w+:\w+) 0[18] \S+ \S+ \w+ +\d+ 
 const CONNECTION = /^\s*\d+: \S+ \S+ (?!0A)\w\w /m;
 /** 127.x.x.x, also mapped to IPv6, and ::1. Each word has the machine's byte order. */
 const LOOPBACK = /^((0{16}FFFF0000)?[0-9A-F]{6}7F|0{24}01000000)$/;
+/** A shorter queue may have been emptied between two reads. */
+const RESET_MIN = 16;
 const PAGE_BYTES = 4096;
 /** About 7,000 sockets. The member's thread waits for the kernel while it reads them. */
 const TABLE_BYTES_MAX = 1 << 20;
@@ -16,7 +18,10 @@ const TABLE_BYTES_MAX = 1 << 20;
 export interface Sockets {
   /** The TCP ports on which other pods can reach a process of this pod. */
   readonly ports: readonly number[];
-  /** The local port of each connection that no process has accepted yet, by its two addresses. */
+  /**
+   * The local port of each connection that no process has accepted yet, by a key that stays while
+   * it waits.
+   */
   readonly unaccepted: ReadonlyMap<string, number>;
 }
 
@@ -32,11 +37,18 @@ export function readSockets(proxied: readonly number[]): Sockets | undefined {
   const reachable = listeners.filter(
     ([, address = "", port]) => !LOOPBACK.test(address) || proxied.includes(hex(port)),
   );
-  const hasQueue = reachable.some(([, , , queued]) => hex(queued) > 0);
-  const waiting = hasQueue ? [...tables().matchAll(UNACCEPTED)] : [];
+  const queues = reachable.filter(([, , , length]) => hex(length) > 0);
+  const waiting = queues.length === 0 ? [] : [...tables().matchAll(UNACCEPTED)];
+  // A connection that its client has reset is not listed, but keeps its place in the queue.
+  const reset = queues.filter(
+    ([, , port, length]) => hex(length) >= RESET_MIN && !waiting.some((each) => each[2] === port),
+  );
   return {
     ports: [...new Set(reachable.map(([, , port]) => hex(port)))].toSorted((a, b) => a - b),
-    unaccepted: new Map(waiting.map(([, addresses = "", port]) => [addresses, hex(port)])),
+    unaccepted: new Map([
+      ...waiting.map(([, addresses = "", port]) => [addresses, hex(port)] as const),
+      ...reset.map(([, , port, length]) => [`${port} ${length}`, hex(port)] as const),
+    ]),
   };
 }
 

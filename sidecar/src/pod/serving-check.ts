@@ -21,6 +21,7 @@ const MEASURE_MS_MAX = 3_600_000;
 const PROBE_MS_MAX = 2000;
 /** A master hangs if the same connection waits to be accepted in two samples this far apart. */
 const SAMPLE_MS = 3000;
+const HELD_SECONDS = 2;
 
 const NOT_READY = "the kubelet reports that its container is not ready";
 
@@ -224,7 +225,9 @@ export class ServingCheck {
     const { ports, unaccepted = new Map<string, number>() } = this.#deps.sockets() ?? {};
     run.ports = ports;
     if (!isDue) return;
-    const hung = [...unaccepted].filter(([addresses]) => run.sample?.unaccepted.has(addresses));
+    // A master whose sync waits for the bucket may accept nothing, through no fault of its own.
+    const isHeld = (this.#deps.member.status.ship?.durableLagSeconds ?? 0) >= HELD_SECONDS;
+    const hung = [...unaccepted].filter(([key]) => !isHeld && run.sample?.unaccepted.has(key));
     run.hungPorts = [...new Set(hung.map(([, port]) => port))];
     run.sample = { unaccepted, atMs };
   }

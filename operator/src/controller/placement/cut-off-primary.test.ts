@@ -1,6 +1,7 @@
 import { expect, test } from "@jest/globals";
 import type { Member } from "../../members/member.ts";
 import { actionText, testMember, testMembers } from "../../testing/test-members.ts";
+import { nothing } from "../action.ts";
 import { CutOffPrimary } from "./cut-off-primary.ts";
 
 function primary(durable: boolean, bucketError: string | undefined, epoch = 1): Member {
@@ -9,17 +10,27 @@ function primary(durable: boolean, bucketError: string | undefined, epoch = 1): 
   return testMember(0, "Primary", { report: { ...report, bucketError, acknowledgedWrites } });
 }
 
-/** The actions for these observations, which are 10 s apart. */
+/** The actions for observations that are 10 s apart. `S1~6` has read the log 6 s ago. */
 function actions(...observations: readonly (readonly [Member, string])[]): string[] {
   let nowMs = 0;
   const rule = new CutOffPrimary({ monotonicMs: () => (nowMs += 10_000) });
-  return observations.map(([first, others]) =>
-    actionText(rule.actionFor([first, ...testMembers(others)])),
-  );
+  return observations.map(([first, others]) => {
+    const standbys = testMembers(others).map((member): Member => {
+      const report = {
+        role: "Standby",
+        reason: "",
+        since: "",
+        epoch: 1,
+        ...member.report,
+      } as const;
+      return { ...member, report: { ...report, logReadSecondsAgo: member.lagSeconds } };
+    });
+    return actionText(rule.actionFor([first, ...standbys], 15) ?? nothing);
+  });
 }
 
 test("a primary is ended only if that loses nothing, and a standby can do better", () => {
-  const standbys = ["", "S1", "S1^", "S1/", "S1-", "S1%", "Y1", "U1=", "S1^ S2"];
+  const standbys = ["", "S1", "S1^", "S1/", "S1-", "S1~6", "S1?", "Y1", "U1=", "S1^ S2"];
   const replaced = [true, false].flatMap((durable) =>
     ["no answer", undefined].flatMap((error) =>
       standbys.flatMap((others) => {
@@ -38,7 +49,7 @@ test("a primary is ended only if that loses nothing, and a standby can do better
 test("the time begins again after the standby has failed too, and in a new epoch", () => {
   const cutOff = [primary(true, "no answer"), "S1"] as const;
   const next = [primary(true, "no answer", 2), "S1"] as const;
-  expect(actions(cutOff, cutOff, [cutOff[0], "S1^"], cutOff, cutOff, next, next, next)).toEqual([
+  expect(actions(cutOff, cutOff, [cutOff[0], "S1~6"], cutOff, cutOff, next, next, next)).toEqual([
     "Wait",
     "Wait",
     "Nothing",

@@ -1,15 +1,16 @@
 import type { Clock } from "../../../../sidecar/src/base/clock.ts";
 import { canTakeOver, primaryOf, type Member } from "../../members/member.ts";
-import { nothing, wait, type Action } from "../action.ts";
-import { isOnGoodNode } from "../switchover.ts";
+import { wait, type Action } from "../action.ts";
 
-/** In an outage of the whole bucket, members notice its start and its end within this time. */
-const CUT_OFF_MS = 15_000;
+/** An idle standby reads the log at least twice in this part of a lease. */
+const READ_OF_LEASE = 1 / 3;
+/** After an outage of the whole bucket, the primary's next attempt ends within this time. */
+const RETRY_SECONDS = 10;
 
 /**
  * Ends a primary that alone can't reach the bucket, for example because its zone has lost its
- * gateway. It keeps its Lease, and it can't hand over, because a release is an entry of the log.
- * Only if acknowledged writes wait for the bucket is it certain that none of them is lost.
+ * gateway. It keeps its Lease, and it can't hand over, because a release is an entry of the log
+ * (docs/decisions/0041).
  */
 export class CutOffPrimary {
   readonly #clock: Pick<Clock, "monotonicMs">;
@@ -19,33 +20,34 @@ export class CutOffPrimary {
     this.#clock = clock;
   }
 
-  /** Call it once in each reconciliation. */
-  actionFor(members: readonly Member[]): Action {
+  /** Call it once in each reconciliation. Undefined: the primary is not cut off, or must stay. */
+  actionFor(members: readonly Member[], leaseSeconds: number): Action | undefined {
     const primary = primaryOf(members);
-    const reader = members.find(canReplace);
+    const readSeconds = leaseSeconds * READ_OF_LEASE;
+    const reader = members.find((member) => canReplace(member, readSeconds));
     if (primary?.report === undefined || reader === undefined || !isCutOff(primary)) {
       this.#since = undefined;
-      return nothing;
+      return undefined;
     }
     const [{ epoch }, ms] = [primary.report, this.#clock.monotonicMs()];
     if (this.#since?.epoch !== epoch) this.#since = { epoch, ms };
     const state = `${primary.name} can't reach the bucket, but ${reader.name} can`;
-    if (ms - this.#since.ms < CUT_OFF_MS)
-      return wait(
-        "Updating",
-        `${state}. Its pod is replaced after ${CUT_OFF_MS / 1000} s of this.`,
-      );
+    const seconds = Math.ceil(readSeconds) + RETRY_SECONDS;
+    if (ms - this.#since.ms < seconds * 1000)
+      return wait("Updating", `${state}. Its pod is replaced if that lasts for ${seconds} s.`);
     // With a grace period it would keep the Lease while it tries to upload.
     const message = `${state}. Replacing its pod, so that a standby takes over.`;
     return { type: "DeletePod", pod: primary.name, force: true, message };
   }
 }
 
-function isCutOff(primary: Member): boolean {
-  const { bucketError, acknowledgedWrites } = primary.report ?? {};
-  return bucketError !== undefined && acknowledgedWrites?.durable === true;
+/** Without `durable`, a failover could lose writes that the master has acknowledged. */
+function isCutOff({ report }: Member): boolean {
+  return report?.bucketError !== undefined && report.acknowledgedWrites?.durable === true;
 }
 
-function canReplace(member: Member): boolean {
-  return canTakeOver(member) && !member.hasError && isOnGoodNode(member);
+/** A standby reports an error only after several timeouts, so only a recent read counts. */
+function canReplace(member: Member, readSeconds: number): boolean {
+  const { logReadSecondsAgo = Infinity } = member.report ?? {};
+  return canTakeOver(member) && !member.hasError && logReadSecondsAgo <= readSeconds;
 }

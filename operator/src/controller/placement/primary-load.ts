@@ -9,7 +9,7 @@ import { SWITCHOVER_ANNOTATION } from "../../objects/metadata.ts";
 /** More primaries than a zone has. */
 const WEIGHT = 1_000_000;
 
-export type PlacementStore = Pick<ObjectStore, "get" | "list" | "listOf">;
+export type PlacementStore = Pick<ObjectStore, "get" | "list" | "listOf" | "tooLarge">;
 
 interface Place {
   readonly node: string;
@@ -36,6 +36,9 @@ export class PrimaryLoad {
   constructor(store: PlacementStore) {
     this.#store = store;
     for (const cluster of store.list("MetaMasterCluster")) {
+      const { namespace = "", name: clusterName } = cluster.metadata;
+      // Its pods can't be listed, which must not stop the other clusters.
+      if (store.tooLarge(namespace, clusterName) !== undefined) continue;
       const pods = store.listOf("Pod", cluster);
       const labeled = pods.find(({ metadata }) => metadata?.labels?.[ROLE_LABEL] === "primary");
       // The old primary loses its label first, and the request last.

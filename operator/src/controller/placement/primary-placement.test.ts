@@ -67,6 +67,7 @@ class World {
   restart(): void {
     const store = {
       list: () => this.tenants.map(({ cluster }) => cluster),
+      tooLarge: () => undefined,
       listOf: (_kind: string, cluster: MetaMasterCluster) =>
         this.tenants
           .flatMap((each) => (each.cluster === cluster ? this.#members(each) : []))

@@ -34,6 +34,8 @@ export interface MemberStatus {
    * its master can't be started.
    */
   readonly canTakeOver: boolean;
+  /** Since a standby last read the log with success. */
+  readonly logReadSecondsAgo?: number | undefined;
   /** A switchover to this member is not complete, because its master has not shown that it serves. */
   readonly isCompletingSwitchover: boolean;
   /** The newest failed canary that this member has read in the log. */
@@ -72,6 +74,10 @@ export function statusOf(shown: Shown): MemberStatus {
     masterRunning: deps.master.running,
     isWithoutLease: deps.election.isWithoutLease,
     canTakeOver: role === "Standby" && status.canTakeOver,
+    logReadSecondsAgo:
+      role === "Standby" && status.polledMs !== undefined
+        ? Math.round(deps.clock.monotonicMs() - status.polledMs) / 1000
+        : undefined,
     isCompletingSwitchover: term?.fallback !== undefined,
     failedCanary: memory.failedCanary,
     ineligibleReason: ineligible instanceof MetaMasterError ? ineligible.code : undefined,

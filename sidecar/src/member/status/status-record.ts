@@ -7,6 +7,8 @@ export class StatusRecord {
   lastError: string | undefined;
   /** This standby takes part in the election. */
   canTakeOver = false;
+  /** When the last successful poll of the log was sent, monotonic. */
+  polledMs: number | undefined;
   failovers: readonly FailoverRecord[] = [];
   masterExit: MasterExit | undefined;
   /** Of the master in place. */
