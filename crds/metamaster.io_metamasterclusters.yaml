@@ -801,10 +801,6 @@ spec:
                           description: externalTrafficPolicy is as in a Service.
                           type: string
                           maxLength: 317
-                        internalTrafficPolicy:
-                          description: internalTrafficPolicy is as in a Service.
-                          type: string
-                          maxLength: 317
                 primaryPlacement:
                   description: primaryPlacement determines where the primary runs. Each switchover for a rollout, a drain or a scale-in chooses the node with the fewest primaries of all clusters, and then the zone with the fewest.
                   default:

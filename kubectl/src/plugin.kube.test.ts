@@ -83,6 +83,9 @@ test("rollout pauses and resumes a supervised change, reports its failure, and u
     code: 1,
     out: expect.stringContaining("it exited with code 2\nIts last lines:\nunknown option --typo"),
   });
+  expect(await plugin.run("status", name)).toMatchObject({
+    out: expect.stringContaining("The new pod template failed"),
+  });
   await fixture.createCanary();
   expect(await rollout("undo")).toMatchObject({ code: 0 });
   expect((await fixture.cluster()).spec).toMatchObject({ template: spec.template, exclude: [] });

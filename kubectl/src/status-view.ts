@@ -79,7 +79,11 @@ export interface StatusView {
 const OPERATOR_ONLY: ReadonlySet<string> = new Set([
   "SpecInvalid",
   "ApplyRejected",
+  "TooLarge",
+  "RolloutFailed",
+  "ServicePortClosed",
   "PodCreationFailed",
+  "VolumeReplacementStopped",
   "VolumeUpdateFailed",
   "SwitchoverRefused",
   "ReplacementBlocked",

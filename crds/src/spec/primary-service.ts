@@ -26,7 +26,6 @@ const spec: z.ZodType<Record<string, unknown>> = section(
       .optional()
       .meta(asInService("allocateLoadBalancerNodePorts")),
     externalTrafficPolicy: word("externalTrafficPolicy"),
-    internalTrafficPolicy: word("internalTrafficPolicy"),
   },
 );
 

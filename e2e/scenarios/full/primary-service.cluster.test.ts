@@ -132,7 +132,7 @@ scenario("the master's readiness probe decides, and a deleted slice or label ret
   await cluster.kubectl(["delete", "endpointslices", "-l", "metamaster.io/cluster=meta"]);
   await untilEndpoints(meta, [name]);
   const other = name === "meta-0" ? "meta-1" : "meta-0";
-  await cluster.kubectl(["label", "pod", name, "metamaster.io/serving-"]);
+  await cluster.kubectl(["label", "pod", name, "metamaster.io/serving-", "metamaster.io/cluster-"]);
   await cluster.kubectl(["label", "pod", other, "metamaster.io/serving=true"]);
   await eventually("the labels are corrected", async () => {
     const selector = "metamaster.io/cluster=meta,metamaster.io/serving";

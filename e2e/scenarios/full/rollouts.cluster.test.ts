@@ -1,5 +1,6 @@
 import { expect } from "@jest/globals";
 import type { Cluster } from "../../cluster/cluster.ts";
+import { KubectlPlugin } from "../../cluster/kubectl-plugin.ts";
 import type { StoreServer } from "../../servers/server.ts";
 import { eventually } from "../../tools/wait.ts";
 import {
@@ -79,6 +80,32 @@ scenario("three members go back from a wrong readiness probe", async () => {
 scenario("three members go back from a master that listens on loopback", async () => {
   const master = { args: [...args.slice(0, -1), "127.0.0.1"] };
   expect(await fail("wrong address", 3, { master })).toMatch(/nothing listens on port 8080/);
+});
+
+scenario(
+  "three members go back from a wrong path, and no row goes to the new database",
+  async () => {
+    const master = { args: ["--db", "/data/mta", ...args.slice(2)] };
+    expect(await fail("wrong path", 3, { master })).toMatch(
+      /opened the database mta, but not meta/,
+    );
+  },
+);
+
+scenario("exclude removes no database, and other files only when a person agrees", async () => {
+  await whileServing(meta, "exclude", async () => {
+    meta.change({ master: {} });
+    await meta.apply({ exclude: ["meta"] });
+    expect(await meta.untilCondition("Degraded", "True MemberHalted")).toMatch(/matches meta/);
+    const write = ["-c", "master", "--", "sh", "-c", "echo x > /data/notes"];
+    await cluster.kubectl(["exec", await meta.primary(), ...write]);
+    await meta.apply({ exclude: ["notes"] });
+    expect(await meta.untilCondition("Progressing", "True UpdatePaused")).toMatch(/removes notes/);
+    const plugin = await KubectlPlugin.open(cluster.kubeconfig);
+    const resumed = await plugin.run("rollout", "resume", meta.name).finally(() => plugin.close());
+    expect(resumed.code).toBe(0);
+    await meta.untilStable(3);
+  });
 });
 
 scenario("a corrected template reaches all three members", async () => {

@@ -112,7 +112,7 @@ async function resume({ context, api, cluster, timeout }: Request): Promise<numb
     return exitCodes.ok;
   }
   if (state === "Failed") return await restartCommand(context, metadata.name);
-  if (spec.update.policy === "Supervised" && state === "Preparing" && member !== undefined)
+  if (state === "Preparing" && member !== undefined && progressOf(cluster).state === "Paused")
     return await promoteCommand(context, metadata.name, member, { timeout });
   throw new Failure(
     `No rollout of ${metadata.name} waits for you.`,

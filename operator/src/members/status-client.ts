@@ -53,6 +53,7 @@ const report = z.object({
     .optional(),
   lastError: z.string().optional(),
   bucketError: z.string().optional(),
+  excludedFiles: z.array(z.string()).optional(),
   warning: z.string().optional(),
   settings: z.record(z.string(), z.unknown()).optional(),
   masterRunning: z.boolean().optional(),
@@ -64,6 +65,7 @@ const report = z.object({
     .object({
       ports: z.array(z.number()).optional(),
       hungPorts: z.array(z.number()).optional(),
+      databases: z.array(z.string()).optional(),
       startMs: z.number().optional(),
       problem: z.string().optional(),
     })

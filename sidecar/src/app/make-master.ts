@@ -46,6 +46,8 @@ export interface MasterMaker {
     readonly watchdogReady: () => Promise<void>;
     /** Whether a process has one of the databases open. */
     readonly isDatabaseOpen: () => boolean;
+    /** Those that a process has open, relative to the data directory. Throws if the disk fails. */
+    readonly openDatabases: () => readonly string[];
     /** See `ContainerMaster.guard`. */
     readonly guard: (signal: AbortSignal) => Promise<void>;
   };
@@ -161,6 +163,7 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
       hold,
       watchdogReady: () => watchdog.handshake(),
       isDatabaseOpen: () => isAnyOpen(lockout),
+      openDatabases: () => lockout.open(),
       guard: (signal) => master.guard(signal),
     },
   };

@@ -275,7 +275,8 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
   const { system, logger, kubernetes, served, scope, inBackground } = run;
   const { container } = run.master;
   const pod = kubernetes && watchPod(run, kubernetes.pod);
-  const term = { roles: served.board, checkLeads: () => served.member.checkLeads() };
+  const { cluster } = run.config;
+  const term = { cluster, roles: served.board, checkLeads: () => served.member.checkLeads() };
   if (pod !== undefined) {
     inBackground((signal) => pod.watch.run(signal));
     const { proxies } = served;
@@ -302,8 +303,9 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
   }
   const { member } = served;
   if (pod !== undefined && container !== undefined) {
-    const { gate, isDatabaseOpen } = container;
-    const servingCheck = makeServingCheck(run.config, { ...system, logger, served, gate, ...pod });
+    const { gate, isDatabaseOpen, openDatabases } = container;
+    const checked = { served, gate, openDatabases, ...pod };
+    const servingCheck = makeServingCheck(run.config, { ...system, logger, ...checked });
     served.servingCheck = servingCheck;
     inBackground((signal) => servingCheck.run(signal));
     inBackground((signal) =>

@@ -134,6 +134,7 @@ export class RunningMember implements ServedMember {
     return statusDocument(memberStatus, this.#facts, {
       clusterUid: replica?.bucket.history.cluster.uid,
       bucketError: memberStatus.writeError ?? replica?.bucketError,
+      excludedFiles: replica?.excludedFiles,
       warning: this.filesWarning,
       settings: this.#live.settings?.values,
       verification: replica?.verification,

@@ -65,6 +65,12 @@ export class WiredReplica {
     return this.bucket.conformance.lastError ?? this.bucket.history.store.lastError();
   }
 
+  /** The first files that this standby would remove from the log as primary. */
+  get excludedFiles(): readonly string[] | undefined {
+    const files = this.#follower?.image.files;
+    return files && this.#replica.layout.excludedOf(files).slice(0, 20);
+  }
+
   /** Size of the WAL that a takeover would replay; undefined unless this is a standby. */
   get followedWalBytes(): number | undefined {
     if (this.#follower === undefined) return undefined;

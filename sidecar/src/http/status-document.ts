@@ -36,6 +36,8 @@ interface StartedFacts {
   readonly clusterUid: string | undefined;
   /** Why calls to the bucket fail at the moment. */
   readonly bucketError: string | undefined;
+  /** A standby: up to 20 files that the log has, and that it would remove from there as primary. */
+  readonly excludedFiles?: readonly string[] | undefined;
   /** The member works with earlier credentials, keys or an earlier CA, and a restart would fail. */
   readonly warning: string | undefined;
   /** In a pod: the values in use of the settings that change without a restart. */
@@ -113,6 +115,7 @@ export function statusDocument(
   {
     clusterUid,
     bucketError,
+    excludedFiles,
     warning,
     settings,
     verification,
@@ -137,6 +140,7 @@ export function statusDocument(
     halt: status.halt,
     lastError: status.lastError ?? status.ship?.lastError,
     bucketError,
+    excludedFiles,
     warning,
     settings,
     acknowledgedWrites,

@@ -41,7 +41,7 @@ export function responseError(
     case 401:
       return make(
         "KubeAccessDenied",
-        "The API server rejected the service account's token. Check that the account exists and that the token is from this cluster.",
+        "The API server rejected the service account's token. Check that the account exists. If it was created again, delete this pod, the standbys first: its token belongs to the old one.",
       );
     case 403:
       return make("KubeAccessDenied", `Grant the pod's service account ${ruleOf(verb, resource)}.`);

@@ -73,6 +73,8 @@ export interface MemberMemory {
   switchedOverBy: string | undefined;
   /** While this member is a canary: the member that takes over at the master's first failure. */
   canaryFallback: () => string | undefined;
+  /** Why no client may reach the master of this canary, although it passes its health check. */
+  canaryProblem: () => string | undefined;
   /** The newest release that reports a failed canary. */
   failedCanary: FailedCanary | undefined;
   /** This run gave up leadership, so it lets other members go first. */

@@ -175,9 +175,10 @@ export class Member {
 
   /**
    * While `fallback` names a member, the first failure of the master hands over to it. Not without
-   * the API server: that member could not take the Lease.
+   * the API server: that member could not take the Lease. `problem` fails the health check.
    */
-  setCanary(fallback: () => string | undefined): void {
+  setCanary(fallback: () => string | undefined, problem: () => string | undefined): void {
+    this.#memory.canaryProblem = problem;
     this.#memory.canaryFallback = () => (this.#deps.election.isCutOff ? undefined : fallback());
   }
 
@@ -348,6 +349,7 @@ function emptyMemory(config: MemberConfig, { clock }: MemberDeps): MemberMemory 
     lastPrimary: undefined,
     switchedOverBy: undefined,
     canaryFallback: () => undefined,
+    canaryProblem: () => undefined,
     failedCanary: undefined,
     steppedDown: false,
     failedTerms,

@@ -235,7 +235,9 @@ async function checkHealth(
       (inner) => master.healthy(inner),
     );
     if (!master.running) return { reason: describeExit(context, await master.exited()) };
-    return answer.ok ? undefined : answer;
+    if (!answer.ok) return answer;
+    const reason = context.memory.canaryProblem();
+    return reason === undefined ? undefined : { reason };
   } catch (error) {
     return {
       reason: master.running ? messageOf(error) : describeExit(context, await master.exited()),

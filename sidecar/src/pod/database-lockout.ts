@@ -12,7 +12,7 @@ import {
   type BigIntStats,
 } from "node:fs";
 import { createHash } from "node:crypto";
-import { basename, join } from "node:path";
+import { basename, dirname, join, relative } from "node:path";
 import { MetaMasterError } from "../base/errors.ts";
 import { lockDirectories } from "../master/lock-directories.ts";
 import { holdersOf, type LockHolder } from "../master/lock-holders.ts";
@@ -105,6 +105,13 @@ export class DatabaseLockout {
   /** Processes that hold a `LOCK`, displaced or not. Throws if a `LOCK` can't be checked. */
   holders(): LockHolder[] {
     return holdersOf(this.#lockFiles());
+  }
+
+  /** The databases that are open while the lockout is released, relative to the data directory. */
+  open(): string[] {
+    const locks = this.#databases().map(({ path }) => join(path, "LOCK"));
+    const open = holdersOf(locks).map(({ path }) => relative(this.#dataDirectory, dirname(path)));
+    return [...new Set(open)].map((path) => path || ".").toSorted();
   }
 
   /**

@@ -1,7 +1,7 @@
 import { setImmediate } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { ManualClock } from "../base/testing/test-clock.ts";
-import type { MetadataPatch } from "./cluster-pods.ts";
+import { CLUSTER_LABEL, type MetadataPatch } from "./cluster-pods.ts";
 import { podView, type PodView } from "./own-pod.ts";
 import { Notify } from "../base/concurrency/notify.ts";
 import { RoleBoard } from "../member/role-board.ts";
@@ -26,7 +26,7 @@ class SeenPod {
   }
 
   show(role: string | null, serving: string | null = null): void {
-    const labels = { [ROLE_LABEL]: role, [SERVING_LABEL]: serving };
+    const labels = { [ROLE_LABEL]: role, [SERVING_LABEL]: serving, [CLUSTER_LABEL]: "meta" };
     this.view = { ...podView({}), labels, masterReady: this.isReady };
     this.changed.notify();
   }
@@ -50,7 +50,7 @@ beforeEach(async () => {
   over = new AbortController();
   hasReleased = false;
   keeping = keepRoleLabel(
-    { roles, checkLeads, pod, watch: pod, clock, logger: silent },
+    { cluster: "meta", roles, checkLeads, pod, watch: pod, clock, logger: silent },
     over.signal,
   );
   await settle();
@@ -147,7 +147,7 @@ test("a primary joins the Service although its watch misses that the master is r
   pod.get = async () => ready;
   pod.patch = async ({ labels }) => void patches.push(labels);
   await pass(10_000);
-  expect(patches).toEqual([{ [ROLE_LABEL]: "primary", [SERVING_LABEL]: "true" }]);
+  expect(patches).toMatchObject([{ [ROLE_LABEL]: "primary", [SERVING_LABEL]: "true" }]);
 });
 
 test("a term that ends while the pod is read sets no primary's label", async () => {

@@ -5,6 +5,7 @@ import { Notify, sleepOrNotified } from "../base/concurrency/notify.ts";
 import { hasCode, messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Role, RoleBoard } from "../member/role-board.ts";
+import { CLUSTER_LABEL } from "./cluster-pods.ts";
 import type { OwnPod, PodView } from "./own-pod.ts";
 import type { PodWatch } from "./pod-watch.ts";
 
@@ -31,10 +32,12 @@ const roleLabels: Readonly<Record<Role, "primary" | "standby" | undefined>> = {
 };
 
 /** Null: no label. */
-type Labels = Readonly<Record<typeof ROLE_LABEL | typeof SERVING_LABEL, string | null>>;
+type Labels = Readonly<Record<string, string | null>>;
 const NO_LABELS: Labels = { [ROLE_LABEL]: null, [SERVING_LABEL]: null };
 
 interface RoleLabelDeps {
+  /** The name of the cluster. */
+  readonly cluster: string;
   readonly roles: RoleBoard;
   /** `Member.checkLeads` */
   readonly checkLeads: () => void;
@@ -103,7 +106,8 @@ async function keepUntil(
     const since = changed.count;
     const { role } = roles.state;
     const { view } = read?.since === watch.changed.count ? read : watch;
-    const wanted = labelsFor(role, view);
+    // Without the cluster's label, a primary would keep the Lease unseen by Service and operator.
+    const wanted: Labels = { ...labelsFor(role, view), [CLUSTER_LABEL]: deps.cluster };
     const isApplied = areEqual(wanted, applied);
     const isOther = view !== undefined && view !== before && !areEqual(wanted, view.labels);
     const sinceMs = clock.monotonicMs() - appliedMs;

@@ -8,7 +8,12 @@ import { ServingCheck } from "./serving-check.ts";
 // why. No operator takes part.
 
 const never = new AbortController().signal;
-const canary = JSON.stringify({ fallback: "spare", timeoutSeconds: 5, ports: [8080] });
+const canary = JSON.stringify({
+  fallback: "spare",
+  timeoutSeconds: 5,
+  ports: [8080],
+  databases: ["meta", "index"],
+});
 let world: World;
 let over: AbortController;
 
@@ -21,6 +26,7 @@ afterEach(() => {
 interface Pod {
   annotation: string | undefined;
   ports: number[];
+  databases: string[];
   unaccepted?: () => [string, number][];
   probeFailure: string | undefined;
   ready: boolean;
@@ -55,6 +61,7 @@ async function start(): Promise<
   const pod: Pod = {
     annotation: canary,
     ports: [8080],
+    databases: ["index", "meta"],
     probeFailure: undefined,
     ready: true,
     terminated: undefined,
@@ -78,6 +85,7 @@ async function start(): Promise<
         return next.master.running;
       },
     },
+    openDatabases: () => pod.databases,
     sockets: () => ({ ports: pod.ports, unaccepted: new Map(pod.unaccepted?.()) }),
     probeFailure: async () => pod.probeFailure,
     clock: next.clock,
@@ -93,6 +101,7 @@ const faults: Readonly<Record<string, (pod: Pod, machine: Machine) => void>> = {
     pod.terminated = { exitCode: 2, finishedAt: new Date(clock.wallMs()).toISOString() };
   },
   "nothing listens on port 8080": (pod) => void (pod.ports = [8081]),
+  "opened the database mta, but not meta": (pod) => void (pod.databases = ["index", "mta"]),
   "its readiness probe fails": (pod) => void (pod.probeFailure = "its readiness probe fails: 404"),
   "its container is not ready": (pod) => void (pod.ready = false),
   "its files can't be shipped": (_pod, { shipper }) => {
@@ -175,4 +184,18 @@ test("a port hangs while the same connection waits, and not while the master is 
   expect(await hungAfter(7000)).toEqual([8080]);
   pod.unaccepted = () => [];
   expect(await hungAfter(4000)).toEqual([]);
+});
+
+test.each([
+  [["index", "meta", "new"], true],
+  [["meta"], true],
+  [["mta"], false],
+  [["indx", "meta"], false],
+])("a canary that opens %j gets clients: %s", async (databases, isPrimary) => {
+  const { old, next, pod } = await start();
+  pod.databases = databases;
+  old.member.switchover({ to: "next" }, never).catch(() => undefined);
+  await world.pass(30_000);
+  expect(next.member.roles.history.some(({ role }) => role === "Primary")).toBe(isPrimary);
+  expect(next.role === "Primary").toBe(isPrimary);
 });

@@ -22,6 +22,8 @@ const PROBE_MS_MAX = 2000;
 /** A master hangs if the same connection waits to be accepted in two samples this far apart. */
 const SAMPLE_MS = 3000;
 const HELD_SECONDS = 2;
+/** The operator passes the names on in an annotation. */
+const DATABASE_CHARS_MAX = 4000;
 
 const NOT_READY = "the kubelet reports that its container is not ready";
 
@@ -32,6 +34,8 @@ const canarySchema = z.object({
   timeoutSeconds: z.number(),
   /** The master must listen on all of these. */
   ports: z.array(z.number()),
+  /** The previous master had these open. */
+  databases: z.array(z.string()).optional(),
 });
 type Canary = z.output<typeof canarySchema>;
 
@@ -41,6 +45,8 @@ export interface Serving {
   readonly ports: readonly number[] | undefined;
   /** Ports on which a connection has waited for 3 s without being accepted. */
   readonly hungPorts: readonly number[];
+  /** The open databases, relative to the data directory. Undefined: too many to report. */
+  readonly databases: readonly string[] | undefined;
   /** From the master's start until it served. Undefined: it has not served yet. */
   readonly startMs: number | undefined;
   /** Why it doesn't serve. After the start, this is checked only on a canary. */
@@ -52,6 +58,7 @@ export interface ServingCheckDeps {
   readonly pod: Pick<OwnPod, "get">;
   readonly watch: Pick<PodWatch, "view">;
   readonly gate: Pick<Gate, "isOpen">;
+  readonly openDatabases: () => readonly string[];
   readonly sockets: () => Sockets | undefined;
   /** See `MasterProbes.failure`. */
   readonly probeFailure: (host: string, signal: AbortSignal) => Promise<string | undefined>;
@@ -69,6 +76,7 @@ interface Run {
   startMs: number | undefined;
   problem: string | undefined;
   sample: { readonly unaccepted: Sockets["unaccepted"]; readonly atMs: number } | undefined;
+  databases: Serving["databases"];
   ports: Serving["ports"];
   hungPorts: Serving["hungPorts"];
 }
@@ -84,14 +92,17 @@ export class ServingCheck {
 
   constructor(deps: ServingCheckDeps) {
     this.#deps = deps;
-    deps.member.setCanary(() => this.#canary?.fallback);
+    deps.member.setCanary(
+      () => this.#canary?.fallback,
+      () => this.#wrongDatabase(),
+    );
   }
 
   /** Undefined unless the master runs as primary. */
   get serving(): Serving | undefined {
     if (this.#run === undefined) return undefined;
-    const { ports, hungPorts, startMs, problem } = this.#run;
-    return { ports, hungPorts, startMs, problem };
+    const { ports, hungPorts, databases, startMs, problem } = this.#run;
+    return { ports, hungPorts, databases, startMs, problem };
   }
 
   /** Runs until `signal` aborts, never rejects. */
@@ -132,7 +143,7 @@ export class ServingCheck {
     const isMeasured =
       run.startMs !== undefined || clock.monotonicMs() - run.sinceMs > MEASURE_MS_MAX;
     const isSettled = canary === undefined && isMeasured;
-    this.#readSockets(run, isSettled);
+    this.#sample(run, isSettled);
     if (master === undefined) return;
     if (isSettled) {
       run.problem = undefined;
@@ -148,8 +159,14 @@ export class ServingCheck {
       member.failCanary(`it exited with code ${master.exit.code}`);
       return;
     }
+    const wrong = this.#wrongDatabase();
+    // Clients that know the pod's address could write to it.
+    if (wrong !== undefined && canary?.ports.some((port) => run.ports?.includes(port)) === true) {
+      member.failCanary(wrong);
+      return;
+    }
     const beforeMs = clock.monotonicMs();
-    run.problem = await this.#problem(master, run, canary, signal);
+    run.problem = wrong ?? (await this.#problem(master, run, canary, signal));
     const nowMs = clock.monotonicMs();
     if (run.problem === undefined) {
       run.startMs ??= Math.round(nowMs - run.sinceMs);
@@ -167,6 +184,17 @@ export class ServingCheck {
       member.failCanary(`it did not serve for ${canary.timeoutSeconds} s: ${run.problem}`);
   }
 
+  /** With a mistyped path, a master creates an empty database next to the right one, and serves. */
+  #wrongDatabase(): string | undefined {
+    const before = this.#canary?.databases;
+    if (before === undefined) return undefined;
+    const open = this.#deps.openDatabases();
+    const added = open.find((path) => !before.includes(path));
+    const missing = before.find((path) => !open.includes(path));
+    if (added === undefined || missing === undefined) return undefined;
+    return `it has opened the database ${added}, but not ${missing} like the master before it. Check its paths. If that is intended, use update.policy OnDelete`;
+  }
+
   #currentRun(): Run | undefined {
     const { member, gate, clock } = this.#deps;
     const { epoch } = member.roles.state;
@@ -181,6 +209,7 @@ export class ServingCheck {
         startMs: undefined,
         problem: "it is starting",
         sample: undefined,
+        databases: undefined,
         ports: undefined,
         hungPorts: [],
       };
@@ -218,10 +247,12 @@ export class ServingCheck {
     return master.isReady ? undefined : NOT_READY;
   }
 
-  #readSockets(run: Run, isSettled: boolean): void {
+  #sample(run: Run, isSettled: boolean): void {
     const atMs = this.#deps.clock.monotonicMs();
     const isDue = atMs - (run.sample?.atMs ?? -Infinity) >= SAMPLE_MS;
     if (isSettled && !isDue) return;
+    const open = this.#deps.openDatabases();
+    run.databases = open.join("").length <= DATABASE_CHARS_MAX ? open : undefined;
     const { ports, unaccepted = new Map<string, number>() } = this.#deps.sockets() ?? {};
     run.ports = ports;
     if (!isDue) return;

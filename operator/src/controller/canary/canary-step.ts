@@ -80,9 +80,14 @@ export function tryCanary(
   const target = bestTarget(members, goal.maxLagSeconds, isFit);
   if (target === undefined) return wait("Updating", whyNotFit(first));
   if (primary === undefined) return wait("Updating", "Waiting for a primary.");
-  if (canary.isSupervised) {
+  const excluded = target.report?.excludedFiles ?? [];
+  if (canary.isSupervised || excluded.length > 0) {
     const cluster = target.name.replace(/-\d+$/, "");
-    const message = `${target.name} has the new pod template and can take over. To switch over to it, run: kubectl metamaster rollout resume ${cluster}`;
+    const loss =
+      excluded.length === 0
+        ? ""
+        : ` As primary it removes ${excluded.join(", ")} from all members, because spec.exclude matches that. Going back doesn't restore it.`;
+    const message = `${target.name} has the new pod template and can take over.${loss} To switch over to it, run: kubectl metamaster rollout resume ${cluster}`;
     return wait("UpdatePaused", message);
   }
   const message = `Switching over to ${target.name}, to try the new pod template.`;

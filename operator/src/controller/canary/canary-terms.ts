@@ -18,6 +18,7 @@ const terms = z.object({
   fallback: z.string(),
   timeoutSeconds: z.number(),
   ports: z.array(z.number()),
+  databases: z.array(z.string()).optional(),
 });
 
 /** What the canary's sidecar enforces (sidecar/src/pod/serving-check.ts). */
@@ -53,7 +54,8 @@ export function canaryTerms(
   if (fallback === undefined) return undefined;
   const ports =
     (primary === undefined ? present?.ports : undefined) ?? requiredPorts(spec, canary, primary);
-  return { fallback, timeoutSeconds: timeoutSeconds(spec, startMs), ports };
+  const databases = primary?.report?.serving?.databases ?? present?.databases;
+  return { fallback, timeoutSeconds: timeoutSeconds(spec, startMs), ports, databases };
 }
 
 /** Without `startMs` the old master has not served, so there is no hurry. */

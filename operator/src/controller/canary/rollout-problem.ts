@@ -1,4 +1,5 @@
 import type { RolloutStatus } from "../../../../crds/src/index.ts";
+import { isCanary, primaryOf } from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
 
 const LINES_CHARS_MAX = 400;
@@ -16,17 +17,22 @@ export function rolloutProblem(
   | undefined {
   const status = rolloutStatusOf(state);
   if (status?.state === "Failed")
-    return { reason: "RolloutFailed", message: failureText(state.cluster.metadata.name, status) };
+    return { reason: "RolloutFailed", message: failureText(state, status) };
   // The next primary may listen on the port.
   if (status !== undefined || state.portProblem === undefined) return undefined;
   return { reason: "ServicePortClosed", message: state.portProblem };
 }
 
-function failureText(cluster: string, status: RolloutStatus): string {
+function failureText({ cluster, members }: ClusterState, status: RolloutStatus): string {
   const { member = "the canary", reason = "", lastLines = "" } = status;
   const lines = lastLines.slice(-LINES_CHARS_MAX).replaceAll(/\s*\n\s*/g, " | ");
   const slow = reason.startsWith("it did not serve")
     ? " If the master only needs more time, set spec.update.startTimeout."
     : "";
-  return `The new pod template failed on ${member}: ${reason.slice(0, REASON_CHARS_MAX).replace(/\.$/, "")}.${lines === "" ? "" : ` Its last lines: "${lines}".`} The operator went back to the previous template.${slow} Correct the spec, or run: kubectl metamaster rollout undo ${cluster}`;
+  const failsToo =
+    primaryOf(members) === undefined && members.some((each) => !isCanary(each) && each.hasError);
+  const remedy = failsToo
+    ? " That has no primary either. Check what both templates use, such as a ConfigMap or a Secret."
+    : `${slow} Correct the spec, or run: kubectl metamaster rollout undo ${cluster.metadata.name}`;
+  return `The new pod template failed on ${member}: ${reason.slice(0, REASON_CHARS_MAX).replace(/\.$/, "")}.${lines === "" ? "" : ` Its last lines: "${lines}".`} The operator went back to the previous template.${remedy}`;
 }

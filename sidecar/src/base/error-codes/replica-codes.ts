@@ -51,8 +51,9 @@ export const replicaErrorCodes = {
   },
   DatabaseExcluded: {
     kind: "invalid",
-    meaning: "`exclude` matches all databases in the log, or the WAL directory of one.",
-    remedy: "Correct `exclude`, and restart this member.",
+    meaning: "`exclude` matches a database in the log, or its WAL directory.",
+    remedy:
+      "Correct `exclude`, and restart this member. To stop replicating a database, let the master remove it first.",
   },
   DatabaseMissing: {
     kind: "invalid",

@@ -7,7 +7,7 @@ import { EMPTY_IMAGE, type ImageFile, type ImageState } from "../../formats/imag
 import { DataDirectory, isLeftover, type DataListing } from "./files/data-directory.ts";
 import { databaseFileKind, rootsOf } from "./files/image-layout.ts";
 import { EXTRA_FILES } from "./files/extra-files.ts";
-import { relativeTo, type DatabaseLocation } from "./files/layout.ts";
+import type { DatabaseLocation } from "./files/layout.ts";
 import { Listings } from "./files/listing.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
@@ -86,16 +86,14 @@ export function isCopyOf(
 
 /** Warns of the image's files that this member excludes. Throws like `ImageLayout.checkExclude`. */
 export function checkExcluded(
-  { layout, folders, logger }: Pick<ReplicaDeps, "layout" | "folders" | "logger">,
+  { layout, logger }: Pick<ReplicaDeps, "layout" | "logger">,
   { files }: Files,
 ): void {
   if (layout.layout.exclude.length === 0) return;
   layout.checkExclude(files);
-  const locals = [...files.keys()].map((path) => layout.toLocal(path));
-  const excluded = new Set(locals.filter((local) => layout.isExcluded(local)));
-  const topmost = [...excluded].filter((local) => !excluded.has(dirname(local)));
+  const topmost = layout.excludedOf(files);
   if (topmost.length === 0) return;
-  const names = topmost.slice(0, 20).map((local) => relativeTo(folders.excluded, local));
+  const names = topmost.slice(0, 20);
   logger.warn(
     { count: topmost.length },
     `This member excludes ${names.join(", ")}, which the log has. As primary it removes them from the log and from all members. If the master needs them, correct \`exclude\` first`,

@@ -1,5 +1,5 @@
 import { existsSync, rmSync, statSync } from "node:fs";
-import { chmod, cp, readFile, readdir, rename, rm, writeFile } from "node:fs/promises";
+import { chmod, cp, mkdir, readFile, readdir, rename, rm, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { databaseNames } from "../../formats/image-state.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
@@ -204,7 +204,9 @@ test("200 databases come and go", async () => {
 
 test("a new `exclude` reaches the standby first, and the log when that is primary", async () => {
   await writeFile(`${primary.directory}/trace`, "1");
-  await shard("cache");
+  await mkdir(`${primary.directory}/cache`);
+  await writeFile(`${primary.directory}/cache/file`, "1");
+  await primary.barrier();
   standby = world.member("b", { exclude: ["trace", "cache"] });
   await standby.follow();
   expect((await readdir(standby.directory)).toSorted()).toEqual([".metamaster", "db"]);
@@ -218,6 +220,12 @@ test("a new `exclude` reaches the standby first, and the log when that is primar
   await standby.restart();
   await standby.lead();
   expect(existsSync(`${standby.directory}/.metamaster/excluded`)).toBe(false);
+});
+
+test("a member that excludes one of two databases refuses to follow", async () => {
+  await shard("cache");
+  standby = world.member("b", { exclude: ["cache"] });
+  await expect(standby.follow()).rejects.toMatchObject({ code: "DatabaseExcluded" });
 });
 
 test("the data directory has the primary's permissions", async () => {

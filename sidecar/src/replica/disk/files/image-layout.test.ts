@@ -97,7 +97,8 @@ describe("an image path", () => {
   test.each([
     [["cache/CURRENT"], true],
     [["db/CURRENT", "db@wal:logs/"], true],
-    [["db/CURRENT", "cache/CURRENT", "@extra/logs/a"], false],
+    [["db/CURRENT", "cache/CURRENT"], true],
+    [["db/CURRENT", "@extra/logs/a"], false],
     [[], false],
   ])("%j may keep a master from starting because of `exclude`: %s", (paths, isRefused) => {
     const check = expect(() => layout.checkExclude(new Set(paths)));

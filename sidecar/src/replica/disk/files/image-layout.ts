@@ -1,3 +1,4 @@
+import { dirname } from "node:path";
 import { MetaMasterError } from "../../../base/errors.ts";
 import { excludedBy } from "../../../base/glob.ts";
 import { EXTRA_FILES, parseRoot, walRoot } from "../../../formats/database-name.ts";
@@ -5,7 +6,7 @@ import type { ImagePath, Operation } from "../../../formats/entry.ts";
 import { imagePathFault } from "../../../formats/image-path.ts";
 import type { ImageFile } from "../../../formats/image-state.ts";
 import { parseFileName, type FileName } from "../../../formats/rocksdb/file-names.ts";
-import { below, relativeTo, type DatabaseLocation, type Layout } from "./layout.ts";
+import { below, directoriesOf, relativeTo, type DatabaseLocation, type Layout } from "./layout.ts";
 import { LocalFolders } from "./local-folders.ts";
 
 /** A directory with files of a database. Their image paths begin with `root`. */
@@ -103,14 +104,13 @@ export class ImageLayout {
   }
 
   /**
-   * Throws `DatabaseExcluded` (invalid) if a master would start without all databases of the image,
-   * or with one that lacks its WALs.
+   * Throws `DatabaseExcluded` (invalid) if a master would lack a database of the image, or its
+   * WALs.
    */
   checkExclude(files: Files): void {
-    const all = this.databasesOf(files);
-    const kept = all.filter(({ path }) => !this.isExcluded(path));
-    const lost =
-      kept.length === 0 ? all[0]?.path : kept.find((each) => this.#lacksWals(each))?.walPath;
+    const lost = directoriesOf(this.databasesOf(files)).find((directory) =>
+      this.isExcluded(directory),
+    );
     if (lost === undefined) return;
     const path = relativeTo(this.#excluded, lost);
     throw new MetaMasterError(
@@ -118,6 +118,16 @@ export class ImageLayout {
       `This member's \`exclude\` matches ${path}, so its master would start without the rows in the log.`,
       { details: { path } },
     );
+  }
+
+  /** The image's files that this member excludes, without those below an excluded directory. */
+  excludedOf(files: Files): string[] {
+    if (this.layout.exclude.length === 0) return [];
+    const locals = [...files.keys()].map((path) => this.toLocal(path));
+    const excluded = new Set(locals.filter((local) => this.isExcluded(local)));
+    return [...excluded]
+      .filter((local) => !excluded.has(dirname(local)))
+      .map((local) => relativeTo(this.#excluded, local));
   }
 
   /** For a result of `toLocal`. */
@@ -151,10 +161,6 @@ export class ImageLayout {
       databases.set(name, root.walOnly ? { ...location, walPath: directory } : location);
     }
     return [...databases.values()].toSorted((left, right) => (left.name < right.name ? -1 : 1));
-  }
-
-  #lacksWals({ walPath }: DatabaseLocation): boolean {
-    return walPath !== undefined && this.isExcluded(walPath);
   }
 
   #place(path: string): string {
