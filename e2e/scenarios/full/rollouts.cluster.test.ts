@@ -102,7 +102,8 @@ scenario("exclude removes no database, and other files only when a person agrees
     await meta.apply({ exclude: ["notes"] });
     expect(await meta.untilCondition("Progressing", "True UpdatePaused")).toMatch(/removes notes/);
     const plugin = await KubectlPlugin.open(cluster.kubeconfig);
-    const resumed = await plugin.run("rollout", "resume", meta.name).finally(() => plugin.close());
+    const resumed = await plugin.run("rollout", "resume", meta.name);
+    await plugin.close();
     expect(resumed.code).toBe(0);
     await meta.untilStable(3);
   });

@@ -22,8 +22,8 @@ export type Action =
       readonly type: "DeletePod";
       readonly pod: string;
       readonly withVolume?: boolean;
-      /** Without waiting for the pod's kubelet. */
-      readonly force?: boolean;
+      /** In place of the pod's own grace period. 0: without waiting for its kubelet. */
+      readonly graceSeconds?: number | undefined;
       /** The pod comes back with the unproven template. */
       readonly forCanary?: boolean;
       readonly message: string;

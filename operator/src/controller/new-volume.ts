@@ -24,7 +24,8 @@ export function newVolume(members: readonly Member[]): Action {
   // still runs, it has a volume of its own, and the log fences it.
   const force = member.report === undefined && member.nodeFailure !== undefined;
   const message = `Replacing ${member.name} and its volume, as its annotation ${NEW_VOLUME_ANNOTATION} requests.${obstacle(member, force)}`;
-  return { type: "DeletePod", pod: member.name, withVolume: true, force, message };
+  const graceSeconds = force ? 0 : undefined;
+  return { type: "DeletePod", pod: member.name, withVolume: true, graceSeconds, message };
 }
 
 function obstacle({ name, pod, deleting }: Member, force: boolean): string {

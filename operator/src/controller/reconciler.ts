@@ -388,8 +388,8 @@ export class Reconciler {
           });
         // Before the pod: its successor waits until the old claim is gone.
         if (action.withVolume === true) await this.#deleteVolume(cluster, action.pod);
-        if (action.force === true || pod.metadata?.deletionTimestamp === undefined)
-          await writer.delete(pod, action.force);
+        if (action.graceSeconds !== undefined || pod.metadata?.deletionTimestamp === undefined)
+          await writer.delete(pod, action.graceSeconds);
         return;
       }
       case "Switchover": {

@@ -135,7 +135,7 @@ export class Writer {
   /** Does nothing if the object is gone. Fails (409) if another object has its name by now. */
   async delete(
     object: KubeObject,
-    force = false,
+    gracePeriodSeconds?: number,
     propagationPolicy: "Background" | "Orphan" = "Background",
   ): Promise<void> {
     const uid = object.metadata?.uid;
@@ -151,7 +151,7 @@ export class Writer {
         // The body takes precedence over the parameters.
         {
           propagationPolicy,
-          ...(force ? { gracePeriodSeconds: 0 } : {}),
+          ...(gracePeriodSeconds === undefined ? {} : { gracePeriodSeconds }),
           ...(uid === undefined ? {} : { preconditions: { uid } }),
         },
       );

@@ -47,7 +47,7 @@ export class StatefulSetReplacer {
       return `New volumes need a new StatefulSet, which the API server refuses: ${refusal}`;
     this.#pending = { oldUid: metadata.uid, copy };
     try {
-      await this.#deps.writer.delete(set, false, "Orphan");
+      await this.#deps.writer.delete(set, undefined, "Orphan");
       return undefined;
     } catch (error) {
       const message = apiMessage(error);

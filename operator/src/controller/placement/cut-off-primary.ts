@@ -35,9 +35,10 @@ export class CutOffPrimary {
     const seconds = Math.ceil(readSeconds) + RETRY_SECONDS;
     if (ms - this.#since.ms < seconds * 1000)
       return wait("Updating", `${state}. Its pod is replaced if that lasts for ${seconds} s.`);
-    // With a grace period it would keep the Lease while it tries to upload.
     const message = `${state}. Replacing its pod, so that a standby takes over.`;
-    return { type: "DeletePod", pod: primary.name, force: true, message };
+    // It keeps the Lease while it tries to upload. Without a kubelet, it stops once its pod is gone.
+    const graceSeconds = primary.nodeFailure === undefined ? 1 : 0;
+    return { type: "DeletePod", pod: primary.name, graceSeconds, message };
   }
 }
 
