@@ -225,6 +225,8 @@ test("problems that only the operator sees are shown, and its silence, too", () 
   const reasons = (reported: Status): string[] =>
     statusView(observe(members, {}, reported)).problems.map(({ reason }) => reason);
   expect(reasons({ epoch: 3, conditions: [condition] })).toEqual(["SpecInvalid"]);
+  for (const reason of ["RolloutFailed", "ServicePortClosed"])
+    expect(reasons({ epoch: 3, conditions: [{ ...condition, reason }] })).toEqual([reason]);
   const refused = { ...condition, type: "Progressing", reason: "SwitchoverRefused" };
   expect(reasons({ epoch: 3, conditions: [refused] })).toEqual(["SwitchoverRefused"]);
   expect(reasons({ epoch: 2 })).toEqual(["OperatorSilent"]);

@@ -226,6 +226,7 @@ function problemsOf(observation: Observation): Problem[] {
       ({ cause }) => !conditions.some(({ message }) => message.includes(cause)),
     ),
     ...observation.members.flatMap(damage),
+    ...warning(observation.members),
     ...operatorProblems(observation),
   ].map(({ reason, message }) => ({ reason, message }));
 }
@@ -243,6 +244,14 @@ function memberProblems(observation: Observation): (Problem & { readonly cause: 
     const message = [`${whoseProblem(same)}: ${cause}`, ...same.flatMap(resumeText)].join(" ");
     return { reason: same[0]?.role ?? "Unknown", message, cause };
   });
+}
+
+/** All members have the same files, so one warning stands for all. */
+function warning(members: readonly Member[]): Problem[] {
+  const { name, report } = members.find((each) => each.report?.warning !== undefined) ?? {};
+  return report === undefined
+    ? []
+    : [{ reason: "MemberFailing", message: `${name}: ${report.warning}` }];
 }
 
 /** Damaged tables and lost objects, with the words of `metamaster status`. */

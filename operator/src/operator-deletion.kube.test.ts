@@ -84,6 +84,33 @@ test("with Delete, the volumes go after the members have stopped", async () => {
   expect(await fixture.isGone("pvc", `data-${name}-2`)).toBe(false);
 });
 
+test("with --cascade=orphan everything stays, and the next resource takes it over", async () => {
+  const { name, server } = fixture;
+  await fixture.apply({ deletionPolicy: "Delete" });
+  await startOwnedMember();
+  await createVolume(`data-${name}-0`);
+  const { uid } = (await fixture.statefulSet()).metadata ?? {};
+  await server.kubectl(["delete", "mmc", name, "--cascade=orphan", "--wait=false"]);
+  await fixture.until("only Kubernetes' finalizer is left", async () => {
+    return (await fixture.cluster()).metadata.finalizers?.join() === "orphan";
+  });
+  // As the garbage collector does.
+  const kinds = "statefulsets,services,serviceaccounts,roles,rolebindings,pdb";
+  const owned = ["get", kinds, "-l", `metamaster.io/cluster=${name}`, "-o", "name"];
+  const change = JSON.stringify({ metadata: { ownerReferences: null } });
+  const objects = (await server.kubectl(owned)).trim().split("\n");
+  await server.kubectl(["patch", ...objects, "--type=merge", "-p", change]);
+  await fixture.patch("mmc", { metadata: { finalizers: [] } });
+  await untilDeleted();
+  await fixture.apply();
+  await fixture.untilCondition("PrimaryElected", /^True/);
+  expect((await fixture.statefulSet()).metadata).toMatchObject({
+    uid,
+    ownerReferences: [{ name }],
+  });
+  expect(await isVolumeDeleting(`data-${name}-0`)).toBe(false);
+});
+
 test("a cluster that is deleted with its namespace ends, and its Lease is deleted", async () => {
   const { name, server } = fixture;
   const namespace = `${name}-space`;

@@ -1,12 +1,13 @@
 import { expect } from "@jest/globals";
 import { setTimeout as sleep } from "node:timers/promises";
 import { whileDisconnected, type Cluster } from "../../cluster/cluster.ts";
+import { eventually } from "../../tools/wait.ts";
 import { signalProcesses } from "../kill-processes.ts";
 import { installOperator, MetaCluster } from "../meta-cluster.ts";
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// The primary keeps its Lease, but acknowledges no write. The cluster has the default lease.
+// States that the members don't leave by themselves. The cluster has the default lease.
 /** A primary that alone is without the bucket would be replaced by then. */
 const OUTAGE_MS = 40_000;
 let cluster: Cluster;
@@ -55,4 +56,15 @@ scenario("a standby takes over if only the primary can't reach the bucket", asyn
     });
   });
   await meta.untilStable(2);
+});
+
+scenario("all members get new tokens after their ServiceAccount was deleted", async () => {
+  const before = await meta.pods();
+  await whileServing(meta, "ServiceAccount deleted", async () => {
+    await cluster.kubectl(["delete", "serviceaccount", "meta"]);
+    await eventually("all pods are replaced", async () =>
+      [...(await meta.pods())].every(([name, { uid }]) => uid !== before.get(name)?.uid),
+    );
+    await meta.untilStable(2);
+  });
 });

@@ -26,6 +26,9 @@ export async function continueDeletion(
   const { name } = cluster.metadata;
   const namespace = namespaceOf(cluster);
   const set = store.get("StatefulSet", name, namespace);
+  // `--cascade=orphan`. Kubernetes removes the owner references, and then its finalizer.
+  const isReleased = set !== undefined && (set.metadata?.ownerReferences ?? []).length === 0;
+  if (isReleased || cluster.metadata.finalizers?.includes("orphan") === true) return undefined;
   if (set !== undefined && !isDeleting(set)) await writer.delete(set);
   // For a moment they have no StatefulSet, while it is created again for new volumes.
   for (const pod of store.listOf("Pod", cluster)) if (isOrphan(pod)) await writer.delete(pod);

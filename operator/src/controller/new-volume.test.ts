@@ -5,7 +5,10 @@ import { newVolume } from "./new-volume.ts";
 
 test.each([
   ["P0 U1 S2", { type: "DeletePod", pod: "m-1", withVolume: true }],
-  ["P0 U1- S2", { withVolume: true, force: false, message: expect.stringContaining("--force") }],
+  [
+    "P0 U1- S2",
+    { withVolume: true, graceSeconds: undefined, message: expect.stringContaining("--force") },
+  ],
   ["P0 U1% S2", { withVolume: true, graceSeconds: 0 }],
   ["P0 U1-% S2", { withVolume: true, graceSeconds: 0 }],
   ["S0 U1-% S2", { type: "Wait", message: expect.stringContaining("there is no primary") }],

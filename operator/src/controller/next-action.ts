@@ -1,4 +1,4 @@
-import type { V1StatefulSet } from "@kubernetes/client-node";
+import type { V1ServiceAccount, V1StatefulSet } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { secondsOf } from "../base/duration.ts";
 import type { Member } from "../members/member.ts";
@@ -7,6 +7,7 @@ import { nothing, wait, type Action } from "./action.ts";
 import { leaveCanary, markCanaries, tryCanary, type CanaryGoal } from "./canary/canary-step.ts";
 import type { RolloutPlan } from "./canary/rollout-plan.ts";
 import { replaceVolumes, replicasForVolumes, type VolumeGoal } from "./changes/replace-volumes.ts";
+import { replaceStaleToken } from "./changes/stale-token.ts";
 import { leaveNode, type NodeGoal } from "./leave-node.ts";
 import { newVolume } from "./new-volume.ts";
 import type { HoldBack } from "./placement/replacement-check.ts";
@@ -16,6 +17,7 @@ import { pendingSwitchover, requestedSwitchover } from "./switchover.ts";
 
 export interface Goal extends ScaleGoal, RolloutGoal, NodeGoal {
   readonly canary?: CanaryGoal | undefined;
+  readonly accounts?: readonly V1ServiceAccount[];
   readonly keepsPods?: boolean;
   readonly volumes?: VolumeGoal;
   readonly switchover: { readonly target: string; readonly maxLagSeconds: number } | undefined;
@@ -67,9 +69,9 @@ export function maintenanceGoalOf(
 }
 
 /**
- * The next step towards the goal. The order is: canaries, the requested switchover, nodes that the
- * primary must leave, requested volumes, the number of members, the pod template. A step that waits
- * lets the later ones continue, as long as they don't change the primary.
+ * The next step towards the goal. The order is: canaries, stale tokens, the requested switchover,
+ * nodes that the primary must leave, requested volumes, the number of members, the pod template. A
+ * step that waits lets the later ones continue, as long as they don't change the primary.
  */
 export function nextAction(
   members: readonly Member[],
@@ -88,6 +90,7 @@ export function nextAction(
   const replicas = replicasForVolumes(members, goal);
   const steps: readonly (() => Action)[] = [
     () => markCanaries(members, goal),
+    () => replaceStaleToken(members, goal.accounts),
     () => leaveCanary(members, goal),
     () => requested,
     () => fromNode,

@@ -296,8 +296,9 @@ export class Reconciler {
     // Every other step needs a primary that reaches the log, and may wait for a pod's successor.
     const cutOff = memory.cutOff.actionFor(members, secondsOf(cluster.spec.failover.leaseDuration));
     if (cutOff !== undefined) return cutOff;
+    const all = { ...goal, accounts: this.#deps.store.listOf("ServiceAccount", cluster) };
     const choose = (holdBack: HoldBack): Action =>
-      this.#placement.choose(cluster, members, (ranked) => nextAction(ranked, goal, holdBack));
+      this.#placement.choose(cluster, members, (ranked) => nextAction(ranked, all, holdBack));
     return await memory.replacements.allowedAction(members, set, choose, canarySet);
   }
 

@@ -1,4 +1,5 @@
 import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
+import { SERVING_LABEL } from "../../base/labels.ts";
 import { addressesOf, primarySlices, readyAddresses } from "../../members/endpoints.ts";
 import {
   onlyCheckpointsFail,
@@ -86,7 +87,9 @@ function routeOutage(state: ClusterState, primary: Member): Outage | undefined {
   const slices = primarySlices(cluster, state.slices);
   const own = addressesOf(pod);
   const [stray] = readyAddresses(slices).filter((address) => !own.includes(address));
-  const see = `See: kubectl describe service ${cluster.metadata.name}-primary`;
+  const isLabeled = pod.metadata?.labels?.[SERVING_LABEL] !== undefined && !primary.serving;
+  const controller = isLabeled ? "If that lasts, check that kube-controller-manager runs. " : "";
+  const see = `${controller}See: kubectl describe service ${cluster.metadata.name}-primary`;
   if (stray !== undefined) {
     const other = members.find((member) => addressesOf(member.pod).includes(stray));
     const who = other === undefined ? `${stray}, which is no member` : other.name;

@@ -1,0 +1,20 @@
+import { expect, test } from "@jest/globals";
+import { actionText, testMembers } from "../../testing/test-members.ts";
+import { replaceStaleToken } from "./stale-token.ts";
+
+test.each([
+  ["P0^ S1^ S2^", "m", 2000, "DeletePod m-1"],
+  ["P0^ S1 S2^", "m", 2000, "DeletePod m-2"],
+  ["P0^ S1- S2^", "m", 2000, "Nothing"],
+  ["P0^ S1 H2^", "m", 2000, "Nothing"],
+  ["P0 S1^", "m", 1000, "Nothing"],
+  ["P0 S1^", "other", 2000, "Nothing"],
+])("%s from 1000 ms, with the account %s from %d ms: %s", (text, name, createdMs, expected) => {
+  const pod = {
+    metadata: { creationTimestamp: new Date(1000) },
+    spec: { serviceAccountName: "m", containers: [] },
+  };
+  const members = testMembers(text).map((member) => ({ ...member, pod }));
+  const account = { metadata: { name, creationTimestamp: new Date(createdMs) } };
+  expect(actionText(replaceStaleToken(members, [account]))).toBe(expected);
+});
