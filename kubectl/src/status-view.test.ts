@@ -213,6 +213,23 @@ test("lost objects are a problem, with what can't be restored", () => {
   expect([is, problems]).toEqual(["Degraded", [{ reason: "LOST", message }]]);
 });
 
+test("a primary that answers only through the control plane is Unknown", () => {
+  const members = [primary(), standby(1), standby(2)];
+  const viewAfter = (name: string) => {
+    const message = `${name} was primary when it last updated its pod's role label.`;
+    const ready = {
+      type: "Ready",
+      status: "Unknown",
+      reason: "PrimaryUnreachable",
+      message,
+    } as const;
+    const conditions = [{ ...ready, lastTransitionTime: "2026-05-04T11:00:00Z" }];
+    return statusView(observe(members, {}, { epoch: 3, conditions }));
+  };
+  expect(viewAfter(primary().name)).toMatchObject({ health: "Unknown", problems: [] });
+  expect(viewAfter(standby(1).name).health).toBe("Ready");
+});
+
 test("problems that only the operator sees are shown, and its silence, too", () => {
   const condition = {
     type: "Degraded",

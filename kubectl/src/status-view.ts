@@ -144,6 +144,7 @@ function healthOf(observation: Observation): Health {
   if (ready?.reason === "WritesNotDurable") return "NotDurable";
   if (ready?.reason === "PrimaryNodeLost" && isOnlyCutOff(observation)) return "Unknown";
   if (ready?.status !== "True") return ready?.status === "False" ? "Down" : "Unknown";
+  if (isHiddenFromPods(observation)) return "Unknown";
   if (ready.reason === "AllMembersReady") return "Ready";
   const count = members.filter(isReady).length + startingMembers(observation).length;
   return count >= cluster.spec.replicas ? "Starting" : "Degraded";
@@ -157,6 +158,12 @@ function isOnlyCutOff({ cluster, members }: Observation): boolean {
   const isServed = members.some(({ serving, report }) => serving && report === undefined);
   const isConfirmed = conditionOf(cluster.status, "Ready")?.status === "False";
   return isServed && !isConfirmed && !members.some(isPromoting);
+}
+
+/** The reverse: only the operator uses the same network as clients, and it gets no answer. */
+function isHiddenFromPods({ cluster, members }: Observation): boolean {
+  const { reason, message = "" } = conditionOf(cluster.status, "Ready") ?? {};
+  return reason === "PrimaryUnreachable" && message.startsWith(`${primaryOf(members)?.name} `);
 }
 
 function isPromoting({ role }: Member): boolean {
@@ -182,7 +189,10 @@ function summaryOf(observation: Observation, health: Health): string {
   const { replicas } = cluster.spec;
   if (health === "Unknown") {
     const last = conditionOf(cluster.status, "Ready")?.message ?? "nothing";
-    return `No member that may be primary answers. The operator last reported: ${last}`;
+    const state = isHiddenFromPods(observation)
+      ? `${primary} is primary, but other pods may not reach it`
+      : "No member that may be primary answers";
+    return `${state}. The operator last reported: ${last}`;
   }
   if (health === "Down") {
     if (replicas === 0)
@@ -287,7 +297,7 @@ function operatorProblems(observation: Observation): Problem[] {
   const sinceMs = nowMs - Date.parse(status.lastFailover?.time ?? metadata.creationTimestamp ?? "");
   const missed = reported === undefined || (reported.epoch ?? 0) < (status.epoch ?? 0);
   const check = "kubectl get pods -A -l app.kubernetes.io/name=metamaster-operator";
-  if (missed && sinceMs >= OPERATOR_MS_MAX) {
+  if (missed && sinceMs >= OPERATOR_MS_MAX && !isHiddenFromPods(observation)) {
     const message = `The operator doesn't update this cluster. Failover works without it, but changes are not applied. Check it with: ${check}`;
     return [{ reason: "OperatorSilent", message }];
   }

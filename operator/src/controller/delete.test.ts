@@ -8,6 +8,8 @@ const object = (kind: string, name: string, metadata: object = {}): KubeObject =
   kind,
   metadata: { name, labels: { "metamaster.io/cluster": "meta" }, ...metadata },
 });
+const set = (metadata: object = {}): KubeObject =>
+  object("StatefulSet", "meta", { ownerReferences: [{ name: "meta" }], ...metadata });
 const deleting = { deletionTimestamp: new Date(0) };
 const volume = (name: string, metadata?: object): KubeObject =>
   object("PersistentVolumeClaim", name, metadata);
@@ -18,14 +20,9 @@ const members = "Waiting for the members to stop.";
 const volumes = "Waiting for the volumes to be deleted.";
 
 test.each<[string, string, readonly KubeObject[], readonly string[], string | undefined]>([
-  [
-    "the StatefulSet goes first",
-    "Delete",
-    [object("StatefulSet", "meta"), data],
-    ["meta"],
-    members,
-  ],
-  ["it is deleted only once", "Delete", [object("StatefulSet", "meta", deleting)], [], members],
+  ["the StatefulSet goes first", "Delete", [set(), data], ["meta"], members],
+  ["it is deleted only once", "Delete", [set(deleting)], [], members],
+  ["an orphan stays", "Delete", [set({ ownerReferences: [] }), data], [], undefined],
   ["volumes stay while a member runs", "Delete", [object("Pod", "meta-0"), data], [], members],
   ["with Retain the volumes stay", "Retain", [data], rest, undefined],
   [

@@ -60,10 +60,12 @@ export function isFollowing(member: Member): boolean {
 
 /**
  * Would this standby become primary if the current one ended now? Not while it still checks the
- * bucket, or if its master can't be started. A sidecar that doesn't report it is trusted.
+ * bucket or can't reach it, or if its master can't be started. A sidecar that doesn't report it is
+ * trusted.
  */
 export function canTakeOver(member: Member): boolean {
-  return isFollowing(member) && member.report?.canTakeOver !== false;
+  const { canTakeOver: can, bucketError } = member.report ?? {};
+  return isFollowing(member) && can !== false && bucketError === undefined;
 }
 
 /** A write that waits for the bucket for less time is not stuck. */

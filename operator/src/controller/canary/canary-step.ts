@@ -79,7 +79,7 @@ export function tryCanary(
     (isMasterReady(member) || !canary.needsReadyMaster);
   const target = bestTarget(members, goal.maxLagSeconds, isFit);
   if (target === undefined) return wait("Updating", whyNotFit(first));
-  if (primary === undefined) return wait("Updating", "Waiting for a primary.");
+  if (primary === undefined) return makeWay(members, target);
   const excluded = target.report?.excludedFiles ?? [];
   if (canary.isSupervised || excluded.length > 0) {
     const cluster = target.name.replace(/-\d+$/, "");
@@ -92,6 +92,17 @@ export function tryCanary(
   }
   const message = `Switching over to ${target.name}, to try the new pod template.`;
   return { type: "Switchover", target: target.name, message };
+}
+
+/** A member whose master can't start keeps the Lease for minutes. The canary may be the remedy. */
+function makeWay(members: readonly Member[], canary: Member): Action {
+  const stuck = members.find(
+    ({ role, podFailure, deleting }) =>
+      role === "Promoting" && podFailure !== undefined && !deleting,
+  );
+  if (stuck === undefined) return wait("Updating", "Waiting for a primary.");
+  const message = `Replacing ${stuck.name}, whose master doesn't start, so that ${canary.name} can take over.`;
+  return { type: "DeletePod", pod: stuck.name, message };
 }
 
 function createCanary(

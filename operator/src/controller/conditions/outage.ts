@@ -127,6 +127,9 @@ function portOutage(state: ClusterState, primary: Member): Outage | undefined {
   }
   const { closed, isAll } = closedPorts(state, primary);
   if (!isAll) return undefined;
+  // Between two runs of the master, the sidecar waits for the kubelet to start its container.
+  if (primary.report?.lastError?.startsWith("The master") === true)
+    return down("MasterNotReady", `${primary.name} is primary. ${primary.report.lastError}`);
   const message = `${primary.name} is primary, but nothing listens on port ${closed.join(", ")} of its pod's address. Check the ports in spec.template and spec.primaryService, and that the master doesn't listen on 127.0.0.1 only.`;
   return down("MasterNotReady", message);
 }
