@@ -81,6 +81,22 @@ export class OwnPod {
     }
   }
 
+  /** False without the right to read nodes. */
+  async isOnCordonedNode(signal: AbortSignal): Promise<boolean> {
+    const name = field(await this.#read(signal), "spec", "nodeName");
+    if (typeof name !== "string") return false;
+    try {
+      const node = await this.#client.get(
+        { group: "", version: "v1", resource: "nodes", name },
+        signal,
+      );
+      return field(node, "spec", "unschedulable") === true;
+    } catch (error) {
+      if (hasCode(error, "KubeAccessDenied")) return false;
+      throw error;
+    }
+  }
+
   /** Includes this pod. */
   async clusterPods(signal: AbortSignal): Promise<readonly PodView[]> {
     const views: PodView[] = [];

@@ -11,19 +11,21 @@ let roles: RoleBoard;
 let over: AbortController;
 let maintaining: Promise<void>;
 let deletions: number;
+let isCordoned: boolean;
 
 beforeEach(() => {
   clock = new ManualClock();
   roles = new RoleBoard(clock);
   over = new AbortController();
   deletions = 0;
+  isCordoned = true;
   const gate = new Gate();
   gate.open();
   const deps = {
-    member: { roles, status: {} },
+    member: { roles, status: { ineligibleReason: "MasterNotHeld" } },
     gate,
     isDatabaseOpen: () => false,
-    pod: { delete: async () => void deletions++ },
+    pod: { delete: async () => void deletions++, isOnCordonedNode: async () => isCordoned },
     watch: { view: { backOff: "exit code 137" }, views: () => [] },
     gateType: "HoldProcess",
     clock,
@@ -58,4 +60,13 @@ test("a master that was never healthy doesn't cause a new pod, or there would be
   roles.enter("Promoting", "claiming an epoch");
   await pass(5000);
   expect(deletions).toBe(0);
+});
+
+test("a standby in back-off keeps its pod while its node is cordoned", async () => {
+  roles.enter("Standby", "handed over");
+  await pass(15_000);
+  expect(deletions).toBe(0);
+  isCordoned = false;
+  await pass(11_000);
+  expect(deletions).toBe(1);
 });

@@ -141,8 +141,13 @@ async function replaceAfterEarlierRun(
  * leads again without a master.
  */
 async function replaceAfterBackOff(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
-  const { pod, clock, logger } = deps;
-  while (!isHeldUpByBackOff(deps)) await clock.sleep(BACK_OFF_CHECK_MS, signal);
+  const { member, pod, clock, logger } = deps;
+  for (;;) {
+    while (!isHeldUpByBackOff(deps)) await clock.sleep(BACK_OFF_CHECK_MS, signal);
+    // With a local volume the new pod would find no node, while the back-off ends by itself.
+    if (member.roles.state.role !== "Standby" || !(await pod.isOnCordonedNode(signal))) break;
+    await clock.sleep(BACKOFF.maxMs, signal);
+  }
   logger.info(
     {},
     "The master's container is in CrashLoopBackOff after its term as primary, replacing the pod",
