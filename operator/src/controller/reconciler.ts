@@ -34,7 +34,7 @@ import type { ClusterState } from "./cluster-state.ts";
 import { continueDeletion } from "./delete.ts";
 import { currentPorts, EssentialObjects } from "./essential-objects.ts";
 import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
-import { CutOffPrimary } from "./placement/cut-off-primary.ts";
+import { PrimaryWithoutBucket } from "./placement/primary-without-bucket.ts";
 import { PrimaryPlacement } from "./placement/primary-placement.ts";
 import { ReplacementCheck, type HoldBack } from "./placement/replacement-check.ts";
 import { strandedCount } from "./placement/stranded-members.ts";
@@ -76,7 +76,7 @@ export interface ReconcilerDeps {
 interface Memory {
   readonly lag: ReplicationLag;
   readonly nodes: NodeCheck;
-  readonly cutOff: CutOffPrimary;
+  readonly withoutBucket: PrimaryWithoutBucket;
   readonly podCreation: PodCreation;
   readonly pods: PodUpdater;
   readonly replacements: ReplacementCheck;
@@ -163,7 +163,7 @@ export class Reconciler {
     return {
       lag: new ReplicationLag(clock),
       nodes: new NodeCheck(this.#deps.nodes),
-      cutOff: new CutOffPrimary(clock),
+      withoutBucket: new PrimaryWithoutBucket(clock),
       podCreation: new PodCreation(this.#deps),
       pods: new PodUpdater(this.#deps),
       replacements: new ReplacementCheck(this.#deps),
@@ -294,8 +294,11 @@ export class Reconciler {
     canarySet = set,
   ): Promise<Action> {
     // Every other step needs a primary that reaches the log, and may wait for a pod's successor.
-    const cutOff = memory.cutOff.actionFor(members, secondsOf(cluster.spec.failover.leaseDuration));
-    if (cutOff !== undefined) return cutOff;
+    const urgent = memory.withoutBucket.actionFor(
+      members,
+      secondsOf(cluster.spec.failover.leaseDuration),
+    );
+    if (urgent !== undefined) return urgent;
     const all = { ...goal, accounts: this.#deps.store.listOf("ServiceAccount", cluster) };
     const choose = (holdBack: HoldBack): Action =>
       this.#placement.choose(cluster, members, (ranked) => nextAction(ranked, all, holdBack));

@@ -2,7 +2,7 @@ import { expect, test } from "@jest/globals";
 import type { Member } from "../../members/member.ts";
 import { actionText, testMember, testMembers } from "../../testing/test-members.ts";
 import { nothing } from "../action.ts";
-import { CutOffPrimary } from "./cut-off-primary.ts";
+import { PrimaryWithoutBucket } from "./primary-without-bucket.ts";
 
 function primary(durable: boolean, bucketError: string | undefined, epoch = 1): Member {
   const acknowledgedWrites = { durable, reason: durable ? "OnSync" : "NeverSyncs" };
@@ -13,7 +13,7 @@ function primary(durable: boolean, bucketError: string | undefined, epoch = 1): 
 /** The actions for observations that are 10 s apart. `S1~6` has read the log 6 s ago. */
 function actions(...observations: readonly (readonly [Member, string])[]): string[] {
   let nowMs = 0;
-  const rule = new CutOffPrimary({ monotonicMs: () => (nowMs += 10_000) });
+  const rule = new PrimaryWithoutBucket({ monotonicMs: () => (nowMs += 10_000) });
   return observations.map(([first, others]) => {
     const standbys = testMembers(others).map((member): Member => {
       const report = {
@@ -47,9 +47,9 @@ test("a primary is ended only if that loses nothing, and a standby can do better
 });
 
 test("the time begins again after the standby has failed too, and in a new epoch", () => {
-  const cutOff = [primary(true, "no answer"), "S1"] as const;
+  const stuck = [primary(true, "no answer"), "S1"] as const;
   const next = [primary(true, "no answer", 2), "S1"] as const;
-  expect(actions(cutOff, cutOff, [cutOff[0], "S1~6"], cutOff, cutOff, next, next, next)).toEqual([
+  expect(actions(stuck, stuck, [stuck[0], "S1~6"], stuck, stuck, next, next, next)).toEqual([
     "Wait",
     "Wait",
     "Nothing",

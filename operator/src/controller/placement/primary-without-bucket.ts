@@ -12,7 +12,7 @@ const RETRY_SECONDS = 10;
  * gateway. It keeps its Lease, and it can't hand over, because a release is an entry of the log
  * (docs/decisions/0041).
  */
-export class CutOffPrimary {
+export class PrimaryWithoutBucket {
   readonly #clock: Pick<Clock, "monotonicMs">;
   #since: { readonly epoch: number; readonly ms: number } | undefined;
 
@@ -20,12 +20,12 @@ export class CutOffPrimary {
     this.#clock = clock;
   }
 
-  /** Call it once in each reconciliation. Undefined: the primary is not cut off, or must stay. */
+  /** Call it once in each reconciliation. Undefined: the primary has the bucket, or must stay. */
   actionFor(members: readonly Member[], leaseSeconds: number): Action | undefined {
     const primary = primaryOf(members);
     const readSeconds = leaseSeconds * READ_OF_LEASE;
     const reader = members.find((member) => canReplace(member, readSeconds));
-    if (primary?.report === undefined || reader === undefined || !isCutOff(primary)) {
+    if (primary?.report === undefined || reader === undefined || !isWithoutBucket(primary)) {
       this.#since = undefined;
       return undefined;
     }
@@ -43,7 +43,7 @@ export class CutOffPrimary {
 }
 
 /** Without `durable`, a failover could lose writes that the master has acknowledged. */
-function isCutOff({ report }: Member): boolean {
+function isWithoutBucket({ report }: Member): boolean {
   return report?.bucketError !== undefined && report.acknowledgedWrites?.durable === true;
 }
 
