@@ -27,7 +27,7 @@ export function bestTarget(
 ): Member | undefined {
   return members
     .filter((each) => canTakeOver(each) && isOnGoodNode(each) && isAllowed(each))
-    .filter((each) => lag(each) <= maxLagSeconds)
+    .filter((each) => lag(each) <= maxLagSeconds && !needsConsent(each))
     .toSorted(
       (a, b) =>
         Number(isCanary(a)) - Number(isCanary(b)) ||
@@ -37,6 +37,11 @@ export function bestTarget(
         lag(a) - lag(b) ||
         a.ordinal - b.ordinal,
     )[0];
+}
+
+/** As primary it would remove files from the log, which only a person may decide. */
+function needsConsent(member: Member): boolean {
+  return isCanary(member) && (member.report?.excludedFiles ?? []).length > 0;
 }
 
 /** The switchover that a user has requested in the spec. */

@@ -13,7 +13,7 @@ import type { PodWatch } from "./pod-watch.ts";
 /** The operator sets it on a pod whose template has not served yet. */
 const CANARY_ANNOTATION = "metamaster.io/canary";
 const CHECK_MS = 200;
-/** Once the master has served, or has been starting for `SLOW_AFTER_MS`. */
+/** After `SLOW_AFTER_MS`, or once a master that is no canary has served. */
 const SLOW_CHECK_MS = 1000;
 const SLOW_AFTER_MS = 20_000;
 /** On other pods than a canary only the time of the start is measured, for at most this long. */
@@ -119,7 +119,8 @@ export class ServingCheck {
     const run = this.#run;
     if (run === undefined) return CHECK_MS;
     const isSlow = this.#deps.clock.monotonicMs() - run.sinceMs > SLOW_AFTER_MS;
-    return isSlow || run.failingSinceMs === undefined ? SLOW_CHECK_MS : CHECK_MS;
+    const isServing = run.failingSinceMs === undefined && this.#canary === undefined;
+    return isSlow || isServing ? SLOW_CHECK_MS : CHECK_MS;
   }
 
   get #canary(): Canary | undefined {

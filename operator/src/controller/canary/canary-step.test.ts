@@ -1,4 +1,6 @@
 import { expect, test } from "@jest/globals";
+import { MASTER_ANNOTATION } from "../../base/labels.ts";
+import type { Member } from "../../members/member.ts";
 import { actionText, testMembers } from "../../testing/test-members.ts";
 import { tryCanary } from "./canary-step.ts";
 
@@ -16,13 +18,31 @@ const canary = {
   proofSeconds: 30,
 };
 
+const since = "2026-01-01T00:00:00Z";
+
+/** The container of the pod that ends right after each start. */
+function failing(member: Member, name: string): Member {
+  const terminated = { exitCode: 2, startedAt: new Date(since), finishedAt: new Date(since) };
+  const status = { name, image: "", imageID: "", ready: false, restartCount: 1 };
+  const pod = {
+    metadata: { annotations: { [MASTER_ANNOTATION]: "master" } },
+    status: { containerStatuses: [{ ...status, state: { terminated } }] },
+  };
+  return { ...member, pod, report: { role: "Promoting", reason: "", epoch: 2, since } };
+}
+
 test.each([
-  ["M0' S1", "it ends right after its start", "DeletePod m-0"],
-  ["M0' S1", undefined, "Wait"],
-  ["M0' Y1", "it ends right after its start", "Wait"],
-])("in %s, where the old master has the failure %s: %s", (text, podFailure, expected) => {
-  const members = testMembers(text).map((each) =>
-    each.ordinal === 0 ? { ...each, podFailure } : each,
-  );
-  expect(actionText(tryCanary(members, goal, canary))).toBe(expected);
-});
+  ["S1?", "master", [], "DeletePod m-0"],
+  ["S1", "helper", [], "Wait"],
+  ["Y1", "master", [], "Wait"],
+  ["S1", "master", ["notes"], "Wait"],
+])(
+  "the canary %s waits for a member whose %s fails, and excludes %j: %s",
+  (text, container, excludedFiles, expected) => {
+    const report = { role: "Standby", reason: "", epoch: 1, since, excludedFiles } as const;
+    const members = testMembers(`M0' ${text}`).map((each) =>
+      each.ordinal === 0 ? failing(each, container) : { ...each, report },
+    );
+    expect(actionText(tryCanary(members, goal, canary))).toBe(expected);
+  },
+);

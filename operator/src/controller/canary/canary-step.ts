@@ -1,5 +1,6 @@
 import { CANARY_ANNOTATION, MASTER_ANNOTATION } from "../../base/labels.ts";
 import { canTakeOver, isCanary, primaryOf, type Member } from "../../members/member.ts";
+import { masterFailure } from "../../members/pod-failure.ts";
 import { nothing, wait, type Action } from "../action.ts";
 import { describeMember, sentences } from "../conditions/member-text.ts";
 import { rollout, type RolloutGoal } from "../rollout.ts";
@@ -77,29 +78,33 @@ export function tryCanary(
     !member.hasError &&
     member.podFailure === undefined &&
     (isMasterReady(member) || !canary.needsReadyMaster);
+  const fit = canaries.find((member) => canTakeOver(member) && isFit(member));
+  if (fit === undefined) return wait("Updating", whyNotFit(first));
+  const excluded = fit.report?.excludedFiles ?? [];
+  if (excluded.length > 0) {
+    const loss = `As primary it removes ${excluded.join(", ")} from all members, because spec.exclude matches that. Going back doesn't restore it`;
+    return askToSwitchOver(fit, [loss]);
+  }
+  if (primary === undefined) return makeWay(members, fit);
   const target = bestTarget(members, goal.maxLagSeconds, isFit);
   if (target === undefined) return wait("Updating", whyNotFit(first));
-  if (primary === undefined) return makeWay(members, target);
-  const excluded = target.report?.excludedFiles ?? [];
-  if (canary.isSupervised || excluded.length > 0) {
-    const cluster = target.name.replace(/-\d+$/, "");
-    const loss =
-      excluded.length === 0
-        ? ""
-        : ` As primary it removes ${excluded.join(", ")} from all members, because spec.exclude matches that. Going back doesn't restore it.`;
-    const message = `${target.name} has the new pod template and can take over.${loss} To switch over to it, run: kubectl metamaster rollout resume ${cluster}`;
-    return wait("UpdatePaused", message);
-  }
+  if (canary.isSupervised) return askToSwitchOver(target, []);
   const message = `Switching over to ${target.name}, to try the new pod template.`;
   return { type: "Switchover", target: target.name, message };
 }
 
+function askToSwitchOver({ name }: Member, warnings: readonly string[]): Action {
+  const state = sentences([`${name} has the new pod template and can take over`, ...warnings]);
+  const command = `kubectl metamaster rollout resume ${name.replace(/-\d+$/, "")}`;
+  return wait("UpdatePaused", `${state} To switch over to it, run: ${command}`);
+}
+
 /** A member whose master can't start keeps the Lease for minutes. The canary may be the remedy. */
 function makeWay(members: readonly Member[], canary: Member): Action {
-  const stuck = members.find(
-    ({ role, podFailure, deleting }) =>
-      role === "Promoting" && podFailure !== undefined && !deleting,
-  );
+  const stuck = members.find(({ role, pod, report, deleting }) => {
+    const master = pod.metadata?.annotations?.[MASTER_ANNOTATION] ?? "";
+    return role === "Promoting" && !deleting && masterFailure(pod, master, report) !== undefined;
+  });
   if (stuck === undefined) return wait("Updating", "Waiting for a primary.");
   const message = `Replacing ${stuck.name}, whose master doesn't start, so that ${canary.name} can take over.`;
   return { type: "DeletePod", pod: stuck.name, message };

@@ -54,7 +54,10 @@ export function canaryTerms(
   if (fallback === undefined) return undefined;
   const ports =
     (primary === undefined ? present?.ports : undefined) ?? requiredPorts(spec, canary, primary);
-  const databases = primary?.report?.serving?.databases ?? present?.databases;
+  const { databases: open, startMs: servedMs } = primary?.report?.serving ?? {};
+  // A master that starts or stops has only some of them open.
+  const isComplete = servedMs !== undefined && open?.length !== 0;
+  const databases = (isComplete ? open : undefined) ?? present?.databases;
   return { fallback, timeoutSeconds: timeoutSeconds(spec, startMs), ports, databases };
 }
 

@@ -14,7 +14,13 @@ test.each([
     metadata: { creationTimestamp: new Date(1000) },
     spec: { serviceAccountName: "m", containers: [] },
   };
-  const members = testMembers(text).map((member) => ({ ...member, pod }));
+  const members = testMembers(text).map((member) => {
+    const lastError = member.hasError
+      ? "The API server rejected the service account's token."
+      : "x";
+    const report = { role: "Standby", reason: "", epoch: 1, since: "", lastError } as const;
+    return { ...member, pod, report };
+  });
   const account = { metadata: { name, creationTimestamp: new Date(createdMs) } };
   expect(actionText(replaceStaleToken(members, [account]))).toBe(expected);
 });

@@ -11,9 +11,9 @@ export function replaceStaleToken(
   members: readonly Member[],
   accounts: readonly V1ServiceAccount[] = [],
 ): Action {
-  const isStale = ({ role, hasError, pod }: Member): boolean =>
+  const isStale = ({ role, report, pod }: Member): boolean =>
     role === "Standby" &&
-    hasError &&
+    report?.lastError?.includes("service account's token") === true &&
     accounts.some(
       ({ metadata }) =>
         metadata?.name === pod.spec?.serviceAccountName &&

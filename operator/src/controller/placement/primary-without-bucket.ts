@@ -6,6 +6,8 @@ import { wait, type Action } from "../action.ts";
 const READ_OF_LEASE = 1 / 3;
 /** After an outage of the whole bucket, the primary's next attempt ends within this time. */
 const RETRY_SECONDS = 10;
+/** If the next primary fails too, the cause was not its place. */
+const AGAIN_MS = 600_000;
 
 /**
  * Ends a primary that alone can't reach the bucket, for example because its zone has lost its
@@ -15,6 +17,7 @@ const RETRY_SECONDS = 10;
 export class PrimaryWithoutBucket {
   readonly #clock: Pick<Clock, "monotonicMs">;
   #since: { readonly epoch: number; readonly ms: number } | undefined;
+  #ended: { readonly epoch: number; readonly ms: number } | undefined;
 
   constructor(clock: Pick<Clock, "monotonicMs">) {
     this.#clock = clock;
@@ -30,11 +33,14 @@ export class PrimaryWithoutBucket {
       return undefined;
     }
     const [{ epoch }, ms] = [primary.report, this.#clock.monotonicMs()];
+    const ended = this.#ended;
+    if (ended !== undefined && ended.epoch !== epoch && ms - ended.ms < AGAIN_MS) return undefined;
     if (this.#since?.epoch !== epoch) this.#since = { epoch, ms };
     const state = `${primary.name} can't reach the bucket, but ${reader.name} can`;
     const seconds = Math.ceil(readSeconds) + RETRY_SECONDS;
     if (ms - this.#since.ms < seconds * 1000)
       return wait("Updating", `${state}. Its pod is replaced if that lasts for ${seconds} s.`);
+    this.#ended = { epoch, ms };
     const message = `${state}. Replacing its pod, so that a standby takes over.`;
     // It keeps the Lease while it tries to upload. Without a kubelet, it stops once its pod is gone.
     const graceSeconds = primary.nodeFailure === undefined ? 1 : 0;
