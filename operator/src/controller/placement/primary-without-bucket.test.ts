@@ -61,9 +61,10 @@ test("the time begins again after the standby has failed too, and in a new epoch
   ]);
 });
 
+const inEpoch = (epoch: number, length: number) =>
+  Array.from({ length }, () => [primary(true, "no answer", epoch), "S1"] as const);
+
 test("the next primary stays for ten minutes", () => {
-  const inEpoch = (epoch: number, length: number) =>
-    Array.from({ length }, () => [primary(true, "no answer", epoch), "S1"] as const);
   const all = actions(...inEpoch(1, 3), ...inEpoch(2, 62));
   expect(all.flatMap((each, index) => (each === "DeletePod m-0" ? index : []))).toEqual([2, 64]);
 });
