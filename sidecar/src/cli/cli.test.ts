@@ -67,6 +67,7 @@ describe("usage", () => {
     [["frobnicate"], "(see: metamaster --help)"],
     [["restore"], "required option '--to <directory>' not specified"],
     [["restore", "--to", "x", "--time", "yesterday"], "It must be a time with its zone"],
+    [["restore", "--to", "x", "--time", "2026-02-30T00:00Z"], "There is no day 2026-02-30."],
     [["restore", "--to", "x", "--sequence", "5"], "It must be a database's path and a number"],
     [["switchover", "--max-lag", "5MB"], "It must be a size like 64KiB"],
     [["checkpoint", "--timeout", "0"], "It must be 1 to 600 seconds"],

@@ -79,5 +79,9 @@ export function time(text: string): number {
     : Number.NaN;
   if (Number.isNaN(wallMs))
     throw new InvalidArgumentError("It must be a time with its zone, like 2026-05-04T12:00:00Z.");
+  // JavaScript reads 30 February as a day in March.
+  const day = text.slice(0, 10);
+  if (!new Date(day).toISOString().startsWith(day))
+    throw new InvalidArgumentError(`There is no day ${day}.`);
   return wallMs;
 }

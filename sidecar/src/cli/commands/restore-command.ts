@@ -8,6 +8,7 @@ import { findReplayStart, type RestoreTarget } from "../../replica/restore/resto
 import { StateStore } from "../../replica/disk/local-state.ts";
 import { openHistory, replicaDeps } from "../../app/open-history.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
+import { readUnlessDamaged } from "../../log/log-positions.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import type { System } from "../../app/system.ts";
 import { approximateDuration, approximateSize } from "../../config/units.ts";
@@ -28,7 +29,7 @@ export async function restoreCommand(
   context: CommandContext,
   options: RestoreOptions,
 ): Promise<number> {
-  const target = targetOf(options);
+  const target = targetOf(options, context.system.clock.wallMs());
   const { config } = await context.config();
   const { system, logger, signal } = context;
   const directory = resolve(options.to);
@@ -49,6 +50,7 @@ export async function restoreCommand(
       target,
       signal,
     );
+    const time = await timeOf(image.position.slot, replica, history.snapshots, signal);
     // Without this state, a member that is started on the directory checks it against the log.
     await system.fs.removeTree(folders.root);
     const seconds = (system.clock.monotonicMs() - startMs) / 1000;
@@ -59,6 +61,7 @@ export async function restoreCommand(
       directory,
       position: image.position,
       epoch: image.epoch,
+      time,
       fetchedBytes,
       reusedBytes,
       logBytes,
@@ -67,7 +70,7 @@ export async function restoreCommand(
     };
     context.console.result(result, () =>
       [
-        `restored to slot ${image.position.slot} (epoch ${image.epoch}) in ${approximateDuration(seconds)}: downloaded ${approximateSize(fetchedBytes + logBytes)}, reused ${approximateSize(reusedBytes)}`,
+        `restored to slot ${image.position.slot} (epoch ${image.epoch}${time === undefined ? "" : `, ${time}`}) in ${approximateDuration(seconds)}: downloaded ${approximateSize(fetchedBytes + logBytes)}, reused ${approximateSize(reusedBytes)}`,
         ...databases.map(({ path, sequence }) => `  ${path}, up to sequence ${sequence ?? "-"}`),
         ...(databases.length === 0 ? ["  The log has no database at this slot."] : []),
       ].join("\n"),
@@ -85,6 +88,20 @@ export async function restoreCommand(
   }
 }
 
+/** When the slot was written, ISO 8601. The entry at a snapshot's slot may be trimmed. */
+async function timeOf(
+  slot: number,
+  { reader }: ReplicaDeps,
+  snapshots: SnapshotReader,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  if (slot < 0) return undefined;
+  const entry = await readUnlessDamaged(reader, slot, signal);
+  const { wallTimeMs } =
+    (typeof entry === "object" ? entry.header : await snapshots.read(slot, signal)) ?? {};
+  return wallTimeMs === undefined ? undefined : new Date(wallTimeMs).toISOString();
+}
+
 function notInLog(paths: readonly string[]): MetaMasterError {
   const which = paths.length === 0 ? "" : ` ${paths.join(" or ")}`;
   return new MetaMasterError("HistoryMissing", `The log has no database${which}.`, {
@@ -92,11 +109,17 @@ function notInLog(paths: readonly string[]): MetaMasterError {
   });
 }
 
-function targetOf({ slot, sequence, time }: RestoreOptions): RestoreTarget {
+function targetOf({ slot, sequence, time }: RestoreOptions, nowMs: number): RestoreTarget {
   const given = [slot, sequence, time].filter((each) => each !== undefined);
   if (given.length > 1) {
     throw new MetaMasterError("UsageInvalid", "--slot, --sequence and --time can't be combined.", {
       hint: "Choose one of them, or none to restore the newest state.",
+    });
+  }
+  if (time !== undefined && time > nowMs) {
+    const now = new Date(nowMs).toISOString();
+    throw new MetaMasterError("UsageInvalid", `--time is in the future: it is ${now} now.`, {
+      hint: "Check its time zone, or leave it out to restore the newest state.",
     });
   }
   if (slot !== undefined) return { kind: "slot", slot };

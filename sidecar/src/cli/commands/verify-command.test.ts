@@ -45,6 +45,19 @@ test("a restore refuses the sequence number of an unknown database", async () =>
   });
 });
 
+test("a restore prints the time that it has reached, and refuses the future", async () => {
+  const restore = (name: string, ...more: string[]) =>
+    cluster.cli("restore", "--to", cluster.path(`case/${name}`), ...more);
+  const [line = "", time = ""] =
+    /slot \d+ \(epoch \d+, (\S+)\)/.exec((await restore("now")).text) ?? [];
+  expect(time).toMatch(/Z$/);
+  expect((await restore("then", "--time", time)).text).toContain(line);
+  expect(await restore("later", "--time", "2999-01-01T00:00Z")).toEqual({
+    code: 2,
+    text: expect.stringContaining("--time is in the future"),
+  });
+});
+
 test("a restore accepts a fresh volume, and keeps its lost+found", async () => {
   const volume = cluster.path("case/volume");
   mkdirSync(`${volume}/lost+found`, { recursive: true });
