@@ -53,8 +53,8 @@ test.each<[string, V1Node, string | undefined, boolean]>([
 test.each([
   ["Unknown", 29, true],
   ["False", -5, true],
-  ["Unknown", 30, false],
-  ["False", -3600, false],
+  ["Unknown", 181, false],
+  ["False", -181, false],
   ["True", 5, false],
 ])("a node with Ready=%s for %i s has just turned not Ready: %s", (status, seconds, expected) => {
   const lastTransitionTime = new Date("2026-01-01T00:00:00Z");

@@ -56,10 +56,11 @@ export function blockingTaint(
 }
 
 /**
- * After an outage of the API server all nodes may be marked as not Ready, until each kubelet has
- * reported again. That takes up to 10 s.
+ * After an outage of the API server, the controller manager may mark all nodes as not Ready until
+ * its watches are back. That took 82 s, and in that time the Service would not follow a switchover.
+ * Kubernetes evicts the pods after 300 s.
  */
-const NOT_READY_GRACE_MS = 30_000;
+const NOT_READY_GRACE_MS = 180_000;
 
 export function hasJustTurnedNotReady(node: V1Node, wallMs: number): boolean {
   const ready = node.status?.conditions?.find(({ type }) => type === "Ready");

@@ -45,9 +45,10 @@ test("a restore refuses the sequence number of an unknown database", async () =>
   });
 });
 
+const restore = (name: string, ...more: string[]) =>
+  cluster.cli("restore", "--to", cluster.path(`case/${name}`), ...more);
+
 test("a restore prints the time that it has reached, and refuses the future", async () => {
-  const restore = (name: string, ...more: string[]) =>
-    cluster.cli("restore", "--to", cluster.path(`case/${name}`), ...more);
   const [line = "", time = ""] =
     /slot \d+ \(epoch \d+, (\S+)\)/.exec((await restore("now")).text) ?? [];
   expect(time).toMatch(/Z$/);
