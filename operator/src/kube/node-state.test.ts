@@ -51,7 +51,7 @@ test.each<[string, V1Node, string | undefined, boolean]>([
 });
 
 test.each([
-  ["Unknown", 29, true],
+  ["Unknown", 90, true],
   ["False", -5, true],
   ["Unknown", 181, false],
   ["False", -181, false],
