@@ -67,16 +67,16 @@ export function requestedSwitchover(
   if (member.deleting) return wait("SwitchingOver", `${goal}, because it is being deleted.`);
   if (!isFollowing(member))
     return wait("SwitchingOver", `${goal}, because it ${roleText(member.role)}.`);
-  if (!canTakeOver(member))
-    return wait("SwitchingOver", `${goal}, because it can't take over yet.`);
-  if (member.lagSeconds === undefined)
-    return wait("SwitchingOver", `${goal}, because its replication lag is not known yet.`);
-  if (member.lagSeconds > maxLagSeconds) {
+  if ((member.lagSeconds ?? 0) > maxLagSeconds) {
     return wait(
       "SwitchingOver",
       `${goal}, because it is ${member.lagSeconds} s behind. switchover.maxLag allows ${maxLagSeconds} s.`,
     );
   }
+  if (!canTakeOver(member))
+    return wait("SwitchingOver", `${goal}, because it can't take over yet.`);
+  if (member.lagSeconds === undefined)
+    return wait("SwitchingOver", `${goal}, because its replication lag is not known yet.`);
   return {
     type: "Switchover",
     target,
