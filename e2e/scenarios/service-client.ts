@@ -150,15 +150,14 @@ export interface ServingOptions {
 
 /**
  * Writes rows through the Service while `body` runs. Checks that no acknowledged row is lost and
- * that the status agrees with the client. Records the interruptions, and returns the acknowledged
- * keys.
+ * that the status agrees with the client. Records the interruptions.
  */
 export async function whileServing(
   meta: MetaCluster,
   name: string,
   body: (client: ServiceClient) => Promise<void>,
   { goalMs = GOAL_MS, clientNode, withoutOperator = false }: ServingOptions = {},
-): Promise<readonly string[]> {
+): Promise<void> {
   const client = await ServiceClient.start(meta, clientNode ?? (await nodeWithoutPrimary(meta)));
   const over = new AbortController();
   try {
@@ -174,11 +173,9 @@ export async function whileServing(
       .flatMap((each) => longestDisagreement(each, interruptions) ?? [])
       .toSorted((a, b) => b.ms - a.ms);
     await recordMeasurement(`client: ${name}`, { goalMs, interruptions, disagreement });
-    const acknowledged = await client.acknowledged();
-    expect(await missingRows(meta, acknowledged)).toEqual([]);
+    expect(await missingRows(meta, await client.acknowledged())).toEqual([]);
     if ((disagreement?.ms ?? 0) > DISAGREEMENT_MS_MAX)
       throw new Error(`The status disagreed with the client: ${JSON.stringify(disagreement)}`);
-    return acknowledged;
   } finally {
     over.abort();
     await client.stop();
