@@ -11,6 +11,7 @@ COPY operator/package.json operator/
 COPY kubectl/package.json kubectl/
 COPY sidecar/package.json sidecar/
 COPY examples/kv-master/package.json examples/kv-master/
+COPY examples/changes-to-kafka/package.json examples/changes-to-kafka/
 COPY bench/package.json bench/
 COPY e2e/package.json e2e/
 # No scripts: nothing of what ends up in the image is made by one.

@@ -8,19 +8,19 @@ PROVIDER ?= local
 NPM_INSTALL = npm install --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
-.PHONY: help demo dev cluster test unit integration sim damage kube e2e e2e-full all-tests bench lint words format docs install.yaml native \
-  recording site site-dev install build test-tools images release kube-programs clean
+.PHONY: help demo dev cluster test unit integration sim damage faults kube e2e e2e-full all-tests bench soak models lint words format docs install.yaml native \
+  recording screenshot site site-dev install build test-tools images release kube-programs clean
 
 # A comment `##` at a target becomes its line here, `##@` a heading.
 help:
 	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z][a-z0-9.-]*:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
 
 ##@ Try it
-demo: build ## three members on this machine: a killed primary, a switchover, a new member, a restore
+demo: build ## three members on this machine: a killed primary, a switchover, a new member, an undo
 	@node dist/examples/demo/main.js
 
 dev: install ## the command line from the sources, restarted when a file is saved (ARGS="status")
-	@node --watch --watch-preserve-output sidecar/src/cli/main.ts $(ARGS)
+	@node --experimental-import-text --watch --watch-preserve-output sidecar/src/cli/main.ts $(ARGS)
 
 cluster: build ## the quick start on a Kubernetes cluster of its own, until Ctrl-C (root, Go; NODES=3)
 	@node dist/e2e/servers/main.js
@@ -42,6 +42,9 @@ sim: build ## whole clusters in the simulator (SEEDS=10000; ARGS="--seed 42" rep
 damage: test-tools ## every damaged file with real RocksDB (three hours; CELLS="Wal .* Primary")
 	@METAMASTER_CELLS="$(or $(CELLS),.)" $(JEST) --selectProjects=e2e --runInBand failover/damage
 
+faults: test-tools ## lose machines under MariaDB and Kvrocks with `waitFor: Standby` (root, micromamba; FAULTS=100 each)
+	@for server in mariadb kvrocks; do node e2e/failover/tails/main.ts --server $$server --faults $(or $(FAULTS),100) $(ARGS) || exit; done
+
 kube: test-tools ## the tests with a real Kubernetes API server (Go; ten minutes the first time)
 	@node dist/e2e/cluster/main.js kube
 	@$(JEST) --selectProjects=kube --testTimeout=120000 --runInBand $(ARGS)
@@ -60,6 +63,12 @@ all-tests: ## `test` and `e2e`, with the slow tests that CI leaves out (over an 
 
 bench: test-tools ## measure the figures of docs/performance.md
 	@node dist/bench/src/main.js $(ARGS)
+
+soak: test-tools ## look for needless failovers under load (over four hours, root; bench/README.md)
+	@node dist/bench/src/soak/main.js $(ARGS)
+
+models: ## check every order of steps in the models of the successor (g++; five minutes, or ARGS=quick)
+	@sh models/run.sh $(ARGS)
 
 ##@ Before you commit
 lint: install words ## types, oxlint, layers, words, format, unused exports
@@ -92,6 +101,10 @@ site-dev: install docs/node_modules/.installed ## serve it, and reload when a pa
 
 recording: build ## record `make demo` for the README
 	@node scripts/record-demo.js docs/images/demo.svg
+
+screenshot: test-tools ## take the README's picture of `metamaster ui` (three minutes)
+	@METAMASTER_SCREENSHOTS=.cache/screenshots $(JEST) --selectProjects=e2e --runInBand e2e/ui/
+	@cp .cache/screenshots/light.png docs/images/ui.png
 
 ##@ Build
 install: node_modules/.installed ## the packages, and the Node that runs everything

@@ -55,9 +55,34 @@ spec:
           jsonPath: .status.epoch
           description: The epoch of the primary.
           priority: 1
+        - name: Successor
+          type: string
+          jsonPath: .status.successor.summary
+          description: The standby that takes over first, or why there is none.
+          priority: 1
         - name: Bucket
           type: string
           jsonPath: .spec.bucket.url
+          priority: 1
+        - name: Backup
+          type: string
+          jsonPath: .status.backup.state
+          description: Whether the backups work.
+          priority: 1
+        - name: Last-backup
+          type: date
+          jsonPath: .status.backup.lastSuccess.time
+          description: The time since the last backup that succeeded.
+          priority: 1
+        - name: Drill
+          type: string
+          jsonPath: .status.drill.state
+          description: Whether the drills work.
+          priority: 1
+        - name: Last-drill
+          type: date
+          jsonPath: .status.drill.lastSuccess.time
+          description: The time since the last drill that succeeded.
           priority: 1
       subresources:
         status: {}
@@ -107,7 +132,7 @@ spec:
                       description: endpoint is the address of a compatible store, such as `https://minio.storage:9000`. It must not contain credentials. If unset, the cloud provider's own endpoint is used.
                       type: string
                       maxLength: 512
-                      pattern: ^https?:\/\/[^\s/@]+$
+                      pattern: ^https?:\/\/[!-.0-?A-~]+$
                     forcePathStyle:
                       description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set.
                       type: boolean
@@ -130,7 +155,7 @@ spec:
                       required:
                         - secretRef
                     encryption:
-                      description: encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. Can't be added or removed later.
+                      description: encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. It can't be added to a prefix or removed from it later.
                       type: object
                       properties:
                         secretRef:
@@ -151,7 +176,7 @@ spec:
                       description: originalUrl is the URL at which an encrypted cluster was created, if you have copied its objects to url. Members refuse a copy without it.
                       type: string
                       maxLength: 512
-                      pattern: ^(s3|gs|az|file):\/\/\S+$
+                      pattern: ^(s3|gs|az|file):\/\/[!-~]+$
                     ca:
                       description: ca refers to a Secret with the PEM certificate of the authority that signed the store's certificate.
                       type: object
@@ -228,8 +253,8 @@ spec:
                               ports:
                                 description: ports lists the container's ports. The ports of the master's container are also those of the cluster's Services.
                                 x-kubernetes-validations:
-                                  - rule: "!self.exists(p, has(p.containerPort) && p.containerPort >= 8400 && p.containerPort <= 8411 && (!has(p.protocol) || p.protocol == 'TCP'))"
-                                    message: must not contain a containerPort from 8400 to 8411, which the sidecar uses; choose another port
+                                  - rule: "!self.exists(p, has(p.containerPort) && p.containerPort >= 8399 && p.containerPort <= 8411 && (!has(p.protocol) || p.protocol == 'TCP'))"
+                                    message: must not contain a containerPort from 8399 to 8411, which the sidecar uses; choose another port
                                 maxItems: 512
                                 type: array
                                 items:
@@ -272,8 +297,8 @@ spec:
                               ports:
                                 description: ports lists the container's ports. The ports of the master's container are also those of the cluster's Services.
                                 x-kubernetes-validations:
-                                  - rule: "!self.exists(p, has(p.containerPort) && p.containerPort >= 8400 && p.containerPort <= 8411 && (!has(p.protocol) || p.protocol == 'TCP'))"
-                                    message: must not contain a containerPort from 8400 to 8411, which the sidecar uses; choose another port
+                                  - rule: "!self.exists(p, has(p.containerPort) && p.containerPort >= 8399 && p.containerPort <= 8411 && (!has(p.protocol) || p.protocol == 'TCP'))"
+                                    message: must not contain a containerPort from 8399 to 8411, which the sidecar uses; choose another port
                                 maxItems: 512
                                 type: array
                                 items:
@@ -465,12 +490,25 @@ spec:
                   description: volumeClaimTemplate describes each member's data volume. A lost volume is restored from the bucket.
                 durability:
                   default: Async
-                  description: durability determines what waits until the master's writes are in the bucket. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds each reply back. Clients must then connect through the Service `<name>-primary`. Defaults to "Async".
+                  description: durability determines what waits until the master's writes are durable; see barrier. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds each reply back. Clients must then connect through the Service `<name>-primary`. Defaults to "Async".
                   type: string
                   enum:
                     - Async
                     - OnSync
                     - OnReply
+                barrier:
+                  description: barrier configures when a write counts as durable.
+                  default:
+                    waitFor: Bucket
+                  type: object
+                  properties:
+                    waitFor:
+                      default: Bucket
+                      description: waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` the volumes of the primary and its successor are enough, which is faster. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes. Defaults to "Bucket".
+                      type: string
+                      enum:
+                        - Bucket
+                        - Standby
                 wal:
                   description: wal configures how the write-ahead log is shipped to the bucket.
                   default:
@@ -556,13 +594,25 @@ spec:
                 failover:
                   description: failover configures the election of the primary.
                   default:
+                    detection: 3s
                     leaseDuration: 15s
                     restartGrace: 30s
                   x-kubernetes-validations:
                     - rule: self.leaseDuration.matches('^([0-9]+[smh]|[0-9]+000ms)$')
                       message: leaseDuration must be whole seconds
+                    - rule: duration(self.detection) == duration('0s') || duration(self.detection) >= duration('300ms')
+                      message: detection must be 0s or at least 300ms
                   type: object
                   properties:
+                    detection:
+                      default: 3s
+                      type: string
+                      maxLength: 10
+                      pattern: ^[0-9]{1,8}(ms|s|m|h)$
+                      description: detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. A primary whose sidecar stalls for two thirds of this time loses its role. With 0s there is no successor, and a lost node costs leaseDuration. Defaults to "3s".
+                      x-kubernetes-validations:
+                        - rule: duration(self) >= duration('0s') && duration(self) <= duration('1m')
+                          message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 1m
                     leaseDuration:
                       default: 15s
                       type: string
@@ -600,12 +650,12 @@ spec:
                       description: http is a URL that the sidecar requests. A 2xx response means that the master is healthy.
                       type: string
                       maxLength: 512
-                      pattern: ^https?:\/\/\S+$
+                      pattern: ^https?:\/\/[!-~]+$
                     tcp:
                       description: tcp is an address (host:port) that the sidecar connects to. An accepted connection means that the master is healthy.
                       type: string
                       maxLength: 253
-                      pattern: ^\S+:[0-9]{1,5}$
+                      pattern: ^[!-~]+:[0-9]{1,5}$
                     interval:
                       default: 2s
                       type: string
@@ -845,23 +895,316 @@ spec:
                         - New
                         - Adopt
                     from:
-                      description: from starts the cluster with a copy of another cluster's data. The first member restores it, the others replicate from the first.
+                      description: from starts the cluster with a copy of another cluster's data, or of a backup. The first member restores it, the others replicate from the first.
+                      x-kubernetes-validations:
+                        - rule: "[has(self.slot), has(self.time), has(self.backup)].filter(given, given).size() <= 1"
+                          message: slot, time and backup can't be combined; choose one of them
                       type: object
                       properties:
                         url:
                           type: string
                           maxLength: 512
-                          pattern: ^(s3|gs|az):\/\/\S+$
-                          description: url is the bucket and prefix of the other cluster. It must be in the same store and readable with the same credentials. It is never written to.
+                          pattern: ^(s3|gs|az):\/\/[!-~]+$
+                          description: url is the bucket and prefix of the other cluster, or of its backups. It is never written to. If it has the scheme of bucket.url and none of the store's settings is set here, those of bucket apply.
                         slot:
                           description: slot is the log position to copy. If unset, the newest state is copied.
                           type: integer
                           minimum: 0
+                        time:
+                          description: time is the moment to copy, such as `2026-05-04T12:00:00Z`. It must be in the other cluster's retention.window.
+                          format: date-time
+                          type: string
+                          maxLength: 64
+                        backup:
+                          description: "backup is the backup to copy if url holds backups: its name, its slot in quotes, or `latest`."
+                          type: string
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        region:
+                          description: region is the S3 region. If unset, the AWS SDK takes it from the pod's environment.
+                          type: string
+                          maxLength: 64
+                        endpoint:
+                          description: endpoint is the address of a compatible store, such as `https://minio.storage:9000`. It must not contain credentials. If unset, the cloud provider's own endpoint is used.
+                          type: string
+                          maxLength: 512
+                          pattern: ^https?:\/\/[!-.0-?A-~]+$
+                        forcePathStyle:
+                          description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set.
+                          type: boolean
+                        credentials:
+                          description: credentials refers to a Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`, `credentials.json` for Google Cloud Storage, or `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN` for Azure. If unset, the pods use workload identity; see serviceAccount.annotations.
+                          type: object
+                          properties:
+                            secretRef:
+                              type: object
+                              properties:
+                                name:
+                                  type: string
+                                  minLength: 1
+                                  maxLength: 253
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  description: name is the name of a Secret in the same namespace.
+                              required:
+                                - name
+                              description: secretRef refers to a Secret in the same namespace.
+                          required:
+                            - secretRef
+                        encryption:
+                          description: encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. It can't be added to a prefix or removed from it later.
+                          type: object
+                          properties:
+                            secretRef:
+                              type: object
+                              properties:
+                                name:
+                                  type: string
+                                  minLength: 1
+                                  maxLength: 253
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  description: name is the name of a Secret in the same namespace.
+                              required:
+                                - name
+                              description: secretRef refers to a Secret in the same namespace.
+                          required:
+                            - secretRef
+                        originalUrl:
+                          description: originalUrl is the URL at which an encrypted cluster was created, if you have copied its objects to url. Members refuse a copy without it.
+                          type: string
+                          maxLength: 512
+                          pattern: ^(s3|gs|az|file):\/\/[!-~]+$
+                        ca:
+                          description: ca refers to a Secret with the PEM certificate of the authority that signed the store's certificate.
+                          type: object
+                          properties:
+                            secretRef:
+                              type: object
+                              properties:
+                                name:
+                                  type: string
+                                  minLength: 1
+                                  maxLength: 253
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  description: name is the name of a Secret in the same namespace.
+                              required:
+                                - name
+                              description: secretRef refers to a Secret in the same namespace.
+                            key:
+                              default: ca.crt
+                              description: key is the key in the Secret that holds the certificate. Defaults to "ca.crt".
+                              type: string
+                              minLength: 1
+                              maxLength: 253
+                          required:
+                            - secretRef
                       required:
                         - url
+                backup:
+                  description: backup regularly copies the cluster's data to a second store. Removing it deletes no backup.
+                  type: object
+                  properties:
+                    bucket:
+                      type: object
+                      properties:
+                        url:
+                          type: string
+                          maxLength: 512
+                          pattern: ^((s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}|az:\/\/[a-z0-9]{3,24}\.[a-z0-9.-]+\/[a-z0-9-]{3,63})(\/[A-Za-z0-9._/-]*)?$
+                          description: url is the bucket and prefix of the backups. Each cluster needs its own prefix, outside that of any log.
+                        region:
+                          description: region is the S3 region. If unset, the AWS SDK takes it from the pod's environment.
+                          type: string
+                          maxLength: 64
+                        endpoint:
+                          description: endpoint is the address of a compatible store, such as `https://minio.storage:9000`. It must not contain credentials. If unset, the cloud provider's own endpoint is used.
+                          type: string
+                          maxLength: 512
+                          pattern: ^https?:\/\/[!-.0-?A-~]+$
+                        forcePathStyle:
+                          description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set.
+                          type: boolean
+                        credentials:
+                          description: credentials refers to a Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`, `credentials.json` for Google Cloud Storage, or `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN` for Azure. If unset, the pods use workload identity; see serviceAccount.annotations.
+                          type: object
+                          properties:
+                            secretRef:
+                              type: object
+                              properties:
+                                name:
+                                  type: string
+                                  minLength: 1
+                                  maxLength: 253
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  description: name is the name of a Secret in the same namespace.
+                              required:
+                                - name
+                              description: secretRef refers to a Secret in the same namespace.
+                          required:
+                            - secretRef
+                        encryption:
+                          description: encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. It can't be added to a prefix or removed from it later.
+                          type: object
+                          properties:
+                            secretRef:
+                              type: object
+                              properties:
+                                name:
+                                  type: string
+                                  minLength: 1
+                                  maxLength: 253
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  description: name is the name of a Secret in the same namespace.
+                              required:
+                                - name
+                              description: secretRef refers to a Secret in the same namespace.
+                          required:
+                            - secretRef
+                        originalUrl:
+                          description: originalUrl is the URL at which an encrypted cluster was created, if you have copied its objects to url. Members refuse a copy without it.
+                          type: string
+                          maxLength: 512
+                          pattern: ^(s3|gs|az|file):\/\/[!-~]+$
+                        ca:
+                          description: ca refers to a Secret with the PEM certificate of the authority that signed the store's certificate.
+                          type: object
+                          properties:
+                            secretRef:
+                              type: object
+                              properties:
+                                name:
+                                  type: string
+                                  minLength: 1
+                                  maxLength: 253
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  description: name is the name of a Secret in the same namespace.
+                              required:
+                                - name
+                              description: secretRef refers to a Secret in the same namespace.
+                            key:
+                              default: ca.crt
+                              description: key is the key in the Secret that holds the certificate. Defaults to "ca.crt".
+                              type: string
+                              minLength: 1
+                              maxLength: 253
+                          required:
+                            - secretRef
+                      required:
+                        - url
+                      description: bucket is the object store that holds the backups. It inherits nothing from spec.bucket, and members don't get its Secrets.
+                    schedule:
+                      type: string
+                      minLength: 1
+                      maxLength: 128
+                      description: schedule is when a backup starts, as five cron fields in UTC, such as `0 * * * *`.
+                    keep:
+                      description: keep determines which backups stay, by periods in UTC. Named backups and those of the last day always stay.
+                      default:
+                        daily: 7
+                        weekly: 4
+                        monthly: 12
+                      type: object
+                      properties:
+                        daily:
+                          default: 7
+                          description: daily is the number of days whose last backup is kept. Defaults to 7.
+                          format: int32
+                          type: integer
+                          minimum: 0
+                          maximum: 1000
+                        weekly:
+                          default: 4
+                          description: weekly is the number of weeks whose last backup is kept. Defaults to 4.
+                          format: int32
+                          type: integer
+                          minimum: 0
+                          maximum: 1000
+                        monthly:
+                          default: 12
+                          description: monthly is the number of months whose last backup is kept. Defaults to 12.
+                          format: int32
+                          type: integer
+                          minimum: 0
+                          maximum: 1000
+                    serviceAccount:
+                      description: serviceAccount configures the ServiceAccount of the backup's pod. With workload identity it needs to read spec.bucket and to write the backups.
+                      default:
+                        annotations: &a4 {}
+                      x-kubernetes-validations:
+                        - rule: "!has(self.name) || size(self.annotations) == 0"
+                          message: annotations can't be combined with name, because the operator doesn't change an existing ServiceAccount; annotate it yourself
+                      type: object
+                      properties:
+                        name:
+                          description: name is an existing ServiceAccount in the same namespace. If unset, the operator creates `<name>-backup`.
+                          type: string
+                          maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        annotations:
+                          default: *a4
+                          type: object
+                          additionalProperties:
+                            type: string
+                            maxLength: 4096
+                          description: annotations are added to the ServiceAccount that the operator creates, for example to grant access to the bucket by workload identity.
+                          maxProperties: 64
+                    drill:
+                      type: object
+                      properties:
+                        schedule:
+                          type: string
+                          minLength: 1
+                          maxLength: 128
+                          description: schedule is when a drill starts, as five cron fields in UTC, such as `0 5 * * 0`.
+                        command:
+                          minItems: 1
+                          maxItems: 16
+                          type: array
+                          items:
+                            type: string
+                            maxLength: 4096
+                          description: command checks the restored data, and exits with 0 if it is good. It runs in the master's image once the master is ready, and reaches it on localhost.
+                          x-kubernetes-list-type: atomic
+                        timeout:
+                          default: 1h
+                          type: string
+                          maxLength: 10
+                          pattern: ^[0-9]{1,8}(ms|s|m|h)$
+                          description: timeout is the time after which a drill is ended and counts as failed. Defaults to "1h".
+                          x-kubernetes-validations:
+                            - rule: duration(self) >= duration('10s') && duration(self) <= duration('48h')
+                              message: must be a duration such as 500ms, 15s, 5m or 1h, between 10s and 48h
+                        serviceAccount:
+                          description: serviceAccount configures the ServiceAccount of the drill's pod. With workload identity it needs only to read the backups.
+                          default:
+                            annotations: &a5 {}
+                          x-kubernetes-validations:
+                            - rule: "!has(self.name) || size(self.annotations) == 0"
+                              message: annotations can't be combined with name, because the operator doesn't change an existing ServiceAccount; annotate it yourself
+                          type: object
+                          properties:
+                            name:
+                              description: name is an existing ServiceAccount in the same namespace, but not that of the members. If unset, the operator creates `<name>-drill`.
+                              type: string
+                              maxLength: 253
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            annotations:
+                              default: *a5
+                              type: object
+                              additionalProperties:
+                                type: string
+                                maxLength: 4096
+                              description: annotations are added to the ServiceAccount that the operator creates, for example to grant access to the bucket by workload identity.
+                              maxProperties: 64
+                      required:
+                        - schedule
+                        - command
+                      description: drill regularly restores the newest backup to a temporary volume, starts the master on it, and runs a check.
+                  required:
+                    - bucket
+                    - schedule
                 deletionPolicy:
                   default: Retain
-                  description: deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. The data in the bucket always stays. Defaults to "Retain".
+                  description: "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. With `barrier.waitFor: Standby` the volumes stay unless the last primary has stopped gracefully. The data in the bucket always stays. Defaults to \"Retain\"."
                   type: string
                   enum:
                     - Retain
@@ -962,7 +1305,7 @@ spec:
                 serviceAccount:
                   description: serviceAccount configures the pods' ServiceAccount.
                   default:
-                    annotations: &a4 {}
+                    annotations: &a6 {}
                   x-kubernetes-validations:
                     - rule: "!has(self.name) || size(self.annotations) == 0"
                       message: annotations can't be combined with name, because the operator doesn't change an existing ServiceAccount; annotate it yourself
@@ -974,7 +1317,7 @@ spec:
                       maxLength: 253
                       pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     annotations:
-                      default: *a4
+                      default: *a6
                       type: object
                       additionalProperties:
                         type: string
@@ -984,12 +1327,12 @@ spec:
                 inheritedMetadata:
                   description: inheritedMetadata is added to all objects that the operator manages, also to running pods. The operator's own keys and those of template, primaryService, serviceAccount and volumeClaimTemplate take precedence.
                   default:
-                    labels: &a5 {}
-                    annotations: &a6 {}
+                    labels: &a7 {}
+                    annotations: &a8 {}
                   type: object
                   properties:
                     labels:
-                      default: *a5
+                      default: *a7
                       type: object
                       additionalProperties:
                         type: string
@@ -1003,7 +1346,7 @@ spec:
                         - rule: self.all(key, key.startsWith('app.kubernetes.io/') || !key.matches('^(([^/]*[.])?(kubernetes.io|k8s.io|metamaster.io)/|controller-revision-hash$)'))
                           message: must not have keys of kubernetes.io, k8s.io or metamaster.io, except app.kubernetes.io; set them for one kind of object, in template, primaryService or volumeClaimTemplate
                     annotations:
-                      default: *a6
+                      default: *a8
                       type: object
                       additionalProperties:
                         type: string
@@ -1025,6 +1368,10 @@ spec:
                   message: template.spec.containers must contain the container that masterContainer names; rename the master's container, or set masterContainer to its name
                 - rule: self.durability != 'OnReply' || self.template.spec.containers.exists(c, c.name == self.masterContainer && has(c.ports) && size(c.ports) >= 1 && size(c.ports) <= 10)
                   message: "durability: OnReply needs 1 to 10 ports in the master's container; list the ports on which the master serves clients"
+                - rule: self.barrier.waitFor != 'Standby' || duration(self.failover.detection) > duration('0s')
+                  message: "barrier.waitFor: Standby needs a successor; set failover.detection to more than 0s, or waitFor to Bucket"
+                - rule: self.barrier.waitFor != 'Standby' || duration(self.wal.maxDelay) <= duration('10s')
+                  message: "barrier.waitFor: Standby keeps writes outside the bucket for at most 10s; lower wal.maxDelay"
                 - rule: "!self.template.spec.containers.exists(c, c.name in ['metamaster', 'metamaster-watchdog'])"
                   message: template.spec.containers must not be named metamaster or metamaster-watchdog, which the operator adds; choose another name
             status:
@@ -1043,7 +1390,7 @@ spec:
                       type:
                         type: string
                         maxLength: 316
-                        description: type is one of Ready, PrimaryElected, Replicating, BucketReachable, AcknowledgedWritesDurable, Progressing, Degraded, Spread.
+                        description: type is one of Ready, PrimaryElected, Replicating, BucketReachable, AcknowledgedWritesDurable, Progressing, Degraded, Spread, SuccessorReady.
                       status:
                         type: string
                         enum:
@@ -1188,6 +1535,34 @@ spec:
                       format: date-time
                   required:
                     - slot
+                successor:
+                  type: object
+                  properties:
+                    summary:
+                      type: string
+                      maxLength: 63
+                      description: summary is the successor, or else the reason of the condition SuccessorReady.
+                    member:
+                      description: member is the standby that takes over after failover.detection.
+                      type: string
+                      maxLength: 63
+                    tails:
+                      description: tails lists the members whose volumes may have the only copies of the newest acknowledged writes. While no member answers, it keeps its last value.
+                      maxItems: 2
+                      type: array
+                      items:
+                        type: string
+                        maxLength: 63
+                    waitsFor:
+                      description: waitsFor is set while no member can take over. One of these members must come back with its volume. It is empty if no intact volume is known.
+                      maxItems: 2
+                      type: array
+                      items:
+                        type: string
+                        maxLength: 63
+                  required:
+                    - summary
+                  description: successor describes the standby that is connected to the primary.
                 lastFailover:
                   type: object
                   properties:
@@ -1321,6 +1696,212 @@ spec:
                     - epoch
                     - interruptions
                   description: rollout is set while the pod template of the spec is not proven.
+                backup:
+                  type: object
+                  properties:
+                    state:
+                      type: string
+                      enum:
+                        - Pending
+                        - Succeeded
+                        - Failed
+                        - Blocked
+                        - Missed
+                        - Invalid
+                      description: state is Pending until the first run has ended, and then Succeeded or Failed. With Blocked a Job can't start, with Missed no run has succeeded by dueBy, and with Invalid the settings can't be applied.
+                    message:
+                      type: string
+                      maxLength: 2048
+                      description: message says what is wrong, and what to do.
+                    store:
+                      type: string
+                      maxLength: 1100
+                      description: store is where the backups are. Runs with another one don't count.
+                    schedule:
+                      type: string
+                      maxLength: 128
+                      description: schedule is the schedule that dueBy follows from.
+                    since:
+                      type: string
+                      maxLength: 64
+                      description: since is when the operator first saw this store and schedule.
+                      format: date-time
+                    dueBy:
+                      type: string
+                      maxLength: 64
+                      description: "dueBy is when the next run must have succeeded: its scheduled time, plus the duration of the last success, plus one hour."
+                      format: date-time
+                    active:
+                      description: active is the oldest Job that has not ended.
+                      type: object
+                      properties:
+                        job:
+                          type: string
+                          maxLength: 253
+                          description: job is the name of the Job.
+                        problem:
+                          type: string
+                          maxLength: 1024
+                          description: problem is why it doesn't get ahead.
+                      required:
+                        - job
+                    lastSuccess:
+                      description: lastSuccess is the latest run that succeeded.
+                      type: object
+                      properties:
+                        job:
+                          type: string
+                          maxLength: 253
+                          description: job is the name of the Job.
+                        startTime:
+                          type: string
+                          maxLength: 64
+                          description: startTime is when the Job was created.
+                          format: date-time
+                        time:
+                          type: string
+                          maxLength: 64
+                          description: time is when it ended.
+                          format: date-time
+                      required:
+                        - job
+                        - startTime
+                        - time
+                    lastFailure:
+                      description: lastFailure is the latest run that failed.
+                      type: object
+                      properties:
+                        job:
+                          type: string
+                          maxLength: 253
+                          description: job is the name of the Job.
+                        time:
+                          type: string
+                          maxLength: 64
+                          description: time is when it failed.
+                          format: date-time
+                        reason:
+                          type: string
+                          maxLength: 64
+                          description: reason is BackupFailed, RestoreFailed, CheckFailed, DeadlineExceeded or PodFailed.
+                        message:
+                          type: string
+                          maxLength: 1024
+                          description: message has the error, or the end of the container's log.
+                      required:
+                        - job
+                        - time
+                        - reason
+                        - message
+                  required:
+                    - state
+                    - store
+                    - schedule
+                    - since
+                  description: backup describes the runs of spec.backup.
+                drill:
+                  type: object
+                  properties:
+                    state:
+                      type: string
+                      enum:
+                        - Pending
+                        - Succeeded
+                        - Failed
+                        - Blocked
+                        - Missed
+                        - Invalid
+                      description: state is Pending until the first run has ended, and then Succeeded or Failed. With Blocked a Job can't start, with Missed no run has succeeded by dueBy, and with Invalid the settings can't be applied.
+                    message:
+                      type: string
+                      maxLength: 2048
+                      description: message says what is wrong, and what to do.
+                    store:
+                      type: string
+                      maxLength: 1100
+                      description: store is where the backups are. Runs with another one don't count.
+                    schedule:
+                      type: string
+                      maxLength: 128
+                      description: schedule is the schedule that dueBy follows from.
+                    since:
+                      type: string
+                      maxLength: 64
+                      description: since is when the operator first saw this store and schedule.
+                      format: date-time
+                    dueBy:
+                      type: string
+                      maxLength: 64
+                      description: "dueBy is when the next run must have succeeded: its scheduled time, plus the duration of the last success, plus one hour."
+                      format: date-time
+                    active:
+                      description: active is the oldest Job that has not ended.
+                      type: object
+                      properties:
+                        job:
+                          type: string
+                          maxLength: 253
+                          description: job is the name of the Job.
+                        problem:
+                          type: string
+                          maxLength: 1024
+                          description: problem is why it doesn't get ahead.
+                      required:
+                        - job
+                    lastSuccess:
+                      description: lastSuccess is the latest run that succeeded.
+                      type: object
+                      properties:
+                        job:
+                          type: string
+                          maxLength: 253
+                          description: job is the name of the Job.
+                        startTime:
+                          type: string
+                          maxLength: 64
+                          description: startTime is when the Job was created.
+                          format: date-time
+                        time:
+                          type: string
+                          maxLength: 64
+                          description: time is when it ended.
+                          format: date-time
+                      required:
+                        - job
+                        - startTime
+                        - time
+                    lastFailure:
+                      description: lastFailure is the latest run that failed.
+                      type: object
+                      properties:
+                        job:
+                          type: string
+                          maxLength: 253
+                          description: job is the name of the Job.
+                        time:
+                          type: string
+                          maxLength: 64
+                          description: time is when it failed.
+                          format: date-time
+                        reason:
+                          type: string
+                          maxLength: 64
+                          description: reason is BackupFailed, RestoreFailed, CheckFailed, DeadlineExceeded or PodFailed.
+                        message:
+                          type: string
+                          maxLength: 1024
+                          description: message has the error, or the end of the container's log.
+                      required:
+                        - job
+                        - time
+                        - reason
+                        - message
+                  required:
+                    - state
+                    - store
+                    - schedule
+                    - since
+                  description: drill describes the runs of spec.backup.drill.
                 switchover:
                   description: switchover is the result of the latest switchover of the spec.
                   type: object
@@ -1478,6 +2059,24 @@ rules:
       - create
       - patch
       - delete
+  - apiGroups:
+      - batch
+    resources:
+      - cronjobs
+    verbs:
+      - get
+      - list
+      - watch
+      - create
+      - patch
+      - delete
+  - apiGroups:
+      - batch
+    resources:
+      - jobs
+    verbs:
+      - list
+      - watch
   - apiGroups:
       - ""
     resources:
@@ -1822,6 +2421,7 @@ spec:
       - apiGroups:
           - ""
           - apps
+          - batch
           - policy
           - rbac.authorization.k8s.io
           - coordination.k8s.io
@@ -1864,8 +2464,12 @@ spec:
       expression: "variables.kind == 'ClusterRoleBinding' ? (variables.objectName + ':').split(':')[1] : request.namespace"
     - name: spaceLabels
       expression: "variables.kind == 'ClusterRoleBinding' || !has(namespaceObject.metadata.labels) ? {} : namespaceObject.metadata.labels"
+    - name: startsPods
+      expression: variables.written in ['StatefulSet', 'CronJob', 'Job']
+    - name: workload
+      expression: "variables.kind == 'CronJob' ? object.spec.jobTemplate.spec : object.spec"
     - name: pod
-      expression: object.spec.template.spec
+      expression: variables.workload.template.spec
   validations:
     - expression: variables.kind != 'MetaMasterCluster' || (request.operation == 'UPDATE' && object.metadata.generation == oldObject.metadata.generation)
       message: the operator may not change the spec of a MetaMasterCluster
@@ -1881,19 +2485,21 @@ spec:
       message: a Service of the operator must select the pods of its cluster, and may have neither externalIPs nor the type ExternalName
     - expression: "!(variables.written in ['StatefulSet', 'PodDisruptionBudget']) || object.spec.?selector.?matchLabels[?'metamaster.io/cluster'].orValue('') == variables.cluster"
       message: the operator may select only the pods of the object's cluster
+    - expression: "!(variables.written in ['CronJob', 'Job']) || (!variables.workload.?manualSelector.orValue(false) && !variables.workload.template.?metadata.?labels[?'metamaster.io/cluster'].hasValue())"
+      message: the pods of a Job of the operator may not look like members, and the Job may not choose its selector
     - expression: variables.written != 'Role' || object.rules == null || object.rules.all(rule, (size(rule.?resourceNames.orValue([])) > 0 && ( (rule.resources == ['leases'] && rule.resourceNames == [variables.cluster]) || (rule.resourceNames.all(name, name.startsWith(variables.cluster + '-')) && ( rule.resources == ['pods/status'] || (rule.resources == ['pods'] && rule.verbs.all(verb, verb in ['get', 'watch', 'delete'])))))))
       message: a Role of the operator may grant only what a member needs
     - expression: "!(variables.written in ['RoleBinding', 'ClusterRoleBinding']) || (object.roleRef.kind + ' ' + object.roleRef.name == (variables.written == 'RoleBinding' ? 'Role ' + variables.cluster : 'ClusterRole metamaster-member') && object.?subjects.orValue([]).all(s, s.kind == 'ServiceAccount' && s.?namespace.orValue(variables.space) == variables.space))"
       message: the operator may bind only a member's roles, and only to ServiceAccounts of the cluster's namespace
-    - expression: variables.written != 'StatefulSet' || variables.spaceLabels[?'metamaster.io/host-access'] == optional.of('true') || ( !variables.pod.?hostNetwork.orValue(false) && !variables.pod.?hostPID.orValue(false) && !variables.pod.?hostIPC.orValue(false) && !variables.pod.?securityContext.?windowsOptions.?hostProcess.orValue(false) && variables.pod.?volumes.orValue([]).all(v, !has(v.hostPath)) && (variables.pod.containers + variables.pod.?initContainers.orValue([])).all(c, !c.?securityContext.?privileged.orValue(false) && c.?securityContext.?capabilities.?add.orValue([]).all(name, name in [ 'AUDIT_WRITE', 'CHOWN', 'DAC_OVERRIDE', 'FOWNER', 'FSETID', 'IPC_LOCK', 'KILL', 'MKNOD', 'NET_BIND_SERVICE', 'SETFCAP', 'SETGID', 'SETPCAP', 'SETUID', 'SYS_CHROOT', 'SYS_NICE', 'SYS_PTRACE', 'SYS_RESOURCE'])))
+    - expression: "!variables.startsPods || variables.spaceLabels[?'metamaster.io/host-access'] == optional.of('true') || ( !variables.pod.?hostNetwork.orValue(false) && !variables.pod.?hostPID.orValue(false) && !variables.pod.?hostIPC.orValue(false) && !variables.pod.?securityContext.?windowsOptions.?hostProcess.orValue(false) && variables.pod.?volumes.orValue([]).all(v, !has(v.hostPath)) && (variables.pod.containers + variables.pod.?initContainers.orValue([])).all(c, !c.?securityContext.?privileged.orValue(false) && c.?securityContext.?capabilities.?add.orValue([]).all(name, name in [ 'AUDIT_WRITE', 'CHOWN', 'DAC_OVERRIDE', 'FOWNER', 'FSETID', 'IPC_LOCK', 'KILL', 'MKNOD', 'NET_BIND_SERVICE', 'SETFCAP', 'SETGID', 'SETPCAP', 'SETUID', 'SYS_CHROOT', 'SYS_NICE', 'SYS_PTRACE', 'SYS_RESOURCE'])))"
       message: privileged containers, hostPath, the node's namespaces and capabilities such as SYS_ADMIN need the label metamaster.io/host-access=true on the namespace; ask an administrator to add it
-    - expression: variables.written != 'StatefulSet' || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('').resource('secrets').check('get').allowed()
+    - expression: "!variables.startsPods || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('').resource('secrets').check('get').allowed()"
       message: the pods' ServiceAccount may get secrets in the whole Kubernetes cluster; use one with fewer permissions
-    - expression: variables.written != 'StatefulSet' || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('').resource('secrets').check('list').allowed()
+    - expression: "!variables.startsPods || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('').resource('secrets').check('list').allowed()"
       message: the pods' ServiceAccount may list secrets in the whole Kubernetes cluster; use one with fewer permissions
-    - expression: variables.written != 'StatefulSet' || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('').resource('pods').check('create').allowed()
+    - expression: "!variables.startsPods || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('').resource('pods').check('create').allowed()"
       message: the pods' ServiceAccount may create pods in the whole Kubernetes cluster; use one with fewer permissions
-    - expression: variables.written != 'StatefulSet' || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('rbac.authorization.k8s.io').resource('clusterrolebindings').check('create').allowed()
+    - expression: "!variables.startsPods || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('rbac.authorization.k8s.io').resource('clusterrolebindings').check('create').allowed()"
       message: the pods' ServiceAccount may create clusterrolebindings in the whole Kubernetes cluster; use one with fewer permissions
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -31,6 +31,7 @@ const slow =
 export default {
   // More clusters that start at once on two CPUs let their leases expire.
   maxConcurrency: 3,
+  testSequencer: "<rootDir>/scripts/jest-sequencer.js",
   projects: [
     {
       ...common,

@@ -1,5 +1,24 @@
-const sidecarCore = ["base", "formats", "bucket", "kube", "log", "replica", "election", "master"];
-const belowApp = [...sidecarCore, "member", "config", "metrics", "pod", "http", "durability"];
+const sidecarCore = [
+  "base",
+  "formats",
+  "bucket",
+  "kube",
+  "log",
+  "replica",
+  "election",
+  "master",
+  "successor",
+];
+const belowApp = [
+  ...sidecarCore,
+  "member",
+  "config",
+  "metrics",
+  "pod",
+  "http",
+  "peer",
+  "durability",
+];
 const ANYTHING = [""];
 
 /**
@@ -31,16 +50,19 @@ export const layers = {
       replica: ["base", "formats", "bucket", "log"],
       election: ["base", "formats", "kube", "log"],
       master: ["base", "bucket"],
+      successor: ["base", "formats", "log", "election"],
       member: sidecarCore,
       "election/testing": ["base", "formats", "kube", "log", "member"],
       config: ["base", "bucket", "election"],
-      metrics: ["base", "bucket", "replica", "member"],
+      peer: ["base", "config"],
+      metrics: ["base", "bucket", "replica", "successor", "member"],
       pod: ["base", "kube", "master", "member"],
       http: ["base", "formats", "bucket", "replica", "master", "member", "config", "pod"],
       durability: ["base", "formats", "master", "member", "config"],
       trial: ["base", "formats", "replica", "master", "config", "durability"],
+      ui: ["base", "formats", "log", "replica", "http"],
       app: belowApp,
-      cli: [...belowApp, "trial", "app"],
+      cli: [...belowApp, "trial", "ui", "app"],
       docs: [...belowApp, "app", "cli"],
     },
   },
@@ -50,7 +72,10 @@ export const layers = {
       follow: ["disk"],
       restore: ["disk"],
       ship: ["disk"],
+      changes: ["disk", "restore"],
       verify: ["disk", "restore"],
+      undo: ["disk", "restore", "ship"],
+      backup: ["disk", "restore", "verify"],
       reconcile: ["disk", "follow", "restore"],
       testing: ANYTHING,
     },

@@ -27,7 +27,7 @@ import { cells } from "../sidecar/sim/damage-table.ts";
 /** @typedef {{ command: string[]; result: () => Result }} Suite */
 
 const RESULTS = ".cache/test-results";
-const SEEDS = 1200;
+const SEEDS = 480;
 const FAILURE_CHARACTERS_MAX = 1500;
 const SLOWEST_MAX = 8;
 

@@ -3,10 +3,10 @@ import { closeSync, mkdirSync, openSync, readFileSync, writeFileSync } from "nod
 import { join } from "node:path";
 import type { StatusDocument } from "../../sidecar/src/http/status-document.ts";
 import { freePort } from "../../e2e/tools/free-port.ts";
-import { killTree } from "../../e2e/tools/processes.ts";
+import { killTree, signalTree } from "../../e2e/tools/processes.ts";
 import { until } from "../../e2e/tools/wait.ts";
 
-const METAMASTER = new URL("../../../sidecar/bin/metamaster.js", import.meta.url).pathname;
+export const METAMASTER = new URL("../../../sidecar/bin/metamaster.js", import.meta.url).pathname;
 export const KV_MASTER = new URL("../../examples/kv-master/src/main.js", import.meta.url).pathname;
 
 export interface BenchBucket {
@@ -27,6 +27,8 @@ export class BenchMember {
   readonly #masterPort: number;
   #child: ChildProcess | undefined;
   #ended: Promise<void> = Promise.resolve();
+  /** A command that executes the sidecar. */
+  wrapper: readonly string[] = [];
 
   private constructor(name: string, directory: string, masterPort: number, sidecarPort: number) {
     this.name = name;
@@ -75,7 +77,8 @@ export class BenchMember {
   start(...command: string[]): void {
     const log = openSync(join(this.directory, "log"), "a");
     const args = [METAMASTER, "run", "--config", this.config, "--", ...command];
-    const child = spawn(process.execPath, args, {
+    const [program = "", ...rest] = [...this.wrapper, process.execPath, ...args];
+    const child = spawn(program, rest, {
       stdio: ["ignore", log, log],
       cwd: this.directory,
     });
@@ -125,6 +128,11 @@ export class BenchMember {
     } finally {
       this.#child?.kill("SIGCONT");
     }
+  }
+
+  /** To the sidecar, the watchdog and the master. */
+  signalAll(signal: NodeJS.Signals): void {
+    if (this.#child?.pid !== undefined) signalTree(this.#child.pid, signal);
   }
 
   checkpoint(): Promise<void> {

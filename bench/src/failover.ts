@@ -43,6 +43,7 @@ export async function failover(root: string, rounds: number): Promise<Row[]> {
     members.push(await BenchMember.create(name, root, { url: `file://${bucket}` }, more));
   const writer = new Writer(() => members.map(({ masterUrl }) => masterUrl));
   const [kills, switches, memory]: [number[], number[], number[]] = [[], [], []];
+  const undos: number[] = [];
   try {
     for (const member of members) member.startKeyValueMaster();
     let { member: primary, epoch } = await primaryOf(members, 0);
@@ -76,12 +77,29 @@ export async function failover(root: string, rounds: number): Promise<Row[]> {
           ({ member: primary, epoch } = await primaryOf(members, epoch));
         }),
       );
+      await from.role("Standby");
+      const time = new Date().toISOString();
+      await sleep(2000);
+      undos.push(
+        await pause(writer, async () => {
+          const args = ["restore", "--in-place", "--time", time, "--yes"];
+          await metamaster([...args, "--config", old.config], old.directory);
+          ({ member: primary, epoch } = await primaryOf(members, epoch));
+        }),
+      );
     }
   } finally {
     await writer.stop();
     await Promise.all(members.map((member) => member.stop()));
   }
-  const [killed, switched] = [median(kills), median(switches)];
+  return [
+    ...pauseRows(kills, switches, undos),
+    memoryRow("three members with small writes", memory),
+  ];
+}
+
+function pauseRows(kills: number[], switches: number[], undos: number[]): Row[] {
+  const [killed, switched, undone] = [median(kills), median(switches), median(undos)];
   return [
     {
       what: "writes interrupted by a killed primary, lease 3 s",
@@ -99,6 +117,13 @@ export async function failover(root: string, rounds: number): Promise<Row[]> {
       holds: switched <= 1000,
       figures: { switches },
     },
-    memoryRow("three members with small writes", memory),
+    {
+      what: "writes interrupted by an undo, small database",
+      against: "a switchover",
+      measured: `${(undone / switched).toFixed(2)} (${seconds(undos)} s)`,
+      bound: "<= 1.5",
+      holds: undone <= 1.5 * switched,
+      figures: { undos },
+    },
   ];
 }

@@ -12,7 +12,7 @@ export interface WriteRequest {
 
 export interface LoadResult {
   readonly perSecond: number;
-  /** The longest time between two acknowledged writes. */
+  /** The longest time without an acknowledged write. */
   readonly pauseMs: number;
 }
 
@@ -48,6 +48,7 @@ export async function loadWhile(
   const all = Array.from({ length: clients }, client);
   await event();
   const perSecond = (writes * 1000) / (performance.now() - startMs);
+  pauseMs = Math.max(pauseMs, performance.now() - lastMs);
   over.abort();
   await Promise.all(all);
   agent.destroy();

@@ -13,7 +13,9 @@ import { StoreServer } from "../../e2e/servers/server.ts";
 import { newBucket } from "../../e2e/servers/stores.ts";
 import { TlsProxy } from "../../e2e/servers/tls-proxy.ts";
 import { backlog, encryption } from "./backlog.ts";
+import { backup } from "./backup.ts";
 import { barrier, shards, slowPuts, synced } from "./barrier.ts";
+import { changedRows, distantChanges } from "./change-stream.ts";
 import { checkpoint } from "./checkpoint.ts";
 import { nearAndDistant } from "./distant-store.ts";
 import { failover } from "./failover.ts";
@@ -24,6 +26,7 @@ import { reply } from "./reply.ts";
 import { rejoin } from "./rejoin.ts";
 import { restore } from "./restore.ts";
 import { table, type Row, timed } from "./rows.ts";
+import { successor } from "./successor.ts";
 import { followingMemory, lagAndMemory, writeRate } from "./write-rate.ts";
 
 const { values } = parseArgs({
@@ -113,6 +116,16 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
     withMinio(async (createBucket) =>
       raft(root, await createBucket(), values.quick ? 1 : 15, rounds),
     ),
+  successor: () =>
+    withMinio(async (createBucket) =>
+      successor(
+        root,
+        await createBucket(),
+        values.quick
+          ? { rounds: 1, roundMs: 300, losses: 1, outageMs: 500 }
+          : { rounds: 5, roundMs: 1500, losses: 30, outageMs: 8000 },
+      ),
+    ),
   restore: () =>
     withMinio(async (createBucket) =>
       restore(
@@ -122,6 +135,20 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
         rounds,
       ),
     ),
+  backup: () =>
+    withMinio((createBucket) =>
+      backup(root, createBucket, (values.quick ? 16 : 2048) << 10, rounds),
+    ),
+  changes: async () => [
+    ...(await changedRows(root, values.quick ? 10_000 : 2_000_000, rounds)),
+    ...(await withMinio(async (createBucket) =>
+      distantChanges(
+        root,
+        await createBucket(),
+        values.quick ? { entries: 30, rounds, delays: 1 } : { entries: 5000, rounds, delays: 15 },
+      ),
+    )),
+  ],
   operator: () =>
     values.quick ? operatorMemory(root, 10, 3, 2) : operatorMemory(root, 5000, 1000, 120),
 };

@@ -52,7 +52,8 @@ extraEnv: []
 podDisruptionBudget:
   enabled: true
 
-# Limits who can connect to the operator and to port 8400 of the members, which serves status and metrics.
+# Limits who can connect to the operator and to the sidecars: port 8400 serves status and metrics, and
+# port 8399 is for other members.
 networkPolicy:
   enabled: false
   # The namespaces with MetaMasterClusters. Defaults to watchNamespace.

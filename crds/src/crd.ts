@@ -1,4 +1,5 @@
 import { GROUP, KIND, NAME_MAX, PLURAL, SHORT_NAME, VERSION } from "./constants.ts";
+import { runKinds } from "./run-status.ts";
 import { spec } from "./spec.ts";
 import { status } from "./status.ts";
 import { structural, type Structural } from "./structural-schema.ts";
@@ -48,7 +49,30 @@ const columns = [
     description: "The epoch of the primary.",
     priority: 1,
   },
+  {
+    name: "Successor",
+    type: "string",
+    jsonPath: ".status.successor.summary",
+    description: "The standby that takes over first, or why there is none.",
+    priority: 1,
+  },
   { name: "Bucket", type: "string", jsonPath: ".spec.bucket.url", priority: 1 },
+  ...runKinds.flatMap((kind) => [
+    {
+      name: kind === "backup" ? "Backup" : "Drill",
+      type: "string",
+      jsonPath: `.status.${kind}.state`,
+      description: `Whether the ${kind}s work.`,
+      priority: 1,
+    },
+    {
+      name: `Last-${kind}`,
+      type: "date",
+      jsonPath: `.status.${kind}.lastSuccess.time`,
+      description: `The time since the last ${kind} that succeeded.`,
+      priority: 1,
+    },
+  ]),
 ];
 
 /** The schema of the whole resource. */

@@ -54,6 +54,10 @@ export function size(description: string, least: string): z.ZodString {
     });
 }
 
+export function time(description: string): z.ZodString {
+  return z.string().max(64).meta({ description, format: "date-time" });
+}
+
 /** A Kubernetes quantity: text or a plain number. */
 export function quantity(description: string): z.ZodType<string, string | number> {
   return z

@@ -3,6 +3,7 @@ export {
   GROUP,
   HTTP_PORT,
   LOCAL_HTTP_PORT,
+  PEER_PORT,
   PROXIED_PORTS_MAX,
   PROXY_PORT_FIRST,
   SIDECAR_PORT_LAST,
@@ -15,6 +16,7 @@ export {
   VERSION,
   WATCHDOG_CONTAINER,
 } from "./constants.ts";
+export { runKinds, type RunKind, type RunStatus } from "./run-status.ts";
 export { customResourceDefinition } from "./crd.ts";
 export { resource, type MetaMasterCluster, type ObjectMeta } from "./resource.ts";
 export { effectOf } from "./spec-effects.ts";

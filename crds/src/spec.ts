@@ -5,15 +5,17 @@ import {
   SIDECAR_CONTAINER,
   WATCHDOG_CONTAINER,
 } from "./constants.ts";
+import { backup } from "./spec/backup.ts";
 import { bootstrap } from "./spec/bootstrap.ts";
 import { bucket } from "./spec/bucket.ts";
-import { failover, health, stop, switchover } from "./spec/failover.ts";
+import { barrier, failover, health, stop, switchover } from "./spec/failover.ts";
 import { inheritedMetadata } from "./spec/inherited-metadata.ts";
 import { template } from "./spec/pod-template.ts";
 import { checkpoint, retention, wal } from "./spec/replication.ts";
 import { primaryPlacement } from "./spec/primary-placement.ts";
 import { primaryService } from "./spec/primary-service.ts";
-import { serviceAccount, sidecar } from "./spec/sidecar.ts";
+import { serviceAccount } from "./spec/service-accounts.ts";
+import { sidecar } from "./spec/sidecar.ts";
 import { databases, exclude, volumeClaimTemplate } from "./spec/storage.ts";
 import { update } from "./spec/update.ts";
 import { label, rules } from "./field-types.ts";
@@ -44,8 +46,9 @@ export const spec = z
     volumeClaimTemplate,
     durability: z.enum(["Async", "OnSync", "OnReply"]).default("Async").meta({
       description:
-        "durability determines what waits until the master's writes are in the bucket. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds each reply back. Clients must then connect through the Service `<name>-primary`.",
+        "durability determines what waits until the master's writes are durable; see barrier. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds each reply back. Clients must then connect through the Service `<name>-primary`.",
     }),
+    barrier,
     wal,
     checkpoint,
     retention,
@@ -61,9 +64,10 @@ export const spec = z
         "primaryEviction determines when a drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits for the primary, and writes are interrupted until a member has taken over.",
     }),
     bootstrap,
+    backup,
     deletionPolicy: z.enum(["Retain", "Delete"]).default("Retain").meta({
       description:
-        "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. The data in the bucket always stays.",
+        "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. With `barrier.waitFor: Standby` the volumes stay unless the last primary has stopped gracefully. The data in the bucket always stays.",
     }),
     gate: z.enum(["HoldStart", "HoldProcess", "RoleAware"]).default("HoldProcess").meta({
       description:
@@ -84,6 +88,16 @@ export const spec = z
       {
         rule: `self.durability != 'OnReply' || self.template.spec.containers.exists(c, c.name == self.masterContainer && has(c.ports) && size(c.ports) >= 1 && size(c.ports) <= ${PROXIED_PORTS_MAX})`,
         message: `durability: OnReply needs 1 to ${PROXIED_PORTS_MAX} ports in the master's container; list the ports on which the master serves clients`,
+      },
+      {
+        rule: "self.barrier.waitFor != 'Standby' || duration(self.failover.detection) > duration('0s')",
+        message:
+          "barrier.waitFor: Standby needs a successor; set failover.detection to more than 0s, or waitFor to Bucket",
+      },
+      {
+        rule: "self.barrier.waitFor != 'Standby' || duration(self.wal.maxDelay) <= duration('10s')",
+        message:
+          "barrier.waitFor: Standby keeps writes outside the bucket for at most 10s; lower wal.maxDelay",
       },
       {
         rule: `!self.template.spec.containers.exists(c, c.name in ['${SIDECAR_CONTAINER}', '${WATCHDOG_CONTAINER}'])`,

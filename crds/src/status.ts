@@ -1,4 +1,6 @@
 import * as z from "zod";
+import { time } from "./field-types.ts";
+import { runStatus } from "./run-status.ts";
 
 export const conditionTypes = [
   "Ready",
@@ -9,6 +11,7 @@ export const conditionTypes = [
   "Progressing",
   "Degraded",
   "Spread",
+  "SuccessorReady",
 ] as const;
 export type ConditionType = (typeof conditionTypes)[number];
 
@@ -20,6 +23,8 @@ export const conditionReasons = {
     MembersMissing: "True: clients can write, but fewer members are ready than desired.",
     SwitchingOver: "The primary changes as planned. After 30 s this counts as an outage.",
     NoPrimary: "There is no primary, so the service is down.",
+    WaitingForTails:
+      "There is no primary, and none can take over before one of the members in the message is back.",
     PrimaryNodeLost: "The primary doesn't answer, and its node has failed. The message names it.",
     PrimaryUnreachable:
       "Unknown: the Service leads to a member that doesn't answer the operator. No failure of its node is known.",
@@ -29,7 +34,7 @@ export const conditionReasons = {
     WrongEndpoint: "The Service sends clients to another address than the primary's.",
     WritesNotDurable:
       "Writes don't reach the bucket. False if they are known to wait for it, as with `OnSync` and `OnReply`, and otherwise Unknown.",
-    ScaledToZero: "replicas is 0 and no pod runs. The data is in the bucket.",
+    ScaledToZero: "replicas is 0 and no pod runs. The message says where the data is.",
     ScalingToZero: "replicas is 0 and some pods are still stopping.",
     SpecInvalid: "No pod can be created from this spec. The message names the field.",
     TooLarge:
@@ -40,6 +45,7 @@ export const conditionReasons = {
     Electing: "There is no primary yet. A member can become primary.",
     LedElsewhere:
       "The primary runs in another Kubernetes cluster, or belongs to another `MetaMasterCluster` with the same prefix. The members here only follow it. The message says what to do.",
+    WaitingForTails: "No member can become primary before one of those in the message is back.",
     NoCandidate: "There is no primary, and no member can become one.",
     PrimaryUnreachable: "There was a primary, and the operator can't reach it.",
     ScaledToZero: "replicas is 0 and no pod runs.",
@@ -63,9 +69,9 @@ export const conditionReasons = {
   },
   AcknowledgedWritesDurable: {
     OnReply:
-      "Clients get no reply before everything that the master has written is in the bucket. This assumes that it writes before it answers.",
+      "Clients get no reply before everything that the master has written is durable, as `barrier.waitFor` defines it. This assumes that it writes before it answers.",
     OnSync:
-      "Each fsync of the master returns only when everything that it has written is in the bucket.",
+      "Each fsync of the master returns only when everything that it has written is durable, as `barrier.waitFor` defines it.",
     LibraryNotLoaded:
       "The master's syncs don't reach the sidecar: the master was started without LD_PRELOAD, has file capabilities, or is statically linked. The message says what to do.",
     NoSyncYet:
@@ -141,9 +147,23 @@ export const conditionReasons = {
     NotInPreferredZone: "No member is known to be in `primaryPlacement.preferredZone`.",
     NotScheduled: "No member has a node.",
   },
+  SuccessorReady: {
+    Named: "True: the primary has a successor on another node, and `barrier.waitFor` is in force.",
+    NotNeeded: "`failover.detection` is 0s, or fewer than two members are desired.",
+    NoSuccessor: "The primary has no successor, so a lost node costs a whole lease.",
+    PeerPortBlocked:
+      "The same, because standbys can't connect to port 8399 of the primary. Check NetworkPolicies and service meshes.",
+    BarriersWaitForBucket:
+      "There is a successor, but barriers wait for the bucket although `barrier.waitFor` is `Standby`. The message says why.",
+    SuccessorOnSameNode:
+      "The successor runs on the primary's node, so the loss of that node costs a whole lease.",
+    TailsInOneZone:
+      "The newest writes are only on two volumes in one zone. If that zone fails, the cluster waits for it.",
+    WaitingForTails:
+      "The primary and its successor are gone, and their volumes may have the only copies of acknowledged writes. The message names both, and says what to do.",
+    NotReported: "Unknown: no primary reports its successor.",
+  },
 } as const satisfies Readonly<Record<ConditionType, Readonly<Record<string, string>>>>;
-
-const time = (description: string) => z.string().max(64).meta({ description, format: "date-time" });
 
 const condition = z
   .object({
@@ -194,6 +214,26 @@ const member = z
     }),
   })
   .meta({ description: "One member of the cluster." });
+
+const names = (description: string) =>
+  z.array(z.string().max(63)).max(2).optional().meta({ description });
+
+const successor = z
+  .object({
+    summary: z.string().max(63).meta({
+      description: "summary is the successor, or else the reason of the condition SuccessorReady.",
+    }),
+    member: z.string().max(63).optional().meta({
+      description: "member is the standby that takes over after failover.detection.",
+    }),
+    tails: names(
+      "tails lists the members whose volumes may have the only copies of the newest acknowledged writes. While no member answers, it keeps its last value.",
+    ),
+    waitsFor: names(
+      "waitsFor is set while no member can take over. One of these members must come back with its volume. It is empty if no intact volume is known.",
+    ),
+  })
+  .meta({ description: "successor describes the standby that is connected to the primary." });
 
 const lastFailover = z
   .object({
@@ -324,9 +364,14 @@ export const status = z
       .object({ ...position, time: time("time is when the snapshot was made.").optional() })
       .optional()
       .meta({ description: "lastSnapshot is the newest snapshot in the bucket." }),
+    successor: successor.optional(),
     lastFailover: lastFailover.optional(),
     lastRebalance: lastRebalance.optional(),
     rollout: rollout.optional(),
+    backup: runStatus.meta({ description: "backup describes the runs of spec.backup." }).optional(),
+    drill: runStatus
+      .meta({ description: "drill describes the runs of spec.backup.drill." })
+      .optional(),
     switchover: z
       .object({
         target: z

@@ -1,13 +1,12 @@
 import { jest } from "@jest/globals";
 import { bucketContract } from "../../sidecar/src/bucket/testing/bucket-contract.ts";
-import { serverNames } from "../servers/catalog.ts";
-import { describeStore } from "../servers/describe-store.ts";
+import { describeStore, sampledStores } from "../servers/describe-store.ts";
 import { storeSubject } from "./store-subject.ts";
 
 // The servers may be slow on a busy machine.
 jest.setTimeout(60_000);
 
-for (const name of serverNames) {
+for (const name of sampledStores) {
   describeStore(name, "the object store", () => {
     // The contract leaves more bodies unread than there are sockets, so a body that keeps its
     // socket would block the other requests.

@@ -71,6 +71,15 @@ function operator({
   };
 }
 
+/** The operator's metrics about backups or drills. The time starts at 0. */
+function runs(kind: string, dueSeconds: string, failing = `0+0${STEADY}`): Series {
+  const labels = `${of.join(",")},pod="operator-0",run="${kind}"`;
+  return {
+    [`metamaster_cluster_run_due_timestamp_seconds{${labels}}`]: dueSeconds,
+    [`metamaster_cluster_run_failing{${labels}}`]: failing,
+  };
+}
+
 const three = {
   ...member("meta-0", "Primary"),
   ...member("meta-1", "Standby"),
@@ -164,6 +173,40 @@ const cases: Readonly<Record<string, Case>> = {
     },
     after: { "1m": {}, "3m": { MetaMasterPrimaryWithoutLease: [pod0] }, "15m": {} },
   },
+  "primary and successor are gone": {
+    given: {
+      ...member("meta-2", "Standby"),
+      ...operator({ ready: 1, primary: 0, isReady: 0 }),
+      [`metamaster_cluster_waits_for{${of.join(",")},members="meta-0 or meta-1"}`]: "1+0x5 stale",
+      [`metamaster_waiting_for_tails{${of.join(",")},pod="meta-2"}`]: `1+0${STEADY}`,
+    },
+    after: {
+      "2m": {
+        MetaMasterNoPrimary: [CLUSTER],
+        MetaMasterWaitingForTails: [{ ...CLUSTER, members: "meta-0 or meta-1" }],
+      },
+      "9m": { MetaMasterNoPrimary: [CLUSTER], MetaMasterWaitingForTails: [CLUSTER] },
+    },
+  },
+  "a blocked port, then one late answer, then many": {
+    given: {
+      ...three,
+      ...operator(),
+      [`metamaster_cluster_successor_ready{${of.join(",")}}`]: "0+0x20 1+0x100",
+      [`metamaster_failover_detection_seconds{${ofPod0}}`]: `1.5+0${STEADY}`,
+      [`metamaster_grant_age_max_seconds{${ofPod0}}`]:
+        "0.1+0x30 0.8 0.8 0.1+0x20 0.8+0x20 0.1+0x99",
+      [`metamaster_successor_drops_total{${ofPod0}}`]: "0+0x90 1+1x40",
+    },
+    after: {
+      "14m": {},
+      "16m": { MetaMasterSuccessorNotReady: [CLUSTER] },
+      "45m": {},
+      "70m": { MetaMasterSuccessorUnstable: [pod0] },
+      "90m": {},
+      "120m": { MetaMasterSuccessorUnstable: [pod0] },
+    },
+  },
   "frequent failovers": {
     given: { ...three, ...operator(), [`metamaster_epoch{${ofPod0}}`]: "1+0x70 12+0x100" },
     after: { "70m": {}, "75m": { MetaMasterFailoversFrequent: [CLUSTER] }, "150m": {} },
@@ -249,6 +292,42 @@ const cases: Readonly<Record<string, Case>> = {
       [`metamaster_lost_objects_total{${ofPod0}}`]: "0+0x30 4+0x100",
     },
     after: { "20m": {}, "35m": { MetaMasterObjectsLost: [pod0] }, "100m": {} },
+  },
+  "backups that succeed every hour, and a drill that is not due yet": {
+    given: {
+      ...three,
+      ...operator(),
+      ...runs("backup", "7200+0x60 10800+0x59 14400+0x80"),
+      ...runs("drill", `600000+0${STEADY}`),
+    },
+    after: { "3h": {} },
+  },
+  "a backup and a drill that never succeed, and never start": {
+    given: {
+      ...three,
+      ...operator(),
+      ...runs("backup", `3600+0${STEADY}`),
+      ...runs("drill", `7200+0${STEADY}`),
+    },
+    after: {
+      "60m": {},
+      "67m": { MetaMasterBackupMissed: [CLUSTER] },
+      "127m": { MetaMasterBackupMissed: [CLUSTER], MetaMasterDrillMissed: [CLUSTER] },
+    },
+  },
+  "a backup that fails once, and a drill that keeps failing": {
+    given: {
+      ...three,
+      ...operator(),
+      ...runs("backup", `600000+0${STEADY}`, "0+0x10 1+0x30 0+0x160"),
+      ...runs("drill", `7200+0${STEADY}`, "0+0x60 1+0x140"),
+    },
+    after: {
+      "15m": {},
+      "25m": { MetaMasterBackupFailed: [CLUSTER] },
+      "50m": {},
+      "3h": { MetaMasterDrillFailed: [CLUSTER] },
+    },
   },
   "quarantined data and a master that keeps restarting": {
     given: {

@@ -20,6 +20,12 @@ export function statefulSet(pod: object, metadata: object = {}, selector: object
   return object("apps/v1", "StatefulSet", { spec }, metadata);
 }
 
+function cronJob(pod: object, metadata: object = {}, own: object = {}): object {
+  const template = { metadata: own, spec: { containers, restartPolicy: "Never", ...pod } };
+  const spec = { schedule: "@daily", jobTemplate: { spec: { template } } };
+  return object("batch/v1", "CronJob", { spec }, metadata);
+}
+
 const pod = (metadata: object): object => object("v1", "Pod", { spec: { containers } }, metadata);
 const claim = (metadata: object): object => {
   const spec = { accessModes: ["ReadWriteOnce"], resources: { requests: { storage: "1Gi" } } };
@@ -53,6 +59,7 @@ export const existing: readonly object[] = [
   ...[pod, claim, lease].map((make) => make(other)),
   service({}, other),
   statefulSet({}, other),
+  cronJob({}, other),
   object("v1", "ServiceAccount", {}, other),
   // kubectl reads a subresource before it patches it.
   { ...role("", "pods/status", "get"), metadata: { name: "kubectl" } },
@@ -81,6 +88,7 @@ export const admitted: readonly PolicyCase[] = [
   run("delete lease own"),
   create("a pod", pod({ name: "own-1" })),
   create("a claim", claim({ name: "own-1" })),
+  create("a CronJob", cronJob({}, { name: "own-backup" })),
   create(
     "a sidecar as root",
     statefulSet({ containers: secured({ capabilities: { add: ["SYS_PTRACE"] } }) }),
@@ -97,10 +105,11 @@ export const denied: Readonly<Record<string, readonly PolicyCase[]>> = {
   "spec of a MetaMasterCluster": [run('patch mmc kept --type=merge -p {"spec":{"replicas":0}}')],
   "namespaces of Kubernetes": [
     create("a StatefulSet in kube-system", statefulSet({}), "kube-system"),
+    create("a CronJob in kube-system", cronJob({}), "kube-system"),
     create("a node's Lease", lease({}), "kube-node-lease"),
   ],
   "named after a cluster": [
-    ...["pod", "pvc", "statefulset", "lease"].map((kind) =>
+    ...["pod", "pvc", "statefulset", "cronjob", "lease"].map((kind) =>
       run(`delete ${kind} other --wait=false`),
     ),
     ...["service", "serviceaccount"].map((kind) =>
@@ -127,8 +136,10 @@ export const denied: Readonly<Record<string, readonly PolicyCase[]>> = {
     create("a budget", object("policy/v1", "PodDisruptionBudget", { spec: { selector: {} } })),
     create("a StatefulSet", statefulSet({}, {}, { app: "other" })),
   ],
+  "may not look like members": [create("a member's label", cronJob({}, {}, { labels }))],
   "only what a member needs": [
     ["apps", "statefulsets", "create"],
+    ["batch", "cronjobs", "create"],
     ["", "pods", "delete"],
     ["coordination.k8s.io", "leases", "create"],
     ["", "pods", "delete", "other"],
@@ -173,9 +184,14 @@ export const denied: Readonly<Record<string, readonly PolicyCase[]>> = {
     { volumes: [{ name: "root", hostPath: { path: "/" } }] },
     { containers: secured({ privileged: true }) },
     { initContainers: secured({ capabilities: { add: ["SYS_ADMIN"] } }) },
-  ].map((spec) => create(JSON.stringify(spec), statefulSet(spec))),
+  ].flatMap((spec) =>
+    [statefulSet, cronJob].map((make) =>
+      create(`${make.name} ${JSON.stringify(spec)}`, make(spec)),
+    ),
+  ),
   "in the whole Kubernetes cluster": [
     create("a strong ServiceAccount", statefulSet({ serviceAccountName: "strong" })),
+    create("a CronJob with it", cronJob({ serviceAccountName: "strong" })),
     create("its older field", statefulSet({ serviceAccount: "strong" })),
     create(
       "the operator's own",

@@ -14,6 +14,12 @@ import { admitted, denied, existing, statefulSet, type PolicyCase } from "./poli
 
 const ACCOUNT = "system:serviceaccount:metamaster-system:metamaster-operator";
 const quickstart = readFileSync(join(root, "examples/quickstart.yaml"), "utf8");
+const BACKUP = `
+  backup:
+    bucket: { url: s3://backups/meta }
+    schedule: "@daily"
+    drill: { schedule: "@weekly", command: [/check] }
+`;
 
 let helm: Helm;
 let server: ApiServer;
@@ -112,8 +118,12 @@ function expectNothingForbidden(): void {
 }
 
 async function createCluster(): Promise<void> {
-  await server.kubectl(["apply", "-n", "meta", "-f", "-"], quickstart);
+  await server.kubectl(["apply", "-n", "meta", "-f", "-"], `${quickstart}${BACKUP}`);
   await untilReconciled();
+  const states = "jsonpath={.status.backup.state} {.status.drill.state}{.status..message}";
+  expect(await server.kubectl(["get", "mmc", "meta", "-n", "meta", "-o", states])).toMatch(
+    /^Pending Pending/,
+  );
   expectNothingForbidden();
   for (const kind of ["statefulset", "serviceaccount", "role", "rolebinding"]) {
     expect(await get(kind, "meta")).toMatch(/\/meta$/);

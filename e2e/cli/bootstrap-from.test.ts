@@ -14,8 +14,12 @@ const ROWS = 40;
 const KILLS = 6;
 
 /** A member of the cluster that starts from the state of cluster A. */
-function memberOfB(name: string, source = `file://${join(cluster.root, "a")}`): MemberProcess {
-  const more = `bootstrapFrom:\n  url: ${source}\n  member: beta`;
+function memberOfB(
+  name: string,
+  source = `file://${join(cluster.root, "a")}`,
+  target = "",
+): MemberProcess {
+  const more = `bootstrapFrom:\n  url: ${source}\n  member: beta\n  ${target}`;
   return cluster.member(name, { bucket: join(cluster.root, "b"), more });
 }
 
@@ -60,9 +64,12 @@ test("a cluster starts with the state of another, and the two are independent fr
   expect(await keysOf(beta)).toEqual([...rows, "b"]);
 });
 
-test("a bootstrap that is killed several times still copies every row", async () => {
-  const { rows } = await startClusterA();
-  const beta = memberOfB("beta");
+test("a bootstrap to a time that is killed several times still copies the rows up to it", async () => {
+  const { alpha, rows } = await startClusterA();
+  const time = new Date().toISOString();
+  await sleep(2);
+  await put(await alpha.masterUrl(), "later", "of A");
+  const beta = memberOfB("beta", undefined, `time: ${time}`);
   for (let kill = 1; kill <= KILLS; kill++) {
     beta.startKeyValueMaster();
     await sleep(kill * 120);
@@ -124,7 +131,6 @@ test("a bootstrap does not overwrite existing databases", async () => {
 test.each([
   ["its own prefix", (own: string) => own, "overlaps with bucket.url"],
   ["a prefix within its own", (own: string) => `${own}/inner`, "overlaps with bucket.url"],
-  ["another kind of store", () => "s3://bucket/prefix", "expected the same kind of store"],
 ])("a cluster can't start from %s", async (_what, sourceOf, error) => {
   const beta = memberOfB("beta", sourceOf(`file://${join(cluster.root, "b")}`));
   expect((await beta.cli("config", "validate")).err).toContain(error);

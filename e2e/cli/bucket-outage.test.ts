@@ -9,6 +9,7 @@ import { newBucket } from "../servers/stores.ts";
 import { listKeys, put, tryPut } from "./key-value.ts";
 import { type MemberOptions } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
+import { ALL_TESTS } from "../tools/all-tests.ts";
 import { until } from "../tools/wait.ts";
 
 jest.setTimeout(300_000);
@@ -147,14 +148,14 @@ function testOutage(open: () => Promise<TestBucket>, onBucketLoss: "Fence" | "Ho
 }
 
 describe("a bucket folder disappears", () => {
-  testLongOutage(async () => folder());
-  testOutage(async () => folder(), "Fence");
+  if (ALL_TESTS) testLongOutage(async () => folder());
+  if (ALL_TESTS) testOutage(async () => folder(), "Fence");
   testOutage(async () => folder(), "Hold");
 });
 
 for (const name of ["versitygw", "fake-gcs-server"] as const) {
   describeStore(name, `${name} is unreachable`, () => {
-    testLongOutage(() => server(name));
+    if (ALL_TESTS || name === "versitygw") testLongOutage(() => server(name));
     testOutage(() => server(name), "Fence");
   });
 }

@@ -2,6 +2,7 @@ import { createHash } from "node:crypto";
 import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { beforeEach, expect, jest, test } from "@jest/globals";
+import { variants } from "../tools/all-tests.ts";
 import { BucketFolder, type DamageKind } from "./damaged-bucket.ts";
 import { differingFiles, put, untilSameFiles } from "./key-value.ts";
 import { MemberProcess } from "./member-process.ts";
@@ -138,7 +139,7 @@ test("a standby halts at a damaged log entry, and a restore to the slot before i
   });
 });
 
-test.each(["flipped", "missing"] as const)(
+test.each(variants<"flipped" | "missing">(["flipped"], ["missing"]))(
   "a standby halts at a table that is %s and resumes once the table is back",
   async (kind) => {
     await primaryAndOldStandby();

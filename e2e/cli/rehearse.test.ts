@@ -1,4 +1,4 @@
-import { spawnSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { symlinkSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
@@ -34,12 +34,19 @@ const serve = (database: string, on: number): string =>
     const socket = join(cluster.root, "real.sock");
     const server = createServer((client) => client.destroy()).listen(socket);
     const connect = `${process.execPath} -e 'net.connect("${socket}")' 2>/dev/null && exit 9`;
-    const good = await rehearse(`${connect}; touch ${member.data}/rehearsed; ${script}`);
+    // A file that is a mount point is copied for the master, like those in /run/netns.
+    const mounted = join(cluster.root, "mounted");
+    writeFileSync(mounted, "of another program");
+    execFileSync("mount", ["--bind", mounted, mounted]);
+    const good = await rehearse(`${connect}; touch ${member.data}/rehearsed; ${script}`).finally(
+      () => execFileSync("umount", ["--lazy", mounted]),
+    );
     server.close();
     expect(good).toMatchObject({ code: 0 });
     expect(good.out).toContain("opened 1 of 1 databases");
     expect(good.out).toContain("settings: a symbolic link");
     expect(good.out).toContain(`${pidFile}: written`);
+    expect(good.out).not.toContain(mounted);
 
     // The real primary answers the health check of each of them.
     const failures = [

@@ -7,6 +7,7 @@ import { newBucket } from "../servers/stores.ts";
 import { listKeys, put } from "./key-value.ts";
 import { MemberProcess, type MemberOptions } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
+import { variants } from "../tools/all-tests.ts";
 import { untilExited } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
 
@@ -121,13 +122,16 @@ describeStore("versitygw", "signals in a cluster with rows", () => {
     return { member, rows: 3, codes: [0, 8] };
   }
 
-  const roles: readonly (readonly [string, HoldInRole])[] = [
+  // In CI each role gets one of the two signals.
+  const stopped: readonly (readonly [string, HoldInRole])[] = [
     ["waits for its bucket", starting],
     ["is syncing", syncing],
+    ["is fencing", fenced],
+  ];
+  const killed: typeof stopped = [
     ["is a standby", standby],
     ["is promoting", promoting],
     ["is primary", primary],
-    ["is fencing", fenced],
   ];
 
   /** Restarts the member alone and checks that it becomes primary with all rows. */
@@ -139,20 +143,26 @@ describeStore("versitygw", "signals in a cluster with rows", () => {
     await put(await member.masterUrl(), "later", "on");
   }
 
-  test.each(roles)("SIGTERM stops a member that %s, and no row is lost", async (_, hold) => {
-    const { member, rows, codes } = await hold();
-    const ended = await member.stop();
-    expect(ended?.signal).toBeNull();
-    expect(codes).toContain(ended?.code);
-    expect(member.output).not.toMatch(/\n {4}at |unhandled|Unexpected/i);
-    await expectPrimaryWith(member, rows);
-  });
+  test.each(variants(stopped, killed))(
+    "SIGTERM stops a member that %s, and no row is lost",
+    async (_, hold) => {
+      const { member, rows, codes } = await hold();
+      const ended = await member.stop();
+      expect(ended?.signal).toBeNull();
+      expect(codes).toContain(ended?.code);
+      expect(member.output).not.toMatch(/\n {4}at |unhandled|Unexpected/i);
+      await expectPrimaryWith(member, rows);
+    },
+  );
 
-  test.each(roles)("SIGKILL of a member that %s loses no row", async (_, hold) => {
-    const { member, rows } = await hold();
-    await member.end();
-    await expectPrimaryWith(member, rows);
-  });
+  test.each(variants(killed, stopped))(
+    "SIGKILL of a member that %s loses no row",
+    async (_, hold) => {
+      const { member, rows } = await hold();
+      await member.end();
+      await expectPrimaryWith(member, rows);
+    },
+  );
 
   test("SIGKILL of a member that waits for its master to stop leaves no master behind", async () => {
     const member = make("beta", "direct", { more: "stop:\n  grace: 10m\n" });

@@ -3,6 +3,7 @@ import { closeSync, openSync, readdirSync, readFileSync, rmSync, statSync } from
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, jest, test } from "@jest/globals";
+import { variants } from "../tools/all-tests.ts";
 import { listKeys, put } from "./key-value.ts";
 import { MasterContainer } from "./master-container.ts";
 import { KV_MASTER, MemberProcess, METAMASTER, type MemberOptions } from "./member-process.ts";
@@ -129,7 +130,7 @@ test("the master survives a restart of the watchdog", async () => {
   await untilExited(a.pid);
 });
 
-test.each(["SIGKILL", "SIGSTOP"] as const)(
+test.each(variants<NodeJS.Signals>(["SIGSTOP"], ["SIGKILL"]))(
   "the sidecar stops its master when the watchdog is down for a whole lease after %s",
   async (signal) => {
     const a = await primary("alpha", { lease: "6s" });

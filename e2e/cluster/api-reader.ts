@@ -7,6 +7,7 @@ const CALL_MS_MAX = 10_000;
 /** The API group and the plural of each kind. */
 const KINDS = {
   clusterrolebinding: "apis/rbac.authorization.k8s.io/v1 clusterrolebindings",
+  cronjob: "apis/batch/v1 cronjobs",
   event: "api/v1 events",
   lease: "apis/coordination.k8s.io/v1 leases",
   node: "api/v1 nodes",

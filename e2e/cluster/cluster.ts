@@ -35,8 +35,11 @@ export interface FrozenPod {
   thaw(): Promise<void>;
 }
 
-/** What a node and its pods can be disconnected from. `host` stands for servers of the test. */
-export type Peer = "everything" | "api-server" | "host";
+/**
+ * What a node and its pods can be disconnected from. `host` stands for servers of the test, and
+ * `members` for the port of the successor's connection.
+ */
+export type Peer = "everything" | "api-server" | "host" | "members";
 
 export interface ClusterNode {
   /** The name of the Node object. */

@@ -1,7 +1,8 @@
-import { spawn } from "node:child_process";
+import { spawn, type ChildProcessByStdio } from "node:child_process";
 import { chmod, mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { delimiter, join, resolve } from "node:path";
+import type { Readable } from "node:stream";
 import { buildPrograms } from "./programs.ts";
 
 const program = resolve("dist/bin/kubectl-metamaster");
@@ -30,14 +31,19 @@ export class KubectlPlugin {
     return new KubectlPlugin(folder, kubeconfig);
   }
 
-  async run(...args: string[]): Promise<PluginResult> {
+  /** For a command that runs until it is ended. */
+  start(...args: string[]): ChildProcessByStdio<null, Readable, Readable> {
     const path = [this.#folder, process.env["PATH"]].join(delimiter);
-    const child = spawn(process.execPath, [program, ...args], {
+    return spawn(process.execPath, [program, ...args], {
       cwd: this.#folder,
       env: { ...process.env, KUBECONFIG: this.#kubeconfig, PATH: path },
       stdio: ["ignore", "pipe", "pipe"],
       timeout: RUN_MS_MAX,
     });
+  }
+
+  async run(...args: string[]): Promise<PluginResult> {
+    const child = this.start(...args);
     let [out, err] = ["", ""];
     child.stdout.on("data", (text) => (out += String(text)));
     child.stderr.on("data", (text) => (err += String(text)));

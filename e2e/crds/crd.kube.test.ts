@@ -154,7 +154,7 @@ describe("the API server refuses", () => {
           { ...container("master"), ports: [{ containerPort: 8400 }] },
         ],
       },
-      /ports: Invalid value: .*must not contain a containerPort from 8400 .* another port/,
+      /ports: Invalid value: .*must not contain a containerPort from 8399 .* another port/,
     ],
     [
       "an init container with the port of the sidecar",
@@ -162,11 +162,11 @@ describe("the API server refuses", () => {
         "spec.template.spec.initContainers": [
           {
             ...container("first"),
-            ports: [{ containerPort: 1 }, { containerPort: 8400, protocol: "TCP" }],
+            ports: [{ containerPort: 1 }, { containerPort: 8399, protocol: "TCP" }],
           },
         ],
       },
-      /ports: Invalid value: .*must not contain a containerPort from 8400 .* another port/,
+      /ports: Invalid value: .*must not contain a containerPort from 8399 .* another port/,
     ],
     [
       "separate process namespaces",
@@ -204,6 +204,17 @@ describe("the API server refuses", () => {
       "a fraction of a second",
       { "spec.failover": { leaseDuration: "15500ms" } },
       /leaseDuration must be whole seconds/,
+    ],
+    ["a tiny detection", { "spec.failover": { detection: "100ms" } }, /0s or at least 300ms/],
+    [
+      "tails without a successor",
+      { "spec.failover": { detection: "0ms" }, "spec.barrier": { waitFor: "Standby" } },
+      /Standby needs a successor/,
+    ],
+    [
+      "tails with a long delay",
+      { "spec.wal": { maxDelay: "11s" }, "spec.barrier": { waitFor: "Standby" } },
+      /lower wal.maxDelay/,
     ],
     ["too little space for WALs", { "spec.wal": { maxRetained: "1MiB" } }, /between 16MiB and/],
     [

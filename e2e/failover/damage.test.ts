@@ -7,6 +7,7 @@ import type { MemberProcess } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
 import { buildTestMaster } from "../rocksdb/build-program.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
+import { variants } from "../tools/all-tests.ts";
 import { until } from "../tools/wait.ts";
 import { progressOf, verifyRows } from "./test-master.ts";
 
@@ -23,9 +24,6 @@ beforeAll(async () => {
 /** Each value of each dimension at least once. The simulator runs all cells. */
 const sample: readonly Cell[] = (
   [
-    ["Wal", "Bit", "Standby", "Failover"],
-    ["Wal", "Removed", "Primary", "Failover"],
-    ["Wal", "Bit", "Opening", "MasterRestart"],
     ["Wal", "Removed", "Opening", "Switchover"],
     ["Wal", "Bit", "Bucket", "NewMember"],
     ["Manifest", "Zeros", "Standby", "Switchover"],
@@ -37,6 +35,12 @@ const sample: readonly Cell[] = (
     ["OwnState", "Bit", "Primary", "MemberRestart"],
   ] as const
 ).map(([file, fault, place, event]) => ({ file, fault, place, event }));
+
+const moreWals: readonly Cell[] = [
+  { file: "Wal", fault: "Bit", place: "Standby", event: "Failover" },
+  { file: "Wal", fault: "Removed", place: "Primary", event: "Failover" },
+  { file: "Wal", fault: "Bit", place: "Opening", event: "MasterRestart" },
+];
 
 test("the sample has each value of the table", () => {
   for (const [name, values] of Object.entries(dimensions))
@@ -51,7 +55,7 @@ const nameOf = (cell: Cell): string => Object.values(cell).join(" ");
 const isReal = ({ file, place }: Cell): boolean => file !== "ExtraFile" || place !== "Primary";
 const chosen =
   pattern === undefined
-    ? sample
+    ? variants(sample, moreWals)
     : cells.filter((cell) => isReal(cell) && new RegExp(pattern).test(nameOf(cell)));
 
 const NOTE = "The master never changes this file.\n".repeat(20);
@@ -154,6 +158,13 @@ function killMaster(member: MemberProcess): void {
   if (pid > 1) process.kill(pid, "SIGKILL");
 }
 
+/** A standby that is still repairing its disk can't take over. Other failures start a master. */
+async function switchOver(primary: MemberProcess): Promise<void> {
+  const isTried = async (): Promise<boolean> =>
+    !(await primary.cli("switchover")).err.includes("No standby answers");
+  await until("a standby answers", isTried, { details });
+}
+
 /** True if a master starts again. */
 async function run(
   { event, place }: Cell,
@@ -162,7 +173,7 @@ async function run(
 ): Promise<boolean> {
   const victim = place === "Standby" ? standby : primary;
   if (event === "Failover") await primary.end();
-  else if (event === "Switchover") await primary.cli("switchover");
+  else if (event === "Switchover") await switchOver(primary);
   else if (event === "MasterRestart") killMaster(primary);
   else if (event === "MemberRestart") {
     await victim.end();

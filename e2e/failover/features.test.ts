@@ -7,7 +7,7 @@ import { installBinding, rocksdbjni, rocksdict } from "../rocksdb/other-language
 import { installedOrSkipped } from "../tools/installed.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
 import { progressOf, verifyRows } from "./test-master.ts";
-import { ALL_TESTS } from "../tools/all-tests.ts";
+import { ALL_TESTS, variants } from "../tools/all-tests.ts";
 import { until } from "../tools/wait.ts";
 
 jest.setTimeout(120_000);
@@ -29,18 +29,22 @@ const small = "--write-buffer=65536 --table-bytes=32768";
 
 /** The flags of the test master. `DIR` stands for the data directory of the member. */
 const features: Readonly<Record<string, string>> = {
-  "created and dropped column families": `--cfs=3 --add-cf=40 --drop-cf ${small}`,
   "a compressed WAL": `--wal-compression ${small}`,
   "two-phase commit": `--2pc ${small}`,
-  "atomic flush": `--cfs=3 --atomic-flush ${small}`,
   "blob files, merge and delete range": `--blob --merge --delete-range ${small}`,
-  ingestion: `--ingest=50 ${small}`,
-  "a small MANIFEST and kAbsoluteConsistency": `--max-manifest=2000 --absolute-consistency ${small}`,
-  "a separate WAL directory": `--wal-dir=DIR/wal ${small}`,
   "a disabled WAL": "--disable-wal --flush=20",
 };
 
-test.each(Object.entries(features))(
+/** In CI, sync-barrier.test.ts has a takeover with these. */
+const otherFeatures: typeof features = {
+  "created and dropped column families": `--cfs=3 --add-cf=40 --drop-cf ${small}`,
+  "atomic flush": `--cfs=3 --atomic-flush ${small}`,
+  ingestion: `--ingest=50 ${small}`,
+  "a small MANIFEST and kAbsoluteConsistency": `--max-manifest=2000 --absolute-consistency ${small}`,
+  "a separate WAL directory": `--wal-dir=DIR/wal ${small}`,
+};
+
+test.each(variants(Object.entries(features), Object.entries(otherFeatures)))(
   "a takeover and a restore keep every acknowledged row with %s",
   async (name, flags) => {
     if (program === undefined) return;
@@ -105,12 +109,12 @@ async function loseEachAfterPromotion(
   }
 }
 
-test.each([
-  "--cfs=3 --track-wals",
-  "--cfs=3 --no-flush-on-open --wal-compression",
-  "--absolute-consistency",
-  "--cfs=3 --2pc",
-])(
+test.each(
+  variants(
+    ["--cfs=3 --track-wals", "--cfs=3 --no-flush-on-open --wal-compression"],
+    ["--absolute-consistency", "--cfs=3 --2pc"],
+  ),
+)(
   "machines that are lost right after their promotion lose no acknowledged row (%s)",
   async (flags) => {
     if (program === undefined) return;
@@ -154,15 +158,17 @@ test("with RocksDB 11.1 in Java and two-phase commit, OnSync protects rows right
   await loseEachAfterPromotion(members);
 });
 
-test("with RocksDB 9.8 in Python, OnSync protects rows right after a promotion", async () => {
-  if (pythonPath === undefined) return;
-  const master = new URL("binding_master.py", import.meta.url).pathname;
-  const more = "durability: OnSync";
-  const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name, { more }));
-  for (const member of members)
-    member.start("env", `PYTHONPATH=${pythonPath}`, "python3", master, member.database);
-  await loseEachAfterPromotion(members);
-});
+// The next two tests have a master in Python too, which opens with kAbsoluteConsistency.
+if (ALL_TESTS)
+  test("with RocksDB 9.8 in Python, OnSync protects rows right after a promotion", async () => {
+    if (pythonPath === undefined) return;
+    const master = new URL("binding_master.py", import.meta.url).pathname;
+    const more = "durability: OnSync";
+    const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name, { more }));
+    for (const member of members)
+      member.start("env", `PYTHONPATH=${pythonPath}`, "python3", master, member.database);
+    await loseEachAfterPromotion(members);
+  });
 
 const SHARDS = ALL_TESTS ? 200 : 10;
 

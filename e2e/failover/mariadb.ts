@@ -37,13 +37,17 @@ export function requireMariadb(): Promise<string | undefined> {
   return installedOrSkipped("MariaDB", installMariadb());
 }
 
-const socketOf = (member: MemberProcess): string => join(member.directory, "sql.sock");
+export const socketOf = ({ directory }: Pick<MemberProcess, "directory">): string =>
+  join(directory, "sql.sock");
 
-/** Starts a member whose master is MariaDB with a binlog, and a database `meta` on RocksDB. */
-export function startMariadb(usr: string, member: MemberProcess): void {
+/**
+ * Starts a member whose master is MariaDB with a binlog, and a database `meta` on RocksDB.
+ * `installWith` precedes the command that fills an empty data directory.
+ */
+export function startMariadb(usr: string, member: MemberProcess, installWith = ""): void {
   const { data, directory } = member;
   const common = `--no-defaults --basedir=${usr} --datadir=${data} --user=root --skip-innodb --default-storage-engine=aria`;
-  const install = `${usr}/bin/mariadb-install-db ${common} --auth-root-authentication-method=normal --skip-test-db`;
+  const install = `${installWith} ${usr}/bin/mariadb-install-db ${common} --auth-root-authentication-method=normal --skip-test-db`;
   const server = [
     `${usr}/sbin/mariadbd ${common} --skip-networking --socket=${socketOf(member)}`,
     `--pid-file=${directory}/sql.pid --plugin-dir=${usr}/lib/mysql/plugin`,

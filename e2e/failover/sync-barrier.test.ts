@@ -8,6 +8,7 @@ import type { MemberProcess } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
 import { buildStaticTestMaster, buildTestMaster } from "../rocksdb/build-program.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
+import { variants } from "../tools/all-tests.ts";
 import { killTree, signalTree } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
 import { progressOf } from "./test-master.ts";
@@ -110,18 +111,21 @@ const displacements: Readonly<Record<string, (wal: string) => void>> = {
   },
 };
 
-test.each(Object.keys(displacements))("no row is lost if the live WAL is %s", async (how) => {
-  if (program === undefined) return;
-  const [primary, standby] = await startPair();
-  const wals = readdirSync(primary.database).filter((name) => name.endsWith(".log"));
-  displacements[how]?.(join(primary.database, wals.toSorted().at(-1) ?? ""));
-  await setTimeout(1000);
-  killTree(primary.pid);
-  await primary.ended;
-  const { acknowledged } = progressOf(primary);
-  await untilAcknowledged(standby, acknowledged + 1);
-  expect(progressOf(standby).opens[0]).toBeGreaterThanOrEqual(acknowledged);
-});
+test.each(variants(["replaced by a copy"], ["removed", "moved away"]))(
+  "no row is lost if the live WAL is %s",
+  async (how) => {
+    if (program === undefined) return;
+    const [primary, standby] = await startPair();
+    const wals = readdirSync(primary.database).filter((name) => name.endsWith(".log"));
+    displacements[how]?.(join(primary.database, wals.toSorted().at(-1) ?? ""));
+    await setTimeout(1000);
+    killTree(primary.pid);
+    await primary.ended;
+    const { acknowledged } = progressOf(primary);
+    await untilAcknowledged(standby, acknowledged + 1);
+    expect(progressOf(standby).opens[0]).toBeGreaterThanOrEqual(acknowledged);
+  },
+);
 
 const small = "--write-buffer=65536 --table-bytes=32768";
 const masters: Readonly<Record<string, Master>> = {

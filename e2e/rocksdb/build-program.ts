@@ -13,7 +13,8 @@ const FLAGS = ["-std=c++17", "-O1", "-Wall", "-Wextra"];
 const LIBRARIES = ["-lrocksdb", "-lpthread"];
 const STATIC_LIBRARIES = ["-static", ...LIBRARIES, "-lsnappy", "-llz4", "-lzstd", "-lbz2", "-lz"];
 
-const folder = dirname(fileURLToPath(import.meta.url));
+/** The folder of the sources, also if this file runs from `dist`. */
+const folder = dirname(fileURLToPath(import.meta.url)).replace(/\/dist(\/e2e\/rocksdb)$/, "$1");
 const root = join(folder, "..", "..");
 
 /** Returns the path of the compiled test master. */

@@ -9,7 +9,7 @@ import { aptInstall, onPath } from "../tools/apt.ts";
 const run = promisify(execFile);
 const DOWNLOAD_MS_MAX = 300_000;
 
-/** A RocksDB binding that is not on npm. */
+/** A RocksDB binding or another library that is not on npm. */
 export interface Binding {
   readonly name: string;
   /** The Debian package of each program that it needs. */

@@ -262,7 +262,8 @@ prototype.put = async function (...args) {
   await file.datasync().finally(() => file.close());
 };`;
 
-scenario.concurrent(
+// In CI, MariaDB loses a machine with OnSync.
+scenario.slow(
   "with OnSync, an unmodified master that syncs its writes loses none in a crash",
   async () => {
     const synced = await MetaCluster.create(cluster, store, "synced", {
@@ -304,7 +305,21 @@ scenario.concurrent("with OnSync, a master without the library is reported", asy
   await bare.delete();
 });
 
-scenario.concurrent("with OnSync, a master keeps its file capabilities", async () => {
+scenario.concurrent("a cluster can start with the state of another one", async () => {
+  const rows = await readRows(meta);
+  const copy = await MetaCluster.create(cluster, store, "copy", {
+    replicas: 2,
+    spec: { bootstrap: { from: { url: meta.bucket.url } } },
+  });
+  await copy.apply();
+  await copy.untilStable(2);
+  expect(await missingRows(copy, rows)).toEqual([]);
+  await writeRows(copy);
+  await meta.untilStable(3);
+  await copy.delete();
+});
+
+scenario.slow("with OnSync, a master keeps its file capabilities", async () => {
   await loadCapabilityImage(cluster);
   const library = "/run/metamaster-sync/sync-barrier.so";
   await cluster.kubectl(["create", "configmap", "preload", `--from-literal=libraries=${library}`]);
@@ -333,20 +348,6 @@ scenario.concurrent("with OnSync, a master keeps its file capabilities", async (
   // Bit 10 is NET_BIND_SERVICE.
   expect(status).toContain("0000000000000400");
   await capable.delete();
-});
-
-scenario.concurrent("a cluster can start with the state of another one", async () => {
-  const rows = await readRows(meta);
-  const copy = await MetaCluster.create(cluster, store, "copy", {
-    replicas: 2,
-    spec: { bootstrap: { from: { url: meta.bucket.url } } },
-  });
-  await copy.apply();
-  await copy.untilStable(2);
-  expect(await missingRows(copy, rows)).toEqual([]);
-  await writeRows(copy);
-  await meta.untilStable(3);
-  await copy.delete();
 });
 
 scenario.slow("a standby takes over from a primary whose volume is full", async () => {

@@ -73,6 +73,8 @@ export interface MetaClusterOptions {
   readonly replicas?: number;
   /** Additional fields of the spec. */
   readonly spec?: object;
+  /** Default: no successor, because a busy machine stalls a sidecar for seconds. */
+  readonly detection?: string;
   readonly masterImage?: string;
   /** Additional fields of the master's container. */
   readonly master?: object;
@@ -106,6 +108,8 @@ interface Condition {
 interface Resource {
   readonly metadata: { readonly generation: number };
   readonly status?: {
+    readonly successor?: { readonly member?: string };
+    readonly lastFailover?: { readonly to: string; readonly cause: string };
     readonly primary?: string;
     readonly readyReplicas?: number;
     readonly replicas?: number;
@@ -194,7 +198,7 @@ export class MetaCluster {
 
   manifest(changes: object = {}): object {
     const { replicas = 3, spec = {}, masterImage = MASTER_IMAGE } = this.#options;
-    const { unmodified, masterModule } = this.#options;
+    const { unmodified, masterModule, detection = "0s" } = this.#options;
     const module = `data:text/javascript,${encodeURIComponent(masterModule ?? "")}`;
     const security = {
       runAsUser: 65532,
@@ -238,6 +242,7 @@ export class MetaCluster {
         },
         volumeClaimTemplate: { spec: { resources: { requests: { storage: "1Gi" } } } },
         failover: {
+          detection,
           leaseDuration: "6s",
           restartGrace: "10s",
         },
@@ -291,6 +296,24 @@ export class MetaCluster {
   /** Returns the pod of the primary according to the status of the resource. */
   async primary(): Promise<string> {
     return (await this.#resource()).status?.primary ?? "";
+  }
+
+  /** Waits until the condition SuccessorReady is True. Returns the successor. */
+  async untilSuccessor(): Promise<string> {
+    return await eventually(`${this.name} has a successor`, async () => {
+      const resource = await this.#resource();
+      const { status, message } = conditionOf(resource, "SuccessorReady") ?? {};
+      if (status !== "True") throw new Error(message);
+      return resource.status?.successor?.member;
+    });
+  }
+
+  /** Waits until the status has the failover to this pod. Returns its cause. */
+  async untilFailoverTo(name: string): Promise<string> {
+    return await eventually(`the status has the failover to ${name}`, async () => {
+      const { to, cause } = (await this.#resource()).status?.lastFailover ?? {};
+      return to === name ? cause : undefined;
+    });
   }
 
   /** Returns the pods that are labelled as primary. The sidecars set the label, not the operator. */
@@ -427,12 +450,16 @@ function stablePrimary(
   return labelled.length === 1 && labelled[0]?.name === status.primary ? status.primary : undefined;
 }
 
-export async function applySecret(cluster: Cluster, secret: string): Promise<void> {
+export async function applySecret(
+  cluster: Cluster,
+  secret: string,
+  name = SECRET_NAME,
+): Promise<void> {
   const stringData = { AWS_ACCESS_KEY_ID: accessKey, AWS_SECRET_ACCESS_KEY: secret };
   const manifest = {
     apiVersion: "v1",
     kind: "Secret",
-    metadata: { name: SECRET_NAME },
+    metadata: { name },
     stringData,
   };
   await cluster.kubectl(["apply", "-f", "-"], JSON.stringify(manifest));

@@ -1,7 +1,10 @@
 import type { V1PodDisruptionBudget } from "@kubernetes/client-node";
 import { expect } from "@jest/globals";
 import type { Cluster } from "../cluster/cluster.ts";
+import { KubectlPlugin } from "../cluster/kubectl-plugin.ts";
+import type { StoreServer } from "../servers/server.ts";
 import { eventually } from "../tools/wait.ts";
+import { backupSpec, outputOf, untilRun } from "./backups/backup-runs.ts";
 import { isEvicted } from "./eviction.ts";
 import { installOperator, MetaCluster } from "./meta-cluster.ts";
 import { missingRows } from "./read-rows.ts";
@@ -10,12 +13,13 @@ import { setUpTestBed } from "./test-bed.ts";
 
 // What an administrator does to a healthy cluster: scale, drain, delete and reinstall.
 let cluster: Cluster;
+let store: StoreServer;
 let meta: MetaCluster;
 
 const scenario = setUpTestBed(3, async (testBed) => {
-  cluster = testBed.cluster;
+  ({ cluster, store } = testBed);
   await installOperator(cluster);
-  meta = await MetaCluster.create(cluster, testBed.store, "meta");
+  meta = await MetaCluster.create(cluster, store, "meta");
   await meta.apply();
   await meta.untilStable(3);
 });
@@ -46,6 +50,27 @@ scenario("no row is lost while the cluster scales from 3 to 2, 1, 0 and back to 
 async function scale(replicas: number): Promise<void> {
   await cluster.kubectl(["scale", "mmc", "meta", `--replicas=${replicas}`]);
 }
+
+scenario(
+  "the plugin makes, lists, tests and deletes a backup, and no member restarts",
+  async () => {
+    const before = await meta.pods();
+    await meta.apply({ backup: await backupSpec(meta, store, "true") });
+    const plugin = await KubectlPlugin.open(cluster.kubeconfig);
+    try {
+      const run = async (...args: string[]): Promise<string> => await outputOf(plugin, ...args);
+      await run("backup", "meta", "--name", "first", "--verify");
+      const [list] = await Promise.all([run("backup", "meta", "--list"), run("drill", "meta")]);
+      expect(list).toContain("first");
+      await run("backup", "meta", "--delete", "first");
+    } finally {
+      await plugin.close();
+    }
+    await untilRun(meta, "drill", "Succeeded");
+    await meta.apply();
+    expect(await meta.pods()).toEqual(before);
+  },
+);
 
 scenario("draining the node of the primary starts with a switchover", async () => {
   const { name, node } = await meta.primaryAndNode();

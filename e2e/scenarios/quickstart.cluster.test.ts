@@ -6,6 +6,7 @@ import { secretKey } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
 import { IMAGE, MASTER_IMAGE } from "./images.ts";
 import { applySecret } from "./meta-cluster.ts";
+import { checkHistoryCommands } from "./plugin-history.ts";
 import { setUpTestBed } from "./test-bed.ts";
 import { eventually } from "../tools/wait.ts";
 
@@ -23,6 +24,8 @@ const scenario = setUpTestBed(2, async (testBed) => {
     ["image: metamaster-kv-master:latest", `image: ${MASTER_IMAGE}`],
     ["url: s3://my-bucket/meta", `url: ${url}`],
     ["region: eu-central-1", `region: us-east-1\n    endpoint: ${endpoint}`],
+    // Five members start at once on a busy machine, which stalls a sidecar for seconds.
+    ["\nspec:\n", "\nspec:\n  failover: { detection: 12s }\n"],
     ["storage: 10Gi", "storage: 1Gi"],
   ]);
 });
@@ -81,6 +84,7 @@ scenario("the commands of the quick start create three members, then five", asyn
   expect(lines.map(({ words }) => words[0])).toEqual(["helm", "kubectl", "kubectl", "kubectl"]);
   for (const line of lines) await run(line);
   await untilReady(5);
+  await cluster.kubectl(["wait", "mmc/meta", "--for=condition=SuccessorReady", "--timeout=90s"]);
   const conditions = await cluster.kubectl([
     "get",
     "mmc",
@@ -100,7 +104,7 @@ scenario("the commands of the quick start create three members, then five", asyn
   ]);
   expect(status).toMatch(/^role +Primary/m);
   expect(conditions.trim()).toBe(
-    "Ready=True PrimaryElected=True Replicating=True BucketReachable=True AcknowledgedWritesDurable=False Progressing=False Degraded=False Spread=False",
+    "Ready=True PrimaryElected=True Replicating=True BucketReachable=True AcknowledgedWritesDurable=False Progressing=False Degraded=False Spread=False SuccessorReady=True",
   );
 });
 
@@ -112,9 +116,14 @@ scenario("kubectl metamaster shows, controls and reports the cluster", async () 
       ["meta in default: ready", expect.stringMatching(/^meta-\d is primary\. 5 of 5 members/)],
       0,
     ]);
+    expect(out).toMatch(/^Successor +meta-\d is the successor/m);
     const target = /^(meta-\d) +Standby/m.exec(out)?.[1] ?? "";
     expect((await plugin.run("promote", "meta", target)).out).toContain(`${target} is primary`);
     expect((await plugin.run("checkpoint", "meta")).out).toContain("checkpoint written at slot");
+    await checkHistoryCommands(cluster, plugin, target);
+    const plan = await plugin.run("restore", "meta", "--time", new Date().toISOString());
+    expect(plan.out).toMatch(/^This returns meta to slot \d+.*Nothing was changed/s);
+    expect((await plugin.run("release", "meta", "--accept-loss")).err).toContain("ReleaseRefused");
     expect((await plugin.run("logs")).out).toMatch(/^[\d:.]+ meta-4\/metamaster Syncing/m);
     await plugin.run("report", "--file=report.txt");
     const report = await plugin.file("report.txt");

@@ -110,13 +110,16 @@ scenario.slow("MariaDB and Restate lose no row when a node is cut off", async ()
   });
 });
 
-scenario("MariaDB and Restate acknowledge no row when they wake up after their lease", async () => {
-  let acknowledged: readonly string[] = [];
-  await expectNoLostRow("primary frozen", async (workloads) => {
-    acknowledged = (await Promise.all(workloads.map(freezeAndWakeMaster))).flat();
-  });
-  expect(acknowledged).toEqual([]);
-});
+scenario.slow(
+  "MariaDB and Restate acknowledge no row when they wake up after their lease",
+  async () => {
+    let acknowledged: readonly string[] = [];
+    await expectNoLostRow("primary frozen", async (workloads) => {
+      acknowledged = (await Promise.all(workloads.map(freezeAndWakeMaster))).flat();
+    });
+    expect(acknowledged).toEqual([]);
+  },
+);
 
 /** Returns the new rows that the woken master has acknowledged. */
 async function freezeAndWakeMaster(workload: Workload): Promise<readonly string[]> {
@@ -259,7 +262,7 @@ async function create(server: ThirdPartyServer, store: StoreServer): Promise<Met
       ...server.spec,
       durability: IS_ASYNC ? "Async" : server.durability,
       // A shorter lease could expire on a busy machine without a fault.
-      failover: { leaseDuration: "15s" },
+      failover: { leaseDuration: "15s", detection: "0s" },
       // The kubelet kills a frozen sidecar after the pod's grace period, which this makes longer.
       // On a busy machine the new primary can need two minutes for its first rows.
       stop: { shipTimeout: "4m" },

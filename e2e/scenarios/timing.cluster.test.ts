@@ -13,6 +13,8 @@ import { setUpTestBed } from "./test-bed.ts";
 // These scenarios measure how long writes are interrupted and what an idle operator does. Other tests
 // on the same machine would distort the results, so this file runs alone.
 const NODES = [1, 2, 3];
+/** Longer than the default, because the whole Kubernetes cluster shares two cores. */
+const DETECTION = "4s";
 const RESOURCES = ALL_TESTS ? 300 : 30;
 const RECONCILE_MS_MAX = 600_000;
 const SETTLE_MS = 10_000;
@@ -24,7 +26,7 @@ let meta: MetaCluster;
 const scenario = setUpTestBed(NODES.length, async (testBed) => {
   cluster = testBed.cluster;
   await installOperator(cluster);
-  meta = await MetaCluster.create(cluster, testBed.store, "meta");
+  meta = await MetaCluster.create(cluster, testBed.store, "meta", { detection: DETECTION });
 });
 
 scenario("a new cluster shows three members and healthy conditions", async () => {
@@ -40,6 +42,7 @@ scenario("a new cluster shows three members and healthy conditions", async () =>
     BucketReachable: "True Reachable",
     Progressing: "False Stable",
     Degraded: "False AsExpected",
+    SuccessorReady: "True Named",
   };
   for (const [type, expected] of Object.entries(conditions))
     await meta.untilCondition(type, expected);
@@ -93,20 +96,23 @@ scenario("a declared switchover makes the target primary", async () => {
   await meta.untilStable(3);
 });
 
-scenario("a standby takes over when the node of the primary is disconnected", async () => {
+scenario("the successor takes over when the node of the primary is disconnected", async () => {
   const { name, node } = await meta.primaryAndNode();
+  let next = "";
   await whileServing(
     meta,
     "node disconnected",
     async (client) => {
+      await meta.untilSuccessor();
       await whileDisconnected(node, ["everything"], async () => {
-        await meta.untilOtherPrimary(name);
+        next = await meta.untilOtherPrimary(name);
         await client.untilAcknowledged();
       });
     },
-    { goalMs: 9000 },
+    { goalMs: 6500 },
   );
   await meta.untilStable(3);
+  expect(await meta.untilFailoverTo(next)).toBe("PrimarySilent");
 });
 
 scenario("new members restore their databases from the bucket", async () => {

@@ -16,6 +16,8 @@ export type Fault =
   | { readonly kind: "stallPuts" }
   /** Each PUT request reaches the server this much later. */
   | { readonly kind: "latePuts"; readonly delayMs: () => number }
+  /** Each PUT, GET and HEAD request reaches the server this much later. */
+  | { readonly kind: "late"; readonly delayMs: () => number }
   /** The connection is reset before the request reaches the server. */
   | { readonly kind: "reset" }
   /** The response arrives at this rate. */
@@ -24,6 +26,8 @@ export type Fault =
   | { readonly kind: "cut"; readonly afterBytes: number }
   /** The proxy responds instead of the server. */
   | { readonly kind: "answer"; readonly status: number; readonly body: string };
+
+const LATE = { latePuts: /^PUT /, late: /^(PUT|GET|HEAD) / };
 
 /** A TCP proxy in front of an object store that injects network faults. */
 export class FaultProxy {
@@ -112,7 +116,7 @@ export class FaultProxy {
       if (fault.kind === "stallPuts" && chunk.subarray(0, 4).toString() === "PUT ")
         fault = { kind: "swallow" };
       if (fault.kind === "swallow") return;
-      if (fault.kind === "latePuts" && chunk.subarray(0, 4).toString() === "PUT ") {
+      if ("delayMs" in fault && LATE[fault.kind].test(chunk.toString("latin1", 0, 5))) {
         client.pause();
         setTimeout(() => {
           upstream.write(chunk);

@@ -1,11 +1,12 @@
 /**
  * Installs the programs that the tests need: object stores, the tools and bindings of RocksDB,
- * MariaDB, QEMU and a few small tools. Tests whose program is missing are skipped. Under CI=true
- * that is an error.
+ * MariaDB, Kafka, QEMU and a few small tools. Tests whose program is missing are skipped. Under
+ * CI=true that is an error.
  */
 import { aptInstall, onPath } from "./apt.ts";
 import { installArm64Tools } from "./arm64.ts";
 import { withProgress } from "./progress.ts";
+import { kafka } from "../changes/kafka-broker.ts";
 import { installMariadb } from "../failover/mariadb.ts";
 import { installBinding, rocksdbjni, rocksdict } from "../rocksdb/other-languages.ts";
 import { rocksdbTools } from "../rocksdb/rocksdb-tools.ts";
@@ -13,6 +14,9 @@ import { buildServers } from "../servers/build-servers.ts";
 
 /** The Debian package of each program. */
 const PACKAGES = {
+  chromium: "chromium",
+  ip: "iproute2",
+  nft: "nftables",
   openssl: "openssl",
   "musl-gcc": "musl-tools",
   setcap: "libcap2-bin",
@@ -34,7 +38,7 @@ async function installPackages(): Promise<string[]> {
   await withProgress("MariaDB", installMariadb()).catch((error: unknown) =>
     problems.push(`MariaDB: ${String(error)}`),
   );
-  for (const binding of [rocksdbjni, rocksdict])
+  for (const binding of [rocksdbjni, rocksdict, kafka])
     await withProgress(binding.name, installBinding(binding)).catch((error: unknown) =>
       problems.push(`${binding.name}: ${String(error)}`),
     );

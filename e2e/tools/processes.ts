@@ -25,7 +25,7 @@ function parentOf(pid: number): number | undefined {
 }
 
 /** Returns a process and its descendants, parents first. */
-function processTree(root: number): number[] {
+export function processTree(root: number): number[] {
   const children = new Map<number, number[]>();
   for (const name of readdirSync("/proc")) {
     const pid = Number(name);

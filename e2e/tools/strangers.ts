@@ -10,6 +10,8 @@ export interface Target {
   readonly limit: number;
   /** The address that the strangers come from. */
   readonly from?: (connection: number) => string;
+  /** What each connection starts with, before TLS. */
+  readonly preamble?: () => Buffer;
   /** The valid request that costs the server the most. */
   readonly request: string;
   /** A valid request whose answer takes long, if there is one. */
@@ -92,6 +94,7 @@ export function misbehave(
       typeof at === "string"
         ? connect(at)
         : connect({ host: "127.0.0.1", port: at, localAddress: from(index), noDelay: true });
+    if (target.preamble !== undefined) plain.write(target.preamble());
     const socket = isTls ? connectTls({ socket: plain, rejectUnauthorized: false }) : plain;
     sockets.add(socket);
     plain.once("connect", () => ++made >= connections && begun.resolve());

@@ -1,8 +1,8 @@
 /**
  * `make demo`: three members share a `file://` bucket while a client writes without pause. The
- * primary is killed and comes back, another member takes over, a fourth joins. At the end every
- * acknowledged row is read back from the primary and from a restored copy. The exit code is 0 only
- * if none is missing.
+ * primary is killed, its successor takes over, it comes back, a fourth joins. Rows are deleted by
+ * mistake, found, and brought back. At the end every acknowledged row is read back from the primary
+ * and from a restored copy. The exit code is 0 only if none is missing.
  */
 import { spawn } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
@@ -13,10 +13,11 @@ import { freePort } from "../../e2e/tools/free-port.ts";
 import { until } from "../../e2e/tools/wait.ts";
 import { DemoMember, metamaster, type MemberStatus } from "./member.ts";
 import { bold, green, Panel, red, type PanelRow } from "./panel.ts";
-import { compare, Writer, type Comparison } from "./writer.ts";
+import { compare, deleteRows, Writer, type Comparison } from "./writer.ts";
 
 const KV_MASTER = new URL("../kv-master/src/main.js", import.meta.url).pathname;
 const POLL_MS = 50;
+const MISTAKES = 50;
 
 class Demo {
   readonly #root = mkdtempSync(join(tmpdir(), "metamaster-demo-"));
@@ -42,7 +43,9 @@ class Demo {
       await this.#restart(first);
       await this.#switchOver(second, first);
       await this.#addMember();
-      return await this.#readBack(first, failover);
+      await this.#writer.stop();
+      const mistake = await this.#deleteByMistake(first);
+      return await this.#readBack(await this.#undo(first, mistake), failover);
     } finally {
       this.#polling = false;
       await polling;
@@ -79,6 +82,11 @@ class Demo {
 
   /** Kills it as the loss of its machine would, and returns the next primary. */
   async #killPrimary(primary: DemoMember): Promise<DemoMember> {
+    const successor = await until(
+      `${primary.name} names a successor`,
+      () => this.#statuses.get(primary)?.successor,
+    );
+    this.#panel.say(`${successor} is the successor: it takes over after 3 s without a ping.`);
     this.#panel.say(bold(`${primary.name} is killed: its master and its sidecar.`));
     const epoch = this.#statuses.get(primary)?.epoch ?? 0;
     this.#writer.takeGapMs();
@@ -115,10 +123,41 @@ class Demo {
     await sleep(1500);
   }
 
-  async #readBack(primary: DemoMember, failover: MemberStatus["lastFailover"]): Promise<boolean> {
-    await this.#writer.stop();
+  /** Returns the slot of the first deletion, found as a person would find it. */
+  async #deleteByMistake(primary: DemoMember): Promise<number> {
+    this.#panel.say(bold(`The client stops. A script deletes ${MISTAKES} rows by mistake.`));
     const { acknowledged } = this.#writer;
-    this.#panel.say(bold(`The client stops. Reading back ${acknowledged.size} acknowledged rows.`));
+    await deleteRows(primary.masterUrl, [...acknowledged].slice(0, MISTAKES));
+    const { missing } = await compare(primary.masterUrl, acknowledged);
+    this.#panel.say(red(`${missing.length} acknowledged rows are missing.`));
+    const found = await this.#show(primary, ["changes", "--since", "1m", "--op", "delete"]);
+    const deletions = found.match(/^\d+ .* delete .*$/gm) ?? [];
+    const [first] = deletions;
+    if (first === undefined) throw new Error(`changes has found no deletion:\n${found}`);
+    this.#panel.say(first);
+    this.#panel.say(`... and ${deletions.length - 1} more`);
+    await sleep(1500);
+    return Number.parseInt(first, 10);
+  }
+
+  /** Returns the next primary. */
+  async #undo(primary: DemoMember, mistake: number): Promise<DemoMember> {
+    const epoch = this.#statuses.get(primary)?.epoch ?? 0;
+    await this.#show(primary, ["restore", "--in-place", "--slot", String(mistake - 1), "--yes"]);
+    const next = await this.#primaryAfter(epoch);
+    this.#panel.say(`The cluster is back before the mistake. ${next.name} is primary.`);
+    return next;
+  }
+
+  /** Shows a command, and returns its output. */
+  #show(member: DemoMember, args: readonly string[]): Promise<string> {
+    this.#panel.say(bold(`$ metamaster ${args.join(" ")}`));
+    return metamaster([...args, "--config", member.configFile]);
+  }
+
+  async #readBack(primary: DemoMember, failover: MemberStatus["lastFailover"]): Promise<boolean> {
+    const { acknowledged } = this.#writer;
+    this.#panel.say(bold(`Reading back ${acknowledged.size} acknowledged rows.`));
     const read = await compare(primary.masterUrl, acknowledged);
     const target = join(this.#root, "restored");
     await metamaster(["restore", "--config", primary.configFile, "--to", target]);
@@ -183,7 +222,7 @@ class Demo {
   }
 
   async #untilStandby(member: DemoMember): Promise<void> {
-    await until(`${member.name} follows`, () => this.#statuses.get(member)?.role === "Standby");
+    await until(`${member.name} follows`, () => this.#statuses.get(member)?.canTakeOver);
   }
 
   #count(role: string): number {

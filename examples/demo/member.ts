@@ -6,7 +6,6 @@ import { killTree } from "../../e2e/tools/processes.ts";
 
 const METAMASTER = new URL("../../../sidecar/bin/metamaster.js", import.meta.url).pathname;
 const KV_MASTER = new URL("../kv-master/src/main.js", import.meta.url).pathname;
-const LEASE = "3s";
 
 /** The part of `GET /v1/status` that the demo shows. */
 export interface MemberStatus {
@@ -15,6 +14,8 @@ export interface MemberStatus {
   readonly slot: number;
   readonly lagBytes: number;
   readonly lagSeconds: number;
+  readonly canTakeOver: boolean;
+  readonly successor: string | undefined;
   readonly lastFailover: Readonly<Record<string, number | string>> | undefined;
 }
 
@@ -52,8 +53,8 @@ export class DemoMember {
         "bucket:",
         `  url: file://${join(root, "bucket")}`,
         "bootstrap: New",
-        "election:",
-        `  lease: ${LEASE}`,
+        "peer:",
+        "  address: 127.0.0.1:0",
         "health:",
         `  http: ${member.masterUrl}/healthz`,
         "http:",
@@ -125,6 +126,8 @@ interface RawStatus {
   readonly epoch?: number;
   readonly position?: { readonly slot?: number };
   readonly ship?: { readonly durableLagBytes?: number; readonly durableLagSeconds?: number };
+  readonly canTakeOver?: boolean;
+  readonly successor?: { readonly member?: string };
   readonly lastFailover?: Readonly<Record<string, number | string>>;
 }
 
@@ -135,6 +138,8 @@ function parseStatus(raw: RawStatus): MemberStatus {
     slot: raw.position?.slot ?? -1,
     lagBytes: raw.ship?.durableLagBytes ?? 0,
     lagSeconds: raw.ship?.durableLagSeconds ?? 0,
+    canTakeOver: raw.canTakeOver ?? false,
+    successor: raw.successor?.member,
     lastFailover: raw.lastFailover,
   };
 }

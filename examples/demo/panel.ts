@@ -28,6 +28,7 @@ function roleText(row: PanelRow): string {
 }
 
 function lines(state: PanelState): string[] {
+  const primary = state.rows.find(({ status }) => status?.role === "Primary");
   const members = state.rows.map((row) => {
     const { status } = row;
     const position =
@@ -36,7 +37,8 @@ function lines(state: PanelState): string[] {
       status?.role === "Primary"
         ? `  lag ${(status.lagBytes / 1024).toFixed(1)} KiB, ${status.lagSeconds.toFixed(2)} s`
         : "";
-    return `  ${row.name.padEnd(9)} ${roleText(row)} ${position}${lag}`;
+    const successor = row.name === primary?.status?.successor ? "  successor" : "";
+    return `  ${row.name.padEnd(9)} ${roleText(row)} ${position}${lag}${successor}`;
   });
   return [
     ...members,

@@ -90,6 +90,14 @@ export class Writer {
   }
 }
 
+export async function deleteRows(master: string, rows: readonly number[]): Promise<void> {
+  for (const n of rows) {
+    const answer = await fetch(`${master}/kv/${rowKey(n)}`, { method: "DELETE" });
+    const text = await answer.text();
+    if (!answer.ok) throw new Error(`${rowKey(n)} was not deleted: ${text}`);
+  }
+}
+
 export interface Comparison {
   readonly rows: number;
   readonly missing: readonly number[];

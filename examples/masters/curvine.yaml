@@ -52,6 +52,7 @@ spec:
       secretRef:
         name: meta-bucket
   durability: OnReply
+  # barrier: { waitFor: Standby } # replies then don't wait for a put (docs/operations/successor.md)
   template:
     spec:
       securityContext:

@@ -1,4 +1,9 @@
-import { spawn, type ChildProcessByStdio } from "node:child_process";
+import {
+  spawn,
+  type ChildProcess,
+  type ChildProcessByStdio,
+  type StdioOptions,
+} from "node:child_process";
 import { rmSync } from "node:fs";
 import { mkdtemp } from "node:fs/promises";
 import { request, type IncomingMessage } from "node:http";
@@ -35,6 +40,7 @@ export class KubeApi {
   readonly namespace: string;
   /** The options with which other kubectl commands reach the same namespace. */
   readonly flags: string;
+  readonly flagWords: readonly string[];
   readonly #command: readonly string[];
   readonly #socket: string;
   /** Ends the proxy. Also runs when this process exits. */
@@ -47,7 +53,8 @@ export class KubeApi {
   ) {
     this.#command = command;
     this.namespace = namespace;
-    this.flags = [...command.slice(1), "-n", namespace].join(" ");
+    this.flagWords = [...command.slice(1), "-n", namespace];
+    this.flags = this.flagWords.join(" ");
     this.#socket = socket;
     this.close = close;
   }
@@ -90,6 +97,12 @@ export class KubeApi {
     return await run([...this.#command, "--namespace", this.namespace, ...args], options);
   }
 
+  /** Starts kubectl with the same credentials in the same namespace. */
+  spawn(args: readonly string[], stdio: StdioOptions): ChildProcess {
+    const [program = "", ...options] = this.#command;
+    return spawn(program, [...options, "--namespace", this.namespace, ...args], { stdio });
+  }
+
   async get<T>(path: string, options: RequestOptions = {}): Promise<T> {
     return JSON.parse(await this.text(path, options)) as T;
   }
@@ -102,12 +115,17 @@ export class KubeApi {
     await this.#request("PATCH", path, {}, JSON.stringify(change));
   }
 
+  async create<T>(path: string, object: object): Promise<T> {
+    return JSON.parse(await this.#request("POST", path, {}, JSON.stringify(object))) as T;
+  }
+
   async #request(
     method: string,
     path: string,
     { timeoutMs = REQUEST_MS_MAX }: RequestOptions,
     body?: string,
   ): Promise<string> {
+    const type = method === "PATCH" ? "merge-patch+json" : "json";
     const { status, text } = await new Promise<Answer>((resolve, reject) => {
       const sent = request(
         {
@@ -117,7 +135,7 @@ export class KubeApi {
           signal: AbortSignal.timeout(timeoutMs),
           headers: {
             host: "localhost",
-            ...(body === undefined ? {} : { "content-type": "application/merge-patch+json" }),
+            ...(body === undefined ? {} : { "content-type": `application/${type}` }),
           },
         },
         (response) => void readAnswer(response).then(resolve, fail),
@@ -228,7 +246,7 @@ async function run(
   return output;
 }
 
-function notStarted(program: string, error: Error): Failure {
+export function notStarted(program: string, error: Error): Failure {
   if (error.name === "AbortError") return new Failure("Interrupted.", undefined, error);
   return new Failure(
     `Can't run ${program}: ${messageOf(error)}`,

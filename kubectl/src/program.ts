@@ -1,12 +1,20 @@
 import { Argument, Command, InvalidArgumentError, Option } from "commander";
-import { waitSeconds } from "../../sidecar/src/cli/option-parsers.ts";
+import { addChanges as addChangeStream } from "../../sidecar/src/cli/changes-options.ts";
+import { count, moment, waitSeconds, wholeNumber } from "../../sidecar/src/cli/option-parsers.ts";
+import { addRelease, type ReleaseOptions } from "../../sidecar/src/cli/release-plan.ts";
+import { addUi } from "../../sidecar/src/cli/ui-options.ts";
 import { parseDuration } from "../../sidecar/src/config/units.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
+import { backupCommand, drillCommand, type BackupOptions } from "./commands/backup-command.ts";
 import { checkpointCommand, promoteCommand, restartCommand } from "./commands/change-commands.ts";
 import { logsCommand } from "./commands/logs-command.ts";
+import { podChangesCommand } from "./commands/pod-changes-command.ts";
+import { releaseCommand } from "./commands/pod-release-command.ts";
 import { reportCommand } from "./commands/report-command.ts";
 import { rolloutActions, rolloutCommand, type RolloutAction } from "./commands/rollout-command.ts";
 import { statusCommand } from "./commands/status-command.ts";
+import { undoCommand, type UndoOptions } from "./commands/undo-command.ts";
+import { uiCommand, type UiOptions } from "./commands/ui-command.ts";
 
 /** Runs a command's work with a context made from its options. */
 export type Invoke = (
@@ -25,10 +33,24 @@ export function buildProgram(invoke: Invoke, version: string): Command {
   program.commandsGroup("Inspect:");
   addStatus(program, invoke);
   addLogs(program, invoke);
+  addPodChanges(program, invoke);
+  addUi(program)
+    .argument(...optionalName)
+    .action((name: string | undefined, options: CommonOptions & UiOptions) =>
+      invoke(options, (context) => uiCommand(context, name, options)),
+    );
   addReport(program, invoke, version);
   program.commandsGroup("Change:");
   addChanges(program, invoke);
   addRollout(program, invoke);
+  addRestore(program, invoke);
+  addRelease(program, "Exit codes: 0 released, 4 released but no member takes over, 1 failed.")
+    .argument("<name>", "the cluster")
+    .action((name: string, options: CommonOptions & ReleaseOptions) =>
+      invoke(options, (context) => releaseCommand(context, name, options)),
+    );
+  program.commandsGroup("Back up:");
+  addBackups(program, invoke);
   for (const command of program.commands) addCommonOptions(command);
   return program;
 }
@@ -72,6 +94,22 @@ function addLogs(program: Command, invoke: Invoke): void {
       (name: string | undefined, options: CommonOptions & { follow?: boolean; since: number }) =>
         invoke(options, (context) => logsCommand(context, name, options)),
     );
+}
+
+/** The options are those of `metamaster changes`. They are checked here, and passed on as typed. */
+function addPodChanges(program: Command, invoke: Invoke): void {
+  const command = addChangeStream(program).argument(...optionalName);
+  command.description(
+    `Runs \`metamaster changes\` in a standby's pod, or in another member's if there is no standby.\n\n${command.description()}`,
+  );
+  const typed: string[] = [];
+  for (const option of command.options)
+    command.on(`option:${option.name()}`, (value?: string) => {
+      typed.push(option.required ? `--${option.name()}=${value}` : `--${option.name()}`);
+    });
+  command.action((name: string | undefined, options: CommonOptions) =>
+    invoke(options, (context) => podChangesCommand(context, name, typed)),
+  );
 }
 
 function addReport(program: Command, invoke: Invoke, version: string): void {
@@ -136,6 +174,67 @@ function addRollout(program: Command, invoke: Invoke): void {
     .addOption(timeoutOption(600))
     .action((action: RolloutAction, name: string, options: CommonOptions & { timeout: number }) =>
       invoke(options, (context) => rolloutCommand(context, action, name, options)),
+    );
+}
+
+function addRestore(program: Command, invoke: Invoke): void {
+  program
+    .command("restore")
+    .summary("take the cluster back to an earlier moment")
+    .description(
+      "Undoes all writes after a slot or a time, in the running cluster. It shows its plan, and with --yes prints the command that takes it back.\n\nExit codes: 0 restored, 4 restored but no master serves, 1 failed.",
+    )
+    .argument("<name>", "the cluster")
+    .option("--slot <slot>", "the last slot to keep; `changes` shows the slots", wholeNumber)
+    .addOption(
+      new Option(
+        "--time <time>",
+        "the time to go back to, such as 2026-05-04T12:00:00Z, or 2h ago: 2h",
+      )
+        .argParser(moment)
+        .conflicts("slot"),
+    )
+    .option("--yes", "carry out the plan")
+    .addOption(timeoutOption(600).argParser(count))
+    .action((name: string, options: CommonOptions & UndoOptions, restore: Command) => {
+      if (options.slot === undefined && options.time === undefined)
+        restore.error("error: give --slot or --time");
+      return invoke(options, (context) => undoCommand(context, name, options));
+    });
+}
+
+function addBackups(program: Command, invoke: Invoke): void {
+  const creating = ["name", "verify"];
+  program
+    .command("backup")
+    .summary("make a backup now, or list the backups")
+    .description(
+      "Starts a Job like those of `spec.backup`, waits for it and shows its result. Needs no running member.",
+    )
+    .argument("<name>", "the cluster")
+    .option("--name <backup>", "name the backup; it then never expires")
+    .option("--verify", "also read the objects that it reuses, and repair damaged ones")
+    .addOption(new Option("--list", "list the backups instead").conflicts([...creating, "delete"]))
+    .addOption(
+      new Option(
+        "--delete <backup>",
+        "remove this name instead, so that its backup expires",
+      ).conflicts(creating),
+    )
+    .addOption(timeoutOption(3600).argParser(count))
+    .action((cluster: string, options: CommonOptions & BackupOptions) =>
+      invoke(options, (context) => backupCommand(context, cluster, options)),
+    );
+  program
+    .command("drill")
+    .summary("test the newest backup now")
+    .description(
+      "Starts a Job like those of `spec.backup.drill`, waits for it and shows its result.",
+    )
+    .argument("<name>", "the cluster")
+    .addOption(timeoutOption(3600).argParser(count))
+    .action((cluster: string, options: CommonOptions & { timeout: number }) =>
+      invoke(options, (context) => drillCommand(context, cluster, options)),
     );
 }
 

@@ -1,6 +1,7 @@
 import { approximateDuration } from "../../sidecar/src/config/units.ts";
 import { table } from "../../sidecar/src/cli/console.ts";
 import { wrap, wrapMessage, type Colour, type Paint } from "./paint.ts";
+import type { RunView } from "./run-view.ts";
 import type { Health, StatusView } from "./status-view.ts";
 
 const healthColours: Readonly<Record<Health, Colour>> = {
@@ -94,12 +95,21 @@ function lagText(seconds: number | undefined): string {
 function details(view: StatusView, { nowMs }: TextOptions): [label: string, value: string][] {
   const { bucket, durability, restorable, lastFailover } = view;
   return [
+    ["Successor", successorText(view)],
     ["Durability", durabilityText(durability)],
     ...durability.cautions.map((each): [string, string] => ["Caution", each]),
     ["Bucket", `${bucket.url}, ${bucketText(bucket)}`],
     ["Restorable", restorableText(restorable, nowMs)],
+    ...view.runs.map((run): [string, string] => [`Last ${run.kind}`, runText(run, nowMs)]),
     ...failoverRows(lastFailover, nowMs),
   ];
+}
+
+/** The summary or a problem may have the message already. */
+function successorText({ successor, summary, problems }: StatusView): string {
+  const { member = "none", message = "" } = successor;
+  const isShown = summary === message || problems.some((each) => each.message === message);
+  return isShown ? `${member}; see above` : message;
 }
 
 function durabilityText({ mode, isInForce, message = "" }: StatusView["durability"]): string {
@@ -121,8 +131,21 @@ function restorableText(restorable: StatusView["restorable"], nowMs: number): st
   const { time } = lastSnapshot;
   const snapshot = `last snapshot ${time === undefined ? "at an unknown time" : `${age(time, nowMs)} ago`}`;
   return from === undefined
-    ? `only the newest snapshots and what follows them; ${snapshot}`
+    ? `the primary has not reported yet how far back; ${snapshot}`
     : `any time since ${localTime(from)}; ${snapshot}`;
+}
+
+function runText({ state, active, lastSuccess, lastFailure }: RunView, nowMs: number): string {
+  if (state === "Unknown") return "unknown: the operator has not reported it";
+  return [
+    lastSuccess === undefined
+      ? "none has succeeded"
+      : `succeeded ${age(lastSuccess.time, nowMs)} ago`,
+    ...(lastFailure === undefined
+      ? []
+      : [`last failure ${age(lastFailure.time, nowMs)} ago (${lastFailure.reason})`]),
+    ...(active === undefined ? [] : [`${active.job} has not ended`]),
+  ].join("; ");
 }
 
 const phases: readonly (readonly [name: string, text: string])[] = [

@@ -28,7 +28,7 @@ function report(role: MemberReport["role"], changes: Partial<MemberReport> = {})
     epoch: 3,
     since,
     position: { slot: 9 },
-    ...(role === "Primary" ? { ship, masterRunning: true } : {}),
+    ...(role === "Primary" ? { ship, masterRunning: true, oldestSnapshotWallMs: 0 } : {}),
     ...changes,
   };
 }
@@ -247,4 +247,52 @@ test("problems that only the operator sees are shown, and its silence, too", () 
   const refused = { ...condition, type: "Progressing", reason: "SwitchoverRefused" };
   expect(reasons({ epoch: 3, conditions: [refused] })).toEqual(["SwitchoverRefused"]);
   expect(reasons({ epoch: 2 })).toEqual(["OperatorSilent"]);
+});
+
+test.each([
+  ["is younger than the window", "2026-05-04T09:00:00.000Z", "24h", "2026-05-04T09:00:00.000Z"],
+  ["is older than the resource", "2026-04-01T00:00:00.000Z", "240h", "2026-04-24T12:00:00.000Z"],
+  ["has no window", "2026-05-04T11:45:00.000Z", "0s", "2026-05-04T11:45:00.000Z"],
+  ["is unknown", undefined, "24h", undefined],
+])("the restorable window follows a history that %s", (_what, oldest, window, from) => {
+  const members = [
+    primary({ oldestSnapshotWallMs: oldest === undefined ? oldest : Date.parse(oldest) }),
+  ];
+  expect(statusView(observe(members, { retention: { window } })).restorable?.from).toBe(from);
+});
+
+describe("a backup", () => {
+  const backup = { bucket: { url: "s3://backups/meta" }, schedule: "@hourly" };
+  const time = "2026-05-04T10:00:00Z";
+  const observed = (changes: object): Observation =>
+    observe(
+      [primary(), standby(1), standby(2)],
+      { backup },
+      {
+        epoch: 3,
+        backup: {
+          state: "Succeeded",
+          store: backup.bucket.url,
+          schedule: backup.schedule,
+          since: time,
+          lastSuccess: { job: "a", startTime: time, time },
+          ...changes,
+        },
+      },
+    );
+
+  test("shows its last success", () => {
+    expect(textOf(observed({}))).toMatch(/^Last backup +succeeded 2 h 0 min ago$/m);
+  });
+
+  test("is a problem once it is overdue, also if the operator doesn't say so", () => {
+    expect(statusView(observed({ dueBy: "2026-05-04T11:59:00Z" }))).toMatchObject({
+      health: "Degraded",
+      problems: [{ reason: "BackupMissed" }],
+    });
+  });
+
+  test("in another store doesn't count", () => {
+    expect(textOf(observed({ store: "s3://old/meta" }))).toMatch(/^Last backup +unknown/m);
+  });
 });

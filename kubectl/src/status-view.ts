@@ -12,12 +12,14 @@ import {
   reportsError,
   whyNotReady,
 } from "../../operator/src/controller/conditions/member-text.ts";
+import { runReason } from "../../operator/src/controller/backups/run-state.ts";
 import { isReady, isStarting } from "../../operator/src/controller/conditions/ready.ts";
 import { causeText } from "../../operator/src/controller/failover.ts";
 import { isFollowing, primaryOf, type Member } from "../../operator/src/members/member.ts";
 import { podFailure } from "../../operator/src/members/pod-failure.ts";
 import { verificationRows } from "../../sidecar/src/cli/status-text.ts";
 import type { Observation } from "./observe.ts";
+import { runViews, type RunView } from "./run-view.ts";
 
 /**
  * `Starting`: takes writes, and some members have just started. `NotDurable`: the primary can't
@@ -48,6 +50,8 @@ export interface StatusView {
   readonly primary: string | undefined;
   readonly epoch: number | undefined;
   readonly members: readonly MemberView[];
+  /** With the reason and the message of the condition SuccessorReady. */
+  readonly successor: Partial<Status["successor"] & Problem>;
   readonly durability: {
     readonly mode: string;
     readonly isInForce: boolean;
@@ -65,11 +69,13 @@ export interface StatusView {
   /** Undefined: unknown, because no member can read the bucket, or none reports a snapshot. */
   readonly restorable:
     | {
-        /** ISO 8601; undefined: only the newest snapshots and what follows them. */
+        /** ISO 8601; undefined: the primary has not read its snapshots yet. */
         readonly from: string | undefined;
         readonly lastSnapshot: NonNullable<Status["lastSnapshot"]>;
       }
     | undefined;
+  /** The backups and drills that the spec asks for. */
+  readonly runs: readonly RunView[];
   readonly lastFailover:
     | (NonNullable<Status["lastFailover"]> & { readonly because: string })
     | undefined;
@@ -88,6 +94,12 @@ const OPERATOR_ONLY: ReadonlySet<string> = new Set([
   "SwitchoverRefused",
   "ReplacementBlocked",
 ]);
+/** Those that last until a person acts. A new primary has no successor yet. */
+const SUCCESSOR_PROBLEMS: ReadonlySet<string> = new Set([
+  "PeerPortBlocked",
+  "BarriersWaitForBucket",
+  "TailsInOneZone",
+]);
 /** A member that starts for longer is a problem. */
 const STARTING_MS_MAX = 5 * 60_000;
 /** The operator has at least this long to notice a new primary. */
@@ -101,6 +113,7 @@ export function statusView(observation: Observation): StatusView {
   const summary = summaryOf(observation, health);
   const problems = problemsOf(observation);
   const { lastFailover } = status;
+  const successor = conditionOf(status, "SuccessorReady");
   const ship = primaryOf(members)?.report?.ship;
   const unreachableFrom = members
     .filter(({ report }) => (report?.bucketError ?? report?.lastError)?.includes(spec.bucket.url))
@@ -119,6 +132,11 @@ export function statusView(observation: Observation): StatusView {
       node: members[index]?.pod.spec?.nodeName,
       restarts: restartsOf(members[index]?.pod),
     })),
+    successor: {
+      ...status.successor,
+      reason: successor?.reason ?? "",
+      message: successor?.message ?? "",
+    },
     durability: {
       mode: spec.durability,
       isInForce: conditionOf(status, "AcknowledgedWritesDurable")?.status === "True",
@@ -129,6 +147,7 @@ export function statusView(observation: Observation): StatusView {
     },
     bucket: { url: spec.bucket.url, lagSeconds: ship?.durableLagSeconds, unreachableFrom },
     restorable: restorableOf(observation),
+    runs: runViews(observation),
     lastFailover: lastFailover && { ...lastFailover, because: causeText(lastFailover) },
   };
 }
@@ -195,8 +214,6 @@ function summaryOf(observation: Observation, health: Health): string {
     return `${state}. The operator last reported: ${last}`;
   }
   if (health === "Down") {
-    if (replicas === 0)
-      return "No pod runs, because spec.replicas is 0. The data is in the bucket.";
     const { reason, message = "" } = conditionOf(status, "Ready") ?? {};
     if (reason !== "NoPrimary") return message;
     if (conditionOf(status, "PrimaryElected")?.reason === "LedElsewhere")
@@ -221,11 +238,13 @@ function problemsOf(observation: Observation): Problem[] {
   const bucket = conditionOf(status, "BucketReachable");
   const replicating = conditionOf(status, "Replicating");
   const durable = conditionOf(status, "AcknowledgedWritesDurable");
+  const successor = conditionOf(status, "SuccessorReady");
   const conditions = [
     ...fromOperator,
     ...(bucket?.status === "False" ? [bucket] : []),
     ...(replicating?.reason === "StandbyLagging" ? [replicating] : []),
     ...(durable?.status === "False" && durable.reason !== "Async" ? [durable] : []),
+    ...(SUCCESSOR_PROBLEMS.has(successor?.reason ?? "") ? [successor] : []),
     ...(memory?.reason === "OutOfMemory" ? [memory] : []),
   ].flatMap((each): Problem[] =>
     each === undefined ? [] : [{ reason: each.reason, message: each.message }],
@@ -237,6 +256,9 @@ function problemsOf(observation: Observation): Problem[] {
     ),
     ...observation.members.flatMap(damage),
     ...warning(observation.members),
+    ...runViews(observation).flatMap(({ kind, state, message }) =>
+      message === undefined ? [] : { reason: runReason(kind, state), message },
+    ),
     ...operatorProblems(observation),
   ].map(({ reason, message }) => ({ reason, message }));
 }
@@ -314,14 +336,16 @@ function progressOf(reported: Status | undefined): string | undefined {
     : undefined;
 }
 
-function restorableOf({ cluster, status, nowMs }: Observation): StatusView["restorable"] {
+function restorableOf({ cluster, members, status, nowMs }: Observation): StatusView["restorable"] {
   const { lastSnapshot } = status;
   const isReadable = conditionOf(status, "BucketReachable")?.status === "True";
   if (lastSnapshot === undefined || !isReadable) return undefined;
   const windowMs = secondsOf(cluster.spec.retention.window) * 1000;
-  const createdMs = Date.parse(cluster.metadata.creationTimestamp ?? "") || 0;
-  const fromMs = Math.max(createdMs, nowMs - windowMs);
-  return { from: windowMs === 0 ? undefined : new Date(fromMs).toISOString(), lastSnapshot };
+  const oldestMs = primaryOf(members)?.report?.oldestSnapshotWallMs;
+  if (oldestMs === undefined) return { from: undefined, lastSnapshot };
+  // What is before the window may be deleted at any moment.
+  const fromMs = windowMs === 0 ? oldestMs : Math.max(oldestMs, nowMs - windowMs);
+  return { from: new Date(fromMs).toISOString(), lastSnapshot };
 }
 
 function restartsOf(pod: V1Pod | undefined): number {

@@ -5,6 +5,8 @@ import { withHanging } from "./hanging-profile.ts";
 import { masterProfile } from "./master/model-profile.ts";
 import { apiFaults, dataDirectory, type Adoption, type Profile, type Scenario } from "./profile.ts";
 import { withRejoin } from "./rejoin-scenario.ts";
+import { aroundSuccessor } from "./successor/successor-profile.ts";
+import { withUndo } from "./undo-scenario.ts";
 
 /**
  * A follower trusts a cached end of the log for almost as long (log/entry-stream.ts). Nothing may
@@ -22,7 +24,9 @@ export function profileOf(
   if (scenario === "Retention") return withRetention(plain, random.stream("retention"));
   if (scenario === "Hanging") return withHanging(plain, random.stream("hanging"));
   if (scenario === "Bootstrap") return withBootstrap(plain, random.stream("seed"));
+  if (scenario === "Successor") return aroundSuccessor(plain, random.stream("around successor"));
   if (scenario === "Rejoin") return withRejoin(plain);
+  if (scenario === "Undo") return withUndo(plain, longLived(plain), random.stream("undo"));
   if (scenario === "ApiOutage")
     return withApiOutage(plain, random.stream("API fault").pick(apiFaults));
   if (scenario === "Suspension") return withSuspensions(plain);
@@ -41,7 +45,9 @@ function randomScenario(random: SeededRandom): Scenario {
   if (random.stream("control planes").chance(0.03)) return "ControlPlanes";
   if (random.stream("rejoin family").chance(0.01)) return "Rejoin";
   if (random.stream("API outage family").chance(0.03)) return "ApiOutage";
-  return random.stream("hanging family").chance(0.02) ? "Hanging" : "Cluster";
+  if (random.stream("hanging family").chance(0.02)) return "Hanging";
+  if (random.stream("successor family").chance(0.12)) return "Successor";
+  return random.stream("undo family").chance(0.03) ? "Undo" : "Cluster";
 }
 
 /**

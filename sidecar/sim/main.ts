@@ -18,6 +18,7 @@ interface Report {
   readonly acknowledged: number;
   readonly epochs: number;
   readonly slots: number;
+  readonly successors?: Outcome["successors"];
 }
 
 const { values } = parseArgs({
@@ -29,6 +30,7 @@ const { values } = parseArgs({
     twice: { type: "boolean", default: false },
     bug: { type: "string" },
     scenario: { type: "string" },
+    successor: { type: "boolean" },
     "without-bug": { type: "boolean", default: false },
     parallel: { type: "string", default: "2" },
     summary: { type: "string" },
@@ -49,6 +51,7 @@ const usage = `Runs whole clusters in a simulation with faults, one per seed, an
   --seed N        run one seed in this process     --trace      print every event
   --twice         run it twice and compare the traces
   --scenario NAME run only this scenario: ${scenarios.join(", ")}
+  --successor     give every seed a successor, if its scenario allows one
   --summary FILE  write {"passed": n, "failed": n} to FILE
   --minutes N     start no seed after N minutes (no limit)
   --without-bug   with --bug: use the bug's profile, but not the bug
@@ -79,6 +82,7 @@ async function runSeed(seed: number, print?: (line: string) => void): Promise<Ou
       ...(make === undefined ? {} : { bug: values["without-bug"] ? withoutBug(make()) : make() }),
       ...(print === undefined ? {} : { print }),
       scenario,
+      successor: values.successor,
     });
     await new Promise((resolve) => setImmediate(resolve));
     if (unhandled === undefined || outcome.violation !== undefined) return outcome;
@@ -97,7 +101,8 @@ function reportOf(outcome: Outcome): Report {
   const { seed, violation, traceHash, steps, rows, acknowledged, epochs, slots, recent } = outcome;
   const failure =
     violation === undefined ? undefined : `${recent.slice(-25).join("\n")}\n${describe(violation)}`;
-  return { seed, failure, hash: traceHash, steps, rows, acknowledged, epochs, slots };
+  const { successors } = outcome;
+  return { seed, failure, hash: traceHash, steps, rows, acknowledged, epochs, slots, successors };
 }
 
 function replay(seed: number): string {
@@ -148,6 +153,7 @@ async function runMany(from: number, count: number, parallel: number): Promise<b
   let next = from;
   let isLate = false;
   let [passed, failed, steps, rows, acknowledged, epochs] = [0, 0, 0, 0, 0, 0];
+  const successors = new Map<string, number>();
   let shownMs = startMs;
   const rate = (): string =>
     (((passed + failed) * 1000) / (performance.now() - startMs)).toFixed(1);
@@ -164,6 +170,8 @@ async function runMany(from: number, count: number, parallel: number): Promise<b
     rows += report.rows;
     acknowledged += report.acknowledged;
     epochs += report.epochs;
+    for (const [name, more] of Object.entries(report.successors ?? {}))
+      successors.set(name, (successors.get(name) ?? 0) + more);
     const nowMs = performance.now();
     if (nowMs - shownMs < 10_000) return;
     shownMs = nowMs;
@@ -185,6 +193,8 @@ async function runMany(from: number, count: number, parallel: number): Promise<b
   process.stdout.write(
     `${passed} seeds passed, ${failed} failed in ${seconds} s (${rate()} a second): ${epochs} epochs, ${rows} rows, ${acknowledged} acknowledgements, ${steps} steps\n`,
   );
+  const counts = [...successors].map(([name, sum]) => `${sum} ${name}`);
+  if (counts.length > 0) process.stdout.write(`with a successor: ${counts.join(", ")}\n`);
   if (values.summary !== undefined)
     writeFileSync(values.summary, `${JSON.stringify({ passed, failed, skipped: 0 })}\n`);
   return failed === 0;
@@ -251,6 +261,7 @@ function bugArguments(): string[] {
   return [
     ...(bug === undefined ? [] : ["--bug", bug]),
     ...(scenario === undefined ? [] : ["--scenario", scenario]),
+    ...(values.successor ? ["--successor"] : []),
     ...(withoutTheBug ? ["--without-bug"] : []),
   ];
 }

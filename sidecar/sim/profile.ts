@@ -2,6 +2,7 @@ import type { Cell } from "./damage-table.ts";
 import type { FaultWeights } from "./cluster/fault-kinds.ts";
 import type { NetworkFaults } from "./environment/network.ts";
 import type { FileSystemTiming } from "./environment/sim-file-system.ts";
+import type { PeerFaults } from "./environment/sim-peer-network.ts";
 import type { MasterProfile } from "./master/model-profile.ts";
 
 export const dataDirectory = "/data";
@@ -70,6 +71,46 @@ export const apiFaults = [
 ] as const;
 export type ApiFault = (typeof apiFaults)[number];
 
+/** What scenario `Successor` does. `None`: random faults. */
+export type SuccessorScript =
+  | "None"
+  | "LostPrimary"
+  | "LostSuccessor"
+  | "LostBoth"
+  | "DamagedTail"
+  | "LostTails"
+  | "SlowNaming"
+  | "SlowDrop"
+  | "Leaving"
+  | "Rollout";
+
+export type SuccessorFault =
+  | "peerPartition"
+  | "peerReset"
+  | "peerSilence"
+  | "slowDrop"
+  | "stall"
+  | "powerOfPair"
+  | "powerOfAll"
+  | "tailDamage";
+
+export const tailFaults = ["Flip", "Zeros", "Truncate", "Delete", "RollBack", "Wipe"] as const;
+
+export interface SuccessorPlan {
+  readonly detectionMs: number;
+  readonly waitFor: "Bucket" | "Standby";
+  /** With `Zones` two members share a zone, with `Pairs` a node. */
+  readonly placement: "Nodes" | "Zones" | "Pairs" | "OneNode";
+  /** The limit for pieces that the log lacks. */
+  readonly tailBytes: number;
+  readonly network: PeerFaults;
+  readonly script: SuccessorScript;
+  /** For a script that damages a tail. */
+  readonly tailFault: (typeof tailFaults)[number];
+  /** Of the barriers, after which `checkDurable` opens the databases twice. */
+  readonly checkedShare: number;
+}
+
 /** What a run tests. Each scenario but the first has a file of its own. */
 export const scenarios = [
   "Cluster",
@@ -82,7 +123,9 @@ export const scenarios = [
   "Hanging",
   "Damage",
   "Rejoin",
+  "Undo",
   "ApiOutage",
+  "Successor",
 ] as const;
 export type Scenario = (typeof scenarios)[number];
 
@@ -97,6 +140,8 @@ export interface Profile {
   readonly cell?: Cell;
   /** Only in scenario `ApiOutage`. */
   readonly apiFault?: ApiFault;
+  /** Undefined: members don't connect to each other. */
+  readonly successor?: SuccessorPlan;
   readonly members: number;
   readonly leaseMs: number;
   readonly onBucketLoss: "Fence" | "Hold";

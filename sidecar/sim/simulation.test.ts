@@ -40,6 +40,11 @@ test("a power failure while the copied state is moved into place loses nothing",
   }
 }, 120_000);
 
+test("a standby that waits for tails notices that its cluster was deleted", async () => {
+  const { violation } = await simulate({ seed: 35, scenario: "Deletion", successor: true });
+  expect(violation).toBeUndefined();
+}, 120_000);
+
 const goneMs = 4000;
 
 /**
@@ -79,6 +84,16 @@ test("a cluster has a primary although some members can't lead", async () => {
       throw new Error(`seed ${seed}\n${recent.join("\n")}`, { cause: violation });
   }
 }, 120_000);
+
+test("a WAL with a prepared transaction that a power failure has removed is repaired", async () => {
+  const { violation } = await simulate({ seed: 4401, scenario: "Successor" });
+  expect(violation).toBeUndefined();
+});
+
+test("a new standby that a power failure has left only an old WAL in its own directory follows", async () => {
+  const { violation } = await simulate({ seed: 21_598, scenario: "Successor" });
+  expect(violation).toBeUndefined();
+});
 
 test("a seed produces the same run every time, with and without a printed trace", async () => {
   const lines: string[] = [];

@@ -1,5 +1,6 @@
 import { runApiOutageScenario } from "./api-outage-scenario.ts";
 import { runRejoinScenario } from "./rejoin-scenario.ts";
+import { runUndoScenario } from "./undo-scenario.ts";
 import { withDamageCell, runDamageScenario } from "./damage-scenario.ts";
 import { cells } from "./damage-table.ts";
 import { Cluster, type Environment } from "./cluster/cluster.ts";
@@ -19,7 +20,10 @@ import type { Scenario, Profile } from "./profile.ts";
 import { epochMs } from "./environment/sim-clock.ts";
 import { SeededRandom } from "./environment/seeded-random.ts";
 import { Scheduler } from "./environment/scheduler.ts";
+import { withSuccessor } from "./successor/successor-profile.ts";
+import { runSuccessorScenario } from "./successor/successor-scenario.ts";
 import { Trace } from "./trace.ts";
+import { checkStream } from "./checks/stream-checker.ts";
 import { Violation } from "./checks/violation.ts";
 
 export interface SimulationOptions {
@@ -28,6 +32,8 @@ export interface SimulationOptions {
   readonly print?: (line: string) => void;
   /** Overrides the scenario that the seed draws. */
   readonly scenario?: Scenario | undefined;
+  /** Overrides whether the seed has a successor, in the scenarios that leave the choice. */
+  readonly successor?: boolean | undefined;
 }
 
 export interface Outcome {
@@ -44,8 +50,12 @@ export interface Outcome {
   readonly acknowledged: number;
   readonly opens: number;
   readonly faults: ReadonlyMap<string, number>;
+  /** Namings, pieces and the like. Empty without a successor. */
+  readonly successors: Readonly<Record<string, number>>;
 }
 
+/** Of the seeds of other scenarios than `Successor`. */
+const SUCCESSOR_SHARE = 0.1;
 const stepsMax = 3_000_000;
 /** A prime that doesn't divide the number of cells. */
 const CELL_STEP = 331;
@@ -67,6 +77,7 @@ export async function simulate(settings: SimulationOptions): Promise<Outcome> {
   let violation: Error | undefined;
   try {
     await run.run();
+    await run.checkStreams();
   } catch (error) {
     violation = error instanceof Error ? error : new Error(String(error));
   } finally {
@@ -84,7 +95,7 @@ class SimulationRun implements ScenarioContext {
   readonly #clusters: Cluster[] = [];
   #failure: Error | undefined;
 
-  constructor({ seed, bug = noBug, print, scenario }: SimulationOptions) {
+  constructor({ seed, bug = noBug, print, scenario, successor }: SimulationOptions) {
     this.#seed = seed;
     const random = new SeededRandom(seed, "simulation");
     const scheduler = this.#scheduler;
@@ -97,7 +108,11 @@ class SimulationRun implements ScenarioContext {
     const plain = isDamage
       ? withDamageCell(drawn, bug.cell?.(cell) ?? cell, random.stream("cell"))
       : drawn;
-    const profile: Profile = bug === noBug ? plain : { ...plain, election: "Log" };
+    const choice = random.stream("successor");
+    const isDrawn = choice.chance(SUCCESSOR_SHARE) && bug === noBug;
+    const paired = (successor ?? isDrawn) ? withSuccessor(plain, choice) : plain;
+    const keepsElection = bug === noBug || paired.scenario === "Successor";
+    const profile: Profile = keepsElection ? paired : { ...paired, election: "Log" };
     this.profile = bug.adjust?.(profile) ?? profile;
     this.#trace = new Trace(() => scheduler.nowMs, print);
     const report = (error: unknown): void => {
@@ -124,14 +139,24 @@ class SimulationRun implements ScenarioContext {
     if (scenario === "ControlPlanes") return await runControlPlanesScenario(this);
     if (scenario === "Damage") return await runDamageScenario(this);
     if (scenario === "Rejoin") return await runRejoinScenario(this);
+    if (scenario === "Undo") return await runUndoScenario(this);
     if (scenario === "ApiOutage") return await runApiOutageScenario(this);
     if (scenario === "Hanging") return await runHangingScenario(this);
+    if (scenario === "Successor") return await runSuccessorScenario(this);
     const cluster = this.addCluster("", "m");
     cluster.start();
     cluster.faults.start();
     if (foreignMember) cluster.addForeignMember();
     await this.until("chaos", chaosMs, () => false, true);
     await this.recover(cluster);
+  }
+
+  async checkStreams(): Promise<void> {
+    const [journal, state] = this.profile.master.workload.databases;
+    const mayExpire = (database: string, key: string): boolean =>
+      state !== undefined && journal?.path.endsWith(`/${database}`) === true && key.startsWith("r");
+    const random = this.environment.random.stream("change stream");
+    for (const { logChecker: log } of this.#clusters) await checkStream({ log, random, mayExpire });
   }
 
   outcome(violation: Error | undefined): Outcome {
@@ -155,6 +180,9 @@ class SimulationRun implements ScenarioContext {
       acknowledged: sum(({ rowChecker }) => rowChecker.acknowledgements),
       opens: sum(({ rowChecker }) => rowChecker.opens),
       faults,
+      successors: this.profile.successor
+        ? { seeds: 1, ...this.#clusters[0]?.tailChecker.counts }
+        : {},
     };
   }
 

@@ -97,6 +97,43 @@ groups:
         description:
           "Clusters keep running and fail over on their own. But changes aren't applied, lost pods
           aren't replaced, draining a primary's node blocks, and the status is outdated."
+  - name: metamaster-successor
+    rules:
+      - alert: MetaMasterWaitingForTails
+        expr: |-
+          max by (namespace, metamaster_cluster, members) (metamaster_cluster_waits_for) == 1
+            or on (namespace, metamaster_cluster) max by (namespace, metamaster_cluster) (metamaster_waiting_for_tails) == 1
+        for: 1m
+        severity: critical
+        summary:
+          '{{ $labels.namespace }}/{{ $labels.metamaster_cluster }} waits for {{ or $labels.members
+          "its last primary or successor" }}.'
+        description:
+          "Their volumes may have the only copies of acknowledged writes, so no other member takes
+          over. Bring one of them back, and don't delete their volumes."
+      - alert: MetaMasterSuccessorNotReady
+        expr: |-
+          max by (namespace, metamaster_cluster) (metamaster_cluster_successor_ready) == 0
+            unless on (namespace, metamaster_cluster) metamaster_cluster_members_ready < 2
+            unless on (namespace, metamaster_cluster) metamaster_cluster_waits_for
+        for: 15m
+        severity: warning
+        summary:
+          "The successor of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} is missing or
+          badly placed."
+        description:
+          "A failover or each write takes longer, or the loss of a zone would stop the cluster. The
+          condition SuccessorReady says why."
+      - alert: MetaMasterSuccessorUnstable
+        expr: |-
+          metamaster_grant_age_max_seconds > 0.4 * metamaster_failover_detection_seconds
+            or increase(metamaster_successor_drops_total[30m]) > 10
+        for: 10m
+        severity: warning
+        summary:
+          "{{ $labels.namespace }}/{{ $labels.pod }} and its successor often answer each other late."
+        description:
+          "A sidecar stalls, or the network is slow. A little more causes a needless failover."
   - name: metamaster-durability
     rules:
       - alert: MetaMasterWritesNotDurable
@@ -235,3 +272,35 @@ groups:
           "The master of {{ $labels.namespace }}/{{ $labels.pod }} restarted {{ $value | humanize }}
           times in 30 minutes."
         description: "It crashes or fails its health check."
+  - name: metamaster-backup
+    rules:
+      - alert: MetaMasterBackupFailed
+        expr: |-
+          max by (namespace, metamaster_cluster) (metamaster_cluster_run_failing{run="backup"}) == 1
+        for: 10m
+        severity: warning
+        summary: "The backup of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} fails."
+        description: "The last run has failed or can't start. status.backup says why."
+      - alert: MetaMasterBackupMissed
+        expr: |-
+          max by (namespace, metamaster_cluster) (metamaster_cluster_run_due_timestamp_seconds{run="backup"}) < time()
+            unless on (namespace, metamaster_cluster) ALERTS{alertname="MetaMasterBackupFailed", alertstate="firing"}
+        for: 5m
+        severity: warning
+        summary: "A backup of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} is overdue."
+        description: "No backup has succeeded within an hour of its scheduled time."
+      - alert: MetaMasterDrillFailed
+        expr: |-
+          max by (namespace, metamaster_cluster) (metamaster_cluster_run_failing{run="drill"}) == 1
+        for: 10m
+        severity: warning
+        summary: "The drill of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} fails."
+        description: "The newest backup may be unusable. status.drill says why."
+      - alert: MetaMasterDrillMissed
+        expr: |-
+          max by (namespace, metamaster_cluster) (metamaster_cluster_run_due_timestamp_seconds{run="drill"}) < time()
+            unless on (namespace, metamaster_cluster) ALERTS{alertname="MetaMasterDrillFailed", alertstate="firing"}
+        for: 5m
+        severity: warning
+        summary: "A drill of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} is overdue."
+        description: "No drill has succeeded within an hour of its scheduled time."

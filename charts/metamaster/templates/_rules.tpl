@@ -9,6 +9,13 @@
 - apiGroups: ["apps"]
   resources: ["statefulsets"]
   verbs: ["get", "list", "watch", "create", "patch", "delete"]
+# Backups and drills. Kubernetes and the users create the Jobs; the status has their results.
+- apiGroups: ["batch"]
+  resources: ["cronjobs"]
+  verbs: ["get", "list", "watch", "create", "patch", "delete"]
+- apiGroups: ["batch"]
+  resources: ["jobs"]
+  verbs: ["list", "watch"]
 # The garbage collector deletes these objects with their owner.
 - apiGroups: [""]
   resources: ["services", "serviceaccounts"]

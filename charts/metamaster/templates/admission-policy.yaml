@@ -12,7 +12,7 @@ spec:
   failurePolicy: Fail
   matchConstraints:
     resourceRules:
-      - apiGroups: ["", apps, policy, rbac.authorization.k8s.io, coordination.k8s.io, metamaster.io]
+      - apiGroups: ["", apps, batch, policy, rbac.authorization.k8s.io, coordination.k8s.io, metamaster.io]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE, DELETE]
         resources: ["*", pods/status]
@@ -43,8 +43,12 @@ spec:
       expression: "variables.kind == 'ClusterRoleBinding' ? (variables.objectName + ':').split(':')[1] : request.namespace"
     - name: spaceLabels
       expression: "variables.kind == 'ClusterRoleBinding' || !has(namespaceObject.metadata.labels) ? {} : namespaceObject.metadata.labels"
+    - name: startsPods
+      expression: variables.written in ['StatefulSet', 'CronJob', 'Job']
+    - name: workload
+      expression: "variables.kind == 'CronJob' ? object.spec.jobTemplate.spec : object.spec"
     - name: pod
-      expression: object.spec.template.spec
+      expression: variables.workload.template.spec
   validations:
     - expression: variables.kind != 'MetaMasterCluster' || (request.operation == 'UPDATE' && object.metadata.generation == oldObject.metadata.generation)
       message: the operator may not change the spec of a MetaMasterCluster
@@ -76,6 +80,11 @@ spec:
         !(variables.written in ['StatefulSet', 'PodDisruptionBudget']) ||
         object.spec.?selector.?matchLabels[?'metamaster.io/cluster'].orValue('') == variables.cluster
       message: the operator may select only the pods of the object's cluster
+    # A Job with a selector of its own could adopt and delete other pods.
+    - expression: >-
+        !(variables.written in ['CronJob', 'Job']) || (!variables.workload.?manualSelector.orValue(false) &&
+        !variables.workload.template.?metadata.?labels[?'metamaster.io/cluster'].hasValue())
+      message: the pods of a Job of the operator may not look like members, and the Job may not choose its selector
     # This policy doesn't apply to the members, so the operator must not pass its own permissions on.
     - expression: >-
         variables.written != 'Role' || object.rules == null || object.rules.all(rule,
@@ -91,7 +100,7 @@ spec:
         object.?subjects.orValue([]).all(s, s.kind == 'ServiceAccount' && s.?namespace.orValue(variables.space) == variables.space))
       message: the operator may bind only a member's roles, and only to ServiceAccounts of the cluster's namespace
     - expression: >-
-        variables.written != 'StatefulSet' || variables.spaceLabels[?'metamaster.io/host-access'] == optional.of('true') || (
+        !variables.startsPods || variables.spaceLabels[?'metamaster.io/host-access'] == optional.of('true') || (
         !variables.pod.?hostNetwork.orValue(false) && !variables.pod.?hostPID.orValue(false) && !variables.pod.?hostIPC.orValue(false) &&
         !variables.pod.?securityContext.?windowsOptions.?hostProcess.orValue(false) &&
         variables.pod.?volumes.orValue([]).all(v, !has(v.hostPath)) &&
@@ -104,7 +113,7 @@ spec:
     {{- range list "secrets//get" "secrets//list" "pods//create" "clusterrolebindings/rbac.authorization.k8s.io/create" }}
     {{- $check := splitList "/" . }}
     - expression: >-
-        variables.written != 'StatefulSet' ||
+        !variables.startsPods ||
         !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default'))
         .group('{{ index $check 1 }}').resource('{{ index $check 0 }}').check('{{ index $check 2 }}').allowed()
       message: the pods' ServiceAccount may {{ index $check 2 }} {{ index $check 0 }} in the whole Kubernetes cluster; use one with fewer permissions

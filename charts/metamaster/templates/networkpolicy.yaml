@@ -48,10 +48,18 @@ spec:
         {{- end }}
       ports:
         - port: 8400
+    # Standbys connect to the primary, so that one can be its successor.
+    - from:
+        - podSelector:
+            matchExpressions:
+              - key: metamaster.io/cluster
+                operator: Exists
+      ports:
+        - port: 8399
     # The master, also through the sidecar with `durability: OnReply`.
     - ports:
         - port: 1
-          endPort: 8399
+          endPort: 8398
         - port: 8402
           endPort: 65535
         - protocol: UDP

@@ -1,5 +1,6 @@
 import * as z from "zod";
 import { rules, section } from "../field-types.ts";
+import { storeFields } from "./bucket.ts";
 
 export const bootstrap = section(
   "bootstrap determines the data that a new cluster starts with. Immutable.",
@@ -13,19 +14,38 @@ export const bootstrap = section(
         url: z
           .string()
           .max(512)
-          .regex(/^(s3|gs|az):\/\/\S+$/)
+          .regex(/^(s3|gs|az):\/\/[!-~]+$/)
           .meta({
             description:
-              "url is the bucket and prefix of the other cluster. It must be in the same store and readable with the same credentials. It is never written to.",
+              "url is the bucket and prefix of the other cluster, or of its backups. It is never written to. If it has the scheme of bucket.url and none of the store's settings is set here, those of bucket apply.",
           }),
         slot: z.int().min(0).optional().meta({
           description: "slot is the log position to copy. If unset, the newest state is copied.",
         }),
+        time: z.string().max(64).optional().meta({
+          description:
+            "time is the moment to copy, such as `2026-05-04T12:00:00Z`. It must be in the other cluster's retention.window.",
+          format: "date-time",
+        }),
+        backup: z
+          .string()
+          .max(63)
+          .regex(/^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/)
+          .optional()
+          .meta({
+            description:
+              "backup is the backup to copy if url holds backups: its name, its slot in quotes, or `latest`.",
+          }),
+        ...storeFields,
       })
       .optional()
       .meta({
         description:
-          "from starts the cluster with a copy of another cluster's data. The first member restores it, the others replicate from the first.",
+          "from starts the cluster with a copy of another cluster's data, or of a backup. The first member restores it, the others replicate from the first.",
+        ...rules({
+          rule: "[has(self.slot), has(self.time), has(self.backup)].filter(given, given).size() <= 1",
+          message: "slot, time and backup can't be combined; choose one of them",
+        }),
       }),
   },
   rules(

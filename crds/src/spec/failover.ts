@@ -4,6 +4,11 @@ import { duration, label, rules, section } from "../field-types.ts";
 export const failover = section(
   "failover configures the election of the primary.",
   {
+    detection: duration(
+      "detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. A primary whose sidecar stalls for two thirds of this time loses its role. With 0s there is no successor, and a lost node costs leaseDuration.",
+      "0s",
+      "1m",
+    ).default("3s"),
     leaseDuration: duration(
       "leaseDuration is how long a standby waits without a renewal by the primary before it takes over. A primary that reaches neither the API server nor the bucket stops its master after two thirds of this time.",
       "1s",
@@ -15,11 +20,24 @@ export const failover = section(
       "24h",
     ).default("30s"),
   },
-  rules({
-    rule: "self.leaseDuration.matches('^([0-9]+[smh]|[0-9]+000ms)$')",
-    message: "leaseDuration must be whole seconds",
-  }),
+  rules(
+    {
+      rule: "self.leaseDuration.matches('^([0-9]+[smh]|[0-9]+000ms)$')",
+      message: "leaseDuration must be whole seconds",
+    },
+    {
+      rule: "duration(self.detection) == duration('0s') || duration(self.detection) >= duration('300ms')",
+      message: "detection must be 0s or at least 300ms",
+    },
+  ),
 );
+
+export const barrier = section("barrier configures when a write counts as durable.", {
+  waitFor: z.enum(["Bucket", "Standby"]).default("Bucket").meta({
+    description:
+      "waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` the volumes of the primary and its successor are enough, which is faster. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes.",
+  }),
+});
 
 export const health = z
   .object({
@@ -30,7 +48,7 @@ export const health = z
     http: z
       .string()
       .max(512)
-      .regex(/^https?:\/\/\S+$/)
+      .regex(/^https?:\/\/[!-~]+$/)
       .optional()
       .meta({
         description:
@@ -39,7 +57,7 @@ export const health = z
     tcp: z
       .string()
       .max(253)
-      .regex(/^\S+:[0-9]{1,5}$/)
+      .regex(/^[!-~]+:[0-9]{1,5}$/)
       .optional()
       .meta({
         description:

@@ -3,6 +3,7 @@ import {
   DATA_VOLUME,
   GROUP,
   HTTP_PORT,
+  PEER_PORT,
   SIDECAR_CONTAINER,
   SIDECAR_PORT_LAST,
   WATCHDOG_CONTAINER,
@@ -19,7 +20,7 @@ const RESERVED_CONTAINERS = `['${SIDECAR_CONTAINER}', '${WATCHDOG_CONTAINER}']`;
 // These two rules stand on the field itself, not on the pod's spec. The API server then accepts an
 // update of a resource that had the value before the rule existed, as long as the value stays.
 export const HOST_NETWORK_MESSAGE = `must not be true, because the sidecar's port ${HTTP_PORT} and its local API would be open on the node; remove it, and reach the master through its Service or a hostPort`;
-export const PORT_MESSAGE = `must not contain a containerPort from ${HTTP_PORT} to ${SIDECAR_PORT_LAST}, which the sidecar uses; choose another port`;
+export const PORT_MESSAGE = `must not contain a containerPort from ${PEER_PORT} to ${SIDECAR_PORT_LAST}, which the sidecar uses; choose another port`;
 
 const ports = z
   .array(
@@ -41,7 +42,7 @@ const ports = z
     description:
       "ports lists the container's ports. The ports of the master's container are also those of the cluster's Services.",
     ...rules({
-      rule: `!self.exists(p, has(p.containerPort) && p.containerPort >= ${HTTP_PORT} && p.containerPort <= ${SIDECAR_PORT_LAST} && (!has(p.protocol) || p.protocol == 'TCP'))`,
+      rule: `!self.exists(p, has(p.containerPort) && p.containerPort >= ${PEER_PORT} && p.containerPort <= ${SIDECAR_PORT_LAST} && (!has(p.protocol) || p.protocol == 'TCP'))`,
       message: PORT_MESSAGE,
     }),
   });

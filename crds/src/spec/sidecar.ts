@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { opaque, rules, secretRef, section, strings } from "../field-types.ts";
+import { opaque, rules, secretRef, section } from "../field-types.ts";
 
 const variable = z
   .object({
@@ -45,26 +45,3 @@ export const sidecar = section("sidecar configures the container that replicates
       "tls refers to a Secret with the keys `tls.crt`, `tls.key` and `ca.crt`, as cert-manager writes it. The sidecar then serves status and metrics over HTTPS, and only to clients with a certificate from a CA in `ca.crt`. The operator needs one: set tls.secretName in its chart. If unset, every pod can read status and metrics over HTTP.",
   }),
 });
-
-export const serviceAccount = section(
-  "serviceAccount configures the pods' ServiceAccount.",
-  {
-    name: z
-      .string()
-      .max(253)
-      .regex(/^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/)
-      .optional()
-      .meta({
-        description:
-          "name is an existing ServiceAccount in the same namespace. The operator grants it the rights of a member, so no other pods should use it. If unset, the operator creates one with the cluster's name.",
-      }),
-    annotations: strings(
-      "annotations are added to the ServiceAccount that the operator creates, for example to grant access to the bucket by workload identity.",
-    ).default({}),
-  },
-  rules({
-    rule: "!has(self.name) || size(self.annotations) == 0",
-    message:
-      "annotations can't be combined with name, because the operator doesn't change an existing ServiceAccount; annotate it yourself",
-  }),
-);

@@ -186,6 +186,7 @@ export class KindCluster implements Cluster {
         `-d ${this.hostAddress} -m conntrack --ctdir ORIGINAL`,
         `-s ${this.hostAddress} -m conntrack --ctdir REPLY`,
       ),
+      members: drop("--dport 8399", "--sport 8399"),
     }[from];
     await this.#docker("exec", node, "sh", "-c", `${chain}; ${rules}`);
   }

@@ -1,5 +1,6 @@
 // Numbered rows with checksums, and the options of every database.
 #pragma once
+#include <rocksdb/comparator.h>
 #include <rocksdb/db.h>
 #include <rocksdb/merge_operator.h>
 #include <rocksdb/options.h>
@@ -66,6 +67,19 @@ class Concatenate : public rocksdb::AssociativeMergeOperator {
   const char* Name() const override { return "metamaster.test.Concatenate"; }
 };
 
+// The order of bytes under another name, which opens the database of another program.
+class NamedComparator : public rocksdb::Comparator {
+ public:
+  explicit NamedComparator(const std::string& name) : name_(name) {}
+  const char* Name() const override { return name_.c_str(); }
+  int Compare(const rocksdb::Slice& a, const rocksdb::Slice& b) const override { return a.compare(b); }
+  void FindShortestSeparator(std::string*, const rocksdb::Slice&) const override {}
+  void FindShortSuccessor(std::string*) const override {}
+
+ private:
+  const std::string name_;
+};
+
 inline rocksdb::Options DatabaseOptions(const Flags& flags) {
   rocksdb::Options options;
   options.create_if_missing = true;
@@ -81,6 +95,10 @@ inline rocksdb::Options DatabaseOptions(const Flags& flags) {
   // RocksDB disables recycling in all other modes (SanitizeOptions in db/db_impl/db_impl_open.cc).
   if (options.recycle_log_file_num > 0) options.wal_recovery_mode = rocksdb::WALRecoveryMode::kSkipAnyCorruptedRecords;
   options.max_background_jobs = 2;
+  if (flags.Has("comparator")) {
+    static const NamedComparator comparator(flags.Text("comparator"));
+    options.comparator = &comparator;
+  }
   if (flags.Has("wal-compression")) options.wal_compression = rocksdb::kZSTD;
   if (flags.Has("wal-ttl")) options.WAL_ttl_seconds = flags.Number("wal-ttl", 60);
   options.avoid_flush_during_recovery = flags.Has("no-flush-on-open");

@@ -1,4 +1,5 @@
 // `verify DIR` checks that all column families together contain every row up to the last one.
+// `scan DIR` prints all keys and values.
 #include "commands.h"
 #include "database.h"
 #include "report.h"
@@ -78,4 +79,17 @@ int VerifyCommand(const Flags& flags) {
   }
   report.sequence = database.db()->GetLatestSequenceNumber();
   return report.Print();
+}
+
+int ScanCommand(const Flags& flags) {
+  Database database(flags.positional.at(1), flags);
+  Check(database.Open(false), "open");
+  for (auto& [name, handle] : database.handles()) {
+    std::unique_ptr<rocksdb::Iterator> it(database.db()->NewIterator(rocksdb::ReadOptions(), handle));
+    for (it->SeekToFirst(); it->Valid(); it->Next()) {
+      printf("%s %s %s\n", name.c_str(), it->key().ToString(true).c_str(), it->value().ToString(true).c_str());
+    }
+    Check(it->status(), "scan");
+  }
+  return 0;
 }

@@ -1,13 +1,14 @@
 // `write DIR` writes numbered rows.
 #include "commands.h"
 #include "database.h"
+#include "random-changes.h"
 #include "run.h"
 
 namespace {
 
 class Writer {
  public:
-  Writer(Database& database, const Flags& flags) : database_(database), flags_(flags) {
+  Writer(Database& database, const Flags& flags) : database_(database), flags_(flags), random_(database, flags, options_) {
     options_.sync = flags.Has("sync");
     options_.disableWAL = flags.Has("disable-wal");
   }
@@ -15,6 +16,7 @@ class Writer {
   // Writes Width() rows, starting with `row`.
   void Write(uint64_t row) {
     ChangeFamilies(row);
+    if (flags_.Has("random")) random_.Write();
     if (Every("ingest", row)) return Ingest(row);
     if (Every("mixed-merge", row)) return MergeIntoRowWithoutWal(row);
     if (flags_.Has("2pc")) return WriteTwoTransactions(row);
@@ -41,11 +43,11 @@ class Writer {
   void Flush() { Check(database_.db()->Flush(rocksdb::FlushOptions(), database_.AllHandles()), "flush"); }
 
   // Transactions that the last run had prepared, but not committed or acknowledged.
-  void RollBackPrepared() {
+  void EndPrepared() {
     std::vector<rocksdb::Transaction*> prepared;
     database_.transactions()->GetAllPreparedTransactions(&prepared);
     for (auto* transaction : prepared) {
-      Check(transaction->Rollback(), "rollback");
+      Check(random_.Commits(*transaction) ? transaction->Commit() : transaction->Rollback(), "end of a transaction");
       delete transaction;
     }
   }
@@ -138,6 +140,7 @@ class Writer {
   Database& database_;
   const Flags& flags_;
   rocksdb::WriteOptions options_;
+  RandomChanges random_;
 };
 
 }  // namespace
@@ -157,7 +160,7 @@ int WriteCommand(const Flags& flags) {
     printf("prepared %zu\n", prepared.size());
     fflush(stdout);
   } else if (flags.Has("2pc")) {
-    writer.RollBackPrepared();
+    writer.EndPrepared();
   }
   // If only the first transaction of a pair was committed, both are written again.
   if (flags.Has("2pc")) row -= row % 2;

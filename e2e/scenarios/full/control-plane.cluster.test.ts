@@ -30,7 +30,7 @@ let meta: MetaCluster;
 const scenario = setUpTestBed(NODES.length, async (testBed) => {
   ({ cluster } = testBed);
   await installOperator(cluster);
-  const options = { spec: { failover: {} }, masterModule: CRASHES_ON_REQUEST };
+  const options = { spec: { failover: { detection: "0s" } }, masterModule: CRASHES_ON_REQUEST };
   meta = await MetaCluster.create(cluster, testBed.store, "meta", options);
   await meta.apply();
   await meta.untilStable(3);

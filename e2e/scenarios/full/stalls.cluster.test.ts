@@ -16,7 +16,7 @@ let meta: MetaCluster;
 const scenario = setUpTestBed(2, async (testBed) => {
   ({ cluster } = testBed);
   await installOperator(cluster, undefined, ["replicas=1"]);
-  const spec = { durability: "OnReply", failover: {} };
+  const spec = { durability: "OnReply", failover: { detection: "0s" } };
   meta = await MetaCluster.create(cluster, testBed.store, "meta", {
     replicas: 2,
     unmodified: true,

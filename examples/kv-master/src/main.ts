@@ -70,9 +70,10 @@ async function serve(
   if (!url.pathname.startsWith("/kv/"))
     return answer(response, 404, { error: "try /kv/KEY, /list or /healthz" });
   const key = decodeURIComponent(url.pathname.slice("/kv/".length));
-  if (incoming.method === "PUT") {
+  if (incoming.method === "PUT" || incoming.method === "DELETE") {
     const value = await readBody(incoming);
-    await db.put(key, value).catch((error: unknown) => exitUnwritable(error, response));
+    const written = incoming.method === "PUT" ? db.put(key, value) : db.delete(key);
+    await written.catch((error: unknown) => exitUnwritable(error, response));
     await barrier?.wait();
     return answer(response, 200, { key });
   }

@@ -5,6 +5,15 @@ export const FIELD_MANAGER = "metamaster-operator";
 export const MANAGED_BY_LABEL = "app.kubernetes.io/managed-by";
 /** The name of the MetaMasterCluster that an object belongs to. */
 export const CLUSTER_LABEL = `${GROUP}/cluster`;
+/**
+ * On a Job whose result counts for the status: `backup` or `drill`. Its pod has the label
+ * `metamaster.io/backup` or `metamaster.io/drill` with the cluster's name, and no other of ours.
+ */
+export const RUN_LABEL = `${GROUP}/run`;
+/** On such a Job: where the backups are that it writes or reads. */
+export const STORE_ANNOTATION = `${GROUP}/store`;
+/** On such a Job: the name that a user has asked for. */
+export const BACKUP_NAME_ANNOTATION = `${GROUP}/backup-name`;
 /** On an EndpointSlice: the name of its Service. */
 export const SERVICE_NAME_LABEL = "kubernetes.io/service-name";
 /** Set by the sidecars: `primary` or `standby`. */
@@ -31,7 +40,7 @@ export const CANARY_ANNOTATION = `${GROUP}/canary`;
 export const MASTER_ANNOTATION = "kubectl.kubernetes.io/default-container";
 /** On a pod: `https` if its sidecar serves HTTPS. The chart's PodMonitor uses it, too. */
 export const SCHEME_ANNOTATION = `${GROUP}/scheme`;
-/** On a pod: `true` replaces it together with its volume. Set by the user. */
+/** On a pod: `true` replaces it together with its volume. Its member is no successor any more. */
 export const NEW_VOLUME_ANNOTATION = `${GROUP}/new-volume`;
-/** On a node. Since Kubernetes 1.35 its pods have it, too. */
+/** On a node. Its pods get it from Kubernetes 1.35, or else from the operator. */
 export const ZONE_LABEL = "topology.kubernetes.io/zone";

@@ -1,5 +1,5 @@
 import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
-import type { MetaMasterCluster, RolloutStatus } from "../../../crds/src/index.ts";
+import type { MetaMasterCluster, RolloutStatus, RunKind, Status } from "../../../crds/src/index.ts";
 import type { Member } from "../members/member.ts";
 import type { Action } from "./action.ts";
 import type { Rebalance } from "./placement/rebalance.ts";
@@ -13,6 +13,8 @@ export interface ClusterState {
   readonly service: V1Service | undefined;
   /** All with the cluster's label. */
   readonly slices: readonly V1EndpointSlice[];
+  /** The zones of all nodes, if they can be read. */
+  readonly nodeZones?: () => readonly (string | undefined)[];
   readonly action: Action;
   /** The number of members that should run. While the spec can't be applied, the previous one. */
   readonly replicas: number;
@@ -35,6 +37,8 @@ export interface ClusterState {
   readonly rollout?: { readonly status: RolloutStatus | undefined };
   /** Why the Service doesn't have the ports of the spec. */
   readonly portProblem?: string | undefined;
+  /** Undefined: the status keeps what it has. */
+  readonly runs?: Pick<Status, RunKind>;
   /** What the deletion of the cluster waits for. */
   readonly deletion?: string;
   readonly nowMs: number;

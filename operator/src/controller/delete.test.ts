@@ -1,4 +1,5 @@
 import { expect, test } from "@jest/globals";
+import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { KubeObject } from "../base/object.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import { testCluster } from "../testing/test-cluster.ts";
@@ -42,6 +43,35 @@ test.each<[string, string, readonly KubeObject[], readonly string[], string | un
   ["the deletion waits for a volume", "Delete", [volume("data-meta-0", deleting)], [], volumes],
   ["the Lease and the ClusterRoleBinding go last", "Delete", [], rest, undefined],
 ])("%s", async (_name, deletionPolicy, objects, expected, waitsFor) => {
+  const cluster = testCluster({ deletionPolicy }, { name: "meta", namespace: "storage" });
+  expect(await step(cluster, objects)).toEqual({ waitsFor, deleted: expected, events: [] });
+});
+
+const tails = ["meta-0", "meta-1"];
+
+test.each<[string, object, string | undefined, boolean]>([
+  ["Standby", { tails }, "", false],
+  ["Standby", { tails }, "uid", true],
+  ["Standby", {}, "uid", true],
+  ["Standby", { tails }, undefined, true],
+  ["Standby", { tails, waitsFor: tails }, "", true],
+  ["Bucket", { tails }, "uid", true],
+  ["Bucket", {}, "uid", false],
+])(
+  "with waitFor %s, the status %j and the Lease's holder %j, the volumes stay: %s",
+  async (waitFor, successor, holder, stays) => {
+    const cluster = testCluster({ deletionPolicy: "Delete", barrier: { waitFor } });
+    const status = { epoch: 1, successor: { summary: "", ...successor } };
+    const { deleted, events } = await step({ ...cluster, status }, [data], holder);
+    expect([deleted.includes("data-meta-0"), events]).toEqual([
+      !stays,
+      stays ? ["VolumesKept"] : [],
+    ]);
+  },
+);
+
+/** `holder`: undefined if there is no Lease. */
+async function step(cluster: MetaMasterCluster, objects: readonly KubeObject[], holder?: string) {
   const deleted: (string | undefined)[] = [];
   const remove = async ({ metadata }: KubeObject): Promise<void> =>
     void deleted.push(metadata?.name);
@@ -52,8 +82,14 @@ test.each<[string, string, readonly KubeObject[], readonly string[], string | un
     listOf: (kind: string) =>
       list(kind).filter(({ metadata }) => metadata?.labels?.["metamaster.io/cluster"] === "meta"),
   } as unknown as ObjectStore;
-  const cluster = testCluster({ deletionPolicy }, { name: "meta", namespace: "storage" });
-  const writer = { delete: remove, deleteLabeled: remove };
-  expect(await continueDeletion(cluster, { store, writer })).toBe(waitsFor);
-  expect(deleted).toEqual(expected);
-});
+  const events: string[] = [];
+  const waitsFor = await continueDeletion(cluster, {
+    store,
+    writer: { delete: remove, deleteLabeled: remove },
+    lookup: {
+      lease: async () => (holder === undefined ? undefined : { spec: { holderIdentity: holder } }),
+    },
+    recorder: { record: async (_object, { reason }) => void events.push(reason) },
+  });
+  return { waitsFor, deleted, events };
+}

@@ -1,15 +1,20 @@
 import type { V1PersistentVolumeClaim, V1Pod, V1StatefulSet } from "@kubernetes/client-node";
 import { DATA_VOLUME, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { TEMPLATE_ANNOTATION } from "../base/labels.ts";
+import { CLUSTER_LABEL, TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import { nameOf } from "../base/object.ts";
+import type { ApiLookup } from "../kube/api-lookup.ts";
+import type { EventRecorder } from "../kube/event-recorder.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
 import { namespaceOf, selectorLabels } from "../objects/metadata.ts";
 import { clusterRoleBindingName } from "../objects/rbac.ts";
+import { hasHadPrimary } from "./failover.ts";
 
 export interface DeletionDeps {
   readonly store: Pick<ObjectStore, "get" | "listOf">;
   readonly writer: Pick<Writer, "delete" | "deleteLabeled">;
+  readonly lookup: Pick<ApiLookup, "lease">;
+  readonly recorder: Pick<EventRecorder, "record">;
 }
 
 /**
@@ -21,7 +26,7 @@ export interface DeletionDeps {
  */
 export async function continueDeletion(
   cluster: MetaMasterCluster,
-  { store, writer }: DeletionDeps,
+  { store, writer, lookup, recorder }: DeletionDeps,
 ): Promise<string | undefined> {
   const { name } = cluster.metadata;
   const namespace = namespaceOf(cluster);
@@ -39,8 +44,14 @@ export async function continueDeletion(
     const claims = store
       .listOf("PersistentVolumeClaim", cluster)
       .filter((claim) => isMemberVolume(cluster, claim));
-    for (const claim of claims) if (!isDeleting(claim)) await writer.delete(claim);
-    if (claims.length > 0) return "Waiting for the volumes to be deleted.";
+    const staying = claims.filter((claim) => !isDeleting(claim));
+    if (staying.length > 0 && (await mayNameTails(cluster, lookup))) {
+      const message = `The volumes stay, because the last primary has not stopped gracefully, and they may have the only copies of its last writes. If you don't need those, run: kubectl delete pvc -l ${CLUSTER_LABEL}=${name}`;
+      await recorder.record(cluster, { type: "Warning", reason: "VolumesKept", message });
+    } else if (claims.length > 0) {
+      for (const claim of staying) await writer.delete(claim);
+      return "Waiting for the volumes to be deleted.";
+    }
   }
   // The members create their Lease, and none of them knows whether it is the last one.
   await writer.deleteLabeled({
@@ -51,6 +62,19 @@ export async function continueDeletion(
   const binding = store.get("ClusterRoleBinding", clusterRoleBindingName(cluster));
   if (binding !== undefined) await writer.delete(binding);
   return undefined;
+}
+
+/** For a cluster without pods. A primary frees the Lease only after its release is in the log. */
+async function mayNameTails(
+  cluster: MetaMasterCluster,
+  lookup: DeletionDeps["lookup"],
+): Promise<boolean> {
+  const { metadata, spec, status } = cluster;
+  const { tails, waitsFor } = status?.successor ?? {};
+  if (waitsFor !== undefined) return true;
+  if (tails === undefined && spec.barrier.waitFor === "Bucket") return false;
+  const lease = await lookup.lease(metadata.name, namespaceOf(cluster));
+  return lease === undefined ? hasHadPrimary(status) : (lease.spec?.holderIdentity ?? "") !== "";
 }
 
 function isDeleting({ metadata }: V1StatefulSet | V1PersistentVolumeClaim): boolean {

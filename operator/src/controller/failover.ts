@@ -10,6 +10,7 @@ const causes: Readonly<Record<string, { readonly text: string; readonly unplanne
   OwnEpoch: { text: "it returned before another member took over", unplanned: false },
   LeaseExpired: { text: "the lease of the previous primary expired", unplanned: true },
   Evidence: { text: "the pod of the previous primary was gone", unplanned: true },
+  PrimarySilent: { text: "the previous primary no longer pinged its successor", unplanned: true },
 };
 
 /** False for a new cluster. */

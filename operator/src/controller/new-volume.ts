@@ -1,4 +1,5 @@
 import { primaryOf, type Member } from "../members/member.ts";
+import { mayHaveTail } from "../members/tails.ts";
 import { NEW_VOLUME_ANNOTATION } from "../base/labels.ts";
 import { nothing, wait, type Action } from "./action.ts";
 
@@ -8,9 +9,7 @@ import { nothing, wait, type Action } from "./action.ts";
  * primary shows that the data exists elsewhere.
  */
 export function newVolume(members: readonly Member[]): Action {
-  const member = members.find(
-    ({ pod }) => pod.metadata?.annotations?.[NEW_VOLUME_ANNOTATION] === "true",
-  );
+  const member = members.find(isMarked);
   if (member === undefined) return nothing;
   const primary = primaryOf(members);
   if (primary === undefined || primary === member) {
@@ -26,6 +25,25 @@ export function newVolume(members: readonly Member[]): Action {
   const message = `Replacing ${member.name} and its volume, as its annotation ${NEW_VOLUME_ANNOTATION} requests.${obstacle(member, force)}`;
   const graceSeconds = force ? 0 : undefined;
   return { type: "DeletePod", pod: member.name, withVolume: true, graceSeconds, message };
+}
+
+function isMarked({ pod }: Member): boolean {
+  return pod.metadata?.annotations?.[NEW_VOLUME_ANNOTATION] === "true";
+}
+
+/**
+ * Every step passes this check: no volume is deleted while the log may name its tail. The deletion
+ * of a claim can't be taken back if the primary is lost before it has dropped that successor.
+ * Without a primary, no step deletes a volume that has data.
+ */
+export function keepingTails(members: readonly Member[], action: Action): Action {
+  if (action.type !== "DeletePod" || action.withVolume !== true) return action;
+  const { pod } = action;
+  if (!mayHaveTail(members, pod)) return action;
+  const message = `The volume of ${pod} stays until the primary has dropped it as its successor.`;
+  return members.some((each) => each.name === pod && isMarked(each))
+    ? wait("Updating", message)
+    : { type: "MarkVolume", pod, message };
 }
 
 function obstacle({ name, pod, deleting }: Member, force: boolean): string {

@@ -9,7 +9,7 @@ import type { RolloutPlan } from "./canary/rollout-plan.ts";
 import { replaceVolumes, replicasForVolumes, type VolumeGoal } from "./changes/replace-volumes.ts";
 import { replaceStaleToken } from "./changes/stale-token.ts";
 import { leaveNode, type NodeGoal } from "./leave-node.ts";
-import { newVolume } from "./new-volume.ts";
+import { keepingTails, newVolume } from "./new-volume.ts";
 import type { HoldBack } from "./placement/replacement-check.ts";
 import { rollout, type RolloutGoal } from "./rollout.ts";
 import { scale, type ScaleGoal } from "./scale.ts";
@@ -101,7 +101,7 @@ export function nextAction(
   ];
   let waiting: Action = nothing;
   for (const step of steps) {
-    const action = holdBack(step());
+    const action = holdBack(keepingTails(members, step()));
     if (action.type === "Nothing") continue;
     if (action.type === "Wait") {
       if (waiting.type === "Nothing") waiting = action;

@@ -3,7 +3,7 @@ import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
 import { secondsOf } from "../base/duration.ts";
-import { CANARY_ANNOTATION } from "../base/labels.ts";
+import { CANARY_ANNOTATION, NEW_VOLUME_ANNOTATION, ZONE_LABEL } from "../base/labels.ts";
 import { RejectedError, statusCodeOf } from "../kube/api-errors.ts";
 import type { ApiLookup } from "../kube/api-lookup.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
@@ -19,6 +19,7 @@ import { FINALIZER, namespaceOf } from "../objects/metadata.ts";
 import { outdatedSidecar, restartedAt, type Rendering } from "../objects/rendering.ts";
 import { nothing, type Action } from "./action.ts";
 import { accountsOf, applyObjects, volumeClaimTemplatesOf } from "./apply.ts";
+import { Backups } from "./backups/backups.ts";
 import { MemberVolumes } from "./changes/member-volumes.ts";
 import { PodUpdater } from "./changes/pod-updater.ts";
 import {
@@ -86,6 +87,7 @@ interface Memory {
   readonly failedTarget: FailedTarget;
   readonly applyBackoff: RetryBackoff;
   readonly essentials: EssentialObjects;
+  readonly backups: Backups;
   statusUpdatedMs: number;
   /** When something else than the progress of the log changed. */
   statusChangedMs: number;
@@ -173,6 +175,7 @@ export class Reconciler {
       failedTarget: new FailedTarget(),
       applyBackoff: new RetryBackoff(clock),
       essentials: new EssentialObjects(this.#deps),
+      backups: new Backups(this.#config.image, this.#deps),
       statusUpdatedMs: -Infinity,
       statusChangedMs: -Infinity,
     };
@@ -249,7 +252,9 @@ export class Reconciler {
     });
     const isBusy = changed || action.type !== "Nothing";
     if (members.length === 0 && cluster.spec.replicas === 0 && !isBusy)
-      return resize.error === undefined ? undefined : this.#config.steadyMs;
+      return (resize.error ?? cluster.spec.backup) === undefined
+        ? undefined
+        : this.#config.steadyMs;
     return this.#requeueAfterMs(context, isBusy);
   }
 
@@ -371,9 +376,13 @@ export class Reconciler {
           step: `${cluster.metadata.generation}`,
         });
         return;
+      case "MarkVolume":
       case "MarkCanary": {
         const pod = members.find(({ name }) => name === action.pod)?.pod;
-        const annotations = { [CANARY_ANNOTATION]: action.terms };
+        const annotations =
+          action.type === "MarkCanary"
+            ? { [CANARY_ANNOTATION]: action.terms }
+            : { [NEW_VOLUME_ANNOTATION]: "true" };
         if (pod !== undefined)
           await writer.patch(pod, { metadata: { uid: pod.metadata?.uid, annotations } });
         return;
@@ -390,7 +399,7 @@ export class Reconciler {
             message: action.message,
             step: pod.metadata?.uid,
           });
-        // Before the pod: its successor waits until the old claim is gone.
+        // Before the pod: the next one waits until the old claim is gone.
         if (action.withVolume === true) await this.#deleteVolume(cluster, action.pod);
         if (action.graceSeconds !== undefined || pod.metadata?.deletionTimestamp === undefined)
           await writer.delete(pod, action.graceSeconds);
@@ -427,7 +436,8 @@ export class Reconciler {
   ): Promise<void> {
     const { writer, recorder, clock } = this.#deps;
     const { cluster } = state;
-    const status = statusOf({ ...state, ...this.#route(cluster), nowMs: clock.wallMs() });
+    const runs = await memory.backups.reconcile(cluster);
+    const status = statusOf({ ...state, ...this.#route(cluster), runs, nowMs: clock.wallMs() });
     const change = changeOf(cluster.status, status);
     const nowMs = clock.monotonicMs();
     const isDue = change === "Significant" || nowMs - memory.statusUpdatedMs >= SLOTS_EVERY_MS;
@@ -447,10 +457,12 @@ export class Reconciler {
     if (status !== undefined) await writer.updateStatus(cluster, status);
   }
 
-  #route(cluster: MetaMasterCluster): Pick<ClusterState, "service" | "slices"> {
+  #route(cluster: MetaMasterCluster): Pick<ClusterState, "service" | "slices" | "nodeZones"> {
     const { store } = this.#deps;
     const service = store.get("Service", `${cluster.metadata.name}-primary`, namespaceOf(cluster));
-    return { service, slices: store.listOf("EndpointSlice", cluster) };
+    const nodeZones = () =>
+      store.list("Node").map(({ metadata }) => metadata?.labels?.[ZONE_LABEL]);
+    return { service, slices: store.listOf("EndpointSlice", cluster), nodeZones };
   }
 
   async #delete({ cluster, members, memory }: Context): Promise<number | undefined> {

@@ -7,6 +7,7 @@ import {
   type Member,
 } from "../members/member.ts";
 import { sidecarFailure } from "../members/pod-failure.ts";
+import { successorOf } from "../members/tails.ts";
 import { nothing, wait, type Action } from "./action.ts";
 import { roleText } from "./conditions/member-text.ts";
 import { bestTarget } from "./switchover.ts";
@@ -79,9 +80,9 @@ export function rollout(members: readonly Member[], goal: RolloutGoal): Action {
   const unproven = standbys.find((member) => !isOld(member) && !canTakeOver(member));
   if (unproven !== undefined)
     return wait("Updating", `Waiting until ${unproven.name} can take over.`);
-  const next = old.toSorted(
-    (a, b) => Number(canTakeOver(a)) - Number(canTakeOver(b)) || b.ordinal - a.ordinal,
-  )[0];
+  const rank = (member: Member): number =>
+    Number(canTakeOver(member)) + Number(member.name === successorOf(members));
+  const next = old.toSorted((a, b) => rank(a) - rank(b) || b.ordinal - a.ordinal)[0];
   return next === undefined ? replacePrimary(members, primary, maxLagSeconds) : replace(next);
 }
 

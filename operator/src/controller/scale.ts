@@ -1,4 +1,5 @@
 import { primaryOf, type Member } from "../members/member.ts";
+import { tailsOf } from "../members/tails.ts";
 import { nothing, wait, type Action } from "./action.ts";
 import { bestTarget } from "./switchover.ts";
 
@@ -24,6 +25,8 @@ export function scale(
   if (replicas > currentReplicas) return setReplicas;
   const primary = primaryOf(members);
   if (replicas === 0) {
+    if (tailsOf(members).waitsFor !== undefined)
+      return wait("Scaling", "Waiting for a primary, because the bucket may lack durable writes.");
     const isChanging = members.some(({ role }) => role === "Promoting" || role === "Fencing");
     return isChanging
       ? wait("Scaling", "Waiting until the change of the primary is complete.")

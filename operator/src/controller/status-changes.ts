@@ -1,6 +1,7 @@
 import type { Condition, Status } from "../../../crds/src/index.ts";
 import { canonical } from "../base/digest.ts";
 import type { RecordedEvent } from "../kube/event-recorder.ts";
+import { runEvents } from "./backups/run-state.ts";
 import { causeText, isUnplanned } from "./failover.ts";
 
 /**
@@ -57,7 +58,13 @@ export function eventsOf(before: Status | undefined, after: Status): readonly Re
         (each) => each.type === type && each.reason === reason && each.message === message,
       ),
   );
-  return [...changed.map(warning), ...bucketChanged(before, after), ...newPrimary(before, after)];
+  return [
+    ...changed.map(warning),
+    ...bucketChanged(before, after),
+    ...newPrimary(before, after),
+    ...successorChanged(before, after),
+    ...runEvents(before, after),
+  ];
 }
 
 function warning({ reason, message }: Condition): RecordedEvent {
@@ -75,6 +82,20 @@ function bucketChanged(before: Status | undefined, after: Status): readonly Reco
   if (is?.status !== "True" || was?.status !== "False") return [];
   const message = `The bucket is reachable again. ${is.message}`;
   return [{ type: "Normal", reason: "BucketReachable", message }];
+}
+
+function successorConditionOf(status: Status | undefined): Condition | undefined {
+  return status?.conditions?.find(({ type }) => type === "SuccessorReady");
+}
+
+/** Every new primary is without a successor for a moment, so that is no event. */
+function successorChanged(before: Status | undefined, after: Status): readonly RecordedEvent[] {
+  const [was, is] = [successorConditionOf(before), successorConditionOf(after)];
+  if (is === undefined || ["NotNeeded", "NoSuccessor", "NotReported"].includes(is.reason))
+    return [];
+  if (is.reason === was?.reason && after.successor?.member === before?.successor?.member) return [];
+  const named: RecordedEvent = { type: "Normal", reason: "SuccessorNamed", message: is.message };
+  return [is.status === "True" ? named : warning(is)];
 }
 
 function newPrimary(before: Status | undefined, after: Status): readonly RecordedEvent[] {

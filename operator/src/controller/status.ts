@@ -17,6 +17,7 @@ import { progressing } from "./conditions/progressing.ts";
 import { isReady, primaryElected, ready } from "./conditions/ready.ts";
 import { replicating } from "./conditions/replicating.ts";
 import { spread } from "./conditions/spread.ts";
+import { successorReady, successorStatus } from "./conditions/successor-ready.ts";
 import { latestFailover } from "./failover.ts";
 import { phaseOf } from "./phase.ts";
 import { completedSwitchover } from "./switchover.ts";
@@ -34,6 +35,7 @@ const conditions: {
   Progressing: progressing,
   Degraded: degraded,
   Spread: spread,
+  SuccessorReady: successorReady,
 };
 
 /** The complete status. What no member reports at the moment is kept from the previous status. */
@@ -65,10 +67,13 @@ export function statusOf(state: ClusterState): Status {
         }),
     ...given("lag", ship && lagText(ship.durableLagSeconds)),
     members: members.map(memberStatus),
+    successor: successorStatus(state, current),
     ...given("lastSnapshot", snapshotOf(ship) ?? before?.lastSnapshot),
     ...given("lastFailover", latestFailover(members, before)),
     ...given("lastRebalance", state.rebalance ?? before?.lastRebalance),
     ...given("rollout", rolloutStatusOf(state)),
+    ...given("backup", (state.runs ?? before)?.backup),
+    ...given("drill", (state.runs ?? before)?.drill),
     ...given("switchover", completedSwitchover(spec.switchover, before?.switchover, result, nowMs)),
   };
 }

@@ -21,8 +21,8 @@ test.each<[string, object, RegExp | undefined]>([
   ["the pod's own network", pod({ hostNetwork: false }), undefined],
   [
     "the sidecar's port in the master",
-    pod({}, { ports: [{ containerPort: 8400 }] }),
-    /^spec\.template\.spec: the ports of container master .*8400/,
+    pod({}, { ports: [{ containerPort: 8399 }] }),
+    /^spec\.template\.spec: the ports of container master .*8399/,
   ],
   [
     "the sidecar's port in an init container",

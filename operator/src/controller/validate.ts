@@ -1,7 +1,7 @@
 import type { V1ContainerPort } from "@kubernetes/client-node";
 import {
   HOST_NETWORK_MESSAGE,
-  HTTP_PORT,
+  PEER_PORT,
   SIDECAR_PORT_LAST,
   PORT_MESSAGE,
   type MetaMasterCluster,
@@ -9,6 +9,7 @@ import {
 import { holdError } from "../objects/held-master.ts";
 import { bypassError } from "../objects/reply-proxy.ts";
 import { sizeError } from "../objects/rendering.ts";
+import { hasStoreSettings, overlap } from "../objects/stores/store-access.ts";
 import { isTcp, userPodSpec } from "../objects/user-pod.ts";
 
 /**
@@ -35,7 +36,9 @@ function tlsError({ spec }: MetaMasterCluster, hasCertificate: boolean): string 
 
 function sourceError({ spec }: MetaMasterCluster): string | undefined {
   const { from } = spec.bootstrap;
-  if (from === undefined || !overlap(from.url, spec.bucket.url)) return undefined;
+  if (from === undefined) return undefined;
+  if (!overlap(hasStoreSettings(from) ? from : { ...spec.bucket, url: from.url }, spec.bucket))
+    return undefined;
   return `spec.bootstrap.from.url (${from.url}) and spec.bucket.url overlap, but a cluster can't be a copy of itself. Delete this resource and create it again with another cluster's prefix in bootstrap.from.url.`;
 }
 
@@ -54,11 +57,5 @@ function templateError({ spec }: MetaMasterCluster): string | undefined {
 
 function isSidecarPort(port: V1ContainerPort): boolean {
   const { containerPort } = port;
-  return containerPort >= HTTP_PORT && containerPort <= SIDECAR_PORT_LAST && isTcp(port);
-}
-
-/** The prefixes are equal, or one contains the other. */
-function overlap(a: string, b: string): boolean {
-  const [one, other] = [a, b].map((url) => `${url.replace(/\/+$/, "")}/`) as [string, string];
-  return one.startsWith(other) || other.startsWith(one);
+  return containerPort >= PEER_PORT && containerPort <= SIDECAR_PORT_LAST && isTcp(port);
 }

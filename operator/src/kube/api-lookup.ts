@@ -1,7 +1,15 @@
-import type { KubeConfig, V1Container, V1PersistentVolume, V1Pod } from "@kubernetes/client-node";
+import type {
+  KubeConfig,
+  V1Container,
+  V1Job,
+  V1Lease,
+  V1PersistentVolume,
+  V1Pod,
+} from "@kubernetes/client-node";
 import { heapBytes } from "../base/heap-bytes.ts";
 import type { Manifest } from "../base/object.ts";
 import { apiMessage, statusCodeOf } from "./api-errors.ts";
+import { newestPod, podSelectorOf } from "./job-pods.ts";
 import { ObjectApi } from "./object-api.ts";
 import { listEach } from "./object-list.ts";
 
@@ -36,6 +44,10 @@ export class ApiLookup {
     return await this.#find(`/api/v1/namespaces/${namespace}/pods/${name}`);
   }
 
+  async lease(name: string, namespace: string): Promise<V1Lease | undefined> {
+    return await this.#find(`/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases/${name}`);
+  }
+
   /** The pods of all namespaces that use the node's resources, with only what says how much. */
   async podsOn(node: string): Promise<readonly V1Pod[]> {
     const fieldSelector = `spec.nodeName=${node},status.phase!=Succeeded,status.phase!=Failed`;
@@ -48,6 +60,17 @@ export class ApiLookup {
       return true;
     });
     return pods;
+  }
+
+  /** The newest pod of a Job. The store doesn't have it, because it lacks the cluster's label. */
+  async podOfJob(job: V1Job): Promise<V1Pod | undefined> {
+    const path = `/api/v1/namespaces/${job.metadata?.namespace ?? ""}/pods`;
+    let found: V1Pod | undefined;
+    await listEach(this.#kubeConfig, path, { labelSelector: podSelectorOf(job) }, (pod) => {
+      found = newestPod([pod, ...(found === undefined ? [] : [found])]);
+      return true;
+    });
+    return found;
   }
 
   async volume(name: string): Promise<V1PersistentVolume | undefined> {

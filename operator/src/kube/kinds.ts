@@ -1,7 +1,9 @@
 import type {
   KubernetesObject,
   V1ClusterRoleBinding,
+  V1CronJob,
   V1EndpointSlice,
+  V1Job,
   V1Node,
   V1PersistentVolumeClaim,
   V1Pod,
@@ -15,7 +17,7 @@ import type {
 } from "@kubernetes/client-node";
 import { GROUP, KIND, PLURAL, VERSION, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { heapBytes } from "../base/heap-bytes.ts";
-import { CLUSTER_LABEL, FIELD_MANAGER, MANAGED_BY_LABEL } from "../base/labels.ts";
+import { CLUSTER_LABEL, FIELD_MANAGER, MANAGED_BY_LABEL, RUN_LABEL } from "../base/labels.ts";
 import { trimNode } from "./node-state.ts";
 
 export interface Kind {
@@ -50,6 +52,8 @@ export interface Watched {
   Role: V1Role;
   RoleBinding: V1RoleBinding;
   PodDisruptionBudget: V1PodDisruptionBudget;
+  CronJob: V1CronJob;
+  Job: V1Job;
   ClusterRoleBinding: V1ClusterRoleBinding;
   Node: V1Node;
 }
@@ -85,6 +89,13 @@ export const kinds: Readonly<Record<keyof Watched, Kind>> = {
   Role: { apiVersion: rbac, plural: "roles", ...managed },
   RoleBinding: { apiVersion: rbac, plural: "rolebindings", ...managed },
   PodDisruptionBudget: { apiVersion: "policy/v1", plural: "poddisruptionbudgets", ...managed },
+  CronJob: { apiVersion: "batch/v1", plural: "cronjobs", ...managed },
+  Job: {
+    apiVersion: "batch/v1",
+    plural: "jobs",
+    labelSelector: RUN_LABEL,
+    trim: (job: V1Job) => void delete job.spec,
+  },
   ClusterRoleBinding: {
     apiVersion: rbac,
     plural: "clusterrolebindings",

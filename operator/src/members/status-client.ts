@@ -54,6 +54,7 @@ const report = z.object({
   lastError: z.string().optional(),
   bucketError: z.string().optional(),
   excludedFiles: z.array(z.string()).optional(),
+  oldestSnapshotWallMs: z.number().optional(),
   warning: z.string().optional(),
   settings: z.record(z.string(), z.unknown()).optional(),
   masterRunning: z.boolean().optional(),
@@ -80,6 +81,15 @@ const report = z.object({
     })
     .optional(),
   lastFailover: failover.optional(),
+  primary: z.string().optional(),
+  successor: z
+    .object({
+      member: z.string().optional(),
+      hasTails: z.boolean().optional(),
+      problem: z.object({ reason: z.string(), message: z.string() }).optional(),
+      waitsFor: z.array(z.string()).optional(),
+    })
+    .optional(),
 });
 
 /** Only the kubectl plugin gets other fields. */

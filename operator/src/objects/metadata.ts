@@ -30,7 +30,7 @@ export function selectorLabels(cluster: MetaMasterCluster): Record<string, strin
 /** AKS gives a pod the identity of its ServiceAccount only if the pod has this label. */
 export function identityLabels({
   serviceAccount,
-}: MetaMasterCluster["spec"]): Record<string, string> {
+}: Pick<MetaMasterCluster["spec"], "serviceAccount">): Record<string, string> {
   return serviceAccount.annotations["azure.workload.identity/client-id"] === undefined
     ? {}
     : { "azure.workload.identity/use": "true" };

@@ -8,21 +8,12 @@ import type {
 } from "@kubernetes/client-node";
 import { SIDECAR_CONTAINER, type Spec } from "../../../crds/src/index.ts";
 import { CONFIG_ANNOTATION, SETTINGS_ANNOTATION } from "../base/labels.ts";
-import {
-  CA_DIRECTORY,
-  CONFIG_DIRECTORY,
-  CONFIG_FILE,
-  CREDENTIALS_DIRECTORY,
-  KEYS_DIRECTORY,
-  SETTINGS_FILE,
-} from "./sidecar-config.ts";
+import { CONFIG_DIRECTORY, CONFIG_FILE, SETTINGS_FILE } from "./sidecar-config.ts";
+import { storeMounts, storeVolumes, type Stores } from "./stores/store-access.ts";
 
 // The sidecar's image, its configuration and its access to the bucket.
 
 const CONFIG_VOLUME = "metamaster-config";
-const CREDENTIALS_VOLUME = "metamaster-credentials";
-const CA_VOLUME = "metamaster-ca";
-const KEYS_VOLUME = "metamaster-keys";
 const TEMPORARY_VOLUME = "metamaster-tmp";
 
 /**
@@ -63,25 +54,21 @@ export function fieldRef(fieldPath: string): V1EnvVarSource {
   return { fieldRef: { fieldPath } };
 }
 
+/** The stores that a member uses. */
+export function memberStores({ bucket, bootstrap }: Spec): Stores {
+  return { main: bucket, source: bootstrap.from };
+}
+
 /** All mounts but the data volume's. */
-export function sidecarMounts({ bucket }: Spec): V1VolumeMount[] {
+export function sidecarMounts(stores: Stores): V1VolumeMount[] {
   return [
     { name: CONFIG_VOLUME, mountPath: CONFIG_DIRECTORY, readOnly: true },
     { name: TEMPORARY_VOLUME, mountPath: "/tmp" },
-    ...(bucket.credentials === undefined
-      ? []
-      : [{ name: CREDENTIALS_VOLUME, mountPath: CREDENTIALS_DIRECTORY, readOnly: true }]),
-    ...(bucket.ca === undefined
-      ? []
-      : [{ name: CA_VOLUME, mountPath: CA_DIRECTORY, readOnly: true }]),
-    ...(bucket.encryption === undefined
-      ? []
-      : [{ name: KEYS_VOLUME, mountPath: KEYS_DIRECTORY, readOnly: true }]),
+    ...storeMounts(stores),
   ];
 }
 
-export function sidecarVolumes({ bucket }: Spec): V1Volume[] {
-  const { credentials, ca, encryption } = bucket;
+export function sidecarVolumes(stores: Stores): V1Volume[] {
   const items = [
     { path: CONFIG_FILE, ...fieldRef(`metadata.annotations['${CONFIG_ANNOTATION}']`) },
     { path: SETTINGS_FILE, ...fieldRef(`metadata.annotations['${SETTINGS_ANNOTATION}']`) },
@@ -89,15 +76,6 @@ export function sidecarVolumes({ bucket }: Spec): V1Volume[] {
   return [
     { name: CONFIG_VOLUME, downwardAPI: { items } },
     { name: TEMPORARY_VOLUME, emptyDir: {} },
-    ...(credentials === undefined
-      ? []
-      : [secretVolume(CREDENTIALS_VOLUME, credentials.secretRef.name)]),
-    ...(ca === undefined ? [] : [secretVolume(CA_VOLUME, ca.secretRef.name)]),
-    ...(encryption === undefined ? [] : [secretVolume(KEYS_VOLUME, encryption.secretRef.name)]),
+    ...storeVolumes(stores),
   ];
-}
-
-/** Optional, so that the pod starts without the Secret and the sidecar can report what is missing. */
-function secretVolume(name: string, secretName: string): V1Volume {
-  return { name, secret: { secretName, optional: true } };
 }

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parse } from "yaml";
 import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { loadConfig } from "../../../sidecar/src/config/load-config.ts";
+import { loadConfig, parseConfig } from "../../../sidecar/src/config/load-config.ts";
 import type { V1Container, V1PodSpec, V1VolumeMount } from "@kubernetes/client-node";
 import type { Manifest } from "../base/object.ts";
 import type { Watched } from "../kube/kinds.ts";
@@ -96,6 +96,22 @@ test.each([
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
+});
+
+test.each(["10.1.2.3", "fd00::17"])("a member at %s is reached there by the others", (host) => {
+  const fields: Record<string, string> = { "status.podIP": host, "spec.nodeName": "n1" };
+  const environment: Record<string, string> = {};
+  for (const { name, value = "", valueFrom } of addedContainers()[1]?.env ?? [])
+    environment[name] = valueFrom
+      ? (fields[valueFrom.fieldRef?.fieldPath ?? ""] ?? "x")
+      : value.replaceAll(/\$\((\w+)\)/g, (_all, other: string) => environment[other] ?? "");
+  const load = (text: string) => parseConfig(text, { file: "/c", assignments: [], environment });
+  const usual = load("cluster: c\ndataDirectory: /data\nbucket: {url: s3://bucket/c}");
+  expect(load(sidecarConfig(cluster({ barrier: { waitFor: "Standby" } }))).config).toMatchObject({
+    peer: { address: { host, port: 8399 }, node: "n1" },
+    barrier: { waitFor: "Standby" },
+    failover: { detection: usual.config.failover.detection },
+  });
 });
 
 test("the master starts after the sidecar, and they share processes and the data volume", () => {

@@ -9,14 +9,12 @@ import { podName } from "./metadata.ts";
 import { probeSettings } from "./held-master.ts";
 import { proxiedPorts } from "./reply-proxy.ts";
 import { TLS_DIRECTORY } from "./sidecar-tls.ts";
+import { storeSettings } from "./stores/store-access.ts";
 import { syncDirectory } from "./sync-library.ts";
 
 export const CONFIG_FILE = "metamaster.yaml";
 export const SETTINGS_FILE = "settings.json";
 export const CONFIG_DIRECTORY = "/etc/metamaster";
-export const CREDENTIALS_DIRECTORY = "/etc/metamaster-credentials";
-export const CA_DIRECTORY = "/etc/metamaster-ca";
-export const KEYS_DIRECTORY = "/etc/metamaster-keys";
 export const WATCHDOG_DIRECTORY = "/run/metamaster";
 export const WATCHDOG_SOCKET = `${WATCHDOG_DIRECTORY}/watchdog.sock`;
 
@@ -24,24 +22,22 @@ export const WATCHDOG_SOCKET = `${WATCHDOG_DIRECTORY}/watchdog.sock`;
 export function sidecarConfig(cluster: MetaMasterCluster): string {
   const { metadata, spec } = cluster;
   const { bucket, bootstrap } = spec;
+  const { from } = bootstrap;
   // `stringify` leaves out what is undefined.
   return stringify({
     cluster: metadata.name,
     dataDirectory: spec.dataDirectory,
-    bucket: {
-      url: bucket.url,
-      region: bucket.region,
-      endpoint: bucket.endpoint,
-      forcePathStyle: bucket.forcePathStyle,
-      credentialsDirectory: bucket.credentials && CREDENTIALS_DIRECTORY,
-      encryptionKeysDirectory: bucket.encryption && KEYS_DIRECTORY,
-      originalUrl: bucket.originalUrl,
-      caFile: bucket.ca && `${CA_DIRECTORY}/${bucket.ca.key}`,
-    },
+    bucket: storeSettings(bucket, "main"),
     databases: spec.databases,
     exclude: spec.exclude,
     bootstrap: bootstrap.type,
-    bootstrapFrom: bootstrap.from && { ...bootstrap.from, member: podName(cluster, 0) },
+    bootstrapFrom: from && {
+      ...storeSettings(from, "source"),
+      slot: from.slot,
+      time: from.time,
+      backup: from.backup,
+      member: podName(cluster, 0),
+    },
     gate: spec.gate,
     watchdogSocket: WATCHDOG_SOCKET,
     syncDirectory: syncDirectory(spec),
@@ -53,6 +49,8 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
     })),
     settingsFile: SETTINGS_FILE,
     election: { type: "Lease", lease: spec.failover.leaseDuration },
+    failover: { detection: spec.failover.detection },
+    barrier: spec.barrier,
     health: spec.health,
     stop: spec.stop,
     http: {

@@ -13,6 +13,7 @@ import {
   DATA_VOLUME,
   HTTP_PORT,
   LOCAL_HTTP_PORT,
+  PEER_PORT,
   type MetaMasterCluster,
 } from "../../../crds/src/index.ts";
 import { secondsOf } from "../base/duration.ts";
@@ -34,6 +35,7 @@ import {
   sidecarVolumes,
   fieldRef,
   memberEnv,
+  memberStores,
   metamasterContainer,
 } from "./metamaster-container.ts";
 import { proxiedPorts, proxyLabels, stopHook } from "./reply-proxy.ts";
@@ -52,6 +54,13 @@ const GRACE_MARGIN_S = 10;
 const GATE_TIMEOUT_S = 30;
 /** With `gate: HoldStart`, the startup probe of a standby fails for as long as it is a standby. */
 const NEVER = 2_147_483_647;
+
+const PEER_ENV: readonly V1EnvVar[] = [
+  { name: "METAMASTER_POD_IP", valueFrom: fieldRef("status.podIP") },
+  // IPv6 needs the brackets, and the sidecar accepts them around IPv4 too.
+  { name: "METAMASTER_PEER_ADDRESS", value: `[$(METAMASTER_POD_IP)]:${PEER_PORT}` },
+  { name: "METAMASTER_PEER_NODE", valueFrom: fieldRef("spec.nodeName") },
+];
 
 export interface TemplateConfig {
   /** The sidecar's image if the spec names none. */
@@ -141,7 +150,7 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
     ),
     volumes: [
       ...(user.volumes ?? []),
-      ...sidecarVolumes(spec),
+      ...sidecarVolumes(memberStores(spec)),
       watchdogVolume,
       tokenVolume,
       ...tlsVolumes(spec),
@@ -188,10 +197,12 @@ function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Conta
     env: [
       memberEnv,
       { name: "METAMASTER_ELECTION_POD_UID", valueFrom: fieldRef("metadata.uid") },
+      ...PEER_ENV,
       ...((spec.sidecar.env ?? []) as V1EnvVar[]),
     ],
     ports: [
       { name: "metamaster", containerPort: HTTP_PORT, protocol: "TCP" },
+      { name: "metamaster-peer", containerPort: PEER_PORT, protocol: "TCP" },
       ...proxiedPorts(spec).map(({ proxyPort }) => ({
         containerPort: proxyPort,
         protocol: "TCP",
@@ -211,7 +222,7 @@ function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Conta
       tokenMount,
       ...tlsMounts(spec),
       ...syncMounts(spec),
-      ...sidecarMounts(spec),
+      ...sidecarMounts(memberStores(spec)),
     ],
   };
 }

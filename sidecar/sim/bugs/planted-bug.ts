@@ -1,6 +1,8 @@
 import type { Cell } from "../damage-table.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import type { FileSystem } from "../../src/base/file-system.ts";
+import type { PeerNetwork } from "../../src/base/peer-network.ts";
+import type { Tail } from "../../src/successor/tail.ts";
 import type { Bucket } from "../../src/bucket/bucket.ts";
 import type { ImageState } from "../../src/formats/image-state.ts";
 import type { LeaseStore } from "../../src/kube/lease-store.ts";
@@ -62,6 +64,8 @@ export interface PlantedBug {
   ) => HolderCheck;
   readonly election?: (election: Election, deps: PlantedBugDeps) => Election;
   readonly master?: (master: Master, deps: PlantedBugDeps) => Master;
+  readonly peers?: (peers: PeerNetwork, deps: PlantedBugDeps) => PeerNetwork;
+  readonly tail?: (tail: Tail, deps: PlantedBugDeps) => Tail;
   readonly config?: (config: MemberConfig) => MemberConfig;
   readonly replication?: (replication: Replication) => Replication;
   /** The clock of the whole process. */

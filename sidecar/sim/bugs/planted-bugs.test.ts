@@ -15,7 +15,7 @@ const startOf: Readonly<Record<string, number>> = {
   appendWithoutPutIfAbsent: 2,
   claimBeforeConformanceCheck: 4,
   assumeOwnPut: 114,
-  continueEveryImage: 222,
+  continueEveryImage: 249,
   measureDatabasesOnce: 35,
   measureBinlogOnce: 3,
   trimClaims: 2,
@@ -37,6 +37,16 @@ const startOf: Readonly<Record<string, number>> = {
   ignorePrimarySettings: 12,
   waitForHungUploads: 29,
   neverAskForHandover: 3,
+  releaseWithoutRest: 2,
+  keepTailInMemory: 2,
+  clearTailOnConnect: 3,
+  takeOldPieces: 3,
+  dropPiecesEarly: 4,
+  sendPiecesEarly: 4,
+  countFirstPieces: 8,
+  passEarlierEntry: 3,
+  answerAfterRelease: 2,
+  needGrantAfterNaming: 2,
 };
 
 async function firstFailure(name: string): Promise<Outcome | undefined> {

@@ -53,6 +53,7 @@ import {
 } from "./log-bugs.ts";
 import { trustListings } from "./listing-bugs.ts";
 import { ignoreLostObjects } from "./loss-bugs.ts";
+import { keepDiskAfterUndo } from "./undo-bugs.ts";
 import {
   forgetFailures,
   ignorePrimarySettings,
@@ -82,6 +83,9 @@ import {
   switchOverWithoutApi,
   neverAskForHandover,
 } from "./api-outage-bugs.ts";
+import { streamFromEmptyState, streamWithoutGaps } from "./stream-bugs.ts";
+import { successorBugs } from "./successor-bugs.ts";
+import { tailBugs } from "./tail-bugs.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 
 /** All planted bugs by name. Every run creates a new instance. */
@@ -156,4 +160,9 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   trustOldRelease,
   switchOverWithoutApi,
   neverAskForHandover,
+  streamWithoutGaps,
+  streamFromEmptyState,
+  keepDiskAfterUndo,
+  ...successorBugs,
+  ...tailBugs,
 };

@@ -7,6 +7,7 @@ import {
   SNAPSHOT_PREFIX,
   STANDBY_PREFIX,
   type Entry,
+  type EntryHeader,
   type Operation,
   type Position,
   TABLE_PREFIX,
@@ -53,6 +54,8 @@ export class LogChecker {
   /** The prefix is being emptied, or was. No rule of the log applies to later changes. */
   isDeleted = false;
   onChangeAfterDeletion: (change: StoreChange) => void = () => undefined;
+  /** Called for each new entry. It may throw a `Violation`. */
+  onEntry: (entry: Entry, before: EntryHeader | undefined) => void = () => undefined;
   readonly #window: WindowChecker;
   /** All snapshots that were ever stored, by key. */
   readonly snapshots = new Map<string, Snapshot>();
@@ -82,6 +85,11 @@ export class LogChecker {
   /** Whether such an object ever existed. */
   hasSeen(key: string): boolean {
     return this.#objects.has(key);
+  }
+
+  /** Also of a deleted object. */
+  objectAt(key: string): Uint8Array | undefined {
+    return this.#objects.get(key);
   }
 
   isAsWritten(key: string, bytes: Uint8Array | undefined): boolean {
@@ -216,7 +224,7 @@ export class LogChecker {
       new Violation("LogIsOneChain", `${who} wrote slot ${slot}: ${what}`);
     this.#trace.line(
       "log",
-      `${slot} ${kind}${more ? "+" : ""} epoch ${epoch} by ${writer.member} ${describe(entry)}`,
+      `${slot} ${kind}${more ? "+" : ""} epoch ${epoch} by ${writer.member} ${describe(entry)}${describeSuccessor(entry.header)}`,
     );
     if (key !== logKey(slot)) throw bad(`under the key ${key}`);
     if (slot !== this.lastSlot + 1) throw bad(`the last slot is ${this.lastSlot}`);
@@ -240,6 +248,7 @@ export class LogChecker {
         throw new Violation("TrimIsSafe", `slot ${slot} refers to the trimmed ${trimmed.key}`);
       if (operation.type === "trim") this.#trim(operation, slot);
     }
+    this.onEntry(entry, before);
     this.#image.push(entry);
     const chain = createHash("sha256").update(bytes).digest("hex");
     this.#slots.push({
@@ -269,6 +278,8 @@ export class LogChecker {
 
   /** The primary may still wait for answers to the newest handover. */
   #checkDeletedAnswer(key: string, who: string): void {
+    // The proof of a connection is used once.
+    if (key.includes("/_")) return;
     const slot = Number(key.slice(STANDBY_PREFIX.length, key.lastIndexOf("/")));
     const newest = this.#slots.findLastIndex(({ entry }) => entry.header.kind === "handover");
     if (slot >= newest)
@@ -326,6 +337,8 @@ function describe(entry: Entry): string {
           return `${operation.file}@${operation.offset}+${operation.bytes.length}`;
         case "handover":
           return `to ${operation.to === "" ? "any member" : operation.to}`;
+        case "undo":
+          return `undo to slot ${operation.slot}, replacing slot ${operation.replaced}`;
         case "failure":
           return `failed ${operation.terms} times on ${operation.member}`;
         case "trim":
@@ -340,4 +353,13 @@ function describe(entry: Entry): string {
       return `${operation.type} ${operation.file}`;
     })
     .join(", ");
+}
+
+function describeSuccessor({ by, successor }: EntryHeader): string {
+  const { tails, member, connection = "" } = successor ?? {};
+  return [
+    by && ` WRITTEN BY ${by.member}`,
+    successor && ` [${member} ${connection.slice(0, 4)}]`,
+    tails && ` [logged ${tails.logged}, synced ${tails.synced}]`,
+  ].join("");
 }

@@ -1,5 +1,6 @@
 import type { Entry, Operation, PatchOperation } from "../../src/formats/entry.ts";
 import { Violation } from "./violation.ts";
+import { WalOrder } from "./wal-order.ts";
 
 /** One file. A growing file shares the bytes of its earlier versions. */
 export type ImageFile =
@@ -61,6 +62,7 @@ export class ReferenceImage {
   readonly #objectOf: (key: string) => Uint8Array | undefined;
   #files = new Map<string, ImageFile>();
   #open: Entry[] = [];
+  readonly #order = new WalOrder();
 
   constructor(objectOf: (key: string) => Uint8Array | undefined) {
     this.#objectOf = objectOf;
@@ -78,10 +80,19 @@ export class ReferenceImage {
       if (more) return;
       const group = this.#open;
       this.#open = [];
+      this.#order.push(group);
       this.#files = new Map(this.#files);
       for (const each of group)
         for (const operation of each.operations) this.#apply(operation, each.header.slot);
     }
+  }
+
+  /** The files after operations that are in no entry, and that need no object. */
+  static after(files: ImageFiles, operations: readonly Operation[]): ImageFiles {
+    const image = new ReferenceImage(() => undefined);
+    image.#files = new Map(files);
+    for (const operation of operations) image.#apply(operation, Infinity);
+    return image.#files;
   }
 
   #apply(operation: Operation, slot: number): void {
@@ -131,6 +142,7 @@ export class ReferenceImage {
         return;
       case "handover":
       case "failure":
+      case "undo":
       case "trim":
     }
   }

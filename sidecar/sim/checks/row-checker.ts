@@ -13,6 +13,16 @@ interface EpochRows {
   openedAtMs: number;
 }
 
+interface AcknowledgedRow {
+  readonly value: string | undefined;
+  readonly epoch: number;
+  /** Undefined: no master has acknowledged it. */
+  readonly atMs?: number;
+}
+
+/** What `release --accept-loss` may lose: 10 s, and the time that an answer takes. */
+const LOSS_MS_MAX = 10_300;
+
 /**
  * Checks the rows that masters write, acknowledge and find: every new master must have all
  * acknowledged rows, in the order they were written. Every value is unique in a simulation.
@@ -20,10 +30,11 @@ interface EpochRows {
 export class RowChecker {
   readonly #epochs: EpochRows[] = [];
   /** Row n is at index n - 1, with the first epoch that acknowledged it. */
-  readonly #acknowledged: { readonly value: string | undefined; readonly epoch: number }[] = [];
+  readonly #acknowledged: AcknowledgedRow[] = [];
   readonly #existingRows = new Map<string, readonly string[]>();
   readonly #nowMs: () => number;
   readonly #mayOverlap: (who: string) => boolean;
+  #undoneEpoch = -1;
   /** The first master must find existing rows. */
   startsWithData = false;
   opens = 0;
@@ -129,6 +140,29 @@ export class RowChecker {
     for (const value of rows) this.#acknowledged.push({ value, epoch: 0 });
   }
 
+  /** An undo has ended this epoch. Later masters must find exactly these rows. */
+  undone(epoch: number, rows: readonly string[]): void {
+    this.#undoneEpoch = epoch;
+    this.#acknowledged.length = 0;
+    for (const value of rows) this.#acknowledged.push({ value, epoch: epoch + 1 });
+    const openedAtMs = this.#nowMs();
+    this.#epochs.push({
+      epoch: epoch + 0.5,
+      who: "an undo",
+      rows: [...rows],
+      before: [],
+      openedAtMs,
+    });
+  }
+
+  /** Both tails of this epoch are given up. Only its newest rows may be missing from now on. */
+  acceptLoss(epoch: number): void {
+    this.#undoneEpoch = epoch;
+    const rows = this.#acknowledged;
+    const fromMs = (rows.at(-1)?.atMs ?? Infinity) - LOSS_MS_MAX;
+    rows.length = rows.findLastIndex((row) => row.epoch < epoch || (row.atMs ?? 0) < fromMs) + 1;
+  }
+
   /** Called before a master writes row `number`. */
   writes(who: string, epoch: number, number: number, value: string): void {
     this.written++;
@@ -147,6 +181,7 @@ export class RowChecker {
 
   /** Called when a barrier has succeeded that started after row `number` was written. */
   acknowledges(who: string, epoch: number, number: number): void {
+    if (epoch <= this.#undoneEpoch) return;
     this.acknowledgements++;
     const found = this.#epochs.find((each) => each.epoch === epoch);
     for (let index = 0; index < number; index++) {
@@ -159,7 +194,7 @@ export class RowChecker {
         );
       }
       if (before === undefined || epoch < before.epoch)
-        this.#acknowledged[index] = { value, epoch };
+        this.#acknowledged[index] = { value, epoch, atMs: this.#nowMs() };
     }
   }
 }

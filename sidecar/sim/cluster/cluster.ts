@@ -1,5 +1,8 @@
 import type { Member } from "../../src/member/member.ts";
 import { checkDisk } from "../checks/disk-checker.ts";
+import { checkDurable } from "../checks/durability-checker.ts";
+import { TailChecker } from "../checks/tail-checker.ts";
+import { noPeerFaults, PeerFabric } from "../environment/sim-peer-network.ts";
 import { FaultInjector } from "./fault-injector.ts";
 import { RowChecker } from "../checks/row-checker.ts";
 import { LeaseServer } from "../environment/lease-server.ts";
@@ -57,6 +60,7 @@ export class Cluster {
   readonly store: ObjectStore;
   readonly logChecker: LogChecker;
   readonly rowChecker: RowChecker;
+  readonly tailChecker: TailChecker;
   readonly machines: Machine[] = [];
   readonly faults: FaultInjector;
   readonly leases = new LeaseServer();
@@ -75,7 +79,7 @@ export class Cluster {
   isBeingDeleted = false;
 
   constructor(environment: Environment, { prefix, letter, profile, bootstrapFrom }: ClusterConfig) {
-    const { scheduler, random, trace, bug, report } = environment;
+    const { scheduler, random, trace, report } = environment;
     this.#environment = environment;
     this.#letter = letter;
     this.profile = profile;
@@ -116,15 +120,44 @@ export class Cluster {
         );
       },
     );
-    this.#machineDeps = {
+    this.tailChecker = new TailChecker({
+      logChecker: this.logChecker,
+      rowChecker: this.rowChecker,
+      report,
+    });
+    this.logChecker.onEntry = (entry, before) => this.tailChecker.appended(entry, before);
+    this.#machineDeps = this.#makeMachineDeps(bootstrapFrom);
+    this.faults = this.#makeFaults();
+  }
+
+  #makeMachineDeps(bootstrapFrom: BootstrapSource | undefined): MachineDeps<Machine> {
+    const { scheduler, random, trace, bug, report } = this.#environment;
+    const { profile, logChecker, rowChecker, tailChecker } = this;
+    const { successor, master } = profile;
+    const durability = successor && {
+      logChecker,
+      rowChecker,
+      tailChecker,
+      workload: master.workload,
+      tailBytes: successor.tailBytes,
+      checkedShare: successor.checkedShare,
+      random: random.stream("durability"),
+      diskOf: (name: string) => this.#machine(name)?.disk,
+    };
+    return {
       scheduler,
       random,
       profile,
       store: this.store,
       leases: this.leases,
       hasEnded: (run) => this.machines.every((machine) => !machine.runs(run)),
-      logChecker: this.logChecker,
-      rowChecker: this.rowChecker,
+      logChecker,
+      rowChecker,
+      tailChecker,
+      onBarrier: (epoch, row) => {
+        if (durability !== undefined) checkDurable(durability, epoch, row).catch(report);
+      },
+      fabric: new PeerFabric(scheduler, successor?.network ?? noPeerFaults),
       trace,
       bug,
       report,
@@ -134,7 +167,15 @@ export class Cluster {
       bootstrapFrom,
       mayStart: (machine) => this.#mayStart(machine),
     };
-    this.faults = new FaultInjector({
+  }
+
+  #makeFaults(): FaultInjector {
+    const { scheduler, random, trace } = this.#environment;
+    const { profile, logChecker, tailChecker } = this;
+    const letter = this.#letter;
+    return new FaultInjector({
+      logChecker,
+      tailChecker,
       scheduler,
       random: random.stream(letter === "m" ? "faults" : `faults of ${letter}`),
       profile,
@@ -185,6 +226,7 @@ export class Cluster {
   endFaults(): void {
     this.faults.end();
     this.#faultsOver = true;
+    this.#machineDeps.fabric.faults = noPeerFaults;
     for (const { route, apiRoute } of this.machines) route.faults = apiRoute.faults = noFaults;
   }
 
@@ -196,6 +238,7 @@ export class Cluster {
   progressed(before: number): boolean {
     // The halted member may be the only one with all the data.
     this.faults.resumeHalted();
+    this.faults.ofSuccessor?.acceptLoss();
     this.#checkNoLossReported();
     return this.rowChecker.acknowledgements >= before + progressRows && this.primaries.length === 1;
   }
@@ -226,6 +269,7 @@ export class Cluster {
     const [primary, ...others] = this.primaries;
     if (primary?.master?.settled !== true || others.length > 0) return false;
     if (!this.#lastBarrier(primary)) return false;
+    if (!this.tailChecker.isLogged(this.faults.ofSuccessor?.last)) return false;
     const last = this.logChecker.filesAt(this.logChecker.lastSlot);
     return this.machines.every((machine) => {
       if (machine === primary || machine.foreign) return true;
@@ -280,7 +324,7 @@ export class Cluster {
   describe(): string {
     const members = this.machines.map((machine) => {
       const status = machine.member?.status;
-      return `${machine.name}: ${status?.role.role ?? "down"} at ${String(status?.position?.slot)} (${status?.role.reason ?? "-"}; ${status?.lastError ?? "no error"})`;
+      return `${machine.name}: ${status?.role.role ?? "down"} at ${String(status?.position?.slot)} (${status?.role.reason ?? "-"}; ${status?.lastError ?? status?.successor?.problem?.message ?? "no error"})`;
     });
     return `the log ends at ${this.logChecker.lastSlot}\n  ${members.join("\n  ")}`;
   }

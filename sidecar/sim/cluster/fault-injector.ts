@@ -1,6 +1,9 @@
 import type { Machine } from "./machine.ts";
 import { noFaultWeights, type Fault, type FaultWeights } from "./fault-kinds.ts";
-import type { Profile } from "../profile.ts";
+import type { LogChecker } from "../checks/log-checker.ts";
+import type { TailChecker } from "../checks/tail-checker.ts";
+import type { Profile, SuccessorFault } from "../profile.ts";
+import { SuccessorFaults } from "../successor/successor-faults.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import type { Scheduler } from "../environment/scheduler.ts";
 
@@ -9,6 +12,8 @@ export interface FaultInjectorDeps {
   readonly random: SeededRandom;
   readonly profile: Profile;
   readonly machines: Machine[];
+  readonly logChecker: LogChecker;
+  readonly tailChecker: TailChecker;
   readonly addMachine: () => void;
   /** Whether the cluster survives the loss of this machine's disk. */
   readonly canLoseDisk: (machine: Machine) => boolean;
@@ -21,7 +26,8 @@ const membersMax = 6;
 export class FaultInjector {
   readonly #deps: FaultInjectorDeps;
   readonly #weights: FaultWeights;
-  readonly counts = new Map<Fault, number>();
+  readonly counts = new Map<Fault | SuccessorFault, number>();
+  readonly ofSuccessor: SuccessorFaults | undefined;
   #over = false;
 
   constructor(deps: FaultInjectorDeps) {
@@ -51,14 +57,40 @@ export class FaultInjector {
       flipByte: deps.profile.damage ? 4 : 0,
     };
     if (faults !== undefined) this.#weights = { ...noFaultWeights, ...faults };
+    const { successor } = deps.profile;
+    this.ofSuccessor =
+      successor &&
+      new SuccessorFaults({
+        ...deps,
+        random: random.stream("successor"),
+        detectionMs: successor.detectionMs,
+        later: (msMax, action) => this.#later(msMax, action),
+        restart: (machine) => this.restart(machine),
+      });
   }
 
   start(): void {
-    const { scheduler, random, profile } = this.#deps;
-    scheduler.after(-Math.log(1 - random.float()) * profile.faultEveryMs, () => {
+    const { profile, random } = this.#deps;
+    this.#repeat(profile.faultEveryMs, () => this.#inject(random.weighted(this.#weights)));
+    const { ofSuccessor } = this;
+    if (ofSuccessor === undefined || profile.scenario === "Suspension") return;
+    const weights = ofSuccessor.drawWeights();
+    this.#repeat(
+      profile.scenario === "Successor" ? profile.leaseMs : 2 * profile.faultEveryMs,
+      () => {
+        const fault = random.weighted(weights);
+        this.counts.set(fault, (this.counts.get(fault) ?? 0) + 1);
+        ofSuccessor.inject(fault);
+      },
+    );
+  }
+
+  #repeat(everyMs: number, inject: () => void): void {
+    const { scheduler, random } = this.#deps;
+    scheduler.after(-Math.log(1 - random.float()) * everyMs, () => {
       if (this.#over) return;
-      this.#inject(random.weighted(this.#weights));
-      this.start();
+      inject();
+      this.#repeat(everyMs, inject);
     });
   }
 
@@ -73,6 +105,7 @@ export class FaultInjector {
     for (const machine of this.#deps.machines) {
       machine.route.state = "open";
       machine.apiRoute.state = "open";
+      machine.peer.partition("none");
       machine.disk.capacityBytes = Infinity;
       machine.dyingMs = 0;
       machine.thaw();

@@ -3,6 +3,8 @@ import type { LeaseServer } from "../environment/lease-server.ts";
 import type { Route } from "../environment/network.ts";
 import type { RowChecker } from "../checks/row-checker.ts";
 import type { LogChecker } from "../checks/log-checker.ts";
+import type { TailChecker } from "../checks/tail-checker.ts";
+import type { PeerFabric } from "../environment/sim-peer-network.ts";
 import type { PlantedBug } from "../bugs/planted-bug.ts";
 import type { ObjectStore } from "../environment/object-store.ts";
 import type { CloneSource } from "../../src/replica/restore/clone.ts";
@@ -39,6 +41,10 @@ export interface MachineDeps<Machine> {
   readonly hasEnded: (run: Holder) => boolean;
   readonly logChecker: LogChecker;
   readonly rowChecker: RowChecker;
+  readonly tailChecker: TailChecker;
+  /** Called when a barrier succeeds that has covered this row. */
+  readonly onBarrier: (epoch: number, row: number) => void;
+  readonly fabric: PeerFabric;
   readonly trace: Trace;
   readonly bug: PlantedBug;
   readonly report: (error: unknown) => void;

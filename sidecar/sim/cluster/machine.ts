@@ -15,6 +15,7 @@ import { Disk } from "../environment/disk.ts";
 import { checkDisk, type DiskCheck } from "../checks/disk-checker.ts";
 import { SimulatedFileSystem } from "../environment/sim-file-system.ts";
 
+import { PeerHost } from "../environment/sim-peer-network.ts";
 import { SimulatedProcess } from "../environment/sim-process.ts";
 
 import { ModelMaster } from "../master/model-master.ts";
@@ -60,6 +61,7 @@ export class Machine {
   readonly route: Route;
   /** To the Kubernetes API server. */
   readonly apiRoute: Route;
+  readonly peer: PeerHost;
   readonly layout: Layout;
   readonly databases: readonly DatabaseConfig[];
   readonly damage: DiskDamage;
@@ -101,6 +103,7 @@ export class Machine {
     this.disk.syncDirectory("/");
     this.route = { faults: profile.network, state: "open" };
     this.apiRoute = { faults: { ...profile.network, deadlineMs: profile.leaseMs }, state: "open" };
+    this.peer = new PeerHost(name, deps.fabric);
     this.#watchdog = new SimulatedProcess(scheduler, `${name}.watch`);
     this.layout = layoutOf(profile.master.workload);
     this.databases = profile.master.workload.databases;
@@ -262,6 +265,7 @@ export class Machine {
     this.#deps.trace.line(this.name, "WIPE");
     this.#endAll();
     this.#wipes += 1;
+    this.#deps.tailChecker.harm(this.name);
     this.existingData = undefined;
     this.disk.wipe();
     this.disk.makeDirectory(dataDirectory);
@@ -308,6 +312,7 @@ export class Machine {
   }
 
   #endAll(): void {
+    this.peer.powerOff();
     this.#frozen = false;
     this.clock.wake();
     const sidecar = this.#sidecar;
@@ -364,6 +369,8 @@ export class Machine {
       },
       openBucket: () => (this.foreign ? withForeignIdentity(open()) : open()),
       master,
+      peers: profile.successor && this.peer.open(process, random.stream("peers")),
+      tailChecker: this.#deps.tailChecker,
       logger,
       bug: profile.brokenMember && this.name === "m1" ? failingToOpen(bug) : bug,
       bootstrapFrom: bootstrapFrom && {
@@ -477,7 +484,7 @@ export class Machine {
       workload,
       quiet,
       barriersAlways,
-      barrier: async () => {
+      barrier: async (row) => {
         const member = this.#sidecar?.process === sidecar ? this.member : undefined;
         if (member === undefined || sidecar.frozen) throw new Error("the sidecar does not answer");
         const { position } = await member.barrier(new AbortController().signal);
@@ -488,6 +495,7 @@ export class Machine {
               `${this.name} has opened with less than the log has, and its barrier succeeds`,
             ),
           );
+        this.#deps.onBarrier(epoch, row);
         try {
           logChecker.acknowledged(this.name, position);
         } catch (error) {

@@ -3,6 +3,8 @@ import type { Clock } from "../../src/base/clock.ts";
 import { MetaMasterError } from "../../src/base/errors.ts";
 import type { FileSystem } from "../../src/base/file-system.ts";
 import type { Logger } from "../../src/base/logger.ts";
+import type { PeerNetwork } from "../../src/base/peer-network.ts";
+import type { TailChecker } from "../checks/tail-checker.ts";
 import type { Bucket } from "../../src/bucket/bucket.ts";
 import type { Position } from "../../src/formats/entry.ts";
 import type { LeaseStore } from "../../src/kube/lease-store.ts";
@@ -17,7 +19,8 @@ import { CloneFolders, type CloneSource } from "../../src/replica/restore/clone.
 import { entryBuffers } from "../../src/formats/entry-codec.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
 import type { PlantedBug, PlantedBugDeps } from "../bugs/planted-bug.ts";
-import type { Profile } from "../profile.ts";
+import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
+import { dataDirectory, type Profile } from "../profile.ts";
 import { makeMember, type MadeMember } from "../../src/app/make-member.ts";
 import { historyOf, type History } from "../../src/app/open-history.ts";
 import { isRetryable, storeOf } from "../../src/app/store.ts";
@@ -45,6 +48,8 @@ export interface AssemblyDeps {
   readonly leases: LeaseStore;
   readonly holderCheck: HolderCheck;
   readonly master: Master;
+  readonly peers: PeerNetwork | undefined;
+  readonly tailChecker: TailChecker;
   readonly logger: Logger;
   readonly bug: PlantedBug;
   /** The cluster to copy the state from. */
@@ -78,7 +83,8 @@ export class SimulatedMember {
   constructor(deps: AssemblyDeps) {
     const { random, logger, bug, profile, bootstrapFrom } = deps;
     const clock = bug.clock?.(deps.clock) ?? deps.clock;
-    const fs = bug.fs?.(deps.fs) ?? deps.fs;
+    const disk = profile.successor === undefined ? withoutTail(deps.fs) : deps.fs;
+    const fs = bug.fs?.(disk) ?? disk;
     const system = { fs, clock, random, compression: inlineCompression };
     this.#deps = deps;
     this.#system = system;
@@ -98,7 +104,14 @@ export class SimulatedMember {
     this.made = makeMember({
       config: { ...config, member: bug.config?.(config.member) ?? config.member },
       system,
-      logger,
+      logger: {
+        ...logger,
+        error: (fields, message) => {
+          logger.error(fields, message);
+          if ("err" in fields) deps.tailChecker.logged(deps.name, fields.err);
+        },
+      },
+      peers: deps.peers && (bug.peers?.(deps.peers, this.#bugDeps) ?? deps.peers),
       progress: { report: () => undefined },
       metrics: noMetrics,
       hooks: {},
@@ -140,10 +153,11 @@ export class SimulatedMember {
   }
 
   #wrap(): NonNullable<Wiring["wrap"]> {
-    const { bug, logger, profile, onDamage, onCloned } = this.#deps;
+    const { bug, logger, profile, onDamage, onCloned, tailChecker, name } = this.#deps;
     return {
       damage: () => new WatchedDamage(logger, onDamage),
       election: (election) => bug.election?.(election, this.#bugDeps) ?? election,
+      tail: (tail) => tailChecker.watched(name, bug.tail?.(tail, this.#bugDeps) ?? tail),
       probe: () => this.#probe(),
       clone: (real) => async (deps, signal) => {
         await (bug.copyState?.(real) ?? real)(deps, signal);
@@ -222,6 +236,15 @@ export class SimulatedMember {
       },
     };
   }
+}
+
+/** The search for a tail draws no random number, so seeds without a successor don't depend on it. */
+function withoutTail(fs: FileSystem): FileSystem {
+  const { tail } = new LocalFolders(dataDirectory);
+  // Not a proxy, which would slow down every operation.
+  const stat = fs.stat.bind(fs);
+  fs.stat = (path) => (path === tail ? Promise.resolve(undefined) : stat(path));
+  return fs;
 }
 
 /** Reports the moments at which the follower's disk must equal its image. */

@@ -5,6 +5,7 @@ import { defaultMemberConfig, type MemberConfig } from "../../src/member/member-
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import type { CloneSource } from "../../src/replica/restore/clone.ts";
 import type { Profile } from "../profile.ts";
+import { topologyOf } from "../successor/successor-profile.ts";
 
 interface Simulated {
   readonly name: string;
@@ -50,7 +51,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
 
 function memberConfigOf(deps: Simulated): MemberConfig {
   const { name, nonce, profile } = deps;
-  const { leaseMs } = profile;
+  const { leaseMs, successor, ship } = profile;
   const defaults = defaultMemberConfig({ member: name, nonce }, leaseMs);
   const adopts = profile.adoption !== undefined || deps.bootstrapFrom !== undefined;
   // Only a master that waits for barriers makes the primary track its adoption.
@@ -59,6 +60,15 @@ function memberConfigOf(deps: Simulated): MemberConfig {
     ...defaults,
     bootstrap: adopts ? "Adopt" : "New",
     settings: { ...defaults.settings, election: profile.election, durability },
+    successor:
+      successor === undefined
+        ? defaults.successor
+        : {
+            detectionMs: successor.detectionMs,
+            waitFor: successor.waitFor,
+            topology: topologyOf(successor, name),
+            pieces: { bodyBytesMax: successor.tailBytes, maxDelayMs: ship.maxDelayMs },
+          },
     health: { intervalMs: leaseMs / 8, timeoutMs: leaseMs / 8, failureThreshold: 3 },
     failover: { restartGraceMs: 2 * leaseMs, openTimeoutMs: 8 * leaseMs },
     stop: { graceMs: leaseMs, shipTimeoutMs: 2 * leaseMs },

@@ -27,6 +27,11 @@ export class FileData {
     return this.#bytes.subarray(0, this.#size);
   }
 
+  /** What every power failure would leave. */
+  synced(): Uint8Array {
+    return this.#durable ?? this.#bytes.subarray(0, this.#durableSize);
+  }
+
   write(bytes: Uint8Array, position: number): void {
     this.#keepDurable(position);
     this.#unsynced.push({ kind: "write", offset: position, bytes: new Uint8Array(bytes) });

@@ -19,6 +19,8 @@ export class SimulatedProcess {
   #deferred: (() => void)[] = [];
   #operationsLeft = Infinity;
   #onCrash: () => void = () => {};
+  /** What the kernel does when the process has ended. */
+  onEnd: (() => void) | undefined;
 
   constructor(scheduler: Scheduler, name: string) {
     this.#scheduler = scheduler;
@@ -51,6 +53,8 @@ export class SimulatedProcess {
   crash(): void {
     this.#alive = false;
     this.#deferred = [];
+    this.onEnd?.();
+    this.onEnd = undefined;
   }
 
   freeze(): void {

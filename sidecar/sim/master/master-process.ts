@@ -29,8 +29,8 @@ export interface ProcessDeps {
   readonly quiet: () => boolean;
   /** True: a barrier follows every write. */
   readonly barriersAlways: () => boolean;
-  /** Calls the sidecar's barrier. */
-  readonly barrier: () => Promise<void>;
+  /** Calls the sidecar's barrier after this row. */
+  readonly barrier: (row: number) => Promise<void>;
   readonly acknowledged: (row: number) => void;
   readonly report: (error: unknown) => void;
   readonly onExit: (exit: MasterExit) => void;
@@ -159,7 +159,7 @@ export class MasterProcess {
   #barrier(): void {
     const { process, workload, acknowledged, report } = this.#deps;
     const row = workload.written;
-    this.#deps.barrier().then(
+    this.#deps.barrier(row).then(
       () =>
         process.deliver(() => {
           try {

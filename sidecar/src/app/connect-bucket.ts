@@ -5,7 +5,8 @@ import { StateStore } from "../replica/disk/local-state.ts";
 import { clone, type CloneDeps } from "../replica/restore/clone.ts";
 import { ConformanceCheck } from "./conformance-check.ts";
 import { checkMayFound, isFounder } from "./founding.ts";
-import { historyOf, readHistory, replicaDeps, type History } from "./open-history.ts";
+import { readCloneSource } from "./open-backups.ts";
+import { historyOf, replicaDeps, type History } from "./open-history.ts";
 import type { Store } from "./store.ts";
 import { wrapped, type ConnectedBucket, type Wiring } from "./wiring.ts";
 
@@ -53,19 +54,20 @@ function conformanceOf(wiring: Wiring, { single, onRetry }: Store): ConformanceC
 
 function cloneDepsOf(wiring: Wiring, own: History): CloneDeps {
   const { config, logger } = wiring;
-  const { fetch, location } = config;
+  const { fetch } = config;
   return {
     member: config.member.member,
     logger,
     replica: { ...replicaDeps(own, config.ship.layout, wiring), fetch },
     snapshots: own.snapshots,
     source: config.bootstrapFrom,
-    openSource: async ({ url }, layout, signal) => {
-      const store = await wiring.openStore(url);
-      const history = await readHistory(store, location && { ...location, url }, wiring, signal);
+    openSource: async (source, layout, signal) => {
+      const store = await wiring.openStore(source.url);
+      const { history, target } = await readCloneSource(store, source, wiring, signal);
       return {
         replica: { ...replicaDeps(history, layout, wiring), fetch },
         snapshots: history.snapshots,
+        target,
         close: () => store.single.close(),
       };
     },

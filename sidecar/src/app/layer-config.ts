@@ -1,5 +1,8 @@
+import { hostname } from "node:os";
+import type { PodPlacement } from "../pod/pod-placement.ts";
 import type { BucketConfig } from "../bucket/open.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
+import { sourceBucketOf } from "../config/source-bucket.ts";
 import type { ClusterLocation } from "../log/cluster-location.ts";
 import { collectorDefaults, type CollectorConfig } from "../log/collector.ts";
 import type { HealthCheck } from "../master/health.ts";
@@ -39,20 +42,27 @@ type Live = { readonly config: Config };
  * `nonce` identifies this run of the process. The settings that can change are getters, so a layer
  * must read them each time.
  */
-export function layerConfigOf(live: Live, nonce: string): LayerConfig {
+export function layerConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): LayerConfig {
   const { config } = live;
   return {
     cluster: config.cluster,
-    member: memberConfigOf(live, nonce),
+    member: memberConfigOf(live, nonce, pod),
     onBucketLoss: config.election.onBucketLoss,
     location: locationOf(config),
-    bootstrapFrom: config.bootstrapFrom,
+    bootstrapFrom: cloneSourceOf(config),
     ship: shipConfigOf(live),
     put: putDefaults,
     fetch: fetchDefaults,
     collector: collectorConfigOf(live),
     verifier: diskVerifierDefaults,
   };
+}
+
+function cloneSourceOf(config: Config): CloneSource | undefined {
+  const source = config.bootstrapFrom;
+  if (source === undefined) return undefined;
+  const bucket = sourceBucketOf(config.bucket, source);
+  return { ...source, location: locationOf({ ...config, bucket }) };
 }
 
 export function bucketConfigOf({ bucket }: Config): BucketConfig {
@@ -85,14 +95,32 @@ export function layoutOf({ dataDirectory, databases, exclude }: Config): Layout 
   return { dataDirectory, databases, exclude };
 }
 
-function memberConfigOf(live: Live, nonce: string): MemberConfig {
+function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): MemberConfig {
   const { config } = live;
   const { member, election, health, stop } = config;
+  const host = hostname();
   return {
     ...defaultMemberConfig({ member, nonce }, election.lease),
     bootstrap: bootstrapOf(config),
     gate: config.gate,
     settings: { election: election.type, leaseMs: election.lease, durability: config.durability },
+    successor: {
+      detectionMs: Math.round(config.failover.detection),
+      waitFor: config.barrier.waitFor,
+      get topology() {
+        const { node = host, zone = pod?.().zone } = live.config.peer;
+        return { node, zone };
+      },
+      get isLeaving() {
+        return pod?.().isLeaving;
+      },
+      pieces: {
+        bodyBytesMax: shipDefaults.entryBodyBytesMax,
+        get maxDelayMs() {
+          return live.config.wal.maxDelay;
+        },
+      },
+    },
     health: {
       intervalMs: health.interval,
       timeoutMs: health.timeout,

@@ -8,6 +8,7 @@ import type { MemberEnd } from "../member/member-context.ts";
 import { Member } from "../member/member.ts";
 import { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import { KnownDamage } from "../replica/disk/known-damage.ts";
+import { FileTail } from "../successor/file-tail.ts";
 import { connectBucket } from "./connect-bucket.ts";
 import { describeData } from "./describe-data.ts";
 import { WiredReplica } from "./wired-replica.ts";
@@ -25,8 +26,11 @@ export interface MadeMember {
 export function makeMember(wiring: Wiring): MadeMember {
   const { config, system, logger } = wiring;
   const { layout } = config.ship;
+  const folders = new LocalFolders(layout.dataDirectory);
   const damage = wrapped(wiring, "damage", new KnownDamage(logger));
   const connect = wrapped(wiring, "connect", (signal) => connectBucket(wiring, signal));
+  const { bodyBytesMax } = config.member.successor.pieces;
+  const tail = new FileTail(folders, bodyBytesMax, { ...system, logger });
   const ended = new AbortController();
   const unsafe = new AbortController();
   let replica: WiredReplica | undefined;
@@ -34,9 +38,12 @@ export function makeMember(wiring: Wiring): MadeMember {
   const member = new Member(config.member, {
     ...system,
     logger,
-    records: new FileRecords(system.fs, new LocalFolders(layout.dataDirectory).root, logger),
+    records: new FileRecords(system.fs, folders.root, logger),
     election: wrapped(wiring, "election", makeElection(wiring)),
     master: wiring.master,
+    peers: wiring.peers,
+    tail: wrapped(wiring, "tail", tail),
+    quarantineTail: (claimAfter) => tail.quarantine(claimAfter),
     connect: async (signal) => {
       replica = new WiredReplica(wiring, await connect(signal), damage);
       checks = Promise.all([
@@ -62,6 +69,7 @@ export function makeMember(wiring: Wiring): MadeMember {
       scope.close();
       ended.abort(new Error("the member has ended"));
       await checks;
+      await tail.close();
     }
   };
   return { member, replica: () => replica, run };

@@ -1,13 +1,17 @@
 import { KnownDamage } from "../replica/disk/known-damage.ts";
 import { MetaMasterError } from "../base/errors.ts";
+import type { Compression } from "../base/compression.ts";
+import { collectAllAbove } from "../base/system/young-generation.ts";
 import type { Logger } from "../base/logger.ts";
+import { MIB } from "../formats/entry.ts";
 import { readCluster } from "../log/cluster-identity.ts";
-import { checkLocation, type ClusterLocation } from "../log/cluster-location.ts";
-import { BucketLogReader } from "../log/log-reader.ts";
+import { checkLocation } from "../log/cluster-location.ts";
+import { BucketLogReader, type LogReaderConfig } from "../log/log-reader.ts";
 import type { ClusterIdentity, LogReader } from "../log/log-types.ts";
 import { OwnObjects } from "../log/own-objects.ts";
 import { Snapshots } from "../log/snapshots.ts";
 import { Strays } from "../log/strays.ts";
+import type { ChangesDeps } from "../replica/changes/change-start.ts";
 import type { Layout } from "../replica/disk/files/layout.ts";
 import { ImageLayout } from "../replica/disk/files/image-layout.ts";
 import { LocalFolders } from "../replica/disk/files/local-folders.ts";
@@ -36,19 +40,9 @@ export async function openHistory(
   signal: AbortSignal,
 ): Promise<History> {
   const store = await openStore(config, system, logger);
-  return await readHistory(store, locationOf(config), { system, logger }, signal);
-}
-
-/** Closes the store if it fails. */
-export async function readHistory(
-  store: Store,
-  location: ClusterLocation | undefined,
-  { system, logger }: { readonly system: System; readonly logger: Logger },
-  signal: AbortSignal,
-): Promise<History> {
   try {
     const cluster = await expectCluster(store, signal);
-    checkLocation(cluster, location);
+    checkLocation(cluster, locationOf(config));
     return historyOf(store, cluster, system, logger);
   } catch (error) {
     await store.single.close();
@@ -112,5 +106,35 @@ export function replicaDeps(
     folders: new LocalFolders(layout.dataDirectory),
     fetch: fetchDefaults,
     damage: new KnownDamage(more.logger),
+  };
+}
+
+/** A search reads many small entries. */
+const changesReadAhead: LogReaderConfig = { readAhead: 64, readAheadBytes: 12 * MIB };
+
+/** For one call of `readChanges`: its reader prefetches from one position. */
+export function changesDeps(
+  { store, cluster, strays, snapshots }: History,
+  more: { readonly system: System; readonly logger: Logger; readonly progress: Progress },
+): ChangesDeps {
+  const { system, logger, progress } = more;
+  const { clock } = system;
+  const compression = collecting(system.compression);
+  const bucket = store.steady;
+  const reader = new BucketLogReader({ cluster, bucket, compression, strays }, changesReadAhead);
+  // It only checks the names of files.
+  const layout = new ImageLayout({ dataDirectory: "/data", exclude: [], databases: [] });
+  return { replica: { bucket, reader, layout, clock, logger, progress }, snapshots };
+}
+
+/** Changes are views of an entry's body, so only the garbage collector can free it. */
+function collecting(compression: Compression): Compression {
+  return {
+    compress: (bytes) => compression.compress(bytes),
+    compressInto: (parts, target) => compression.compressInto(parts, target),
+    decompress: (bytes, maxBytes) => {
+      if (maxBytes > 4 * MIB) collectAllAbove(160 * MIB);
+      return compression.decompress(bytes, maxBytes);
+    },
   };
 }

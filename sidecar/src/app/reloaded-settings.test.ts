@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { loadConfig, reloadSettings, type LoadedConfig } from "../config/load-config.ts";
 import { RELOADED_SETTINGS } from "../config/settings-file.ts";
+import { placementOf } from "../pod/pod-placement.ts";
 import { layerConfigOf } from "./layer-config.ts";
 
 const DAY_MS = 86_400_000;
@@ -78,4 +79,15 @@ test.each(["", "{", "null", "[]"])("with the file %j a member deletes nothing", 
   expect(await reloadSettings(loaded)).toBe(loaded);
   write(GOOD);
   expect((await reloadSettings(loaded)).settings).toEqual({ values: GOOD, problem: undefined });
+});
+
+test("the layers of a running member see the zone of its pod, and that the pod is leaving", async () => {
+  const view = { labels: {}, annotations: {}, isTerminating: false };
+  const { successor } = layerConfigOf(await start(), "nonce", () => placementOf(view)).member;
+  expect([successor.topology.zone, successor.isLeaving]).toEqual([undefined, false]);
+  view.labels = { "topology.kubernetes.io/zone": "east" };
+  view.annotations = { "metamaster.io/new-volume": "true" };
+  expect([successor.topology.zone, successor.isLeaving]).toEqual(["east", true]);
+  Object.assign(view, { annotations: {}, isTerminating: true });
+  expect(successor.isLeaving).toBe(true);
 });

@@ -15,9 +15,11 @@ import type { MemberEnd } from "../member/member-context.ts";
 import type { Member } from "../member/member.ts";
 import type { MemberConfig } from "../member/member-config.ts";
 import { MemberMetrics } from "../metrics/member-metrics.ts";
+import { TlsNetwork } from "../peer/tls-network.ts";
 import { fenceOtherPods } from "../pod/label-fence.ts";
 import type { OwnPod } from "../pod/own-pod.ts";
 import { maintainPod } from "../pod/pod-maintenance.ts";
+import { placementOf } from "../pod/pod-placement.ts";
 import { PodWatch } from "../pod/pod-watch.ts";
 import { keepRoleLabel } from "../pod/role-label.ts";
 import { stopLeftMaster } from "../pod/stop-left-master.ts";
@@ -37,6 +39,7 @@ import { MemberListeners } from "./member-listeners.ts";
 import { makePreStop } from "./pre-stop.ts";
 import { ProtectionLogger } from "./protection-logger.ts";
 import { RunningMember } from "./running-member.ts";
+import { sourceBucketOf } from "../config/source-bucket.ts";
 import { holdersOf } from "../master/lock-holders.ts";
 import { layerConfigOf } from "./layer-config.ts";
 import { isRetryable, openStore } from "./store.ts";
@@ -77,25 +80,33 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
     removed = error;
     scope.abort(new MetaMasterError("MemberStopped", `${folders.alive} was removed`));
   });
+  let peers: TlsNetwork | undefined;
   try {
-    const end = await runServed({ ...deps, kubernetes, scope });
+    // An undo that was killed has left its downloads.
+    await system.fs.removeTree(folders.undo);
+    if (config.peer.address !== undefined && config.failover.detection > 0)
+      peers = await TlsNetwork.listen(config.peer.address, { ...system, logger });
+    const end = await runServed({ ...deps, kubernetes, peers, scope });
     if (removed !== undefined && end.reason !== "MasterWillNotDie") throw removed;
     return end;
   } finally {
     watch.abort(new Error("the member has ended"));
     scope.close();
+    await peers?.close();
     await lock.release();
   }
 }
 
 interface RunDeps extends RunMemberDeps {
   readonly kubernetes: Kubernetes | undefined;
+  readonly peers: Wiring["peers"];
   /** Aborting it stops the member gracefully. */
   readonly scope: Scope;
 }
 
 interface ServedRun extends RunDeps {
   readonly made: MadeMember;
+  readonly pod: ReturnType<typeof watchPod> | undefined;
   readonly metrics: MemberMetrics;
   readonly served: RunningMember;
   /** Runs until the member has ended. */
@@ -115,12 +126,15 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
   };
   let url = "";
   const master = deps.master.make(() => url);
+  const pod = kubernetes && watchPod(deps, kubernetes.pod);
   const made = makeMember({
-    ...environmentOf(deps, metrics),
+    ...environmentOf(deps, metrics, pod?.watch),
     master,
     hooks: {
       failover: (record) => metrics.becamePrimary(record),
       acknowledged: (waitedMs) => metrics.barrierServed(waitedMs),
+      grantAged: (ageMs) => metrics.grantAged(ageMs, system.clock.wallMs()),
+      successorDropped: () => metrics.successorDropped(),
       quarantined: () => metrics.quarantined(),
       masterStarting: (isTailDurable) => {
         served.syncServer?.masterStarting(isTailDurable);
@@ -144,7 +158,7 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
   try {
     url = await listeners.listen();
     inBackground((signal) => deps.live.run(signal));
-    return await runMaster({ ...deps, made, metrics, served, inBackground }, master);
+    return await runMaster({ ...deps, made, pod, metrics, served, inBackground }, master);
   } finally {
     ended.abort(new Error("the member has ended"));
     await Promise.all(tasks);
@@ -154,23 +168,29 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
 }
 
 function environmentOf(
-  { config, live, system, logger, progress, kubernetes }: RunDeps,
+  { config, live, system, logger, progress, kubernetes, peers }: RunDeps,
   metrics: MemberMetrics,
+  watch: PodWatch | undefined,
 ): Omit<Wiring, "master" | "hooks"> {
+  const nonce = Buffer.from(system.random.bytes(16)).toString("hex");
   return {
-    config: layerConfigOf(live, Buffer.from(system.random.bytes(16)).toString("hex")),
+    config: layerConfigOf(live, nonce, () => placementOf(watch?.view)),
     system,
     logger,
     progress,
     metrics,
+    peers,
     bootId: readProcFile("/proc/sys/kernel/random/boot_id").trim(),
-    openStore: (url = config.bucket.url) =>
-      openStore(
-        { ...config, bucket: { ...config.bucket, url } },
+    openStore: (url) => {
+      const { bucket, bootstrapFrom } = config;
+      if (url === undefined || bootstrapFrom === undefined)
+        return openStore(config, system, logger, metrics);
+      return openStore(
+        { ...config, bucket: sourceBucketOf(bucket, bootstrapFrom) },
         system,
         logger,
-        url === config.bucket.url ? metrics : undefined,
-      ),
+      );
+    },
     isRetryable: (error) => isRetryable(error, config.bucket),
     isLocked: (path) => holdersOf([path]).length > 0,
     lease: kubernetes && { ...kubernetes, store: kubernetes.leases },
@@ -272,9 +292,8 @@ async function holdProcesses(run: ServedRun): Promise<void> {
 
 /** Starts the tasks of a pod, and stops a master that an earlier run has left. */
 async function preparePod(run: ServedRun, master: Master): Promise<true> {
-  const { system, logger, kubernetes, served, scope, inBackground } = run;
+  const { system, logger, kubernetes, pod, served, scope, inBackground } = run;
   const { container } = run.master;
-  const pod = kubernetes && watchPod(run, kubernetes.pod);
   const { cluster } = run.config;
   const term = { cluster, roles: served.board, checkLeads: () => served.member.checkLeads() };
   if (pod !== undefined) {

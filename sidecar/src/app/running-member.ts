@@ -28,7 +28,7 @@ const METRICS_EVERY_MS = 200;
 interface RunningMemberDeps {
   readonly clock: Clock;
   readonly gate: Gate | undefined;
-  readonly live: Pick<LiveConfig, "settings">;
+  readonly live: Pick<LiveConfig, "config" | "settings">;
 }
 
 /** The member as HTTP and the metrics show it, with what the process around it knows. */
@@ -68,6 +68,7 @@ export class RunningMember implements ServedMember {
     deps: RunningMemberDeps,
   ) {
     const { clock, gate } = deps;
+    const { peer, failover, barrier } = deps.live.config;
     this.member = made.member;
     this.name = made.member.status.member;
     this.board = made.member.roles;
@@ -88,6 +89,8 @@ export class RunningMember implements ServedMember {
         return ["Async", "NoSyncYet", "NoReplyYet"].includes(reason) ? undefined : durable;
       },
       wallMs: () => clock.wallMs(),
+      detectionMs: peer.address === undefined ? 0 : failover.detection,
+      wantsTails: barrier.waitFor === "Standby",
     });
   }
 
@@ -135,6 +138,7 @@ export class RunningMember implements ServedMember {
       clusterUid: replica?.bucket.history.cluster.uid,
       bucketError: memberStatus.writeError ?? replica?.bucketError,
       excludedFiles: replica?.excludedFiles,
+      oldestSnapshotWallMs: replica?.oldestSnapshotWallMs,
       warning: this.filesWarning,
       settings: this.#live.settings?.values,
       verification: replica?.verification,
@@ -156,7 +160,8 @@ export class RunningMember implements ServedMember {
     if (this.board.state.role !== "Primary") return undefined;
     const mechanism = this.syncServer?.verdict ?? this.#replyVerdict;
     const files = this.member.status.ship?.unprotectedFiles;
-    const protection = protectionOf(mechanism, this.inspector?.latest, files);
+    const { waitFor } = this.#live.config.barrier;
+    const protection = protectionOf(mechanism, this.inspector?.latest, files, waitFor);
     return { durable: protection.state === "Protected", ...protection };
   }
 

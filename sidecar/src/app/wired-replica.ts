@@ -1,9 +1,8 @@
 import type { Logger } from "../base/logger.ts";
 import type { ImagePath } from "../formats/entry.ts";
-import { makeClaim } from "../log/claim.ts";
+import { makeClaim, makeStandIn } from "../log/claim.ts";
 import { Collector } from "../log/collector.ts";
 import { DeletionCheck } from "../log/deletion-check.ts";
-import type { Claim } from "../log/log-types.ts";
 import type { PutFailure } from "../log/slot-put.ts";
 import { BucketStandbyAnswers } from "../log/standby-answers.ts";
 import { untilConformant } from "../member/conformance.ts";
@@ -16,6 +15,7 @@ import type { ReplicaDeps } from "../replica/disk/replica-deps.ts";
 import type { Follower } from "../replica/follow/follower.ts";
 import { LocalReplica } from "../replica/reconcile/local-replica.ts";
 import { PrimaryShipper } from "../replica/ship/shipper.ts";
+import { prepareUndo } from "../replica/undo/prepared-undo.ts";
 import { BucketRepair, type Verification } from "../replica/verify/bucket-repair.ts";
 import { DiskVerifier } from "../replica/verify/disk-verifier.ts";
 import { primaryDisk } from "../replica/verify/primary-disk.ts";
@@ -33,6 +33,7 @@ export class WiredReplica {
   readonly #bucketRepair: BucketRepair;
   readonly #onDiffers = (path: ImagePath): void => this.verifier.suspect(path);
   #follower: Follower | undefined;
+  #collector: Collector | undefined;
 
   constructor(wiring: Wiring, bucket: ConnectedBucket, damage: KnownDamage) {
     const { config, system } = wiring;
@@ -65,6 +66,11 @@ export class WiredReplica {
     return this.bucket.conformance.lastError ?? this.bucket.history.store.lastError();
   }
 
+  /** The primary: where the history that can be restored begins. */
+  get oldestSnapshotWallMs(): number | undefined {
+    return this.#collector?.oldestKeptWallMs;
+  }
+
   /** The first files that this standby would remove from the log as primary. */
   get excludedFiles(): readonly string[] | undefined {
     const files = this.#follower?.image.files;
@@ -85,19 +91,20 @@ export class WiredReplica {
     const { history, conformance, isFounder } = this.bucket;
     const { member, nonce, bootstrap } = config.member;
     const replica = this.#replica;
+    const deps = {
+      replica,
+      snapshots: history.snapshots,
+      store: new StateStore(replica.fs, replica.folders),
+      run: { member, nonce, bootId },
+      bodyBytesMax: config.ship.entryBodyBytesMax,
+    };
     const local = new LocalReplica(
-      {
-        replica,
-        snapshots: history.snapshots,
-        store: new StateStore(replica.fs, replica.folders),
-        run: { member, nonce, bootId },
-        untilConformant: (signal) => untilConformant(conformance, signal),
-      },
+      { ...deps, untilConformant: (signal) => untilConformant(conformance, signal) },
       { bootstrap: isFounder ? "Adopt" : bootstrap },
     );
     return {
       reader: history.reader,
-      claim: this.#makeClaim(),
+      ...this.#makeWriters(),
       isFounder,
       conformance,
       standbyAnswers: new BucketStandbyAnswers(history.store.steady),
@@ -111,18 +118,20 @@ export class WiredReplica {
       prepareAhead: (...given) => local.prepareAhead(...given),
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
       makeShipper: (input) => this.#makeShipper(input),
+      prepareUndo: (slot, current, signal) => prepareUndo(deps, { slot, current }, signal),
     };
   }
 
   #follow<T extends ReturnType<LocalReplica["makeFollower"]> | undefined>(follower: T): T {
     this.#follower = follower;
+    this.#collector = undefined;
     this.verifier.use(follower);
     return follower;
   }
 
-  #makeClaim(): Claim {
-    const { config, system, logger } = this.#wiring;
-    const { member, nonce, settings } = config.member;
+  #makeWriters(): Pick<Replication, "claim" | "standIn"> {
+    const { config, system, logger, peers } = this.#wiring;
+    const { member, nonce, settings, successor } = config.member;
     const { cluster, store } = this.bucket.history;
     const deps = wrapped(this.#wiring, "writerDeps", {
       ...system,
@@ -130,14 +139,19 @@ export class WiredReplica {
       onError: (lastError) => reportError(logger, lastError),
       deletionCheck: new DeletionCheck({ bucket: store.hedged, clock: system.clock, cluster }),
     });
-    return makeClaim(
-      { cluster: cluster.uid, writer: { member, nonce }, settings },
-      deps,
-      config.put,
-    );
+    const peer = successor.detectionMs === 0 ? undefined : peers?.endpoint;
+    const self = {
+      cluster: cluster.uid,
+      writer: { member, nonce },
+      settings: { ...settings, ...(peer && { peer }) },
+    };
+    return {
+      claim: makeClaim(self, deps, config.put),
+      standIn: makeStandIn(self, deps, config.put),
+    };
   }
 
-  async #makeShipper({ writer, image, ahead }: ShipperInput): Promise<Shipping> {
+  async #makeShipper({ writer, image, ahead, signal }: ShipperInput): Promise<Shipping> {
     const { config, system, metrics, isLocked } = this.#wiring;
     const replica = this.#replica;
     const { fs, bucket, clock, logger, progress, damage } = replica;
@@ -158,12 +172,15 @@ export class WiredReplica {
     this.verifier.use(primaryDisk(replica, shipper));
     const collectorDeps = wrapped(this.#wiring, "collectorDeps", {
       ...shared,
+      // A trim that was given up could still become durable, and the image would lack it.
+      writer: { append: (draft) => writer.append(draft, signal) },
       image: () => shipper.image,
       pinnedKeys: () => shipper.pinnedKeys(),
       abandonedKeys: () => shipper.abandonedKeys(),
     });
     if (!ahead) await shipper.diskEqualsImage();
-    const tasks = [new Collector(config.collector, collectorDeps), this.#bucketRepair.of(shipper)];
+    this.#collector = new Collector(config.collector, collectorDeps);
+    const tasks = [this.#collector, this.#bucketRepair.of(shipper)];
     return { shipper, tasks };
   }
 }

@@ -1,4 +1,6 @@
 import type { Logger } from "../base/logger.ts";
+import type { PeerNetwork } from "../base/peer-network.ts";
+import type { Tail } from "../successor/tail.ts";
 import type { Election } from "../election/election.ts";
 import type { LeaseElectionDeps } from "../election/lease-election.ts";
 import type { CollectorDeps } from "../log/collector.ts";
@@ -24,9 +26,11 @@ export interface Wiring {
   readonly metrics: ShipMetrics;
   readonly hooks: MemberHooks;
   readonly master: Master;
+  /** Undefined without `peer.address`. */
+  readonly peers?: PeerNetwork | undefined;
   /** Changes with each start of the machine. */
   readonly bootId: string;
-  /** `url`: another prefix than this cluster's. */
+  /** `url`: that of `bootstrapFrom`, to open its store instead of this cluster's. */
   readonly openStore: (url?: string) => Promise<Store>;
   /** Whether the store may work later without a restart of this process. */
   readonly isRetryable: (error: unknown) => boolean;
@@ -50,6 +54,7 @@ export interface ConnectedBucket {
 interface Parts {
   readonly damage: KnownDamage;
   readonly election: Election;
+  readonly tail: Tail;
   readonly probe: ConformanceCheckDeps["probe"];
   readonly clone: typeof clone;
   readonly connect: (signal: AbortSignal) => Promise<ConnectedBucket>;

@@ -1,3 +1,4 @@
+import { backupErrorCodes } from "./error-codes/backup-codes.ts";
 import { bucketErrorCodes } from "./error-codes/bucket-codes.ts";
 import type { Catalog } from "./error-codes/catalog.ts";
 import { fileErrorCodes } from "./error-codes/file-codes.ts";
@@ -13,6 +14,7 @@ export const errorCodesByPart: Readonly<Record<string, Catalog>> = {
   "Command line, configuration and HTTP": appErrorCodes,
   Member: memberErrorCodes,
   Replication: replicaErrorCodes,
+  Backups: backupErrorCodes,
   Log: logErrorCodes,
   Formats: formatErrorCodes,
   Bucket: bucketErrorCodes,
@@ -25,6 +27,7 @@ export const errorCodes = {
   ...appErrorCodes,
   ...memberErrorCodes,
   ...replicaErrorCodes,
+  ...backupErrorCodes,
   ...logErrorCodes,
   ...formatErrorCodes,
   ...bucketErrorCodes,

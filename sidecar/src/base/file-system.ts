@@ -96,7 +96,8 @@ export interface FileHandle {
   /** Writes all of `bytes` at `position`. After an error (`DiskFull`), a part may be written. */
   write(bytes: Uint8Array, position: number): Promise<void>;
   truncate(size: number): Promise<void>;
-  sync(): Promise<void>;
+  /** `Data` may leave out times, permissions and owner, which saves a commit of the journal. */
+  sync(what?: "Data"): Promise<void>;
   stat(): Promise<FileStat>;
   close(): Promise<void>;
 }

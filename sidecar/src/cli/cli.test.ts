@@ -65,8 +65,9 @@ describe("usage", () => {
     [["log", "list", "--limit", "0"], "It must be at least 1."],
     [["log", "show"], "(see: metamaster log show --help)"],
     [["frobnicate"], "(see: metamaster --help)"],
-    [["restore"], "required option '--to <directory>' not specified"],
-    [["restore", "--to", "x", "--time", "yesterday"], "It must be a time with its zone"],
+    [["restore"], "give --to <directory> or --in-place"],
+    [["restore", "--to", "x", "--time", "yesterday"], "It must be a duration like 2h, or a time"],
+    [["restore", "--to", "x", "--time", "2026-05-04T12:00"], "It must be a time with its zone"],
     [["restore", "--to", "x", "--time", "2026-02-30T00:00Z"], "There is no day 2026-02-30."],
     [["restore", "--to", "x", "--sequence", "5"], "It must be a database's path and a number"],
     [["switchover", "--max-lag", "5MB"], "It must be a size like 64KiB"],
@@ -116,7 +117,7 @@ describe("usage", () => {
       "2026-01-01T00:00:00Z",
     );
     expect(code).toBe(2);
-    expect(err).toContain("--slot, --sequence and --time can't be combined");
+    expect(err).toContain("--slot, --sequence, --time and --backup can't be combined");
   });
 });
 

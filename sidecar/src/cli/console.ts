@@ -9,6 +9,8 @@ export type OutputFormat = "text" | "json";
 export interface Streams {
   readonly out: (text: string) => void;
   readonly err: (text: string) => void;
+  /** Like `out`, but waits for a slow reader. False if the reader is gone. */
+  readonly write?: (text: string | Buffer) => Promise<boolean>;
   readonly isTerminal: boolean;
   /** Calls the listener when a line arrives on standard input. */
   readonly onEnter?: (listener: () => void) => void;
@@ -33,6 +35,13 @@ export class Console {
 
   result(value: unknown, text: () => string): void {
     this.#streams.out(`${this.format === "json" ? JSON.stringify(value, jsonValue, 2) : text()}\n`);
+  }
+
+  /** For long results. Waits for a slow reader, and returns false if the reader is gone. */
+  async write(text: string | Buffer): Promise<boolean> {
+    if (this.#streams.write !== undefined) return await this.#streams.write(text);
+    this.#streams.out(text.toString());
+    return true;
   }
 
   note(text: string): void {
@@ -63,7 +72,7 @@ function jsonValue(key: string, value: unknown): unknown {
   return value instanceof Map ? Object.fromEntries(value) : shortTime(key, value);
 }
 
-function errorText(error: unknown, verbose: boolean): string {
+export function errorText(error: unknown, verbose: boolean): string {
   const lines = [`error: ${scrubLines(messageOf(error))}`];
   if (error instanceof MetaMasterError) {
     lines.push(`  what to do: ${error.hint}`);

@@ -26,7 +26,7 @@ export const exitCodes = {
   },
   inUse: {
     code: 10,
-    meaning: "The data directory or the HTTP address is in use by another process.",
+    meaning: "The data directory or an address is in use by another process.",
   },
   unprotected: {
     code: 11,
@@ -36,7 +36,7 @@ export const exitCodes = {
   notWorking: {
     code: 12,
     meaning:
-      "`status`: the member shows an error, or is neither a serving primary nor a standby with data.",
+      "`status`: the member shows an error, waits for tails, or is neither a serving primary nor a standby with data. `restore --in-place`: restored, but no master serves. `release`: released, but no member takes over.",
   },
   defect: { code: 70, meaning: "An unexpected error: please report it with the log." },
   hungUp: { code: 129, meaning: "`run` stopped, because its terminal was closed (SIGHUP)." },

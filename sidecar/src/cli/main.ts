@@ -1,8 +1,13 @@
+import { constants, getPriority, setPriority } from "node:os";
 import { openSystem } from "../app/system.ts";
+import { ATTACHED, watchAttached } from "./attached.ts";
 import { runCli } from "./cli.ts";
 import { MetaMasterError } from "../base/errors.ts";
+import { freeContainerBytes } from "../base/system/container-memory.ts";
+import { errnoOf } from "../base/system/node-file-errors.ts";
 import { SystemClock } from "../base/system/system-clock.ts";
-import { exitCodes } from "./exit-codes.ts";
+import { errorText } from "./console.ts";
+import { exitCodeOf, exitCodes } from "./exit-codes.ts";
 import type { RunSignals } from "./commands/run-command.ts";
 
 /** Only this file uses the process's signals, streams and exit code. */
@@ -58,17 +63,44 @@ function exit(code: number): void {
   process.exit(code);
 }
 
+function write(text: string | Buffer): Promise<boolean> {
+  return new Promise((resolve, reject) => {
+    process.stdout.write(text, (error) => {
+      if (error === undefined || error === null) resolve(true);
+      else if (["EPIPE", "ECONNRESET"].includes(errnoOf(error) ?? "")) resolve(false);
+      else reject(new MetaMasterError("OutputFailed", `Can't write the output: ${error.message}`));
+    });
+  });
+}
+
 const signals: RunSignals = {
   onStop: (listener) => (stopListener = listener),
   onDefect: (listener) => (defectListener = listener),
   exit,
 };
 
+const args = process.argv.slice(2);
+if (args[0] === ATTACHED) {
+  args.shift();
+  // The member comes first.
+  setPriority(Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL));
+  watchAttached(args[0], {
+    clock: new SystemClock(),
+    input: process.stdin,
+    freeBytes: freeContainerBytes,
+    end: (error) => {
+      process.stderr.write(`${errorText(error, false)}\n`);
+      exit(exitCodeOf(error));
+    },
+  });
+}
+
 const code = await runCli(
-  process.argv.slice(2),
+  args,
   {
     streams: {
       out: (text) => void process.stdout.write(text),
+      write,
       err: (text) => void process.stderr.write(text),
       isTerminal: process.stderr.isTTY,
       onEnter: (listener) => void process.stdin.once("data", listener),

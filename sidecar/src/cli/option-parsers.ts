@@ -1,7 +1,7 @@
 import { InvalidArgumentError } from "commander";
 import { databaseName } from "../formats/database-name.ts";
 import { EVERYWHERE, parseListenAddress } from "../config/address.ts";
-import { parseDuration, parseSize } from "../config/units.ts";
+import { parseDuration, parseSize, parseTime } from "../config/units.ts";
 
 /** These functions parse the values of options; commander prints the message of what they throw. */
 
@@ -72,16 +72,29 @@ export function databaseSequence(text: string): { database: string; sequence: bi
   return { database, sequence: BigInt(digits) };
 }
 
+export type Moment = { readonly wallMs: number } | { readonly agoMs: number };
+
+/** A time, or a duration that counts back from now. */
+export function moment(text: string): Moment {
+  if (/^\d{4}-/.test(text)) return { wallMs: time(text) };
+  const agoMs = parseDuration(text);
+  if (agoMs !== undefined) return { agoMs };
+  throw new InvalidArgumentError(
+    "It must be a duration like 2h, or a time like 2026-05-04T12:00:00Z.",
+  );
+}
+
+export function wallMsOf(given: Moment, nowMs: number): number {
+  return "agoMs" in given ? Math.max(0, nowMs - given.agoMs) : given.wallMs;
+}
+
 /** Milliseconds since 1970. */
-export function time(text: string): number {
-  const wallMs = /^\d{4}-\d{2}-\d{2}T\d{2}:\d{2}(:\d{2}(\.\d+)?)?(Z|[+-]\d{2}:\d{2})$/.test(text)
-    ? Date.parse(text)
-    : Number.NaN;
-  if (Number.isNaN(wallMs))
-    throw new InvalidArgumentError("It must be a time with its zone, like 2026-05-04T12:00:00Z.");
-  // JavaScript reads 30 February as a day in March.
-  const day = text.slice(0, 10);
-  if (!new Date(day).toISOString().startsWith(day))
-    throw new InvalidArgumentError(`There is no day ${day}.`);
-  return wallMs;
+function time(text: string): number {
+  const wallMs = parseTime(text);
+  if (wallMs !== undefined) return wallMs;
+  throw new InvalidArgumentError(
+    parseTime(`2000-01-01${text.slice(10)}`) === undefined
+      ? "It must be a time with its zone, like 2026-05-04T12:00:00Z."
+      : `There is no day ${text.slice(0, 10)}.`,
+  );
 }

@@ -1,12 +1,17 @@
 import { Command, Option } from "commander";
 import { productVersion } from "../app/system.ts";
+import { addChanges, listenOption } from "./changes-options.ts";
+import { addBackup, backupSelector } from "./backup-program.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
+import type { ChangesOptions } from "./commands/changes-command.ts";
 import type { InitOptions } from "./commands/init-command.ts";
 import type { LogListOptions } from "./commands/log-command.ts";
 import type { SwitchoverOptions } from "./commands/member-command.ts";
 import type { RehearseOptions } from "./commands/rehearse-command.ts";
 import type { RestoreOptions } from "./commands/restore-command.ts";
 import type { RunSignals } from "./commands/run-command.ts";
+import type { UiOptions } from "./commands/ui-command.ts";
+import type { UndoOptions } from "./commands/undo-command.ts";
 import type { VerifyOptions } from "./commands/verify-command.ts";
 import {
   collect,
@@ -14,13 +19,15 @@ import {
   databaseSequence,
   duration,
   listenAddress,
+  moment,
   onePort,
   port,
   size,
-  time,
   waitSeconds,
   wholeNumber,
 } from "./option-parsers.ts";
+import { addRelease, type ReleaseOptions } from "./release-plan.ts";
+import { addLocalUi } from "./ui-options.ts";
 
 /** Runs a command's work; the generator of the reference passes a function that does nothing. */
 export type Invoke = (
@@ -30,15 +37,19 @@ export type Invoke = (
 
 /** Loaded on demand, so that a command starts fast and a member needs less memory. */
 const commands = {
+  changes: () => import("./commands/changes-command.ts"),
   config: () => import("./commands/config-command.ts"),
   init: () => import("./commands/init-command.ts"),
   log: () => import("./commands/log-command.ts"),
   member: () => import("./commands/member-command.ts"),
   probe: () => import("./commands/probe-command.ts"),
   rehearse: () => import("./commands/rehearse-command.ts"),
+  release: () => import("./commands/release-command.ts"),
   restore: () => import("./commands/restore-command.ts"),
   run: () => import("./commands/run-command.ts"),
   snapshot: () => import("./commands/snapshot-command.ts"),
+  ui: () => import("./commands/ui-command.ts"),
+  undo: () => import("./commands/undo-command.ts"),
   verify: () => import("./commands/verify-command.ts"),
 } as const;
 
@@ -57,12 +68,30 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
   addWatchdog(program);
   program.commandsGroup("Control the member on this machine:");
   addMemberCommands(program, invoke);
+  addRelease(program, "Run it on a standby.").action(
+    actionOf(invoke)<ReleaseOptions>(async (context, options) =>
+      (await commands.release()).releaseCommand(context, options),
+    ),
+  );
   program.commandsGroup("Inspect and restore the bucket:");
   addProbe(program, invoke);
   addLog(program, invoke);
+  addChanges(program)
+    .addOption(listenOption())
+    .action(
+      actionOf(invoke)<ChangesOptions>(async (context, options) =>
+        (await commands.changes()).changesCommand(context, options),
+      ),
+    );
+  addLocalUi(program).action(
+    actionOf(invoke)<UiOptions>(async (context, options) =>
+      (await commands.ui()).uiCommand(context, options),
+    ),
+  );
   addSnapshot(program, invoke);
   addRestore(program, invoke);
   addVerify(program, invoke);
+  addBackup(program, invoke);
   addRehearse(program, invoke);
   program.commandsGroup("Other commands:").helpCommand("help [command]", "show help for a command");
   addConfig(program, invoke);
@@ -281,22 +310,46 @@ function addRestore(program: Command, invoke: Invoke): void {
     .command("restore")
     .summary("restore the databases, as of any point in time")
     .description(
-      "Restores the databases to a new directory: the newest state, or that at a slot, a sequence number or a time. After an interruption, run the same command again to continue.",
+      "Restores the databases to a new directory: the newest state, or that at a slot, a sequence number or a time. After an interruption, run the same command again to continue.\n\nWith --in-place the running cluster goes back to a slot or a time instead. Run it on the primary's machine, or on any member's while the master fails everywhere. It shows its plan, and with --yes prints the command that takes it back.",
     )
-    .requiredOption("--to <directory>", "an empty or new directory")
+    .option("--to <directory>", "an empty or new directory")
+    .addOption(new Option("--in-place", "undo all later writes in the cluster").conflicts("to"))
     .option("--slot <slot>", "restore up to this slot of the log, inclusive", wholeNumber)
     .option(
       "--sequence <database=number>",
       "restore up to this sequence number of a database",
       databaseSequence,
     )
-    .option("--time <time>", "restore up to this time, e.g. 2026-05-04T12:00:00Z", time)
-    .action(
-      actionOf(invoke)<RestoreOptions>(async (context, options) =>
-        (await commands.restore()).restoreCommand(context, options),
-      ),
-    );
+    .option(
+      "--time <time>",
+      "restore up to a time, e.g. 2026-05-04T12:00:00Z, or 2h ago: 2h",
+      moment,
+    )
+    .addOption(
+      new Option("--backup <backup>", "restore a backup: its name, its slot or latest")
+        .argParser(backupSelector)
+        .conflicts("inPlace"),
+    )
+    .addOption(new Option("--yes", "with --in-place: carry out the plan").conflicts("to"))
+    .addOption(
+      new Option("--timeout <seconds>", "with --in-place: how long to wait (default: 600)")
+        .argParser(count)
+        .conflicts("to"),
+    )
+    .action(({ to, ...options }: RestoreFlags, restore: Command) => {
+      if (to === undefined && options.inPlace !== true)
+        restore.error("error: give --to <directory> or --in-place");
+      return invoke(options, async (context) =>
+        to === undefined
+          ? (await commands.undo()).undoCommand(context, options)
+          : (await commands.restore()).restoreCommand(context, { ...options, to }),
+      );
+    });
 }
+
+type RestoreFlags = CommonOptions &
+  Partial<RestoreOptions> &
+  UndoOptions & { readonly inPlace?: boolean };
 
 function addVerify(program: Command, invoke: Invoke): void {
   program
@@ -319,9 +372,14 @@ function addRehearse(program: Command, invoke: Invoke): void {
     .command("rehearse")
     .summary("check that the master starts on a copy from the bucket")
     .description(
-      "Restores the newest state into a scratch directory, starts COMMAND on it, and runs the health check. On the primary's machine it also lists the files that the copy lacks. It changes nothing in the cluster.\n\nGive the same COMMAND as to `metamaster run`. It runs in Linux namespaces of its own: it finds the copy at the path of the data directory, has no network, and can't change a file of this machine.",
+      "Restores the newest state or a backup into a scratch directory, starts COMMAND on it, and runs the health check and then your own check. On the primary's machine it also lists the files that the copy lacks. It changes nothing in the cluster.\n\nGive the same COMMAND as to `metamaster run`. It runs in Linux namespaces of its own: it finds the copy at the path of the data directory, has no network, and can't change a file of this machine.",
     )
     .argument("[command...]", "the master's command line, after --")
+    .option("--backup <backup>", "restore a backup: its name, its slot or latest", backupSelector)
+    .option(
+      "--check <command>",
+      "a shell command that tests the running master, and must exit with 0",
+    )
     .option("--scratch <directory>", "where to keep the copy until the command ends", "/var/tmp")
     .action((command: string[], options: CommonOptions & RehearseOptions) =>
       invoke(options, async (context) =>

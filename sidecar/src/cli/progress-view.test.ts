@@ -57,6 +57,15 @@ test("prints nothing for a phase that ends at once", () => {
   }
 });
 
+test("a later phase of the same name has its own time", () => {
+  const { clock, progress, lines } = view(false);
+  progress.report("upload", 2, 2);
+  clock.advance(60_000);
+  progress.report("upload", 0, 3);
+  progress.report("upload", 3, 3);
+  expect(lines).toEqual([]);
+});
+
 test("redraws a bar on a terminal, and ends its line", () => {
   const { clock, progress, lines } = view(true);
   progress.report("upload", 0, 4 * MIB);

@@ -40,6 +40,7 @@ export class ProgressView implements Progress {
   readonly #clock: Clock;
   readonly #output: ProgressOutput;
   #phase: Phase | undefined;
+  #reportedMs = 0;
 
   constructor(clock: Clock, output: ProgressOutput) {
     this.#clock = clock;
@@ -72,8 +73,18 @@ export class ProgressView implements Progress {
     this.#phase = undefined;
   }
 
+  /** Erases an unfinished bar, so that a result can be printed. The next report draws it again. */
+  clear(): void {
+    if (this.#phase?.shown !== true || this.#phase.ended) return;
+    this.#output.draw?.("\u001b[2K");
+    this.#phase.shown = false;
+  }
+
   #enter(name: string, doneBytes: number, nowMs: number): Phase {
-    if (this.#phase?.name === name) return this.#phase;
+    // A member uploads and follows again and again.
+    const isOver = this.#phase?.ended === true && nowMs - this.#reportedMs >= LINE_MS;
+    this.#reportedMs = nowMs;
+    if (this.#phase?.name === name && !isOver) return this.#phase;
     this.end();
     const start = { atMs: nowMs, bytes: doneBytes };
     this.#phase = {

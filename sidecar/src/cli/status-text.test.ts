@@ -1,6 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
 import { haltAdvice, haltFor, haltReasons } from "../member/failures/halt-reasons.ts";
+import { problem } from "../successor/successor-status.ts";
 import { statusExitCode, statusText } from "./status-text.ts";
 
 test.each([
@@ -14,6 +15,16 @@ test.each([
   [{ role: "Standby", lastFailover: { epoch: 1 } }, /last became primary, in epoch 1/],
   [{ ineligibleReason: "AdoptionPending" }, /^waiting .*`metamaster init`/m],
   [{ verification: { repaired: 1 } }, /damaged files repaired: 1$/m],
+  [{ successor: { hasTails: false } }, /^successor +none$/m],
+  [{ successor: { member: "b" } }, /^successor +b$/m],
+  [{ successor: { member: "b", hasTails: true } }, /^successor +b, whose disk/m],
+  [{ successor: { problem: problem("NoPeerAddress") } }, /^successor +none. NoPeerAddress: `peer/m],
+  [{ successor: { member: "b", problem: problem("SameNode") } }, /b\nwarning +SameNode: /],
+  [
+    { successor: { member: "b", waitsFor: ["a", "b"], problem: problem("WaitingForTails") } },
+    /^WAITING +for a or b\n.*--accept-loss/m,
+  ],
+  [{ successor: { waitsFor: [] } }, /^WAITING +for a member with a tail$/m],
 ])("%j is shown as %s", (status, expected) => {
   expect(statusText(status)).toMatch(expected);
 });
@@ -25,6 +36,11 @@ test.each([
   [primary, 0],
   [standby, 0],
   [{ ...primary, warning: "An earlier CA is in use." }, 0],
+  [{ ...primary, successor: { problem: problem("NoStandbyConnected") } }, 0],
+  [{ ...standby, successor: { problem: problem("PrimaryUnreachable") } }, 0],
+  [{ ...primary, successor: { problem: problem("TailFailed") } }, 12],
+  [{ ...standby, successor: { waitsFor: ["a"], problem: problem("WaitingForTails") } }, 12],
+  [{ ...standby, successor: { waitsFor: [], problem: problem("TailDamaged") } }, 12],
   [{ role: "Halted", lastError: "It broke." }, 3],
   [{ ...primary, acknowledgedWrites: { reason: "MasterStarting" } }, 11],
   [{ ...primary, lastError: "There is no database." }, 12],

@@ -23,6 +23,7 @@ export function statusText(status: Fields): string {
     ["master", `${running}, ${word(status["masterRestarts"])} restarts`],
     ...positionRows(status),
     ...protectionRows(status),
+    ...successorRows(status),
     ...promotionRows(status),
     ...verificationRows(status["verification"]),
   ];
@@ -38,8 +39,17 @@ export function statusExitCode(status: Fields): number {
   if (status["role"] === "Halted") return exitCodes.halted.code;
   if (lacksProof(status["acknowledgedWrites"])) return exitCodes.unprotected.code;
   const isDamaged = verificationRows(status["verification"]).some(([name]) => name === "DAMAGED");
-  const hasError = isDamaged || typeof status["lastError"] === "string";
+  const hasError =
+    isDamaged || typeof status["lastError"] === "string" || successorError(status) !== undefined;
   return isWorking(status) && !hasError ? exitCodes.ok.code : exitCodes.notWorking.code;
+}
+
+/** Any other problem of the successor only makes failovers or writes slower. */
+export function successorError({ successor }: Fields): string | undefined {
+  if (!isPlainObject(successor) || !isPlainObject(successor["problem"])) return undefined;
+  const { reason, message } = successor["problem"];
+  const isError = Array.isArray(successor["waitsFor"]) || reason === "TailFailed";
+  return isError ? word(message) : undefined;
 }
 
 function isWorking({ role, masterRunning, position, ineligibleReason }: Fields): boolean {
@@ -84,6 +94,25 @@ function protectionRows({ acknowledgedWrites: writes }: Fields): [string, string
 function lacksProof(acknowledgedWrites: unknown): boolean {
   if (!isPlainObject(acknowledgedWrites)) return false;
   return acknowledgedWrites["durable"] !== true && acknowledgedWrites["reason"] !== "Async";
+}
+
+function successorRows({ successor }: Fields): [string, string][] {
+  if (!isPlainObject(successor)) return [];
+  const { member, hasTails, problem, waitsFor } = successor;
+  const why = isPlainObject(problem)
+    ? `${word(problem["reason"])}: ${word(problem["message"])}`
+    : undefined;
+  if (Array.isArray(waitsFor)) {
+    const names = waitsFor.map(word).join(" or ") || "a member with a tail";
+    return [
+      ["WAITING", `for ${names}`],
+      ["", word(why)],
+    ];
+  }
+  if (member === undefined) return [["successor", why === undefined ? "none" : `none. ${why}`]];
+  const tails = hasTails === true ? ", whose disk also makes writes durable" : "";
+  const rows: [string, string][] = [["successor", `${word(member)}${tails}`]];
+  return why === undefined ? rows : [...rows, ["warning", why]];
 }
 
 function promotionRows({ lastFailover: failover, role }: Fields): [string, string][] {

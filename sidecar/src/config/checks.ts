@@ -6,7 +6,13 @@ import { EVERYWHERE, isLoopback, type Address } from "./address.ts";
 import type { Config } from "./config-schema.ts";
 import type { PlainIssue } from "./problems.ts";
 import { realPath } from "./real-path.ts";
+import { sourceBucketOf } from "./source-bucket.ts";
 import { formatDuration } from "./units.ts";
+
+/** An answer to a ping may take a fifth of it, and a garbage collection can take 50 ms. */
+const DETECTION_MS_MIN = 300;
+/** What `release --accept-loss` can lose. `PieceQueue` shortens a value of `settingsFile` to it. */
+const TAILS_DELAY_MS_MAX = 10_000;
 
 /**
  * Finds mistakes that involve more than one setting. Relative paths start from the directory of the
@@ -17,11 +23,13 @@ export function crossCheck(config: Config, file: string): PlainIssue[] {
   return [
     ...fileIssues(config, file),
     ...healthIssues(config),
-    ...bucketIssues(config, base),
+    ...storeIssues(config, base),
     ...bootstrapIssues(config),
     ...electionIssues(config),
     ...durabilityIssues(config),
     ...httpIssues(config),
+    ...peerIssues(config),
+    ...waitForIssues(config),
   ];
 }
 
@@ -51,8 +59,53 @@ function httpIssues({ http }: Config): PlainIssue[] {
   return issues;
 }
 
+function peerIssues({
+  peer: { address },
+  failover: { detection },
+  http,
+  proxy,
+}: Config): PlainIssue[] {
+  const issues: PlainIssue[] = [];
+  if (detection > 0 && detection < DETECTION_MS_MIN) {
+    const message = `expected 0s or at least ${formatDuration(DETECTION_MS_MIN)}, found ${formatDuration(detection)}; with less, every short pause causes a failover`;
+    issues.push({ path: ["failover", "detection"], message });
+  }
+  if (address === undefined) return issues;
+  const path = ["peer", "address"];
+  if (/^[0.:]+$/.test(address.host)) {
+    const message = `other members can't connect to ${address.host}; use the address or name under which they reach this machine`;
+    issues.push({ path, message });
+  }
+  const others = [
+    ["http.address", http.address],
+    ["http.remoteAddress", http.remoteAddress],
+    ...proxy.flatMap(({ listen, master }, index) => [
+      [`proxy[${index}].listen`, listen] as const,
+      [`proxy[${index}].master`, master] as const,
+    ]),
+  ] as const;
+  // Whatever the hosts are, because the member may listen on all addresses.
+  const [name] = others.find(([, other]) => address.port > 0 && other?.port === address.port) ?? [];
+  if (name !== undefined)
+    issues.push({ path, message: `has the same port as ${name}; use another one, such as 8399` });
+  return issues;
+}
+
+function waitForIssues({ barrier, peer, failover, wal }: Config): PlainIssue[] {
+  if (barrier.waitFor === "Bucket") return [];
+  const needs = [
+    peer.address === undefined && "needs a successor; set peer.address on every member",
+    failover.detection === 0 && "needs a successor; set failover.detection above 0s",
+    wal.maxDelay > TAILS_DELAY_MS_MAX &&
+      `keeps writes out of the bucket for at most ${formatDuration(TAILS_DELAY_MS_MAX)}; lower wal.maxDelay`,
+  ];
+  return needs
+    .filter((each) => each !== false)
+    .map((each) => ({ path: ["barrier", "waitFor"], message: `\`Standby\` ${each}` }));
+}
+
 function fileIssues(config: Config, file: string): PlainIssue[] {
-  const { exclude, databases, bucket, http } = config;
+  const { exclude, databases, bucket, bootstrapFrom, backup, http } = config;
   const invalid = exclude.flatMap((pattern, index) => {
     const fault = globFault(pattern);
     return fault === undefined
@@ -73,8 +126,10 @@ function fileIssues(config: Config, file: string): PlainIssue[] {
   const data = realPath(resolve(dirname(file), config.dataDirectory));
   const own = [
     file,
-    bucket.credentialsDirectory,
-    bucket.encryptionKeysDirectory,
+    ...[bucket, bootstrapFrom, backup?.bucket].flatMap((store) => [
+      store?.credentialsDirectory,
+      store?.encryptionKeysDirectory,
+    ]),
     http.tlsDirectory,
   ];
   for (const path of own.flatMap((each) => each ?? [])) {
@@ -134,17 +189,51 @@ function isKubernetesName(value: string): boolean {
   return /^[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$/.test(value);
 }
 
-function bucketIssues({ bucket, dataDirectory }: Config, base: string): PlainIssue[] {
+function storeIssues(config: Config, base: string): PlainIssue[] {
+  const { bucket, bootstrapFrom, backup } = config;
   // A restore empties the data directory.
-  const data = resolve(base, dataDirectory);
-  const issues = urlIssues(["bucket", "url"], bucket.url, data);
+  const data = resolve(base, config.dataDirectory);
+  const issues = bucketIssues(["bucket"], bucket, data);
+  if (issues.length > 0) return issues;
+  const check = (path: string[], other: Config["bucket"], advice: string): void => {
+    const own = bucketIssues(path, other, data);
+    issues.push(...own);
+    if (own.length === 0 && overlap(placeOf(bucket), placeOf(other)))
+      issues.push({ path: [...path, "url"], message: `overlaps with bucket.url; ${advice}` });
+  };
+  if (bootstrapFrom !== undefined) {
+    const source = sourceBucketOf(bucket, bootstrapFrom);
+    check(["bootstrapFrom"], source, "use the prefix of another cluster");
+    if (source.encryptionKeysDirectory && !bucket.encryptionKeysDirectory) {
+      const message = "is required, because bootstrapFrom is encrypted; it may have the same keys";
+      issues.push({ path: ["bucket", "encryptionKeysDirectory"], message });
+    }
+  }
+  if (backup === undefined) return issues;
+  check(["backup", "bucket"], backup.bucket, "use another bucket");
+  if (bucket.encryptionKeysDirectory && !backup.bucket.encryptionKeysDirectory) {
+    const message = "is required, because the cluster is encrypted; it may have the same keys";
+    issues.push({ path: ["backup", "bucket", "encryptionKeysDirectory"], message });
+  }
+  return issues;
+}
+
+/** Two stores can have buckets of the same name. */
+function placeOf({ url, endpoint }: Config["bucket"]): string {
+  if (isFolder(url)) return realPath(resolve(fileURLToPath(url)));
+  const store = endpoint === undefined ? "" : new URL(endpoint).origin;
+  return `${store} ${decodeURIComponent(url)}`.replaceAll(/\/+/g, "/").replace(/\/$/, "");
+}
+
+function bucketIssues(path: string[], bucket: Config["bucket"], data: string): PlainIssue[] {
+  const issues = urlIssues([...path, "url"], bucket.url, data);
   if (issues.length > 0) return issues;
   const fault = bucket.originalUrl === undefined ? undefined : bucketUrlFault(bucket.originalUrl);
   if (fault !== undefined)
-    return [{ path: ["bucket", "originalUrl"], message: `can't be used: ${fault}` }];
+    return [{ path: [...path, "originalUrl"], message: `can't be used: ${fault}` }];
   if (isFolder(bucket.url) && bucket.credentialsDirectory !== undefined) {
     const message = "a file:// bucket takes no credentials; leave it out";
-    return [{ path: ["bucket", "credentialsDirectory"], message }];
+    return [{ path: [...path, "credentialsDirectory"], message }];
   }
   return [];
 }
@@ -164,19 +253,21 @@ function urlIssues(path: string[], url: string, data: string): PlainIssue[] {
   return [{ path, message }];
 }
 
-function bootstrapIssues({ bootstrap, bootstrapFrom, bucket }: Config): PlainIssue[] {
+function bootstrapIssues({ bootstrap, bootstrapFrom }: Config): PlainIssue[] {
   if (bootstrapFrom === undefined) return [];
-  const { url } = bootstrapFrom;
-  const messages: string[] = [];
-  const fault = bucketUrlFault(url);
-  if (fault !== undefined)
-    messages.push(`${JSON.stringify(redactedUrl(url))} can't be used: ${fault}`);
-  if (overlap(bucket.url.replace(/\/+$/, ""), url.replace(/\/+$/, "")))
-    messages.push("overlaps with bucket.url; use the prefix of another cluster");
-  if (new URL(bucket.url).protocol !== new URL(url).protocol)
-    messages.push("expected the same kind of store as bucket.url");
-  if (bootstrap === "Adopt") messages.push("can't be combined with bootstrap: Adopt");
-  return messages.map((message) => ({ path: ["bootstrapFrom", "url"], message }));
+  const given = (["slot", "time", "backup"] as const).filter(
+    (key) => bootstrapFrom[key] !== undefined,
+  );
+  const issues = given.slice(1).map((key) => ({
+    path: ["bootstrapFrom", key],
+    message: `can't be combined with bootstrapFrom.${given[0]}; leave one of them out`,
+  }));
+  if (bootstrap === "Adopt")
+    issues.push({
+      path: ["bootstrapFrom", "url"],
+      message: "can't be combined with bootstrap: Adopt",
+    });
+  return issues;
 }
 
 function overlap(a: string, b: string): boolean {

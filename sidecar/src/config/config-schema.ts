@@ -1,6 +1,7 @@
 import * as z from "zod";
 import { leaseMsMax } from "../election/lease-times.ts";
 import { parseAddress, parseListenAddress, type Address } from "./address.ts";
+import { isBackupSelector } from "../bucket/backup-name.ts";
 import {
   advanced,
   boolean,
@@ -12,6 +13,7 @@ import {
   size,
   text,
 } from "./setting-types.ts";
+import { parseTime } from "./units.ts";
 
 const SECOND = 1000;
 const MINUTE = 60 * SECOND;
@@ -23,6 +25,8 @@ const name = (description: string) =>
   text(description, "letters, digits, '.', '_' or '-', up to 63 characters", (value) =>
     /^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$/.test(value),
   );
+
+const isLabel = (value: string): boolean => /^[\x21-\x7e]{1,253}$/.test(value);
 
 const path = (description: string) =>
   text(
@@ -73,11 +77,65 @@ const bucket = z.strictObject({
   ),
 });
 
+/** The settings of `bucket`, except its URL, for another store. */
+function storeSettings(of: string) {
+  const like = <T extends z.ZodType>(key: string, setting: z.ZodOptional<T>): z.ZodOptional<T> =>
+    setting.meta({ description: `Like \`bucket.${key}\`, for ${of}.`, advanced: true });
+  const { shape } = bucket;
+  return {
+    region: like("region", shape.region),
+    endpoint: like("endpoint", shape.endpoint),
+    forcePathStyle: like("forcePathStyle", shape.forcePathStyle),
+    credentialsDirectory: like("credentialsDirectory", shape.credentialsDirectory),
+    caFile: like("caFile", shape.caFile),
+    encryptionKeysDirectory: like("encryptionKeysDirectory", shape.encryptionKeysDirectory),
+    originalUrl: like("originalUrl", shape.originalUrl),
+  };
+}
+
 const bootstrapFrom = z
   .strictObject({
-    url: advanced(bucketUrl("Starts a new cluster with a copy of the cluster at this URL.")),
+    url: advanced(
+      bucketUrl(
+        "Starts a new cluster from the cluster or the backups at this URL. Without store settings of its own it uses those of `bucket`.",
+      ),
+    ),
     member: advanced(name("Member that restores the copy; required with `bootstrapFrom.url`.")),
     slot: advanced(integer("Slot of the log to copy; default: the newest.", { min: 0 }).optional()),
+    time: advanced(
+      parsed(
+        "Copies the state at this time, or the last backup before it.",
+        "a time with its zone, like 2026-05-04T12:00:00Z",
+        parseTime,
+      ).optional(),
+    ),
+    backup: advanced(
+      text("Backup to copy.", "a backup's name, or latest", isBackupSelector).optional(),
+    ),
+    ...storeSettings("the source"),
+  })
+  .optional();
+
+const periods = (what: string, count: number) =>
+  advanced(
+    integer(`Number of ${what} whose last backup is kept.`, { min: 0, max: 1000 }).prefault(count),
+  );
+
+const backup = z
+  .strictObject({
+    bucket: z.strictObject({
+      url: bucketUrl(
+        "Bucket and prefix for `metamaster backup`. It takes no setting from `bucket`.",
+      ),
+      ...storeSettings("the backups"),
+    }),
+    keep: z
+      .strictObject({
+        daily: periods("days", 7),
+        weekly: periods("weeks", 4),
+        monthly: periods("months", 12),
+      })
+      .prefault({}),
   })
   .optional();
 
@@ -194,8 +252,9 @@ export const configSchema = z.strictObject({
     ["New", "Adopt"],
   ).optional(),
   bootstrapFrom,
+  backup,
   durability: choice(
-    "What waits until the master's writes are in the bucket: its fsync (`OnSync`), its replies (`OnReply`) or nothing (`Async`).",
+    "What waits until the master's writes are durable: its fsync (`OnSync`), its replies (`OnReply`) or nothing (`Async`).",
     ["Async", "OnSync", "OnReply"],
   ).prefault("Async"),
   proxy: z
@@ -277,8 +336,39 @@ export const configSchema = z.strictObject({
     })
     .prefault({}),
   election: election.prefault({}),
+  barrier: z
+    .strictObject({
+      waitFor: choice(
+        "What makes a write durable: the bucket (`Bucket`), or also the disks of primary and successor (`Standby`).",
+        ["Bucket", "Standby"],
+      ).prefault("Bucket"),
+    })
+    .prefault({}),
+  peer: z
+    .strictObject({
+      address: parsed<Address>(
+        "Address at which the other members reach this one, such as `10.0.0.5:8399`. Unset: no successor.",
+        "host:port",
+        (value) => parseAddress(value, 0),
+      ).optional(),
+      node: advanced(
+        text("Name of this machine; default: the host name.", "a name", isLabel).optional(),
+      ),
+      zone: advanced(
+        text(
+          "Zone of this machine. A successor in another zone is preferred.",
+          "a name",
+          isLabel,
+        ).optional(),
+      ),
+    })
+    .prefault({}),
   failover: z
     .strictObject({
+      detection: duration(
+        "The successor takes over after this time without a ping of the primary; `0s` names no successor.",
+        { min: 0, max: MINUTE },
+      ).prefault("3s"),
       restartGrace: advanced(
         duration(
           "A crashed master is restarted in place for this long before another member takes over.",

@@ -18,6 +18,7 @@ export async function listen(
   server: Server,
   address: Address,
   { inUse, code, invalid }: ListenTexts,
+  backlog = BACKLOG,
 ): Promise<void> {
   const { host, port } = address;
   const where = formatAddress(address);
@@ -31,7 +32,7 @@ export async function listen(
       reject(new MetaMasterError(isInUse ? "AddressInUse" : code, message, more));
     };
     server.once("error", fail);
-    server.listen({ ...(host === EVERYWHERE ? {} : { host }), port, backlog: BACKLOG }, () => {
+    server.listen({ ...(host === EVERYWHERE ? {} : { host }), port, backlog }, () => {
       server.off("error", fail);
       resolve();
     });

@@ -317,3 +317,26 @@ describe("an election through a Lease", () => {
     expect(problemsOf(wrong.replace("type: lease", "type: log"))).toEqual([]);
   });
 });
+
+test.each([
+  ["barrier.waitFor=Standby", /barrier.waitFor: `Standby` needs a successor; set peer.address/],
+  ["barrier.waitFor=Standby peer.address=a:1 failover.detection=0s", /set failover.detection/],
+  ["barrier.waitFor=Standby peer.address=a:1 wal.maxDelay=11s", /at most 10s; lower wal.maxDelay/],
+  ["failover.detection=299ms", /failover.detection: expected 0s or at least 300ms/],
+  ["peer.address=0.0.0.0:8399", /peer.address: other members can't connect to 0.0.0.0/],
+  ["peer.address=[::]:8399", /peer.address: other members can't connect to ::/],
+  ['peer.address="*:8399"', /peer.address: expected host:port/],
+  ["peer.address=a:8401", /peer.address: has the same port as http.address/],
+  ["peer.address=a:8400 http.remoteAddress=10.0.0.1:8400", /same port as http.remoteAddress/],
+])("%s is refused", (settings, expected) => {
+  const problems = problemsOf(good, { assignments: settings.split(" ") });
+  expect(problems).toEqual([expect.stringMatching(expected)]);
+});
+
+test.each([
+  "barrier.waitFor=Standby peer.address=a:1 wal.maxDelay=10s failover.detection=300ms",
+  "peer.address=a:1 wal.maxDelay=1m failover.detection=0s",
+  "peer.address=127.0.0.1:0 http.address=127.0.0.1:0",
+])("%s is accepted", (settings) => {
+  expect(problemsOf(good, { assignments: settings.split(" ") })).toEqual([]);
+});

@@ -135,7 +135,13 @@ function locateIssue(
 function withAbsolutePaths(config: Config, base: string): Config & { readonly member: string } {
   const absolute = (path: string | undefined): string | undefined =>
     path === undefined ? undefined : resolve(base, path);
-  const { bucket, election, http } = config;
+  const { bucket, bootstrapFrom, backup, election, http } = config;
+  const store = <T extends Config["bucket"]>(settings: T): T => ({
+    ...settings,
+    caFile: absolute(settings.caFile),
+    credentialsDirectory: absolute(settings.credentialsDirectory),
+    encryptionKeysDirectory: absolute(settings.encryptionKeysDirectory),
+  });
   const dataDirectory = resolve(base, config.dataDirectory);
   return {
     ...config,
@@ -144,12 +150,9 @@ function withAbsolutePaths(config: Config, base: string): Config & { readonly me
     watchdogSocket: absolute(config.watchdogSocket),
     settingsFile: absolute(config.settingsFile),
     election: { ...election, serviceAccount: resolve(base, election.serviceAccount) },
-    bucket: {
-      ...bucket,
-      caFile: absolute(bucket.caFile),
-      credentialsDirectory: absolute(bucket.credentialsDirectory),
-      encryptionKeysDirectory: absolute(bucket.encryptionKeysDirectory),
-    },
+    bucket: store(bucket),
+    bootstrapFrom: bootstrapFrom && store(bootstrapFrom),
+    backup: backup && { ...backup, bucket: store(backup.bucket) },
     http: { ...http, tlsDirectory: absolute(http.tlsDirectory) },
   };
 }

@@ -14,6 +14,15 @@ export function parseSize(text: string): number | undefined {
   return parse(text, /^(\d{1,9}(?:\.\d{1,3})?)(B|KiB|MiB|GiB|TiB)$/, sizeUnits);
 }
 
+/** Milliseconds since 1970 from `2026-05-04T12:00:00Z`; undefined if there is no such time. */
+export function parseTime(text: string): number | undefined {
+  if (!/^\d{4}-\d{2}-\d{2}T\d{2}:\d{2}(:\d{2}(\.\d+)?)?(Z|[+-]\d{2}:\d{2})$/.test(text))
+    return undefined;
+  const [wallMs, day] = [Date.parse(text), text.slice(0, 10)];
+  // JavaScript reads 30 February as a day in March.
+  return Number.isNaN(wallMs) || !new Date(day).toISOString().startsWith(day) ? undefined : wallMs;
+}
+
 function parse(
   text: string,
   pattern: RegExp,

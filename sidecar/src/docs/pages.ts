@@ -144,7 +144,7 @@ function leafCommands(
 
 function commandSection(name: string, command: Command): string {
   const common = new Set(addCommonOptions(new Command()).options.map(({ flags }) => flags));
-  const own = command.options.filter(({ flags }) => !common.has(flags));
+  const own = command.options.filter(({ flags, hidden }) => !hidden && !common.has(flags));
   const words = command.registeredArguments.map(
     (argument) => `\`${argument.name()}\`: ${argument.description}`,
   );
@@ -158,11 +158,17 @@ function commandSection(name: string, command: Command): string {
 }
 
 function optionsTable(options: readonly Option[]): string {
-  const rows = options.map(({ flags, description, defaultValue, argChoices, mandatory }) => [
-    `\`${flags}\``,
-    description + (argChoices === undefined ? "" : ` (${argChoices.join(", ")})`),
-    mandatory ? "required" : defaultValue === undefined ? "-" : `\`${String(defaultValue)}\``,
-  ]);
+  const rows = options.map(
+    ({ flags, description, defaultValue, argChoices, mandatory, ...option }) => [
+      `\`${flags}\``,
+      description + (argChoices === undefined ? "" : ` (${argChoices.join(", ")})`),
+      mandatory
+        ? "required"
+        : defaultValue === undefined
+          ? "-"
+          : `\`${option.defaultValueDescription ?? String(defaultValue)}\``,
+    ],
+  );
   return markdownTable(["option", "meaning", "default"], rows);
 }
 
@@ -177,6 +183,8 @@ async function metricsPage(): Promise<string> {
       protectsWrites: () => undefined,
       verification: () => undefined,
       wallMs: () => 0,
+      detectionMs: 0,
+      wantsTails: false,
     },
     { process: false },
   );

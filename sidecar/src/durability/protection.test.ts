@@ -195,3 +195,9 @@ test.each([
     expect(protection.cautions).toEqual(Array(count).fill(expect.stringContaining("x7")));
   },
 );
+
+test.each(["OnSync", "OnReply"] as const)("%s says where the writes are", async (reason) => {
+  const found = await inspectWith({});
+  expect(protectionOf({ reason }, found, [], "Bucket").message).toMatch(/are in the bucket\. /);
+  expect(protectionOf({ reason }, found, [], "Standby").message).toMatch(/bucket, or on the disks/);
+});

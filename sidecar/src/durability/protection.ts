@@ -7,17 +7,23 @@ const PATH_SHOWN_MAX = 200;
 type UnprotectedFiles = NonNullable<MemberStatus["ship"]>["unprotectedFiles"];
 type State = "Protected" | "Unknown" | "Unprotected" | "Async";
 
-/** What each reason means, and what to do. `FILES` and `{OR_REPLY}` are replaced. */
+/** By the setting, not by the present successor: writes from before its drop may be in the tails. */
+const WHERE = {
+  Bucket: "in the bucket",
+  Standby: "in the bucket, or on the disks of both primary and successor",
+} as const;
+
+/** What each reason means, and what to do. `FILES`, `{WHERE}` and `{OR_REPLY}` are replaced. */
 const REASONS = {
   // A master that calls the barrier is safe with `Async`, which this process can't know.
   Async: ["Async", "Only writes with a barrier are safe."],
   OnSync: [
     "Protected",
-    "Synced writes are in the bucket. This assumes that the master syncs before it answers.",
+    "Synced writes are {WHERE}. This assumes that the master syncs before it answers.",
   ],
   OnReply: [
     "Protected",
-    "Acknowledged writes are in the bucket. This assumes that the master writes to its files before it answers.",
+    "Acknowledged writes are {WHERE}. This assumes that the master writes to its files before it answers.",
   ],
   MasterStarting: [
     "Unknown",
@@ -50,7 +56,7 @@ const REASONS = {
   ],
   FileTooLarge: [
     "Unprotected",
-    "The master writes to FILES, too large to compare at each barrier. Appended bytes and changes right after the previous ones are in the bucket at once, others only after minutes. Configure files of at most 128 MiB. If a failover doesn't need a file, add it to `exclude`.",
+    "The master writes to FILES, too large to compare at each barrier. Appended bytes and changes right after the previous ones are durable at once, others only after minutes. Configure files of at most 128 MiB. If a failover doesn't need a file, add it to `exclude`.",
   ],
   FileNameUnsupported: [
     "Unprotected",
@@ -86,6 +92,7 @@ export function protectionOf(
   mechanism: Verdict,
   inspection: Inspection | undefined,
   unprotected: UnprotectedFiles = [],
+  waitFor: keyof typeof WHERE = "Bucket",
 ): Protection {
   const named = (why: string): string[] =>
     unprotected.filter((file) => file.reason === why).map(({ path }) => path);
@@ -94,7 +101,10 @@ export function protectionOf(
   const message =
     reason === "NoSyncYet" && files.length > 0
       ? `No synced write was seen since the master changed ${listOf(files)} without protection. If it does that repeatedly, the status will say what to do.`
-      : text.replace("{OR_REPLY}", replyAdvice(inspection)).replace("FILES", () => listOf(files));
+      : text
+          .replace("{WHERE}", WHERE[waitFor])
+          .replace("{OR_REPLY}", replyAdvice(inspection))
+          .replace("FILES", () => listOf(files));
   const causes = reason === "NeverSyncs" && inspection ? unheldSyncs(inspection) : [];
   const cautions = inspection === undefined ? [] : cautionsOf(inspection);
   for (const [why, caution] of Object.entries(cautionsFor(reason))) {

@@ -210,6 +210,11 @@ export function candidacyOf(state: CandidateState, now: Now): Candidacy | undefi
   return { reason: "Released", detectMs: 0, leaseMs: Math.max(0, now.ms - log.lastAtMs) };
 }
 
+/** Neither the Lease nor the log keeps a primary alive. */
+export function isVacant(state: CandidateState, now: Now): boolean {
+  return (holds(now) || decide(state, now)?.may === true) && !isPrimaryAlive(state, now);
+}
+
 /**
  * This member holds the Lease, but the primary continues by the log. One retry period lets a
  * primary that reaches the API server find that out.

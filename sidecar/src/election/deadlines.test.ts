@@ -22,6 +22,36 @@ test.each<[string, Proofs, Deadlines]>([
     { leaseSentMs: undefined, logSentMs: 100, excusedMs: 50_000 },
     { fromMs: 50_000, stopMs: 10_100, deadMs: 62_500, renewLeaseMs: Infinity, heartbeatMs: 5100 },
   ],
+  [
+    "a grant shortens both deadlines, and changes no renewal",
+    { leaseSentMs: 100, logSentMs: 100, grant: { sentMs: 1000, detectionMs: 1500 } },
+    { fromMs: 1000, stopMs: 2000, deadMs: 2250, renewLeaseMs: 2100, heartbeatMs: 5100 },
+  ],
+  [
+    "a grant doesn't replace the lease",
+    { leaseSentMs: 100, logSentMs: 100, grant: { sentMs: 12_000, detectionMs: 1500 } },
+    { fromMs: 100, stopMs: 10_100, deadMs: 12_600, renewLeaseMs: 2100, heartbeatMs: 5100 },
+  ],
+  [
+    "the lease may end the barriers, and the grant the master",
+    { leaseSentMs: 100, logSentMs: 100, grant: { sentMs: 10_000, detectionMs: 1500 } },
+    { fromMs: 10_000, stopMs: 10_100, deadMs: 11_250, renewLeaseMs: 2100, heartbeatMs: 5100 },
+  ],
+  [
+    "a successor that has left shortens nothing",
+    { leaseSentMs: 100, logSentMs: 100, grant: { sentMs: Infinity, detectionMs: 1500 } },
+    { fromMs: 100, stopMs: 10_100, deadMs: 12_600, renewLeaseMs: 2100, heartbeatMs: 5100 },
+  ],
+  [
+    "Hold also excuses a grant, but barriers still need one",
+    {
+      leaseSentMs: undefined,
+      logSentMs: 100,
+      grant: { sentMs: 1000, detectionMs: 1500 },
+      excusedMs: 3000,
+    },
+    { fromMs: 3000, stopMs: 2000, deadMs: 15_500, renewLeaseMs: Infinity, heartbeatMs: 5100 },
+  ],
 ])("%s", (_name, proofs, deadlines) => {
   expect(deadlinesOf(15_000, proofs)).toEqual(deadlines);
 });

@@ -13,6 +13,9 @@
  *   pod, master/child-watchdog.ts elsewhere. The margin is for the kill, and for clocks that run at
  *   different speeds.
  *
+ * While the log may name a successor, the primary also needs a grant: the successor's answer to a
+ * ping. The same picture holds for it, with `failover.detection` in place of the lease.
+ *
  * While its master is unhealthy, a primary writes no heartbeats and doesn't renew the Lease. All
  * times are monotonic ms of this process.
  *
@@ -37,7 +40,15 @@ export interface Deadlines {
   readonly heartbeatMs: number;
 }
 
+export interface Grant {
+  /** When the newest ping with an answer was sent. Infinity: the successor has left. */
+  readonly sentMs: number;
+  readonly detectionMs: number;
+}
+
 export interface Proofs {
+  /** Undefined: none is needed. */
+  readonly grant?: Grant | undefined;
   /** When the last confirmed write to the Lease was sent. Undefined with `election.type: Log`. */
   readonly leaseSentMs: number | undefined;
   /** When the put of the last durable entry was sent. */
@@ -50,13 +61,21 @@ export interface Proofs {
 }
 
 export function deadlinesOf(leaseMs: number, proofs: Proofs): Deadlines {
-  const { leaseSentMs, logSentMs, excusedMs } = proofs;
+  const { leaseSentMs, logSentMs, excusedMs, grant } = proofs;
   const provenMs = Math.max(leaseSentMs ?? -Infinity, logSentMs);
-  const fromMs = excusedMs ?? provenMs;
+  const limitsOf = (
+    sentMs: number,
+    ms: number,
+  ): Pick<Deadlines, "fromMs" | "stopMs" | "deadMs"> => ({
+    fromMs: excusedMs ?? sentMs,
+    stopMs: sentMs + stopAfterMs(ms),
+    deadMs: (excusedMs ?? sentMs) + Math.floor((ms * 5) / 6),
+  });
+  const byLease = limitsOf(provenMs, leaseMs);
+  const byGrant = grant === undefined ? byLease : limitsOf(grant.sentMs, grant.detectionMs);
   return {
-    fromMs,
-    stopMs: provenMs + stopAfterMs(leaseMs),
-    deadMs: fromMs + Math.floor((leaseMs * 5) / 6),
+    ...(excusedMs === undefined && byGrant.deadMs < byLease.deadMs ? byGrant : byLease),
+    stopMs: Math.min(byLease.stopMs, byGrant.stopMs),
     renewLeaseMs: (leaseSentMs ?? Infinity) + retryPeriodMs(leaseMs),
     heartbeatMs: provenMs + leaseMs / 3,
   };

@@ -1,10 +1,17 @@
 import type { ReadEntry, WriterId } from "../formats/entry.ts";
 import type { LogWriter } from "../log/log-types.ts";
+import type { Grant } from "./deadlines.ts";
 import type { Notify } from "../base/concurrency/notify.ts";
 
 /** Why this member may claim, and how long the parts of the failover before the claim took. */
 export interface Candidacy {
-  readonly reason: "EmptyHistory" | "LeaseExpired" | "Released" | "OwnEpoch" | "Evidence";
+  readonly reason:
+    | "EmptyHistory"
+    | "LeaseExpired"
+    | "Released"
+    | "OwnEpoch"
+    | "Evidence"
+    | "PrimarySilent";
   /**
    * Milliseconds from the old primary's last sign of life until its absence was noticed, and from
    * then until this member may claim.
@@ -39,9 +46,10 @@ export interface Election {
   startStandby(start: StandbyStart): void;
   /**
    * The standby did not get to `lead`, so a lease that it has won is given back. Does not take long
-   * and never rejects. Does nothing without `startStandby`.
+   * and never rejects. Does nothing without `startStandby`. `Expire` lets the lease run out
+   * instead.
    */
-  endStandby(): Promise<void>;
+  endStandby(lease?: "GiveBack" | "Expire"): Promise<void>;
   /** For the status. */
   readonly lastError: unknown;
   /** Why a standby can't take over, whatever the lease says. */
@@ -67,12 +75,14 @@ export interface Election {
   wantToLead(nowMs: number): void;
   /** Undefined: this member may not claim yet. Asking changes nothing. */
   candidacy(nowMs: number): Candidacy | undefined;
+  /** There is no primary to wait for, whether or not this member wants to lead. */
+  isVacant(nowMs: number): boolean;
   /**
    * When to poll the log next, in ms from now: soon if a handover is announced, otherwise after a
    * fraction of the lease.
    */
   pollDelayMs(nowMs: number): number;
-  /** An entry of this primary is durable. */
+  /** An entry of this primary is durable, or its grant has changed. */
   durable(): void;
   /**
    * The release is durable: the master has ended and its last writes are in the bucket. Call it
@@ -90,11 +100,12 @@ export interface LeadershipTerm {
   readonly writer: LogWriter;
   /** The master is healthy, or is being opened or restarted within its time limit. */
   readonly mayRenew: () => boolean;
+  readonly grant?: () => Grant | undefined;
   /** Reports the present deadlines; deadlines.ts explains them. */
   readonly extended: (fromMs: number, stopMs: number, deadMs: number) => void;
 }
 
 export type LeadershipEnd = {
-  readonly reason: "Fenced" | "LeaseLost" | "Stopped";
+  readonly reason: "Fenced" | "LeaseLost" | "GrantExpired" | "Stopped";
   readonly cause?: unknown;
 };

@@ -3,7 +3,7 @@ import { type Notify, sleepOrNotified } from "../base/concurrency/notify.ts";
 import { isKind, messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Draft } from "../log/log-types.ts";
-import { deadlinesOf, type Deadlines } from "./deadlines.ts";
+import { deadlinesOf, stopAfterMs, type Deadlines } from "./deadlines.ts";
 import type { LeadershipEnd, LeadershipTerm } from "./election.ts";
 import { idleHeartbeatLeases } from "./foreign-primary.ts";
 import type { HeldLease } from "./held-lease.ts";
@@ -49,7 +49,9 @@ export class Leadership {
 
   /** Extends the term at once, so that a barrier that waits for this entry can succeed. */
   durable(): void {
-    this.#extend(this.#deadlines());
+    const nowMs = this.#deps.clock.monotonicMs();
+    const isExcused = nowMs >= this.#deadlines().stopMs && this.#mayHold();
+    this.#extend(this.#deadlines(isExcused ? nowMs : undefined));
     this.#deps.wake.notify();
   }
 
@@ -64,8 +66,11 @@ export class Leadership {
       const nowMs = clock.monotonicMs();
       const mayRenew = term.mayRenew();
       const isLate = nowMs >= this.#deadlines().stopMs;
-      if (isLate && !(mayRenew && this.#config.onBucketLoss === "Hold")) {
+      if (isLate && !this.#mayHold()) {
         const ofLog = this.#heartbeatError ?? writer.lastError;
+        const grant = term.grant?.();
+        if (grant !== undefined && nowMs >= grant.sentMs + stopAfterMs(grant.detectionMs))
+          return { reason: "GrantExpired", cause: writer.lastError };
         return { reason: "LeaseLost", cause: ofLog ?? lease?.lastError ?? lease?.lost };
       }
       this.#logExcuse(isLate, nowMs);
@@ -77,11 +82,16 @@ export class Leadership {
     }
   }
 
+  #mayHold(): boolean {
+    return this.#config.onBucketLoss === "Hold" && this.#deps.term.mayRenew();
+  }
+
   #deadlines(excusedMs?: number): Deadlines {
     const { term, lease } = this.#deps;
     return deadlinesOf(this.#config.leaseMs, {
       leaseSentMs: lease?.renewedMs,
       logSentMs: term.writer.lastSentMs,
+      grant: term.grant?.(),
       excusedMs,
     });
   }

@@ -8,6 +8,7 @@ import { CandidateProblems } from "./candidate-problems.ts";
 import {
   candidacyOf,
   followsItself,
+  isVacant,
   logPollDelayMs,
   pauseMs,
   startCandidate,
@@ -97,6 +98,10 @@ export class LeaseCandidate {
     return candidacyOf(this.#state, { ...this.#now(), ms: nowMs });
   }
 
+  isVacant(nowMs: number): boolean {
+    return isVacant(this.#state, { ...this.#now(), ms: nowMs });
+  }
+
   pollDelayMs(nowMs: number): number {
     return logPollDelayMs(this.#state, nowMs);
   }
@@ -130,10 +135,10 @@ export class LeaseCandidate {
    * Ends the candidacy and gives the Lease back, unless this disk holds writes that the log lacks.
    * Does not take long and never rejects.
    */
-  async end(): Promise<void> {
+  async end(lease: "GiveBack" | "Expire"): Promise<void> {
     this.#abort();
     await this.#running;
-    await this.#send(this.#step({ kind: "Stop" }));
+    if (lease === "GiveBack") await this.#send(this.#step({ kind: "Stop" }));
     this.#takeHold()?.close();
   }
 

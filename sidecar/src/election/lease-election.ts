@@ -99,10 +99,10 @@ export class LeaseElection implements Election {
     this.#candidate = new LeaseCandidate(this.#config, deps, start, before);
   }
 
-  async endStandby(): Promise<void> {
+  async endStandby(lease: "GiveBack" | "Expire" = "GiveBack"): Promise<void> {
     const candidate = this.#candidate;
     this.#candidate = undefined;
-    await candidate?.end();
+    await candidate?.end(lease);
   }
 
   observed(entry: ReadEntry, atMs: number): void {
@@ -119,6 +119,10 @@ export class LeaseElection implements Election {
 
   candidacy(nowMs: number): Candidacy | undefined {
     return this.#candidate?.candidacy(nowMs);
+  }
+
+  isVacant(nowMs: number): boolean {
+    return this.#candidate?.isVacant(nowMs) ?? false;
   }
 
   pollDelayMs(nowMs: number): number {

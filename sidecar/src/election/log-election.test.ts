@@ -42,9 +42,57 @@ test("with Hold the watchdog keeps getting the same short lease while the bucket
   }
   expect(contender.leads).toBe(true);
   expect(contender.provenUntilMs).toBeLessThan(world.leaseMs * 2);
-  // A watchdog leaves out extensions that are a small part of its lease: of one that began long ago
-  // that would be too much.
   expect(contender.longestMs).toBeLessThanOrEqual(world.leaseMs);
+  world.close();
+});
+
+async function withSuccessor(onBucketLoss: "Fence" | "Hold") {
+  const world = new LogWorld();
+  const contender = world.contender("a", onBucketLoss);
+  contender.stand();
+  await world.until(() => contender.leads);
+  for (let pings = 0; pings < 200; pings++) {
+    await world.pass(20);
+    contender.granted(300);
+    expect(contender.provenUntilMs).toBeCloseTo(world.nowMs + 200);
+    expect(contender.deadMs).toBeCloseTo(world.nowMs + 250);
+  }
+  return { world, contender };
+}
+
+test("a grant shortens the deadlines at once, and without the next one the term ends", async () => {
+  const { world, contender } = await withSuccessor("Fence");
+  const grantedMs = world.nowMs;
+  await world.pass(100);
+  contender.appended(0);
+  await world.until(() => !contender.leads);
+  expect(contender.ended?.reason).toBe("GrantExpired");
+  expect(world.nowMs).toBeLessThan(grantedMs + 250);
+  expect(contender.deadMs).toBeCloseTo(grantedMs + 250);
+  world.close();
+});
+
+test("after the successor is dropped, the lease counts again", async () => {
+  const { world, contender } = await withSuccessor("Fence");
+  await world.pass(150);
+  contender.granted(undefined);
+  expect(contender.deadMs).toBeGreaterThan(world.nowMs + world.leaseMs / 3);
+  await world.pass(2 * world.leaseMs);
+  expect(contender.leads).toBe(true);
+  world.close();
+});
+
+test("with Hold an expired grant ends the barriers, and no entry takes the excuse back", async () => {
+  const { world, contender } = await withSuccessor("Hold");
+  const grantedMs = world.nowMs;
+  for (let entries = 0; entries < 20; entries++) {
+    await world.pass(240);
+    expect(contender.deadMs).toBeGreaterThan(world.nowMs + 240);
+    contender.appended(0);
+    expect(contender.deadMs).toBeGreaterThan(world.nowMs + 240);
+  }
+  expect(contender.leads).toBe(true);
+  expect(contender.provenUntilMs).toBeCloseTo(grantedMs + 200);
   world.close();
 });
 

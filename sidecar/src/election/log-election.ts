@@ -102,6 +102,10 @@ export class LogElection implements Election {
     return candidacyByLog(this.#observation, this.#observationConfig(), nowMs);
   }
 
+  isVacant(nowMs: number): boolean {
+    return this.candidacy(nowMs) !== undefined;
+  }
+
   pollDelayMs(nowMs: number): number {
     return pollDelay(this.#observation, this.#observationConfig(), nowMs);
   }

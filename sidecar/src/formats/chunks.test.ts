@@ -43,11 +43,11 @@ function imageAfter(...later: Operation[]): Image {
   return image;
 }
 
-test("a patch and a chunked file are read as they were written", () => {
+test("a patch and a chunked file are read as they were written", async () => {
   const body = Buffer.concat(encodeOperations([created]));
   expect(decodeOperations("wal", body, fail)).toEqual([created]);
   const state = imageAfter(patch({ changes: [patched(0, 1)] })).state();
-  expect(imageFromJson(JSON.parse(JSON.stringify(imageToJson(state))), fail)).toEqual(state);
+  expect(await imageFromJson(JSON.parse(JSON.stringify(imageToJson(state))), fail)).toEqual(state);
 });
 
 test.each<[string, Operation, string[]]>([

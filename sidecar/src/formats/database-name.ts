@@ -1,4 +1,5 @@
 import type { ImagePath } from "./entry.ts";
+import { parseFileName } from "./rocksdb/file-names.ts";
 
 /** The first segment of the image path of every file that is not a database's. */
 export const EXTRA_FILES = "@extra";
@@ -46,4 +47,10 @@ export function parseRoot(
 /** The name of the database that a valid image path belongs to; "" for an extra file. */
 export function databaseOf(file: ImagePath): string {
   return file.slice(0, file.search(/[@/]/));
+}
+
+/** The number of a WAL; undefined for other files of a database. */
+export function walNumberOf(file: ImagePath): number | undefined {
+  const name = parseFileName(file.slice(file.indexOf("/") + 1));
+  return name?.type === "wal" ? name.number : undefined;
 }

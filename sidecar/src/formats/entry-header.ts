@@ -1,6 +1,14 @@
 import type { MetaMasterError } from "../base/errors.ts";
 import { parseJson } from "./image-json.ts";
-import type { EntryHeader, EntryKind, PrimarySettings, SequenceRange, WriterId } from "./entry.ts";
+import type {
+  AcceptedLoss,
+  EntryHeader,
+  EntryKind,
+  PrimarySettings,
+  SequenceRange,
+  Successor,
+  WriterId,
+} from "./entry.ts";
 
 export const HEADER_BYTES_MAX = 64 * 1024;
 const NAME_BYTES_MAX = 253;
@@ -10,6 +18,7 @@ const KINDS: ReadonlySet<string> = new Set<EntryKind>([
   "wal",
   "checkpoint",
   "heartbeat",
+  "successor",
   "handover",
   "release",
   "healthy",
@@ -27,7 +36,9 @@ type Fail = (reason: string) => MetaMasterError;
 export function encodeHeader(header: EntryHeader): Uint8Array {
   const { version, cluster, slot, epoch, kind, previous, writer, wallTimeMs, more, sequences } =
     header;
-  const { settings } = header;
+  const { by, settings, successor, acceptedLoss: loss } = header;
+  const { peer } = settings ?? {};
+  const { tails } = successor ?? {};
   const ordered = {
     version,
     cluster,
@@ -36,6 +47,7 @@ export function encodeHeader(header: EntryHeader): Uint8Array {
     kind,
     previous,
     writer: { member: writer.member, nonce: writer.nonce },
+    by: by && { member: by.member, nonce: by.nonce },
     wallTimeMs,
     more,
     sequences: sequences.map(({ database, first, last }) => ({ database, first, last })),
@@ -43,7 +55,20 @@ export function encodeHeader(header: EntryHeader): Uint8Array {
       election: settings.election,
       leaseMs: settings.leaseMs,
       durability: settings.durability,
+      peer: peer && { address: peer.address, fingerprint: peer.fingerprint },
     },
+    successor: successor && {
+      member: successor.member,
+      connection: successor.connection,
+      detectionMs: successor.detectionMs,
+      tails: tails && {
+        primary: tails.primary,
+        successor: tails.successor,
+        logged: tails.logged,
+        synced: tails.synced,
+      },
+    },
+    acceptedLoss: loss && { connection: loss.connection, logged: loss.logged },
   };
   return Buffer.from(JSON.stringify(ordered));
 }
@@ -99,26 +124,61 @@ function isKindName(text: string): text is EntryKind {
   return KINDS.has(text);
 }
 
-function parseWriter(value: unknown, fail: Fail): WriterId {
-  const fields = new Fields(value, ["member", "nonce"], "header.writer", fail);
-  return {
-    member: fields.text("member", isName),
-    nonce: fields.text("nonce", (text) => HEX_NONCE.test(text)),
-  };
+const isId = (text: string): boolean => HEX_NONCE.test(text);
+
+function parseWriter(value: unknown, where: string, fail: Fail): WriterId {
+  const fields = new Fields(value, ["member", "nonce"], where, fail);
+  return { member: fields.text("member", isName), nonce: fields.text("nonce", isId) };
 }
 
 function parseSettings(value: unknown, fail: Fail): PrimarySettings {
-  const fields = new Fields(value, ["election", "leaseMs", "durability"], "header.settings", fail);
-  return {
+  const names = ["election", "leaseMs", "durability", "peer?"];
+  const fields = new Fields(value, names, "header.settings", fail);
+  const settings = {
     election: fields.text("election", isName),
     leaseMs: fields.count("leaseMs"),
     durability: fields.text("durability", isName),
   };
+  if (fields.raw("peer") === undefined) return settings;
+  const peer = new Fields(
+    fields.raw("peer"),
+    ["address", "fingerprint"],
+    "header.settings.peer",
+    fail,
+  );
+  const fingerprint = peer.text("fingerprint", (text) => HEX_DIGEST.test(text));
+  return { ...settings, peer: { address: peer.text("address", isName), fingerprint } };
+}
+
+function parseSuccessor(value: unknown, fail: Fail): Successor {
+  const names = ["member", "connection", "detectionMs", "tails?"];
+  const fields = new Fields(value, names, "header.successor", fail);
+  const successor = {
+    member: fields.text("member", isName),
+    connection: fields.text("connection", isId),
+    detectionMs: fields.count("detectionMs"),
+  };
+  if (fields.raw("tails") === undefined) return successor;
+  const ofTails = ["primary", "successor", "logged", "synced"];
+  const raw = new Fields(fields.raw("tails"), ofTails, "header.successor.tails", fail);
+  const tails = {
+    primary: raw.text("primary", isId),
+    successor: raw.text("successor", isId),
+    logged: raw.count("logged"),
+    synced: raw.count("synced"),
+  };
+  return { ...successor, tails };
+}
+
+function parseLoss(value: unknown, fail: Fail): AcceptedLoss {
+  const fields = new Fields(value, ["connection?", "logged?"], "header.acceptedLoss", fail);
+  if (fields.raw("connection") === undefined && fields.raw("logged") === undefined) return {};
+  return { connection: fields.text("connection", isId), logged: fields.count("logged") };
 }
 
 const isSequence = (text: string): boolean => DECIMAL.test(text) && BigInt(text) <= UINT64_MAX;
 
-function parseSequences(value: unknown, fail: Fail): SequenceRange[] {
+export function parseSequences(value: unknown, fail: Fail): SequenceRange[] {
   if (!Array.isArray(value) || value.length > DATABASES_MAX)
     throw fail("header.sequences is not a list");
   return value.map((item: unknown) => {
@@ -139,10 +199,13 @@ const FIELDS = [
   "kind",
   "previous",
   "writer",
+  "by?",
   "wallTimeMs",
   "more",
   "sequences",
   "settings?",
+  "successor?",
+  "acceptedLoss?",
 ];
 
 /** Rejects unknown and missing fields, wrong types and values out of range. */
@@ -153,7 +216,8 @@ export function decodeHeader(bytes: Uint8Array, fail: Fail): EntryHeader {
   if (!isKindName(kind)) throw fail("header.kind is not valid");
   const slot = fields.count("slot");
   const more = fields.flag("more");
-  const settings = fields.raw("settings");
+  const [by, settings, successor] = ["by", "settings", "successor"].map((name) => fields.raw(name));
+  const loss = fields.raw("acceptedLoss");
   if (more && kind !== "wal" && kind !== "checkpoint")
     throw fail(`an entry of kind ${kind} can't have more to come`);
   return {
@@ -163,10 +227,13 @@ export function decodeHeader(bytes: Uint8Array, fail: Fail): EntryHeader {
     epoch: fields.count("epoch"),
     kind,
     previous: fields.text("previous", (text) => (slot === 0 ? text === "" : HEX_DIGEST.test(text))),
-    writer: parseWriter(fields.raw("writer"), fail),
+    writer: parseWriter(fields.raw("writer"), "header.writer", fail),
+    ...(by === undefined ? {} : { by: parseWriter(by, "header.by", fail) }),
     wallTimeMs: fields.count("wallTimeMs"),
     more,
     sequences: parseSequences(fields.raw("sequences"), fail),
     ...(settings === undefined ? {} : { settings: parseSettings(settings, fail) }),
+    ...(successor === undefined ? {} : { successor: parseSuccessor(successor, fail) }),
+    ...(loss === undefined ? {} : { acceptedLoss: parseLoss(loss, fail) }),
   };
 }

@@ -1,4 +1,5 @@
 import type { Owner } from "../base/file-system.ts";
+import type { PeerEndpoint } from "../base/peer-network.ts";
 
 /**
  * A file of an image: `<database>/<name>` in a database's directory, `<database>@wal:<path>/<name>`
@@ -30,6 +31,35 @@ export interface PrimarySettings {
   readonly election: string;
   readonly leaseMs: number;
   readonly durability: string;
+  /** Where standbys offer themselves as its successor. Undefined: it names none. */
+  readonly peer?: PeerEndpoint | undefined;
+}
+
+/** The standby that may release this epoch once the primary is silent (docs/decisions/0047). */
+export interface Successor {
+  readonly member: string;
+  /** The ID of its connection to the primary. The right ends with any other connection. */
+  readonly connection: string;
+  readonly detectionMs: number;
+  /** Acknowledged writes may be only in these tails, so no claim may follow before a release. */
+  readonly tails?: NamedTails | undefined;
+}
+
+interface NamedTails {
+  /** The IDs of the tails. */
+  readonly primary: string;
+  readonly successor: string;
+  /** The log has all pieces up to this number, with this entry. */
+  readonly logged: number;
+  /** Both tails had synced the pieces up to this number. A tail with fewer has lost some. */
+  readonly synced: number;
+}
+
+/** A person has given up the named tails. Empty if the entry that may name them was damaged. */
+export interface AcceptedLoss {
+  readonly connection?: string | undefined;
+  /** The log has the pieces up to this number. */
+  readonly logged?: number | undefined;
 }
 
 export type EntryKind =
@@ -41,6 +71,8 @@ export type EntryKind =
   | "checkpoint"
   /** Only renews the writer's leadership. */
   | "heartbeat"
+  /** Only changes `successor`. */
+  | "successor"
   /** The writer is about to release: followers poll more often for a while. */
   | "handover"
   /**
@@ -64,7 +96,10 @@ export interface EntryHeader {
   readonly kind: EntryKind;
   /** The sha256 of the previous entry, or "" in slot 0. */
   readonly previous: Digest;
+  /** The run that has claimed the epoch. */
   readonly writer: WriterId;
+  /** The run that wrote the entry in place of `writer`, whose master has ended by then. */
+  readonly by?: WriterId | undefined;
   readonly wallTimeMs: number;
   /**
    * True if the group continues in a later entry. A group takes effect as a whole with its last
@@ -78,12 +113,26 @@ export interface EntryHeader {
   readonly sequences: readonly SequenceRange[];
   /** In every entry of a member, so that the last one is enough to decide on a takeover. */
   readonly settings?: PrimarySettings | undefined;
+  /** In every entry for as long as there is one, for the same reason. */
+  readonly successor?: Successor | undefined;
+  /** In the release that gives up the tails, and in the next claim, which is never deleted. */
+  readonly acceptedLoss?: AcceptedLoss | undefined;
 }
 
 export interface SequenceRange {
   readonly database: string;
   readonly first: string;
   readonly last: string;
+}
+
+/** The smallest range that covers both. */
+export function widened(known: SequenceRange | undefined, range: SequenceRange): SequenceRange {
+  if (known === undefined) return range;
+  return {
+    database: range.database,
+    first: BigInt(range.first) < BigInt(known.first) ? range.first : known.first,
+    last: BigInt(range.last) > BigInt(known.last) ? range.last : known.last,
+  };
 }
 
 /** Who may use a file. What is undefined stays as it is, or as a new file has it. */
@@ -190,6 +239,11 @@ export type Operation =
       readonly terms: number;
       readonly reason: string;
     }
+  /**
+   * Ends the group of a restore in place, and changes no file. The image now has the files that it
+   * had at `slot`. Those that the group has removed are the image at the slot `replaced`.
+   */
+  | { readonly type: "undo"; readonly slot: number; readonly replaced: number }
   /**
    * In `trim` entries. Schedules for deletion: the slots from `fromSlot` to `throughSlot` except
    * claims (none if `throughSlot` is fromSlot - 1), and the objects `keys`, which are tables and

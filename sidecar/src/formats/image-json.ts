@@ -1,3 +1,4 @@
+import { inSlices } from "../base/concurrency/slices.ts";
 import { decodeUtf8 } from "../base/utf8.ts";
 import type { MetaMasterError } from "../base/errors.ts";
 import { chunksFault } from "./chunks.ts";
@@ -20,9 +21,10 @@ const KEY = /^[\x21-\x7e]{1,1024}$/;
 const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
 const PERMISSIONS_MAX = 0o7777;
 const ID_MAX = 0xffff_fffe;
-/** Each part is at least twice as large as the next one, so there are never more. */
-const BASE_PARTS_MAX = 64;
 const CLAIMS_MAX = 10_000_000;
+
+const isObject = (value: unknown): value is Raw =>
+  typeof value === "object" && value !== null && !Array.isArray(value);
 
 const byName = ([a]: readonly [string, unknown], [b]: readonly [string, unknown]): number =>
   a < b ? -1 : 1;
@@ -43,6 +45,28 @@ export function imageToJson(image: ImageState): object {
     garbage: [...image.garbage].toSorted(byName),
     files: files.map(([path, file]) => fileToJson(path, file)),
   };
+}
+
+/** The text of `imageToJson`. A large image takes several turns of the event loop. */
+export async function encodeImage(image: ImageState): Promise<Buffer> {
+  const end = "]}";
+  const start = JSON.stringify(imageToJson({ ...image, files: new Map() })).slice(0, -end.length);
+  const files = await joinInSlices([...image.files].toSorted(byName), ([path, file]) =>
+    JSON.stringify(fileToJson(path, file)),
+  );
+  return Buffer.concat([Buffer.from(start), ...files, Buffer.from(end)]);
+}
+
+/** The texts of all items, with commas between them. */
+export async function joinInSlices<T>(
+  items: readonly T[],
+  toText: (item: T) => string,
+): Promise<Buffer[]> {
+  const parts: Buffer[] = [];
+  await inSlices(items, (slice) => {
+    parts.push(Buffer.from(`${parts.length === 0 ? "" : ","}${slice.map(toText).join(",")}`));
+  });
+  return parts;
 }
 
 function fileToJson(path: ImagePath, file: ImageFile): object {
@@ -95,18 +119,20 @@ function partToJson({ key, size, sha256 }: StoredPart): object {
 }
 
 /** Checks every field strictly, but ignores unknown ones. `fail` creates the error. */
-export function imageFromJson(value: unknown, fail: Fail): ImageState {
+export async function imageFromJson(value: unknown, fail: Fail): Promise<ImageState> {
   const check = new Check(fail);
   const raw = check.object(value, "the image");
   const position = check.object(raw["position"], "position");
   const slot = check.count(position["slot"], "position.slot", -1);
   const files = new Map<ImagePath, ImageFile>();
-  for (const item of check.list(raw["files"], "files")) {
-    const file = check.object(item, "files[]");
-    const path = check.path(file["path"]);
-    if (files.has(path)) throw fail(`it lists ${path} twice`);
-    files.set(path, fileFromJson(file, path, check, slot));
-  }
+  await inSlices(check.list(raw["files"], "files"), (slice) => {
+    for (const item of slice) {
+      const file = check.object(item, "files[]");
+      const path = check.path(file["path"]);
+      if (files.has(path)) throw fail(`it lists ${path} twice`);
+      files.set(path, fileFromJson(file, path, check, slot));
+    }
+  });
   return {
     position: {
       slot,
@@ -254,8 +280,7 @@ function baseFromJson(value: unknown, path: string, check: Check, sizeMax: numbe
     size += part.size;
     return part;
   });
-  if (parts.length === 0 || parts.length > BASE_PARTS_MAX)
-    throw check.fail(`${path} has a base of ${parts.length} parts`);
+  if (parts.length === 0) throw check.fail(`${path} has a base of 0 parts`);
   return { size, parts };
 }
 
@@ -268,10 +293,8 @@ export class Check {
   }
 
   object(value: unknown, what: string): Raw {
-    if (typeof value !== "object" || value === null || Array.isArray(value)) {
-      throw this.fail(`${what} is not an object`);
-    }
-    return Object.fromEntries(Object.entries(value));
+    if (!isObject(value)) throw this.fail(`${what} is not an object`);
+    return value;
   }
 
   list(value: unknown, what: string): readonly unknown[] {

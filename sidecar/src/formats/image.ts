@@ -160,6 +160,7 @@ export class Image {
         return this.#trim(operation, slot);
       case "handover":
       case "failure":
+      case "undo":
         return undefined;
     }
   }
@@ -367,4 +368,28 @@ export function objectsOf(file: ImageFile): readonly StoredPart[] {
 /** The keys of all objects that the image's files use. */
 export function objectKeysOf(image: Pick<ImageState, "files">): Set<string> {
   return new Set([...image.files.values()].flatMap(objectsOf).map(({ key }) => key));
+}
+
+/** The files that only one of the images has, or that have other content. */
+export function differentFiles(
+  left: Pick<ImageState, "files">,
+  right: Pick<ImageState, "files">,
+): ImagePath[] {
+  return [...new Set([...left.files.keys(), ...right.files.keys()])].filter((path) => {
+    const [one, two] = [left.files.get(path), right.files.get(path)];
+    return one === undefined || two === undefined || describe(one) !== describe(two);
+  });
+}
+
+/** Two files are equal if their descriptions are. */
+function describe(file: ImageFile): string {
+  if (file.kind === "append") return `append ${file.size} ${file.crc32c}`;
+  if (file.kind === "table") return `table ${file.size} ${file.sha256} ${file.permissions}`;
+  if (file.kind === "chunked") {
+    const chunks = [...file.chunks].map(([index, { digest }]) => `${index}:${digest}`);
+    return `chunked ${file.size} ${file.permissions} ${chunks.toSorted().join()}`;
+  }
+  if (file.kind === "small")
+    return `small ${file.permissions} ${Buffer.from(file.bytes).toString("base64")}`;
+  return `directory ${file.permissions}`;
 }

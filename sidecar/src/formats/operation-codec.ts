@@ -25,6 +25,7 @@ const TAG = {
   trim: 7,
   failure: 8,
   patch: 9,
+  undo: 10,
 } as const;
 const STRING_BYTES_MAX = 0xffff;
 /** In one `trim` operation. */
@@ -159,6 +160,9 @@ function encodeOne(writer: Writer, operation: Operation): void {
       break;
     case "failure":
       writer.text(operation.member).count(operation.terms).text(operation.reason);
+      break;
+    case "undo":
+      writer.count(operation.slot).count(operation.replaced);
       break;
     case "trim":
       // Stored plus one, because -1 means none.
@@ -350,6 +354,8 @@ function decodeOne(reader: Reader): Operation {
         terms: reader.count(),
         reason: reader.text(),
       };
+    case TAG.undo:
+      return { type: "undo", slot: reader.count(), replaced: reader.count() };
     case TAG.trim:
       return decodeTrim(reader);
     default:
@@ -360,10 +366,11 @@ function decodeOne(reader: Reader): Operation {
 const ALLOWED: Readonly<Record<EntryKind, ReadonlySet<Operation["type"]>>> = {
   claim: new Set(),
   heartbeat: new Set(),
+  successor: new Set(),
   healthy: new Set(),
   running: new Set(),
   wal: new Set(["append", "write", "table", "patch", "directory", "remove"]),
-  checkpoint: new Set(["append", "write", "table", "patch", "directory", "remove"]),
+  checkpoint: new Set(["append", "write", "table", "patch", "directory", "remove", "undo"]),
   handover: new Set(["handover"]),
   release: new Set(["handover", "failure"]),
   trim: new Set(["trim"]),

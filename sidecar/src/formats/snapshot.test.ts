@@ -3,14 +3,9 @@ import { createHash } from "node:crypto";
 import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
 import { ZstdCompression } from "../base/system/zstd-compression.ts";
+import { imageFromJson, imageToJson } from "./image-json.ts";
 import { EMPTY_IMAGE, type ImageFile } from "./image-state.ts";
-import {
-  decodeSnapshot,
-  encodeSnapshot,
-  imageFromJson,
-  imageToJson,
-  type Snapshot,
-} from "./snapshot.ts";
+import { decodeSnapshot, encodeSnapshot, type Snapshot } from "./snapshot.ts";
 
 const compression = new ZstdCompression();
 const digest = "ef".repeat(32);
@@ -251,7 +246,7 @@ test("holds a small file of the largest size", async () => {
   expect(decoded.files).toEqual(files);
 });
 
-test("accepts names such as __proto__", () => {
+test("accepts names such as __proto__", async () => {
   const image = {
     ...EMPTY_IMAGE,
     sequences: new Map([
@@ -260,7 +255,7 @@ test("accepts names such as __proto__", () => {
     ]),
   };
   const text: unknown = JSON.parse(JSON.stringify(imageToJson(image)));
-  expect(imageFromJson(text, (reason) => new MetaMasterError("SnapshotCorrupt", reason))).toEqual(
-    image,
-  );
+  expect(
+    await imageFromJson(text, (reason) => new MetaMasterError("SnapshotCorrupt", reason)),
+  ).toEqual(image);
 });

@@ -1,10 +1,8 @@
 import { sha256Hex } from "../base/sha256.ts";
 import type { Compression } from "../base/compression.ts";
 import { MetaMasterError, isKind } from "../base/errors.ts";
-import { Check, imageFromJson, imageToJson, parseJson } from "./image-json.ts";
+import { Check, encodeImage, imageFromJson, parseJson } from "./image-json.ts";
 import type { ImageState } from "./image-state.ts";
-
-export { imageFromJson, imageToJson };
 
 const SNAPSHOT_VERSION = 1;
 /** The limit of the object and of its JSON: about a million tables. */
@@ -36,7 +34,8 @@ export async function encodeSnapshot(
   compression: Compression,
 ): Promise<Uint8Array> {
   const { cluster, wallTimeMs } = snapshot;
-  const json = Buffer.from(JSON.stringify({ cluster, wallTimeMs, ...imageToJson(snapshot) }));
+  const fields = `${JSON.stringify({ cluster, wallTimeMs }).slice(0, -1)},`;
+  const json = Buffer.concat([Buffer.from(fields), (await encodeImage(snapshot)).subarray(1)]);
   const values = countValues(json);
   const packed = json.length <= PLAIN_BYTES_MAX ? undefined : await compression.compress(json);
   const isPacked =
@@ -96,7 +95,7 @@ export async function decodeSnapshot(
   const value = parseJson(json, "it", fail);
   const raw = check.object(value, "the snapshot");
   return {
-    ...imageFromJson(value, fail),
+    ...(await imageFromJson(value, fail)),
     cluster: check.text(raw["cluster"], "cluster", /^[\x21-\x7e]{1,253}$/),
     wallTimeMs: check.count(raw["wallTimeMs"], "wallTimeMs"),
   };

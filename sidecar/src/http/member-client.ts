@@ -1,9 +1,15 @@
 import { readFile } from "node:fs/promises";
+import type { IncomingMessage, RequestOptions } from "node:http";
 import { join } from "node:path";
+import { text as readText } from "node:stream/consumers";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
+import { http } from "../base/system/node-http.ts";
 import { isErrorCode } from "../base/error-codes.ts";
 import { formatAddress, type Address } from "../config/address.ts";
 import { isPlainObject } from "../config/document.ts";
+
+/** An undo first downloads its target, which may be large. */
+export const UNDO_SECONDS_MAX = 86_400;
 
 /** How to call the member on this machine. */
 export interface MemberEndpoint {
@@ -59,16 +65,21 @@ export class MemberClient {
     return await this.#call(path, init, seconds);
   }
 
-  async #call(path: string, init: RequestInit, seconds: number): Promise<Record<string, unknown>> {
+  async #call(
+    path: string,
+    { body, ...init }: RequestOptions & { readonly body?: string },
+    seconds: number,
+  ): Promise<Record<string, unknown>> {
     let status: number;
     let text: string;
     try {
-      const answer = await fetch(new URL(path, this.#url), {
-        ...init,
-        signal: AbortSignal.timeout(seconds * 1000),
+      // Not `fetch`, which waits at most five minutes for an answer.
+      const options = { ...init, agent: false, signal: AbortSignal.timeout(seconds * 1000) };
+      const answer = await new Promise<IncomingMessage>((resolve, reject) => {
+        http.request(new URL(path, this.#url), options, resolve).on("error", reject).end(body);
       });
-      status = answer.status;
-      text = await answer.text();
+      status = answer.statusCode ?? 0;
+      text = await readText(answer);
     } catch (error) {
       throw this.#unreachable(error);
     }
@@ -80,7 +91,7 @@ export class MemberClient {
   }
 
   #unreachable(error: unknown): MetaMasterError {
-    // The error of `fetch` only says that it failed; the cause says why.
+    // After a time-out the error only says that it was aborted; the cause says why.
     const cause =
       typeof error === "object" && error !== null && "cause" in error ? error.cause : error;
     return new MetaMasterError(

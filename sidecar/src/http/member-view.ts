@@ -94,7 +94,10 @@ export class MemberView implements ServedMember {
     barrier: unavailable,
     checkpoint: unavailable,
     switchover: unavailable,
+    undo: unavailable,
     resume: unavailable,
+    planLoss: unavailable,
+    acceptLoss: unavailable,
   };
 
   /** Rejects with the signal's reason. */

@@ -21,6 +21,8 @@ const statusByCode: Readonly<Partial<Record<ErrorCode, number>>> = {
   NotHalted: 409,
   ResumeReasonMismatch: 400,
   SwitchoverRefused: 409,
+  TargetNotReached: 400,
+  TargetTooOld: 410,
 };
 
 const statusByKind: Readonly<Record<string, number>> = {

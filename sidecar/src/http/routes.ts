@@ -3,6 +3,7 @@ import { hasCode, MetaMasterError } from "../base/errors.ts";
 import { probeTypes } from "../pod/master-probes.ts";
 import { readJson, refuseUnknown } from "./body.ts";
 import { localAddressOf } from "../base/serving/guarded-connections.ts";
+import { UNDO_SECONDS_MAX } from "./member-client.ts";
 import { requestInvalid } from "./problem.ts";
 import type { Need } from "./request-guard.ts";
 import type { ServedMember } from "./served-member.ts";
@@ -54,6 +55,8 @@ export const routes: Readonly<Record<string, Route>> = {
   "/v1/gate": { method: "GET", isProbe: true, parameters: ["waitSeconds"], handle: gate },
   "/v1/pre-stop": { method: "GET", isProbe: true, parameters: [], handle: preStop },
   "/v1/probe": { method: "GET", isProbe: true, parameters: ["type"], handle: probe },
+  "/v1/release": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: release },
+  "/v1/restore": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: restore },
   "/v1/resume": { method: "POST", needs: "Token", parameters: [], handle: resume },
   "/v1/role": { method: "GET", parameters: ["version", "waitSeconds"], handle: role },
   "/v1/status": { method: "GET", handle: async ({ member }) => json(200, await member.status()) },
@@ -99,6 +102,27 @@ async function switchover({ member, request, query, within }: RouteCall): Promis
     member.control.switchover({ to, maxLagBytes }, signal),
   );
   return json(200, done);
+}
+
+async function restore({ member, request, query, within }: RouteCall): Promise<Answer> {
+  const { slot, epoch } = await readJson(request, ["slot", "epoch"]);
+  if (!isWholeNumber(slot) || !isWholeNumber(epoch))
+    throw requestInvalid("`slot` and `epoch` must be the whole numbers of the plan");
+  const seconds = secondsOf(query, "timeoutSeconds", WAIT_SECONDS_MAX, UNDO_SECONDS_MAX);
+  return json(200, await within(seconds, (signal) => member.control.undo({ slot, epoch }, signal)));
+}
+
+/** Without a slot it only returns the plan. */
+async function release({ member, request, query, within }: RouteCall): Promise<Answer> {
+  const { acceptLossAfter: slot } = await readJson(request, ["acceptLossAfter"]);
+  if (slot === undefined) return json(200, member.control.planLoss());
+  if (!isWholeNumber(slot)) throw requestInvalid("`acceptLossAfter` must be the slot of the plan");
+  const seconds = secondsOf(query, "timeoutSeconds", SWITCHOVER_SECONDS);
+  return json(200, await within(seconds, (signal) => member.control.acceptLoss(slot, signal)));
+}
+
+function isWholeNumber(value: unknown): value is number {
+  return typeof value === "number" && Number.isSafeInteger(value) && value >= 0;
 }
 
 async function verify({ member, request }: RouteCall): Promise<Answer> {
@@ -231,12 +255,17 @@ async function metrics({ member }: RouteCall): Promise<Answer> {
   return { status: 200, contentType, text };
 }
 
-function secondsOf(query: URLSearchParams, name: string, defaultSeconds: number): number {
+function secondsOf(
+  query: URLSearchParams,
+  name: string,
+  defaultSeconds: number,
+  max = WAIT_SECONDS_MAX,
+): number {
   const text = query.get(name);
   if (text === null) return defaultSeconds;
   const seconds = Number(text);
-  if (text === "" || !(seconds >= 0) || seconds > WAIT_SECONDS_MAX) {
-    throw requestInvalid(`\`${name}\` must be a number of seconds, 0 to ${WAIT_SECONDS_MAX}`);
+  if (text === "" || !(seconds >= 0) || seconds > max) {
+    throw requestInvalid(`\`${name}\` must be a number of seconds, 0 to ${max}`);
   }
   return seconds;
 }

@@ -22,7 +22,10 @@ export interface ServedMember {
   readonly preStop: ((signal: AbortSignal) => Promise<void>) | undefined;
   /** Only in another thread than the member's. Updates the fields above. */
   readonly refresh?: (signal: AbortSignal) => Promise<void>;
-  readonly control: Pick<Member, "barrier" | "checkpoint" | "switchover" | "resume">;
+  readonly control: Pick<
+    Member,
+    "barrier" | "checkpoint" | "switchover" | "undo" | "resume" | "planLoss" | "acceptLoss"
+  >;
   /** Only in the member's thread. Compares these files with the log before all others. */
   readonly suspect?: (files: readonly string[]) => void;
   status(): StatusDocument | Promise<StatusDocument>;

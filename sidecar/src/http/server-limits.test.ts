@@ -48,6 +48,14 @@ describe("rejects", () => {
     ["invalid JSON", "/v1/switchover", { body: "{" }, 400, "HttpRequestInvalid"],
     ["JSON that is not an object", "/v1/resume", { body: "[1]" }, 400, "HttpRequestInvalid"],
     ["a wrong type", "/v1/switchover", { body: '{"to":5}' }, 400, "HttpRequestInvalid"],
+    ["an undo without its epoch", "/v1/restore", { body: '{"slot":5}' }, 400, "HttpRequestInvalid"],
+    [
+      "a negative slot",
+      "/v1/restore",
+      { body: '{"slot":-1,"epoch":1}' },
+      400,
+      "HttpRequestInvalid",
+    ],
     ["a misspelt key", "/v1/switchover", { body: '{"too":"beta"}' }, 400, "HttpRequestInvalid"],
     [
       "an extra key",
@@ -143,6 +151,7 @@ describe("for other machines", () => {
       "/v1/barrier",
       "/v1/checkpoint",
       "/v1/switchover",
+      "/v1/restore",
       "/v1/resume",
       "/v1/verify",
     ])
@@ -176,7 +185,13 @@ test.each([
   ["a wrong token", { authorization: "Bearer 0123abce" }],
   ["a longer token", { authorization: "Bearer 0123abcd0" }],
 ])("a change with %s is refused, a barrier isn't", async (_what, headers) => {
-  for (const path of ["/v1/checkpoint", "/v1/switchover", "/v1/resume", "/v1/verify"])
+  for (const path of [
+    "/v1/checkpoint",
+    "/v1/switchover",
+    "/v1/restore",
+    "/v1/resume",
+    "/v1/verify",
+  ])
     expect((await server.call(path, { method: "POST", headers })).status).toBe(403);
   expect((await server.call("/v1/barrier", { method: "POST", headers })).status).toBe(200);
 });

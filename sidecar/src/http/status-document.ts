@@ -38,6 +38,8 @@ interface StartedFacts {
   readonly bucketError: string | undefined;
   /** A standby: up to 20 files that the log has, and that it would remove from there as primary. */
   readonly excludedFiles?: readonly string[] | undefined;
+  /** The primary, a minute after its start: the time of the oldest snapshot that it keeps. */
+  readonly oldestSnapshotWallMs?: number | undefined;
   /** The member works with earlier credentials, keys or an earlier CA, and a restart would fail. */
   readonly warning: string | undefined;
   /** In a pod: the values in use of the settings that change without a restart. */
@@ -88,6 +90,8 @@ export interface StatusDocument extends Omit<StartedFacts, "verification"> {
   readonly masterRunning: boolean;
   /** This primary's Kubernetes Lease has run out, and only the log keeps it alive. */
   readonly isWithoutLease: boolean;
+  /** The standby that takes over within `failover.detection`, or why there is none. */
+  readonly successor?: MemberStatus["successor"];
   /** Would this standby become primary if the current one ended now? */
   readonly canTakeOver: boolean;
   readonly logReadSecondsAgo?: MemberStatus["logReadSecondsAgo"];
@@ -116,6 +120,7 @@ export function statusDocument(
     clusterUid,
     bucketError,
     excludedFiles,
+    oldestSnapshotWallMs,
     warning,
     settings,
     verification,
@@ -141,6 +146,7 @@ export function statusDocument(
     lastError: status.lastError ?? status.ship?.lastError,
     bucketError,
     excludedFiles,
+    oldestSnapshotWallMs,
     warning,
     settings,
     acknowledgedWrites,
@@ -156,6 +162,7 @@ export function statusDocument(
     },
     masterRunning: status.masterRunning,
     isWithoutLease: status.isWithoutLease,
+    successor: status.successor,
     canTakeOver: status.canTakeOver,
     logReadSecondsAgo: status.logReadSecondsAgo,
     isCompletingSwitchover: status.isCompletingSwitchover,

@@ -1,6 +1,6 @@
 import { encodeEntry, type EncodedEntry } from "../formats/entry-codec.ts";
 import type { Position, PrimarySettings, WriterId } from "../formats/entry.ts";
-import type { Claim } from "./log-types.ts";
+import type { Claim, StandIn } from "./log-types.ts";
 import { BucketLogWriter, type LogWriterDeps } from "./log-writer.ts";
 import { putDefaults, putIntoSlot, type PutConfig } from "./slot-put.ts";
 
@@ -29,7 +29,7 @@ export function makeClaim(
   config: PutConfig = putDefaults,
 ): Claim {
   let last: Attempt | undefined;
-  return async (end, epoch, signal) => {
+  return async (end, epoch, signal, acceptedLoss) => {
     signal.throwIfAborted();
     const { clock, compression, deletionCheck } = deps;
     await deletionCheck?.beforeClaim(signal);
@@ -46,6 +46,7 @@ export function makeClaim(
         more: false,
         sequences: [],
         settings,
+        acceptedLoss,
       };
       const entry = await encodeEntry({ header, operations: [] }, compression);
       last = { end, epoch, entry, sentMs: clock.monotonicMs() };
@@ -58,5 +59,20 @@ export function makeClaim(
     await deletionCheck?.afterClaim(position, sentMs, signal);
     const start = { cluster, writer, settings, epoch, position, sentMs };
     return { outcome: "won", writer: new BucketLogWriter(start, deps, config), chain: entry.chain };
+  };
+}
+
+/** The put of its first entry fences the primary, as a claim does. */
+export function makeStandIn(
+  self: ClaimConfig,
+  { deletionCheck, ...deps }: LogWriterDeps,
+  config: PutConfig = putDefaults,
+): StandIn {
+  return async ({ writer, settings, epoch }, position, signal) => {
+    // The claim that follows checks again, and nothing is acknowledged before it.
+    await deletionCheck?.beforeClaim(signal);
+    const { cluster, writer: by } = self;
+    const start = { cluster, writer, by, settings, epoch, position, sentMs: -Infinity };
+    return new BucketLogWriter(start, deps, config);
   };
 }

@@ -74,7 +74,8 @@ function foreign(url: string, found: string, expected: string): MetaMasterError 
 }
 
 /**
- * Undefined if there is none. Throws `ForeignCluster` (invalid) if its uid is not the expected one.
+ * Undefined if there is none. Throws `ForeignCluster` (invalid) if its uid is not the expected one,
+ * and `BackupPrefixRefused` (invalid) if the prefix has backups.
  */
 export async function readCluster(
   bucket: Bucket,
@@ -82,13 +83,22 @@ export async function readCluster(
   uid?: string,
 ): Promise<ClusterIdentity | undefined> {
   const found = await readIdentity(bucket, signal);
+  if (found?.hasBackups === true) {
+    throw new MetaMasterError(
+      "BackupPrefixRefused",
+      `${bucket.url} has the backups of the cluster ${found.name}, so it can't be \`bucket.url\`.`,
+      {
+        hint: "To read the backups, set it as `backup.bucket.url`, and run `metamaster restore --backup latest`. To start a cluster from them, set it as `bootstrapFrom.url`, and use an empty prefix as `bucket.url`.",
+      },
+    );
+  }
   if (found !== undefined && uid !== undefined && found.uid !== uid)
     throw foreign(bucket.url, found.uid, uid);
   return found;
 }
 
-/** A corrupt file is fetched a second time. */
-async function readIdentity(
+/** Of a cluster or of its backups. A corrupt file is fetched a second time. */
+export async function readIdentity(
   bucket: Bucket,
   signal: AbortSignal,
 ): Promise<ClusterIdentity | undefined> {
@@ -233,17 +243,18 @@ export function clusterGone({ url }: Bucket): MetaMasterError {
 }
 
 function digestOf(identity: ClusterIdentity): string {
-  const { formatVersion, name, uid, createdAt, url, hasFounder } = identity;
-  const founder = hasFounder === true ? "hasFounder\n" : "";
+  const { formatVersion, name, uid, createdAt, url, hasFounder, hasBackups } = identity;
+  const flags =
+    (hasFounder === true ? "hasFounder\n" : "") + (hasBackups === true ? "hasBackups\n" : "");
   const location = url === undefined ? "" : `url ${url}\n`;
-  return sha256Hex(`${formatVersion}\n${name}\n${uid}\n${createdAt}\n${location}${founder}`);
+  return sha256Hex(`${formatVersion}\n${name}\n${uid}\n${createdAt}\n${location}${flags}`);
 }
 
 export function encodeCluster(identity: ClusterIdentity): Uint8Array {
-  const { formatVersion, name, uid, createdAt, url, hasFounder } = identity;
+  const { formatVersion, name, uid, createdAt, url, hasFounder, hasBackups } = identity;
   const sha256 = digestOf(identity);
   return Buffer.from(
-    `${JSON.stringify({ metamaster: "cluster", formatVersion, name, uid, createdAt, url, hasFounder, sha256 })}\n`,
+    `${JSON.stringify({ metamaster: "cluster", formatVersion, name, uid, createdAt, url, hasFounder, hasBackups, sha256 })}\n`,
   );
 }
 
@@ -262,6 +273,7 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
     createdAt: check.text(raw["createdAt"], "createdAt", /^[0-9TZ:.+-]{1,40}$/),
     ...(raw["url"] === undefined ? {} : { url: check.text(raw["url"], "url", URL_PATTERN) }),
     ...(raw["hasFounder"] === true ? { hasFounder: true } : {}),
+    ...(raw["hasBackups"] === true ? { hasBackups: true } : {}),
   };
   if (raw["sha256"] !== digestOf(identity)) throw fail("its sha256 doesn't match");
   if (identity.formatVersion > CLUSTER_FORMAT) {

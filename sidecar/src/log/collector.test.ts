@@ -21,7 +21,9 @@ describe("a round", () => {
     await grow(primary);
     const collector = primary.collector();
     const before = keys(store, "");
+    expect(collector.oldestKeptWallMs).toBeUndefined();
     expect(await collector.round(never)).toEqual({ trimmed: true, deleted: 0 });
+    expect(collector.oldestKeptWallMs).toBeLessThanOrEqual(clock.wallMs());
     for (const key of before) expect(keys(store, "")).toContain(key);
     clock.spend(graceMs - 1);
     expect((await collector.round(never)).deleted).toBe(0);

@@ -111,6 +111,17 @@ export class Collector {
     }
   }
 
+  /** The time of the oldest snapshot that is kept. Undefined before the first round. */
+  get oldestKeptWallMs(): number | undefined {
+    return this.#oldestKept()?.wallTimeMs;
+  }
+
+  #oldestKept(): SnapshotSummary | undefined {
+    const { snapshots } = this.#snapshotLists();
+    const facts = { image: this.#deps.image(), snapshots, now: this.#now() };
+    return keptSnapshots(facts, this.#config.retention)[0];
+  }
+
   async round(signal: AbortSignal): Promise<Round> {
     await this.#readNewSnapshots(signal);
     this.#compareClocks();
@@ -126,9 +137,7 @@ export class Collector {
    * deleted until it can be read, or has left the retention. Throws `TrimRefused` (conflict).
    */
   #checkRefused(): void {
-    const { snapshots } = this.#snapshotLists();
-    const facts = { image: this.#deps.image(), snapshots, now: this.#now() };
-    const [oldest] = keptSnapshots(facts, this.#config.retention);
+    const oldest = this.#oldestKept();
     for (const [slot, cause] of this.#refused) {
       if (oldest !== undefined && slot < oldest.slot) continue;
       const key = snapshotKey(slot);

@@ -18,14 +18,14 @@ const GAP_CHECK_MS = 60_000;
 /** Reads the log from a position on and verifies the chain. Tells the end of the log from a gap. */
 export class EntryStream {
   readonly #reader: LogReader;
-  readonly #clock: Clock;
+  readonly #clock: Pick<Clock, "monotonicMs">;
   #position: Position;
   /** When the end of the log was last known. */
   #endSeenMs = -Infinity;
   /** When an entry or a listing last showed that none is missing. */
   #completeMs = -Infinity;
 
-  constructor(reader: LogReader, clock: Clock, after: Position) {
+  constructor(reader: LogReader, clock: Pick<Clock, "monotonicMs">, after: Position) {
     this.#reader = reader;
     this.#clock = clock;
     this.#position = after;

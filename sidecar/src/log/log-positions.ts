@@ -1,6 +1,6 @@
 import { MetaMasterError, isKind } from "../base/errors.ts";
 import type { Position, ReadEntry } from "../formats/entry.ts";
-import type { LogReader } from "./log-types.ts";
+import type { LogReader, SnapshotReader } from "./log-types.ts";
 
 /** `in`: the log contains the position. `trimmed`: a snapshot covers it. */
 export type PositionFound = "in" | "trimmed";
@@ -52,6 +52,18 @@ export async function readUnlessDamaged(
     if (isKind(error, "corrupt")) return "damaged";
     throw error;
   }
+}
+
+/** When the slot was written, in ms since 1970. The entry at a snapshot's slot may be trimmed. */
+export async function wallTimeOf(
+  reader: LogReader,
+  snapshots: SnapshotReader,
+  slot: number,
+  signal: AbortSignal,
+): Promise<number | undefined> {
+  const entry = await readUnlessDamaged(reader, slot, signal);
+  const found = typeof entry === "object" ? entry.header : await snapshots.read(slot, signal);
+  return found?.wallTimeMs;
 }
 
 export function historyMismatch(slot: number, why: string): MetaMasterError {

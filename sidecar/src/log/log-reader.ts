@@ -1,6 +1,6 @@
 import type { Compression } from "../base/compression.ts";
 import { eachParallel } from "../base/concurrency/each-parallel.ts";
-import { MetaMasterError, isKind } from "../base/errors.ts";
+import { MetaMasterError, hasCode, isKind } from "../base/errors.ts";
 import { freeMemory } from "../base/system/free-memory.ts";
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { ENTRY_OBJECT_BYTES_MAX, decodeEntry } from "../formats/entry-codec.ts";
@@ -19,6 +19,9 @@ export const DOUBT_SLOTS = 32;
 /** How many objects after an empty slot are read. A failover waits for it. */
 const INSPECTED_MAX = 32;
 const PARALLEL_READS = 8;
+/** Further ahead only small entries are prefetched, because large ones may follow a small one. */
+const NEAR_SLOTS = 8;
+const FAR_BYTES_MAX = MIB / 2;
 
 export interface LogReaderConfig {
   /** The most entries that are prefetched while catching up. */
@@ -47,6 +50,8 @@ export class BucketLogReader implements LogReader {
   readonly #snapshots: BucketSnapshotReader;
   /** Prefetched bytes by slot. If a prefetch fails or finds nothing, the slot is fetched again. */
   readonly #prefetched = new Map<number, Promise<Uint8Array | undefined>>();
+  /** Slots that are too large to be prefetched until they are near. */
+  readonly #large = new Set<number>();
   #lastFound = -2;
   #foundInARow = 0;
   /** The last slot that `read` has found. */
@@ -148,6 +153,7 @@ export class BucketLogReader implements LogReader {
    */
   async #takePrefetched(slot: number): Promise<Uint8Array | undefined> {
     const ahead = this.#prefetched.get(slot);
+    this.#large.delete(slot);
     for (const known of this.#prefetched.keys())
       if (known <= slot || slot !== this.#lastFound + 1) this.#prefetched.delete(known);
     return await ahead;
@@ -162,16 +168,26 @@ export class BucketLogReader implements LogReader {
       Math.floor(readAheadBytes / last.size),
     );
     for (let slot = last.position.slot + 1; slot <= last.position.slot + count; slot++) {
-      if (this.#prefetched.has(slot)) continue;
+      const isNear = slot <= last.position.slot + NEAR_SLOTS;
+      if (this.#prefetched.has(slot) || (!isNear && this.#large.has(slot))) continue;
+      const fetched = this.#fetch(slot, signal, isNear ? ENTRY_OBJECT_BYTES_MAX : FAR_BYTES_MAX);
       this.#prefetched.set(
         slot,
-        this.#fetch(slot, signal).catch(() => undefined),
+        fetched.catch((error: unknown) => {
+          if (!isNear && hasCode(error, "ObjectTooLarge") && this.#prefetched.delete(slot))
+            this.#large.add(slot);
+          return undefined;
+        }),
       );
     }
   }
 
-  async #fetch(slot: number, signal: AbortSignal): Promise<Uint8Array | undefined> {
-    return await this.#deps.bucket.get(logKey(slot), { maxBytes: ENTRY_OBJECT_BYTES_MAX, signal });
+  async #fetch(
+    slot: number,
+    signal: AbortSignal,
+    maxBytes = ENTRY_OBJECT_BYTES_MAX,
+  ): Promise<Uint8Array | undefined> {
+    return await this.#deps.bucket.get(logKey(slot), { maxBytes, signal });
   }
 
   async #read(

@@ -1,4 +1,4 @@
-import type { StoredPart } from "../formats/entry.ts";
+import type { AcceptedLoss, StoredPart } from "../formats/entry.ts";
 import type {
   Digest,
   EntryHeader,
@@ -7,6 +7,7 @@ import type {
   Position,
   ReadEntry,
   SequenceRange,
+  Successor,
   WriterId,
 } from "../formats/entry.ts";
 import type { Snapshot } from "../formats/snapshot.ts";
@@ -20,6 +21,8 @@ export interface ClusterIdentity {
   readonly createdAt: string;
   /** The history begins with one data directory, so `bootstrap: New` has no effect. */
   readonly hasFounder?: boolean;
+  /** The prefix has the backups of this cluster, and no log. */
+  readonly hasBackups?: boolean;
   /** The URL at which the cluster was created, if it is encrypted. */
   readonly url?: string | undefined;
 }
@@ -79,6 +82,10 @@ export interface Draft {
   readonly operations: readonly Operation[];
   readonly sequences: readonly SequenceRange[];
   readonly more: boolean;
+  readonly successor?: Successor | undefined;
+  readonly acceptedLoss?: AcceptedLoss | undefined;
+  /** Its writes may have been acknowledged already. If it is given up, no entry may follow. */
+  readonly isAcknowledged?: boolean;
   /** Called once the entry is encoded: the memory of the operations' bytes may be used again. */
   readonly release?: () => void;
 }
@@ -93,6 +100,28 @@ export interface Appended {
    */
   readonly sentMs: number;
   readonly size: number;
+}
+
+export interface StoredDraft {
+  readonly draft: Draft;
+  readonly appended: Appended;
+}
+
+export interface SentPiece {
+  /** Resolves when both tails have the piece, with the milliseconds that took. May never settle. */
+  readonly synced: Promise<number>;
+  /** The same object for all pieces of one entry. */
+  readonly entry: Promise<StoredDraft>;
+}
+
+/** Sends drafts to the tails of primary and successor first, and appends them later. */
+export interface PieceWriter {
+  /** Whether `offer` would take the draft now, if all earlier data were durable or in pieces. */
+  accepts(draft: Draft): boolean;
+  /** Undefined: append it instead. */
+  offer(draft: Draft): SentPiece | undefined;
+  /** Appends the pieces that the log lacks without further delay. */
+  flush(): void;
 }
 
 /**
@@ -111,6 +140,8 @@ export interface LogWriter {
   readonly fenced: Error | undefined;
   /** Why the current entry is not durable yet. */
   readonly lastError: Error | undefined;
+  /** Only in a term that may have a successor. */
+  readonly pieces?: PieceWriter | undefined;
   append(draft: Draft, signal: AbortSignal): Promise<Appended>;
   /**
    * Reads the next slot. For an idle primary, which would not notice a claim otherwise. Throws
@@ -127,7 +158,15 @@ export type Claim = (
   end: Position,
   epoch: number,
   signal: AbortSignal,
+  acceptedLoss?: AcceptedLoss,
 ) => Promise<
   | { readonly outcome: "won"; readonly writer: LogWriter; readonly chain: Digest }
   | { readonly outcome: "lost" }
 >;
+
+/** Continues the epoch of `last`, the entry at `end`, in place of its primary. */
+export type StandIn = (
+  last: EntryHeader,
+  end: Position,
+  signal: AbortSignal,
+) => Promise<Pick<LogWriter, "append" | "position" | "lastError">>;

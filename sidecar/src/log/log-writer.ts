@@ -1,6 +1,6 @@
 import type { BufferPool } from "../base/buffer-pool.ts";
 import type { Compression } from "../base/compression.ts";
-import { MetaMasterError } from "../base/errors.ts";
+import { messageOf, MetaMasterError } from "../base/errors.ts";
 import { encodeEntry, entryBuffers, type EncodedEntry } from "../formats/entry-codec.ts";
 import {
   logKey,
@@ -34,6 +34,8 @@ export interface LogWriterDeps extends PutDeps {
 export interface EpochStart {
   readonly cluster: string;
   readonly writer: WriterId;
+  /** See `EntryHeader`. */
+  readonly by?: WriterId;
   readonly settings?: PrimarySettings | undefined;
   readonly epoch: number;
   readonly position: Position;
@@ -62,8 +64,7 @@ interface Pending {
 export class BucketLogWriter implements LogWriter {
   readonly epoch: number;
   readonly writer: WriterId;
-  readonly #cluster: string;
-  readonly #settings: PrimarySettings | undefined;
+  readonly #start: EpochStart;
   readonly #config: PutConfig;
   readonly #deps: LogWriterDeps;
   readonly #queue: Pending[] = [];
@@ -79,8 +80,7 @@ export class BucketLogWriter implements LogWriter {
   constructor(start: EpochStart, deps: LogWriterDeps, config: PutConfig = putDefaults) {
     this.epoch = start.epoch;
     this.writer = start.writer;
-    this.#cluster = start.cluster;
-    this.#settings = start.settings;
+    this.#start = start;
     this.#position = start.position;
     this.#lastSentMs = start.sentMs;
     this.#deps = {
@@ -175,7 +175,10 @@ export class BucketLogWriter implements LogWriter {
     if (!pending.waiting) return;
     pending.waiting = false;
     pending.reject(reason);
-    if (pending.sentMs === undefined) {
+    if (pending.sentMs === undefined && pending.draft.isAcknowledged === true) {
+      const message = `Epoch ${this.epoch} can't continue without an entry that was given up: ${messageOf(reason)}`;
+      this.#end(new MetaMasterError("Fenced", message, { cause: reason }));
+    } else if (pending.sentMs === undefined) {
       // Later appends are not encoded yet: only the one after the head ever is.
       const index = this.#queue.indexOf(pending);
       if (index >= 0) this.#queue.splice(index, 1);
@@ -277,9 +280,11 @@ export class BucketLogWriter implements LogWriter {
   }
 
   #header(draft: Draft, after: Position): EntryHeader {
+    const { cluster, by, settings } = this.#start;
+    const { successor, acceptedLoss } = draft;
     return {
       version: 1,
-      cluster: this.#cluster,
+      cluster,
       slot: after.slot + 1,
       epoch: this.epoch,
       kind: draft.kind,
@@ -288,7 +293,10 @@ export class BucketLogWriter implements LogWriter {
       wallTimeMs: Math.max(0, Math.trunc(this.#deps.clock.wallMs())),
       more: draft.more,
       sequences: draft.sequences,
-      settings: this.#settings,
+      settings,
+      ...(by && { by }),
+      ...(successor && { successor }),
+      ...(acceptedLoss && { acceptedLoss }),
     };
   }
 
@@ -308,7 +316,7 @@ function fencedError(slot: number, epoch: number, by: EntryHeader | undefined): 
   const who =
     by === undefined
       ? "an object that this member did not write and can't read"
-      : `the ${by.kind} entry of member ${by.writer.member} (epoch ${by.epoch})`;
+      : `the ${by.kind} entry of member ${(by.by ?? by.writer).member} (epoch ${by.epoch})`;
   return new MetaMasterError(
     "Fenced",
     `Epoch ${epoch} of this member is over: ${logKey(slot)} holds ${who}.`,

@@ -12,7 +12,14 @@ export interface StandbyAnswers {
   present(slot: number, signal: AbortSignal): Promise<readonly string[]>;
   /** Removes the answers to entries before `slot`. */
   clearBefore(slot: number, signal: AbortSignal): Promise<void>;
+  /** Shows the primary with the claim in `slot` that a member is at the end of this connection. */
+  prove(slot: number, connection: string, signal: AbortSignal): Promise<void>;
+  /** Whether a member has called `prove`. Removes the proof. */
+  takeProof(slot: number, connection: string, signal: AbortSignal): Promise<boolean>;
 }
+
+/** No member's name starts with it. */
+const PROOF = "_";
 
 /**
  * An answer is an empty object `standbys/<slot>/<member>`. The answers since the last handover fit
@@ -34,7 +41,21 @@ export class BucketStandbyAnswers implements StandbyAnswers {
   async present(slot: number, signal: AbortSignal): Promise<readonly string[]> {
     const folder = standbyFolder(slot);
     const { objects } = await this.#bucket.list(folder, { signal });
-    return objects.filter(({ size }) => size === 0).map(({ key }) => key.slice(folder.length));
+    return objects
+      .filter(({ size }) => size === 0)
+      .map(({ key }) => key.slice(folder.length))
+      .filter((name) => !name.startsWith(PROOF));
+  }
+
+  prove(slot: number, connection: string, signal: AbortSignal): Promise<void> {
+    return this.answer(slot, `${PROOF}${connection}`, signal);
+  }
+
+  async takeProof(slot: number, connection: string, signal: AbortSignal): Promise<boolean> {
+    const key = `${standbyFolder(slot)}${PROOF}${connection}`;
+    if ((await this.#bucket.head(key, { signal })) === undefined) return false;
+    await this.#bucket.delete(key, { signal });
+    return true;
   }
 
   async clearBefore(slot: number, signal: AbortSignal): Promise<void> {

@@ -10,14 +10,14 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { fileURLToPath } from "node:url";
 import { afterEach, beforeEach, describe, expect, jest, test } from "@jest/globals";
 import type { Logger } from "../base/logger.ts";
 import { standardError } from "../base/output.ts";
 import { SystemClock } from "../base/system/system-clock.ts";
 import { ChildMaster, type ChildMasterConfig, type ChildMasterSystem } from "./child-master.ts";
-import { watchdogScript } from "./child-watchdog-script.ts";
 import { healthProbe } from "./health-probes.ts";
-import { livingMembers, parseStat } from "./process-group.ts";
+import { groupOf, livingMembers, parseStat } from "./process-group.ts";
 import { deviceText, lockHolders, parseLocks } from "./lock-holders.ts";
 
 const realClock = new SystemClock();
@@ -102,10 +102,6 @@ function processesWith(text: string): number[] {
       }
     })
     .map(Number);
-}
-
-function uptime(): number {
-  return Number(readFileSync("/proc/uptime", "latin1").split(" ", 1)[0]?.replace(".", ""));
 }
 
 /** The watchdog of a process group: its shell and its timers. */
@@ -267,21 +263,29 @@ describe("the watchdog", () => {
     // Longer than the first lease, and than one wait of the watchdog.
     await realClock.sleep(2300);
     expect(master.running).toBe(true);
-    master.extend(realClock.monotonicMs(), Infinity);
     master.extend(realClock.monotonicMs(), 200);
     expect(await master.exited()).toEqual({ code: undefined, signal: "SIGKILL" });
+  });
+
+  test("guards the rest of a group that stops, after its first process has ended", async () => {
+    const master = makeMaster(`(trap '' TERM; : > ready; exec sleep 1000) & wait`);
+    await master.start(1, Infinity);
+    await until(() => existsSync(file("ready")));
+    const stopped = master.stop({ graceMs: 600_000, killWithinMs: 5000 });
+    await until(() => !master.running);
+    master.extend(realClock.monotonicMs(), 0);
+    expect(await stopped).toMatchObject({ signal: "SIGTERM" });
   });
 
   test("is replaced when it is killed, and the new one works", async () => {
     const master = makeMaster(`while :; do sleep 0.05; done`);
     await master.start(1, 60_000);
     const group = master.pid ?? 0;
-    const [watchdog = 0] = watchdogsOf(group);
+    const watchdog = watchdogsOf(group).find((pid) => groupOf(pid) === pid) ?? NaN;
     process.kill(watchdog, "SIGKILL");
     await until(() => lines.length === 1);
     expect(master.running).toBe(true);
     expect(watchdogsOf(group)).not.toContain(watchdog);
-    master.extend(realClock.monotonicMs(), Infinity);
     master.extend(realClock.monotonicMs(), 100);
     expect(await master.exited()).toEqual({ code: undefined, signal: "SIGKILL" });
     await until(() => watchdogsOf(group).length === 0);
@@ -290,22 +294,22 @@ describe("the watchdog", () => {
   /** A minimal sidecar: starts a process group with a watchdog, prints its ID and waits. */
   const sidecar = `
     const { spawn } = require("node:child_process");
-    const { readFileSync } = require("node:fs");
-    const [, script, lease] = process.argv;
+    const [, module, leaseMs] = process.argv;
     const master = spawn("sh", ["-c", "trap '' TERM HUP INT; sleep 1000 & while :; do sleep 0.05; done"], { detached: true, stdio: "ignore" });
-    const watchdog = spawn("/bin/sh", ["-c", script, "metamaster-watchdog", String(master.pid)], { detached: true, stdio: ["pipe", "pipe", "inherit"] });
-    watchdog.stdout.once("data", () => {
-      const up = Number(readFileSync("/proc/uptime", "latin1").split(" ")[0].replace(".", ""));
-      watchdog.stdin.write(("until " + (up + Number(lease))).padEnd(24));
+    const { ChildWatchdog } = require(module);
+    const watchdog = new ChildWatchdog({ monotonicMs: () => 0 }, master.pid, Infinity);
+    watchdog.ready.then(() => {
+      watchdog.extend(Number(leaseMs));
       process.stdout.write(master.pid + "\\n");
     });
     setInterval(() => {}, 1000);
   `;
 
   async function startSidecar(
-    leaseHundredths: number,
+    leaseMs: number,
   ): Promise<{ pid: number; group: number; end: () => void }> {
-    const child = spawn(process.execPath, ["-e", sidecar, watchdogScript, `${leaseHundredths}`], {
+    const module = fileURLToPath(new URL("child-watchdog.ts", import.meta.url));
+    const child = spawn(process.execPath, ["-e", sidecar, module, `${leaseMs}`], {
       stdio: ["ignore", "pipe", "inherit"],
     });
     const group = await new Promise<number>((resolve) => {
@@ -317,46 +321,18 @@ describe("the watchdog", () => {
   }
 
   test("kills the master at once when the sidecar is killed", async () => {
-    const { group, end } = await startSidecar(100_000);
+    const { group, end } = await startSidecar(1_000_000);
     end();
     await until(() => livingMembers(group).length === 0);
     await until(() => watchdogsOf(group).length === 0);
   });
 
   test("kills the master when the sidecar is frozen past its lease", async () => {
-    const { pid, group, end } = await startSidecar(100);
+    const { pid, group, end } = await startSidecar(1000);
     process.kill(pid, "SIGSTOP");
     await until(() => livingMembers(group).length === 0);
     end();
     await until(() => watchdogsOf(group).length === 0);
-  });
-
-  test.each(["dash", "bash", "busybox"])("runs its script in %s", async (shell) => {
-    if (spawnSync("sh", ["-c", `command -v ${shell}`]).status !== 0) return;
-    const target = spawn("sleep", ["1000"], { detached: true, stdio: "ignore" });
-    const group = target.pid ?? 0;
-    const ended = new Promise((resolve) => target.once("exit", (_code, signal) => resolve(signal)));
-    const [command, ...args] = shell === "busybox" ? ["busybox", "sh"] : [shell];
-    const watchdog = spawn(
-      command ?? "",
-      [...args, "-c", watchdogScript, "metamaster-watchdog", `${group}`],
-      {
-        detached: true,
-        stdio: ["pipe", "pipe", "inherit"],
-      },
-    );
-    groups.push(group, watchdog.pid ?? 0);
-    const exited = new Promise((resolve) => watchdog.once("exit", (code) => resolve(code)));
-    await new Promise((resolve) => watchdog.stdout.once("data", resolve));
-    for (let count = 0; count < 20; count++)
-      watchdog.stdin.write(`until ${uptime() + 100_000 + count}`.padEnd(24));
-    watchdog.stdin.write("forever".padEnd(24));
-    watchdog.stdin.write(`until ${uptime() + 20}`.padEnd(24));
-    expect(await ended).toBe("SIGKILL");
-    expect(await exited).toBe(0);
-    await until(
-      () => watchdogsOf(group).length === 0 && livingMembers(watchdog.pid ?? 0).length === 0,
-    );
   });
 });
 

@@ -55,6 +55,8 @@ export interface ChildMasterSystem {
 
 const startMsMax = 5000;
 const checkIntervalMs = 20;
+/** The watchdog counts hundredths of a second, so it may kill this much too early. */
+const uptimeSlackMs = 20;
 /** A master may open a database elsewhere just before those in the data directory. */
 const outsideMsMax = 2000;
 
@@ -63,7 +65,6 @@ interface Run {
   readonly group: number;
   readonly exit: Promise<MasterExit>;
   watchdog: ChildWatchdog;
-  leaseMs: number;
   deadlineMs: number;
   /** SIGTERM was sent: the rest of the group may finish after the first process has ended. */
   stopping: boolean;
@@ -127,13 +128,18 @@ export class ChildMaster implements Master {
     if (child.pid === undefined) throw await spawnError(child, this.#config.command);
     // No await between the spawn and this assignment, so `kill` always finds the process.
     const exit = Promise.withResolvers<MasterExit>();
-    const watchdog = new ChildWatchdog(this.#clock, child.pid);
+    let watchdog: ChildWatchdog;
+    try {
+      watchdog = new ChildWatchdog(this.#clock, child.pid, deadlineMs);
+    } catch (error) {
+      child.kill("SIGKILL");
+      throw error;
+    }
     const run: Run = {
       child,
       group: child.pid,
       exit: exit.promise,
       watchdog,
-      leaseMs,
       deadlineMs,
       stopping: false,
       killed: false,
@@ -152,17 +158,15 @@ export class ChildMaster implements Master {
     }
     if (this.#run !== run || run.killed)
       throw startFailed(this.#config.command, "it was stopped before it had started");
-    watchdog.extend(run.deadlineMs, run.leaseMs);
     void this.#keepWatchdog(run, watchdog);
     letExecute(child);
   }
 
   extend(fromMs: number, leaseMs: number): void {
-    const run = this.#run;
+    const run = this.#run ?? this.#leftover;
     if (run === undefined) return;
-    run.leaseMs = leaseMs;
     run.deadlineMs = fromMs + leaseMs;
-    run.watchdog.extend(run.deadlineMs, leaseMs);
+    run.watchdog.extend(run.deadlineMs);
   }
 
   async healthy(signal: AbortSignal): Promise<Health> {
@@ -334,12 +338,14 @@ export class ChildMaster implements Master {
   async #keepWatchdog(run: Run, watchdog: ChildWatchdog): Promise<void> {
     await watchdog.ended;
     if (this.#run !== run || run.watchdog !== watchdog) return;
+    // It has killed the master, whose exit is not reported yet.
+    if (this.#clock.monotonicMs() + uptimeSlackMs >= run.deadlineMs)
+      return this.#system.signalGroup(run.group, "SIGKILL");
     this.#logger.warn({ group: run.group }, "The master's watchdog has ended, restarting it");
-    const next = new ChildWatchdog(this.#clock, run.group);
-    run.watchdog = next;
     try {
+      const next = new ChildWatchdog(this.#clock, run.group, run.deadlineMs);
+      run.watchdog = next;
       await this.#withinStart(next.ready);
-      next.extend(run.deadlineMs, run.leaseMs);
       void this.#keepWatchdog(run, next);
     } catch (error) {
       this.#logger.error(

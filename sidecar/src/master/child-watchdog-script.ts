@@ -1,54 +1,57 @@
-/** Messages are padded with blanks to this length, so that one read returns exactly one. */
-export const watchdogMessageBytes = 24;
+/**
+ * The longest sleep, in hundredths of a second. Timers stand still while the machine is suspended,
+ * so the uptime is compared with the deadline this often.
+ */
+const sleepMax = 200;
 
 /**
- * The longest wait for a message, in hundredths of a second. Timers stand still while the machine
- * is suspended, so the uptime is compared with the deadline this often.
+ * The content of the watchdog's file. It has a fixed length, and the value twice, because a read
+ * may overlap a write.
+ *
+ * - A number: the group may run until /proc/uptime reads this many hundredths of a second.
+ * - `forever`: the group may run as long as stdin is open.
+ * - `end`: the group is gone, exit.
  */
-const waitMax = 200;
+export function deadlineRecord(deadline: number | "forever" | "end"): string {
+  return `${`${deadline}`.padEnd(16).repeat(2)}\n`;
+}
 
 /**
  * Kills the master's process group when the sidecar is dead or late (docs/decisions/0007). Runs in
- * any POSIX sh on Linux with timeout(1) and dd(1) (coreutils, busybox). $1: the process group.
- * Messages on stdin:
+ * any POSIX sh on Linux whose sleep(1) takes fractions (coreutils, busybox).
  *
- * - `until N`: the group may run until /proc/uptime reads N hundredths of a second. The time is
- *   absolute, so a delayed message grants nothing.
- * - `forever`: the group may run as long as stdin is open.
- * - `end`: the group is gone, exit. End of file without it means that the sidecar is dead.
+ * - $1 is the process group, and descriptor 3 a file with a `deadlineRecord`.
+ * - A line on stdin ends the sleep. Only an earlier deadline needs that.
+ * - End of file on stdin means that the sidecar is dead.
  *
- * The script has no traps and no background timers: whatever fails in it leads to the kill.
+ * It reads the clock before the file, so it never kills for a deadline that was moved in time. It
+ * reads the file again after each sleep, so it may lose a line. Any failure ends in the kill.
  */
 export const watchdogScript = `
 pgid=$1
-for tool in timeout dd; do command -v $tool > /dev/null || { echo "there is no $tool"; exit 1; }; done
-fine=1
-timeout 0.5 true 2> /dev/null || fine=0
-deadline=
+file=/proc/self/fd/3
+sleep 0.001 2> /dev/null || { echo "there is no sleep that takes fractions of a second"; exit 1; }
+read -r deadline < $file || { echo "it can't read $file"; exit 1; }
+exec 4<&0
+trap 'kill -s KILL -- "-$pgid" 2> /dev/null; exit 0' EXIT
 echo ready
-while :; do
-  if [ -z "$deadline" ]; then
-    message=$(dd bs=${watchdogMessageBytes} count=1 2> /dev/null)
-  else
-    read -r up rest < /proc/uptime
-    left=$(( deadline - \${up%.*} * 100 - 1\${up#*.} + 100 ))
-    [ "$left" -gt 0 ] || break
-    [ "$left" -le ${waitMax} ] || left=${waitMax}
-    seconds=$((left / 100))
-    if [ $fine = 1 ]; then seconds=$seconds.$(printf %02d $((left % 100))); else [ "$seconds" -gt 0 ] || break; fi
-    message=$(timeout "$seconds" dd bs=${watchdogMessageBytes} count=1 2> /dev/null)
-    # The wait is over: 124 with coreutils, 143 with busybox.
-    case $?$message in 124 | 143) continue ;; esac
-  fi
-  case $message in
-    "until "*) deadline=\${message#until }; deadline=\${deadline%% *} ;;
-    forever*) deadline= ;;
-    end*) exit 0 ;;
-    *) break ;;
+while read -r up rest < /proc/uptime && read -r deadline copy < $file; do
+  [ "$deadline" = "$copy" ] || continue
+  case $deadline in
+    end) trap - EXIT; exit 0 ;;
+    forever) left=${sleepMax} ;;
+    *) left=$(( deadline - \${up%.*} * 100 - 1\${up#*.} + 100 )) ;;
   esac
-done
-kill -s KILL -- "-$pgid" 2> /dev/null
-exit 0
+  [ "$left" -gt 0 ] || break
+  [ "$left" -le ${sleepMax} ] || left=${sleepMax}
+  sleep $((left / 100)).$((left / 10 % 10))$((left % 10)) &
+  timer=$!
+  { read -r line <&4 || echo 0 0 > $file; kill -s KILL $timer; } &
+  reader=$!
+  wait $timer
+  kill -s KILL $reader
+  wait $reader
+done 2> /dev/null
 `;
 
 /** Waits for the watchdog before it executes the user's command. */

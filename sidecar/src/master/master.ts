@@ -20,7 +20,10 @@ export interface Master {
    * or dead; with Infinity only if this process is dead.
    */
   start(epoch: number, leaseMs: number): Promise<void>;
-  /** The watchdog lets a running master live until `fromMs` (monotonic) plus `leaseMs`. */
+  /**
+   * The watchdog lets a starting or running master live until `fromMs` (monotonic) plus `leaseMs`.
+   * The last call counts, also if its deadline is earlier. Called many times a second.
+   */
   extend(fromMs: number, leaseMs: number): void;
   /** Runs the configured health check once. Never rejects. */
   healthy(signal: AbortSignal): Promise<Health>;

@@ -10,9 +10,10 @@ import type { RoleState } from "./role-board.ts";
 /**
  * May this write be acknowledged? `POST /v1/barrier`, `OnSync` and `OnReply` ask `barrier`:
  *
- * 1. It waits until the log has every write that was on the disk at the call
- *    (`AppendQueue.acknowledged`). If the disk has not changed, that needs no request. After a long
- *    silence, an entry counts only if the cluster still exists (`DeletionCheck`).
+ * 1. It waits until every write that was on the disk at the call is in the log, or in the tails of
+ *    primary and successor (`AppendQueue.acknowledged`). If the disk has not changed, that needs no
+ *    request. After a long silence, an entry counts only if the cluster still exists
+ *    (`DeletionCheck`).
  * 2. Then `barrierRefusal` decides.
  *
  * Two paths don't ask:

@@ -99,7 +99,7 @@ export function switchoverRefusal(facts: SwitchoverFacts): MetaMasterError | und
     });
   }
   if (facts.pending) {
-    return new MetaMasterError("SwitchoverRefused", "Another switchover is running.");
+    return new MetaMasterError("SwitchoverRefused", "Another switchover or a restore is running.");
   }
   if (to === member) {
     return new MetaMasterError("AlreadyPrimary", `Member ${member} is already the primary.`);

@@ -1,6 +1,7 @@
 import { MetaMasterError } from "../base/errors.ts";
 import type { Position, WriterId } from "../formats/entry.ts";
 import type { Appended, Draft, LogWriter } from "../log/log-types.ts";
+import type { PieceQueue, PieceQueueDeps } from "../successor/piece-queue.ts";
 import type { FailedMember } from "./failures/failed-terms.ts";
 
 /**
@@ -9,13 +10,28 @@ import type { FailedMember } from "./failures/failed-terms.ts";
  * primary.
  */
 export class EpochWriter implements LogWriter {
+  readonly pieces: PieceQueue | undefined;
   readonly #log: LogWriter;
   readonly #onDurable: (draft: Draft, appended: Appended) => void;
   #released = false;
+  #hasUndone = false;
 
-  constructor(log: LogWriter, onDurable: (draft: Draft, appended: Appended) => void) {
+  /** `pieces.signal` must last as long as the term. */
+  constructor(
+    log: LogWriter,
+    onDurable: (draft: Draft, appended: Appended) => void,
+    pieces?: {
+      readonly make: (append: PieceQueueDeps["append"]) => PieceQueue;
+      readonly signal: AbortSignal;
+    },
+  ) {
     this.#log = log;
     this.#onDurable = onDurable;
+    this.pieces = pieces?.make(async (draft) => {
+      const appended = await log.append(draft, pieces.signal);
+      onDurable(draft, appended);
+      return appended;
+    });
   }
 
   get epoch(): number {
@@ -47,13 +63,16 @@ export class EpochWriter implements LogWriter {
   }
 
   async append(draft: Draft, signal: AbortSignal): Promise<Appended> {
-    if (this.#released) {
+    if (this.#released || this.#hasUndone) {
       throw new MetaMasterError(
         "TermEnded",
-        `Epoch ${this.epoch} was released, so no entry may follow.`,
+        `Epoch ${this.epoch} was ${this.#released ? "released" : "ended by an undo"}, so no entry may follow.`,
       );
     }
-    const appended = await this.#log.append(draft, signal);
+    // Readers look for an undo only at the end of an epoch (log/undos.ts).
+    this.#hasUndone = draft.operations.at(-1)?.type === "undo";
+    const appended = await this.#log.append(this.pieces?.follow(draft) ?? draft, signal);
+    this.pieces?.followed(draft);
     this.#onDurable(draft, appended);
     return appended;
   }
@@ -79,13 +98,11 @@ export class EpochWriter implements LogWriter {
     this.#released = true;
     const draft = handoverDraft("release", to, reservedMs);
     const failures = failed.map((each) => ({ type: "failure" as const, ...each }));
-    return await this.#log.append(
-      { ...draft, operations: [...draft.operations, ...failures] },
-      signal,
-    );
+    const whole = { ...draft, operations: [...draft.operations, ...failures] };
+    return await this.#log.append(this.pieces?.follow(whole) ?? whole, signal);
   }
 }
 
-function handoverDraft(kind: "handover" | "release", to: string, untilMs: number): Draft {
+export function handoverDraft(kind: "handover" | "release", to: string, untilMs: number): Draft {
   return { kind, operations: [{ type: "handover", to, untilMs }], sequences: [], more: false };
 }

@@ -159,7 +159,14 @@ function historyOf(value: unknown): History {
 }
 
 const kinds = ["Start", "Failover", "Switchover", "Resumed"] as const;
-const causes = ["EmptyHistory", "LeaseExpired", "Released", "OwnEpoch", "Evidence"] as const;
+const causes = [
+  "EmptyHistory",
+  "LeaseExpired",
+  "Released",
+  "OwnEpoch",
+  "Evidence",
+  "PrimarySilent",
+] as const;
 
 /** Undefined for records of another version. */
 function failoverOf(raw: Fields): FailoverRecord | undefined {

@@ -1,5 +1,5 @@
 import { messageWithHint, MetaMasterError } from "../base/errors.ts";
-import type { MemberContext } from "./member-context.ts";
+import { leaveElection, type MemberContext } from "./member-context.ts";
 import { isEligible, isOwnEpoch } from "./decisions.ts";
 import type { LogTracker } from "./log-tracker.ts";
 
@@ -20,6 +20,8 @@ export function whyIneligible(
   const ofOthers = reader?.cluster.hasFounder === true ? undefined : config.bootstrap;
   const bootstrap = isFounder === true ? "New" : ofOthers;
   if (isOwnEpoch(reconciled, memory.steppedDown)) return undefined;
+  // An undo needs no master either.
+  if (memory.undos.waiting !== undefined && image.files.size > 0) return undefined;
   return isEligible({ reconciled, bootstrap, imageFiles: image.files.size })
     ? deps.master.ineligibleReason
     : adoptionPending();
@@ -45,7 +47,7 @@ export async function becameIneligible(
   tracker: LogTracker,
 ): Promise<boolean> {
   const { memory, deps } = context;
-  const { clock, election, logger } = deps;
+  const { clock, logger } = deps;
   const before = memory.ineligible;
   const reason = whyIneligible(context, tracker);
   if (reason === undefined) {
@@ -59,6 +61,6 @@ export async function becameIneligible(
   memory.ineligible = { reason, sinceMs, isError };
   if (isError && before?.isError === false) logger.warn({ err: reason }, ineligibleText(reason));
   if (before !== undefined) return false;
-  await election.endStandby();
+  await leaveElection(context);
   return true;
 }

@@ -93,6 +93,8 @@ export class AheadTracker implements LogTracker {
   readonly #prepareForOpen: PrepareAhead;
   /** Trims after the image. One inside an unfinished group takes effect with the claim. */
   readonly #trims: ReadEntry[] = [];
+  /** Read, but not returned yet because of an error. */
+  readonly #entries: ReadEntry[] = [];
   #end: Position;
   #stale = false;
 
@@ -126,18 +128,18 @@ export class AheadTracker implements LogTracker {
   }
 
   async poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
-    const entries: ReadEntry[] = [];
+    const entries = this.#entries;
     // After the image there may be an unfinished group of our own epoch, which our claim voids, and
     // entries without data. Any other entry means that another member has written.
     for (;;) {
       const entry = await this.#reader.next(this.#end, signal);
-      if (entry === undefined) return entries;
+      if (entry === undefined) return entries.splice(0);
       entries.push(entry);
       this.#end = entry.position;
       if (entry.header.kind === "trim") this.#trims.push(entry);
       if (changesImage(entry) || entry.header.epoch !== this.#image.epoch) {
         this.#stale = true;
-        return entries;
+        return entries.splice(0);
       }
     }
   }

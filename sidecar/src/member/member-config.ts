@@ -1,4 +1,5 @@
-import type { PrimarySettings } from "../formats/entry.ts";
+import { ENTRY_BODY_BYTES_MAX, type PrimarySettings } from "../formats/entry.ts";
+import type { SuccessorConfig } from "../successor/successor-config.ts";
 
 /** All times in milliseconds. */
 export interface MemberConfig {
@@ -19,6 +20,7 @@ export interface MemberConfig {
   readonly leaseMs: number;
   /** What this member records in its entries as primary. */
   readonly settings: PrimarySettings;
+  readonly successor: SuccessorConfig;
   readonly health: HealthConfig;
   readonly failover: {
     /** How long a failing master is restarted in place before another member may take over. */
@@ -85,6 +87,12 @@ export function defaultMemberConfig(
     gate: "HoldProcess",
     leaseMs,
     settings: { election: "Log", leaseMs, durability: "Async" },
+    successor: {
+      detectionMs: 0,
+      waitFor: "Bucket",
+      topology: { node: identity.member },
+      pieces: { bodyBytesMax: ENTRY_BODY_BYTES_MAX, maxDelayMs: 500 },
+    },
     health: { intervalMs: 2000, timeoutMs: 2000, failureThreshold: 3 },
     failover: { restartGraceMs: 30_000, openTimeoutMs: 120_000, triesAfterRestart: true },
     stop: { graceMs: 30_000, shipTimeoutMs: 30_000 },

@@ -1,5 +1,5 @@
 import { MetaMasterError } from "../base/errors.ts";
-import type { ReadEntry } from "../formats/entry.ts";
+import type { EntryHeader, ReadEntry } from "../formats/entry.ts";
 import type { Candidacy } from "../election/election.ts";
 import type { FailedTerms } from "./failures/failed-terms.ts";
 import type { Halt } from "./failures/halt-reasons.ts";
@@ -12,6 +12,7 @@ import type { MemberConfig } from "./member-config.ts";
 import { failedCanaryIn, type FailedCanary } from "./switchover/failed-canary.ts";
 import { switchedOverBy, type Switchovers } from "./switchover/switchover.ts";
 import type { Term } from "./term.ts";
+import type { UndoRequests } from "./undo/undo-requests.ts";
 import type { LogTracker } from "./log-tracker.ts";
 import type { MemberDeps, Replication } from "./member-deps.ts";
 
@@ -69,6 +70,10 @@ export interface MemberMemory {
   replication: Replication | undefined;
   /** The member that wrote the newest claim. */
   lastPrimary: { readonly member: string; readonly epoch: number } | undefined;
+  /** Of the newest entry that this member has read as a standby. */
+  lastHeader: EntryHeader | undefined;
+  /** A person accepts the loss of the tails, as long as the log ends at this slot. */
+  acceptedLossSlot: number | undefined;
   /** The newest entry is a release in which that member switches over to this one. */
   switchedOverBy: string | undefined;
   /** While this member is a canary: the member that takes over at the master's first failure. */
@@ -92,6 +97,7 @@ export interface MemberMemory {
       }
     | undefined;
   readonly failures: RepeatedFailures;
+  readonly undos: UndoRequests;
   term: Term | undefined;
   tracker: LogTracker | undefined;
   halt: Halt | undefined;
@@ -117,9 +123,11 @@ export function notePrimary(context: MemberContext, member: string, epoch: numbe
   if (memory.lastPrimary !== undefined && memory.lastPrimary.epoch >= epoch) return;
   memory.lastPrimary = { member, epoch };
   switchovers.claimed(member, epoch);
+  if (member !== context.config.member) memory.undos.claimed(member, epoch);
 }
 
 export function noteEntry(context: MemberContext, entry: ReadEntry): void {
+  context.memory.lastHeader = entry.header;
   context.memory.failedTerms.observe(entry, context.deps.clock.monotonicMs());
   context.memory.switchedOverBy = switchedOverBy(entry, context.config.member);
   noteSuccessor(context, entry);
@@ -130,6 +138,15 @@ export function noteSuccessor(context: MemberContext, entry: ReadEntry): void {
   notePrimary(context, entry.header.writer.member, entry.header.epoch);
   context.switchovers.observe(entry);
   context.memory.failedCanary = failedCanaryIn(entry) ?? context.memory.failedCanary;
+}
+
+/** A free Lease tells the operator that the log names no tails, so that volumes may be deleted. */
+export function leaveElection({
+  deps,
+  memory,
+}: Pick<MemberContext, "deps" | "memory">): Promise<void> {
+  const hasTails = memory.lastHeader?.successor?.tails !== undefined;
+  return deps.election.endStandby(hasTails ? "Expire" : "GiveBack");
 }
 
 export function codeOf(error: unknown): string {

@@ -1,15 +1,19 @@
 import type { KnownDamage } from "../replica/disk/known-damage.ts";
 import type { Clock } from "../base/clock.ts";
 import type { Logger } from "../base/logger.ts";
+import type { PeerNetwork } from "../base/peer-network.ts";
+import type { ClaimAfter } from "../successor/tail-quarantine.ts";
+import type { Tail } from "../successor/tail.ts";
 import type { Random } from "../base/random.ts";
 import type { Position } from "../formats/entry.ts";
 import type { ImageState } from "../formats/image-state.ts";
-import type { Claim, LogReader, LogWriter } from "../log/log-types.ts";
+import type { Claim, LogReader, LogWriter, StandIn } from "../log/log-types.ts";
 import type { StandbyAnswers } from "../log/standby-answers.ts";
 import type { PositionFound } from "../log/log-positions.ts";
 import type { Follower } from "../replica/follow/follower.ts";
 import type { Reconciled } from "../replica/reconcile/reconciled.ts";
 import type { Shipper } from "../replica/ship/ship-types.ts";
+import type { PreparedUndo } from "../replica/undo/prepared-undo.ts";
 import type { Election } from "../election/election.ts";
 import type { FailoverRecord } from "./status/failover-record.ts";
 import type { Master } from "../master/master.ts";
@@ -26,6 +30,11 @@ export interface MemberDeps {
   readonly records: MemberRecords;
   readonly election: Election;
   readonly master: Master;
+  /** Undefined without `peer.address`. */
+  readonly peers: PeerNetwork | undefined;
+  readonly tail: Tail;
+  /** `FileTail.quarantine`. */
+  readonly quarantineTail: (claimAfter: ClaimAfter) => Promise<string | undefined>;
   /**
    * One attempt to open this member's cluster in the bucket, or to create it. After a success it is
    * not called again.
@@ -43,6 +52,7 @@ export interface MemberDeps {
 export interface Replication {
   readonly reader: LogReader;
   readonly claim: Claim;
+  readonly standIn: StandIn;
   /** The cluster was founded for this data directory, so the history begins with its contents. */
   readonly isFounder?: boolean;
   /** Must pass before this member claims. */
@@ -64,6 +74,12 @@ export interface Replication {
     signal: AbortSignal,
   ) => Promise<void>;
   readonly makeShipper: (input: ShipperInput) => Shipping | Promise<Shipping>;
+  /** `current`: the newest image that this member has. */
+  readonly prepareUndo: (
+    slot: number,
+    current: ImageState,
+    signal: AbortSignal,
+  ) => Promise<PreparedUndo>;
 }
 
 export interface ShipperInput {
@@ -72,6 +88,8 @@ export interface ShipperInput {
   readonly image: ImageState;
   /** The disk holds data that the log lacks, from before this epoch. */
   readonly ahead: boolean;
+  /** Aborts at the end of the term. */
+  readonly signal: AbortSignal;
 }
 
 export interface Shipping {
@@ -84,6 +102,8 @@ export interface MemberHooks {
   readonly failover?: (record: FailoverRecord) => void;
   readonly acknowledged?: (waitedMs: number) => void;
   readonly quarantined?: (directory: string) => void;
+  readonly grantAged?: (ageMs: number) => void;
+  readonly successorDropped?: () => void;
   /** `isTailDurable`: everything that an earlier run in this term wrote is in the log. */
   readonly masterStarting?: (isTailDurable: boolean) => void;
   /** Before the master is stopped at the planned end of a term, which waits for it. */

@@ -6,6 +6,7 @@ import { leads, notPrimary, type Barrier, type BarrierScope } from "./acknowledg
 import type { AdoptionPhase } from "./adoption.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import {
+  leaveElection,
   stopped,
   type MemberContext,
   type MemberEnd,
@@ -34,7 +35,13 @@ import {
 import { runSyncing } from "./roles/syncing.ts";
 import { statusOf, type MemberStatus } from "./status/member-status.ts";
 import { StatusRecord } from "./status/status-record.ts";
+import { acceptLoss, planLoss, type LossAccepted, type LossPlan } from "./successor/accept-loss.ts";
 import type { Term } from "./term.ts";
+import type { PreparedUndo } from "../replica/undo/prepared-undo.ts";
+import { undoRefused } from "../replica/undo/undo-plan.ts";
+import type { UndoRequest } from "../replica/undo/undo-watch.ts";
+import { imageToUndo } from "./undo/undo-refusal.ts";
+import { UndoRequests, type UndoResult } from "./undo/undo-requests.ts";
 
 /**
  * One member of a cluster. `run` moves it from role to role; each role has its own file:
@@ -103,7 +110,9 @@ export class Member {
         next = await this.#unexpected(context, error);
       }
       next = this.#withoutLoop(next);
-      if (!electionStates.has(next.to)) await this.#deps.election.endStandby();
+      if (electionStates.has(next.to)) continue;
+      if (this.#memory.undos.isRunning) this.#memory.undos.refuse(roleChanged(next.to));
+      await leaveElection(context);
     }
     this.#switchovers.fail(new MetaMasterError("MemberStopped", "This member is stopping."));
     return next.end;
@@ -161,10 +170,53 @@ export class Member {
       to: request.to,
       lagBytes: this.#memory.term?.shipStatus?.durableLagBytes ?? 0,
       maxLagBytes: request.maxLagBytes,
-      pending: this.#switchovers.pending !== undefined,
+      pending: this.#switchovers.pending !== undefined || this.#memory.undos.isRunning,
     });
     if (refusal !== undefined) throw refusal;
     return await untilAborted(this.#switchovers.begin(request).result, signal);
+  }
+
+  /**
+   * Restores the cluster in place, and resolves when that is in the log. Only after
+   * `UndoUnconfirmed` and after an abort may it have taken effect although this rejects.
+   */
+  async undo(request: UndoRequest, signal: AbortSignal): Promise<UndoResult> {
+    const { undos, replication } = this.#memory;
+    const running = undos.resultOf(request);
+    if (running !== undefined) return await untilAborted(running, signal);
+    const image = imageToUndo(this.#shared, request);
+    if (replication === undefined) throw notPrimary(this.#config.member, this.#board.state);
+    if (undos.isRunning || this.#switchovers.pending !== undefined)
+      throw undoRefused(
+        "A switchover or another restore is running.",
+        "Try again when it has ended.",
+      );
+    const prepare = async (inner: AbortSignal): Promise<PreparedUndo> => {
+      const prepared = await replication.prepareUndo(request.slot, image, inner);
+      try {
+        imageToUndo(this.#shared, request);
+      } catch (error) {
+        await prepared.discard();
+        throw error;
+      }
+      // A standby claims at once.
+      this.#deps.election.changed.notify();
+      return prepared;
+    };
+    return await undos.run(request, prepare, signal);
+  }
+
+  /** What `acceptLoss` would give up. Throws `ReleaseRefused` unless this standby waits for tails. */
+  planLoss(): LossPlan {
+    return planLoss(this.#shared);
+  }
+
+  /**
+   * Continues without the tails, if the log still ends at `slot`. Resolves when that is in the log.
+   * Aborting withdraws the request, but a put may be on its way.
+   */
+  acceptLoss(slot: number, signal: AbortSignal): Promise<LossAccepted> {
+    return acceptLoss(this.#shared, slot, signal);
   }
 
   /** The kubelet has reported why the master's container ended, which this process can't see. */
@@ -334,6 +386,11 @@ export class Member {
 /** The election lasts from Standby to Primary. All other states end it. */
 const electionStates: ReadonlySet<Next["to"]> = new Set(["Standby", "Promoting", "Primary"]);
 
+function roleChanged(to: Next["to"]): MetaMasterError {
+  const role = to === "End" ? "stopping" : to;
+  return new MetaMasterError("NotPrimary", `This member is ${role} now. Nothing was changed.`);
+}
+
 function emptyMemory(config: MemberConfig, { clock }: MemberDeps): MemberMemory {
   const { member, switchover, failover } = config;
   const failedTerms = new FailedTerms({
@@ -347,6 +404,8 @@ function emptyMemory(config: MemberConfig, { clock }: MemberDeps): MemberMemory 
   return {
     replication: undefined,
     lastPrimary: undefined,
+    lastHeader: undefined,
+    acceptedLossSlot: undefined,
     switchedOverBy: undefined,
     canaryFallback: () => undefined,
     canaryProblem: () => undefined,
@@ -356,6 +415,7 @@ function emptyMemory(config: MemberConfig, { clock }: MemberDeps): MemberMemory 
     diskRejectsWrites: false,
     ineligible: undefined,
     failures: new RepeatedFailures(config, clock, failedTerms),
+    undos: new UndoRequests(),
     term: undefined,
     tracker: undefined,
     halt: undefined,

@@ -1,4 +1,5 @@
-import { messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
+import type { PositionFound } from "../log/log-positions.ts";
+import { hasCode, messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
 import type { ReadEntry } from "../formats/entry.ts";
 import { noteEntry, type MemberContext, type Next } from "./member-context.ts";
 import { compareSettings } from "./compare-settings.ts";
@@ -79,4 +80,31 @@ export function afterPollError(
     `Can't follow the log at slot ${slot}, retrying: ${messageOf(error)}`,
   );
   return undefined;
+}
+
+/** A resync restores a newer snapshot. If it ends at the same slot again, the log is lost. */
+export function afterTrim({ end: { slot } }: LogTracker): Next {
+  const cause = new MetaMasterError(
+    "LogGap",
+    `Slot ${slot + 1} of the log is empty, but the bucket has a snapshot that was made later.`,
+    { details: { slot: slot + 1 } },
+  );
+  return { to: "Syncing", reason: cause.message, cause, haltIfRepeated: "LogGap" };
+}
+
+/**
+ * If the bucket has lost entries that this disk has, the state is saved first. Without it the next
+ * comparison would take them for damage.
+ */
+export async function findEnd(
+  context: MemberContext,
+  tracker: LogTracker,
+  signal: AbortSignal,
+): Promise<PositionFound> {
+  try {
+    return await context.replication.findEnd(tracker.end, signal);
+  } catch (error) {
+    if (hasCode(error, "HistoryMismatch")) await tracker.save();
+    throw error;
+  }
 }

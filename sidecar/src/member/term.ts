@@ -17,12 +17,23 @@ import { EpochWriter } from "./epoch-writer.ts";
 import { pause, Scope } from "../base/concurrency/scope.ts";
 import type { Standstill } from "./standstill.ts";
 import type { LogTracker } from "./log-tracker.ts";
+import type { LeadershipEnd } from "../election/election.ts";
+import { PieceQueue } from "../successor/piece-queue.ts";
+import type { Succession } from "../successor/succession.ts";
+import { makeSuccession } from "./successor/make-succession.ts";
 
 /**
  * After this many time limits without an entry or an uploaded file, an epoch can't be opened, even
  * without an error.
  */
 const silentTimeouts = 10;
+
+const lossReasons: Readonly<Record<Exclude<LeadershipEnd["reason"], "Stopped">, string>> = {
+  Fenced: "another member claimed",
+  LeaseLost: "the lease could not be renewed in time",
+  GrantExpired:
+    "its successor did not answer in time and could not be dropped, or this process has stalled; if that repeats, raise failover.detection",
+};
 
 /** The part of `MemberContext` that a term uses. */
 interface TermContext {
@@ -48,12 +59,14 @@ export interface TermOrigin {
 export class Term implements Primary {
   readonly writer: EpochWriter;
   readonly claim: Position;
+  readonly succession: Succession | undefined;
   readonly #context: TermContext;
   readonly #origin: TermOrigin;
   readonly #scope = new Scope();
   readonly #tasks = new Set<Promise<unknown>>();
   #shipper: Shipper | undefined;
   #primaryTasks: readonly PrimaryTask[] = [];
+  #runningTasks: readonly Promise<void>[] = [];
   /** The problem that a task had when shipping ended, which nothing repairs any more. */
   #lastProblem: Error | undefined;
   #renewUntilMs: number;
@@ -79,7 +92,13 @@ export class Term implements Primary {
     this.#context = context;
     this.#origin = origin;
     this.claim = writer.position;
-    this.writer = new EpochWriter(writer, (draft, appended) => this.#durable(draft, appended));
+    const { config, deps, board } = context;
+    this.writer = new EpochWriter(writer, (draft, appended) => this.#durable(draft, appended), {
+      make: (append) => new PieceQueue(config.successor.pieces, { clock: deps.clock, append }),
+      signal: this.signal,
+    });
+    const isServing = (): boolean => board.state.role === "Primary" && deps.master.running;
+    this.succession = makeSuccession(context, this.writer, isServing);
     this.#renewUntilMs = this.#nowMs() + context.config.failover.openTimeoutMs;
     context.memory.term = this;
     void this.track(this.#lead());
@@ -129,6 +148,8 @@ export class Term implements Primary {
    * `PromotionStalled` (transient) if that fails for `openTimeoutMs`.
    */
   async open(tracker: LogTracker): Promise<void> {
+    // Only now, because a tail with writes that were given up must be in quarantine first.
+    if (this.succession !== undefined) void this.track(this.succession.run(this.signal));
     const scope = new Scope(this.signal);
     try {
       await Promise.race([this.#open(tracker), this.#stalled(scope.signal)]);
@@ -143,7 +164,7 @@ export class Term implements Primary {
     this.#checkShipping();
     const ahead = tracker.reconciled === "Ahead";
     const hasMoreThanLog = ahead || tracker.reconciled === "Adoptable";
-    const input = { writer: this.writer, image, ahead: hasMoreThanLog };
+    const input = { writer: this.writer, image, ahead: hasMoreThanLog, signal: this.signal };
     const { shipper, tasks } = await this.#context.replication.makeShipper(input);
     this.#shipper = shipper;
     this.#checkShipping();
@@ -207,6 +228,11 @@ export class Term implements Primary {
     await this.#shipper?.finish(AbortSignal.abort(reason)).catch(() => undefined);
   }
 
+  /** The tasks end with the shipping. Then the shipper's image has every trim of this epoch. */
+  async tasksEnded(): Promise<void> {
+    await Promise.all(this.#runningTasks);
+  }
+
   /** Leadership may be renewed for this long without another health check. */
   renewFor(ms: number): void {
     this.#renewUntilMs = this.#nowMs() + ms;
@@ -243,7 +269,9 @@ export class Term implements Primary {
     const { placement, leadershipMs } = this.facts;
     // Unchanged files prove nothing while the master may be writing elsewhere.
     if ((placement?.place ?? "Inside") !== "Inside") return { files: [], leadershipMs: 0 };
-    return { files: this.shipper.changingFiles(), leadershipMs };
+    // A successor may be named at any moment, and `hold-replies` would not know its deadline.
+    const maxMs = this.succession ? this.#context.config.successor.detectionMs / 3 : Infinity;
+    return { files: this.shipper.changingFiles(), leadershipMs: Math.min(leadershipMs, maxMs) };
   }
 
   /** The master is healthy: the failover is complete. */
@@ -296,6 +324,7 @@ export class Term implements Primary {
       {
         writer: this.writer,
         mayRenew: () => this.#nowMs() < this.#renewUntilMs,
+        grant: () => this.succession?.grant,
         extended: (fromMs, untilMs, deadMs) => {
           this.#leadershipUntilMs = untilMs;
           this.#deadMs = deadMs;
@@ -304,11 +333,7 @@ export class Term implements Primary {
       },
       this.signal,
     );
-    if (end.reason === "Stopped") return;
-    this.lose(
-      end.reason === "Fenced" ? "another member claimed" : "the lease could not be renewed in time",
-      end.cause,
-    );
+    if (end.reason !== "Stopped") this.lose(lossReasons[end.reason], end.cause);
   }
 
   /** A barrier that acknowledges nothing, so it can succeed before the master may write. */
@@ -319,7 +344,9 @@ export class Term implements Primary {
 
   async #shipWithTasks(shipper: Shipper): Promise<void> {
     const scope = new Scope(this.signal);
-    for (const task of this.#primaryTasks) void this.track(this.#runTask(task, scope.signal));
+    this.#runningTasks = this.#primaryTasks.map((task) =>
+      this.track(this.#runTask(task, scope.signal)),
+    );
     await this.#ship(shipper);
     this.#lastProblem = this.#problem;
     scope.abort(new Error("shipping has ended"));

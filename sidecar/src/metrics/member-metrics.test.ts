@@ -1,6 +1,7 @@
 import { expect, test } from "@jest/globals";
 import type { FailoverRecord } from "../member/status/failover-record.ts";
 import type { MemberStatus } from "../member/status/member-status.ts";
+import { problem } from "../successor/successor-status.ts";
 import { MemberMetrics } from "./member-metrics.ts";
 
 const base: MemberStatus = {
@@ -45,6 +46,7 @@ async function linesOf(
   status: MemberStatus,
   act: (metrics: MemberMetrics) => void = () => undefined,
   followed?: number,
+  settings = { detectionMs: 1500, wantsTails: true },
 ): Promise<string[]> {
   const metrics = new MemberMetrics("1.2.3");
   metrics.watch({
@@ -60,6 +62,7 @@ async function linesOf(
       lastLoss: undefined,
     }),
     wallMs: () => 1_030_000,
+    ...settings,
   });
   act(metrics);
   // Twice: values that are read at each scrape must not add up.
@@ -167,4 +170,49 @@ test("the phases of a promotion, and the reason of a halt", async () => {
     ]),
   );
   expect(lines.some((line) => line.includes('part="open"'))).toBe(false);
+});
+
+test.each([
+  [
+    "Primary",
+    1500,
+    true,
+    { member: "b", hasTails: true },
+    ["has_successor 1", "successor_has_tails 1"],
+  ],
+  ["Primary", 1500, false, { member: "b", hasTails: false }, ["has_successor 1"]],
+  [
+    "Primary",
+    1500,
+    true,
+    { problem: problem("Changing") },
+    ["has_successor 0", "successor_has_tails 0", 'successor_problem{reason="Changing"} 1'],
+  ],
+  ["Primary", 0, false, {}, []],
+  ["Standby", 1500, true, { member: "b", hasTails: true }, []],
+  ["Standby", 1500, true, { waitsFor: [] }, ["waiting_for_tails 1"]],
+] as const)(
+  "a %s with detection %i, tails %s and %j",
+  async (role, detectionMs, wantsTails, successor, expected) => {
+    const status = { ...base, role: { ...base.role, role }, successor };
+    const lines = await linesOf(status, undefined, undefined, { detectionMs, wantsTails });
+    const pattern =
+      /^metamaster_(has_successor|successor_has|successor_problem|waiting_for_tails 1)/;
+    expect(lines.filter((line) => pattern.test(line))).toEqual(
+      expected.map((each) => `metamaster_${each}`),
+    );
+  },
+);
+
+test("the greatest age of a grant stays for at least one minute and at most two", async () => {
+  const lines = await linesOf(base, (metrics) => {
+    metrics.grantAged(900, 909_000);
+    metrics.grantAged(400, 970_000);
+    metrics.grantAged(101, 1_029_000);
+    metrics.successorDropped();
+  });
+  expect(lines).toContain("metamaster_grant_age_max_seconds 0.4");
+  expect(lines).toContain("metamaster_successor_drops_total 1");
+  const later = await linesOf(base, (metrics) => metrics.grantAged(900, 909_000));
+  expect(later.some((line) => line.startsWith("metamaster_grant_age"))).toBe(false);
 });

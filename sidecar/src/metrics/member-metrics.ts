@@ -7,6 +7,7 @@ import type { MemberStatus } from "../member/status/member-status.ts";
 import type { CheckpointReason } from "../replica/ship/ship-types.ts";
 import type { ShipMetrics } from "../replica/ship/ship-config.ts";
 import { failoverParts } from "./failover-parts.ts";
+import { RecentMaximum } from "./recent-maximum.ts";
 
 const ROLES = ["Syncing", "Standby", "Promoting", "Primary", "Fencing", "Halted"] as const;
 
@@ -24,6 +25,10 @@ export interface MemberMetricsDeps {
   /** Undefined unless this is a primary that should protect acknowledged writes. */
   readonly protectsWrites: () => boolean | undefined;
   readonly wallMs: () => number;
+  /** 0: this member's settings allow no successor. */
+  readonly detectionMs: number;
+  /** `barrier.waitFor` is `Standby`. */
+  readonly wantsTails: boolean;
 }
 
 /** The metrics of a member. `make docs` writes docs/reference/metrics.md from them. */
@@ -102,6 +107,12 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     "Number of times this member moved diverged data to quarantine",
     [],
   );
+  readonly #drops = this.#counter(
+    "successor_drops_total",
+    "Number of times this member dropped its successor, also one that was stopped",
+    [],
+  );
+  readonly #grantAges = new RecentMaximum();
 
   constructor(version: string) {
     this.#gauge("build_info", "Always 1; the label has the version", ["version"]).set(
@@ -146,14 +157,12 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       [],
       (gauge) => gauge.set(status().ship?.retainedBytes ?? 0),
     );
-    this.#read(
+    this.#readIfKnown(
       "acknowledged_writes_durable",
       "1 if `durability: OnSync` or `OnReply` is proven on this primary, 0 if it is not in force; absent until a write was seen",
-      [],
-      (gauge) => {
+      () => {
         const isDurable = deps.protectsWrites();
-        if (isDurable === undefined) gauge.remove();
-        else gauge.set(isDurable ? 1 : 0);
+        return isDurable === undefined ? undefined : Number(isDurable);
       },
     );
     this.#read("snapshot_age_seconds", "Time since this primary's last checkpoint", [], (gauge) => {
@@ -177,6 +186,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       if (halt !== undefined) gauge.set({ reason: halt.reason }, 1);
     });
     this.#watchLease(deps);
+    this.#watchSuccessor(deps);
     this.#watchVerification(deps);
     this.#watchOutput();
     this.#readCounter(
@@ -197,6 +207,46 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       "1 while this primary can't renew its Kubernetes Lease, and only the log keeps it alive",
       [],
       (gauge) => gauge.set(Number(status().isWithoutLease)),
+    );
+  }
+
+  #watchSuccessor({ status, wallMs, detectionMs, wantsTails }: MemberMetricsDeps): void {
+    const onPrimary = (value: boolean): number | undefined =>
+      status().role.role === "Primary" ? Number(value) : undefined;
+    this.#readIfKnown(
+      "has_successor",
+      "1 if this primary has a successor, 0 if not; absent if its settings allow none",
+      () => (detectionMs > 0 ? onPrimary(status().successor?.member !== undefined) : undefined),
+    );
+    this.#readIfKnown(
+      "successor_has_tails",
+      "1 if this primary's barriers wait for the tails, 0 if for the bucket; only with `waitFor: Standby`",
+      () => (wantsTails ? onPrimary(status().successor?.hasTails === true) : undefined),
+    );
+    this.#readIfKnown(
+      "grant_age_max_seconds",
+      "Greatest age of the successor's grant in the last 1 to 2 minutes; at 2/3 of the detection time the master is killed",
+      () => this.#grantAges.at(wallMs()),
+    );
+    this.#readIfKnown(
+      "failover_detection_seconds",
+      "`failover.detection`; absent if the settings allow no successor",
+      () => (detectionMs > 0 ? detectionMs / 1000 : undefined),
+    );
+    this.#readIfKnown(
+      "waiting_for_tails",
+      "1 while this standby can't take over, because acknowledged writes may be only in the tails",
+      () => Number(status().successor?.waitsFor !== undefined),
+    );
+    this.#read(
+      "successor_problem",
+      "1 while the status shows this reason for a missing successor or missing tails",
+      ["reason"],
+      (gauge) => {
+        gauge.reset();
+        const reason = status().successor?.problem?.reason;
+        if (reason !== undefined) gauge.set({ reason }, 1);
+      },
     );
   }
 
@@ -302,6 +352,14 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     for (const [part, ms] of failoverParts(record)) this.#failoverSeconds.set({ part }, ms / 1000);
   }
 
+  grantAged(ageMs: number, wallMs: number): void {
+    this.#grantAges.add(Math.round(ageMs) / 1000, wallMs);
+  }
+
+  successorDropped(): void {
+    this.#drops.inc();
+  }
+
   quarantined(): void {
     this.#quarantines.inc();
   }
@@ -357,6 +415,14 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       collect: () => collect(gauge),
     });
     this.registry.registerMetric(gauge);
+  }
+
+  #readIfKnown(name: string, help: string, read: () => number | undefined): void {
+    this.#read(name, help, [], (gauge) => {
+      const value = read();
+      if (value === undefined) gauge.remove();
+      else gauge.set(value);
+    });
   }
 
   #readCounter(name: string, help: string, value: () => number): void {

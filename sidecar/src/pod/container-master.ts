@@ -39,6 +39,11 @@ const stopCheckIntervalMs = 20;
 /** Until the master opens its first database, which is part of every failover. */
 const openCheckIntervalMs = 50;
 const guardIntervalMs = 500;
+/**
+ * While a known process of the master lives. Reading /proc/locks blocks for a grace period of the
+ * kernel's RCU, and a directory that has changed is listed again.
+ */
+const holdersIntervalMs = 1000;
 
 /** The kernel reports exit codes only to the parent process, which is not this one. */
 const unknownExit: MasterExit = { code: undefined, signal: undefined };
@@ -46,6 +51,8 @@ const unknownExit: MasterExit = { code: undefined, signal: undefined };
 interface Run {
   /** All processes of the containers that hold a `LOCK`; empty until one does. */
   processes: readonly ProcessInfo[];
+  /** When the holders of the `LOCK` files are checked again. */
+  holdersDueMs: number;
   readonly exit: PromiseWithResolvers<MasterExit>;
 }
 
@@ -62,6 +69,8 @@ export class ContainerMaster implements Master {
   #lastProcesses: readonly ProcessInfo[] = [];
   /** A start that awaits the watchdog must not open anything if a stop came in the meantime. */
   #stopCount = 0;
+  /** A start awaits the watchdog. */
+  #isStarting = false;
   /** No process of the master is left, and none may open a database. */
   #isIdle = false;
 
@@ -88,11 +97,14 @@ export class ContainerMaster implements Master {
     const stopCount = this.#stopCount;
     const deadlineMs = clock.monotonicMs() + leaseMs;
     watchdog.extend(deadlineMs);
+    this.#isStarting = true;
     try {
       await watchdog.acknowledged(deadlineMs);
     } catch (error) {
       if (this.#stopCount === stopCount) watchdog.masterStopped();
       throw error;
+    } finally {
+      if (this.#stopCount === stopCount) this.#isStarting = false;
     }
     if (this.#stopCount !== stopCount) {
       throw new MetaMasterError(
@@ -103,14 +115,14 @@ export class ContainerMaster implements Master {
     }
     this.#isIdle = false;
     lockout.release();
-    const run: Run = { processes: [], exit: Promise.withResolvers<MasterExit>() };
+    const run: Run = { processes: [], holdersDueMs: 0, exit: Promise.withResolvers() };
     this.#run = run;
     gate.open();
     void this.#watch(run);
   }
 
   extend(fromMs: number, leaseMs: number): void {
-    if (this.#run === undefined) return;
+    if (this.#run === undefined && !this.#isStarting) return;
     this.#deps.watchdog.extend(fromMs + leaseMs);
   }
 
@@ -207,6 +219,7 @@ export class ContainerMaster implements Master {
   #lockOut(): boolean {
     const { lockout, gate, hold } = this.#deps;
     this.#stopCount += 1;
+    this.#isStarting = false;
     gate.close();
     // Released processes may not have opened a database yet.
     if (hold !== undefined) this.#lastProcesses = [...this.#lastProcesses, ...hold.released];
@@ -265,8 +278,10 @@ export class ContainerMaster implements Master {
 
   /** True once the master has ended. */
   #check(run: Run): boolean {
-    const { lockout, table } = this.#deps;
+    const { clock, lockout, table } = this.#deps;
     const living = stillRunning(run.processes, table.all());
+    if (living.length > 0 && clock.monotonicMs() < run.holdersDueMs) return false;
+    run.holdersDueMs = clock.monotonicMs() + holdersIntervalMs;
     const known = new Set(living.map(({ pid }) => pid));
     const opened = lockout.holders().filter(({ pid }) => !known.has(pid));
     if (opened.length > 0) {

@@ -69,9 +69,9 @@ export class WatchdogClient {
     this.#onPeer = onPeer;
   }
 
-  /** Monotonic ms: the last deadline that the watchdog acknowledged. */
+  /** Monotonic ms: the last deadline that the watchdog acknowledged, or an earlier one since. */
   get untilMs(): number {
-    return this.#untilMs;
+    return Math.min(this.#untilMs, this.#wantedMs ?? -Infinity);
   }
 
   /**
@@ -118,8 +118,9 @@ export class WatchdogClient {
     }
   }
 
-  /** Lets the master run until then (monotonic ms), once the watchdog acknowledges it. */
+  /** Monotonic ms. A later deadline counts once it is acknowledged, an earlier one at once. */
   extend(deadlineMs: number): void {
+    if (deadlineMs === this.#wantedMs) return;
     this.connect();
     this.#hasState = true;
     this.#wantedMs = deadlineMs;
@@ -135,12 +136,12 @@ export class WatchdogClient {
   }
 
   /**
-   * Resolves once a deadline at least as late is acknowledged, or the master was stopped in the
-   * meantime. Rejects with `WatchdogUnavailable` if the watchdog does not answer.
+   * Resolves once a deadline at least as late or the last one is acknowledged, or the master was
+   * stopped in the meantime. Rejects with `WatchdogUnavailable` if the watchdog does not answer.
    */
   async acknowledged(deadlineMs: number): Promise<void> {
     const isAcknowledged = (): boolean =>
-      this.#wantedMs === undefined || this.#untilMs >= deadlineMs;
+      this.#wantedMs === undefined || this.#untilMs >= Math.min(deadlineMs, this.#wantedMs);
     if (isAcknowledged()) return;
     const timeoutError = (): Error => this.#unavailable();
     await withDeadline(

@@ -147,12 +147,38 @@ test("the master is killed and locked out at the acknowledged deadline", async (
   const child = await master();
   const deadlineMs = clock.monotonicMs() + SHORT_MS;
   client.extend(deadlineMs);
-  await until("the deadline is acknowledged", () => client.untilMs === deadlineMs);
+  expect(client.untilMs).toBe(deadlineMs);
   expect(isDead(child)).toBe(false);
   await until("it is killed", () => isDead(child));
   expect(clock.monotonicMs()).toBeGreaterThan(deadlineMs - 100);
   expect(isLockedOut()).toBe(true);
   expect(errors.join()).toContain("did not extend the lease in time");
+});
+
+test("a watchdog that has stalled reads all waiting deadlines before it kills", async () => {
+  const { suspend } = await start();
+  const client = sidecar();
+  const firstMs = clock.monotonicMs() + LONG_MS;
+  client.extend(firstMs);
+  await client.acknowledged(firstMs);
+  const child = await master();
+  for (let ms = 100; ms <= 2000; ms += 100) client.extend(firstMs + ms);
+  client.extend(firstMs + 2 * LONG_MS);
+  suspend(2 * LONG_MS);
+  await client.acknowledged(firstMs + 2 * LONG_MS);
+  await clock.sleep(50);
+  expect([isDead(child), isLockedOut()]).toEqual([false, false]);
+});
+
+test("a start waits for no deadline that was taken back", async () => {
+  const client = sidecar();
+  const laterMs = clock.monotonicMs() + 2 * LONG_MS;
+  client.extend(laterMs);
+  const acknowledged = client.acknowledged(laterMs);
+  client.extend(laterMs - LONG_MS);
+  await start();
+  await acknowledged;
+  expect(client.untilMs).toBe(laterMs - LONG_MS);
 });
 
 test("after a suspension that lasts past the deadline the master is killed at once", async () => {

@@ -1,4 +1,4 @@
-import { clearTimeout, setTimeout } from "node:timers";
+import { clearTimeout, setImmediate, setTimeout } from "node:timers";
 import type { Duplex } from "node:stream";
 import { lockOutAndKill, masterProcesses } from "./container-kill.ts";
 import { readLines } from "./socket-lines.ts";
@@ -46,6 +46,7 @@ export class Watchdog {
   #mayBeOpen = false;
   #mayExit = false;
   #timer: NodeJS.Timeout | undefined;
+  #isReadingBeforeKill = false;
 
   constructor(deps: WatchdogDeps) {
     this.#deps = deps;
@@ -110,7 +111,8 @@ export class Watchdog {
     this.#check();
   }
 
-  #check(): void {
+  /** `readUntil`: every message that was sent before this uptime has been read. */
+  #check(readUntil = -Infinity): void {
     clearTimeout(this.#timer);
     const leftMs =
       this.#sidecar === undefined
@@ -121,6 +123,7 @@ export class Watchdog {
         this.#timer = setTimeout(() => this.#check(), Math.min(leftMs, timerMsMax));
       return;
     }
+    if (this.#sidecar !== undefined && this.#deadline > readUntil) return this.#readBeforeKill();
     const isGone = this.#killMaster();
     if (isGone && this.#mayExit && this.#connections.size === 0) {
       this.#deps.exit();
@@ -129,6 +132,20 @@ export class Watchdog {
     // A kubelet restarts containers, so this repeats until a sidecar sends the next message.
     const isIdle = isGone && this.#sidecar === undefined;
     this.#timer = setTimeout(() => this.#check(), isIdle ? idleCheckIntervalMs : checkIntervalMs);
+  }
+
+  /** After a stall of this process, a later deadline may wait in the socket. */
+  #readBeforeKill(): void {
+    if (this.#isReadingBeforeKill) return;
+    this.#isReadingBeforeKill = true;
+    const uptime = this.#deps.uptime();
+    // The event loop polls the sockets between the two.
+    setImmediate(() =>
+      setImmediate(() => {
+        this.#isReadingBeforeKill = false;
+        this.#check(uptime);
+      }),
+    );
   }
 
   /** True if no process of the master is left. */

@@ -11,6 +11,14 @@ export interface FileChanges {
   readonly unsynced: number;
 }
 
+/** A master that has listened for this many samples has finished its start. */
+const STARTED_SAMPLES = 5;
+
+export interface Traffic {
+  readonly isListening: boolean;
+  readonly hasClients: boolean;
+}
+
 /** Counts how often each file changes, and how often a sync follows at once. */
 export class FileActivity {
   #previous: Survey;
@@ -21,6 +29,8 @@ export class FileActivity {
   #earlierVersions = new Set<string>();
   /** Names that had changed at the last sample and were not synced yet. */
   #pending: string[] = [];
+  #listeningSamples = 0;
+  #hadClients = false;
 
   constructor(first: Survey) {
     this.#previous = first;
@@ -30,19 +40,29 @@ export class FileActivity {
     return [...this.#counts].map(([path, counts]) => ({ path, ...counts }));
   }
 
-  /** Forgets the changes so far, such as those of the master's start. */
-  reset(): void {
-    this.#counts.clear();
-    this.#pending = [];
-  }
-
   /** `version`: that of the survey. With it a file counts as synced after a rename, too. */
   synced(path: string, version: string | undefined): void {
     this.#synced.add(nameOf(path));
     if (version !== undefined) this.#syncedVersions.add(version);
   }
 
-  sample(entries: Survey): void {
+  /** What a master writes before its first client is no answer to one, and is forgotten. */
+  sample(entries: Survey, { isListening, hasClients }: Traffic): void {
+    const isFirst = hasClients && !this.#hadClients;
+    if (isFirst) this.#reset();
+    this.#compare(entries);
+    // This sample may have both the first request and the end of the master's start.
+    if (isFirst && this.#listeningSamples < STARTED_SAMPLES) this.#reset();
+    this.#hadClients = hasClients;
+    if (isListening) this.#listeningSamples++;
+  }
+
+  #reset(): void {
+    this.#counts.clear();
+    this.#pending = [];
+  }
+
+  #compare(entries: Survey): void {
     for (const name of this.#pending) this.#count(name, this.#synced.has(name));
     const databases = databasesIn(entries);
     const changed = new Map<string, boolean>();

@@ -34,6 +34,8 @@ export class PrivateRoot {
   /** Only there may an overlay hide the mounts below its directory. */
   readonly #isPrivileged = /^\s*0\s+0\s+4294967295\s*$/.test(readProcFile("/proc/self/uid_map"));
   readonly #overlays: Overlay[] = [];
+  /** The versions of the files that `enter` itself has copied into an overlay. */
+  #mirrored: ReadonlyMap<string, string> = new Map();
 
   /** `stage`: an empty directory. */
   constructor(stage: string) {
@@ -59,14 +61,21 @@ export class PrivateRoot {
     process.chdir("/");
     run("umount", ["--lazy", "/dev/.old"]);
     process.chdir(cwd);
+    this.#mirrored = new Map(this.#upperFiles());
   }
 
   /** The files that were created or changed since `enter`, except in the data directory. */
   written(): string[] {
+    return this.#upperFiles().flatMap(([path, version]) =>
+      this.#mirrored.get(path) === version ? [] : [path],
+    );
+  }
+
+  #upperFiles(): (readonly [path: string, version: string])[] {
     return this.#overlays.flatMap(({ directory, upper }) =>
       [...survey(`/proc/self/fd/${upper}`)]
         .filter(([, { kind }]) => kind === "file")
-        .map(([path]) => join(directory, path)),
+        .map(([path, { version }]) => [join(directory, path), version] as const),
     );
   }
 

@@ -11,6 +11,9 @@ type Settings = Readonly<Record<string, unknown>>;
 const COMMENT_COLUMNS = 94;
 /** Settings that have the same name and form in a resource. */
 const IN_SPEC = ["durability", "exclude", "health"];
+const PEER_HINT =
+  "For a failover in about 2 s instead of 15 s, give each member the address at which the others reach it:";
+const PEER_EXAMPLE = " peer:\n   address: 10.0.0.5:8399";
 
 export interface Proposal {
   /** What the user has given. It wins over what was observed. */
@@ -40,6 +43,7 @@ function settingsOf({ given, observation, recommendation, proxies }: Proposal): 
 function commentsOf({ recommendation: { reason, risks } }: Proposal): Record<string, string[]> {
   return {
     member: ["Each member needs a name of its own. Without this line it is the host name."],
+    peer: ["Change `address` on each machine, to the one under which the others reach it."],
     dataDirectory: ["Everything in it is replicated, unless it is in `exclude`."],
     durability: [reason, ...risks.map((risk) => `NOT PROTECTED: ${risk}`)],
     proxy: ["Clients must connect to `listen`. Those that connect to `master` are not protected."],
@@ -54,6 +58,7 @@ export function configText(proposal: Proposal): string {
     "Written by `metamaster init`. Copy it to each machine, and run `metamaster run -- COMMAND`.",
     "`metamaster config explain` shows all other settings.",
   ]);
+  if (!("peer" in proposal.given)) document.comment = `${comment([PEER_HINT])}\n${PEER_EXAMPLE}`;
   annotate(document.contents, commentsOf(proposal), proposal);
   return document.toString({ lineWidth: 0 });
 }

@@ -1,3 +1,4 @@
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { join, relative, dirname } from "node:path";
 import { withDeadline } from "../base/concurrency/deadline.ts";
@@ -22,7 +23,7 @@ const clock = new SystemClock();
 const report = (_fields: object, message: string): void => standardError.write(`${message}\n`);
 const logger: Logger = { debug: () => undefined, info: report, warn: report, error: report };
 
-type Outcome = Pick<RehearsalResult, "failure" | "opened" | "health" | "seconds">;
+type Outcome = Pick<RehearsalResult, "failure" | "checkFailure" | "opened" | "health" | "seconds">;
 
 async function untilServing(master: Master, request: RehearsalRequest): Promise<Outcome> {
   const { dataDirectory, databases, healthTimeoutMs, startupTimeoutMs } = request;
@@ -54,6 +55,24 @@ async function untilServing(master: Master, request: RehearsalRequest): Promise<
   }
 }
 
+async function runCheck(
+  master: Master,
+  { check }: RehearsalRequest,
+  serving: Outcome,
+): Promise<Outcome> {
+  if (check === undefined || serving.failure !== undefined) return serving;
+  // Standard output is for the report.
+  const child = spawn("/bin/sh", ["-c", check], { stdio: ["ignore", 2, 2] });
+  const failure = await Promise.race([
+    once(child, "exit").then(([code, signal]) => {
+      const how = code === null ? `was ended by ${signal}` : `exited with code ${code}`;
+      return code === 0 ? {} : { checkFailure: how };
+    }),
+    master.exited().then((end) => ({ failure: `during the check it ${exitText(end)}` })),
+  ]);
+  return { ...serving, ...failure };
+}
+
 async function answer(request: RehearsalRequest): Promise<RehearsalAnswer> {
   if (process.pid !== 1) return { refusal: "it has no PID namespace of its own" };
   const root = new PrivateRoot(request.stage);
@@ -69,6 +88,7 @@ async function answer(request: RehearsalRequest): Promise<RehearsalAnswer> {
   const outcome = await trial
     .start()
     .then(() => untilServing(trial.master, request))
+    .then((serving) => runCheck(trial.master, request, serving))
     .catch((error: unknown) => ({ failure: messageOf(error), opened: [], health: "", seconds: 0 }));
   await trial.stop(0, AbortSignal.abort());
   return { result: { ...outcome, writtenOutside: root.written(), hidden: root.hidden } };

@@ -18,6 +18,8 @@ export interface RehearsalConfig {
   /** Relative to the data directory. */
   readonly databases: readonly string[];
   readonly health: HealthCheck;
+  /** A shell command that runs once the master is healthy. */
+  readonly check?: string | undefined;
   readonly healthTimeoutMs: number;
   readonly startupTimeoutMs: number;
 }
@@ -29,6 +31,8 @@ export interface RehearsalRequest extends RehearsalConfig {
 export interface RehearsalResult {
   /** Undefined: the master had a database of the copy open while its health check succeeded. */
   readonly failure?: string | undefined;
+  /** How the user's check has failed while the master was serving. */
+  readonly checkFailure?: string | undefined;
   /** The databases whose `LOCK` the master held. */
   readonly opened: readonly string[];
   /** The last answer of the health check. */

@@ -143,15 +143,12 @@ class Watch {
 
   async sample(): Promise<void> {
     const pids = livingMembers(this.#trial.master.pid ?? -1);
-    const hadClients = this.#listeners.hasClients;
     this.#listeners.sample(new Set(pids.flatMap(socketsOf)));
     for (const pid of pids) await this.#sampleOpenFiles(pid);
     this.#entries = survey(this.#config.dataDirectory);
-    this.#activity.sample(this.#entries);
-    // What a master writes before its first client is no answer to one.
-    if (this.#listeners.hasClients && !hadClients) this.#activity.reset();
-    for (const port of this.#listeners.ports)
-      this.#note(`The master listens on ${localAddress(port)}.`);
+    const { ports, hasClients } = this.#listeners;
+    this.#activity.sample(this.#entries, { isListening: ports.length > 0, hasClients });
+    for (const port of ports) this.#note(`The master listens on ${localAddress(port)}.`);
     const enough = "Writes are arriving. Continue until you have sent each kind of write.";
     if (!this.#notes.has(enough) && hasTraffic(this.#behavior(this.#exclusions())))
       this.#note(enough);

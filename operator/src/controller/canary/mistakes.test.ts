@@ -36,6 +36,7 @@ const withoutPods: Readonly<Record<string, string>> = {
   primaryEviction: "It matters only in a drain.",
   deletionPolicy: "It matters only after a deletion.",
   serviceAccount: "Running pods keep their identity. docs/limits.md has the rest.",
+  backup: "Only its Jobs use it, and they only read the main bucket.",
   inheritedMetadata: "The operator's own labels take precedence.",
 };
 

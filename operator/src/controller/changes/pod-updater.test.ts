@@ -81,3 +81,15 @@ test("a new setting is done only when the member reports it", () => {
   const waiting = { ...cluster, status: { conditions: [{ reason: "Reloading" }] } };
   expect(pendingReload(waiting as MetaMasterCluster, [memberOf(spec)])).toMatch(/doesn't answer/);
 });
+
+test("a pod gets the zone of its node once", async () => {
+  const patches: (V1ObjectMeta | undefined)[] = [];
+  const patch = async (_pod: unknown, { metadata }: { metadata?: V1ObjectMeta }): Promise<void> =>
+    void patches.push(metadata);
+  const updater = new PodUpdater({ writer: { patch }, clock: new ManualClock() });
+  const member = memberOf({}, { zone: "east" });
+  await updater.update([member], setOf({}));
+  Object.assign(member.pod.metadata?.labels ?? {}, patches[0]?.labels);
+  await updater.update([member], setOf({}));
+  expect(patches).toMatchObject([{ labels: { "topology.kubernetes.io/zone": "east" } }]);
+});

@@ -1,6 +1,6 @@
 import type { V1Pod, V1StatefulSet } from "@kubernetes/client-node";
 import type { Clock } from "../../../../sidecar/src/base/clock.ts";
-import { TEMPLATE_ANNOTATION } from "../../base/labels.ts";
+import { TEMPLATE_ANNOTATION, ZONE_LABEL } from "../../base/labels.ts";
 import { nameOf } from "../../base/object.ts";
 import { apiMessage, statusCodeOf } from "../../kube/api-errors.ts";
 import type { Writer } from "../../kube/writer.ts";
@@ -22,7 +22,10 @@ function revisionOf({ metadata }: V1Pod, set: V1StatefulSet): string | undefined
   return own !== undefined && isSame ? set.status?.updateRevision : undefined;
 }
 
-/** Gives running pods the settings, labels and annotations of their StatefulSet's template. */
+/**
+ * Gives running pods the settings, labels and annotations of their StatefulSet's template, and
+ * their zone.
+ */
 export class PodUpdater {
   readonly #deps: PodUpdaterDeps;
   #failure: { readonly message: string; readonly atMs: number } | undefined;
@@ -37,8 +40,9 @@ export class PodUpdater {
     set: V1StatefulSet | undefined,
   ): Promise<string | undefined> {
     const { writer, clock } = this.#deps;
-    const patches = members.flatMap(({ pod, deleting }) => {
-      const patch = set && !deleting ? patchOf(pod, set) : undefined;
+    const patches = members.flatMap((member) => {
+      const { pod, deleting } = member;
+      const patch = set && !deleting ? patchOf(member, set) : undefined;
       return patch === undefined ? [] : [{ pod, patch }];
     });
     const atMs = clock.monotonicMs();
@@ -61,7 +65,10 @@ export class PodUpdater {
   }
 }
 
-function patchOf(pod: V1Pod, set: V1StatefulSet): { readonly metadata: object } | undefined {
+function patchOf(
+  { pod, zone }: Member,
+  set: V1StatefulSet,
+): { readonly metadata: object } | undefined {
   const { metadata = {} } = pod;
   if (metadata.annotations?.[TEMPLATE_ANNOTATION] === undefined) return undefined;
   const template = set.spec?.template.metadata ?? {};
@@ -71,6 +78,8 @@ function patchOf(pod: V1Pod, set: V1StatefulSet): { readonly metadata: object } 
   const isBehind = revision !== undefined && revision !== metadata.labels?.[REVISION_LABEL];
   const labels = {
     ...liveChanges("labels", metadata, template),
+    // The sidecar reads its zone here. A label of the user stays, or two patches would alternate.
+    ...(zone === undefined || ZONE_LABEL in (metadata.labels ?? {}) ? {} : { [ZONE_LABEL]: zone }),
     ...(isBehind ? { [REVISION_LABEL]: revision } : {}),
   };
   const annotations = liveChanges("annotations", metadata, template);

@@ -1,6 +1,6 @@
 import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
 import { primaryOf, type Member } from "../../members/member.ts";
-import { CA_DIRECTORY, CREDENTIALS_DIRECTORY } from "../../objects/sidecar-config.ts";
+import { CA_DIRECTORY, CREDENTIALS_DIRECTORY } from "../../objects/stores/store-access.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import type { ConditionValue } from "./condition.ts";
 import { explain, reportsError, sentences } from "./member-text.ts";

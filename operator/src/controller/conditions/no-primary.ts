@@ -1,6 +1,7 @@
 import type { Member } from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { explain, reportsError, roleText, sentences } from "./member-text.ts";
+import { keepVolumes } from "./successor-ready.ts";
 
 /** Explains one member only: what keeps all from becoming primary is often the same long error. */
 export function explainNoPrimary(state: ClusterState): string {
@@ -20,6 +21,7 @@ export function explainNoPrimary(state: ClusterState): string {
   const roles = members.map(({ name, role }) => `${name} ${roleText(role)}`).join(", ");
   return sentences([
     `There is no primary: ${roles}`,
+    ...keepVolumes(state),
     `${member.name}: ${explain(member)}`,
     ...creationError(state),
   ]);

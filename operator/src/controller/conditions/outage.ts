@@ -15,9 +15,13 @@ import { bucketReachable } from "./bucket-reachable.ts";
 import type { ConditionValue } from "./condition.ts";
 import { describeMember, describeUnreachablePrimary, explain, sentences } from "./member-text.ts";
 import { explainNoPrimary } from "./no-primary.ts";
+import { waitingForTails } from "./successor-ready.ts";
 import { isSwitchingOver } from "./switching-over.ts";
 
 type Outage = ConditionValue<"Ready">;
+
+/** With `barrier.waitFor: Standby`, barriers succeed for so long without the bucket. */
+const TAILS_SECONDS = 10;
 
 /**
  * Why a write of a client that connects to the Service now would fail, or may fail. `Ready`, the
@@ -33,6 +37,8 @@ type Outage = ConditionValue<"Ready">;
  * The status is False if a step is known to fail, and otherwise Unknown.
  */
 export function outageOf(state: ClusterState): Outage | undefined {
+  const waiting = waitingForTails(state);
+  if (waiting !== undefined) return waiting;
   const primary = primaryOf(state.members);
   const outage =
     primary === undefined
@@ -177,10 +183,13 @@ function bucketOutage(state: ClusterState, primary: Member): Outage | undefined 
   const bucket = bucketReachable(state);
   const error = bucket.status === "False" ? bucket.message : report?.ship?.lastError;
   if (error === undefined) return undefined;
-  const isBlocked = acknowledgedWritesDurable(state).status === "True";
-  const effect = isBlocked
-    ? "so none is acknowledged"
+  const mayUseTails =
+    report?.successor?.hasTails === true && (report.ship?.durableLagSeconds ?? 0) < TAILS_SECONDS;
+  const isBlocked = !mayUseTails && acknowledgedWritesDurable(state).status === "True";
+  const failing = mayUseTails
+    ? `so barriers fail after at most ${TAILS_SECONDS} s`
     : "so barriers fail, and other writes can be lost";
+  const effect = isBlocked ? "so none is acknowledged" : failing;
   return {
     status: isBlocked ? "False" : "Unknown",
     reason: "WritesNotDurable",

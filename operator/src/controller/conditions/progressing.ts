@@ -15,6 +15,7 @@ const reasons = {
   SetReplicas: "Scaling",
   DeletePod: "Updating",
   MarkCanary: "Updating",
+  MarkVolume: "Updating",
 } as const;
 
 export function progressing(state: ClusterState): Value {

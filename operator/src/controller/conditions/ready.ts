@@ -10,6 +10,7 @@ import {
 } from "./member-text.ts";
 import { creationError, explainNoPrimary, isLedElsewhere } from "./no-primary.ts";
 import { closedPorts, outageOf } from "./outage.ts";
+import { keepVolumes, waitingForTails } from "./successor-ready.ts";
 
 /** A standby is ready when it can take over. */
 export function isReady(member: Member): boolean {
@@ -27,7 +28,7 @@ export function ready(state: ClusterState): ConditionValue<"Ready"> {
   const { members, replicas, specProblem } = state;
   if (specProblem !== undefined && members.length === 0)
     return { status: "False", reason: "SpecInvalid", message: specProblem.message };
-  if (replicas === 0) return scaledToZero(members);
+  if (replicas === 0) return scaledToZero(state);
   const outage = outageOf(state);
   if (outage !== undefined) return outage;
   const primary = primaryText(state);
@@ -55,9 +56,11 @@ function primaryText(state: ClusterState): string {
   return `${primary?.name} is primary${note}${local}`;
 }
 
-function scaledToZero(members: readonly Member[]): ConditionValue<"Ready"> {
+function scaledToZero(state: ClusterState): ConditionValue<"Ready"> {
+  const { members } = state;
   if (members.length === 0) {
-    const message = "No pod runs, because spec.replicas is 0. The data is in the bucket.";
+    const [where = "The data is in the bucket"] = keepVolumes(state);
+    const message = sentences(["No pod runs, because spec.replicas is 0", where]);
     return { status: "False", reason: "ScaledToZero", message };
   }
   const message = sentences(["Waiting for the members to stop", ...members.map(describeMember)]);
@@ -75,6 +78,8 @@ export function primaryElected(state: ClusterState): ConditionValue<"PrimaryElec
     const message = `${primary.name} is primary in epoch ${primary.report?.epoch ?? 0}.`;
     return { status: "True", reason: "Elected", message };
   }
+  const waiting = waitingForTails(state);
+  if (waiting !== undefined) return waiting;
   const unreachable = unreachablePrimary(members);
   if (unreachable !== undefined) {
     const message = describeUnreachablePrimary(unreachable);

@@ -4,7 +4,8 @@ import type { Catalog } from "./catalog.ts";
 export const appErrorCodes = {
   AddressInUse: {
     kind: "invalid",
-    meaning: "Another process uses the address in `http.address` or `proxy[N].listen`.",
+    meaning:
+      "Another process uses the address in `http.address`, `peer.address` or `proxy[N].listen`.",
     remedy: "Stop that process, or choose another port. Port 0 picks a free one.",
   },
   ConfigInvalid: {
@@ -76,6 +77,13 @@ export const appErrorCodes = {
     remedy:
       "Start it with `metamaster run` and this configuration. If it is running, check that it has the same `dataDirectory` and `http.address`.",
   },
+  MemoryLow: {
+    kind: "invalid",
+    meaning:
+      "A command of the kubectl plugin stopped, because the member's container has too little free memory.",
+    remedy:
+      "End other commands in this pod, or raise the memory limit of the container `metamaster`. Or run `metamaster` on another machine that can read the bucket.",
+  },
   NativeCodeMissing: {
     kind: "invalid",
     meaning:
@@ -90,6 +98,11 @@ export const appErrorCodes = {
     remedy:
       "Run it again and send writes for a few seconds, or choose yourself, as in --set durability=OnReply.",
   },
+  OutputFailed: {
+    kind: "invalid",
+    meaning: "A command can't write to its standard output, so the output is incomplete.",
+    remedy: "Check the free space of the file or device that the output goes to.",
+  },
   ProxyAddressInvalid: {
     kind: "invalid",
     meaning: "The member can't listen for clients on `proxy[N].listen`.",
@@ -97,7 +110,7 @@ export const appErrorCodes = {
   },
   RehearsalFailed: {
     kind: "invalid",
-    meaning: "The master did not open a restored copy, or was not healthy on it.",
+    meaning: "The master did not open a restored copy, was not healthy on it, or failed the check.",
     remedy:
       "A failover may fail in the same way. Read the master's output and the files that the copy lacks. In a rehearsal the master can't reach other services.",
   },
@@ -111,6 +124,11 @@ export const appErrorCodes = {
     kind: "invalid",
     meaning: "The directory to restore into is not empty.",
     remedy: "Give --to an empty or new directory.",
+  },
+  TooManyConsumers: {
+    kind: "transient",
+    meaning: "`metamaster changes --listen` already serves as many streams as it can.",
+    remedy: "Disconnect a consumer, or start another process on another port.",
   },
   Unexpected: {
     kind: "invalid",

@@ -103,4 +103,10 @@ export const formatErrorCodes = {
     meaning: "A write batch in a WAL has an operation that this version does not know.",
     remedy: "Upgrade MetaMaster.",
   },
+  WritePolicyUnsupported: {
+    kind: "invalid",
+    meaning: "The change stream can't show write-prepared or write-unprepared transactions.",
+    remedy:
+      "Use the write-committed policy, or select other databases with `--database`. Replication is not affected.",
+  },
 } satisfies Catalog;

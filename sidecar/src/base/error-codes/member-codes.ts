@@ -118,6 +118,11 @@ export const memberErrorCodes = {
     meaning: "This member is not the primary, so it can't make writes durable.",
     remedy: "Ask the primary. `metamaster status` names it.",
   },
+  PeerUnreachable: {
+    kind: "transient",
+    meaning: "A standby can't connect to the primary, so it can't be the successor.",
+    remedy: "Check the primary's `peer.address`, and that no firewall or NetworkPolicy blocks it.",
+  },
   PlatformUnsupported: {
     kind: "invalid",
     meaning: "This machine can't supervise a master.",
@@ -129,6 +134,17 @@ export const memberErrorCodes = {
       "A member claimed an epoch, but could not prepare its disk for the master within `health.startupTimeout`.",
     remedy:
       "Another member takes over if there is one. Check this member's disk and its connection to the bucket.",
+  },
+  ReleaseRefused: {
+    kind: "conflict",
+    meaning:
+      "`release --accept-loss` has changed nothing, because this member doesn't wait for tails.",
+    remedy: "Run it on a standby whose status names the members that it waits for.",
+  },
+  ReleaseUnconfirmed: {
+    kind: "transient",
+    meaning: "`release --accept-loss` has ended before the log showed its outcome.",
+    remedy: "Check the status. If the cluster still waits, run the command again.",
   },
   ResumeReasonMismatch: {
     kind: "invalid",
@@ -147,10 +163,42 @@ export const memberErrorCodes = {
     meaning: "Another switchover is running, or no standby answers that could take over.",
     remedy: "Try again when `metamaster status` shows no running switchover.",
   },
+  TailDamaged: {
+    kind: "corrupt",
+    meaning: "This member's tail may lack writes that were acknowledged with `waitFor: Standby`.",
+    remedy:
+      "Start the other member that has a tail. If its volume is lost too, run `metamaster release --accept-loss`.",
+  },
+  TailRefused: {
+    kind: "transient",
+    meaning: "This member's tail takes no more writes, so barriers wait for the bucket.",
+    remedy: "Check the disk, and that no program changes `.metamaster/tail`.",
+  },
   TermEnded: {
     kind: "fenced",
     meaning: "This member stopped being the primary before the request was done.",
     remedy: "Ask the new primary. Writes that were not confirmed may be lost.",
+  },
+  UndoFailed: {
+    kind: "transient",
+    meaning: "A restore in place has not taken effect. The cluster keeps all its writes.",
+    remedy: "Run the command again when `metamaster status` shows a primary.",
+  },
+  UndoRefused: {
+    kind: "conflict",
+    meaning: "A restore in place can't start with this target, or at this moment.",
+    remedy: "Run `metamaster restore --in-place` without --yes to see the current plan.",
+  },
+  UndoRepeated: {
+    kind: "conflict",
+    meaning: "The last restore in place had the same target, so it is not done a second time.",
+    remedy: "The error names the slot that takes it back, and the slot that repeats it.",
+  },
+  UndoUnconfirmed: {
+    kind: "transient",
+    meaning: "The log doesn't show yet whether a restore in place takes effect.",
+    remedy:
+      "Run the same command again. It never restores twice: if the first one has taken effect, it says so.",
   },
   WatchdogUnavailable: {
     kind: "transient",

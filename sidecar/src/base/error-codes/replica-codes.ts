@@ -43,6 +43,12 @@ export const replicaErrorCodes = {
     meaning: "The database changed too fast for a checkpoint.",
     remedy: "MetaMaster retries. It succeeds when the master compacts less.",
   },
+  CursorInvalid: {
+    kind: "invalid",
+    meaning: "A cursor of the change stream is malformed, or belongs to another log.",
+    remedy:
+      "Check `bucket.url`. If the cluster was created again, restore a new copy and continue at its cursor.",
+  },
   CutUnsettled: {
     kind: "transient",
     meaning: "The master's files changed too fast to read them at one point in time.",
@@ -137,7 +143,7 @@ export const replicaErrorCodes = {
     meaning:
       "A file on this disk is damaged, or the master has opened a database without writes that the log has.",
     remedy:
-      "MetaMaster repairs the files from the bucket. Check the disk, and whether another program changes the data directory.",
+      "MetaMaster repairs the files from the bucket. Unless the power has failed, check the disk, and whether another program changes the data directory.",
   },
   ManifestMissing: {
     kind: "corrupt",

@@ -38,6 +38,11 @@ export class ConnectionLimit {
     if (own?.delete(socket) === true) own.add(socket);
   }
 
+  /** The connection no longer counts, and is never closed from here. */
+  exempt(socket: Socket): void {
+    this.#remove(socket);
+  }
+
   closeAll(): void {
     for (const socket of this.#addresses.keys()) socket.destroy();
   }

@@ -1,6 +1,7 @@
 import { readSync, type BigIntStats } from "node:fs";
 import type { FileHandle as NativeHandle } from "node:fs/promises";
 import type { EntryKind, FileHandle, FileStat } from "../file-system.ts";
+import { inMainThread } from "./main-thread.ts";
 import { fileError } from "./node-file-errors.ts";
 
 /**
@@ -33,7 +34,9 @@ export class NodeFileHandle implements FileHandle {
 
   async #readSome(target: Uint8Array, position: number): Promise<number> {
     if (target.length <= SYNC_BYTES_MAX)
-      return readSync(this.#native.fd, target, 0, target.length, position);
+      return await inMainThread(() =>
+        readSync(this.#native.fd, target, 0, target.length, position),
+      );
     const { bytesRead } = await this.#native.read(target, 0, target.length, position);
     return bytesRead;
   }
@@ -52,8 +55,10 @@ export class NodeFileHandle implements FileHandle {
     return this.#try("truncate", () => this.#native.truncate(size));
   }
 
-  sync(): Promise<void> {
-    return this.#try("sync", () => this.#native.sync());
+  sync(what?: "Data"): Promise<void> {
+    return this.#try("sync", () =>
+      what === "Data" ? this.#native.datasync() : this.#native.sync(),
+    );
   }
 
   async stat(): Promise<FileStat> {

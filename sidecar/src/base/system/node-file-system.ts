@@ -10,6 +10,7 @@ import type {
   Owner,
   Watch,
 } from "../file-system.ts";
+import { inMainThread } from "./main-thread.ts";
 import { errnoOf, fileError, fileTooLarge, notAFile } from "./node-file-errors.ts";
 import { kindOf, NodeFileHandle, toStat } from "./node-file-handle.ts";
 import { NodeWatch } from "./node-watch.ts";
@@ -29,7 +30,9 @@ export class NodeFileSystem implements FileSystem {
    */
   async stat(path: string): Promise<FileStat | undefined> {
     try {
-      const found = lstatSync(path, { bigint: true, throwIfNoEntry: false });
+      const found = await inMainThread(() =>
+        lstatSync(path, { bigint: true, throwIfNoEntry: false }),
+      );
       return found === undefined ? undefined : toStat(found);
     } catch (error) {
       if (isAbsent(error)) return undefined;

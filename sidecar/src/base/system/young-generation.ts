@@ -4,7 +4,7 @@ import { runInNewContext } from "node:vm";
 /** Half of the 64 MiB after which V8 collects the whole heap. */
 const COLLECT_AFTER_BYTES = 32 * 1024 * 1024;
 
-type Collect = (options: { readonly type: "minor" }) => void;
+type Collect = (options: { readonly type: "minor" | "major" }) => void;
 
 let collect: Collect | undefined;
 let bytesSince = 0;
@@ -32,4 +32,14 @@ export function countReceivedBytes(bytes: number): void {
   bytesSince = 0;
   collect ??= exposed();
   collect({ type: "minor" });
+}
+
+/**
+ * Frees large buffers that were in use for too long to be young, if the process has more than
+ * `residentBytes`. V8 itself lets more than 100 MB of them pile up.
+ */
+export function collectAllAbove(residentBytes: number): void {
+  if (process.memoryUsage.rss() <= residentBytes) return;
+  collect ??= exposed();
+  collect({ type: "major" });
 }

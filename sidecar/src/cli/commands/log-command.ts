@@ -96,13 +96,15 @@ async function* listedSlots(
 }
 
 function summary({ header, operations, position, size }: ReadEntry): object {
-  const { epoch, kind, writer, wallTimeMs, more, sequences } = header;
+  const { epoch, kind, writer, by, successor, wallTimeMs, more, sequences } = header;
   return {
     slot: position.slot,
     chain: position.chain,
     epoch,
     kind,
     writer,
+    by,
+    successor: successor?.member,
     written: iso(wallTimeMs),
     size,
     operations: operations.length,
@@ -112,12 +114,13 @@ function summary({ header, operations, position, size }: ReadEntry): object {
 }
 
 function row({ header, operations, position, size }: ReadEntry): string[] {
-  const { epoch, kind, more, writer, wallTimeMs } = header;
+  const { epoch, kind, more, writer, by, successor, wallTimeMs } = header;
+  const shownKind = kind === "successor" ? `${kind} ${successor?.member ?? "none"}` : kind;
   return [
     String(position.slot),
     String(epoch),
-    more ? `${kind}+` : kind,
-    writer.member,
+    more ? `${kind}+` : shownKind,
+    by === undefined ? writer.member : `${by.member} for ${writer.member}`,
     iso(wallTimeMs),
     approximateSize(size),
     String(operations.length),
@@ -133,6 +136,8 @@ function entryText({ header, operations, position, size }: ReadEntry): string {
     `epoch     ${header.epoch}`,
     `kind      ${header.kind}${header.more ? ", continues in the next entry" : ""}`,
     `writer    ${header.writer.member} (${header.writer.nonce})`,
+    ...(header.by === undefined ? [] : [`by        ${header.by.member} (${header.by.nonce})`]),
+    `successor ${successorText(header.successor)}`,
     `settings  ${header.settings === undefined ? "-" : JSON.stringify(header.settings)}`,
     `written   ${iso(header.wallTimeMs)}`,
     `size      ${approximateSize(size)}`,
@@ -146,6 +151,13 @@ function entryText({ header, operations, position, size }: ReadEntry): string {
       ? [`  ... and ${operations.length - OPERATIONS_SHOWN} more; use --output json to see all`]
       : []),
   ].join("\n");
+}
+
+function successorText(successor: ReadEntry["header"]["successor"]): string {
+  if (successor === undefined) return "-";
+  const { member, detectionMs, tails } = successor;
+  const pieces = tails === undefined ? "no tails" : `tails, pieces in the log: ${tails.logged}`;
+  return `${member}, takes over after ${detectionMs} ms, ${pieces}`;
 }
 
 function sequencesText(sequences: ReadEntry["header"]["sequences"]): string {
@@ -171,6 +183,8 @@ function operationText(operation: Operation): string {
       return `${operation.type.padEnd(9)} ${operation.file}`;
     case "handover":
       return `handover  to ${["", "*"].includes(operation.to) ? "any member" : operation.to}, for ${operation.untilMs} ms`;
+    case "undo":
+      return `undo      to slot ${operation.slot}; slot ${operation.replaced} takes it back`;
     case "failure":
       return `failure   of the master on ${operation.member}, ${operation.terms} times: ${operation.reason}`;
     case "trim":

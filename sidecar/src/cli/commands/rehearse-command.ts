@@ -1,7 +1,8 @@
 import { mkdirSync, mkdtempSync, rmSync, statfsSync } from "node:fs";
 import { join, relative } from "node:path";
 import { healthCheck, layoutOf } from "../../app/layer-config.ts";
-import { openHistory, replicaDeps } from "../../app/open-history.ts";
+import { openRestoreSource } from "../../app/open-backups.ts";
+import { replicaDeps } from "../../app/open-history.ts";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { fileError } from "../../base/system/node-file-errors.ts";
 import type { LoadedConfig } from "../../config/load-config.ts";
@@ -25,12 +26,14 @@ const FREE_SHARE_MAX = 0.8;
 
 export interface RehearseOptions {
   readonly scratch: string;
+  readonly backup?: string;
+  readonly check?: string;
 }
 
 interface Report extends RehearsalResult {
   readonly slot: number;
   readonly databases: readonly string[];
-  /** Undefined: the primary doesn't run on this machine. */
+  /** Undefined for a backup, or if the primary doesn't run on this machine. */
   readonly missing: readonly MissingFile[] | undefined;
 }
 
@@ -40,6 +43,8 @@ export async function rehearseCommand(
   options: RehearseOptions,
 ): Promise<number> {
   const command = masterCommand(words, "metamaster rehearse");
+  if (options.check?.trim() === "")
+    throw new MetaMasterError("UsageInvalid", "--check is empty, so it would always succeed.");
   const { config } = await context.config();
   const { dataDirectory, member, cluster, exclude, health } = config;
   const before = survey(dataDirectory);
@@ -47,11 +52,12 @@ export async function rehearseCommand(
   try {
     const [copy, stage] = [join(scratch, "copy"), join(scratch, "stage")];
     mkdirSync(stage);
-    const { slot, databases } = await restoreNewest(context, config, copy);
+    const { slot, databases } = await restoreCopy(context, config, options.backup, copy);
     const restored = survey(copy);
-    const missing = (await isPrimaryHere(config))
-      ? missingFiles({ before, after: survey(dataDirectory), copy: restored, exclude })
-      : undefined;
+    const missing =
+      options.backup === undefined && (await isPrimaryHere(config))
+        ? missingFiles({ before, after: survey(dataDirectory), copy: restored, exclude })
+        : undefined;
     if (databases.length === 0) {
       throw new MetaMasterError("HistoryMissing", `${config.bucket.url} has no database yet.`, {
         hint: "Start the master with `metamaster run`, and wait for a checkpoint in `metamaster status`.",
@@ -70,18 +76,18 @@ export async function rehearseCommand(
         stage,
         databases,
         health: healthCheck(config),
+        check: options.check,
         healthTimeoutMs: health.timeout,
         startupTimeoutMs: health.startupTimeout,
       },
       context.signal,
     );
     const report: Report = { slot, databases, missing, ...result };
-    context.console.result(report, () => reportText(report, healthCheck(config).type !== "None"));
-    if (result.failure === undefined) return exitCodes.ok.code;
-    throw new MetaMasterError(
-      "RehearsalFailed",
-      `The master does not serve from the copy: ${result.failure}`,
+    context.console.result(report, () =>
+      reportText(report, options, healthCheck(config).type !== "None"),
     );
+    throwIfFailed(result);
+    return exitCodes.ok.code;
   } catch (error) {
     if (!context.signal.aborted) throw error;
     throw new MetaMasterError("Interrupted", messageOf(context.signal.reason), {
@@ -92,21 +98,35 @@ export async function rehearseCommand(
   }
 }
 
-async function restoreNewest(
+function throwIfFailed({ failure, checkFailure }: RehearsalResult): void {
+  if (failure !== undefined) {
+    const message = `The master does not serve from the copy: ${failure}`;
+    throw new MetaMasterError("RehearsalFailed", message);
+  }
+  if (checkFailure === undefined) return;
+  const message = `The master serves from the copy, but the check ${checkFailure}.`;
+  throw new MetaMasterError("RehearsalFailed", message, {
+    hint: "Read the check's output. It runs in /bin/sh and can reach only this master. If it is right, run it against the primary too.",
+  });
+}
+
+async function restoreCopy(
   context: CommandContext,
   config: Config,
+  selector: string | undefined,
   directory: string,
 ): Promise<Pick<Report, "slot" | "databases">> {
   const { system, logger, signal } = context;
   const progress = context.progress();
-  const history = await openHistory(config, system, logger, signal);
+  const wanted = { selector, target: { kind: "end" } } as const;
+  const { history, target } = await openRestoreSource(config, wanted, context, signal);
   try {
     const layout = { ...layoutOf(config), dataDirectory: directory };
     const replica = replicaDeps(history, layout, { system, logger, progress });
     const store = new StateStore(system.fs, replica.folders);
     const run = { member: config.member, nonce: "restore", bootId: "restore" };
     const deps = { replica, snapshots: history.snapshots, store, run };
-    const { image } = await restoreForMaster(deps, { kind: "end" }, signal);
+    const { image } = await restoreForMaster(deps, target, signal);
     const found = replica.layout.databasesOf(image.files);
     const databases = found.map(({ path }) => relative(directory, path) || ".");
     return { slot: image.position.slot, databases };
@@ -144,18 +164,25 @@ async function isPrimaryHere({ dataDirectory, http }: Config): Promise<boolean> 
   }
 }
 
-function reportText(report: Report, hasHealthCheck: boolean): string {
-  const { slot, databases, missing, opened, failure, seconds } = report;
+function reportText(
+  report: Report,
+  { backup, check }: RehearseOptions,
+  hasHealthCheck: boolean,
+): string {
+  const { slot, databases, missing, opened, failure, checkFailure, seconds } = report;
   const lacks = missing?.map(({ path, reason }) => `${path}: ${reason}`) ?? [
     "not compared, because the primary doesn't run on this machine",
   ];
+  const compared = lacks.length === 0 ? ["no file that the primary has"] : lacks;
   const start = `opened ${opened.length} of ${databases.length} databases in ${approximateDuration(seconds)}`;
+  const checked = checkFailure === undefined ? "exited with code 0" : `FAILED: ${checkFailure}`;
   return labelled([
-    ["restored", [`slot ${slot}`]],
-    ["copy lacks", lacks.length === 0 ? ["no file that the primary has"] : lacks],
+    ["restored", [`${backup === undefined ? "" : "the backup of "}slot ${slot}`]],
+    ["copy lacks", backup === undefined ? compared : []],
     ["master", [failure === undefined ? start : "FAILED"]],
     ["not opened", databases.filter((path) => !opened.includes(path))],
     ["health", [(hasHealthCheck && report.health) || "not checked"]],
+    ["check", check !== undefined && failure === undefined ? [checked] : []],
     ["outside", report.writtenOutside.map((path) => `${path}: written, but not replicated`)],
     ["not visible", failure === undefined ? [] : report.hidden],
   ]);

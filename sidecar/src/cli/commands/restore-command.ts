@@ -2,18 +2,23 @@ import { resolve } from "node:path";
 import { MetaMasterError } from "../../base/errors.ts";
 import { databaseName, databasePath } from "../../formats/database-name.ts";
 import { databaseNames } from "../../formats/image-state.ts";
+import { cursorOf } from "../../replica/changes/change-cursor.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { replayFrom, restoreForMaster } from "../../replica/restore/restore.ts";
 import { findReplayStart, type RestoreTarget } from "../../replica/restore/restore-target.ts";
+import { withUndos } from "../../replica/undo/sequence-target.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
-import { openHistory, replicaDeps } from "../../app/open-history.ts";
+import { openRestoreSource } from "../../app/open-backups.ts";
+import { replicaDeps } from "../../app/open-history.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
-import { readUnlessDamaged } from "../../log/log-positions.ts";
+import { wallTimeOf } from "../../log/log-positions.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import type { System } from "../../app/system.ts";
 import { approximateDuration, approximateSize } from "../../config/units.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
+import { newerWritesText } from "../newer-writes.ts";
+import { wallMsOf, type Moment } from "../option-parsers.ts";
 
 /** File systems create these. */
 const OF_FRESH_VOLUMES: ReadonlySet<string> = new Set(["lost+found", ".snapshot"]);
@@ -22,14 +27,18 @@ export interface RestoreOptions {
   readonly to: string;
   readonly slot?: number;
   readonly sequence?: { readonly database: string; readonly sequence: bigint };
-  readonly time?: number;
+  readonly time?: Moment;
+  readonly backup?: string;
 }
 
 export async function restoreCommand(
   context: CommandContext,
   options: RestoreOptions,
 ): Promise<number> {
-  const target = targetOf(options, context.system.clock.wallMs());
+  const wanted = {
+    selector: options.backup,
+    target: targetOf(options, context.system.clock.wallMs()),
+  };
   const { config } = await context.config();
   const { system, logger, signal } = context;
   const directory = resolve(options.to);
@@ -40,17 +49,20 @@ export async function restoreCommand(
   await checkTarget(directory, config.dataDirectory, store, system);
   const progress = context.progress();
   const startMs = system.clock.monotonicMs();
-  const history = await openHistory(config, system, logger, signal);
+  const { history, target } = await openRestoreSource(config, wanted, context, signal);
   try {
     const replica = replicaDeps(history, layout, { system, logger, progress });
     await checkDatabase(target, replica, history.snapshots, signal);
     const run = { member: config.member, nonce: "restore", bootId: "restore" };
     const { image, fetchedBytes, reusedBytes, logBytes } = await restoreForMaster(
       { replica, snapshots: history.snapshots, store, run },
-      target,
+      await withUndos({ replica, snapshots: history.snapshots }, target, signal),
       signal,
     );
-    const time = await timeOf(image.position.slot, replica, history.snapshots, signal);
+    const time =
+      target.kind === "backup"
+        ? new Date(target.snapshot.wallTimeMs).toISOString()
+        : await timeOf(image.position.slot, replica, history.snapshots, signal);
     // Without this state, a member that is started on the directory checks it against the log.
     await system.fs.removeTree(folders.root);
     const seconds = (system.clock.monotonicMs() - startMs) / 1000;
@@ -60,6 +72,7 @@ export async function restoreCommand(
     const result = {
       directory,
       position: image.position,
+      cursor: cursorOf(image.position),
       epoch: image.epoch,
       time,
       fetchedBytes,
@@ -73,8 +86,13 @@ export async function restoreCommand(
         `restored to slot ${image.position.slot} (epoch ${image.epoch}${time === undefined ? "" : `, ${time}`}) in ${approximateDuration(seconds)}: downloaded ${approximateSize(fetchedBytes + logBytes)}, reused ${approximateSize(reusedBytes)}`,
         ...databases.map(({ path, sequence }) => `  ${path}, up to sequence ${sequence ?? "-"}`),
         ...(databases.length === 0 ? ["  The log has no database at this slot."] : []),
+        `For later changes: metamaster changes --after ${result.cursor}`,
       ].join("\n"),
     );
+    if (target.kind === "end") {
+      const newer = await newerWritesText(replica.reader, image.position.slot, signal);
+      if (newer !== undefined) logger.warn({}, newer);
+    }
     const missing = config.databases.filter(
       (path) => !databases.some(({ name }) => name === databaseName(path)),
     );
@@ -88,17 +106,15 @@ export async function restoreCommand(
   }
 }
 
-/** When the slot was written, ISO 8601. The entry at a snapshot's slot may be trimmed. */
-async function timeOf(
+/** When the slot was written, ISO 8601. */
+export async function timeOf(
   slot: number,
   { reader }: ReplicaDeps,
   snapshots: SnapshotReader,
   signal: AbortSignal,
 ): Promise<string | undefined> {
   if (slot < 0) return undefined;
-  const entry = await readUnlessDamaged(reader, slot, signal);
-  const { wallTimeMs } =
-    (typeof entry === "object" ? entry.header : await snapshots.read(slot, signal)) ?? {};
+  const wallTimeMs = await wallTimeOf(reader, snapshots, slot, signal);
   return wallTimeMs === undefined ? undefined : new Date(wallTimeMs).toISOString();
 }
 
@@ -109,14 +125,22 @@ function notInLog(paths: readonly string[]): MetaMasterError {
   });
 }
 
-function targetOf({ slot, sequence, time }: RestoreOptions, nowMs: number): RestoreTarget {
-  const given = [slot, sequence, time].filter((each) => each !== undefined);
+export function targetOf(
+  { slot, sequence, time, backup }: Omit<RestoreOptions, "to">,
+  nowMs: number,
+): RestoreTarget {
+  const given = [slot, sequence, time, backup].filter((each) => each !== undefined);
   if (given.length > 1) {
-    throw new MetaMasterError("UsageInvalid", "--slot, --sequence and --time can't be combined.", {
-      hint: "Choose one of them, or none to restore the newest state.",
-    });
+    throw new MetaMasterError(
+      "UsageInvalid",
+      "--slot, --sequence, --time and --backup can't be combined.",
+      {
+        hint: "Choose one of them, or none to restore the newest state.",
+      },
+    );
   }
-  if (time !== undefined && time > nowMs) {
+  const wallMs = time && wallMsOf(time, nowMs);
+  if (wallMs !== undefined && wallMs > nowMs) {
     const now = new Date(nowMs).toISOString();
     throw new MetaMasterError("UsageInvalid", `--time is in the future: it is ${now} now.`, {
       hint: "Check its time zone, or leave it out to restore the newest state.",
@@ -124,7 +148,7 @@ function targetOf({ slot, sequence, time }: RestoreOptions, nowMs: number): Rest
   }
   if (slot !== undefined) return { kind: "slot", slot };
   if (sequence !== undefined) return { kind: "sequence", ...sequence };
-  return time === undefined ? { kind: "end" } : { kind: "time", wallMs: time };
+  return wallMs === undefined ? { kind: "end" } : { kind: "time", wallMs };
 }
 
 /** With an unknown database no entry would be beyond the target, and everything would be restored. */
@@ -162,6 +186,9 @@ async function checkTarget(
   if (stat.kind !== "directory") throw notEmpty(directory, "it is not a directory");
   const entries = (await fs.list(directory)).filter(({ name }) => !OF_FRESH_VOLUMES.has(name));
   if (entries.length === 0) return;
+  // Another member's directory is in the state `restoring` too, if that member crashed in a restore.
+  if ((await fs.stat(new LocalFolders(directory).tail)) !== undefined)
+    throw notEmpty(directory, "it has a member's tail, which may hold acknowledged writes");
   const found = await store.read();
   if (found.found === "state" && found.state.role === "restoring") return;
   throw notEmpty(directory, `it already contains ${entries[0]?.name ?? "files"}`);

@@ -53,6 +53,7 @@ test("a restore prints the time that it has reached, and refuses the future", as
     /slot \d+ \(epoch \d+, (\S+)\)/.exec((await restore("now")).text) ?? [];
   expect(time).toMatch(/Z$/);
   expect((await restore("then", "--time", time)).text).toContain(line);
+  expect((await restore("ago", "--time", "1ms")).text).toContain(line);
   expect(await restore("later", "--time", "2999-01-01T00:00Z")).toEqual({
     code: 2,
     text: expect.stringContaining("--time is in the future"),

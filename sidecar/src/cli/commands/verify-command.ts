@@ -13,6 +13,7 @@ import { memberEndpoint, MemberClient } from "../../http/member-client.ts";
 import { approximateSize } from "../../config/units.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
+import { newerWritesText } from "../newer-writes.ts";
 
 /** One damaged file starts a repair, which compares all files. */
 const REPORTED_FILES_MAX = 8;
@@ -46,6 +47,10 @@ export async function verifyCommand(
     context.console.result({ subject, deep, ...report, problems: problems.length }, () =>
       reportText(subject, report, problems.length, { deep, local, isReported }),
     );
+    const newer = local
+      ? undefined
+      : await newerWritesText(replica.reader, report.end.slot, signal);
+    if (newer !== undefined) logger.warn({}, newer);
     return problems.length === 0 ? exitCodes.ok.code : exitCodes.corrupt.code;
   } finally {
     progress.end();

@@ -5,6 +5,7 @@ import { Scheduler } from "../../../sim/environment/scheduler.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Position, WriterId } from "../../formats/entry.ts";
 import type { LogWriter } from "../../log/log-types.ts";
+import type { Grant } from "../deadlines.ts";
 import type { Election, LeadershipEnd } from "../election.ts";
 import { EpochWriter } from "../../member/epoch-writer.ts";
 import type { Contender, ElectionWorld } from "./election-contract.ts";
@@ -42,6 +43,7 @@ export class LogContender {
   ended: LeadershipEnd | undefined;
   wins = 0;
   mayRenew = true;
+  #grant: Grant | undefined;
   /** The longest lease that the watchdog got. */
   longestMs = 0;
   /** Resolves when the contender no longer stands. */
@@ -79,6 +81,13 @@ export class LogContender {
     if (!(this.#writer instanceof MemoryWriter)) throw new Error("it doesn't lead");
     const sentMs = this.#life.clock.monotonicMs() - agoMs;
     this.#writer.lastSentMs = sentMs;
+    this.election.durable();
+  }
+
+  /** Simulates a successor's answer to a ping of this moment. Undefined: it was dropped. */
+  granted(detectionMs: number | undefined): void {
+    const sentMs = this.#life.clock.monotonicMs();
+    this.#grant = detectionMs === undefined ? undefined : { sentMs, detectionMs };
     this.election.durable();
   }
 
@@ -139,6 +148,7 @@ export class LogContender {
       {
         writer: this.#epochWriter,
         mayRenew: () => this.mayRenew,
+        grant: () => this.#grant,
         extended: (fromMs, untilMs, deadMs) => {
           this.longestMs = Math.max(this.longestMs, deadMs - fromMs);
           this.provenUntilMs = untilMs - this.#life.bootMs;

@@ -74,7 +74,8 @@ function alwaysDependent(edit: VersionEdit, { state }: ClassifyContext): string 
   return undefined;
 }
 
-function dependentFiles(edit: VersionEdit, context: ClassifyContext): string | undefined {
+/** Why the files of an edit may have other rows than the WALs and the older files. */
+export function dependentFiles(edit: VersionEdit, context: ClassifyContext): string | undefined {
   const family = context.state.columnFamilies.get(edit.columnFamily);
   if (family === undefined) return `an edit of the unknown column family ${edit.columnFamily}`;
   if (edit.addedTables.length === 0) {
@@ -114,7 +115,8 @@ function dependentFlush(
   return undefined;
 }
 
-function comesFrom(output: AddedTable, inputs: readonly AddedTable[]): boolean {
+/** Can a compaction of `inputs` have written the table? */
+export function comesFrom(output: AddedTable, inputs: readonly AddedTable[]): boolean {
   if (inputs.some((input) => input.number === output.number)) return true;
   if (!inputs.some((input) => output.largestSequence <= input.largestSequence)) return false;
   // Before epoch numbers (RocksDB 7.9), only compactions delete and add tables.

@@ -52,6 +52,20 @@ class StubMember implements ServedMember {
     });
   }
 
+  undo(request: object): Promise<{ replaced: number; successor: string }> {
+    this.asked.push(request);
+    return Promise.resolve({ replaced: 9, successor: "beta" });
+  }
+
+  planLoss(): never {
+    throw new MetaMasterError("ReleaseRefused", "This member is the primary.");
+  }
+
+  acceptLoss(slot: number): Promise<{ at: number }> {
+    this.asked.push({ slot });
+    return Promise.resolve({ at: slot + 1 });
+  }
+
   resume(reason: string): void {
     if (reason !== "LogGap")
       throw new MetaMasterError("ResumeReasonMismatch", "another reason", {

@@ -24,7 +24,8 @@ export class DuplicateIdentityDetector {
 
   /** Throws `DuplicateIdentity`. */
   observe(entry: ReadEntry): void {
-    const { writer, slot } = entry.header;
+    const { slot, by, writer: ofEpoch } = entry.header;
+    const writer = by ?? ofEpoch;
     if (!this.#armed || writer.member !== this.#self.member) return;
     if (writer.nonce === this.#self.nonce || this.#earlier.has(writer.nonce)) return;
     const count = (this.#seen.get(writer.nonce) ?? 0) + 1;

@@ -42,6 +42,11 @@ export class FailedTerms {
     return this.#members;
   }
 
+  /** The last term has failed, and no member has claimed since. */
+  get isBetweenTerms(): boolean {
+    return this.#members.length > 0 && this.#claimedMs === Infinity;
+  }
+
   /** Entries come in order; the last one may come again. */
   observe({ header, operations }: ReadEntry, nowMs: number): void {
     if (nowMs - this.#claimedMs > this.#config.startMsMax) this.clear();

@@ -270,6 +270,7 @@ describe("a halt", () => {
       isWithoutLease: false,
       isCutOff: false,
       wantsHandover: false,
+      isVacant: () => false,
       isElectedHere: () => false,
       changed: new Notify(),
       observed: () => {},

@@ -83,6 +83,7 @@ export const haltCodes: Readonly<Partial<Record<ErrorCode, HaltCode>>> = {
   ClusterMissing: { reason: "ForeignCluster", clearedByRestart: false },
   ClusterCopied: { reason: "ForeignCluster", clearedByRestart: true },
   ClusterNameDiffers: { reason: "ForeignCluster", clearedByRestart: true },
+  BackupPrefixRefused: { reason: "ForeignCluster", clearedByRestart: true },
   ClusterDeleted: { reason: "ClusterDeleted", clearedByRestart: false },
   DuplicateIdentity: { reason: "DuplicateIdentity", clearedByRestart: false },
   LogGap: { reason: "LogGap", clearedByRestart: false },

@@ -8,6 +8,7 @@ import { handOverIfCutOff } from "../switchover/cut-off-primary.ts";
 import { ANY_STANDBY } from "../switchover/switchover-answers.ts";
 import { switchoverFailed, type PendingSwitchover } from "../switchover/switchover.ts";
 import type { Term } from "../term.ts";
+import { runUndo } from "../undo/run-undo.ts";
 
 const successorPollMs = 100;
 
@@ -16,10 +17,16 @@ type Event =
   | { readonly kind: "Failed"; readonly failure: MasterFailure }
   | { readonly kind: "Damaged"; readonly reason: string }
   | { readonly kind: "Stop" }
+  | { readonly kind: "Undo" }
   | { readonly kind: "Switchover"; readonly pending: PendingSwitchover };
 
 /** Runs the master from its first start in this epoch to the end of the term. */
 export async function runPrimary(context: MemberContext, term: Term): Promise<Next> {
+  // This member may have claimed only for an undo, because the master fails at every start.
+  if (context.memory.undos.waiting !== undefined) {
+    const next = await undo(context, term, async () => {});
+    if (next !== undefined) return next;
+  }
   const supervision = new Scope(term.signal);
   const failed = term.track(superviseMaster(context, term, supervision.signal));
   if (context.config.settings.election === "Lease")
@@ -63,11 +70,12 @@ async function nextEvent(
         kind: "Failed",
         failure: { reason, canShip: true, isCanary: true },
       })),
-      // These two reject only after another event has won the race.
+      // These reject only after another event has won the race.
       context.deps.damage
         .wait(signal)
         .then(({ message }): Event => ({ kind: "Damaged", reason: message })),
       context.switchovers.next(signal).then((pending): Event => ({ kind: "Switchover", pending })),
+      context.memory.undos.untilWaiting(signal).then((): Event => ({ kind: "Undo" })),
     ]);
   } finally {
     scope.abort(new Error("another event came first"));
@@ -104,6 +112,8 @@ async function act(
       });
     case "Stop":
       return await stop(context, term, endSupervision);
+    case "Undo":
+      return await undo(context, term, endSupervision);
     case "Switchover":
       break;
   }
@@ -166,6 +176,24 @@ async function stop(
   const reason = "stopping on request";
   term.abort(reason);
   return { to: "Fencing", reason, after: stopped(context, !shipped) };
+}
+
+async function undo(
+  context: MemberContext,
+  term: Term,
+  endSupervision: () => Promise<void>,
+): Promise<Next | undefined> {
+  const pending = context.memory.undos.take();
+  if (pending === undefined) return undefined;
+  try {
+    const end = await runUndo(context, term, pending, endSupervision);
+    if (end === "Refused") return undefined;
+    if (end === "Failed") return fencing(context, term, "a restore in place was interrupted");
+    context.memory.steppedDown = true;
+    return fencing(context, term, "released the epoch for a restore in place", true);
+  } catch (error) {
+    return fencing(context, term, error);
+  }
 }
 
 async function switchOver(

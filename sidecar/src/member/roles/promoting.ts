@@ -1,4 +1,4 @@
-import { hasCode, isKind, messageOf, messageWithHint, MetaMasterError } from "../../base/errors.ts";
+import { hasCode, isKind, messageOf, messageWithHint } from "../../base/errors.ts";
 import type { Position } from "../../formats/entry.ts";
 import type { LogWriter } from "../../log/log-types.ts";
 import { whyIneligible } from "../ineligible.ts";
@@ -8,17 +8,20 @@ import { notePrimary, type MemberContext, type Next } from "../member-context.ts
 import type { Candidacy } from "../../election/election.ts";
 import { isUnusable } from "../decisions.ts";
 import { FailoverTimer } from "../status/failover-record.ts";
-import { pollLog, afterPollError, afterStale } from "../poll-log.ts";
+import { pollLog, afterPollError, afterStale, afterTrim, findEnd } from "../poll-log.ts";
 import { haltFor, haltReasonFor } from "../failures/halt-reasons.ts";
 import { withGrace } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
-import type { PositionFound } from "../../log/log-positions.ts";
+import { lossBeforeClaim, quarantineLostTail } from "../successor/accept-loss.ts";
+import { needsRelease } from "../successor/standby-duties.ts";
 import { EpochWriter } from "../epoch-writer.ts";
 import { stopStandby } from "./standby.ts";
 import { Term } from "../term.ts";
 import type { LogTracker } from "../log-tracker.ts";
 
-type Claimed = { readonly writer: LogWriter } | { readonly next: Next };
+type Claimed =
+  | { readonly writer: LogWriter; readonly isAfterLoss?: boolean }
+  | { readonly next: Next };
 
 /**
  * Reads the rest of the log, claims the next slot and opens the epoch. primary.ts continues from
@@ -32,6 +35,7 @@ export async function runPromoting(
   const { deps, board, memory } = context;
   board.enter("Promoting", `${candidacy.reason}: claiming epoch ${tracker.epoch + 1}`);
   const timer = new FailoverTimer(deps.clock, candidacy);
+  const { epoch: epochBefore } = tracker;
   const claimed = await claimNextSlot(context, tracker, timer);
   if ("next" in claimed) return claimed.next;
   const { writer } = claimed;
@@ -46,6 +50,13 @@ export async function runPromoting(
   memory.switchedOverBy = undefined;
   board.enter("Promoting", `won epoch ${writer.epoch}`, { epoch: writer.epoch });
   try {
+    // The standby has checked the earlier claims, and a usual failover has no time for a request.
+    if (tracker.epoch !== epochBefore || claimed.isAfterLoss)
+      await quarantineLostTail(
+        context,
+        [...tracker.image.claims, writer.position.slot],
+        term.signal,
+      );
     await term.open(tracker);
   } catch (error) {
     const reason = messageOf(error);
@@ -98,6 +109,8 @@ async function claimNextSlot(
       if (whyIneligible(context, tracker) !== undefined) {
         return { next: { to: "Standby", tracker, reason: "its master can't be started now" } };
       }
+      if (needsRelease(context, tracker))
+        return { next: { to: "Standby", tracker, reason: "the log names tails" } };
       const nowMs = deps.clock.monotonicMs();
       deps.election.wantToLead(nowMs);
       if (deps.election.candidacy(nowMs) === undefined) {
@@ -136,47 +149,22 @@ async function tryClaim(
 ): Promise<Claimed | undefined> {
   const { deps, config, stop, forceStop } = context;
   const { clock } = deps;
+  const loss = lossBeforeClaim(context, tracker);
   const graceMs = Math.min(config.leaseMs / 3, config.stop.shipTimeoutMs);
   return await withGrace({ clock, signal: forceStop, stop, graceMs }, async (signal) => {
     // A store that lost its newest entries looks like the end of the log to a member that had read
     // them, and to one that had not. A claim behind or in the gap would make a second primary.
     if ((await findEnd(context, tracker, signal)) === "trimmed")
       return { next: afterTrim(tracker) };
-    const result = await context.replication.claim(tracker.end, tracker.epoch + 1, signal);
+    const result = await context.replication.claim(tracker.end, tracker.epoch + 1, signal, loss);
     timer.claimTried();
     if (result.outcome === "lost") return undefined;
     const confirmed = await confirm(context, tracker.end, result.writer, signal);
-    if ("next" in confirmed || !stop.aborted) return confirmed;
+    if ("next" in confirmed) return confirmed;
+    if (!stop.aborted) return { ...confirmed, isAfterLoss: loss !== undefined };
     await releaseClaim(context, tracker, result.writer, signal);
     return { next: await stopStandby(context, tracker) };
   });
-}
-
-/** A resync restores a newer snapshot. If it ends at the same slot again, the log is lost. */
-function afterTrim({ end: { slot } }: LogTracker): Next {
-  const cause = new MetaMasterError(
-    "LogGap",
-    `Slot ${slot + 1} of the log is empty, but the bucket has a snapshot that was made later.`,
-    { details: { slot: slot + 1 } },
-  );
-  return { to: "Syncing", reason: cause.message, cause, haltIfRepeated: "LogGap" };
-}
-
-/**
- * If the bucket has lost entries that this disk has, the state is saved first. Without it the next
- * comparison would take them for damage.
- */
-async function findEnd(
-  context: MemberContext,
-  tracker: LogTracker,
-  signal: AbortSignal,
-): Promise<PositionFound> {
-  try {
-    return await context.replication.findEnd(tracker.end, signal);
-  } catch (error) {
-    if (hasCode(error, "HistoryMismatch")) await tracker.save();
-    throw error;
-  }
 }
 
 /**

@@ -4,14 +4,21 @@ import type { ReadEntry } from "../../formats/entry.ts";
 import { compareSettings } from "../compare-settings.ts";
 import { becameIneligible } from "../ineligible.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
-import { noteEntry, stopped, type MemberContext, type Next } from "../member-context.ts";
+import {
+  leaveElection,
+  noteEntry,
+  stopped,
+  type MemberContext,
+  type Next,
+} from "../member-context.ts";
 import { isOwnEpoch } from "../decisions.ts";
-import { pollLog, afterPollError, afterStale, observeIdentity } from "../poll-log.ts";
+import { pollLog, afterPollError, afterStale, afterTrim, observeIdentity } from "../poll-log.ts";
 import { RoleAwareRunner } from "../role-aware.ts";
 import { HandoverRequest } from "../switchover/cut-off-primary.ts";
 import { answerHandover } from "../switchover/switchover-answers.ts";
 import { sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { pause } from "../../base/concurrency/scope.ts";
+import { needsRelease, StandbyDuties } from "../successor/standby-duties.ts";
 import type { LogTracker } from "../log-tracker.ts";
 
 /** How often the log is polled until the bucket conformance check has passed. */
@@ -23,15 +30,34 @@ export async function runStandby(
   tracker: LogTracker,
   reason: string,
 ): Promise<Next> {
-  const { deps, board, config, memory, stop, status } = context;
-  const { clock, election } = deps;
+  const { board, memory, status } = context;
   board.enter("Standby", reason);
   memory.tracker = tracker;
+  const duties = new StandbyDuties(context, tracker);
+  status.successor = () => duties.status;
+  try {
+    return await follow(context, tracker, duties);
+  } finally {
+    await duties.end();
+    status.successor = undefined;
+  }
+}
+
+async function follow(
+  context: MemberContext,
+  tracker: LogTracker,
+  duties: StandbyDuties,
+): Promise<Next> {
+  const { deps, config, stop, status } = context;
+  const { clock, election } = deps;
   const backoff = new Backoff(config.retry, deps.random);
   const roleAware = new RoleAwareRunner(context);
   const handoverRequest = new HandoverRequest(context);
   const handovers: ReadEntry[] = [];
   let hasJoined = false;
+  // An earlier promotion may have left it.
+  let mayHoldLease = true;
+  let hasReleasedTails = false;
   let savedMs = clock.monotonicMs();
   const { changed } = election;
   while (!stop.aborted) {
@@ -43,7 +69,9 @@ export async function runStandby(
         await startElection(context, tracker, handovers);
       }
       hasJoined = true;
-      status.canTakeOver = isCandidate(context) && election.ineligibleReason === undefined;
+      const canTakeOver = isCandidate(context) && election.ineligibleReason === undefined;
+      status.canTakeOver = canTakeOver;
+      if (duties.isTrimmed) return afterTrim(tracker);
       if (tracker.stale) return afterStale(tracker);
       const entries = await pollLog(context, tracker);
       if (tracker.stale) return afterStale(tracker);
@@ -55,13 +83,27 @@ export async function runStandby(
       }
       // Before `wantToLead`, which may take the Lease and so block other members.
       await checkDiskWritable(context);
-      backoff.reset();
-      if (isCandidate(context)) {
+      if (await duties.afterPoll(canTakeOver, entries.length === 0)) continue;
+      const hasTails = needsRelease(context, tracker);
+      if (hasTails ? duties.mayRelease : isCandidate(context)) {
+        mayHoldLease = true;
         election.wantToLead(nowMs);
         const candidacy = election.candidacy(nowMs);
-        if (candidacy !== undefined) return { to: "Promoting", tracker, candidacy };
+        if (candidacy !== undefined && !hasTails)
+          return { to: "Promoting", tracker, candidacy: duties.explain(candidacy) };
+        if (candidacy !== undefined) {
+          await duties.releaseTails();
+          hasReleasedTails = true;
+          continue;
+        }
         if (election.wantsHandover) await handoverRequest.send();
+      } else if (mayHoldLease && (hasTails || hasReleasedTails)) {
+        // The Lease would keep the members that can take over from doing it.
+        mayHoldLease = hasReleasedTails = hasJoined = false;
+        await leaveElection(context);
+        continue;
       }
+      backoff.reset();
       // There may be more entries to read.
       if (entries.length > 0) continue;
       const delayMs = Math.max(1, election.pollDelayMs(clock.monotonicMs()));
@@ -98,14 +140,14 @@ async function startElection(
     handovers.push(...entries.filter(({ header }) => header.kind === "handover"));
   }
   if (tracker.stale) return;
-  // Now this member can take over, so it answers the handovers.
-  await answerHandover(context, tracker, handovers);
-  handovers.length = 0;
   const { slot } = tracker.end;
   if (last === undefined && slot >= 0) {
     const entry = await readUnlessDamaged(context.replication.reader, slot, stop);
     if (entry !== "damaged") last = entry;
   }
+  // Now this member can take over. The last entry may be a handover that came while it was syncing.
+  await answerHandover(context, tracker, last === undefined ? handovers : [...handovers, last]);
+  handovers.length = 0;
   if (last !== undefined) noteEntry(context, last);
   if (last !== undefined) compareSettings(context, last);
   deps.election.startStandby({
@@ -145,6 +187,7 @@ async function checkDiskWritable({ deps, memory, status }: MemberContext): Promi
 
 function isCandidate({ memory, deps }: MemberContext): boolean {
   if (memory.ineligible !== undefined) return false;
+  if (memory.undos.waiting !== undefined) return true;
   return memory.failedTerms.pauseMs(deps.clock.monotonicMs()) <= 0;
 }
 

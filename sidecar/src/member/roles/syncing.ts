@@ -20,6 +20,7 @@ export async function runSyncing(
   board.enter("Syncing", reason);
   // The position from before the term no longer applies.
   memory.tracker = undefined;
+  memory.lastHeader = undefined;
   const backoff = new Backoff(config.retry, deps.random);
   await pause(deps.clock, pauseMs, stop);
   for (;;) {

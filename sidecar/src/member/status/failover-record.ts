@@ -33,6 +33,7 @@ const kinds: Readonly<Record<Candidacy["reason"], FailoverRecord["kind"]>> = {
   EmptyHistory: "Start",
   LeaseExpired: "Failover",
   Evidence: "Failover",
+  PrimarySilent: "Failover",
   Released: "Switchover",
   OwnEpoch: "Resumed",
 };

@@ -5,6 +5,8 @@ import type { FailoverRecord } from "./failover-record.ts";
 import { haltAdvice, haltReasons, type Halt } from "../failures/halt-reasons.ts";
 import { ineligibleText } from "../ineligible.ts";
 import type { MemberContext } from "../member-context.ts";
+import type { SuccessorStatus } from "../../successor/successor-status.ts";
+import { withoutSuccessor } from "../successor/make-succession.ts";
 import type { RoleState } from "../role-board.ts";
 import type { FailedCanary } from "../switchover/failed-canary.ts";
 
@@ -42,6 +44,8 @@ export interface MemberStatus {
   readonly failedCanary?: FailedCanary | undefined;
   /** The code of the error that keeps this standby from becoming primary. */
   readonly ineligibleReason: string | undefined;
+  /** Only on a primary or a standby. */
+  readonly successor?: SuccessorStatus | undefined;
 }
 
 type Shown = Pick<MemberContext, "config" | "deps" | "board" | "memory" | "status">;
@@ -81,6 +85,7 @@ export function statusOf(shown: Shown): MemberStatus {
     isCompletingSwitchover: term?.fallback !== undefined,
     failedCanary: memory.failedCanary,
     ineligibleReason: ineligible instanceof MetaMasterError ? ineligible.code : undefined,
+    successor: term ? (term.succession?.status ?? withoutSuccessor(shown)) : status.successor?.(),
   };
 }
 
@@ -107,7 +112,8 @@ function outsideError({ board, deps: { master } }: Shown): string | undefined {
 }
 
 /** Why the newest entry is not durable yet. */
-function writeError({ memory: { term } }: Shown): string | undefined {
-  if (term?.writer.lastError === undefined) return undefined;
-  return `Slot ${term.writer.position.slot + 1} is not durable yet: ${messageWithHint(term.writer.lastError)}`;
+function writeError({ memory, status }: Shown): string | undefined {
+  const writer = memory.term?.writer ?? status.standIn;
+  if (writer?.lastError === undefined) return undefined;
+  return `Slot ${writer.position.slot + 1} is not durable yet: ${messageWithHint(writer.lastError)}`;
 }

@@ -1,3 +1,5 @@
+import type { SuccessorStatus } from "../../successor/successor-status.ts";
+import type { LogWriter } from "../../log/log-types.ts";
 import type { MasterExit } from "../../master/master.ts";
 import type { FailoverRecord } from "./failover-record.ts";
 
@@ -9,6 +11,10 @@ export class StatusRecord {
   canTakeOver = false;
   /** When the last successful poll of the log was sent, monotonic. */
   polledMs: number | undefined;
+  /** Set on a standby. */
+  successor: (() => SuccessorStatus) | undefined;
+  /** While this standby releases the epoch of another run. */
+  standIn: Pick<LogWriter, "position" | "lastError"> | undefined;
   failovers: readonly FailoverRecord[] = [];
   masterExit: MasterExit | undefined;
   /** Of the master in place. */

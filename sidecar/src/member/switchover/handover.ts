@@ -16,6 +16,8 @@ export interface Handover {
   readonly failed?: readonly FailedMember[] | undefined;
   /** A canary has failed. Its master serves no client, so it gets little time to stop. */
   readonly isCanary?: boolean;
+  /** Called when everything is shipped. Must not reject. */
+  readonly beforeRelease?: () => Promise<void>;
   /** Called at the end of each step, to measure it. */
   readonly lap: (step: "prepareMs" | "stopMs" | "shipMs") => void;
 }
@@ -75,8 +77,11 @@ export async function stopAndRelease(context: MemberContext, handover: Handover)
   }
   term.signal.throwIfAborted();
   try {
-    await ship(context, handover, (signal) => term.track(term.shipper.finish(signal, wasRunning)));
-    await ship(context, handover, (signal) =>
+    await inShipTime(context, term, (signal) =>
+      term.track(term.shipper.finish(signal, wasRunning)),
+    );
+    if (handover.beforeRelease !== undefined) await handover.beforeRelease();
+    await inShipTime(context, term, (signal) =>
       term.track(term.writer.release(to, reservedMs(context, to, failed), signal, failed)),
     );
     deps.election.released();
@@ -139,16 +144,16 @@ export async function releaseFailed(
 /** After a forced stop, shipping may take this much longer. */
 const forcedGraceMs = 2000;
 
-async function ship(
+export async function inShipTime(
   context: MemberContext,
-  handover: Handover,
+  term: Term,
   work: (signal: AbortSignal) => Promise<unknown>,
 ): Promise<void> {
   const { deps, config, forceStop } = context;
   const { clock } = deps;
   const ms = config.stop.shipTimeoutMs;
   await withDeadline(
-    { clock, ms, signal: handover.term.signal, what: "shipping the last writes" },
+    { clock, ms, signal: term.signal, what: "shipping the last writes" },
     (signal) => withGrace({ clock, signal, stop: forceStop, graceMs: forcedGraceMs }, work),
   );
 }

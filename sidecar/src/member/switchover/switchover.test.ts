@@ -149,6 +149,16 @@ function failToOpen(): never {
   throw new MetaMasterError("FileSystemFailure", "EIO in 000004.log");
 }
 
+test("a standby that joins after the announcement still answers it", async () => {
+  world = new World(LEASE_MS);
+  const old = world.machine("old").start();
+  await world.until(() => old.role === "Primary");
+  const result = old.member.switchover({}, never);
+  await world.until(hasEntry("handover", 1));
+  world.machine("new").start();
+  expect(await world.settle(result)).toMatchObject({ primary: "new" });
+});
+
 test("a successor that can't open its epoch goes back at once, however often it is tried", async () => {
   const [old, { machine }] = await start(false, { makeShipper: failToOpen });
   const third = world.machine("third").start();

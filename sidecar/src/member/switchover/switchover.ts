@@ -158,6 +158,7 @@ export function switchedOverBy(
 ): string | undefined {
   const isSwitchover =
     header.kind === "release" &&
+    header.by === undefined &&
     operations.some((operation) => operation.type === "handover" && operation.to === member) &&
     !operations.some(({ type }) => type === "failure");
   return isSwitchover ? header.writer.member : undefined;

@@ -13,6 +13,7 @@ import type { FailoverRecord } from "../status/failover-record.ts";
 import type { Halt } from "../failures/halt-reasons.ts";
 import { LogElection } from "../../election/log-election.ts";
 import { Member } from "../member.ts";
+import type { Tail } from "../../successor/tail.ts";
 import { isKind } from "../../base/errors.ts";
 import type { PrimaryTask } from "../primary-task.ts";
 import type { MemberRecords } from "../records.ts";
@@ -119,6 +120,10 @@ export class Machine {
       records: this.records,
       reader,
       claim: memoryClaim(log, this.self, this.clock),
+      standIn: () => Promise.reject(new Error("This model has no successor.")),
+      tail: noTail,
+      quarantineTail: async () => undefined,
+      peers: undefined,
       conformance: { within: async () => true },
       standbyAnswers: memoryRollCall(log, this.name, this.clock),
       election: new LogElection(
@@ -133,6 +138,7 @@ export class Machine {
         this.disk.ownEpoch = epoch;
         return { ...image, position, epoch };
       },
+      prepareUndo: () => Promise.reject(new Error("This model has no undo.")),
       checkBeforeRestart: async () => undefined,
       damage: new KnownDamage(logger),
       makeShipper: ({ writer, image }) => {
@@ -271,3 +277,6 @@ export class World {
     for (const machine of this.machines.values()) machine.crash();
   }
 }
+
+const refuse = (): Promise<never> => Promise.reject(new Error("This model has no tail."));
+export const noTail: Tail = { id: refuse, prepare: refuse, append: refuse, read: refuse };

@@ -82,6 +82,8 @@ export function memoryRollCall(log: MemoryLog, member: string, clock: Clock): St
       return log.answers.filter((answer) => answer.slot === slot).map(({ name }) => name);
     },
     clearBefore: (_slot, signal) => log.travel(member, clock, signal),
+    prove: (_slot, _connection, signal) => log.travel(member, clock, signal),
+    takeProof: async () => false,
   };
 }
 
@@ -111,12 +113,12 @@ export function memoryReader(log: MemoryLog, member: string, clock: Clock): LogR
 }
 
 export function memoryClaim(log: MemoryLog, self: WriterId, clock: Clock): Claim {
-  return async (end, epoch, signal) => {
+  return async (end, epoch, signal, acceptedLoss) => {
     const sentMs = clock.monotonicMs();
     await log.travel(self.member, clock, signal);
     if (end.slot + 1 !== log.entries.length) return { outcome: "lost" };
     const entry = log.put(end.slot + 1, {
-      header: log.header("claim", self, epoch, false),
+      header: { ...log.header("claim", self, epoch, false), ...(acceptedLoss && { acceptedLoss }) },
       operations: [],
     });
     if (entry === undefined) return { outcome: "lost" };
@@ -165,9 +167,12 @@ export class MemoryWriter implements LogWriter {
     if (this.fenced !== undefined) throw this.fenced;
     const sentMs = this.#clock.monotonicMs();
     await this.#log.travel(this.writer.member, this.#clock, signal);
-    const { kind, operations, more } = draft;
+    const { kind, operations, more, acceptedLoss } = draft;
     const entry = this.#log.put(this.position.slot + 1, {
-      header: this.#log.header(kind, this.writer, this.epoch, more),
+      header: {
+        ...this.#log.header(kind, this.writer, this.epoch, more),
+        ...(acceptedLoss && { acceptedLoss }),
+      },
       operations,
     });
     if (entry === undefined) throw this.#fence();

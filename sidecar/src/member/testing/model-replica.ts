@@ -21,6 +21,7 @@ export class ModelDisk {
   rows: string[] = [];
   position: Position = EMPTY_IMAGE.position;
   epoch = 0;
+  claims: readonly number[] = [];
   /** The last claim of this directory. */
   ownEpoch: number | undefined;
 
@@ -28,7 +29,13 @@ export class ModelDisk {
     const files = new Map(
       this.rows.map((row) => [`db/${row}`, { kind: "directory", permissions: 0 } as const]),
     );
-    return { ...EMPTY_IMAGE, position: this.position, epoch: this.epoch, files };
+    return {
+      ...EMPTY_IMAGE,
+      position: this.position,
+      epoch: this.epoch,
+      claims: this.claims,
+      files,
+    };
   }
 }
 
@@ -38,6 +45,10 @@ export function rowsOf(entries: readonly ReadEntry[]): string[] {
       operation.type === "directory" ? [operation.file] : [],
     ),
   );
+}
+
+function claimsOf(entries: readonly ReadEntry[]): number[] {
+  return entries.filter(({ header }) => header.kind === "claim").map(({ header }) => header.slot);
 }
 
 export class ModelFollower implements Follower {
@@ -67,6 +78,7 @@ export class ModelFollower implements Follower {
       read.push(entry);
       this.#disk.position = entry.position;
       this.#disk.epoch = entry.header.epoch;
+      this.#disk.claims = [...this.#disk.claims, ...claimsOf([entry])];
       this.#disk.rows.push(...rowsOf([entry]));
     }
   }
@@ -112,6 +124,7 @@ export async function modelReconcile(
     return { state: "Ahead", image };
   }
   disk.rows = rows;
+  disk.claims = claimsOf(entries);
   disk.position = position;
   disk.epoch = last.header.epoch;
   return { state: "Following", image: disk.image, how: "Rewound" };

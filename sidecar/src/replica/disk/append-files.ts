@@ -88,8 +88,9 @@ export class AppendFiles {
   /** Makes all writes so far durable. */
   async sync(): Promise<void> {
     for (const path of this.#unsynced) {
-      const file = await this.#file(path);
-      await file.sync();
+      // Opening a file that was removed in the meantime would create it again.
+      if (this.#open.has(path) || (await this.#fs.stat(path)) !== undefined)
+        await (await this.#file(path)).sync();
       this.#unsynced.delete(path);
     }
   }

@@ -1,5 +1,5 @@
 import { findTableDamage } from "./table-damage.ts";
-import { hasOnlyBlockBasedTables } from "./database/newest-options.ts";
+import { hasOnlyBlockBasedTables, hasTwoPhaseCommit } from "./database/newest-options.ts";
 import { faultOf, MISSING } from "./file-fault.ts";
 import {
   parseCurrent,
@@ -123,7 +123,13 @@ async function isObsolete(
     return file.kind === "small" && parseCurrent(file.bytes, path).number < manifestNumber;
   if (name === undefined || (await fs.stat(layout.toLocal(path))) !== undefined) return false;
   if (name.type === "manifest") return name.number < manifestNumber;
-  if (name.type === "wal") return name.archived || name.number < state.oldestWalToKeep();
+  if (name.type === "wal") {
+    if (name.archived) return true;
+    if (name.number >= state.oldestWalToKeep()) return false;
+    if (state.minLogNumberToKeep > 0) return true;
+    // With two-phase commit RocksDB deletes no WAL until it has recorded which ones to keep.
+    return !(await hasTwoPhaseCommit(fs, location.path));
+  }
   if (name.type === "options") {
     const newest = parseFileName(newestOptions(await fs.list(location.path)) ?? "");
     return newest?.type === "options" && newest.number > name.number;

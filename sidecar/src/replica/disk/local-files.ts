@@ -1,5 +1,5 @@
 import { databaseOf } from "../../formats/database-name.ts";
-import { dirname } from "node:path";
+import { basename, dirname } from "node:path";
 import type { FileSystem } from "../../base/file-system.ts";
 import { parseFileName } from "../../formats/rocksdb/file-names.ts";
 import type { ImagePath } from "../../formats/entry.ts";
@@ -7,7 +7,7 @@ import { EMPTY_IMAGE, type ImageFile, type ImageState } from "../../formats/imag
 import { DataDirectory, isLeftover, type DataListing } from "./files/data-directory.ts";
 import { databaseFileKind, rootsOf } from "./files/image-layout.ts";
 import { EXTRA_FILES } from "./files/extra-files.ts";
-import type { DatabaseLocation } from "./files/layout.ts";
+import { directoriesOf, type DatabaseLocation } from "./files/layout.ts";
 import { Listings } from "./files/listing.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
@@ -66,7 +66,11 @@ export async function findData(replica: Deps): Promise<LocalFile[]> {
   return (await listLocalFiles(replica, EMPTY_IMAGE)).filter(({ kind }) => kind === "file");
 }
 
-/** Has the disk a file of one of the image's databases, or else only files of the image? */
+/**
+ * Has the disk a file of one of the image's databases, or else only files of the image? RocksDB's
+ * files in the place of such a database count too, because the log may have replaced all that a
+ * power failure has left of a new standby.
+ */
 export function isCopyOf(
   layout: Deps["layout"],
   data: readonly LocalFile[],
@@ -78,9 +82,12 @@ export function isCopyOf(
     ),
   );
   const paths = data.map(({ local }) => known.get(local));
+  const places = new Set(directoriesOf(layout.databasesOf(files)));
+  const isReplaced = ({ local }: LocalFile): boolean =>
+    places.has(dirname(local)) && databaseFileKind(basename(local)) !== undefined;
   return (
     paths.some((path) => path !== undefined && databaseOf(path) !== "") ||
-    !paths.includes(undefined)
+    data.every((file) => known.has(file.local) || isReplaced(file))
   );
 }
 

@@ -35,9 +35,11 @@ const state: LocalState = {
   ]),
 };
 
-const codeOf = (bytes: Uint8Array): string => {
+const encoded = await encodeState(state);
+
+const codeOf = async (bytes: Uint8Array): Promise<string> => {
   try {
-    decodeState(bytes, "state.json");
+    await decodeState(bytes, "state.json");
     return "none";
   } catch (error) {
     return (
@@ -48,23 +50,42 @@ const codeOf = (bytes: Uint8Array): string => {
 };
 
 function changed(change: Record<string, unknown>): Uint8Array {
-  const raw = JSON.parse(Buffer.from(encodeState(state)).toString()) as object;
+  const raw = JSON.parse(Buffer.from(encoded).toString()) as object;
   const json = JSON.stringify({ ...raw, sha256: undefined, ...change }).slice(0, -1);
   return Buffer.from(json + checksumField(Buffer.from(json)));
 }
 
 describe("the local state", () => {
-  test("is the same after encoding and decoding", () => {
-    const again = decodeState(encodeState(state), "state.json");
+  test("is the same after encoding and decoding", async () => {
+    const again = await decodeState(encoded, "state.json");
     expect(again).toEqual(state);
     const follower = { ...state, role: "follower" as const, claim: undefined };
-    expect(decodeState(encodeState(follower), "state.json")).toEqual(follower);
+    expect(await decodeState(await encodeState(follower), "state.json")).toEqual(follower);
   });
 
-  test("is unreadable if it is truncated anywhere", () => {
-    const bytes = encodeState(state);
-    for (let size = 0; size < bytes.length - 1; size += 7)
-      expect(codeOf(bytes.subarray(0, size))).toBe("StateUnreadable");
+  test("with thousands of files lets the event loop run, and stays the same", async () => {
+    const paths = Array.from({ length: 2500 }, (_, index) => `db/${index}.sst`);
+    const table = state.image.files.get("db/000005.sst")!;
+    const identity = state.identities.get("db/000005.sst")!;
+    const large = {
+      ...state,
+      image: { ...state.image, files: new Map(paths.map((path) => [path, table])) },
+      identities: new Map(paths.map((path) => [path, identity])),
+    };
+    const turns: string[] = [];
+    setImmediate(() => turns.push("encoding"));
+    const bytes = await encodeState(large);
+    expect(turns).toEqual(["encoding"]);
+    setImmediate(() => turns.push("decoding"));
+    const again = await decodeState(bytes, "state.json");
+    expect(turns).toEqual(["encoding", "decoding"]);
+    expect([...again.identities]).toEqual([...large.identities]);
+    expect(Object.fromEntries(again.image.files)).toEqual(Object.fromEntries(large.image.files));
+  });
+
+  test("is unreadable if it is truncated anywhere", async () => {
+    for (let size = 0; size < encoded.length - 1; size += 7)
+      expect(await codeOf(encoded.subarray(0, size))).toBe("StateUnreadable");
   });
 
   test.each([
@@ -85,19 +106,18 @@ describe("the local state", () => {
         image: { ...EMPTY_IMAGE, files: [{ path: "db/../x", kind: "directory", permissions: 1 }] },
       },
     ],
-  ])("is unreadable with %s", (_what, change) =>
-    expect(codeOf(changed(change))).toBe("StateUnreadable"),
+  ])("is unreadable with %s", async (_what, change) =>
+    expect(await codeOf(changed(change))).toBe("StateUnreadable"),
   );
 
-  test("is refused if its format is newer", () =>
-    expect(codeOf(changed({ format: 2 }))).toBe("StateTooNew"));
+  test("is refused if its format is newer", async () =>
+    expect(await codeOf(changed({ format: 2 }))).toBe("StateTooNew"));
 
-  test("is unreadable if any one bit is wrong", () => {
-    const bytes = encodeState(state);
-    for (let offset = 0; offset < bytes.length; offset++)
-      expect(codeOf(bytes.with(offset, bytes[offset]! ^ 1))).toBe("StateUnreadable");
+  test("is unreadable if any one bit is wrong", async () => {
+    for (let offset = 0; offset < encoded.length; offset++)
+      expect(await codeOf(encoded.with(offset, encoded[offset]! ^ 1))).toBe("StateUnreadable");
   });
 
-  test("is unreadable if it is binary", () =>
-    expect(codeOf(Buffer.from([0xff, 0xfe, 0, 1]))).toBe("StateUnreadable"));
+  test("is unreadable if it is binary", async () =>
+    expect(await codeOf(Buffer.from([0xff, 0xfe, 0, 1]))).toBe("StateUnreadable"));
 });

@@ -1,3 +1,4 @@
+import { inSlices } from "../../base/concurrency/slices.ts";
 import { sha256Hex } from "../../base/sha256.ts";
 import { decodeUtf8 } from "../../base/utf8.ts";
 import { dirname } from "node:path";
@@ -5,7 +6,7 @@ import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { ImagePath, Position } from "../../formats/entry.ts";
 import type { ImageState } from "../../formats/image-state.ts";
-import { imageFromJson, imageToJson } from "../../formats/snapshot.ts";
+import { Check, encodeImage, imageFromJson, joinInSlices } from "../../formats/image-json.ts";
 import { PRIVATE_FILE } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 
@@ -97,7 +98,7 @@ export class StateStore {
       throw error;
     }
     try {
-      return { found: "state", state: decodeState(bytes, this.#folders.state) };
+      return { found: "state", state: await decodeState(bytes, this.#folders.state) };
     } catch (error) {
       if (hasCode(error, "StateUnreadable")) return { found: "unreadable", error };
       throw error;
@@ -108,7 +109,7 @@ export class StateStore {
   async write(state: LocalState): Promise<void> {
     if (!this.#pathSynced) await this.#syncPath();
     const inode = state.role === "primary" ? await this.#inode() : undefined;
-    const bytes = encodeState(inode === undefined ? state : { ...state, inode });
+    const bytes = await encodeState(inode === undefined ? state : { ...state, inode });
     // It holds the content of small extra files.
     await this.#fs.writeFileAtomic(this.#folders.state, bytes, PRIVATE_FILE);
   }
@@ -143,25 +144,27 @@ export class StateStore {
   }
 }
 
-export function encodeState(state: LocalState): Uint8Array {
+export async function encodeState(state: LocalState): Promise<Uint8Array> {
   const { image, identities, ...rest } = state;
-  const body = {
-    format: STATE_FORMAT,
-    ...rest,
-    image: imageToJson(image),
-    identities: Object.fromEntries(
-      [...identities].map(([path, { inode, size, modifiedNs }]) => [
-        path,
-        [`${inode}`, size, `${modifiedNs}`],
-      ]),
-    ),
-  };
   // JSON has no Infinity.
-  const json = JSON.stringify({
-    ...body,
-    ...(rest.shippedThroughMs === Infinity ? ALL_SHIPPED : {}),
-  });
-  return Buffer.from(`${json.slice(0, -1)}${checksumField(Buffer.from(json.slice(0, -1)))}`);
+  const shipped = rest.shippedThroughMs === Infinity ? ALL_SHIPPED : {};
+  const fields = JSON.stringify({ format: STATE_FORMAT, ...rest, ...shipped }).slice(0, -1);
+  const [imageJson, identitiesJson] = await Promise.all([
+    encodeImage(image),
+    joinInSlices(
+      [...identities],
+      ([path, { inode, size, modifiedNs }]) =>
+        `${JSON.stringify(path)}:["${inode}",${size},"${modifiedNs}"]`,
+    ),
+  ]);
+  const before = Buffer.concat([
+    Buffer.from(`${fields},"image":`),
+    imageJson,
+    Buffer.from(',"identities":{'),
+    ...identitiesJson,
+    Buffer.from("}"),
+  ]);
+  return Buffer.concat([before, Buffer.from(checksumField(before))]);
 }
 
 const ALL_SHIPPED = { shippedThroughMs: Number.MAX_SAFE_INTEGER };
@@ -173,7 +176,7 @@ export function checksumField(before: Uint8Array): string {
 }
 
 /** Throws `StateUnreadable` (corrupt) and `StateTooNew` (invalid). */
-export function decodeState(bytes: Uint8Array, path: string): LocalState {
+export async function decodeState(bytes: Uint8Array, path: string): Promise<LocalState> {
   const fail = (reason: string): MetaMasterError =>
     new MetaMasterError("StateUnreadable", `${path} is damaged: ${reason}.`, { details: { path } });
   const raw = parse(bytes, fail);
@@ -211,8 +214,8 @@ export function decodeState(bytes: Uint8Array, path: string): LocalState {
     epoch,
     claim,
     bootId: text("bootId"),
-    image: imageFromJson(raw["image"], fail),
-    identities: identitiesOf(raw["identities"], fail),
+    image: await imageFromJson(raw["image"], fail),
+    identities: await identitiesOf(raw["identities"], fail),
     ...(isDigits(raw["inode"]) ? { inode: raw["inode"] } : {}),
     ...(typeof shipped === "number"
       ? { shippedThroughMs: shipped === ALL_SHIPPED.shippedThroughMs ? Infinity : shipped }
@@ -237,9 +240,7 @@ function parse(bytes: Uint8Array, fail: Fail): Raw {
 }
 
 function objectOf(value: unknown, what: string, fail: Fail): Raw {
-  if (typeof value !== "object" || value === null || Array.isArray(value))
-    throw fail(`${what} is not an object`);
-  return Object.fromEntries(Object.entries(value));
+  return new Check(fail).object(value, what);
 }
 
 function roleOf(value: unknown): LocalRole | undefined {
@@ -269,20 +270,24 @@ function isDigits(part: unknown): part is string {
   return typeof part === "string" && /^[0-9]{1,20}$/.test(part);
 }
 
-function identitiesOf(value: unknown, fail: Fail): Map<ImagePath, FileIdentity> {
+async function identitiesOf(value: unknown, fail: Fail): Promise<Map<ImagePath, FileIdentity>> {
   const identities = new Map<ImagePath, FileIdentity>();
-  for (const [path, item] of Object.entries(objectOf(value, "identities", fail))) {
-    const [inode, size, modifiedNs]: unknown[] = Array.isArray(item) ? item : [];
-    if (
-      !isDigits(inode) ||
-      !isDigits(modifiedNs) ||
-      typeof size !== "number" ||
-      !Number.isSafeInteger(size) ||
-      size < 0
-    ) {
-      throw fail(`identities of ${JSON.stringify(path)} are not valid`);
+  const raw = objectOf(value, "identities", fail);
+  await inSlices(Object.keys(raw), (paths) => {
+    for (const path of paths) {
+      const item = raw[path];
+      const [inode, size, modifiedNs]: unknown[] = Array.isArray(item) ? item : [];
+      if (
+        !isDigits(inode) ||
+        !isDigits(modifiedNs) ||
+        typeof size !== "number" ||
+        !Number.isSafeInteger(size) ||
+        size < 0
+      ) {
+        throw fail(`identities of ${JSON.stringify(path)} are not valid`);
+      }
+      identities.set(path, { inode: BigInt(inode), size, modifiedNs: BigInt(modifiedNs) });
     }
-    identities.set(path, { inode: BigInt(inode), size, modifiedNs: BigInt(modifiedNs) });
-  }
+  });
   return identities;
 }

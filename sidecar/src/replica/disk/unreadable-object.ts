@@ -13,3 +13,10 @@ export const unreadableObjectCodes: ReadonlySet<ErrorCode> = new Set([
 export function isUnreadableObject(error: unknown): error is MetaMasterError {
   return error instanceof MetaMasterError && unreadableObjectCodes.has(error.code);
 }
+
+/** The remedies for a cluster's bucket don't apply to a backup: no primary repairs it. */
+export function asBackupError({ url }: { readonly url: string }, error: unknown): unknown {
+  if (!isUnreadableObject(error)) return error;
+  const message = `A backup in ${url} is damaged. ${error.message}`;
+  return new MetaMasterError("BackupDamaged", message, { cause: error, details: error.details });
+}

@@ -79,6 +79,15 @@ describe("a directory without a database", () => {
     expect(await codeOf(member.reconcile())).toBe("ForeignFiles");
   });
 
+  test("is repaired if it has only RocksDB's files in the place of a database", async () => {
+    await world.primary();
+    const member = world.member("x");
+    await mkdir(`${member.directory}/db`, { recursive: true });
+    await writeFile(`${member.directory}/db/OPTIONS-000999`, "what a power failure has left");
+    expect(await member.reconcile()).toMatchObject({ state: "Following", how: "Repaired" });
+    expect(await world.differencesFromLog(member)).toEqual([]);
+  });
+
   test("is refused if it is a file", async () => {
     await world.primary();
     const member = world.member("x");

@@ -1,7 +1,8 @@
+import { mkdirSync, writeFileSync } from "node:fs";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { codeOf } from "../../base/testing/error-code.ts";
 import { deadline, World } from "../testing/replica-world.ts";
-import { clone } from "./clone.ts";
+import { clone, CloneFolders } from "./clone.ts";
 
 let world: World;
 beforeEach(async () => {
@@ -10,8 +11,7 @@ beforeEach(async () => {
 afterEach(() => world.close());
 
 /** Fails with `BootstrapSourceUnusable` if it wants to copy the other cluster. */
-async function copy(): Promise<void> {
-  const { name, deps, logged } = world.member("b");
+async function copy({ name, deps, logged } = world.member("b")): Promise<void> {
   await clone(
     {
       member: name,
@@ -39,5 +39,22 @@ test("a log without files doesn't keep a member from copying the other cluster",
 
 test("a cluster with files isn't replaced by a copy", async () => {
   await world.primary();
-  await copy();
+  const member = world.member("b");
+  await copy(member);
+  expect(member.logged.has("warn", "remove the setting")).toBe(true);
 });
+
+test.each(["whole", "cloned"] as const)(
+  "a source that has changed after %s.json is refused, until the log has files",
+  async (step) => {
+    const member = world.member("b");
+    const { folders, layout } = member.deps.replica;
+    const paths = new CloneFolders(folders);
+    mkdirSync(paths.root, { recursive: true });
+    writeFileSync(`${layout.layout.dataDirectory}/restored`, "data");
+    writeFileSync(paths[step], JSON.stringify({ wanted: { url: "s3://other/cluster", slot: 7 } }));
+    expect(await codeOf(copy(member))).toBe("AdoptionRefused");
+    await world.primary();
+    await copy(member);
+  },
+);

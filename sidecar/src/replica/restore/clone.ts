@@ -1,6 +1,7 @@
 import { databaseNames, EMPTY_IMAGE } from "../../formats/image-state.ts";
 import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
+import type { ClusterLocation } from "../../log/cluster-location.ts";
 import { startEmpty } from "../../base/only-copy.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -10,6 +11,7 @@ import type { Layout } from "../disk/files/layout.ts";
 import { findData, listDataDirectory } from "../disk/local-files.ts";
 import { LocalFolders } from "../disk/files/local-folders.ts";
 import { restore } from "./restore.ts";
+import type { RestoreTarget } from "./restore-target.ts";
 import { adaptForMaster } from "../disk/prepare-for-open.ts";
 import { StateStore } from "../disk/local-state.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
@@ -19,15 +21,21 @@ export interface CloneSource {
   /** The member that restores the other cluster's state. */
   readonly member: string;
   readonly url: string;
-  /** Undefined for the newest state. */
+  /** At most one of these three. None: the newest state. */
   readonly slot?: number | undefined;
+  /** Milliseconds since 1970. */
+  readonly time?: number | undefined;
+  readonly backup?: string | undefined;
+  /** Only if the source is encrypted. */
+  readonly location?: ClusterLocation | undefined;
 }
 
-/** Another cluster's bucket, opened for reading. */
+/** Another cluster's bucket or its backups, opened for reading. */
 interface OpenSource {
   /** Reads the other bucket and writes to a directory of this member. */
   readonly replica: ReplicaDeps;
   readonly snapshots: SnapshotReader;
+  readonly target: RestoreTarget;
   close(): Promise<void>;
 }
 
@@ -61,11 +69,17 @@ export async function clone(deps: CloneDeps, signal: AbortSignal): Promise<void>
   const { replica, source, logger } = deps;
   const { fs } = replica;
   const folders = new CloneFolders(replica.folders);
+  if (source !== undefined && source.member !== deps.member) {
+    const who = `the member ${source.member} (bootstrapFrom.member)`;
+    logger.info({}, `If this cluster has no data yet, it waits until ${who} has restored it.`);
+  }
   if ((await fs.stat(folders.cloned)) !== undefined) {
     // Already done. A power failure may have brought back leftovers.
     await fs.removeTree(folders.root);
     if (source !== undefined && (await isEmptied(deps, source, signal)))
       throw bootstrapEmptied(source, folders);
+    await checkSameSource(deps, folders.cloned, signal);
+    warnIfSet(deps);
     return;
   }
   if ((await fs.stat(folders.whole)) === undefined) {
@@ -73,10 +87,11 @@ export async function clone(deps: CloneDeps, signal: AbortSignal): Promise<void>
     if (cloning === undefined || !(await isWanted(cloning, signal))) {
       // Remove what an earlier run may have restored.
       await fs.removeTree(folders.root);
+      warnIfSet(deps);
       return;
     }
     await fetchSource(cloning, signal);
-  }
+  } else await checkSameSource(deps, folders.whole, signal);
   const disk = new DiskImage(replica, new Map());
   await moveIn(replica, disk, folders);
   await adaptForMaster(replica, disk, (await listDataDirectory(replica, EMPTY_IMAGE)).databases);
@@ -116,6 +131,39 @@ async function mayBegin(
   if (source.member !== member) return false;
   const state = await new StateStore(replica.fs, replica.folders).read();
   return state.found === "none" && !(await hasContent(replica.reader, snapshots, signal));
+}
+
+/** With an empty disk and an empty prefix, the setting would start a second cluster. */
+function warnIfSet({ member, source, logger }: CloneDeps): void {
+  if (source?.member !== member) return;
+  logger.warn(
+    { url: source.url },
+    "Not restoring `bootstrapFrom`, because this member or its cluster has data. Without Kubernetes, remove the setting once the cluster runs: with an empty disk and a wrong bucket it starts a second cluster.",
+  );
+}
+
+function wantedOf({ url, slot, time, backup }: CloneSource): object {
+  return { url, slot, time, backup };
+}
+
+/** Throws `AdoptionRefused` if `bootstrapFrom` has changed before the cluster has started. */
+async function checkSameSource(
+  { member, replica, snapshots, source }: CloneDeps,
+  recordPath: string,
+  signal: AbortSignal,
+): Promise<void> {
+  if (source?.member !== member) return;
+  const record = Buffer.from(await replica.fs.readFile(recordPath, 65_536)).toString();
+  if (record.includes(JSON.stringify(wantedOf(source)))) return;
+  if (await hasContent(replica.reader, snapshots, signal)) return;
+  throw new MetaMasterError(
+    "AdoptionRefused",
+    `\`bootstrapFrom\` has changed since this directory was restored: ${record.trim()}`,
+    {
+      hint: `To start with the restored state, change the setting back. ${startEmpty("To restore the other one")}`,
+      details: { path: recordPath },
+    },
+  );
 }
 
 /** True if the restored databases were removed before the cluster started with them. */
@@ -188,7 +236,7 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
   const layout = { ...cloning.replica.layout.layout, dataDirectory: folders.data };
   const opened = await cloning.openSource(source, layout, signal);
   try {
-    const { replica, snapshots } = opened;
+    const { replica, snapshots, target } = opened;
     const { uid } = replica.reader.cluster;
     if (uid === reader.cluster.uid) throw sameCluster(source);
     logger.info(
@@ -202,11 +250,12 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
         store: new StateStore(fs, replica.folders),
         run: { member, nonce: "clone", bootId: "clone" },
       },
-      source.slot === undefined ? { kind: "end" } : { kind: "slot", slot: source.slot },
+      target,
       signal,
     );
     // A log that is being deleted may seem to end early.
-    await checkNotDeleted(replica.bucket, replica.reader.cluster, signal);
+    if (target.kind !== "backup")
+      await checkNotDeleted(replica.bucket, replica.reader.cluster, signal);
     if (databaseNames(image).length === 0) throw databasesMissing(source);
     replica.layout.checkExclude(image.files);
     // After the move, only OPTIONS tell where a database has its WALs.
@@ -218,7 +267,7 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
     await disk.sync();
     const { slot } = image.position;
     logger.info({ slot, bytes: fetchedBytes + logBytes }, `restored ${source.url} at slot ${slot}`);
-    const record = { url: source.url, cluster: uid, slot };
+    const record = { url: source.url, cluster: uid, slot, wanted: wantedOf(source) };
     await fs.writeFileAtomic(folders.whole, Buffer.from(`${JSON.stringify(record)}\n`));
   } finally {
     await opened.close();

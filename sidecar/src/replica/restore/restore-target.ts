@@ -14,17 +14,24 @@ export type RestoreTarget =
   | { readonly kind: "end" }
   /** The slot itself is included. */
   | { readonly kind: "slot"; readonly slot: number }
-  /** Before the first entry with a higher sequence number of the database. */
-  | { readonly kind: "sequence"; readonly database: string; readonly sequence: bigint }
+  /** Before the first entry after `afterSlot` with a higher sequence number of the database. */
+  | {
+      readonly kind: "sequence";
+      readonly database: string;
+      readonly sequence: bigint;
+      readonly afterSlot?: number;
+    }
   /** Before the first entry with a later time, by its writer's clock. */
   | { readonly kind: "time"; readonly wallMs: number }
+  /** A snapshot that needs no log. No other one is used instead. */
+  | { readonly kind: "backup"; readonly snapshot: Snapshot }
   /** The first claim after `slot` by none of these runs, included. Without one, the end. */
   | { readonly kind: "takeover"; readonly slot: number; readonly runs: readonly string[] };
 
 export function isBeyond(target: RestoreTarget, { header, position }: ReadEntry): boolean {
   if (target.kind === "slot") return position.slot > target.slot;
   if (target.kind === "time") return header.wallTimeMs > target.wallMs;
-  if (target.kind !== "sequence") return false;
+  if (target.kind !== "sequence" || position.slot <= (target.afterSlot ?? -1)) return false;
   const { database, sequence } = target;
   return header.sequences.some(
     (range) => range.database === database && BigInt(range.last) > sequence,
@@ -33,6 +40,7 @@ export function isBeyond(target: RestoreTarget, { header, position }: ReadEntry)
 
 /** True if no later entry can be part of the target. */
 export function isReached(target: RestoreTarget, { slot }: Position, last?: EntryHeader): boolean {
+  if (target.kind === "backup") return true;
   if (target.kind !== "takeover") return target.kind === "slot" && slot >= target.slot;
   return last?.kind === "claim" && slot > target.slot && !target.runs.includes(last.writer.nonce);
 }
@@ -61,12 +69,16 @@ export interface ReplayStart {
  * entries. `before`: only snapshots of earlier slots count. Throws like `ImageLayout.check`.
  */
 export async function findReplayStart(
-  replica: ReplicaDeps,
+  replica: Pick<ReplicaDeps, "reader" | "layout" | "logger">,
   snapshots: SnapshotReader,
   target: RestoreTarget,
   signal: AbortSignal,
   { imageOnly = false, before = Infinity }: { imageOnly?: boolean; before?: number } = {},
 ): Promise<ReplayStart> {
+  if (target.kind === "backup") {
+    replica.layout.check(target.snapshot.files);
+    return { image: target.snapshot, errorIfTrimmed: undefined };
+  }
   const slots = await snapshots.list(signal);
   let unusable: MetaMasterError | undefined;
   for (const slot of slots.toReversed()) {
@@ -96,7 +108,7 @@ export async function findReplayStart(
  * kept in this case.
  */
 async function findMissingEntry(
-  { reader }: ReplicaDeps,
+  { reader }: Pick<ReplicaDeps, "reader">,
   snapshot: Snapshot,
   signal: AbortSignal,
 ): Promise<MetaMasterError | undefined> {

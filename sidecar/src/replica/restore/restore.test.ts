@@ -98,6 +98,14 @@ describe("a restore to a point in the log", () => {
   });
 });
 
+test("a file that the log removes stays removed, also among more files than are kept open", async () => {
+  for (let count = 0; count < 40; count++) await (await primary.create(`db${count}`)).put(1);
+  await primary.barrier();
+  for (const key of keys(SNAPSHOT_PREFIX)) await world.bucket.delete(key, {});
+  const member = await restored({ kind: "end" });
+  expect(await readdir(`${member.directory}/db`)).not.toContain("000005.log");
+});
+
 test("uses an older snapshot if one is corrupt", async () => {
   const [newest] = keys(SNAPSHOT_PREFIX).toReversed();
   world.bucket.poke(newest!, Buffer.from("rubbish"));

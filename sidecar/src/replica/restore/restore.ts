@@ -1,4 +1,4 @@
-import { isUnreadableObject } from "../disk/unreadable-object.ts";
+import { asBackupError, isUnreadableObject } from "../disk/unreadable-object.ts";
 import { findIntactAppends } from "../disk/file-fault.ts";
 import { findDamage, EXACT, appendFileSizes } from "../disk/damage.ts";
 import { dirname } from "node:path";
@@ -95,9 +95,32 @@ export async function restore(
       reusedBytes,
       logBytes: sink.writtenBytes + chunkBytes,
     };
+  } catch (error) {
+    throw target.kind === "backup" ? asBackupError(replica.bucket, error) : error;
   } finally {
     await disk.close();
   }
+}
+
+/** Writes only the WALs and MANIFESTs of the target, to an empty directory. */
+export async function restoreAppends(
+  deps: RestoreDeps,
+  target: RestoreTarget,
+  signal: AbortSignal,
+): Promise<void> {
+  const disk = new DiskImage(deps.replica, new Map());
+  try {
+    const base = await placeStart(deps, disk, { target, saved: EMPTY_IMAGE }, signal);
+    const sink = new DiskSink(deps.replica, disk);
+    await sink.finish(await replayFrom(deps.replica, sink, base, target, signal));
+  } finally {
+    await disk.close();
+  }
+}
+
+/** The next reconciliation makes the disk equal to the log, and keeps nothing that differs. */
+export async function markRestoring(deps: RestoreDeps): Promise<void> {
+  await writeRestoring(deps, await knownFiles(deps.replica, deps.store));
 }
 
 /**
@@ -128,7 +151,7 @@ async function placeStart(
       await placeBases(replica, disk, start, signal);
       return start;
     } catch (error) {
-      if (!isUnreadableObject(error)) throw error;
+      if (!isUnreadableObject(error) || target.kind === "backup") throw error;
       unusable ??= error;
       before = start.image.position.slot;
       replica.logger.warn({ err: error }, `${messageOf(error)} Using an older snapshot.`);

@@ -31,7 +31,8 @@ describe("the master is started again", () => {
   });
 
   test("no image has two records with the same sequence number", async () => {
-    await open();
+    // Otherwise a round just before the old WAL is deleted counts that WAL as needed.
+    await open({ model: { namesMinimum: true } });
     const database = await bench.create();
     bench.start();
     await database.put(10);

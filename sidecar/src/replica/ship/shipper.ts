@@ -1,6 +1,7 @@
 import { CutShipper } from "./cut-shipper.ts";
 import { DamageFound } from "./source/damage-found.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
+import { untilAborted } from "../../base/concurrency/scope.ts";
 import { StateSaver } from "./state-saver.ts";
 import { Suspicion } from "./suspicion.ts";
 import { BufferPool } from "../../base/buffer-pool.ts";
@@ -117,6 +118,7 @@ export class PrimaryShipper implements Shipper {
     this.#appendQueue = new AppendQueue(writer, shipped, {
       signal: this.#life.signal,
       onStored: (draft, appended) => this.#stored(draft, appended),
+      onSynced: (ms) => this.#groupCommit.putTook(ms),
     });
     const shipWalDeps: ShipWalDeps = {
       appendQueue: this.#appendQueue,
@@ -128,11 +130,8 @@ export class PrimaryShipper implements Shipper {
       },
     };
     this.#uploader = new Uploader(deps, new FileDigests(fs), shipped, config.transfer.parallel);
-    this.#snapshotter = new Snapshotter(config, {
-      ...deps,
-      image: this.#image,
-      toLocal: (file) => this.#files.toLocal(file),
-    });
+    const toLocal = (file: ImagePath): string | undefined => this.#files.toLocal(file);
+    this.#snapshotter = new Snapshotter(config, { ...deps, image: this.#image, toLocal });
     this.#checkpoints = new Checkpoints(config.checkpoint, {
       ...shared,
       ...shipWalDeps,
@@ -239,6 +238,8 @@ export class PrimaryShipper implements Shipper {
     this.#files.extraFiles.compareAll();
     const { absent } = await this.barrier(signal);
     if (absent !== undefined) throw barrierFailed(absent);
+    // The disk is compared with the image next.
+    await untilAborted(this.#appendQueue.stored(), signal);
   }
 
   masterStarting(): void {
@@ -445,7 +446,7 @@ export class PrimaryShipper implements Shipper {
     const extraBytes = this.#files.extraFiles.takeLag();
     try {
       // Both now, so that neither waits for the entries of later rounds.
-      const stored = this.#appendQueue.stored().then(
+      const stored = this.#appendQueue.stored("Eventually").then(
         () => true,
         () => false,
       );
@@ -503,7 +504,8 @@ export class PrimaryShipper implements Shipper {
 
   #stored(draft: Draft, appended: Appended): void {
     this.#apply(draft, appended);
-    this.#groupCommit.putTook(this.#deps.clock.monotonicMs() - appended.sentMs);
+    if (draft.isAcknowledged !== true)
+      this.#groupCommit.putTook(this.#deps.clock.monotonicMs() - appended.sentMs);
     this.#lag.settled(this.#files.durable(draft.operations));
   }
 

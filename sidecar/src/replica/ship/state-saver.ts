@@ -8,7 +8,7 @@ import type { Logger } from "../../base/logger.ts";
 import type { Clock } from "../../base/clock.ts";
 
 const INTERVAL_MS_MIN = 1000;
-/** Encoding the state blocks the thread, so a large one is saved less often. */
+/** Encoding the state takes CPU time, so a large one is saved less often. */
 const MS_PER_FILE = 2;
 /** Entries without data are saved together. */
 const SLOTS_MAX = 64;

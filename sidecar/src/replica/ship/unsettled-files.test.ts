@@ -67,7 +67,8 @@ test("an extra file that may have changed is read again by each barrier, but not
   const { length } = bench.writer.entries;
   const calls: FileCall[] = [];
   fs.before = (call, path) => void (path === note && call !== "stat" && calls.push(call));
-  for (let barriers = 1; barriers <= 5; barriers++) {
+  // After four rounds without new data the pacer may run one without a barrier, which reads too.
+  for (let barriers = 1; barriers <= 2; barriers++) {
     await bench.barrier();
     expect(calls.length).toBeLessThanOrEqual(barriers);
   }

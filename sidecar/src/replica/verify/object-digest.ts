@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import { freeMemory } from "../../base/system/free-memory.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import type { Digest } from "../../formats/entry.ts";
 
@@ -19,6 +20,7 @@ export async function digestOfObject(
     const bytes = await bucket.get(key, { signal, maxBytes: length, range: { offset, length } });
     if (bytes === undefined || bytes.length !== length) return undefined;
     hash.update(bytes);
+    freeMemory(bytes);
     offset += length;
     onBytes(length);
   }

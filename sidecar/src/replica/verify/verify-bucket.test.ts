@@ -243,7 +243,7 @@ describe("verifyDirectory", () => {
 
   test("reports a directory without a state or with an interrupted restore", async () => {
     const state = `${standby.directory}/.metamaster/state.json`;
-    const saved = decodeState(await readFile(state), state);
+    const saved = await decodeState(await readFile(state), state);
     await standby.deps.store.write({ ...saved, role: "restoring" });
     expect(await check(standby)).toEqual([`RestoreUnfinished ${standby.directory}/.metamaster`]);
     await appendFile(state, "x");

@@ -12,13 +12,14 @@ import {
   type Position,
   type ReadEntry,
 } from "../../formats/entry.ts";
-import { Image, objectsIn, objectsOf, oldestSlotNeeded } from "../../formats/image.ts";
 import {
-  EMPTY_IMAGE,
-  databaseNames,
-  type ImageFile,
-  type ImageState,
-} from "../../formats/image-state.ts";
+  differentFiles,
+  Image,
+  objectsIn,
+  objectsOf,
+  oldestSlotNeeded,
+} from "../../formats/image.ts";
+import { EMPTY_IMAGE, databaseNames, type ImageState } from "../../formats/image-state.ts";
 import type { Snapshot } from "../../formats/snapshot.ts";
 import { digestOfObject } from "./object-digest.ts";
 import { replayFrom } from "../restore/restore.ts";
@@ -321,11 +322,8 @@ class BucketCheck {
 
   #compare(image: ImageState, snapshot: Snapshot): void {
     const subject = `snapshots/${snapshot.position.slot}`;
-    for (const path of new Set([...image.files.keys(), ...snapshot.files.keys()])) {
-      const [one, two] = [image.files.get(path), snapshot.files.get(path)];
-      if (one !== undefined && two !== undefined && describe(one) === describe(two)) continue;
+    for (const path of differentFiles(image, snapshot))
       this.#error("SnapshotMismatch", subject, `${path} differs from the log`);
-    }
   }
 
   /** Reports the gap at an empty slot, and returns its last slot. Undefined at the end. */
@@ -378,17 +376,4 @@ class BucketCheck {
   #error(code: string, subject: string, message: string): void {
     this.#findings.push({ severity: "error", code, subject, message });
   }
-}
-
-/** Two files are equal if their descriptions are. */
-function describe(file: ImageFile): string {
-  if (file.kind === "append") return `append ${file.size} ${file.crc32c}`;
-  if (file.kind === "table") return `table ${file.size} ${file.sha256} ${file.permissions}`;
-  if (file.kind === "chunked") {
-    const chunks = [...file.chunks].map(([index, { digest }]) => `${index}:${digest}`);
-    return `chunked ${file.size} ${file.permissions} ${chunks.toSorted().join()}`;
-  }
-  if (file.kind === "small")
-    return `small ${file.permissions} ${Buffer.from(file.bytes).toString("base64")}`;
-  return `directory ${file.permissions}`;
 }

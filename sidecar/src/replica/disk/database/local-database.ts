@@ -11,7 +11,8 @@ import { ManifestCursor } from "../../../formats/rocksdb/manifest-cursor.ts";
 import { ManifestState } from "../../../formats/rocksdb/manifest-state.ts";
 import type { DatabaseLocation } from "../files/layout.ts";
 
-const STEP_BYTES = 1024 * 1024;
+/** Parsing this much takes about 10 ms, in which the primary sends no ping. */
+const STEP_BYTES = 128 * 1024;
 
 /** A database as its own files describe it. */
 export interface LocalDatabase {

@@ -1,6 +1,7 @@
 import { hasCode } from "../../../base/errors.ts";
 import {
   OPTIONS_BYTES_MAX,
+  allowsTwoPhaseCommit,
   usesOnlyBlockBasedTables,
 } from "../../../formats/rocksdb/options-file.ts";
 import { newestOptions } from "../../../formats/rocksdb/file-names.ts";
@@ -27,4 +28,10 @@ export async function readNewestOptions(
 export async function hasOnlyBlockBasedTables(fs: FileSystem, directory: string): Promise<boolean> {
   const options = await readNewestOptions(fs, directory);
   return options !== undefined && usesOnlyBlockBasedTables(options);
+}
+
+/** See `allowsTwoPhaseCommit`. False without OPTIONS. */
+export async function hasTwoPhaseCommit(fs: FileSystem, directory: string): Promise<boolean> {
+  const options = await readNewestOptions(fs, directory);
+  return options !== undefined && allowsTwoPhaseCommit(options);
 }

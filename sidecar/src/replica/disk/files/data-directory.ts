@@ -1,3 +1,4 @@
+import { inSlices } from "../../../base/concurrency/slices.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { DirectoryEntry, FileStat, FileSystem } from "../../../base/file-system.ts";
 import { excludedBy } from "../../../base/glob.ts";
@@ -111,7 +112,7 @@ export class DataDirectory {
     const use = walk.uses.get(directory.local);
     let sorted = this.#sorted.get(entries);
     if (sorted === undefined || sorted.use !== use) {
-      sorted = this.#sort(directory.path, entries, use);
+      sorted = await this.#sort(directory.path, entries, use);
       this.#sorted.set(entries, sorted);
     }
     // RocksDB changes the directory whenever it opens a database.
@@ -137,24 +138,30 @@ export class DataDirectory {
     );
   }
 
-  #sort(directory: string, entries: readonly DirectoryEntry[], use: Use | undefined): Sorted {
+  async #sort(
+    directory: string,
+    entries: readonly DirectoryEntry[],
+    use: Use | undefined,
+  ): Promise<Sorted> {
     // Another program may have a journal named LOG.
     const hasLock = entries.some(({ name }) => name === "LOCK");
     const isRocksDb = hasLock && entries.some(({ name }) => /^(IDENTITY|MANIFEST-\d+)$/.test(name));
     const paths: string[] = [];
     const skipped: SkippedFile[] = [];
-    for (const { name, kind } of entries) {
-      const path = directory === "" ? name : `${directory}/${name}`;
-      if (kind === "other") continue;
-      if (kind !== "directory" && (isRocksDbs(name, use) || (isRocksDb && isLeftover(name))))
-        continue;
-      if (this.#deps.isExcluded(path)) continue;
-      // Node.js puts U+FFFD in the place of bytes that are not UTF-8.
-      if (name.includes("\uFFFD") || imagePathFault(`${EXTRA_FILES}/${path}`) !== undefined)
-        skipped.push({ path, reason: "Name" });
-      else if (kind === "link") skipped.push({ path, reason: "Link" });
-      else paths.push(path);
-    }
+    await inSlices(entries, (slice) => {
+      for (const { name, kind } of slice) {
+        const path = directory === "" ? name : `${directory}/${name}`;
+        if (kind === "other") continue;
+        if (kind !== "directory" && (isRocksDbs(name, use) || (isRocksDb && isLeftover(name))))
+          continue;
+        if (this.#deps.isExcluded(path)) continue;
+        // Node.js puts U+FFFD in the place of bytes that are not UTF-8.
+        if (name.includes("\uFFFD") || imagePathFault(`${EXTRA_FILES}/${path}`) !== undefined)
+          skipped.push({ path, reason: "Name" });
+        else if (kind === "link") skipped.push({ path, reason: "Link" });
+        else paths.push(path);
+      }
+    });
     return { use, isCandidate: use !== "database" && looksLikeDatabase(entries), paths, skipped };
   }
 

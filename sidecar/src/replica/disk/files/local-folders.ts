@@ -20,6 +20,10 @@ export class LocalFolders {
   readonly syncSocket: string;
   /** Files that the log has, but this member's `exclude` matches. */
   readonly excluded: string;
+  /** What a restore in place downloads before it stops the master. */
+  readonly undo: string;
+  /** Acknowledged writes that the log may lack, with `barrier.waitFor: Standby`. */
+  readonly tail: string;
 
   constructor(dataDirectory: string) {
     this.root = `${dataDirectory}/.metamaster`;
@@ -35,5 +39,7 @@ export class LocalFolders {
     this.quarantine = `${this.root}/quarantine`;
     this.syncSocket = `${this.root}/sync.sock`;
     this.excluded = `${this.root}/excluded`;
+    this.undo = `${this.root}/undo`;
+    this.tail = `${this.root}/tail`;
   }
 }

@@ -1,8 +1,9 @@
+import { untilAborted } from "../../../base/concurrency/scope.ts";
 import { withChecksum } from "../../../formats/image.ts";
-import type { Appended, Draft, LogWriter } from "../../../log/log-types.ts";
+import type { Appended, Draft, LogWriter, SentPiece } from "../../../log/log-types.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
 
-/** Entries with the log writer: one is being put, the next one is encoded in the meantime. */
+/** Drafts that aren't acknowledged: one is being put, the next one is encoded in the meantime. */
 const IN_FLIGHT_MAX = 2;
 
 export interface AppendQueueDeps {
@@ -13,6 +14,8 @@ export interface AppendQueueDeps {
    * by then; only their length counts.
    */
   readonly onStored: (draft: Draft, appended: Appended) => void;
+  /** Both tails had a piece after so many milliseconds. */
+  readonly onSynced?: (ms: number) => void;
 }
 
 /**
@@ -24,6 +27,10 @@ export class AppendQueue {
   readonly #shipped: ShippedImage;
   readonly #deps: AppendQueueDeps;
   readonly #inFlight: Promise<void>[] = [];
+  /** Those of `#inFlight` that aren't pieces. */
+  #entries = 0;
+  /** The entry of the newest piece, and when it was passed to `onStored` or has failed. */
+  #pieces: { readonly entry: SentPiece["entry"]; readonly settled: Promise<void> } | undefined;
   #groups = 0;
   #failure: { readonly error: unknown } | undefined;
 
@@ -70,24 +77,35 @@ export class AppendQueue {
   /** Resolves when the entry is with the writer, not when it is acknowledged. */
   async append(draft: Draft): Promise<void> {
     await this.ready();
+    const { pieces } = this.#writer;
+    const isPiece = pieces?.accepts(draft) === true;
+    // Otherwise one entry in flight would send all later drafts the slow way too.
+    if (isPiece && this.#entries > 0) await this.idle();
     for (const operation of draft.operations) this.#shipped.apply(operation);
-    this.#inFlight.push(this.#send({ ...draft, operations: draft.operations.map(withChecksum) }));
+    const piece = isPiece && !this.signal.aborted ? pieces.offer(draft) : undefined;
+    this.#inFlight.push(
+      piece === undefined
+        ? this.#send({ ...draft, operations: draft.operations.map(withChecksum) })
+        : this.#watch(piece),
+    );
   }
 
   /**
-   * Resolves when no failover can lose what was appended before the call. Only barriers may rely on
-   * it. For now that needs the bucket.
+   * Resolves when no failover can lose what was appended before the call: the bucket has it, or
+   * both tails. Only barriers may rely on it.
    */
-  acknowledged(): Promise<void> {
-    return this.stored();
+  async acknowledged(): Promise<void> {
+    await Promise.all(this.#inFlight);
+    this.check();
   }
 
   /**
    * Resolves when the bucket has everything appended before the call, rejects if it never will.
-   * Checkpoints, the image and the links to WALs wait for this.
+   * Checkpoints, the image and the links to WALs wait for this. `Eventually` hurries no piece.
    */
-  async stored(): Promise<void> {
-    await Promise.all(this.#inFlight);
+  async stored(when: "Soon" | "Eventually" = "Soon"): Promise<void> {
+    if (when === "Soon") this.#writer.pieces?.flush();
+    await Promise.all([...this.#inFlight, this.#pieces?.settled]);
     this.check();
   }
 
@@ -98,6 +116,7 @@ export class AppendQueue {
 
   /** Never rejects: the failure is kept for every later call. */
   async #send(draft: Draft): Promise<void> {
+    this.#entries++;
     // Never settles before it is in the list.
     await Promise.resolve();
     try {
@@ -106,7 +125,25 @@ export class AppendQueue {
     } catch (error) {
       this.#failure ??= { error };
     } finally {
+      this.#entries--;
       void this.#inFlight.shift();
     }
+  }
+
+  /** Never rejects. */
+  async #watch({ synced, entry }: SentPiece): Promise<void> {
+    if (this.#pieces?.entry !== entry) {
+      const stored = entry.then(({ draft, appended }) =>
+        this.#failure === undefined ? this.#deps.onStored(draft, appended) : undefined,
+      );
+      // The entry continues without this queue, because its writes may be acknowledged.
+      const settled = untilAborted(stored, this.signal).catch((error: unknown) => {
+        this.#failure ??= { error };
+      });
+      this.#pieces = { entry, settled };
+    }
+    const ms = await Promise.race([synced, this.#pieces.settled]);
+    if (typeof ms === "number") this.#deps.onSynced?.(ms);
+    void this.#inFlight.shift();
   }
 }

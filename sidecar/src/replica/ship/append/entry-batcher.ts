@@ -1,4 +1,9 @@
-import type { EntryKind, Operation, SequenceRange } from "../../../formats/entry.ts";
+import {
+  widened,
+  type EntryKind,
+  type Operation,
+  type SequenceRange,
+} from "../../../formats/entry.ts";
 import { patchBytes } from "../../../formats/chunks.ts";
 import { MetaMasterError, messageOf } from "../../../base/errors.ts";
 import type { AppendQueue } from "./append-queue.ts";
@@ -25,7 +30,7 @@ export interface Added {
 
 /** Fills entries with operations and appends each one as it is full. */
 export class EntryBatcher {
-  readonly #appendQueue: AppendQueue;
+  readonly #appendQueue: Pick<AppendQueue, "append">;
   readonly #config: EntryBatcherConfig;
   #operations: Operation[] = [];
   #sequences = new Map<string, SequenceRange>();
@@ -37,7 +42,7 @@ export class EntryBatcher {
   /** What was added can't be taken back. */
   isCommitted = false;
 
-  constructor(appendQueue: AppendQueue, config: EntryBatcherConfig) {
+  constructor(appendQueue: Pick<AppendQueue, "append">, config: EntryBatcherConfig) {
     this.#appendQueue = appendQueue;
     this.#config = config;
   }
@@ -62,7 +67,10 @@ export class EntryBatcher {
     if (operation.type === "append") this.isCommitted = true;
     this.#bytes += size;
     if (release !== undefined) this.#releases.push(release);
-    if (sequences !== undefined) this.#merge(sequences);
+    if (sequences !== undefined) {
+      const { database } = sequences;
+      this.#sequences.set(database, widened(this.#sequences.get(database), sequences));
+    }
     if (this.#bytes > bodyBytesMax * (1 - NEARLY_FULL)) await this.#flush(isGroup);
   }
 
@@ -91,15 +99,6 @@ export class EntryBatcher {
     this.#isOpen = more;
     this.isCommitted = true;
     await this.#appendQueue.append(draft);
-  }
-
-  #merge(range: SequenceRange): void {
-    const known = this.#sequences.get(range.database) ?? range;
-    this.#sequences.set(range.database, {
-      database: range.database,
-      first: BigInt(range.first) < BigInt(known.first) ? range.first : known.first,
-      last: BigInt(range.last) > BigInt(known.last) ? range.last : known.last,
-    });
   }
 }
 

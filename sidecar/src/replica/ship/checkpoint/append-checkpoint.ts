@@ -3,7 +3,7 @@ import type { BufferPool } from "../../../base/buffer-pool.ts";
 import type { FileHandle, FileStat } from "../../../base/file-system.ts";
 import type { ImagePath, Operation, SequenceRange } from "../../../formats/entry.ts";
 import { objectsIn } from "../../../formats/image.ts";
-import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
+import { walNumberOf } from "../../../formats/database-name.ts";
 import { appendGroup, EntryBatcher } from "../append/entry-batcher.ts";
 import { addChunk, type ShipWalDeps } from "../append/ship-wal.ts";
 import { CutOutdated, type Cut } from "../source/cut.ts";
@@ -65,6 +65,7 @@ export async function appendCheckpoint(
   });
   if (plan.extraFiles !== undefined) deps.uploader.abandonChunks();
   for (const each of plan.databases) each.database.checkpointed(each);
+  if (plan.kind === "blocking") await removeObsoleteWals(plan, deps);
   return isAppended;
 }
 
@@ -136,14 +137,29 @@ function removals(plan: CheckpointPlan, { shipped, databases }: AppendCheckpoint
     .flatMap((name) => (kept.has(name) ? [] : shipped.filesOf(name)))
     .map((file): Operation => ({ type: "remove", file }));
   for (const { database, live, minimumWal, replaced } of plan.databases) {
+    const cut = plan.kind === "blocking" ? plan.cut.databases.get(database.name) : undefined;
+    // An append to a removed file is invalid, so these WALs wait for `removeObsoleteWals`.
+    const isGrowing = cut !== undefined && database.hasNewWal(cut, minimumWal);
     for (const file of shipped.filesOf(database.name)) {
-      if (live.has(file) && !replaced) continue;
-      const parsed = parseFileName(file.slice(file.indexOf("/") + 1));
-      if (parsed?.type === "wal" && parsed.number >= minimumWal && !replaced) continue;
-      operations.push({ type: "remove", file });
+      const isKept = live.has(file) || (walNumberOf(file) ?? -1) >= (isGrowing ? 0 : minimumWal);
+      if (replaced || !isKept) operations.push({ type: "remove", file });
     }
   }
   return operations;
+}
+
+/** A snapshot can't store the WALs that the master has deleted, so they go before it. */
+async function removeObsoleteWals(
+  plan: CheckpointPlan,
+  { appendQueue, bodyBytesMax, shipped }: AppendCheckpointDeps,
+): Promise<void> {
+  const files = plan.databases.flatMap(({ database, minimumWal }) =>
+    shipped.filesOf(database.name).filter((file) => (walNumberOf(file) ?? Infinity) < minimumWal),
+  );
+  if (files.length === 0) return;
+  await appendGroup(appendQueue, { kind: "checkpoint", bodyBytesMax }, async (batcher) => {
+    for (const file of files) await batcher.add({ type: "remove", file });
+  });
 }
 
 async function addTable(

@@ -27,6 +27,7 @@ interface Guarded {
   readonly manifest: ManifestTracker;
   /** The checkpoint that replaces the image's files is not in the log yet. */
   readonly replaced: boolean;
+  readonly minimumWal: number;
   shippedManifest(): string | undefined;
 }
 
@@ -93,7 +94,8 @@ export class HistoryGuard {
     if (records.length === 0) return true;
     if (!this.#floor.read(cursor, records.sequence(0), this.#database.manifest.firstOldestWal))
       return false;
-    if (this.#awaitsBatch && cursor.batches === records.length) {
+    const isFirst = this.#awaitsBatch && cursor.batches === records.length;
+    if (isFirst && cursor.fileNumber >= this.#database.minimumWal) {
       this.#awaitsBatch = false;
       this.#isInstanceOld = true;
     }
@@ -154,9 +156,7 @@ export class HistoryGuard {
       );
     }
     // A master that keeps the WALs when it opens the database may flush them much later.
-    const lost = isNew || this.#awaitsBatch ? this.#floor.lostInFlush(manifest.state) : undefined;
-    if (lost !== undefined && !(await this.#updatesInPlace()))
-      return await this.#openedWithLess(lost, true);
+    if ((isNew || this.#awaitsBatch) && (await this.#hasLostInFlush())) return true;
     const needed = this.#floor.neededWal(manifest.state);
     const removed = wals.findRemoved(needed);
     if (removed !== undefined) {
@@ -181,8 +181,19 @@ export class HistoryGuard {
     return false;
   }
 
+  /** Like `isAnotherDatabase`, after WALs were read that a new MANIFEST has given up. */
+  async lacksObsoleteWals(): Promise<boolean> {
+    return this.#awaitsBatch && (await this.#hasLostInFlush());
+  }
+
   close(): Promise<void> {
     return this.#instance.forget();
+  }
+
+  async #hasLostInFlush(): Promise<boolean> {
+    const lost = this.#floor.lostInFlush(this.#database.manifest.state);
+    if (lost === undefined || (await this.#updatesInPlace())) return false;
+    return await this.#openedWithLess(lost, true);
   }
 
   #openedWithLess(evidence: string, isCertain: boolean): Promise<boolean> {

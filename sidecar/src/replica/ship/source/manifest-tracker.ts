@@ -7,7 +7,8 @@ import { ManifestCursor, type ManifestUnit } from "../../../formats/rocksdb/mani
 import { ManifestState } from "../../../formats/rocksdb/manifest-state.ts";
 import { CutOutdated, type ManifestStat } from "./cut.ts";
 
-const READ_BYTES = 1024 * 1024;
+/** Parsing this much takes about 10 ms, in which the primary sends no ping. */
+const READ_BYTES = 128 * 1024;
 
 /** A table or blob file of the MANIFEST; the size of a blob file is not in it. */
 export interface LiveFile {

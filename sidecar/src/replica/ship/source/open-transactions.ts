@@ -1,8 +1,7 @@
-import { readNewestOptions } from "../../disk/database/newest-options.ts";
+import { hasTwoPhaseCommit } from "../../disk/database/newest-options.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import type { Logger } from "../../../base/logger.ts";
 import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
-import { allowsTwoPhaseCommit } from "../../../formats/rocksdb/options-file.ts";
 import type { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
 import { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
@@ -27,8 +26,7 @@ export async function findOpenTransactions(
   signal: AbortSignal,
 ): Promise<void> {
   try {
-    const options = await readNewestOptions(fs, path);
-    if (options === undefined || !allowsTwoPhaseCommit(options)) return;
+    if (!(await hasTwoPhaseCommit(fs, path))) return;
     const wals = (await fs.list(walPath)).flatMap((entry) => {
       const parsed = parseFileName(entry.name);
       return parsed?.type === "wal" && parsed.number >= oldestWal && parsed.number <= newestWal

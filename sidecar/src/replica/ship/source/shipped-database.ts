@@ -67,6 +67,11 @@ export class ShippedDatabase implements CutDatabase {
   #announced: string | undefined;
   /** Resolves when the stream knows the open transactions of the image. */
   #transactionsFound: Promise<void> | undefined;
+  /**
+   * The log may be past the WALs below it, so none of their records may follow. Infinity: an
+   * earlier run has left a MANIFEST without a WAL in the image.
+   */
+  #passedBelow: number;
   readonly #stream: WalStream;
   readonly #current: CurrentFile;
   readonly #guard: HistoryGuard;
@@ -108,6 +113,8 @@ export class ShippedDatabase implements CutDatabase {
     this.manifest = new ManifestTracker(deps.fs, location.path);
     this.#current = new CurrentFile(deps.fs, location.path);
     this.#guard = new HistoryGuard(this, deps);
+    this.#passedBelow =
+      this.#newestShipped("wal")?.number ?? (this.shippedManifest() === undefined ? 0 : Infinity);
   }
 
   get name(): string {
@@ -157,6 +164,7 @@ export class ShippedDatabase implements CutDatabase {
    */
   async diskEqualsImage(last: bigint | undefined, signal: AbortSignal): Promise<void> {
     const newestWal = await this.wals.diskEqualsImage();
+    this.#passedBelow = newestWal;
     const manifest = await this.manifestStat();
     if (manifest === undefined || manifest.name !== this.shippedManifest()) return;
     await this.manifest.follow(manifest, undefined, signal);
@@ -213,17 +221,20 @@ export class ShippedDatabase implements CutDatabase {
 
   /** The MANIFEST that the image has. */
   shippedManifest(): string | undefined {
-    let newest: { readonly name: string; readonly number: number } | undefined;
-    const prefix = this.imagePath("");
+    return this.#newestShipped("manifest")?.name;
+  }
+
+  #newestShipped(type: "manifest" | "wal"): { name: string; number: number } | undefined {
+    let newest: { name: string; number: number } | undefined;
     for (const file of this.#deps.shipped.filesOf(this.name)) {
-      if (!file.startsWith(`${prefix}MANIFEST-`)) continue;
-      const name = file.slice(prefix.length);
+      // Every round asks, and most files are tables.
+      if (!(type === "wal" ? file.endsWith(".log") : file.includes("/MANIFEST-"))) continue;
+      const name = file.slice(file.indexOf("/") + 1);
       const parsed = parseFileName(name);
-      if (parsed?.type === "manifest" && (newest === undefined || parsed.number > newest.number)) {
+      if (parsed?.type === type && parsed.number > (newest?.number ?? -1))
         newest = { name, number: parsed.number };
-      }
     }
-    return newest?.name;
+    return newest;
   }
 
   /** Reads the MANIFEST up to the cut, and as much WAL as it takes to classify its edits. */
@@ -253,7 +264,7 @@ export class ShippedDatabase implements CutDatabase {
       isManifestShipped: manifest.name === shipped,
       covers: (oldestWal: number, first: bigint, last: bigint) =>
         this.#stream.covers(oldestWal, first, last),
-      readAhead: () => this.#stream.readAhead(cut.wals, signal),
+      readAhead: () => this.#stream.readAhead(this.#walsOf(cut), signal),
     };
     await this.manifest.follow(manifest, wal, signal).catch((error: unknown) => {
       throw asDamage(this.imagePath(manifest.name), error);
@@ -262,13 +273,11 @@ export class ShippedDatabase implements CutDatabase {
     this.#findLocalFamilies(entries);
     this.#stream.setMinimum(this.minimumWal);
     if (manifest.name === shipped) {
+      if (this.#passedBelow === Infinity) await this.#readShippedMinimum(manifest, signal);
       if (this.hasDependentEdits && cut.wals.length === 0) throw this.#walMissing();
       return;
     }
-    if (this.continuesImage) return;
-    // The checkpoint of a new MANIFEST makes the WALs obsolete that it does not need.
-    this.#stream.skipToMinimum();
-    if (manifest.name === this.#announced) return;
+    if (this.continuesImage || manifest.name === this.#announced) return;
     this.#announced = manifest.name;
     const message =
       shipped === undefined
@@ -280,6 +289,18 @@ export class ShippedDatabase implements CutDatabase {
     });
   }
 
+  /** The disk's MANIFEST begins with the image's. */
+  async #readShippedMinimum(manifest: ManifestStat, signal: AbortSignal): Promise<void> {
+    const shipped = new ManifestTracker(this.#deps.fs, this.location.path);
+    const size = Math.min(manifest.size, this.manifestShipped);
+    try {
+      await shipped.follow({ ...manifest, size }, undefined, signal);
+    } finally {
+      await shipped.close();
+    }
+    this.#passedBelow = shipped.minimumWal([]);
+  }
+
   /**
    * Checks the WAL of the cut before a group with it begins. Throws if WAL that the MANIFEST needs
    * can't be read: the group would commit without it.
@@ -287,9 +308,9 @@ export class ShippedDatabase implements CutDatabase {
   async readAhead(cut: DatabaseCut, signal: AbortSignal): Promise<void> {
     const { minimumWal } = this;
     const isShipped = !this.replaced && this.manifest.name === this.shippedManifest();
-    // The checkpoint of a new MANIFEST makes earlier WALs obsolete.
-    const wals = isShipped ? cut.wals : cut.wals.filter(({ number }) => number >= minimumWal);
+    const wals = this.#walsOf(cut);
     await this.#stream.readAhead(wals, signal);
+    if (!isShipped && (await this.#guard.lacksObsoleteWals())) return await this.#replace();
     this.#stream.confirmGaps();
     for (const { number } of wals) {
       const error = this.wals.get(number)?.readError;
@@ -300,12 +321,25 @@ export class ShippedDatabase implements CutDatabase {
 
   /**
    * WAL records of the cut that are in no entry yet, in the order in which they were written.
-   * `minimum`: the first WAL that is needed.
+   * `minimum`: the first WAL that the MANIFEST in the same group needs. The earlier ones are
+   * shipped too, so that the log has every write.
    */
   unshipped(cut: DatabaseCut, minimum: number, signal: AbortSignal): AsyncIterable<WalChunk> {
-    return this.#stream.unshipped(
-      cut.wals.filter(({ number }) => number >= minimum),
-      signal,
+    return this.#stream.unshipped(this.#walsOf(cut), minimum, signal);
+  }
+
+  #walsOf({ wals }: DatabaseCut): WalSizes {
+    if ((wals[0]?.number ?? Infinity) >= this.#passedBelow) return wals;
+    const { minimumWal } = this;
+    const unflushed = this.manifest.state.oldestWalToReplay(false);
+    // A power failure can bring back a flushed WAL that the log has removed. If the MANIFEST names
+    // no minimum, it then seems to be needed.
+    const isNeeded = (number: number): boolean =>
+      this.#passedBelow === Infinity ||
+      number >= unflushed ||
+      (this.wals.get(number)?.shipped ?? 0) > 0;
+    return wals.filter(
+      ({ number }) => number >= this.#passedBelow || (number >= minimumWal && isNeeded(number)),
     );
   }
 
@@ -334,9 +368,12 @@ export class ShippedDatabase implements CutDatabase {
   /** A group with this database's MANIFEST is in the log. */
   checkpointed(plan: {
     readonly replaced: boolean;
+    readonly minimumWal: number;
     readonly inodes: ReadonlyMap<string, bigint>;
   }): void {
     this.manifestCommits++;
+    const known = this.#passedBelow === Infinity ? 0 : this.#passedBelow;
+    this.#passedBelow = Math.max(known, plan.minimumWal);
     for (const [name, inode] of plan.inodes) this.smallInodes.set(name, inode);
     if (!plan.replaced) return;
     this.replaced = false;
@@ -350,6 +387,7 @@ export class ShippedDatabase implements CutDatabase {
   async #replace(what = "was replaced by another database"): Promise<void> {
     this.replaced = true;
     this.#announced = undefined;
+    this.#passedBelow = 0;
     await this.wals.restart();
     this.#stream.restart();
     this.manifest.restart();
@@ -402,9 +440,11 @@ export class ShippedDatabase implements CutDatabase {
     return this.manifest.hasDependentAfter(this.manifestShipped);
   }
 
-  /** Does the cut have bytes of WAL that are in no entry? */
-  hasNewWal({ wals }: DatabaseCut): boolean {
-    return wals.some(({ number, size }) => size > (this.wals.get(number)?.shipped ?? size));
+  /** Does the cut have bytes that are in no entry, in a WAL before `below`? */
+  hasNewWal(cut: DatabaseCut, below = Infinity): boolean {
+    return this.#walsOf(cut).some(
+      ({ number, size }) => number < below && size > (this.wals.get(number)?.shipped ?? size),
+    );
   }
 
   /** Is there anything in the MANIFEST that the image lacks? */

@@ -115,6 +115,7 @@ export class ShippedImage {
         break;
       case "handover":
       case "failure":
+      case "undo":
       case "trim":
         break;
     }

@@ -9,8 +9,8 @@ interface LastRead {
   readonly file: WalFile;
   readonly sequence: bigint;
   readonly upTo: bigint;
-  /** The next batch need not adjoin it. */
-  readonly isSkipped?: boolean;
+  /** False for a commit whose prepare was not read: it may have used more numbers. */
+  readonly isCounted: boolean;
 }
 
 export interface WalStreamDeps {
@@ -51,9 +51,14 @@ export class WalStream {
 
   /**
    * Records up to the cut that are in no entry yet. Asking for the next chunk means that the one
-   * before it is in an entry. Ends early at damage: nothing may follow it.
+   * before it is in an entry. Ends early at damage, because nothing may follow it, except in a WAL
+   * below `minimum`: those are obsolete by the MANIFEST that commits with the records.
    */
-  async *unshipped(sizes: WalSizes, signal: AbortSignal): AsyncGenerator<WalChunk> {
+  async *unshipped(
+    sizes: WalSizes,
+    minimum: number,
+    signal: AbortSignal,
+  ): AsyncGenerator<WalChunk> {
     this.#sizes = sizes;
     for (const { number, size } of sizes) {
       const file = this.#deps.get(number);
@@ -67,7 +72,7 @@ export class WalStream {
         yield chunk;
         file.taken();
       }
-      if (file.problem !== undefined) return;
+      if (file.problem !== undefined && number >= minimum) return;
     }
     this.#cutEnded();
   }
@@ -96,13 +101,6 @@ export class WalStream {
     this.#minimum = minimum;
     this.#coverage.forgetBelow(minimum);
     this.confirmGaps();
-  }
-
-  /** WALs below the minimum are not read: a checkpoint makes them obsolete. */
-  skipToMinimum(): void {
-    if (this.#last !== undefined && this.#last.file.number < this.#minimum)
-      this.#last = { ...this.#last, isSkipped: true };
-    if ((this.#openThrough ?? Infinity) < this.#minimum) this.forgetTransactions();
   }
 
   /** What the next cut measures is final. */
@@ -140,7 +138,7 @@ export class WalStream {
    * number isn't known.
    */
   expectRestart(): boolean {
-    if (this.#last !== undefined && this.#last.isSkipped !== true) {
+    if (this.#last !== undefined) {
       this.continueImage(this.#last.file.number, this.#last.upTo);
       this.#last = undefined;
     }
@@ -165,7 +163,8 @@ export class WalStream {
     // After `#begin`, which may clear it.
     cover(this.#coverage, file.number, records);
     const index = records.length - 1;
-    this.#last = { file, sequence: records.sequence(index), upTo: records.lastSequence(index) };
+    const [sequence, upTo] = [records.sequence(index), records.lastSequence(index)];
+    this.#last = { file, sequence, upTo, isCounted: records.sequencesUsed(index) !== undefined };
     this.countedThrough(file.number);
   }
 
@@ -191,10 +190,10 @@ export class WalStream {
       return;
     }
     if (first < last.sequence) return this.#wentBack(file);
-    if (last.isSkipped === true) return;
     if (first === last.upTo + 1n) return;
     const message = `between WAL ${last.file.number} (to sequence ${last.upTo}) and WAL ${file.number} (from ${first}) one may be missing`;
-    this.#suspectedGaps.push({ after: last.file.number, report: () => this.#deps.onGap(message) });
+    const report = (): void => this.#report(message, last.isCounted);
+    this.#suspectedGaps.push({ after: last.file.number, report });
   }
 
   /** Everything up to the cut was read. RocksDB keeps the WAL of an open transaction. */
@@ -227,13 +226,21 @@ export class WalStream {
         file.final = true;
         const { state } = file.cursor;
         if (laterHasBatch && state.kind === "torn" && state.cause !== "zeros") {
-          this.#deps.onGap(
+          // A master that was killed and has opened the database again leaves such a WAL.
+          this.#report(
             `WAL ${number} ends in half a record (offset ${state.offset}) and a later one holds data`,
+            number >= this.#minimum,
           );
         }
       }
       if (file.cursor.batches > 0) laterHasBatch = true;
     }
+  }
+
+  #report(gap: string, isLikely: boolean): void {
+    if (isLikely) return this.#deps.onGap(gap);
+    this.forgetTransactions();
+    this.#deps.onPossibleGap(gap);
   }
 
   #forgetSequences(): void {

@@ -27,6 +27,8 @@ export interface ModelOptions extends WalWriterOptions {
   readonly archive?: boolean;
   /** OPTIONS have `allow_2pc`. */
   readonly twoPhase?: boolean;
+  /** The MANIFEST names the oldest WAL to keep, as since RocksDB 7.1. */
+  readonly namesMinimum?: boolean;
 }
 
 interface Edit {
@@ -382,6 +384,8 @@ export class ModelDatabase {
     } else {
       if (this.#manifest.offset === 0) out.varint(1).prefixed("leveldb.BytewiseComparator");
       if (edit.logNumber !== undefined) out.varint(2).varint(edit.logNumber);
+      if (edit.logNumber !== undefined && family === 0 && this.#options.namesMinimum === true)
+        out.varint(10).varint(edit.logNumber);
       if (edit.maxFamily !== undefined) out.varint(203).varint(edit.maxFamily);
       this.#logNumber = edit.logNumber ?? this.#logNumber;
       if (family > 0) out.varint(200).varint(family);

@@ -73,6 +73,7 @@ async function apply(files: Files, operation: Operation, bucket: Bucket): Promis
       return;
     case "handover":
     case "failure":
+    case "undo":
     case "trim":
   }
 }
@@ -170,7 +171,7 @@ function readManifest(bytes: Uint8Array): LiveTables {
       const tag = varint();
       if (tag === 1 || tag === 201) skip();
       else if (tag === 2) log = varint();
-      else if (tag === 3 || tag === 4 || tag === 203) varint();
+      else if (tag === 3 || tag === 4 || tag === 10 || tag === 203) varint();
       else if (tag === 200) family = varint();
       else if (tag === 6) {
         varint();

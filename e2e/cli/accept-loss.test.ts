@@ -1,0 +1,93 @@
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, jest, test } from "@jest/globals";
+import type { SuccessorStatus } from "../../sidecar/src/successor/successor-status.ts";
+import { until } from "../tools/wait.ts";
+import { listKeys, put } from "./key-value.ts";
+import type { MemberProcess } from "./member-process.ts";
+import { TestCluster } from "./test-cluster.ts";
+
+jest.setTimeout(180_000);
+
+const cluster = new TestCluster();
+
+function start(name: string, role: "Primary" | "Standby"): Promise<MemberProcess> {
+  const more = [
+    `peer: { address: "127.0.0.1:0", node: ${name} }`,
+    "barrier: { waitFor: Standby }",
+    "failover: { detection: 10s }",
+    "wal: { maxDelay: 10s }",
+  ];
+  return cluster.start(name, role, { more: more.join("\n") });
+}
+
+async function untilSuccessor(
+  member: MemberProcess,
+  holds: (status: SuccessorStatus) => boolean,
+): Promise<void> {
+  const probe = async (): Promise<boolean> => holds((await member.status())?.["successor"] ?? {});
+  await until(`${member.name} shows ${String(holds)}`, probe, { details: () => member.output });
+}
+
+function entries(): number {
+  const files = readdirSync(join(cluster.root, "bucket"), { recursive: true, encoding: "utf8" });
+  return files.filter((file) => /log\/\d+$/.test(file)).length;
+}
+
+/** Freezes the primary with an acknowledged row that the log lacks. A heartbeat would log it. */
+async function freezeWithRow(primary: MemberProcess, url: string): Promise<string> {
+  for (let attempt = 0; ; attempt++) {
+    const [row, before] = [`only-in-tails-${attempt}`, entries()];
+    await put(url, row, "1");
+    primary.signal("SIGSTOP");
+    const stat = (): string => readFileSync(`/proc/${primary.pid}/stat`, "utf8");
+    await until("the primary is frozen", () => stat().includes(") T "));
+    if (entries() === before) return row;
+    primary.signal("SIGCONT");
+  }
+}
+
+test("a standby accepts the loss of both tails, and a tail that returns goes to quarantine", async () => {
+  const alpha = await start("alpha", "Primary");
+  const beta = await start("beta", "Standby");
+  await untilSuccessor(alpha, ({ member, hasTails }) => member === "beta" && hasTails === true);
+  const gamma = await start("gamma", "Standby");
+  const release = (...args: string[]) => gamma.cli("release", "--accept-loss", ...args);
+  const url = await alpha.masterUrl();
+  await put(url, "logged", "1");
+  expect(await alpha.cli("checkpoint")).toMatchObject({ code: 0 });
+  expect(await release("--yes")).toMatchObject({
+    code: 1,
+    err: expect.stringMatching(/alpha is alive[^]*ReleaseRefused/),
+  });
+
+  const row = await freezeWithRow(alpha, url);
+  await beta.end();
+  await alpha.end();
+  await untilSuccessor(gamma, ({ waitsFor }) => waitsFor !== undefined);
+  const slot = entries() - 1;
+  const plan = await release();
+  expect(plan).toMatchObject({ code: 0, out: expect.stringContaining("waits for alpha or beta") });
+  expect(plan.out).toContain(`metamaster release --accept-loss --slot ${slot} --yes`);
+  expect(entries()).toBe(slot + 1);
+  await gamma.untilLogs("The primary is gone");
+  const restored = await gamma.cli("restore", "--to", join(cluster.root, "restored"));
+  for (const { err } of [restored, await gamma.cli("verify")])
+    expect(err).toContain("only in the tails of alpha and beta");
+
+  expect(await release("--slot", `${slot}`, "--yes")).toMatchObject({
+    code: 0,
+    out: expect.stringContaining(`Gave up the writes after slot ${slot}. gamma takes over.`),
+  });
+  const keys = await listKeys(await gamma.masterUrl());
+  expect([keys.includes("logged"), keys.includes(row)]).toEqual([true, false]);
+
+  expect((await gamma.cli("restore", "--to", beta.data)).err).toContain("has a member's tail");
+  beta.startKeyValueMaster();
+  await untilSuccessor(gamma, ({ member, hasTails }) => member === "beta" && hasTails === true);
+  expect(beta.output).toMatch(/error.*`release --accept-loss` may have given up/i);
+  const quarantine = join(beta.data, ".metamaster/quarantine");
+  const [kept = ""] = readdirSync(quarantine);
+  expect(kept).toMatch(/-epoch1-tail$/);
+  expect(readFileSync(join(quarantine, kept, "0.bin"), "latin1")).toContain(row);
+});

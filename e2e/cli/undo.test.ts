@@ -1,0 +1,136 @@
+import { randomBytes } from "node:crypto";
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, jest, test } from "@jest/globals";
+import { ALL_TESTS } from "../tools/all-tests.ts";
+import { freePort } from "../tools/free-port.ts";
+import { until } from "../tools/wait.ts";
+import { differingFiles, listKeys, put } from "./key-value.ts";
+import { KV_MASTER, type MemberProcess } from "./member-process.ts";
+import { TestCluster } from "./test-cluster.ts";
+
+// The simulator's scenario Undo has the table of faults.
+jest.setTimeout(180_000);
+
+const cluster = new TestCluster();
+
+async function durableSlot(member: MemberProcess): Promise<string> {
+  const answer = await fetch(`${member.url}/v1/barrier`, { method: "POST" });
+  return String(((await answer.json()) as { slot: number }).slot);
+}
+
+function hasQuarantine({ data }: MemberProcess): boolean {
+  return existsSync(join(data, ".metamaster/quarantine"));
+}
+
+test("an encrypted cluster goes back once, and the printed command takes it back", async () => {
+  const keys = join(cluster.root, "keys");
+  mkdirSync(keys);
+  writeFileSync(join(keys, "1"), randomBytes(32).toString("base64"));
+  const options = {
+    lease: "6s",
+    environment: { METAMASTER_BUCKET_ENCRYPTION_KEYS_DIRECTORY: keys },
+  };
+  const alpha = await cluster.start("alpha", "Primary", options);
+  const beta = await cluster.start("beta", "Standby", options);
+  const [good, bad] = [randomBytes(400_000), randomBytes(500_000)];
+  const url = await alpha.masterUrl();
+  writeFileSync(join(alpha.data, "extra"), good);
+  await put(url, "kept", "1");
+  const slot = await durableSlot(alpha);
+  writeFileSync(join(alpha.data, "extra"), bad);
+  await put(url, "mistake", "1");
+  const undo = ["restore", "--in-place", "--slot", slot];
+
+  const [plan, onStandby, beyond] = await Promise.all([
+    alpha.cli(...undo),
+    beta.cli(...undo, "--yes"),
+    alpha.cli("restore", "--in-place", "--slot", "9999", "--yes"),
+  ]);
+  expect(plan.out).toMatch(/^This returns test to slot \d+, .*\nNothing was changed\./s);
+  expect(onStandby).toMatchObject({ code: 6, err: expect.stringContaining("Run it on alpha") });
+  expect(beyond.err).toContain("TargetNotReached");
+  const body = JSON.stringify({ slot: Number(slot), epoch: 1 });
+  expect((await fetch(`${alpha.url}/v1/restore`, { method: "POST", body })).status).toBe(403);
+  expect(await listKeys(url)).toEqual(["kept", "mistake"]);
+
+  const done = await alpha.cli(...undo, "--yes");
+  expect(done).toMatchObject({ code: 0, out: expect.stringContaining("beta is primary") });
+  expect(await listKeys(await beta.masterUrl())).toEqual(["kept"]);
+  await alpha.untilRole("Standby");
+  for (const { data } of [alpha, beta])
+    expect(readFileSync(join(data, "extra")).equals(good)).toBe(true);
+  const at = /Restored in slot (\d+)/.exec(done.err)?.[1] ?? "";
+  const [before, after] = [join(cluster.root, "before"), join(cluster.root, "after")];
+  const [again] = await Promise.all([
+    beta.cli(...undo, "--yes"),
+    beta.cli("restore", "--slot", slot, "--to", before),
+    beta.cli("restore", "--slot", at, "--to", after),
+  ]);
+  expect(again).toMatchObject({ code: 1, err: expect.stringContaining("already restored") });
+  expect(existsSync(join(after, "meta/CURRENT"))).toBe(true);
+  expect(differingFiles(join(before, "meta"), join(after, "meta"))).toEqual([]);
+
+  const takeBack = /within 1d: metamaster (.*)/.exec(done.out)?.[1]?.split(" ") ?? [];
+  expect(await beta.cli(...takeBack)).toMatchObject({ code: 0 });
+  expect(await listKeys(await alpha.masterUrl())).toEqual(["kept", "mistake"]);
+  expect(readFileSync(join(alpha.data, "extra")).equals(bad)).toBe(true);
+  await beta.untilRole("Standby");
+  expect(await beta.cli("verify", "--deep")).toMatchObject({ code: 0 });
+  expect([alpha, beta].filter(hasQuarantine)).toEqual([]);
+});
+
+if (ALL_TESTS)
+  test("a single member goes back although its master fails at every start", async () => {
+    const alpha = cluster.member("alpha", { more: "failover: { restartGrace: 1s }" });
+    const script = 'test -e data/poison && exit 3; exec "$@"';
+    const master = [process.execPath, KV_MASTER, "--db", alpha.database, "--port", "0"];
+    alpha.start("sh", "-c", script, "sh", ...master);
+    await put(await alpha.masterUrl(), "kept", "1");
+    const slot = await durableSlot(alpha);
+    writeFileSync(join(alpha.data, "poison"), "x");
+    await put(await alpha.masterUrl(), "mistake", "1");
+    await alpha.stop();
+    alpha.start("sh", "-c", script, "sh", ...master);
+    await until(
+      "the master has failed twice",
+      () => alpha.output.split("Stepping down").length > 2,
+    );
+
+    const done = await alpha.cli("restore", "--in-place", "--slot", slot, "--yes");
+    expect(done).toMatchObject({ code: 0, out: expect.stringContaining("alpha is primary") });
+    expect(await listKeys(await alpha.masterUrl())).toEqual(["kept"]);
+    expect(hasQuarantine(alpha)).toBe(false);
+  });
+
+if (ALL_TESTS)
+  test.each([
+    ["OnSync", "Restoring the cluster in place"],
+    ["OnReply", "Restored the cluster in place"],
+  ])("with %s the command is right about a primary killed at %j", async (durability, line) => {
+    const start = async (name: string, role: string): Promise<MemberProcess> => {
+      const [port, listen] = [await freePort(), await freePort()];
+      const proxy = `proxy: [{ listen: "127.0.0.1:${listen}", master: "127.0.0.1:${port}" }]`;
+      const more = `durability: ${durability}\n${durability === "OnReply" ? proxy : ""}`;
+      const member = cluster.member(name, { more, lease: "6s" });
+      member.start(process.execPath, KV_MASTER, "--db", member.database, "--port", `${port}`);
+      await member.untilRole(role);
+      return member;
+    };
+    const alpha = await start("alpha", "Primary");
+    const beta = await start("beta", "Standby");
+    await put(await alpha.masterUrl(), "kept", "1");
+    const slot = await durableSlot(alpha);
+    await put(await alpha.masterUrl(), "mistake", "1");
+
+    const command = alpha.cli("restore", "--in-place", "--slot", slot, "--yes");
+    await until(line, () => alpha.output.includes(line), { intervalMs: 2 });
+    await alpha.end();
+    const { code, out, err } = await command;
+    const keys = await listKeys(await beta.masterUrl());
+    const said = /^Restored to slot|UndoFailed/m.exec(out + err)?.[0];
+    expect([
+      [0, "Restored to slot", ["kept"]],
+      [1, "UndoFailed", ["kept", "mistake"]],
+    ]).toContainEqual([code, said, keys]);
+  });

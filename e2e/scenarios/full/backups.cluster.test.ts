@@ -1,0 +1,161 @@
+import { afterAll, expect } from "@jest/globals";
+import { readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import type { Cluster } from "../../cluster/cluster.ts";
+import { KubectlPlugin } from "../../cluster/kubectl-plugin.ts";
+import { StoreServer } from "../../servers/server.ts";
+import { eventually } from "../../tools/wait.ts";
+import {
+  BACKUP_SECRET,
+  backupSpec,
+  outputOf,
+  untilRun,
+  type BackupSpec,
+} from "../backups/backup-runs.ts";
+import { expectAlerts } from "../backups/firing-alerts.ts";
+import { installOperator, MASTER_PORT, MetaCluster } from "../meta-cluster.ts";
+import { readRows } from "../read-rows.ts";
+import { setUpTestBed } from "../test-bed.ts";
+
+// docs/operations/backups.md, from the first backup to the loss of the bucket and all volumes.
+let cluster: Cluster;
+let store: StoreServer;
+let second: StoreServer;
+let meta: MetaCluster;
+let plugin: KubectlPlugin;
+let backup: BackupSpec;
+let members: Awaited<ReturnType<MetaCluster["pods"]>>;
+
+const rows = Array.from({ length: 200 }, (_, index) => `row-${index}`);
+const CHECK = `wget -qO- http://127.0.0.1:${MASTER_PORT}/kv/row-199`;
+
+const scenario = setUpTestBed(1, async (testBed) => {
+  ({ cluster, store } = testBed);
+  second = await StoreServer.start("versitygw", cluster.hostAddress);
+  plugin = await KubectlPlugin.open(cluster.kubeconfig);
+  await cluster.kubectl([
+    "label",
+    "ns",
+    "default",
+    "pod-security.kubernetes.io/enforce=restricted",
+  ]);
+  await installOperator(cluster, undefined, ["replicas=1"]);
+  meta = await MetaCluster.create(cluster, store, "meta", { replicas: 2 });
+  await meta.apply();
+  await meta.untilStable(2);
+  members = await meta.pods();
+  const { address } = await meta.primaryAndNode();
+  const put = async (key: string): Promise<boolean> =>
+    (await fetch(`http://${address}:${MASTER_PORT}/kv/${key}`, { method: "PUT", body: key })).ok;
+  await Promise.all(rows.map((key) => eventually(`${key} is written`, () => put(key))));
+  backup = await backupSpec(meta, second, CHECK);
+});
+
+afterAll(async () => {
+  await plugin?.close();
+  await second?.stop();
+});
+
+const run = async (...args: string[]): Promise<string> => await outputOf(plugin, ...args);
+
+async function applyDrill(changes: object): Promise<void> {
+  await meta.apply({ backup: { ...backup, drill: { ...backup.drill, ...changes } } });
+}
+
+/** The store keeps each object in a file. */
+function folderOf({ folder }: StoreServer, url: string): string {
+  return join(folder, "root", url.replace("s3://", ""));
+}
+
+scenario("a scheduled backup and a drill succeed", async () => {
+  await meta.apply({ backup: { ...backup, schedule: "* * * * *" } });
+  await untilRun(meta, "backup", "Succeeded");
+  await expectAlerts(cluster, 30, []);
+  await expectAlerts(cluster, 90, ["MetaMasterBackupMissed"]);
+  await applyDrill({});
+  expect(await run("drill", "meta")).toContain('"value":"row-199"');
+  await untilRun(meta, "drill", "Succeeded");
+  expect(await cluster.kubectl(["get", "mmc", "-o", "wide"])).toMatch(
+    /LAST-DRILL\n.* Succeeded +\w+ +Succeeded +\w+\n/,
+  );
+  expect(await run("status")).toMatch(/^Last backup +succeeded .*\nLast drill +succeeded /m);
+});
+
+scenario("a drill fails for a failing command, and the alert fires", async () => {
+  await applyDrill({ command: ["sh", "-c", `${CHECK}-missing`] });
+  expect(await plugin.run("drill", "meta")).toMatchObject({
+    code: 1,
+    err: expect.stringMatching(/CheckFailed.*404/),
+  });
+  await untilRun(meta, "drill", "Failed", /CheckFailed.*exit code 1.*404/);
+  await expectAlerts(cluster, 15, ["MetaMasterDrillFailed"]);
+  expect(await plugin.run("status")).toMatchObject({ code: 3 });
+});
+
+scenario("a drill that can't get a pod is named, and so is its deadline", async () => {
+  await cluster.kubectl(["create", "quota", "few", "--hard=pods=2"]);
+  await applyDrill({ timeout: "40s" });
+  const drill = plugin.run("drill", "meta");
+  await untilRun(meta, "drill", "Blocked", /refuses its pod.*quota/);
+  await untilRun(meta, "drill", "Failed", /DeadlineExceeded.*quota/);
+  expect(await drill).toMatchObject({ code: 1 });
+  await cluster.kubectl(["delete", "quota", "few"]);
+});
+
+scenario("a drill fails for a damaged backup, until a backup has repaired it", async () => {
+  await applyDrill({});
+  const folder = join(folderOf(second, backup.bucket.url), "tables");
+  for (const name of await readdir(folder, { recursive: true })) {
+    const path = join(folder, name);
+    if (!(await stat(path)).isFile()) continue;
+    await writeFile(path, (await readFile(path)).toReversed());
+  }
+  expect(await plugin.run("drill", "meta")).toMatchObject({ code: 1 });
+  await untilRun(meta, "drill", "Failed", /RestoreFailed/);
+  await expectAlerts(cluster, 15, ["MetaMasterDrillFailed"]);
+  const made = await run("backup", "meta", "--verify", "--name", "repaired", "-o", "json");
+  expect(JSON.parse(made)).toMatchObject({ names: ["repaired"] });
+  await run("drill", "meta");
+  await untilRun(meta, "drill", "Succeeded");
+  await expectAlerts(cluster, 15, []);
+  expect(await run("status")).toMatch(/^Restorable +any time since /m);
+});
+
+scenario("a backup can't write to another cluster's prefix, and no member restarted", async () => {
+  const other = await MetaCluster.create(cluster, store, "other", { replicas: 1 });
+  await other.apply();
+  await other.untilStable(1);
+  const bucket = { ...backup.bucket, ...other.bucket };
+  await meta.apply({ backup: { ...backup, bucket } });
+  expect(await plugin.run("backup", "meta")).toMatchObject({ code: 1 });
+  const status = await untilRun(meta, "backup", "Failed", /BackupPrefixRefused/);
+  expect(status.lastSuccess).toBeUndefined();
+  await run("status", "other");
+  await cluster.kubectl(["delete", "mmc", "other", "--wait=false"]);
+  await applyDrill({});
+  expect(await meta.pods()).toEqual(members);
+  const pods = await cluster.api.list("pod", "metamaster.io/cluster=meta");
+  expect(JSON.stringify(pods)).not.toContain(BACKUP_SECRET);
+});
+
+scenario("the cluster comes back from its backup without its bucket and volumes", async () => {
+  await rm(folderOf(store, meta.bucket.url.split("/").slice(0, 3).join("/")), { recursive: true });
+  const listed = await run("backup", "meta", "--list", "-o", "json");
+  expect(JSON.parse(listed)).toHaveProperty("backups.0.slot");
+  await meta.delete();
+  expect(await cluster.api.list("pvc", "metamaster.io/cluster=meta")).toEqual([]);
+  const from = { ...backup.bucket, backup: "latest" };
+  meta = await MetaCluster.create(cluster, store, "meta", {
+    replicas: 2,
+    spec: { bootstrap: { from } },
+  });
+  await meta.apply();
+  await meta.untilStable(2);
+  expect(await readRows(meta)).toEqual(new Set(rows));
+  // The members need the Secret only for their first start.
+  await cluster.kubectl(["delete", "secret", BACKUP_SECRET]);
+  await cluster.kubectl(["delete", "pod", "meta-0"]);
+  await meta.untilStable(2);
+  expect(await readRows(meta)).toEqual(new Set(rows));
+  await run("status", "meta");
+});

@@ -1,0 +1,116 @@
+import { afterAll, expect } from "@jest/globals";
+import type { Cluster } from "../../cluster/cluster.ts";
+import { KubectlPlugin } from "../../cluster/kubectl-plugin.ts";
+import type { StoreServer } from "../../servers/server.ts";
+import { eventually } from "../../tools/wait.ts";
+import { installOperator, MASTER_PORT, MetaCluster } from "../meta-cluster.ts";
+import { readRows } from "../read-rows.ts";
+import { setUpTestBed } from "../test-bed.ts";
+
+// Follows docs/operations/undo.md.
+
+/** Ends the master at every start while its WAL has the row `poison`. */
+const failsOnPoison = `
+  import { existsSync, readdirSync, readFileSync } from "node:fs";
+  const check = () => {
+    for (const name of existsSync("/data/meta") ? readdirSync("/data/meta") : [])
+      try {
+        if (name.endsWith(".log") && readFileSync("/data/meta/" + name).includes("poison")) process.exit(3);
+      } catch {}
+  };
+  check();
+  setInterval(check, 500).unref();`;
+const KEYS = Array.from({ length: 50 }, (_, index) => `user-${100 + index}`);
+
+let cluster: Cluster;
+let store: StoreServer;
+let plugin: KubectlPlugin;
+let meta: MetaCluster;
+
+const scenario = setUpTestBed(2, async (testBed) => {
+  ({ cluster, store } = testBed);
+  await installOperator(cluster, undefined, ["replicas=1"]);
+  plugin = await KubectlPlugin.open(cluster.kubeconfig);
+});
+afterAll(() => plugin?.close());
+
+async function start(name: string, replicas: number, spec: object = {}): Promise<void> {
+  await meta?.delete();
+  const options = { replicas, spec, masterModule: failsOnPoison };
+  meta = await MetaCluster.create(cluster, store, name, options);
+  await meta.apply();
+  await meta.untilStable(replicas);
+  await send("PUT", KEYS);
+}
+
+async function send(method: "PUT" | "DELETE", keys: readonly string[]): Promise<void> {
+  const { address } = await meta.primaryAndNode();
+  for (const key of keys) {
+    const body = method === "PUT" ? "1" : null;
+    const answer = await fetch(`http://${address}:${MASTER_PORT}/kv/${key}`, { method, body });
+    expect([key, answer.status, await answer.text()]).toEqual([key, 200, expect.anything()]);
+  }
+}
+
+/** Runs the plugin, which must succeed. */
+async function run(...args: string[]): Promise<string> {
+  const { code, out, err } = await plugin.run(...args);
+  if (code !== 0) throw new Error(`${args.join(" ")} exited with ${code}:\n${err}\n${out}`);
+  return out;
+}
+
+async function slotBefore(...filter: string[]): Promise<string> {
+  const lines = await run("changes", meta.name, "--since", "2h", ...filter);
+  return String(Number(/^\d+/m.exec(lines)?.[0]) - 1);
+}
+
+async function expectNoQuarantine(replicas: number): Promise<void> {
+  await meta.untilStable(replicas);
+  const list = ["/bin/node", "-p", "fs.readdirSync('/data/.metamaster').join()"];
+  for (const pod of (await meta.pods()).keys()) {
+    const names = await cluster.kubectl(["exec", pod, "-c", "metamaster", "--", ...list]);
+    expect(names).not.toMatch(/quarantine|undo/);
+  }
+}
+
+scenario("a mistaken deletion is found and undone, and the undo is taken back", async () => {
+  await start("meta", 3);
+  await send("DELETE", KEYS.slice(10));
+  const sinceMs = performance.now();
+  expect(await run("changes", "meta", "--since", "2h", "--key", "user-120")).toContain("delete");
+  const slot = await slotBefore("--op", "delete");
+  expect(await run("restore", "meta", "--slot", slot)).toContain("Nothing was changed.");
+  expect((await readRows(meta)).size).toBe(10);
+  const done = await run("restore", "meta", "--slot", slot, "--yes");
+  expect([...(await readRows(meta))]).toEqual(KEYS);
+  console.log(`Found and undone in ${Math.round(performance.now() - sinceMs)} ms:\n${done}`);
+
+  const again = await plugin.run("restore", "meta", "--slot", slot, "--yes");
+  expect(again).toMatchObject({ code: 1, err: expect.stringContaining("already restored") });
+  await run(...(/: kubectl metamaster (.*)/.exec(done)?.[1]?.split(" ") ?? []));
+  expect([...(await readRows(meta))]).toEqual(KEYS.slice(0, 10));
+  await expectNoQuarantine(3);
+});
+
+scenario("a write that ends the master on every member is undone", async () => {
+  await start("poisoned", 2);
+  const other = (await meta.primary()) === "poisoned-0" ? "poisoned-1" : "poisoned-0";
+  await send("PUT", ["poison"]).catch(() => undefined);
+  await eventually("the other member tries to start the master", async () =>
+    (await meta.memberStatus(other)).roleHistory.some(({ role }) => role === "Promoting"),
+  );
+  const slot = await slotBefore("--key", "poison");
+  expect(await run("restore", "poisoned", "--slot", slot, "--yes")).toContain("is primary");
+  expect([...(await readRows(meta))]).toEqual(KEYS);
+  await expectNoQuarantine(2);
+});
+
+scenario("the only member goes back although its pod is replaced under the command", async () => {
+  await start("single", 1, { gate: "HoldStart" });
+  await send("DELETE", KEYS);
+  const slot = await slotBefore("--op", "delete");
+  const done = await run("restore", "single", "--slot", slot, "--yes");
+  expect(done).toMatch(/single-0 is primary.*\nTo take it back within 1d: /);
+  expect([...(await readRows(meta))]).toEqual(KEYS);
+  await expectNoQuarantine(1);
+});

@@ -1,0 +1,213 @@
+import { spawn } from "node:child_process";
+import { mkdirSync } from "node:fs";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect, jest, test } from "@jest/globals";
+import { chromium, type Page } from "playwright-core";
+import { listKeys, put, tryPut } from "../cli/key-value.ts";
+import { METAMASTER, type MemberProcess } from "../cli/member-process.ts";
+import { TestCluster } from "../cli/test-cluster.ts";
+import { aptInstall, onPath } from "../tools/apt.ts";
+import { freePort } from "../tools/free-port.ts";
+import { installedOrSkipped } from "../tools/installed.ts";
+import { until } from "../tools/wait.ts";
+import { UiProcess } from "./ui-process.ts";
+
+jest.setTimeout(600_000);
+
+/** `make screenshot` sets this folder. The test then writes for minutes, to fill the chart. */
+const SCREENSHOTS = process.env["METAMASTER_SCREENSHOTS"];
+const ROWS = SCREENSHOTS === undefined ? 300 : 1000;
+/** What the master gets, and what the page must show. */
+const HOSTILE_KEYS = [
+  ["<img/src=//127.0.0.1:1/onerror=alert(1)>"],
+  ["</script><script>document.title=1</script>"],
+  ["'; $(id)", String.raw`\x27;\x20$(id)`],
+  ["a\u0000\n\u001B[2J\u202Egpj", String.raw`a\x00\x0a\x1b[2J\xe2\x80\xaegpj`],
+  ["w".repeat(5000), `${"w".repeat(256)}… (5000 bytes)`],
+] as const;
+
+const program = await installedOrSkipped(
+  "Chromium",
+  Promise.resolve(onPath("chromium") ?? Promise.reject(new Error("chromium is not installed"))),
+);
+if (SCREENSHOTS !== undefined) await aptInstall(["fonts-inter"]);
+const cluster = new TestCluster();
+
+async function remove(url: string, key: string): Promise<void> {
+  const answer = await fetch(`${url}/kv/${encodeURIComponent(key)}`, { method: "DELETE" });
+  expect([answer.status, await answer.text()]).toEqual([200, expect.any(String)]);
+}
+
+async function inParallel(keys: readonly string[], work: (key: string) => Promise<void>) {
+  const next = keys.values();
+  const client = async (): Promise<void> => {
+    for (const key of next) await work(key);
+  };
+  await Promise.all(Array.from({ length: 100 }, client));
+}
+
+/** A master's normal work, which fills the picture. Its writes fail during the failover. */
+function startWork(url: () => string): void {
+  let [session, isRunning] = [0, true];
+  const round = async (): Promise<void> => {
+    const length = 8 + 4 * Math.sin(Date.now() / 9000) + 6 * Math.random();
+    const puts = Array.from({ length }, () => tryPut(url(), `sessions/${++session}`, "{}"));
+    await Promise.allSettled([sleep(250), remove(url(), `sessions/${session - 50}`), ...puts]);
+    if (isRunning) void round();
+  };
+  void round();
+  cluster.endsWithTest({ end: async () => void (isRunning = false) });
+}
+
+async function workFor(seconds: number): Promise<void> {
+  if (SCREENSHOTS !== undefined) await sleep(seconds * 1000);
+}
+
+async function openPage(url: string, problems: string[]): Promise<Page> {
+  // A dead proxy keeps Chromium's own requests on this machine. Loopback bypasses it.
+  const args = ["--proxy-server=127.0.0.1:1"];
+  const browser = await chromium.launch({ executablePath: program ?? "", args });
+  cluster.endsWithTest({ end: () => browser.close() });
+  const deviceScaleFactor = SCREENSHOTS === undefined ? 1 : 1.5;
+  const page = await browser.newPage({ viewport: { width: 1200, height: 900 }, deviceScaleFactor });
+  page.setDefaultTimeout(60_000);
+  page.on("pageerror", (error) => problems.push(error.message));
+  page.on("console", (message) => problems.push(message.text()));
+  page.on("request", (request) => {
+    if (new URL(request.url()).origin !== new URL(url).origin) problems.push(request.url());
+  });
+  await page.goto(url);
+  return page;
+}
+
+async function untilShown(page: Page, selector: string, pattern: RegExp): Promise<string[]> {
+  let text = "";
+  const match = async (): Promise<string[] | undefined> =>
+    pattern.exec((text = await page.innerText(selector))) ?? undefined;
+  return await until(`${selector} shows ${pattern}`, match, {
+    intervalMs: 200,
+    details: () => text,
+  });
+}
+
+async function screenshot(page: Page, name: string): Promise<void> {
+  if (SCREENSHOTS === undefined) return;
+  await page.mouse.move(0, 0);
+  await sleep(1500);
+  await page.screenshot({ path: join(SCREENSHOTS, `${name}.png`), fullPage: true });
+}
+
+/** Clicks the chart where it has the longest red bar. */
+async function clickSpike(page: Page): Promise<void> {
+  const x = await page.evaluate<number>(`{
+    const canvas = document.querySelector("canvas");
+    const { data, width } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
+    const red = new Array(width).fill(0);
+    for (let at = 0; at < data.length; at += 4) if (data[at] > 2 * data[at + 2]) red[(at / 4) % width]++;
+    const longest = Math.max(...red);
+    longest < canvas.height / 5 ? -1 : (red.indexOf(longest) + 2) / devicePixelRatio;
+  }`);
+  expect(x).toBeGreaterThan(0);
+  const box = await page.locator("canvas").boundingBox();
+  await page.mouse.click((box?.x ?? 0) + x, (box?.y ?? 0) + 150);
+}
+
+function startUi(member: MemberProcess, others: readonly MemberProcess[]): UiProcess {
+  const addresses = others.flatMap(({ url }) => ["--member", url]);
+  const child = spawn(process.execPath, [METAMASTER, "ui", "--since", "1h", ...addresses], {
+    env: { ...process.env, ...member.environment, METAMASTER_CONFIG: member.config },
+    stdio: ["ignore", "pipe", "pipe"],
+  });
+  return cluster.endsWithTest(new UiProcess(child));
+}
+
+(program === undefined ? test.skip : test)(
+  "the page shows a failover and a mass deletion, and its command undoes the deletion",
+  async () => {
+    const backups = join(cluster.root, "backups");
+    mkdirSync(backups);
+    const environment = { METAMASTER_CLUSTER: "meta" };
+    const options = {
+      more: `backup:\n  bucket:\n    url: file://${backups}`,
+      lease: "4s",
+      environment,
+    };
+    const address = `127.0.0.1:${await freePort()}`;
+    const first = await cluster.start("meta-0", "Primary", { ...options, address });
+    const second = await cluster.start("meta-1", "Standby", options);
+    let url = await first.masterUrl();
+    const rows = Array.from({ length: ROWS }, (_, row) => `users/${10_000 + row}/profile`);
+    const hostile = HOSTILE_KEYS.map(([key]) => key);
+    const all = SCREENSHOTS === undefined ? [...hostile, ...rows] : rows;
+    if (SCREENSHOTS !== undefined) startWork(() => url);
+    // The picture needs no spike of puts.
+    for (let at = 0; at < all.length; at += 40) {
+      await inParallel(all.slice(at, at + 40), (key) => put(url, encodeURIComponent(key), "{}"));
+      await workFor(1);
+    }
+    expect(await first.cli("backup", "create", "--name", "nightly")).toMatchObject({ code: 0 });
+    const ui = startUi(second, [first]);
+    const problems: string[] = [];
+    const page = await openPage(await ui.url(), problems);
+    await untilShown(page, "#members", /meta-0\s+Primary\s+<1 s[^]*meta-1\s+Standby\s+.* behind/);
+    expect(page.url()).not.toContain("#");
+
+    await workFor(10);
+    await first.end();
+    url = await second.masterUrl();
+    await untilShown(page, "#members", /meta-0\s+Unknown\s+Lag unknown[^]*meta-1\s+Primary/);
+    await untilShown(page, "#events", /Failover.*\s.*\smeta-0 to meta-1[^]*Backup[^]*nightly/);
+    await untilShown(page, "#restorable", /^Restorable since/);
+
+    if (SCREENSHOTS !== undefined) first.startKeyValueMaster();
+    await workFor(30);
+    const keysBefore = await listKeys(url);
+    // The hostile keys come first, because the page lists only the first keys.
+    for (const keys of [all.slice(0, 100), all.slice(100)])
+      await inParallel(keys, (key) => remove(url, key));
+    for (const key of ["later-1", "later-2", "later-3"]) await put(url, key, "{}");
+    await workFor(15);
+    const { slot } = (await second.untilRole("Primary"))["position"] as { slot: number };
+    await until("the page has read the log", async () => {
+      const [, shown] = await untilShown(page, "#connection", /Live, slot (\d+)/);
+      return Number(shown) >= slot;
+    });
+    await clickSpike(page);
+    const [, command = ""] = await untilShown(page, "#undo", /^metamaster (restore .*)$/m);
+    expect(command).toMatch(/^restore --in-place --slot \d+$/);
+    expect(problems).toEqual([]);
+    if (SCREENSHOTS !== undefined) return await takePictures(page, ui);
+
+    expect(await page.innerText("#title")).toBe(`${all.length} deletes`);
+    await untilShown(page, "#events", /Deletion[^]*About \d+ deletes\. Show/);
+    expect(await page.innerText("#effect")).toContain("It also undoes 3 other writes");
+    const shown = await page.locator("#keys code").allTextContents();
+    const expected = HOSTILE_KEYS.map(([key, text = key]) => text);
+    expect(shown).toEqual(expect.arrayContaining(expected));
+    expect(await page.locator("#keys :is(img, script)").count()).toBe(0);
+    const [, list = ""] = await untilShown(page, "#more", /All keys: metamaster (.*)/);
+    const listed = await second.cli(...list.split(" "));
+    expect(listed.out.match(/ delete /g)).toHaveLength(all.length);
+
+    expect(await second.cli(...command.split(" "), "--yes")).toMatchObject({ code: 0 });
+    expect(await listKeys(await second.masterUrl())).toEqual(keysBefore);
+    await untilShown(page, "#events", new RegExp(`Undo[^]*slot ${command.split(" ").at(-1)}`));
+    expect(problems).toEqual([]);
+
+    await ui.end();
+    await untilShown(page, "#connection", /Connection lost/);
+    await untilShown(page, "#members", /meta-1\s+Unknown\s+Lag unknown/);
+  },
+);
+
+async function takePictures(page: Page, ui: UiProcess): Promise<void> {
+  await untilShown(page, "#summary", /2 of 2/);
+  await screenshot(page, "light");
+  await page.emulateMedia({ colorScheme: "dark" });
+  await screenshot(page, "dark");
+  await page.setViewportSize({ width: 600, height: 900 });
+  await ui.end();
+  await untilShown(page, "#connection", /Connection lost/);
+  await screenshot(page, "narrow-and-lost");
+}

@@ -1,0 +1,70 @@
+import type { Member } from "../../../operator/src/members/member.ts";
+import { dryRunText, lossText, releasedText } from "../../../sidecar/src/cli/release-plan.ts";
+import type { Released, ReleaseOptions } from "../../../sidecar/src/cli/release-plan.ts";
+import type { LossPlan } from "../../../sidecar/src/member/successor/accept-loss.ts";
+import type { CommandContext } from "../command-context.ts";
+import { exitCodes, healthCodes } from "../exit-codes.ts";
+import { Failure } from "../failure.ts";
+import { readerPod } from "../member-exec.ts";
+import { Observer } from "../observe.ts";
+import { answerFromPod, failureOf } from "../pod-answer.ts";
+
+const COMMAND = ["release", "--accept-loss"];
+
+/** Runs `metamaster release --accept-loss` in the pod of a standby that waits. */
+export async function releaseCommand(
+  context: CommandContext,
+  name: string,
+  { slot, yes, timeout }: ReleaseOptions,
+): Promise<number> {
+  const api = await context.api();
+  const seen = await new Observer(api, context.clock, name).observe();
+  // Any other member explains why it doesn't wait.
+  const pod = waitingPod(seen.members) ?? readerPod(seen);
+  const planned = await answerFromPod<LossPlan>(context, pod, COMMAND);
+  const plan = planned.result;
+  if (plan === undefined) throw failureOf(planned);
+  checkStillGone(seen.members, plan);
+  if (yes !== true) {
+    const command = `kubectl metamaster release ${name} ${api.flags} --accept-loss`;
+    context.result(plan, () => dryRunText(command, plan));
+    return exitCodes.ok;
+  }
+  if (!context.isJson) context.note(lossText(plan));
+  const options = [`--slot=${slot ?? plan.slot}`, "--yes", `--timeout=${timeout}`];
+  const answer = await answerFromPod<Released>(context, pod, [...COMMAND, ...options]);
+  const { result, error, lastLine } = answer;
+  if (result === undefined && error !== undefined) throw failureOf(answer);
+  if (result === undefined) {
+    throw new Failure(
+      `It is not known whether the loss was accepted (ReleaseUnconfirmed). The last answer was: ${lastLine}`,
+      "Check the status. If the cluster still waits, run the command again.",
+    );
+  }
+  context.result(result, () => releasedText(result));
+  return result.primary === undefined ? healthCodes.Down : exitCodes.ok;
+}
+
+function waits({ report }: Member): boolean {
+  return report?.successor?.waitsFor !== undefined;
+}
+
+export function waitingPod(members: readonly Member[]): string | undefined {
+  return members.filter(waits).toSorted((a, b) => b.slot - a.slot)[0]?.name;
+}
+
+/** A standby can't see that an owner of a tail has restarted, and waits for its lease. */
+export function checkStillGone(members: readonly Member[], plan: Pick<LossPlan, "waitsFor">): void {
+  const back = members.find(
+    (each) =>
+      plan.waitsFor.includes(each.name) &&
+      each.report !== undefined &&
+      each.role !== "Halted" &&
+      !waits(each),
+  );
+  if (back === undefined) return;
+  throw new Failure(
+    `${back.name} is back as ${back.role}, and may have the writes. Nothing was given up.`,
+    "It takes over within a lease if its tail is intact. If it can't, check its status, or run `metamaster release --accept-loss` in the pod of a standby.",
+  );
+}

@@ -1,0 +1,102 @@
+import { serveUi } from "../../../sidecar/src/ui/ui-server.ts";
+import { UiSession, type UiSource } from "../../../sidecar/src/ui/ui-session.ts";
+import type { BackupsView, FeedMessage, MembersView } from "../../../sidecar/src/ui/ui-types.ts";
+import { MetaMasterError } from "../../../sidecar/src/base/errors.ts";
+import type { CommandContext } from "../command-context.ts";
+import { Failure } from "../failure.ts";
+import { findCluster } from "../find-cluster.ts";
+import { linesFromPod, readerPod } from "../member-exec.ts";
+import { Observer, type Observation } from "../observe.ts";
+import { statusView, type Health, type StatusView } from "../status-view.ts";
+
+export interface UiOptions {
+  readonly since: number;
+  readonly port?: number;
+}
+
+const levels: Readonly<Record<Health, MembersView["level"]>> = {
+  Ready: "Good",
+  Starting: "Good",
+  Degraded: "Warning",
+  NotDurable: "Bad",
+  Down: "Bad",
+  Unknown: "Unknown",
+};
+
+/**
+ * The page and its timeline stay on this machine, and a pod only reads the log. So no port of a pod
+ * is opened, and the page continues with another pod if that one is replaced.
+ */
+export async function uiCommand(
+  context: CommandContext,
+  wanted: string | undefined,
+  { since, port = 0 }: UiOptions,
+): Promise<number> {
+  const { clock } = context;
+  const api = await context.api();
+  const { name } = (await findCluster(api, wanted)).metadata;
+  const observer = new Observer(api, clock, name);
+  let running: Promise<Observation> | undefined;
+  const observe = (): Promise<Observation> =>
+    (running ??= observer.observe().finally(() => (running = undefined)));
+  const source: UiSource = {
+    name,
+    place: `in ${api.namespace}`,
+    feed: async (request, onMessage, signal) => {
+      const pod = readerPod(await observe());
+      const args = ["ui", `--feed=${JSON.stringify(request)}`];
+      for await (const line of linesFromPod({ api, clock }, pod, args, signal))
+        onMessage(JSON.parse(line) as FeedMessage);
+    },
+    members: async () => membersOf(statusView(await observe())),
+    backups: async () => backupsOf(statusView(await observe())),
+    command: (command, options) => [
+      "kubectl",
+      "metamaster",
+      command,
+      name,
+      ...options,
+      ...api.flagWords,
+    ],
+  };
+  const session = new UiSession(source, clock);
+  const { page } = await import("../../../sidecar/src/ui/page.ts");
+  const { url } = await serveUi({ session, page }, port).catch((error: unknown) => {
+    throw error instanceof MetaMasterError ? new Failure(error.message, error.hint) : error;
+  });
+  context.result({ url }, () => `Open ${url}\nCtrl-C ends it.`);
+  return await session.follow(since, new AbortController().signal);
+}
+
+function membersOf({
+  health,
+  summary,
+  problems,
+  members,
+  primary,
+  bucket,
+}: StatusView): MembersView {
+  return {
+    level: levels[health],
+    summary,
+    problems: problems.map(({ message }) => message),
+    rows: members.map(({ name, role, lagSeconds, slot, node }) => ({
+      name,
+      role,
+      lagSeconds:
+        name === primary ? bucket.lagSeconds : role === "Standby" ? lagSeconds : undefined,
+      slot,
+      note: node,
+    })),
+  };
+}
+
+/** Members can't read the backups, so the page has only the last one, from the resource's status. */
+function backupsOf({ runs }: StatusView): BackupsView {
+  const run = runs.find(({ kind }) => kind === "backup");
+  if (run === undefined) return { backups: [], note: "spec.backup is not set." };
+  if (run.state === "Unknown") throw new Failure("The operator has not reported them.");
+  const { lastSuccess: last } = run;
+  if (last === undefined) return { backups: [], note: "No Job has succeeded yet." };
+  return { backups: [{ timeMs: Date.parse(last.startTime), text: `Job ${last.job}` }], note: "" };
+}

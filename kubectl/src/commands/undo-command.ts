@@ -1,0 +1,130 @@
+import { primaryOf } from "../../../operator/src/members/member.ts";
+import { wallMsOf, type Moment } from "../../../sidecar/src/cli/option-parsers.ts";
+import {
+  confirmText,
+  masterText,
+  planText,
+  takeBackText,
+  type UndoPlan,
+} from "../../../sidecar/src/cli/undo-text.ts";
+import type { NextMaster } from "../../../sidecar/src/replica/undo/undo-watch.ts";
+import type { CommandContext } from "../command-context.ts";
+import { exitCodes, healthCodes } from "../exit-codes.ts";
+import { Failure } from "../failure.ts";
+import { readerPod } from "../member-exec.ts";
+import { Observer } from "../observe.ts";
+import { answerFromPod, failureOf, type Answer } from "../pod-answer.ts";
+
+export interface UndoOptions {
+  readonly slot?: number;
+  readonly time?: Moment;
+  readonly yes?: boolean;
+  readonly timeout: number;
+}
+
+type Undone = Readonly<Record<"at" | "replaced" | "epoch", number>> & Partial<NextMaster>;
+
+const RETRY_MS = 1000;
+/** The request has not reached the primary. */
+const ELSEWHERE: ReadonlySet<string> = new Set(["NotPrimary", "MemberUnreachable"]);
+const UNKNOWN: ReadonlySet<string> = new Set(["UndoUnconfirmed", "Interrupted", "MemoryLow"]);
+
+/** Runs `metamaster restore --in-place` in the primary's pod. */
+export async function undoCommand(
+  context: CommandContext,
+  name: string,
+  { slot, time, yes, timeout }: UndoOptions,
+): Promise<number> {
+  const { clock } = context;
+  const api = await context.api();
+  const observer = new Observer(api, clock, name);
+  const wanted = time && new Date(wallMsOf(time, clock.wallMs())).toISOString();
+  const target = wanted === undefined ? `--slot=${slot}` : `--time=${wanted}`;
+  const planned = await run<UndoPlan>(context, readerPod(await observer.observe()), [target]);
+  const plan = planned.result;
+  if (plan === undefined) throw failureOf(planned);
+  if (yes !== true) {
+    context.result(plan, () => `${planText(plan)}\n${confirmText(plan, time)}`);
+    return exitCodes.ok;
+  }
+  if (!context.isJson) context.note(planText(plan));
+  const untilMs = clock.monotonicMs() + timeout * 1000;
+  const attempt = async (): Promise<Answer<Undone>> => {
+    const seen = await observer.observe();
+    const leader = seen.members.find(({ role }) => role === "Primary" || role === "Promoting");
+    const pod = (primaryOf(seen.members) ?? leader)?.name ?? readerPod(seen);
+    const seconds = Math.max(1, Math.ceil((untilMs - clock.monotonicMs()) / 1000));
+    return await run(context, pod, [`--slot=${plan.slot}`, "--yes", `--timeout=${seconds}`]);
+  };
+  const wait = async (): Promise<boolean> => {
+    await clock.sleep(RETRY_MS);
+    return clock.monotonicMs() < untilMs;
+  };
+  const done = await untilDecided(attempt, wait);
+  let next = nextOf(done);
+  while (next === undefined) {
+    // No error may hide that the cluster is restored.
+    const primary = primaryOf((await observer.observe().catch(() => undefined))?.members ?? []);
+    if (primary !== undefined && (primary.report?.epoch ?? 0) > done.epoch)
+      next = { primary: primary.name, master: "Serving" };
+    else if (!(await wait())) break;
+  }
+  const takeBack = takeBackText(
+    `kubectl metamaster restore ${name} ${api.flags}`,
+    plan,
+    done.replaced,
+  );
+  context.result(
+    { ...plan, primary: undefined, ...done, ...next },
+    () => `Restored to slot ${plan.slot}. ${masterText(next)}\n${takeBack}`,
+  );
+  return next === undefined || next.master === "Failed" ? healthCodes.Down : exitCodes.ok;
+}
+
+function nextOf({ primary, master, reason }: Undone): NextMaster | undefined {
+  if (primary === undefined || master === undefined || master === "Unknown") return undefined;
+  return { primary, master, ...(reason === undefined ? {} : { reason }) };
+}
+
+/**
+ * Repeats the command until it has read the outcome in the log. That is safe, because it never
+ * undoes twice. `wait` resolves with false when the time is over.
+ */
+export async function untilDecided(
+  attempt: () => Promise<Answer<Undone>>,
+  wait: () => Promise<boolean>,
+): Promise<Undone> {
+  let isOpen = false;
+  for (;;) {
+    const answer = await attempt().catch((error: unknown): Answer<Undone> => {
+      if (!isOpen || !(error instanceof Failure)) throw error;
+      return { lastLine: error.message };
+    });
+    const { result, error } = answer;
+    if (result !== undefined) return result;
+    if (error?.code === "UndoRepeated") {
+      const { at, replaced, epoch } = error.details ?? {};
+      return { at: Number(at), replaced: Number(replaced), epoch: Number(epoch) };
+    }
+    // A member runs one undo at a time, so an earlier attempt has ended too.
+    if (error?.code === "UndoFailed") throw failureOf(answer);
+    isOpen ||= error === undefined || UNKNOWN.has(error.code);
+    if (!isOpen && !ELSEWHERE.has(error?.code ?? "")) throw failureOf(answer);
+    if (!(await wait())) throw isOpen ? unconfirmed(answer) : failureOf(answer);
+  }
+}
+
+function run<T>(
+  context: CommandContext,
+  pod: string,
+  options: readonly string[],
+): Promise<Answer<T>> {
+  return answerFromPod(context, pod, ["restore", "--in-place", ...options]);
+}
+
+function unconfirmed({ error, lastLine }: Answer<unknown>): Failure {
+  return new Failure(
+    `It is not known whether the cluster is restored (UndoUnconfirmed). The last answer was: ${error?.message ?? lastLine}`,
+    "Run the same command again. It never restores twice: if the first one has taken effect, it says so.",
+  );
+}

@@ -1,0 +1,45 @@
+import type { ProblemBody } from "../../sidecar/src/http/problem.ts";
+import type { CommandContext } from "./command-context.ts";
+import { Failure } from "./failure.ts";
+import { outputFromPod } from "./member-exec.ts";
+
+/** Without `result` and `error` the command was cut off, as when its pod is replaced. */
+export interface Answer<T> {
+  readonly result?: T;
+  readonly error?: ProblemBody;
+  readonly lastLine?: string;
+}
+
+/** Runs `metamaster` with JSON output in a pod, and shows its progress. */
+export async function answerFromPod<T>(
+  context: CommandContext,
+  pod: string,
+  command: readonly string[],
+): Promise<Answer<T>> {
+  const deps = { api: await context.api(), clock: context.clock };
+  const args = [...command, "--output=json"];
+  let errorText = "";
+  let lastLine = `${pod} gave no answer.`;
+  const out = await outputFromPod(deps, pod, args, (line) => {
+    if (line === "{" || errorText !== "") errorText += line;
+    else context.note((lastLine = line));
+  });
+  const result = parsed<T>(out);
+  const error = parsed<{ error: ProblemBody }>(errorText)?.error;
+  return { lastLine, ...(result === undefined ? {} : { result }), ...(error && { error }) };
+}
+
+// oxlint-disable-next-line typescript/no-unnecessary-type-parameters
+function parsed<T>(text: string): T | undefined {
+  try {
+    // oxlint-disable-next-line typescript/no-unsafe-type-assertion
+    return JSON.parse(text) as T;
+  } catch {
+    return undefined;
+  }
+}
+
+export function failureOf({ error, lastLine }: Answer<unknown>): Failure {
+  if (error === undefined) return new Failure(`${lastLine} Nothing was changed.`);
+  return new Failure(`${error.message} (${error.code})`, error.hint);
+}

@@ -1,0 +1,23 @@
+import { runKinds, type RunKind, type RunStatus } from "../../crds/src/index.ts";
+import { stateOf } from "../../operator/src/controller/backups/run-state.ts";
+import { runOf } from "../../operator/src/objects/stores/cron-jobs.ts";
+import { locationOf } from "../../operator/src/objects/stores/store-access.ts";
+import type { Observation } from "./observe.ts";
+
+export type RunView = Partial<Omit<RunStatus, "state">> & {
+  readonly kind: RunKind;
+  /** `Unknown`: the operator has not reported on these settings. */
+  readonly state: RunStatus["state"] | "Unknown";
+};
+
+/** The backups and drills of the spec. A run becomes overdue also while the operator is down. */
+export function runViews({ cluster, nowMs }: Observation): readonly RunView[] {
+  return runKinds.flatMap((kind): RunView[] => {
+    const run = runOf(cluster, kind);
+    const reported = cluster.status?.[kind];
+    if (run === undefined) return [];
+    if (reported?.store !== locationOf(run.backup.bucket)) return [{ kind, state: "Unknown" }];
+    const current = reported.state === "Invalid" ? {} : stateOf(kind, reported, nowMs);
+    return [{ kind, ...reported, ...current }];
+  });
+}

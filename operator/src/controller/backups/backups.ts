@@ -1,0 +1,286 @@
+import type { V1Job, V1Pod } from "@kubernetes/client-node";
+import {
+  runKinds,
+  type MetaMasterCluster,
+  type RunKind,
+  type RunStatus,
+  type Status,
+} from "../../../../crds/src/index.ts";
+import type { Clock } from "../../../../sidecar/src/base/clock.ts";
+import { messageOf } from "../../../../sidecar/src/base/errors.ts";
+import type { Logger } from "../../../../sidecar/src/base/logger.ts";
+import {
+  BACKUP_NAME_ANNOTATION,
+  CLUSTER_LABEL,
+  RUN_LABEL,
+  STORE_ANNOTATION,
+} from "../../base/labels.ts";
+import { keyOf, nameOf, type Manifest } from "../../base/object.ts";
+import { apiMessage, RejectedError } from "../../kube/api-errors.ts";
+import type { ApiLookup } from "../../kube/api-lookup.ts";
+import { createdAt } from "../../kube/job-pods.ts";
+import type { ObjectStore } from "../../kube/object-store.ts";
+import type { Writer } from "../../kube/writer.ts";
+import { namespaceOf, selectorLabels } from "../../objects/metadata.ts";
+import {
+  runName,
+  runObjects,
+  runOf,
+  runTemplate,
+  type Run,
+} from "../../objects/stores/cron-jobs.ts";
+import { locationOf } from "../../objects/stores/store-access.ts";
+import { RetryBackoff } from "../retry-backoff.ts";
+import { crashOf, endOf, failureOf, podProblem, type JobEnd } from "./job-result.ts";
+import { nextStartMs, settingsError } from "./run-settings.ts";
+import { stateOf, type RunFacts } from "./run-state.ts";
+
+/** How much longer than the last success a run may take before it counts as missed. */
+const LATE_MS_MAX = 3_600_000;
+/** A Job whose pod is not ready is examined this often, and not before it has this age. */
+const EXAMINE_EVERY_MS = 15_000;
+const PROBLEM_CHARS_MAX = 1000;
+
+type Results = Pick<RunStatus, "lastSuccess" | "lastFailure">;
+
+export interface BackupsDeps {
+  readonly store: Pick<ObjectStore, "get" | "current" | "listOf">;
+  readonly writer: Pick<Writer, "apply" | "delete">;
+  readonly lookup: Pick<ApiLookup, "podOfJob" | "dryRunCreate">;
+  readonly clock: Pick<Clock, "monotonicMs" | "wallMs">;
+  readonly logger: Logger;
+}
+
+/** Keeps the CronJobs of one cluster, and finds out what their Jobs have done. */
+export class Backups {
+  readonly #image: string;
+  readonly #deps: BackupsDeps;
+  readonly #backoffs: Readonly<Record<RunKind, RetryBackoff>>;
+  readonly #examinedMs = { backup: -Infinity, drill: -Infinity };
+
+  /** `image`: the sidecar's if the spec names none. */
+  constructor(image: string, deps: BackupsDeps) {
+    this.#image = image;
+    this.#deps = deps;
+    this.#backoffs = { backup: new RetryBackoff(deps.clock), drill: new RetryBackoff(deps.clock) };
+  }
+
+  /** Never throws: no problem of the backups may stop the reconciliation of the members. */
+  async reconcile(cluster: MetaMasterCluster): Promise<Pick<Status, RunKind>> {
+    const statuses: Pick<Status, RunKind> = {};
+    if (cluster.metadata.deletionTimestamp !== undefined) return cluster.status ?? statuses;
+    for (const kind of runKinds) {
+      const run = runOf(cluster, kind);
+      const error = await this.#apply(cluster, kind, run);
+      if (run === undefined) continue;
+      const facts = await this.#factsOf(cluster, run);
+      statuses[kind] = {
+        ...facts,
+        ...(error === undefined
+          ? stateOf(kind, facts, this.#deps.clock.wallMs())
+          : { state: "Invalid", message: error }),
+      };
+    }
+    return statuses;
+  }
+
+  /** Returns why the settings are not applied. An existing CronJob then stays as it is. */
+  async #apply(
+    cluster: MetaMasterCluster,
+    kind: RunKind,
+    run: Run | undefined,
+  ): Promise<string | undefined> {
+    const { store, writer, clock } = this.#deps;
+    const backoff = this.#backoffs[kind];
+    const request = String(cluster.metadata.generation);
+    const known = backoff.rejectionOf(request);
+    if (known !== undefined) return known;
+    try {
+      if (run === undefined) {
+        const old = store.get("CronJob", runName(cluster, kind), namespaceOf(cluster));
+        if (old?.metadata?.labels?.[CLUSTER_LABEL] === cluster.metadata.name)
+          await writer.delete(old);
+        return undefined;
+      }
+      const invalid = settingsError(cluster, run, clock.wallMs());
+      if (invalid !== undefined) return invalid;
+      for (const manifest of runObjects(cluster, run, this.#image))
+        await writer.apply(manifest, store.current(manifest));
+      backoff.reset();
+      return undefined;
+    } catch (error) {
+      const cause =
+        error instanceof RejectedError
+          ? error.message
+          : `Can't apply the CronJob, retrying: ${apiMessage(error) ?? messageOf(error)}`;
+      const message = cause.slice(0, PROBLEM_CHARS_MAX);
+      backoff.rejected(request, message);
+      return message;
+    }
+  }
+
+  /** Jobs are deleted after a while, so the status keeps their results. */
+  async #factsOf(cluster: MetaMasterCluster, run: Run): Promise<RunFacts> {
+    const { kind, backup, settings } = run;
+    const { schedule } = settings;
+    const store = locationOf(backup.bucket);
+    const before = cluster.status?.[kind]?.store === store ? cluster.status[kind] : undefined;
+    const jobs = this.#deps.store
+      .listOf("Job", cluster)
+      .filter((job) => isRunOf(job, cluster, kind, store))
+      .toSorted((a, b) => Date.parse(createdAt(a)) - Date.parse(createdAt(b)));
+    const results = await this.#withCompleted(cluster, kind, jobs, before);
+    const { lastSuccess } = results;
+    // A new schedule doesn't make up for a missed run.
+    const isKept =
+      before !== undefined && (before.schedule === schedule || before.state === "Missed");
+    const since = isKept ? before.since : timeAt(this.#deps.clock.wallMs());
+    return {
+      store,
+      schedule,
+      since,
+      dueBy: dueBy(schedule, since, lastSuccess),
+      active: await this.#active(cluster, run, jobs, before?.active),
+      lastSuccess,
+      lastFailure: await this.#lastFailure(kind, jobs, { active: before?.active, ...results }),
+    };
+  }
+
+  /** Adds the newest complete Job. That of a drill is a failure if its master has crashed. */
+  async #withCompleted(
+    { spec }: MetaMasterCluster,
+    kind: RunKind,
+    jobs: readonly V1Job[],
+    { lastSuccess, lastFailure }: Results = {},
+  ): Promise<Results> {
+    const known = { lastSuccess, lastFailure };
+    const completed = newEnd(jobs, true, lastSuccess);
+    if (completed === undefined) return known;
+    const { job, end } = completed;
+    const result = { job: nameOf(job), time: end.time };
+    if (kind === "drill") {
+      if (newEnd([job], true, lastFailure) === undefined) return known;
+      try {
+        const crash = crashOf(spec.masterContainer, await this.#deps.lookup.podOfJob(job));
+        if (crash !== undefined) return { lastSuccess, lastFailure: { ...result, ...crash } };
+      } catch (error) {
+        this.#warn(job, error);
+        return known;
+      }
+    }
+    return { lastFailure, lastSuccess: { ...result, startTime: createdAt(job) } };
+  }
+
+  async #lastFailure(
+    kind: RunKind,
+    jobs: readonly V1Job[],
+    before: Pick<RunStatus, "active" | "lastFailure">,
+  ): Promise<RunStatus["lastFailure"]> {
+    // The user who asked for a name sees the failure, and a name that is taken must raise no alert.
+    const unnamed = jobs.filter(({ metadata }) => !metadata?.annotations?.[BACKUP_NAME_ANNOTATION]);
+    const { job, end } = newEnd(unnamed, false, before.lastFailure) ?? {};
+    if (job === undefined || end === undefined) {
+      const { job: name = "", problem } = before.active ?? {};
+      if (problem === undefined || jobs.some((each) => nameOf(each) === name))
+        return before.lastFailure;
+      // Otherwise the deletion of a stuck Job would bring back the last success.
+      const time = timeAt(this.#deps.clock.wallMs());
+      const message = `It was deleted. ${problem}`.slice(0, PROBLEM_CHARS_MAX);
+      return { job: name, time, reason: "PodFailed", message };
+    }
+    const problem = before.active?.job === nameOf(job) ? before.active.problem : undefined;
+    const pod = await this.#deps.lookup.podOfJob(job).catch((error) => this.#warn(job, error));
+    return { job: nameOf(job), time: end.time, ...failureOf(kind, end, pod, problem) };
+  }
+
+  async #active(
+    cluster: MetaMasterCluster,
+    run: Run,
+    jobs: readonly V1Job[],
+    before: RunStatus["active"],
+  ): Promise<RunStatus["active"]> {
+    const { clock, lookup } = this.#deps;
+    const job = jobs.find((each) => endOf(each) === undefined);
+    if (job === undefined) return undefined;
+    const known = before?.job === nameOf(job) ? before : { job: nameOf(job) };
+    if ((job.status?.ready ?? 0) > 0) return { job: known.job };
+    const isEnding = job.status?.conditions?.some(({ status }) => status === "True") === true;
+    const isNew = clock.wallMs() - Date.parse(createdAt(job)) < EXAMINE_EVERY_MS;
+    const isDue = clock.monotonicMs() - this.#examinedMs[run.kind] >= EXAMINE_EVERY_MS;
+    if (isEnding || isNew || !isDue) return known;
+    this.#examinedMs[run.kind] = clock.monotonicMs();
+    try {
+      const pod = await lookup.podOfJob(job);
+      const problem =
+        pod === undefined ? await this.#refusal(cluster, run) : podProblem(pod, clock.wallMs());
+      return { job: known.job, problem };
+    } catch (error) {
+      this.#warn(job, error);
+      return known;
+    }
+  }
+
+  /** Why Kubernetes doesn't create the pod, such as a quota or Pod Security. */
+  async #refusal(cluster: MetaMasterCluster, run: Run): Promise<string | undefined> {
+    const { metadata, spec = { containers: [] } } = runTemplate(cluster, run, this.#image);
+    const pod: Manifest<V1Pod> = {
+      apiVersion: "v1",
+      kind: "Pod",
+      metadata: {
+        ...metadata,
+        name: runName(cluster, run.kind),
+        namespace: namespaceOf(cluster),
+        // The admission policy demands it, also in a dry run.
+        labels: { ...metadata?.labels, ...selectorLabels(cluster) },
+      },
+      spec,
+    };
+    const { refusal } = await this.#deps.lookup.dryRunCreate(pod);
+    return refusal && `Kubernetes refuses its pod: ${refusal}`.slice(0, PROBLEM_CHARS_MAX);
+  }
+
+  #warn(job: V1Job, error: unknown): undefined {
+    this.#deps.logger.warn({ err: error, key: keyOf(job) }, "Can't read the pod of a Job");
+  }
+}
+
+/** Not the Jobs of an earlier resource with the same name, which may still exist. */
+function isRunOf(job: V1Job, cluster: MetaMasterCluster, kind: RunKind, store: string): boolean {
+  const { labels, annotations } = job.metadata ?? {};
+  const isOlder = Date.parse(createdAt(job)) < Date.parse(cluster.metadata.creationTimestamp ?? "");
+  return labels?.[RUN_LABEL] === kind && annotations?.[STORE_ANNOTATION] === store && !isOlder;
+}
+
+/** The Job that ended last with this result, unless the status has it or a later one. */
+function newEnd(
+  jobs: readonly V1Job[],
+  hasSucceeded: boolean,
+  known: { readonly time: string } | undefined,
+): { readonly job: V1Job; readonly end: JobEnd } | undefined {
+  const knownMs = known === undefined ? -Infinity : Date.parse(known.time);
+  return jobs
+    .flatMap((job) => {
+      const end = endOf(job);
+      return end?.hasSucceeded === hasSucceeded && Date.parse(end.time) > knownMs
+        ? { job, end }
+        : [];
+    })
+    .toSorted((a, b) => Date.parse(b.end.time) - Date.parse(a.end.time))[0];
+}
+
+function dueBy(
+  schedule: string,
+  since: string,
+  lastSuccess: RunStatus["lastSuccess"],
+): string | undefined {
+  const [startMs = 0, endMs = 0] = [lastSuccess?.startTime, lastSuccess?.time].map((time) =>
+    time === undefined ? 0 : Date.parse(time),
+  );
+  const nextMs = nextStartMs(schedule, Math.max(Date.parse(since), endMs));
+  return nextMs === undefined ? undefined : timeAt(nextMs + endMs - startMs + LATE_MS_MAX);
+}
+
+/** Kubernetes uses whole seconds. */
+function timeAt(ms: number): string {
+  return new Date(ms).toISOString().replace(/\.\d+Z$/, "Z");
+}

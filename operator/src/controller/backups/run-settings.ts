@@ -1,0 +1,40 @@
+import { Cron } from "croner";
+import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
+import { serviceAccountName } from "../../objects/metadata.ts";
+import { runName, type Run } from "../../objects/stores/cron-jobs.ts";
+import { overlap } from "../../objects/stores/store-access.ts";
+
+/** The forms that Kubernetes and the library read alike, apart from what the API server rejects. */
+const SCHEDULE =
+  /^(@(hourly|daily|midnight|weekly|monthly|yearly|annually)|([\w*?,/-]+ +){4}[\w*?,/-]+)$/;
+
+/** The first start after a time, in ms. Undefined: the schedule is invalid or has none. */
+export function nextStartMs(schedule: string, afterMs: number): number | undefined {
+  if (!SCHEDULE.test(schedule)) return undefined;
+  // For Kubernetes `?` is `*`, and `5/10` is the range from 5 to the end.
+  const options = { utcOffset: 0, sloppyRanges: true };
+  try {
+    return new Cron(schedule.replaceAll("?", "*"), options).nextRun(new Date(afterMs))?.getTime();
+  } catch {
+    return undefined;
+  }
+}
+
+/** Why a run can't work with these settings. Like `specError`, it never compares resources. */
+export function settingsError(
+  cluster: MetaMasterCluster,
+  { kind, backup, settings, field }: Run,
+  nowMs: number,
+): string | undefined {
+  const { bucket } = cluster.spec;
+  if (overlap(backup.bucket, bucket))
+    return "spec.backup.bucket.url and spec.bucket.url overlap. Choose a prefix in another bucket.";
+  if (bucket.encryption !== undefined && backup.bucket.encryption === undefined)
+    return "The cluster is encrypted, so its backups must be. Set spec.backup.bucket.encryption.";
+  if (nextStartMs(settings.schedule, nowMs) === undefined)
+    return `${field}.schedule "${settings.schedule}" is invalid, or names a day that never comes. Use five cron fields in UTC, such as "0 5 * * *".`;
+  const account = settings.serviceAccount.name ?? runName(cluster, kind);
+  if (kind === "drill" && account === serviceAccountName(cluster))
+    return `The drill would have the members' ServiceAccount ${account}, and so their rights. Set another one in ${field}.serviceAccount.name.`;
+  return undefined;
+}

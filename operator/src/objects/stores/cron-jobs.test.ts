@@ -1,0 +1,107 @@
+import { expect, test } from "@jest/globals";
+import type { V1PodTemplateSpec } from "@kubernetes/client-node";
+import { parse } from "yaml";
+import type { RunKind } from "../../../../crds/src/index.ts";
+import { testCluster } from "../../testing/test-cluster.ts";
+import { sidecarConfig } from "../sidecar-config.ts";
+import { podTemplate } from "../stateful-set.ts";
+import { runOf, runTemplate } from "./cron-jobs.ts";
+
+const store = (name: string): object => ({
+  url: `s3://${name}/meta`,
+  ...Object.fromEntries(
+    ["credentials", "encryption", "ca"].map((each) => [each, { secretRef: { name } }]),
+  ),
+});
+
+const master = {
+  name: "master",
+  image: "m",
+  ports: [{ containerPort: 80, hostPort: 80 }],
+  env: [{ name: "METAMASTER_URL", value: "http://meta-0:8401" }],
+  volumeMounts: ["shared", "scratch"].map((name) => ({ name, mountPath: `/${name}` })),
+};
+
+const cluster = testCluster({
+  bucket: store("main"),
+  bootstrap: { from: { ...store("source"), backup: "latest" } },
+  backup: {
+    bucket: store("backups"),
+    schedule: "@daily",
+    drill: { schedule: "@weekly", command: ["/check"] },
+  },
+  inheritedMetadata: { labels: { team: "a" } },
+  template: {
+    metadata: { labels: { app: "meta" } },
+    spec: {
+      automountServiceAccountToken: true,
+      initContainers: [{ ...master, name: "prepare" }],
+      containers: [master],
+      volumes: [
+        { name: "shared", persistentVolumeClaim: { claimName: "data-meta-0" } },
+        { name: "scratch", emptyDir: {} },
+      ],
+    },
+  },
+});
+
+function templateOf(kind: RunKind): V1PodTemplateSpec {
+  const run = runOf(cluster, kind);
+  return run === undefined ? {} : runTemplate(cluster, run, "i");
+}
+
+/** The Secrets that each container mounts. */
+function secretsOf({ spec }: V1PodTemplateSpec): Record<string, readonly string[]> {
+  const entries = [...(spec?.initContainers ?? []), ...(spec?.containers ?? [])].map(
+    ({ name, volumeMounts = [] }) => {
+      const volumes = spec?.volumes?.filter((each) =>
+        volumeMounts.some((m) => m.name === each.name),
+      );
+      return [
+        name,
+        [...new Set(volumes?.flatMap(({ secret }) => secret?.secretName ?? []))],
+      ] as const;
+    },
+  );
+  return Object.fromEntries(entries.filter(([, secrets]) => secrets.length > 0));
+}
+
+test("each container mounts only the Secrets of the stores that it uses", () => {
+  const member = podTemplate(cluster, { image: "i", restartedAt: undefined });
+  expect(secretsOf(member)).toEqual({ metamaster: ["main", "source"] });
+  expect(secretsOf(templateOf("backup"))).toEqual({ metamaster: ["main", "backups"] });
+  expect(secretsOf(templateOf("drill"))).toEqual({ metamaster: ["backups"] });
+});
+
+test("bootstrap.from reaches the members with its own store", () => {
+  expect(parse(sidecarConfig(cluster))).toMatchObject({
+    bootstrapFrom: { backup: "latest", credentialsDirectory: "/etc/metamaster-source-credentials" },
+  });
+});
+
+test.each(["backup", "drill"] as const)("the pod of a %s has nothing of a member", (kind) => {
+  const { metadata, spec } = templateOf(kind);
+  expect(metadata?.labels).toEqual({ [`metamaster.io/${kind}`]: "meta" });
+  expect(spec).toMatchObject({
+    serviceAccountName: `meta-${kind}`,
+    automountServiceAccountToken: false,
+  });
+});
+
+test("a drill can't write to shared volumes, takes no port of the node and knows no sidecar", () => {
+  const { spec } = templateOf("drill");
+  const [restore, ...others] = [...(spec?.initContainers ?? []), ...(spec?.containers ?? [])];
+  expect([restore, ...others].map((each) => each?.name)).toEqual([
+    "metamaster",
+    "prepare",
+    "master",
+    "metamaster-check",
+  ]);
+  for (const { volumeMounts = [] } of others)
+    expect(volumeMounts.filter(({ readOnly }) => readOnly).map(({ name }) => name)).toEqual([
+      "shared",
+    ]);
+  expect(JSON.stringify(templateOf("drill"))).not.toMatch(/hostPort|s3:\/\/main/);
+  expect(others[1]).toMatchObject({ startupProbe: { tcpSocket: { port: 80 } } });
+  expect(others[1]?.env).toEqual([{ name: "METAMASTER_URL" }]);
+});

@@ -1,0 +1,25 @@
+import Sequencer from "@jest/test-sequencer";
+
+/** They take minutes. If one of them starts last, the other workers have nothing to do. */
+const SLOW = [
+  "/planted-bugs.test.ts",
+  "/simulation.test.ts",
+  "/operator-problems.kube.test.ts",
+  "/lease-election.kube.test.ts",
+  "/operator.kube.test.ts",
+  "/informer.kube.test.ts",
+  "/replayed-stream.test.ts",
+  "/binlog.test.ts",
+  "/contract.test.ts",
+];
+
+/** On a clean clone Jest knows no times, and starts the largest files first. */
+export default class SlowFirst extends Sequencer {
+  /** @param {Parameters<Sequencer["sort"]>[0]} tests */
+  async sort(tests) {
+    // oxlint-disable-next-line unicorn/no-array-sort -- it is the method of Jest's sequencer
+    const sorted = await super.sort(tests);
+    const slow = SLOW.flatMap((name) => sorted.filter(({ path }) => path.endsWith(name)));
+    return [...new Set([...slow, ...sorted])];
+  }
+}

@@ -1,0 +1,344 @@
+import type { Clock } from "../../src/base/clock.ts";
+import type { PeerConnection } from "../../src/base/peer-network.ts";
+import type { Draft } from "../../src/log/log-types.ts";
+import { EpochWriter } from "../../src/member/epoch-writer.ts";
+import { AppendQueue } from "../../src/replica/ship/append/append-queue.ts";
+import { ConnectedPrimary } from "../../src/successor/connected-primary.ts";
+import { ConnectedStandby } from "../../src/successor/connected-standby.ts";
+import { decodeMessage, encodeMessage } from "../../src/successor/peer-messages.ts";
+import { PieceQueue } from "../../src/successor/piece-queue.ts";
+import { noFaults } from "../environment/network.ts";
+import type { Profile, SuccessorScript } from "../profile.ts";
+import { inScript } from "./in-script.ts";
+import { overriding, patched } from "./patching.ts";
+import type { PlantedBug } from "./planted-bug.ts";
+
+// The comments name the broken rules of the models (docs/decisions/0047).
+
+const slowBucket = (): Partial<Profile> => ({ network: { ...noFaults, delayMsMax: 40 } });
+const isNaming = (draft: Draft): boolean => draft.kind === "successor" && !!draft.successor;
+const isDrop = (draft: Draft): boolean => draft.kind === "successor" && !draft.successor;
+
+/** `any-member-claims`: standbys don't look at the tails that the log names. */
+function claimDespiteTails(): PlantedBug {
+  return {
+    ...inScript("LostBoth"),
+    follower: (follower) =>
+      overriding(follower, {
+        poll: async (signal) =>
+          (await follower.poll(signal)).map((entry) => ({
+            ...entry,
+            header: { ...entry.header, successor: undefined },
+          })),
+      }),
+  };
+}
+
+/** `empty-rest`: such an entry would complete an unfinished group. */
+function appendEmptyRest(): PlantedBug {
+  return {
+    ...inScript("LostPrimary", {}, ({ ship }) => ({ ship: { ...ship, maxDelayMs: 5 } })),
+    replication: (replication) => ({
+      ...replication,
+      standIn: async (last, end, signal) => {
+        const writer = await replication.standIn(last, end, signal);
+        const { successor } = last;
+        const empty = { operations: [], sequences: [], more: false, successor };
+        let isFirst = true;
+        return {
+          position: end,
+          lastError: undefined,
+          append: async (draft) => {
+            if (isFirst && draft.kind === "release")
+              await writer.append({ kind: "wal", ...empty }, signal);
+            isFirst = false;
+            return await writer.append(draft, signal);
+          },
+        };
+      },
+    }),
+  };
+}
+
+/** `counts-early`: pieces are sent before the entry that names the tails is durable. */
+function sendPiecesEarly(): PlantedBug {
+  return {
+    ...inScript("SlowNaming", { checkedShare: 0.5 }),
+    install: () =>
+      undoAll(
+        countEveryPiece(),
+        patched(
+          EpochWriter.prototype,
+          "append",
+          (append) =>
+            async function (this: EpochWriter, draft, signal) {
+              const appended = append.call(this, draft, signal);
+              if (!isNaming(draft)) return await appended;
+              appended.catch(() => undefined);
+              return { ...({} as Awaited<typeof appended>), position: this.position };
+            },
+        ),
+      ),
+  };
+}
+
+/** A piece counts before the log says that one was synced. */
+function countFirstPieces(): PlantedBug {
+  return { ...inScript("DamagedTail", { tailFault: "RollBack" }), install: countEveryPiece };
+}
+
+function countEveryPiece(): () => void {
+  let synced = Promise.resolve();
+  return undoAll(
+    inQueue(
+      "begin",
+      (begin) =>
+        function (this: PieceQueue, send) {
+          begin.call(this, (piece, logged) => (synced = send(piece, logged)));
+        },
+    ),
+    inQueue(
+      "offer",
+      (offer) =>
+        function (this: PieceQueue, draft) {
+          const piece = offer.call(this, draft);
+          return piece && { ...piece, synced: synced.then(() => 0) };
+        },
+    ),
+  );
+}
+
+function inQueue<K extends keyof PieceQueue>(
+  name: K,
+  make: (old: PieceQueue[K]) => PieceQueue[K],
+): () => void {
+  return patched(PieceQueue.prototype, name, make);
+}
+
+function undoAll(...undos: readonly (() => void)[]): () => void {
+  return () => {
+    for (const undo of undos) undo();
+  };
+}
+
+/** `counts-late`: pieces are sent until the drop is durable. */
+function sendPiecesDuringDrop(): PlantedBug {
+  const follow = Reflect.get(PieceQueue.prototype, "follow");
+  return {
+    ...inScript("LostSuccessor", {}, slowBucket),
+    install: () =>
+      undoAll(
+        inQueue(
+          "follow",
+          () =>
+            function (this: PieceQueue, draft) {
+              if (!isDrop(draft)) return follow.call(this, draft);
+              this.flush();
+              return draft;
+            },
+        ),
+        inQueue(
+          "followed",
+          (followed) =>
+            function (this: PieceQueue, draft) {
+              if (isDrop(draft)) follow.call(this, draft);
+              followed.call(this, draft);
+            },
+        ),
+      ),
+  };
+}
+
+/** `drop-overtakes` */
+function dropBeforePieces(): PlantedBug {
+  return {
+    ...inScript("LostSuccessor", {}, ({ ship }) => ({ ship: { ...ship, maxDelayMs: 500 } })),
+    install: () =>
+      inQueue(
+        "follow",
+        (follow) =>
+          function (this: PieceQueue, draft) {
+            if (!isDrop(draft)) return follow.call(this, draft);
+            queueMicrotask(() => follow.call(this, draft));
+            return draft;
+          },
+      ),
+  };
+}
+
+/** `passes-an-entry`: a piece doesn't wait for earlier data that goes to the bucket alone. */
+function passEarlierEntry(): PlantedBug {
+  const followed = Reflect.get(PieceQueue.prototype, "followed");
+  return {
+    ...inScript("LostBoth", { tailBytes: 4096 }, ({ master }) => ({
+      ...slowBucket(),
+      master: {
+        process: { ...master.process, jobEveryMs: 10_000 },
+        workload: { ...master.workload, hugeShare: 0.15, hugeBytes: 5000 },
+      },
+    })),
+    install: () =>
+      undoAll(
+        patched(AppendQueue.prototype, "idle", () => async () => undefined),
+        inQueue(
+          "follow",
+          (follow) =>
+            function (this: PieceQueue, draft) {
+              const named = follow.call(this, draft);
+              followed.call(this, draft);
+              return named;
+            },
+        ),
+        inQueue("followed", () => () => undefined),
+      ),
+  };
+}
+
+function keptOpen(connection: PeerConnection, clock: Clock): PeerConnection {
+  let isClosed = false;
+  const answer = (bytes: Uint8Array): void => {
+    const message = decodeMessage(bytes);
+    if (message?.type !== "Piece") connection.send(encodeMessage({ type: "Grant" }));
+    else
+      clock.after(5, () =>
+        connection.send(encodeMessage({ type: "Synced", number: message.piece.number })),
+      );
+  };
+  return overriding(connection, {
+    close: () => void (isClosed = true),
+    receive: (receiver) =>
+      connection.receive({
+        ...receiver,
+        message: (bytes) => (isClosed ? answer(bytes) : receiver.message(bytes)),
+      }),
+  });
+}
+
+/** `keeps-connection`: the successor still answers after it has begun to release. */
+function answerAfterRelease(): PlantedBug {
+  return {
+    // Otherwise the term is over before an answer can arrive.
+    ...inScript("SlowDrop", {}, () => ({ election: "Log", onBucketLoss: "Hold" })),
+    peers: (peers, { clock }) =>
+      overriding(peers, {
+        connect: async (...given) => keptOpen(await peers.connect(...given), clock),
+      }),
+  };
+}
+
+/** `needs-late` and `drops-early`: no grant is needed while this entry is on its way. */
+function leadWithoutGrant(script: SuccessorScript, isIt: (draft: Draft) => boolean): PlantedBug {
+  const writing = new Set<string>();
+  return {
+    ...inScript(script, { waitFor: "Bucket" }),
+    writer: (writer) =>
+      overriding(writer, {
+        append: async (draft, signal) => {
+          if (isIt(draft)) writing.add(writer.writer.nonce);
+          const appended = await writer.append(draft, signal);
+          if (isIt(draft)) writing.delete(writer.writer.nonce);
+          return appended;
+        },
+      }),
+    election: (election) =>
+      overriding(election, {
+        lead: (term, signal) => {
+          const grant = (): ReturnType<NonNullable<typeof term.grant>> =>
+            writing.has(term.writer.writer.nonce) ? undefined : term.grant?.();
+          return election.lead({ ...term, grant }, signal);
+        },
+      }),
+  };
+}
+
+/** `counts-grants-late`: a grant counts from its arrival, not from its ping. */
+function countGrantFromAnswer(): PlantedBug {
+  let arrivedMs = 0;
+  return {
+    ...inScript("SlowDrop", { waitFor: "Bucket" }),
+    peers: (peers, { clock }) =>
+      overriding(peers, {
+        accept: (onConnection, signal) =>
+          peers.accept((connection) => {
+            const receive: PeerConnection["receive"] = (receiver) =>
+              connection.receive({
+                ...receiver,
+                message: (bytes) => {
+                  arrivedMs = clock.monotonicMs();
+                  receiver.message(bytes);
+                },
+              });
+            onConnection(overriding(connection, { receive }));
+          }, signal),
+      }),
+    install: () =>
+      patched(
+        ConnectedStandby.prototype,
+        "received",
+        (received) =>
+          function (this: ConnectedStandby, message) {
+            received.call(this, message);
+            if (message?.type === "Grant" && !this.hasLeft) this.grantedMs = arrivedMs;
+          },
+      ),
+  };
+}
+
+function withRight(mayRelease: ConnectedPrimary["mayRelease"]): Pick<PlantedBug, "install"> {
+  return { install: () => patched(ConnectedPrimary.prototype, "mayRelease", () => mayRelease) };
+}
+
+function shortened(bytes: Uint8Array): Uint8Array {
+  const message = decodeMessage(bytes);
+  if (message?.type !== "Ping") return bytes;
+  return encodeMessage({ ...message, detectionMs: message.detectionMs / 4 });
+}
+
+/** `short-wait` */
+function releaseBeforeDetection(): PlantedBug {
+  const mayRelease = Reflect.get(ConnectedPrimary.prototype, "mayRelease");
+  return {
+    ...inScript("SlowDrop", { waitFor: "Bucket" }),
+    ...withRight(function (this: ConnectedPrimary, successor) {
+      return mayRelease.call(this, successor && { ...successor, detectionMs: 0 });
+    }),
+    peers: (peers) =>
+      overriding(peers, {
+        accept: (onConnection, signal) =>
+          peers.accept((connection) => {
+            const send = (bytes: Uint8Array): void => connection.send(shortened(bytes));
+            onConnection(overriding(connection, { send }));
+          }, signal),
+      }),
+  };
+}
+
+const isAnyNamed: ConnectedPrimary["mayRelease"] = (successor) => successor !== undefined;
+
+/** `releases-after-goodbye` */
+function releaseAfterLeaving(): PlantedBug {
+  const script = inScript("Leaving", { waitFor: "Bucket" }, () => ({ members: 2 }));
+  return { ...script, ...withRight(isAnyNamed) };
+}
+
+/** `any-standby-releases` */
+function releaseWithoutBeingNamed(): PlantedBug {
+  return { ...inScript("LostPrimary", { waitFor: "Bucket" }), ...withRight(isAnyNamed) };
+}
+
+export const successorBugs: Readonly<Record<string, () => PlantedBug>> = {
+  claimDespiteTails,
+  appendEmptyRest,
+  sendPiecesEarly,
+  countFirstPieces,
+  sendPiecesDuringDrop,
+  dropBeforePieces,
+  passEarlierEntry,
+  answerAfterRelease,
+  needGrantAfterNaming: () => leadWithoutGrant("SlowNaming", isNaming),
+  needNoGrantDuringDrop: () => leadWithoutGrant("SlowDrop", isDrop),
+  countGrantFromAnswer,
+  releaseBeforeDetection,
+  releaseAfterLeaving,
+  releaseWithoutBeingNamed,
+};

@@ -1,0 +1,79 @@
+import { messageOf } from "../../src/base/errors.ts";
+import type { EntryHeader } from "../../src/formats/entry.ts";
+import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
+import { FileTail } from "../../src/successor/file-tail.ts";
+import { restOf } from "../../src/successor/rest.ts";
+import { Disk } from "../environment/disk.ts";
+import { Scheduler } from "../environment/scheduler.ts";
+import { SimulatedFileSystem } from "../environment/sim-file-system.ts";
+import { SimulatedProcess } from "../environment/sim-process.ts";
+import { dataDirectory } from "../profile.ts";
+import { Trace } from "../trace.ts";
+import { ReferenceImage, type ImageFiles } from "./reference-image.ts";
+import type { TailChecker } from "./tail-checker.ts";
+import { rowsOf, type UndoCheckerDeps } from "./undo-checker.ts";
+import { Violation } from "./violation.ts";
+
+const AT_ONCE = { slowShare: 0, slowMsMax: 0, watchDelayMsMax: 0, watchLostShare: 0 };
+const folders = new LocalFolders(dataDirectory);
+
+export interface DurabilityCheckerDeps extends UndoCheckerDeps {
+  readonly tailChecker: TailChecker;
+  readonly tailBytes: number;
+  readonly checkedShare: number;
+  readonly diskOf: (member: string) => Disk | undefined;
+}
+
+/**
+ * For a sample of the barriers, at the moment of their success: the log has the row, or the log and
+ * the synced bytes of either named tail do.
+ */
+export async function checkDurable(
+  deps: DurabilityCheckerDeps,
+  epoch: number,
+  row: number,
+): Promise<void> {
+  const { logChecker, tailChecker, random } = deps;
+  const last = logChecker.slot(logChecker.lastSlot);
+  if (!random.chance(deps.checkedShare) || logChecker.isDeleted) return;
+  if (last?.entry.header.epoch !== epoch) return;
+  const { header } = last.entry;
+  const check = (files: ImageFiles, where: string): void => {
+    const { length } = rowsOf(files, deps);
+    if (length >= row) return;
+    const what = `row ${row} is acknowledged, and slot ${header.slot} ${where} has ${length} rows`;
+    throw new Violation("AcknowledgedRowsAreDurable", what);
+  };
+  if (header.successor?.tails === undefined) {
+    if (!tailChecker.acceptedSlots.has(header.slot - 1)) check(last.files, "alone");
+    return;
+  }
+  await Promise.all(
+    tailChecker.intactOwners(header).map(async (owner) => {
+      const rest = await syncedRest(deps, owner, header);
+      check(ReferenceImage.after(last.files, rest?.operations ?? []), `with the tail of ${owner}`);
+    }),
+  );
+}
+
+/** What the owner would append after a power failure right now. */
+function syncedRest(
+  { diskOf, tailBytes, random }: DurabilityCheckerDeps,
+  owner: string,
+  header: EntryHeader,
+): ReturnType<typeof restOf> {
+  const disk = new Disk(0n, () => 0);
+  const original = diskOf(owner);
+  disk.makeDirectory(folders.root);
+  if (original?.exists(folders.tail) === true)
+    disk.append(disk.create(folders.tail), original.file(folders.tail).data.synced());
+  const process = new SimulatedProcess(new Scheduler(), "a check");
+  const fs = new SimulatedFileSystem(disk, process, random, AT_ONCE);
+  const logger = new Trace(() => 0).logger(owner);
+  return restOf(new FileTail(folders, tailBytes, { fs, random, logger }), owner, header).catch(
+    (error: unknown) => {
+      const what = `the synced tail of ${owner} is of no use: ${messageOf(error)}`;
+      throw new Violation("AcknowledgedRowsAreDurable", what);
+    },
+  );
+}

@@ -1,0 +1,180 @@
+import { hasCode, messageOf } from "../../src/base/errors.ts";
+import type { Entry, EntryHeader, Operation } from "../../src/formats/entry.ts";
+import { decodePiece } from "../../src/successor/piece.ts";
+import type { Piece, Tail } from "../../src/successor/tail.ts";
+import { overriding } from "../bugs/patching.ts";
+import type { LogChecker } from "./log-checker.ts";
+import type { RowChecker } from "./row-checker.ts";
+import { Violation } from "./violation.ts";
+
+export interface TailCheckerDeps {
+  readonly logChecker: LogChecker;
+  readonly rowChecker: RowChecker;
+  readonly report: (error: unknown) => void;
+}
+
+/** What is known of the tail on one machine. */
+interface Known {
+  /** Of all tails that it ever had. */
+  readonly ids: string[];
+  isPreparing: boolean;
+  newest: { readonly connection: string; readonly number: number } | undefined;
+}
+
+/**
+ * Checks what the log says about successors, and compares it with what was written to the tails. It
+ * knows which tails a fault has hit.
+ */
+export class TailChecker {
+  readonly #deps: TailCheckerDeps;
+  /** By connection. Piece n is at index n - 1. */
+  readonly #pieces = new Map<string, Uint8Array[]>();
+  /** By connection and file: where the pieces end. */
+  readonly #ends = new Map<string, number>();
+  readonly #named = new Set<string>();
+  readonly #known = new Map<string, Known>();
+  /** The IDs of tails that were damaged, rolled back or wiped. */
+  readonly #harmed = new Set<string>();
+  /** The slots after which a person has accepted the loss of the tails. */
+  readonly acceptedSlots = new Set<number>();
+  /** How often the paths were reached that only a successor has. */
+  readonly counts = { namings: 0, pieces: 0, rests: 0, takeovers: 0, losses: 0 };
+
+  constructor(deps: TailCheckerDeps) {
+    this.#deps = deps;
+  }
+
+  knownOf(member: string): Known {
+    const known = this.#known.get(member) ?? { ids: [], isPreparing: false, newest: undefined };
+    this.#known.set(member, known);
+    return known;
+  }
+
+  harm(member: string): void {
+    for (const id of this.knownOf(member).ids) this.#harmed.add(id);
+  }
+
+  /** The members whose tails the entry names, and that no fault has hit. */
+  intactOwners({ writer, successor }: EntryHeader): readonly string[] {
+    if (successor?.tails === undefined) return [];
+    return [
+      ...(this.#harmed.has(successor.tails.primary) ? [] : [writer.member]),
+      ...(this.#harmed.has(successor.tails.successor) ? [] : [successor.member]),
+    ];
+  }
+
+  /** Whether the log has every piece that was written to a tail that this entry names. */
+  isLogged(header: EntryHeader | undefined): boolean {
+    const { connection = "", tails } = header?.successor ?? {};
+    return (this.#pieces.get(connection)?.length ?? 0) <= (tails?.logged ?? 0);
+  }
+
+  watched(member: string, tail: Tail): Tail {
+    const known = this.knownOf(member);
+    return overriding(tail, {
+      prepare: async (...given) => {
+        known.isPreparing = true;
+        const id = await tail.prepare(...given);
+        known.isPreparing = false;
+        const before = known.ids.at(-1);
+        if (before !== undefined && before !== id) this.reportsDamage(member, "it has a new ID");
+        if (before !== id) known.ids.push(id);
+        return id;
+      },
+      append: (connection, piece, logged) => {
+        const pieces = this.#pieces.get(connection) ?? [];
+        this.#pieces.set(connection, pieces);
+        if (piece.number > pieces.length) this.#checkContinues(connection, piece);
+        pieces[piece.number - 1] ??= Uint8Array.from(piece.bytes);
+        known.newest = { connection, number: piece.number };
+        return tail.append(connection, piece, logged);
+      },
+    });
+  }
+
+  /** Call it with the error of each line that a member logs. */
+  logged(member: string, error: unknown): void {
+    if (hasCode(error, "TailDamaged")) this.reportsDamage(member, messageOf(error));
+  }
+
+  reportsDamage(member: string, what: string): void {
+    if (this.knownOf(member).ids.some((id) => this.#harmed.has(id))) return;
+    this.#deps.report(new Violation("NoFalseAlarm", `the tail of ${member} is intact: ${what}`));
+  }
+
+  /** Throws a `Violation`. */
+  appended(entry: Entry, before: EntryHeader | undefined): void {
+    const { slot, kind, by, successor } = entry.header;
+    const bad = (what: string): Violation =>
+      new Violation("RestComesFirst", `slot ${slot} ${what}`);
+    const named = before?.successor;
+    if (kind === "claim" && named?.tails !== undefined) throw bad("is a claim after named tails");
+    if (kind === "claim" || before === undefined) return;
+    if (by !== undefined) this.#checkStandIn(entry.header, before);
+    else if (before.by !== undefined) throw bad("is of a primary that was replaced");
+    if (kind === "successor" && successor !== undefined) {
+      if (named !== undefined || this.#named.has(successor.connection))
+        throw new Violation(
+          "NamedOnce",
+          `slot ${slot} names ${successor.member} too soon or again`,
+        );
+      this.#named.add(successor.connection);
+      this.counts.namings++;
+    } else if (kind !== "successor" && kind !== "release") {
+      if (successor?.connection !== named?.connection) throw bad("changes the successor");
+      if (successor?.tails !== undefined) this.#checkPieces(entry, named?.tails?.logged ?? 0);
+    }
+  }
+
+  /** Otherwise the owner of a tail could not append the piece to the log. */
+  #checkContinues(connection: string, { number, bytes }: Piece): void {
+    const { logChecker, report } = this.#deps;
+    const last = logChecker.slot(logChecker.lastSlot);
+    if (last?.entry.header.successor?.connection !== connection || logChecker.isDeleted) return;
+    for (const operation of decodePiece(bytes).operations) {
+      if (operation.type !== "append") continue;
+      const { file, offset } = operation;
+      const logged = last.files.get(file);
+      const size = logged?.kind === "bytes" ? logged.size : 0;
+      if (offset > Math.max(size, this.#ends.get(connection + file) ?? 0))
+        report(new Violation("PiecesContinueTheLog", `piece ${number} leaves a gap in ${file}`));
+      this.#ends.set(connection + file, offset + operation.bytes.length);
+    }
+  }
+
+  #checkStandIn({ slot, epoch, kind, by }: EntryHeader, before: EntryHeader): void {
+    const { successor, writer } = before;
+    const isAccepted = this.acceptedSlots.has(slot - 1);
+    const isOwner = successor?.tails !== undefined && by?.member === writer.member;
+    if (by?.member !== successor?.member && !isOwner && !isAccepted)
+      throw new Violation("OnlyNamedMembersRelease", `${by?.member} wrote slot ${slot}`);
+    this.counts[kind === "release" ? "takeovers" : "rests"]++;
+    if (kind !== "release" || !isAccepted || this.intactOwners(before).length > 0) return;
+    this.counts.losses++;
+    this.#deps.rowChecker.acceptLoss(epoch);
+  }
+
+  #checkPieces({ header, operations }: Entry, after: number): void {
+    const { connection = "", tails } = header.successor ?? {};
+    const logged = tails?.logged ?? 0;
+    if (logged === after && header.by === undefined) return;
+    const pieces = this.#pieces.get(connection)?.slice(after, logged) ?? [];
+    const wanted = pieces.flatMap((bytes) => decodePiece(bytes).operations);
+    this.counts.pieces += pieces.length;
+    const isComplete = pieces.length > 0 && pieces.length === logged - after;
+    if (isComplete && contentOf(wanted).equals(contentOf(operations))) return;
+    throw new Violation(
+      "PiecesAreLoggedOnce",
+      `slot ${header.slot} is not made of the pieces ${after + 1} to ${logged}`,
+    );
+  }
+}
+
+function contentOf(operations: readonly Operation[]): Buffer {
+  return Buffer.concat(
+    operations.flatMap((operation) => {
+      if (operation.type !== "patch") return "bytes" in operation ? [operation.bytes] : [];
+      return operation.changes.flatMap(({ patches }) => patches.map(({ bytes }) => bytes));
+    }),
+  );
+}

@@ -1,0 +1,19 @@
+import { setImmediate } from "node:timers/promises";
+
+/** A few milliseconds of work on the files of an image or a directory. */
+const SLICE_ITEMS = 1000;
+
+/**
+ * For synchronous work on many items. The event loop runs between two slices, because a primary
+ * that sends no ping for 2/3 of `failover.detection` loses its leadership. A single slice needs no
+ * turn of the event loop, so the simulator's order of events stays fixed.
+ */
+export async function inSlices<T>(
+  items: readonly T[],
+  work: (slice: readonly T[]) => void,
+): Promise<void> {
+  for (let start = 0; start < items.length; start += SLICE_ITEMS) {
+    if (start > 0) await setImmediate();
+    work(items.slice(start, start + SLICE_ITEMS));
+  }
+}

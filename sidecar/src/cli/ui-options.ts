@@ -1,0 +1,41 @@
+import { InvalidArgumentError, Option, type Command } from "commander";
+import type { FeedRequest } from "../ui/ui-types.ts";
+import { collect, duration, port } from "./option-parsers.ts";
+
+/** Declares what `ui` has in common with that of the kubectl plugin. */
+export function addUi(program: Command): Command {
+  return program
+    .command("ui")
+    .summary("show the members and the history in a browser")
+    .description(
+      "Serves one read-only page on 127.0.0.1 until Ctrl-C, and prints its address with a token. The page shows the members and a timeline of puts and deletes. A click on a deletion shows its keys and the command that undoes it.",
+    )
+    .addOption(
+      new Option("--since <duration>", "how much of the log to read; each entry costs a request")
+        .argParser(duration)
+        .default(3_600_000, "1h"),
+    )
+    .option("--port <port>", "the port on 127.0.0.1; default: a free one", port);
+}
+
+/** Declares `metamaster ui`, without its action. */
+export function addLocalUi(program: Command): Command {
+  return addUi(program)
+    .option(
+      "--member <url>",
+      "also ask the member at this `http.remoteAddress`; can be repeated",
+      urls,
+    )
+    .addOption(new Option("--feed <request>").argParser(feedRequest).hideHelp());
+}
+
+function urls(text: string, previous?: readonly string[]): string[] {
+  if (text.startsWith("http://") && URL.canParse(text)) return collect(text, previous);
+  throw new InvalidArgumentError("It must be a URL like http://10.0.0.2:8400.");
+}
+
+/** Only the kubectl plugin passes it. */
+function feedRequest(text: string): FeedRequest {
+  const request: FeedRequest = JSON.parse(text);
+  return request;
+}

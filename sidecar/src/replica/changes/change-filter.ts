@@ -1,0 +1,39 @@
+import type { ChangeOp } from "./change.ts";
+
+/** A change must match every field that is given. `resolved` and a database's gaps always pass. */
+export interface ChangeFilter {
+  /** Paths, as in `Change.database`. */
+  readonly databases?: readonly string[] | undefined;
+  readonly columnFamilies?: readonly string[] | undefined;
+  readonly ops?: readonly ChangeOp[] | undefined;
+  readonly key?: Uint8Array | undefined;
+  readonly prefix?: Uint8Array | undefined;
+}
+
+export function isSelected<T>(selection: readonly T[] | undefined, value: T): boolean {
+  return selection === undefined || selection.includes(value);
+}
+
+/** For the key from `start` to `end` of `bytes`, so that other rows need no objects. */
+export function matchesKey(
+  { key, prefix }: ChangeFilter,
+  bytes: Uint8Array,
+  start: number,
+  end: number,
+): boolean {
+  if (key !== undefined && (end - start !== key.length || !hasAt(bytes, start, key))) return false;
+  return prefix === undefined || (end - start >= prefix.length && hasAt(bytes, start, prefix));
+}
+
+function hasAt(bytes: Uint8Array, start: number, wanted: Uint8Array): boolean {
+  for (let at = wanted.length - 1; at >= 0; at--)
+    if (bytes[start + at] !== wanted[at]) return false;
+  return true;
+}
+
+/** Whether a range in bytewise order may contain a key that matches. */
+export function matchesRange({ key, prefix }: ChangeFilter, begin: Buffer, end: Buffer): boolean {
+  if (key !== undefined && (begin.compare(key) > 0 || end.compare(key) <= 0)) return false;
+  if (prefix === undefined) return true;
+  return begin.subarray(0, prefix.length).compare(prefix) <= 0 && end.compare(prefix) > 0;
+}

@@ -1,0 +1,149 @@
+import { eachParallel } from "../../base/concurrency/each-parallel.ts";
+import { MetaMasterError, messageOf } from "../../base/errors.ts";
+import type { StoredPart } from "../../formats/entry.ts";
+import { trackedObjectsOf } from "../../formats/image.ts";
+import type { ImageFile, ImageState } from "../../formats/image-state.ts";
+import type { Draft } from "../../log/log-types.ts";
+import { appendFileSizes } from "../disk/damage.ts";
+import { findIntactAppends } from "../disk/file-fault.ts";
+import { PRIVATE_DIRECTORY } from "../disk/files/file-access.ts";
+import { ImageLayout } from "../disk/files/image-layout.ts";
+import { LocalFolders } from "../disk/files/local-folders.ts";
+import type { ReplicaDeps } from "../disk/replica-deps.ts";
+import { TableFetcher } from "../disk/table-fetch.ts";
+import { markRestoring, restoreAppends, type RestoreDeps } from "../restore/restore.ts";
+import { appendUndoGroup, copyDiffers } from "./undo-group.ts";
+import { checkObjects, planUndo, usedKeys } from "./undo-plan.ts";
+
+export interface UndoDeps extends RestoreDeps {
+  readonly bodyBytesMax: number;
+}
+
+/** An undo whose target was read completely and verified. Nothing has changed yet. */
+export interface PreparedUndo {
+  /** Throws `TargetTooOld` if a trim has named an object of the target. */
+  check(current: ImageState): void;
+  /**
+   * Gives up this disk's files and appends the group. All of them must be in `current`, and no trim
+   * may follow it.
+   */
+  commit(
+    current: ImageState,
+    append: (draft: Draft) => Promise<unknown>,
+    signal: AbortSignal,
+  ): Promise<void>;
+  /** Removes the downloads. Never rejects. */
+  discard(): Promise<void>;
+}
+
+/**
+ * Downloads all of the target that the cluster no longer uses, while the master still runs. A
+ * damaged object must show now: after the undo no member could start, and none could take it back.
+ * Throws like `planUndo` and `restore`.
+ */
+export async function prepareUndo(
+  deps: UndoDeps,
+  { slot, current }: { readonly slot: number; readonly current: ImageState },
+  signal: AbortSignal,
+): Promise<PreparedUndo> {
+  const { replica } = deps;
+  const target = await planUndo(deps, { kind: "slot", slot }, current, signal);
+  const dataDirectory = replica.folders.undo;
+  const copy = {
+    ...replica,
+    layout: new ImageLayout({ dataDirectory, exclude: [], databases: [] }),
+    folders: new LocalFolders(dataDirectory),
+  };
+  const fetcher = new TableFetcher(copy, copy.fetch);
+  const discard = (): Promise<void> => discardUndo(replica);
+  try {
+    await replica.fs.removeTree(dataDirectory);
+    await replica.fs.makeDirectory(dataDirectory, PRIVATE_DIRECTORY);
+    await download({ ...deps, replica: copy }, fetcher, { current, target }, signal);
+  } catch (error) {
+    await discard();
+    throw error;
+  }
+  return {
+    check: (image) => checkObjects(target, image),
+    commit: async (image, append, inner) => {
+      checkObjects(target, image);
+      // Otherwise this member would take its longer WALs for writes that the log lacks.
+      await markRestoring(deps);
+      const { bodyBytesMax } = deps;
+      const images = { current: image, target };
+      await appendUndoGroup({ copy, fetcher, bodyBytesMax, append }, images, inner);
+      await keepTables(replica, copy.folders);
+    },
+    discard,
+  };
+}
+
+async function discardUndo({ fs, folders, logger }: ReplicaDeps): Promise<void> {
+  await fs.removeTree(folders.undo).catch((error: unknown) => {
+    logger.warn({ err: error }, `Can't remove ${folders.undo}: ${messageOf(error)}`);
+  });
+}
+
+async function download(
+  deps: RestoreDeps,
+  fetcher: TableFetcher,
+  { current, target }: { readonly current: ImageState; readonly target: ImageState },
+  signal: AbortSignal,
+): Promise<void> {
+  const { replica } = deps;
+  const { slot } = target.position;
+  const used = usedKeys(current);
+  const unused = (kind: ImageFile["kind"]): StoredPart[] =>
+    [...target.files.values()]
+      .flatMap((file) => (file.kind === kind ? trackedObjectsOf(file) : []))
+      .filter(({ key }) => !used.has(key));
+  const tables = unused("table");
+  const appends = appendFileSizes(target);
+  const tableBytes = sum(tables.map(({ size }) => size));
+  await checkRoom(replica, tableBytes + sum([...appends.values()]));
+  await restoreAppends(deps, { kind: "slot", slot }, signal);
+  const intact = await findIntactAppends(replica, target, signal);
+  for (const path of appends.keys()) if (!intact.has(path)) throw copyDiffers(path, slot);
+  let done = 0;
+  await fetcher.fetchAll(tables, signal, (bytes) =>
+    replica.progress.report("tables", (done += bytes), tableBytes),
+  );
+  await eachParallel(
+    unused("chunked"),
+    replica.fetch.parallelFiles,
+    signal,
+    async (each, inner) => {
+      await fetcher.read(each, inner);
+    },
+  );
+}
+
+/** The master must not find its disk full because of an undo. */
+async function checkRoom({ fs, layout }: ReplicaDeps, needed: number): Promise<void> {
+  const path = layout.layout.dataDirectory;
+  const free = await fs.freeBytes(path);
+  if (needed <= free * FREE_SHARE_MAX) return;
+  throw new MetaMasterError(
+    "DiskFull",
+    `The undo must download ${needed} bytes to ${path}, which has ${free} bytes free. Nothing was changed.`,
+    { details: { path, needed, free } },
+  );
+}
+
+const FREE_SHARE_MAX = 0.9;
+
+/** The restore of this disk then finds the tables. Without them it only takes longer. */
+async function keepTables({ fs, folders, logger }: ReplicaDeps, from: LocalFolders): Promise<void> {
+  try {
+    if ((await fs.stat(from.incoming)) === undefined) return;
+    await fs.removeTree(folders.incoming);
+    await fs.rename(from.incoming, folders.incoming);
+  } catch (error) {
+    logger.warn({ err: error }, `Can't keep the downloaded tables: ${messageOf(error)}`);
+  }
+}
+
+function sum(sizes: readonly number[]): number {
+  return sizes.reduce((total, size) => total + size, 0);
+}

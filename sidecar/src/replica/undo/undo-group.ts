@@ -1,0 +1,166 @@
+import { MetaMasterError } from "../../base/errors.ts";
+import { chunkLength, patchBytes } from "../../formats/chunks.ts";
+import {
+  MIB,
+  type Chunk,
+  type ChunkChange,
+  type ImagePath,
+  type Operation,
+} from "../../formats/entry.ts";
+import { accessOf, differentFiles } from "../../formats/image.ts";
+import {
+  databaseWith,
+  type AppendFile,
+  type ChunkedFile,
+  type ImageFile,
+  type ImageState,
+} from "../../formats/image-state.ts";
+import type { Draft } from "../../log/log-types.ts";
+import { ImageBuilder } from "../disk/image-builder.ts";
+import type { ReplicaDeps } from "../disk/replica-deps.ts";
+import type { TableFetcher } from "../disk/table-fetch.ts";
+import { EntryBatcher } from "../ship/append/entry-batcher.ts";
+
+/** The format counts the patches of a change in one byte. */
+const PATCHES_MAX = 255;
+/** An operation with more than one chunk has about this many bytes at most. */
+const PATCH_OPERATION_BYTES = MIB;
+const CHANGE_BYTES = 512;
+
+export interface UndoGroupDeps {
+  /** Its directory has the WALs and MANIFESTs of the target. */
+  readonly copy: ReplicaDeps;
+  readonly fetcher: TableFetcher;
+  readonly bodyBytesMax: number;
+  /** Resolves when the entry is durable. */
+  readonly append: (draft: Draft) => Promise<unknown>;
+}
+
+/**
+ * Appends one group that removes every file of `current` and adds those of `target`. An invalid
+ * group would halt every member. So each entry is applied to a copy of the image first, and the
+ * last one is appended only if the result equals the target.
+ */
+export async function appendUndoGroup(
+  deps: UndoGroupDeps,
+  { current, target }: { readonly current: ImageState; readonly target: ImageState },
+  signal: AbortSignal,
+): Promise<void> {
+  const builder = new ImageBuilder(deps.copy, current);
+  const undo = {
+    type: "undo",
+    slot: target.position.slot,
+    replaced: current.position.slot,
+  } as const;
+  let { slot } = current.position;
+  const append = async (filled: Draft): Promise<void> => {
+    const draft = filled.more ? filled : { ...filled, operations: [...filled.operations, undo] };
+    tryEntry(builder, draft, ++slot);
+    const [wrong] = draft.more ? [] : differentFiles(builder.image, target);
+    if (wrong !== undefined) throw copyDiffers(wrong, undo.slot);
+    await deps.append(draft);
+  };
+  const config = { kind: "checkpoint", isGroup: true, bodyBytesMax: deps.bodyBytesMax } as const;
+  const batcher = new EntryBatcher({ append }, config);
+  for (const file of current.files.keys()) await batcher.add({ type: "remove", file });
+  // A directory comes before its files.
+  for (const [path, file] of [...target.files].toSorted(([a], [b]) => (a < b ? -1 : 1))) {
+    const database = databaseWith(path) ?? "";
+    const last = target.sequences.get(database);
+    // The range is empty: the group has no new writes.
+    const sequences =
+      last === undefined ? undefined : { database, first: `${BigInt(last) + 1n}`, last };
+    for await (const operation of operationsOf(deps, [path, file], signal))
+      await batcher.add(operation, { sequences });
+  }
+  await batcher.close();
+}
+
+function tryEntry(builder: ImageBuilder, draft: Draft, slot: number): void {
+  const { kind, more, sequences, operations } = draft;
+  const { epoch } = builder.image;
+  const unused = { cluster: "", previous: "", writer: { member: "", nonce: "" }, wallTimeMs: 0 };
+  builder.push({
+    header: { version: 1, slot, epoch, kind, more, sequences, ...unused },
+    operations,
+    position: { slot, chain: "" },
+    size: 0,
+  });
+}
+
+async function* operationsOf(
+  deps: UndoGroupDeps,
+  [path, file]: readonly [ImagePath, ImageFile],
+  signal: AbortSignal,
+): AsyncGenerator<Operation> {
+  if (file.kind === "append") yield* appendsOf(deps, path, file);
+  else if (file.kind === "chunked") yield* patchesOf(deps, [path, file], signal);
+  else {
+    const common = { file: path, ...accessOf(file), permissions: file.permissions };
+    if (file.kind === "directory") yield { type: "directory", ...common };
+    else if (file.kind === "small") yield { type: "write", ...common, bytes: file.bytes };
+    else yield { type: "table", ...common, size: file.size, sha256: file.sha256, key: file.key };
+  }
+}
+
+async function* appendsOf(
+  { copy, bodyBytesMax }: UndoGroupDeps,
+  path: ImagePath,
+  file: AppendFile,
+): AsyncGenerator<Operation> {
+  const partBytes = Math.min(MIB, EntryBatcher.operationBytesMax(bodyBytesMax));
+  const handle = await copy.fs.open(copy.layout.toLocal(path), "read");
+  try {
+    for (let offset = 0; offset === 0 || offset < file.size; offset += partBytes) {
+      const bytes = new Uint8Array(Math.min(partBytes, file.size - offset));
+      await handle.read(bytes, offset);
+      yield { type: "append", file: path, ...(offset === 0 ? accessOf(file) : {}), offset, bytes };
+    }
+  } finally {
+    await handle.close();
+  }
+}
+
+async function* patchesOf(
+  { fetcher }: UndoGroupDeps,
+  [path, file]: readonly [ImagePath, ChunkedFile],
+  signal: AbortSignal,
+): AsyncGenerator<Operation> {
+  const { size, chunkBytes, permissions } = file;
+  const common = { type: "patch", file: path, ...accessOf(file), permissions } as const;
+  let changes: ChunkChange[] = [];
+  let bytes = 0;
+  let creates = true;
+  for (const [index, stored] of file.chunks) {
+    const chunk =
+      stored.patches.length > PATCHES_MAX
+        ? await asOnePatch(fetcher, stored, chunkLength(file, index), signal)
+        : stored;
+    changes.push({ ...chunk, index, replaces: true });
+    bytes += (1 + chunk.patches.length) * CHANGE_BYTES + patchBytes(chunk);
+    if (bytes < PATCH_OPERATION_BYTES) continue;
+    yield { ...common, creates, size, chunkBytes, changes };
+    [changes, bytes, creates] = [[], 0, false];
+  }
+  if (creates || changes.length > 0) yield { ...common, creates, size, chunkBytes, changes };
+}
+
+async function asOnePatch(
+  fetcher: TableFetcher,
+  { digest, object, patches }: Chunk,
+  length: number,
+  signal: AbortSignal,
+): Promise<Chunk> {
+  const bytes = new Uint8Array(length);
+  if (object !== undefined) bytes.set(await fetcher.read(object, signal));
+  for (const patch of patches) bytes.set(patch.bytes, patch.offset);
+  return { digest, patches: [{ offset: 0, bytes }] };
+}
+
+export function copyDiffers(path: ImagePath, slot: number): MetaMasterError {
+  return new MetaMasterError(
+    "UndoFailed",
+    `This member's copy of ${path} differs from the log at slot ${slot}.`,
+    { hint: "Check this member's disk and run `metamaster verify`. Then try again." },
+  );
+}

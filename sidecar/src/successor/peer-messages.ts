@@ -1,0 +1,80 @@
+import * as z from "zod";
+import type { Piece } from "./tail.ts";
+
+const name = z.string().min(1).max(253);
+
+const helloSchema = z.object({
+  /** The cluster's uid and the primary's epoch. A stranger without them costs no request. */
+  cluster: name,
+  epoch: z.int(),
+  member: name,
+  nonce: name,
+  node: name,
+  zone: name.optional(),
+  /** The ID of its tail, with `barrier.waitFor: Standby`. */
+  tail: z
+    .string()
+    .regex(/^[0-9a-f]{32}$/)
+    .optional(),
+});
+
+export type Hello = z.output<typeof helloSchema>;
+
+export type PeerMessage =
+  // From the standby. The first one is `Hello`.
+  | { readonly type: "Hello"; readonly hello: Hello }
+  /** Answers the oldest ping without an answer. */
+  | { readonly type: "Grant" }
+  /** Its tail has all pieces up to this one. */
+  | { readonly type: "Synced"; readonly number: number }
+  /** It will never release the primary because of this connection. */
+  | { readonly type: "Leave" }
+  // From the primary.
+  | { readonly type: "Ping"; readonly detectionMs: number }
+  | { readonly type: "Piece"; readonly piece: Piece; readonly logged: number };
+
+const TYPES = ["Hello", "Grant", "Synced", "Leave", "Ping", "Piece"] as const;
+const NUMBER_BYTES = 6;
+const HEAD_BYTES = 1 + 2 * NUMBER_BYTES;
+
+/** The type (u8), two numbers (u48), and for some types more bytes. */
+export function encodeMessage(message: PeerMessage): Uint8Array {
+  const [first = 0, second = 0, body] = fieldsOf(message);
+  const bytes = Buffer.allocUnsafe(HEAD_BYTES + (body?.length ?? 0));
+  bytes[0] = TYPES.indexOf(message.type);
+  bytes.writeUIntLE(first, 1, NUMBER_BYTES);
+  bytes.writeUIntLE(second, 1 + NUMBER_BYTES, NUMBER_BYTES);
+  if (body !== undefined) bytes.set(body, HEAD_BYTES);
+  return bytes;
+}
+
+function fieldsOf(message: PeerMessage): readonly [number?, number?, Uint8Array?] {
+  if (message.type === "Hello") return [0, 0, Buffer.from(JSON.stringify(message.hello))];
+  if (message.type === "Synced") return [message.number];
+  if (message.type === "Ping") return [message.detectionMs];
+  if (message.type !== "Piece") return [];
+  return [message.piece.number, message.logged, message.piece.bytes];
+}
+
+/** Undefined: no member has sent this. */
+export function decodeMessage(message: Uint8Array): PeerMessage | undefined {
+  if (message.length < HEAD_BYTES) return undefined;
+  const bytes = Buffer.from(message.buffer, message.byteOffset, message.length);
+  const type = TYPES[bytes.readUInt8()];
+  const number = bytes.readUIntLE(1, NUMBER_BYTES);
+  const body = bytes.subarray(HEAD_BYTES);
+  if (type === "Hello") return helloIn(body);
+  if (type === "Synced") return { type, number };
+  if (type === "Ping") return { type, detectionMs: number };
+  if (type !== "Piece") return type && { type };
+  const logged = bytes.readUIntLE(1 + NUMBER_BYTES, NUMBER_BYTES);
+  return { type, piece: { number, bytes: body }, logged };
+}
+
+function helloIn(body: Buffer): PeerMessage | undefined {
+  try {
+    return { type: "Hello", hello: helloSchema.parse(JSON.parse(body.toString())) };
+  } catch {
+    return undefined;
+  }
+}

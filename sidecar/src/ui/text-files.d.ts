@@ -1,0 +1,9 @@
+declare module "*.html" {
+  const text: string;
+  export default text;
+}
+
+declare module "uplot/dist/*" {
+  const text: string;
+  export default text;
+}

@@ -1,0 +1,90 @@
+import type { Span, TimelineEvent } from "./ui-types.ts";
+
+/** Five hours of a busy log. With more, the older part gets coarser. */
+const SPANS_MAX = 20_000;
+/** For each kind, so that frequent gaps don't displace a failover. */
+const EVENTS_MAX = 500;
+export const SPAN_MS = 1000;
+
+export interface Bars {
+  readonly fromMs: number;
+  readonly widthMs: number;
+  readonly puts: number[];
+  readonly deletes: number[];
+  readonly ranges: number[];
+  readonly gaps: number[];
+}
+
+function joined(first: Span, second: Span): Span {
+  return {
+    before: first.before,
+    last: second.last,
+    fromMs: first.fromMs,
+    puts: first.puts + second.puts,
+    deletes: first.deletes + second.deletes,
+    ranges: first.ranges + second.ranges,
+    gaps: first.gaps + second.gaps,
+  };
+}
+
+/** Appends `span`, or joins it with the last one if both begin in the same interval. */
+export function appendSpan(spans: Span[], span: Span, intervalMs = SPAN_MS): void {
+  const last = spans.at(-1);
+  const interval = Math.floor(span.fromMs / intervalMs);
+  if (last === undefined || Math.floor(last.fromMs / intervalMs) !== interval) spans.push(span);
+  else spans[spans.length - 1] = joined(last, span);
+}
+
+export function writesOf({ puts, deletes, ranges }: Span): number {
+  return puts + deletes + ranges;
+}
+
+/** What was read of the log, in bounded memory. Times may step back at a failover. */
+export class Timeline {
+  /** In the order of the log. */
+  spans: Span[] = [];
+  readonly events: TimelineEvent[] = [];
+  writes = 0;
+  readonly #spansMax: number;
+
+  constructor(spansMax = SPANS_MAX) {
+    this.#spansMax = spansMax;
+  }
+
+  add(spans: readonly Span[], events: readonly TimelineEvent[]): void {
+    for (const span of spans) {
+      appendSpan(this.spans, span);
+      this.writes += writesOf(span);
+    }
+    if (this.spans.length > this.#spansMax) this.#coarsen();
+    for (const event of events) {
+      const same = this.events.filter(({ kind }) => kind === event.kind);
+      if (same[0] !== undefined && same.length >= EVENTS_MAX)
+        this.events.splice(this.events.indexOf(same[0]), 1);
+      this.events.push(event);
+    }
+  }
+
+  /** The newest quarter keeps its precision. */
+  #coarsen(): void {
+    const newest = this.spans.splice(-Math.floor(this.#spansMax / 4));
+    for (let intervalMs = 2 * SPAN_MS; this.spans.length > this.#spansMax / 2; intervalMs *= 2) {
+      const coarser: Span[] = [];
+      for (const span of this.spans) appendSpan(coarser, span, intervalMs);
+      this.spans = coarser;
+    }
+    this.spans = [...this.spans, ...newest];
+  }
+
+  bars(fromMs: number, widthMs: number, count: number): Bars {
+    const zeros = (): number[] => Array.from({ length: count }, () => 0);
+    const sums = { puts: zeros(), deletes: zeros(), ranges: zeros(), gaps: zeros() };
+    for (const span of this.spans) {
+      const bar = Math.floor((span.fromMs - fromMs) / widthMs);
+      if (bar < 0 || bar >= count) continue;
+      for (const name of ["puts", "deletes", "ranges", "gaps"] as const)
+        sums[name][bar] = (sums[name][bar] ?? 0) + span[name];
+    }
+    return { fromMs, widthMs, ...sums };
+  }
+}
