@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
 import type { SuccessorStatus } from "../../sidecar/src/successor/successor-status.ts";
@@ -17,8 +17,9 @@ function start(name: string, role: "Primary" | "Standby"): Promise<MemberProcess
     "barrier: { waitFor: Standby }",
     "failover: { detection: 10s }",
     "wal: { maxDelay: 10s }",
+    `backup: { bucket: { url: "file://${cluster.root}/backups" } }`,
   ];
-  return cluster.start(name, role, { more: more.join("\n") });
+  return cluster.start(name, role, { lease: "6s", more: more.join("\n") });
 }
 
 async function untilSuccessor(
@@ -48,6 +49,7 @@ async function freezeWithRow(primary: MemberProcess, url: string): Promise<strin
 }
 
 test("a standby accepts the loss of both tails, and a tail that returns goes to quarantine", async () => {
+  mkdirSync(join(cluster.root, "backups"));
   const alpha = await start("alpha", "Primary");
   const beta = await start("beta", "Standby");
   await untilSuccessor(alpha, ({ member, hasTails }) => member === "beta" && hasTails === true);
@@ -72,7 +74,7 @@ test("a standby accepts the loss of both tails, and a tail that returns goes to 
   expect(entries()).toBe(slot + 1);
   await gamma.untilLogs("The primary is gone");
   const restored = await gamma.cli("restore", "--to", join(cluster.root, "restored"));
-  for (const { err } of [restored, await gamma.cli("verify")])
+  for (const { err } of [restored, await gamma.cli("verify"), await gamma.cli("backup", "create")])
     expect(err).toContain("only in the tails of alpha and beta");
 
   expect(await release("--slot", `${slot}`, "--yes")).toMatchObject({
@@ -90,4 +92,9 @@ test("a standby accepts the loss of both tails, and a tail that returns goes to 
   const [kept = ""] = readdirSync(quarantine);
   expect(kept).toMatch(/-epoch1-tail$/);
   expect(readFileSync(join(quarantine, kept, "0.bin"), "latin1")).toContain(row);
+  const isShown = async (): Promise<boolean> =>
+    (await beta.cli("status")).out.includes(join(quarantine, kept));
+  await until("the status shows the quarantine", isShown);
+  rmSync(quarantine, { recursive: true });
+  await until("the status no longer shows it", async () => !(await isShown()));
 });

@@ -1,7 +1,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, mkdirSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { until } from "../tools/wait.ts";
+import { until, type WaitOptions } from "../tools/wait.ts";
 
 export const METAMASTER = new URL("../../sidecar/bin/metamaster.js", import.meta.url).pathname;
 /** The result of `make build`. */
@@ -222,10 +222,13 @@ export class MemberProcess {
   }
 
   /** Waits until one of its processes has logged this. */
-  async untilLogs(what: string | RegExp): Promise<void> {
+  async untilLogs(what: string | RegExp, options: WaitOptions = {}): Promise<void> {
     const has = (): boolean =>
       typeof what === "string" ? this.output.includes(what) : what.test(this.output);
-    await until(`${this.name} logs ${String(what)}`, has, { details: () => this.output });
+    await until(`${this.name} logs ${String(what)}`, has, {
+      ...options,
+      details: () => this.output,
+    });
   }
 
   /** Waits until `metamaster status` prints this. */

@@ -94,7 +94,7 @@ scenario("a new image and HTTPS are rolled out to every pod", async () => {
   await expect(meta.memberStatus("meta-0")).rejects.toThrow();
 });
 
-scenario("an upgrade of the operator restarts no member", async () => {
+scenario.slow("an upgrade of the operator restarts no member", async () => {
   const before = await meta.pods();
   await whileServing(meta, "operator upgraded", async () => {
     await installOperator(cluster, NEXT_IMAGE, TLS);

@@ -32,8 +32,13 @@ export async function checkHistoryCommands(
     cluster.kubectl(["exec", pod, "-c", "metamaster", "--", "/bin/node", "-e", program]);
   const write = (method: string): Promise<string> =>
     inPod(primary, `fetch("http://127.0.0.1:8080/kv/row", { method: "${method}" })`);
-  const standby = primary === "meta-0" ? "meta-1" : "meta-0";
-  const commands = async (): Promise<number> => Number(await inPod(standby, COUNT_COMMANDS));
+  // Each command takes the first standby that answers in time.
+  const standbys = [0, 1, 2, 3, 4].map((each) => `meta-${each}`).filter((pod) => pod !== primary);
+  const commands = async (): Promise<number> => {
+    let count = 0;
+    for (const pod of standbys) count += Number(await inPod(pod, COUNT_COMMANDS));
+    return count;
+  };
 
   await write("PUT");
   const ui = new UiProcess(plugin.start("ui", "meta"));
@@ -41,7 +46,9 @@ export async function checkHistoryCommands(
   const closed = once(follower, "close");
   try {
     // Like `| head -1`.
-    expect(String(await once(follower.stdout, "data"))).toMatch(/ put +row/);
+    expect(String(await Promise.race([once(follower.stdout, "data"), closed]))).toMatch(
+      / put +row/,
+    );
     follower.stdout.destroy();
     await eventually("both commands run in a standby's pod", async () => (await commands()) === 2);
     await write("DELETE");

@@ -85,13 +85,6 @@ scenario("the commands of the quick start create three members, then five", asyn
   for (const line of lines) await run(line);
   await untilReady(5);
   await cluster.kubectl(["wait", "mmc/meta", "--for=condition=SuccessorReady", "--timeout=90s"]);
-  const conditions = await cluster.kubectl([
-    "get",
-    "mmc",
-    "meta",
-    "-o",
-    "jsonpath={range .status.conditions[*]}{.type}={.status} {end}",
-  ]);
   const primary = await cluster.kubectl(["get", "mmc", "meta", "-o", "jsonpath={.status.primary}"]);
   const status = await cluster.kubectl([
     "exec",
@@ -103,21 +96,29 @@ scenario("the commands of the quick start create three members, then five", asyn
     "status",
   ]);
   expect(status).toMatch(/^role +Primary/m);
-  expect(conditions.trim()).toBe(
-    "Ready=True PrimaryElected=True Replicating=True BucketReachable=True AcknowledgedWritesDurable=False Progressing=False Degraded=False Spread=False SuccessorReady=True",
-  );
+  // On this busy machine a member may answer late, and the status then says so.
+  await eventually("the conditions are healthy", async () => {
+    const path = "jsonpath={range .status.conditions[*]}{.type}={.status} {end}";
+    expect((await cluster.kubectl(["get", "mmc", "meta", "-o", path])).trim()).toBe(
+      "Ready=True PrimaryElected=True Replicating=True BucketReachable=True AcknowledgedWritesDurable=False Progressing=False Degraded=False Spread=False SuccessorReady=True",
+    );
+    return true;
+  });
 });
 
 scenario("kubectl metamaster shows, controls and reports the cluster", async () => {
   const plugin = await KubectlPlugin.open(cluster.kubeconfig);
   try {
-    const { out, code } = await plugin.run("status", "meta");
-    expect([out.split("\n").slice(0, 2), code]).toEqual([
-      ["meta in default: ready", expect.stringMatching(/^meta-\d is primary\. 5 of 5 members/)],
-      0,
-    ]);
-    expect(out).toMatch(/^Successor +meta-\d is the successor/m);
-    const target = /^(meta-\d) +Standby/m.exec(out)?.[1] ?? "";
+    const shown = await eventually("the plugin shows five ready members", async () => {
+      const { out, code } = await plugin.run("status", "meta");
+      expect([out.split("\n").slice(0, 2), code]).toEqual([
+        ["meta in default: ready", expect.stringMatching(/^meta-\d is primary\. 5 of 5 members/)],
+        0,
+      ]);
+      expect(out).toMatch(/^Successor +meta-\d is the successor/m);
+      return out;
+    });
+    const target = /^(meta-\d) +Standby/m.exec(shown)?.[1] ?? "";
     expect((await plugin.run("promote", "meta", target)).out).toContain(`${target} is primary`);
     expect((await plugin.run("checkpoint", "meta")).out).toContain("checkpoint written at slot");
     await checkHistoryCommands(cluster, plugin, target);

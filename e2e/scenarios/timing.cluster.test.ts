@@ -1,7 +1,6 @@
 import { expect } from "@jest/globals";
 import { setTimeout as sleep } from "node:timers/promises";
 import { whileDisconnected, type Cluster } from "../cluster/cluster.ts";
-import { ALL_TESTS } from "../tools/all-tests.ts";
 import { eventually } from "../tools/wait.ts";
 import { killProcesses } from "./kill-processes.ts";
 import { recordMeasurement } from "./measurements.ts";
@@ -15,7 +14,7 @@ import { setUpTestBed } from "./test-bed.ts";
 const NODES = [1, 2, 3];
 /** Longer than the default, because the whole Kubernetes cluster shares two cores. */
 const DETECTION = "4s";
-const RESOURCES = ALL_TESTS ? 300 : 30;
+const RESOURCES = 300;
 const RECONCILE_MS_MAX = 600_000;
 const SETTLE_MS = 10_000;
 const IDLE_MS = 20_000;
@@ -80,7 +79,7 @@ scenario("a standby takes over when the pod of the primary is deleted", async ()
   await meta.untilStable(3);
 });
 
-scenario("a declared switchover makes the target primary", async () => {
+scenario.slow("a declared switchover makes the target primary", async () => {
   await whileServing(
     meta,
     "switchover",
@@ -129,55 +128,58 @@ scenario("new members restore their databases from the bucket", async () => {
   for (const [name, member] of before) expect([name, after.get(name)]).toEqual([name, member]);
 });
 
-scenario("an operator with many resources makes no requests while nothing changes", async () => {
-  const items = Array.from({ length: RESOURCES }, (_, index) => {
-    const bucket = { url: `s3://unused/many-${index}` };
-    const manifest = meta.manifest({ replicas: 0, bucket });
-    return { ...manifest, metadata: { name: `many-${index}`, labels: { many: "true" } } };
-  });
-  const startMs = performance.now();
-  const list = JSON.stringify({ apiVersion: "v1", kind: "List", items });
-  await cluster.kubectl(["apply", "--server-side", "-f", "-"], list);
-  await eventually(
-    "all resources are reconciled",
-    async () => (await scaledToZero()) === RESOURCES,
-    {
-      timeoutMs: RECONCILE_MS_MAX,
-      // Each response has several megabytes.
-      intervalMs: 1000,
-    },
-  );
-  const reconciledMs = Math.round(performance.now() - startMs);
-  await sleep(SETTLE_MS);
-  const [versions, before] = [await resourceVersions(), await operatorMetrics(cluster)];
-  await sleep(IDLE_MS);
-  const [after, versionsAfter] = [await operatorMetrics(cluster), await resourceVersions()];
-  const rssMb = Math.round((after.get("process_resident_memory_bytes") ?? 0) / 1e6);
-  const requests = requestsBetween(before, after);
-  await recordMeasurement(`${RESOURCES} resources`, {
-    reconciledMs,
-    rssMb,
-    idleMs: IDLE_MS,
-    requests,
-  });
+scenario.slow(
+  "an operator with many resources makes no requests while nothing changes",
+  async () => {
+    const items = Array.from({ length: RESOURCES }, (_, index) => {
+      const bucket = { url: `s3://unused/many-${index}` };
+      const manifest = meta.manifest({ replicas: 0, bucket });
+      return { ...manifest, metadata: { name: `many-${index}`, labels: { many: "true" } } };
+    });
+    const startMs = performance.now();
+    const list = JSON.stringify({ apiVersion: "v1", kind: "List", items });
+    await cluster.kubectl(["apply", "--server-side", "-f", "-"], list);
+    await eventually(
+      "all resources are reconciled",
+      async () => (await scaledToZero()) === RESOURCES,
+      {
+        timeoutMs: RECONCILE_MS_MAX,
+        // Each response has several megabytes.
+        intervalMs: 1000,
+      },
+    );
+    const reconciledMs = Math.round(performance.now() - startMs);
+    await sleep(SETTLE_MS);
+    const [versions, before] = [await resourceVersions(), await operatorMetrics(cluster)];
+    await sleep(IDLE_MS);
+    const [after, versionsAfter] = [await operatorMetrics(cluster), await resourceVersions()];
+    const rssMb = Math.round((after.get("process_resident_memory_bytes") ?? 0) / 1e6);
+    const requests = requestsBetween(before, after);
+    await recordMeasurement(`${RESOURCES} resources`, {
+      reconciledMs,
+      rssMb,
+      idleMs: IDLE_MS,
+      requests,
+    });
 
-  // The status of a cluster with members contains the size of its log, which is updated every minute.
-  const changed = [...versionsAfter].filter(
-    ([object, version]) => versions.get(object) !== version,
-  );
-  const others = changed
-    .map(([object]) => object)
-    .filter((name) => name !== "MetaMasterCluster/meta");
-  expect(others).toEqual([]);
-  const writes = "metamaster_operator_api_writes_total";
-  expect((after.get(writes) ?? NaN) - (before.get(writes) ?? NaN)).toBeLessThanOrEqual(
-    changed.length,
-  );
-  const unexpected = Object.keys(requests)
-    .filter((request) => !/verb="watch"|resource="leases"/.test(request))
-    .filter((request) => !(changed.length > 0 && request.includes('"metamasterclusters"')));
-  expect(unexpected).toEqual([]);
-});
+    // The status of a cluster with members has the size of its log, which changes every minute.
+    const changed = [...versionsAfter].filter(
+      ([object, version]) => versions.get(object) !== version,
+    );
+    const others = changed
+      .map(([object]) => object)
+      .filter((name) => name !== "MetaMasterCluster/meta");
+    expect(others).toEqual([]);
+    const writes = "metamaster_operator_api_writes_total";
+    expect((after.get(writes) ?? NaN) - (before.get(writes) ?? NaN)).toBeLessThanOrEqual(
+      changed.length,
+    );
+    const unexpected = Object.keys(requests)
+      .filter((request) => !/verb="watch"|resource="leases"/.test(request))
+      .filter((request) => !(changed.length > 0 && request.includes('"metamasterclusters"')));
+    expect(unexpected).toEqual([]);
+  },
+);
 
 async function scaledToZero(): Promise<number> {
   const path = 'jsonpath={.items[*].status.conditions[?(@.type=="Ready")].reason}';

@@ -98,19 +98,22 @@ async function screenshot(page: Page, name: string): Promise<void> {
   await page.screenshot({ path: join(SCREENSHOTS, `${name}.png`), fullPage: true });
 }
 
-/** Clicks the chart where it has the longest red bar. */
+/** Clicks the longest red bar. The chart moves each second, so one script finds and clicks it. */
 async function clickSpike(page: Page): Promise<void> {
-  const x = await page.evaluate<number>(`{
+  const isSpike = await page.evaluate<boolean>(`{
     const canvas = document.querySelector("canvas");
     const { data, width } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
     const red = new Array(width).fill(0);
     for (let at = 0; at < data.length; at += 4) if (data[at] > 2 * data[at + 2]) red[(at / 4) % width]++;
     const longest = Math.max(...red);
-    longest < canvas.height / 5 ? -1 : (red.indexOf(longest) + 2) / devicePixelRatio;
+    const { x, y } = canvas.getBoundingClientRect();
+    const at = { clientX: x + (red.indexOf(longest) + 2) / devicePixelRatio, clientY: y + 150 };
+    const target = document.elementFromPoint(at.clientX, at.clientY);
+    for (const type of ["mousemove", "mousedown", "mouseup", "click"])
+      target.dispatchEvent(new MouseEvent(type, { ...at, bubbles: true }));
+    longest >= canvas.height / 5;
   }`);
-  expect(x).toBeGreaterThan(0);
-  const box = await page.locator("canvas").boundingBox();
-  await page.mouse.click((box?.x ?? 0) + x, (box?.y ?? 0) + 150);
+  expect(isSpike).toBe(true);
 }
 
 function startUi(member: MemberProcess, others: readonly MemberProcess[]): UiProcess {

@@ -98,6 +98,7 @@ function details(view: StatusView, { nowMs }: TextOptions): [label: string, valu
     ["Successor", successorText(view)],
     ["Durability", durabilityText(durability)],
     ...durability.cautions.map((each): [string, string] => ["Caution", each]),
+    ...view.quarantines.map((each): [string, string] => ["Quarantine", each]),
     ["Bucket", `${bucket.url}, ${bucketText(bucket)}`],
     ["Restorable", restorableText(restorable, nowMs)],
     ...view.runs.map((run): [string, string] => [`Last ${run.kind}`, runText(run, nowMs)]),

@@ -213,6 +213,14 @@ test("lost objects are a problem, with what can't be restored", () => {
   expect([is, problems]).toEqual(["Degraded", [{ reason: "LOST", message }]]);
 });
 
+test("a quarantine is shown, and is no problem", () => {
+  const quarantines = { count: 1, newest: "/data/q" };
+  expect(statusView(observe([primary({ quarantines }), standby(1), standby(2)]))).toMatchObject({
+    health: "Ready",
+    quarantines: ["m-0: writes that the log lacks are in /data/q"],
+  });
+});
+
 test("a primary that answers only through the control plane is Unknown", () => {
   const members = [primary(), standby(1), standby(2)];
   const viewAfter = (name: string) => {

@@ -17,7 +17,7 @@ import { isReady, isStarting } from "../../operator/src/controller/conditions/re
 import { causeText } from "../../operator/src/controller/failover.ts";
 import { isFollowing, primaryOf, type Member } from "../../operator/src/members/member.ts";
 import { podFailure } from "../../operator/src/members/pod-failure.ts";
-import { verificationRows } from "../../sidecar/src/cli/status-text.ts";
+import { quarantinesText, verificationRows } from "../../sidecar/src/cli/status-text.ts";
 import type { Observation } from "./observe.ts";
 import { runViews, type RunView } from "./run-view.ts";
 
@@ -74,6 +74,8 @@ export interface StatusView {
         readonly lastSnapshot: NonNullable<Status["lastSnapshot"]>;
       }
     | undefined;
+  /** One line for each member that has writes in quarantine. */
+  readonly quarantines: readonly string[];
   /** The backups and drills that the spec asks for. */
   readonly runs: readonly RunView[];
   readonly lastFailover:
@@ -147,6 +149,7 @@ export function statusView(observation: Observation): StatusView {
     },
     bucket: { url: spec.bucket.url, lagSeconds: ship?.durableLagSeconds, unreachableFrom },
     restorable: restorableOf(observation),
+    quarantines: members.flatMap(quarantineLines),
     runs: runViews(observation),
     lastFailover: lastFailover && { ...lastFailover, because: causeText(lastFailover) },
   };
@@ -291,6 +294,11 @@ function damage({ name, report }: Member): Problem[] {
   return verificationRows(report?.["verification"])
     .filter(([label]) => label === "DAMAGED" || label === "LOST")
     .map(([label, text]) => ({ reason: label, message: `${name}: ${label}: ${text}` }));
+}
+
+function quarantineLines({ name, report }: Member): string[] {
+  const text = quarantinesText(report?.["quarantines"]);
+  return text === undefined ? [] : [`${name}: ${text}`];
 }
 
 function causeOf(member: Member): string {

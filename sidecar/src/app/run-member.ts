@@ -43,6 +43,7 @@ import { sourceBucketOf } from "../config/source-bucket.ts";
 import { holdersOf } from "../master/lock-holders.ts";
 import { layerConfigOf } from "./layer-config.ts";
 import { isRetryable, openStore } from "./store.ts";
+import { watchQuarantines } from "./watch-quarantines.ts";
 import type { Wiring } from "./wiring.ts";
 import { productVersion, type System } from "./system.ts";
 import { lockDirectoriesOf } from "./layer-config.ts";
@@ -158,6 +159,9 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
   try {
     url = await listeners.listen();
     inBackground((signal) => deps.live.run(signal));
+    // Not awaited, because a listing can hang with the disk.
+    const { quarantine } = new LocalFolders(config.dataDirectory);
+    void watchQuarantines(quarantine, { ...system, logger, served }, ended.signal);
     return await runMaster({ ...deps, made, pod, metrics, served, inBackground }, master);
   } finally {
     ended.abort(new Error("the member has ended"));

@@ -11,6 +11,7 @@ import {
   statusDocument,
   type AcknowledgedWrites,
   type ProcessFacts,
+  type Quarantines,
   type StatusDocument,
 } from "../http/status-document.ts";
 import type { MemberStatus } from "../member/status/member-status.ts";
@@ -58,6 +59,7 @@ export class RunningMember implements ServedMember {
   certificate: Pick<CertificateFiles, "lastError"> | undefined;
   /** Why earlier credentials, keys or an earlier CA are in use. */
   filesWarning: string | undefined;
+  quarantines: Quarantines | undefined;
   /** What the process waits for before the member can start. */
   lastError: string | undefined;
 
@@ -144,6 +146,7 @@ export class RunningMember implements ServedMember {
       verification: replica?.verification,
       acknowledgedWrites: this.acknowledgedWrites,
       serving: this.servingCheck?.serving,
+      quarantines: this.quarantines,
     });
   }
 

@@ -15,6 +15,8 @@ test.each([
   [{ role: "Standby", lastFailover: { epoch: 1 } }, /last became primary, in epoch 1/],
   [{ ineligibleReason: "AdoptionPending" }, /^waiting .*`metamaster init`/m],
   [{ verification: { repaired: 1 } }, /damaged files repaired: 1$/m],
+  [{ quarantines: { count: 1, newest: "/q/a" } }, /^quarantine writes .* in \/q\/a$/m],
+  [{ quarantines: { count: 3, newest: "/q/c" } }, /in \/q\/c and 2 more$/m],
   [{ successor: { hasTails: false } }, /^successor +none$/m],
   [{ successor: { member: "b" } }, /^successor +b$/m],
   [{ successor: { member: "b", hasTails: true } }, /^successor +b, whose disk/m],
@@ -35,6 +37,7 @@ const standby = { role: "Standby", position: { slot: 0 } };
 test.each([
   [primary, 0],
   [standby, 0],
+  [{ ...standby, quarantines: { count: 1, newest: "/q/a" } }, 0],
   [{ ...primary, warning: "An earlier CA is in use." }, 0],
   [{ ...primary, successor: { problem: problem("NoStandbyConnected") } }, 0],
   [{ ...standby, successor: { problem: problem("PrimaryUnreachable") } }, 0],

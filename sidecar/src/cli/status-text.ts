@@ -27,6 +27,8 @@ export function statusText(status: Fields): string {
     ...promotionRows(status),
     ...verificationRows(status["verification"]),
   ];
+  const quarantines = quarantinesText(status["quarantines"]);
+  if (quarantines !== undefined) rows.push(["quarantine", quarantines]);
   if (typeof status["lastError"] === "string") rows.push(["error", status["lastError"]]);
   else if (status["ineligibleReason"] === "AdoptionPending") rows.push(["waiting", FOR_FOUNDER]);
   if (typeof status["warning"] === "string") rows.push(["warning", status["warning"]]);
@@ -137,6 +139,13 @@ export function verificationRows(verification: unknown): [string, string][] {
     rows.push(["DAMAGED", `${damaged.slice(0, 5).map(word).join(", ")} (${damaged.length} files)`]);
   if (isPlainObject(lastLoss)) rows.push(["LOST", lossText(lastLoss)]);
   return rows;
+}
+
+/** Undefined if there is none. */
+export function quarantinesText(quarantines: unknown): string | undefined {
+  if (!isPlainObject(quarantines)) return undefined;
+  const older = Number(quarantines["count"]) - 1;
+  return `writes that the log lacks are in ${word(quarantines["newest"])}${older > 0 ? ` and ${older} more` : ""}`;
 }
 
 function lossText({ noticed, objects, isRepaired, slots }: Fields): string {

@@ -19,10 +19,13 @@ const VALUES_MAX = 8_000_000;
 const HEAD_BYTES_MAX = 1024;
 /** "\n", 64 hex digits, "\n". */
 const TAIL_BYTES = 66;
+const PRINTABLE = /^[\x21-\x7e]{1,253}$/;
 
 export interface Snapshot extends ImageState {
   readonly cluster: string;
   readonly wallTimeMs: number;
+  /** Only for a named backup, so that an object under another name is noticed. */
+  readonly name?: string;
 }
 
 /**
@@ -33,8 +36,8 @@ export async function encodeSnapshot(
   snapshot: Snapshot,
   compression: Compression,
 ): Promise<Uint8Array> {
-  const { cluster, wallTimeMs } = snapshot;
-  const fields = `${JSON.stringify({ cluster, wallTimeMs }).slice(0, -1)},`;
+  const { cluster, wallTimeMs, name } = snapshot;
+  const fields = `${JSON.stringify({ cluster, wallTimeMs, name }).slice(0, -1)},`;
   const json = Buffer.concat([Buffer.from(fields), (await encodeImage(snapshot)).subarray(1)]);
   const values = countValues(json);
   const packed = json.length <= PLAIN_BYTES_MAX ? undefined : await compression.compress(json);
@@ -96,8 +99,9 @@ export async function decodeSnapshot(
   const raw = check.object(value, "the snapshot");
   return {
     ...(await imageFromJson(value, fail)),
-    cluster: check.text(raw["cluster"], "cluster", /^[\x21-\x7e]{1,253}$/),
+    cluster: check.text(raw["cluster"], "cluster", PRINTABLE),
     wallTimeMs: check.count(raw["wallTimeMs"], "wallTimeMs"),
+    ...(raw["name"] !== undefined && { name: check.text(raw["name"], "name", PRINTABLE) }),
   };
 }
 

@@ -29,7 +29,16 @@ export interface AcknowledgedWrites {
   readonly cautions: readonly string[];
 }
 
+/** Writes on this disk that the log lacks. They stay until a person removes them. */
+export interface Quarantines {
+  readonly count: number;
+  /** The path of its directory. */
+  readonly newest: string;
+}
+
 interface StartedFacts {
+  /** Undefined if there is none. */
+  readonly quarantines?: Quarantines | undefined;
   /** Only for a primary in a pod. */
   readonly serving?: Serving | undefined;
   /** Undefined until the bucket was reached. */
@@ -126,6 +135,7 @@ export function statusDocument(
     verification,
     acknowledgedWrites,
     serving,
+    quarantines,
   }: StartedFacts,
 ): StatusDocument {
   const { role, primary, failovers } = status;
@@ -168,6 +178,7 @@ export function statusDocument(
     isCompletingSwitchover: status.isCompletingSwitchover,
     failedCanary: status.failedCanary,
     serving,
+    quarantines,
     ineligibleReason: status.ineligibleReason,
     masterRestarts: status.restarts,
     fencedTotal: status.fencedTotal,

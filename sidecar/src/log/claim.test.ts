@@ -49,6 +49,15 @@ test("a claim whose answer was lost still wins, and its lease counts from the fi
   expect((await readAll(a.reader)).map(({ header }) => header.kind)).toEqual(["claim"]);
 });
 
+test("a claim reports each put that has failed", async () => {
+  const { a } = setUp();
+  let left = 2;
+  a.bucket.fate = (call) => (call === "putIfAbsent" && left-- > 0 ? "lost" : "right");
+  const errors: Error[] = [];
+  await a.claim(START, 1, never, { onError: (error) => errors.push(error) });
+  expect(errors).toHaveLength(2);
+});
+
 test("a repeated claim sends the same bytes, even if the first put arrives late", async () => {
   const { a, store, clock } = setUp();
   const late = Promise.withResolvers<undefined>();

@@ -2,7 +2,7 @@ import { encodeEntry, type EncodedEntry } from "../formats/entry-codec.ts";
 import type { Position, PrimarySettings, WriterId } from "../formats/entry.ts";
 import type { Claim, StandIn } from "./log-types.ts";
 import { BucketLogWriter, type LogWriterDeps } from "./log-writer.ts";
-import { putDefaults, putIntoSlot, type PutConfig } from "./slot-put.ts";
+import { putDefaults, putIntoSlot, type PutConfig, type PutDeps } from "./slot-put.ts";
 
 interface Attempt {
   readonly end: Position;
@@ -29,7 +29,7 @@ export function makeClaim(
   config: PutConfig = putDefaults,
 ): Claim {
   let last: Attempt | undefined;
-  return async (end, epoch, signal, acceptedLoss) => {
+  return async (end, epoch, signal, { acceptedLoss, onError } = {}) => {
     signal.throwIfAborted();
     const { clock, compression, deletionCheck } = deps;
     await deletionCheck?.beforeClaim(signal);
@@ -53,7 +53,14 @@ export function makeClaim(
     }
     const { entry, sentMs } = last;
     const slot = end.slot + 1;
-    const { outcome } = await putIntoSlot({ slot, ...entry }, deps, config, signal);
+    const reporting: PutDeps = {
+      ...deps,
+      onError: (failure) => {
+        deps.onError(failure);
+        if (failure !== undefined) onError?.(failure.error);
+      },
+    };
+    const { outcome } = await putIntoSlot({ slot, ...entry }, reporting, config, signal);
     if (outcome === "taken") return { outcome: "lost" };
     const position = { slot, chain: entry.chain };
     await deletionCheck?.afterClaim(position, sentMs, signal);

@@ -152,13 +152,16 @@ export interface LogWriter {
 
 /**
  * Puts a claim into the slot after `end`. `lost`: another entry took the slot. Read on from there,
- * then try again.
+ * then try again. `onError` gets each error after which the put is repeated.
  */
 export type Claim = (
   end: Position,
   epoch: number,
   signal: AbortSignal,
-  acceptedLoss?: AcceptedLoss,
+  options?: {
+    readonly acceptedLoss?: AcceptedLoss | undefined;
+    readonly onError?: (error: Error) => void;
+  },
 ) => Promise<
   | { readonly outcome: "won"; readonly writer: LogWriter; readonly chain: Digest }
   | { readonly outcome: "lost" }

@@ -46,6 +46,8 @@ async function startScript(shell: readonly string[], deadline: number | "forever
     detached: true,
     stdio: ["pipe", "pipe", "inherit", file],
   });
+  // The script may read its end from the file, and exit before it is woken.
+  watchdog.stdin?.on("error", () => undefined);
   const group = watchdog.pid ?? NaN;
   ends.push(() => {
     if (livingMembers(group).length > 0) process.kill(-group, "SIGKILL");

@@ -10,6 +10,7 @@ import { verifyBackups, type BackupsReport } from "../../replica/backup/verify-b
 import type { CommandContext } from "../command-context.ts";
 import { table } from "../console.ts";
 import { exitCodes } from "../exit-codes.ts";
+import { newerWritesText } from "../newer-writes.ts";
 
 export interface BackupCreateOptions {
   readonly name?: string;
@@ -47,6 +48,11 @@ export async function backupCreateCommand(
       context.console.result({ url, ...created, seconds }, () =>
         createdText(url, created, seconds),
       );
+      const newer =
+        slot === undefined
+          ? await newerWritesText(replica.reader, created.slot, signal)
+          : undefined;
+      if (newer !== undefined) logger.warn({}, newer);
       return exitCodes.ok.code;
     } finally {
       progress.end();

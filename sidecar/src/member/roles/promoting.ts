@@ -147,21 +147,26 @@ async function tryClaim(
   tracker: LogTracker,
   timer: FailoverTimer,
 ): Promise<Claimed | undefined> {
-  const { deps, config, stop, forceStop } = context;
+  const { deps, config, status, stop, forceStop } = context;
   const { clock } = deps;
-  const loss = lossBeforeClaim(context, tracker);
+  const acceptedLoss = lossBeforeClaim(context, tracker);
+  const onError = (error: Error): void => {
+    status.lastError = `The claim of slot ${tracker.end.slot + 1} is not durable yet: ${messageWithHint(error)}`;
+  };
   const graceMs = Math.min(config.leaseMs / 3, config.stop.shipTimeoutMs);
   return await withGrace({ clock, signal: forceStop, stop, graceMs }, async (signal) => {
     // A store that lost its newest entries looks like the end of the log to a member that had read
     // them, and to one that had not. A claim behind or in the gap would make a second primary.
     if ((await findEnd(context, tracker, signal)) === "trimmed")
       return { next: afterTrim(tracker) };
-    const result = await context.replication.claim(tracker.end, tracker.epoch + 1, signal, loss);
+    const options = { acceptedLoss, onError };
+    const result = await context.replication.claim(tracker.end, tracker.epoch + 1, signal, options);
+    status.lastError = undefined;
     timer.claimTried();
     if (result.outcome === "lost") return undefined;
     const confirmed = await confirm(context, tracker.end, result.writer, signal);
     if ("next" in confirmed) return confirmed;
-    if (!stop.aborted) return { ...confirmed, isAfterLoss: loss !== undefined };
+    if (!stop.aborted) return { ...confirmed, isAfterLoss: acceptedLoss !== undefined };
     await releaseClaim(context, tracker, result.writer, signal);
     return { next: await stopStandby(context, tracker) };
   });

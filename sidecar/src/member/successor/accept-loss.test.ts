@@ -5,7 +5,7 @@ import type { EntryKind } from "../../formats/entry.ts";
 import { defaultMemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import { noTail, World, type Machine } from "../testing/member-world.ts";
-import { memoryReader, MemoryWriter } from "../testing/memory-log.ts";
+import { memoryClaim, memoryReader, MemoryWriter } from "../testing/memory-log.ts";
 
 const PRIMARY = { member: "a", nonce: "a#1" };
 const tails = { primary: "tail-a", successor: "tail-b", logged: 7, synced: 7 };
@@ -33,8 +33,9 @@ function writeNamed(kind: EntryKind): void {
 function start(name: string, override: Partial<MemberDeps & Replication> = {}): Machine {
   const machine = world.machine(name);
   const { successor } = defaultMemberConfig(PRIMARY, world.leaseMs);
+  const detectionMs = override.peers === undefined ? 0 : NAMED.detectionMs;
   return machine.start(
-    { successor: { ...successor, waitFor: "Standby" } },
+    { successor: { ...successor, detectionMs, waitFor: "Standby" } },
     {
       standIn: async ({ writer, epoch }, position) =>
         new MemoryWriter(world.log, writer, machine.clock, { epoch, position, sentMs: 0 }),
@@ -109,6 +110,50 @@ test("a release that the bucket refuses is in the status", async () => {
   const c = await waiting(start("c", { standIn }));
   void c.member.acceptLoss(1, signal).catch(() => undefined);
   await world.until(() => c.member.status.lastError === "Slot 2 is not durable yet: read-only");
+});
+
+test("a claim that the bucket refuses is in the status until it succeeds", async () => {
+  const claim: Replication["claim"] = async (end, epoch, inner, options) => {
+    options?.onError?.(new Error("read-only"));
+    await c.clock.sleep(1000, inner);
+    return await memoryClaim(world.log, c.self, c.clock)(end, epoch, inner, options);
+  };
+  const c: Machine = await waiting(start("c", { claim }));
+  await world.settle(c.member.acceptLoss(1, signal));
+  const error = "The claim of slot 3 is not durable yet: read-only";
+  await world.until(() => c.member.status.lastError === error);
+  await world.until(() => c.member.status.primary?.member === "c");
+  expect(c.member.status.lastError).toBeUndefined();
+});
+
+test("a standby that can't read the log doesn't call the primary alive", async () => {
+  const c = start("c");
+  await world.pass(1000);
+  c.follower!.poll = () => Promise.reject(new MetaMasterError("DiskFull", "No space is left."));
+  await world.pass(10_000);
+  expect(() => c.member.planLoss()).toThrow("can't follow the log: No space is left.");
+});
+
+test("a new primary checks its tail for lost writes before it uses it", async () => {
+  const calls: string[] = [];
+  const c: Machine = await waiting(
+    start("c", {
+      peers: {
+        endpoint: { address: "c:1", fingerprint: "" },
+        accept: () => undefined,
+        connect: () => new Promise(() => undefined),
+      },
+      tail: { ...noTail, prepare: async () => `${calls.push("prepare")}` },
+      quarantineTail: async () => {
+        if (c.role !== "Promoting") return undefined;
+        await c.clock.sleep(100, signal);
+        return void calls.push("quarantine");
+      },
+    }),
+  );
+  await world.settle(c.member.acceptLoss(1, signal));
+  await world.until(() => c.role === "Primary");
+  expect(calls).toEqual(["quarantine", "prepare"]);
 });
 
 test("a primary that returns first voids the acceptance", async () => {

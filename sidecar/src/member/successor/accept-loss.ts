@@ -118,12 +118,14 @@ function lastOf({ memory }: Context, { end }: LogTracker): EntryHeader | undefin
 }
 
 function whyNotWaiting(context: Context): string {
-  const { board, config, deps, memory } = context;
+  const { board, config, deps, memory, status } = context;
   const { role } = board.state;
   if (role === "Primary") return "This member is the primary.";
   if (role !== "Standby" || memory.tracker === undefined)
     return `This member is ${role}, and only a standby can accept a loss.`;
   if (memory.acceptedLossSlot !== undefined) return "Another such request is running.";
+  if (status.lastError !== undefined)
+    return `This member can't follow the log: ${status.lastError}`;
   const last = lastOf(context, memory.tracker);
   if (!deps.election.isVacant(deps.clock.monotonicMs()))
     return `${last?.writer.member ?? "The primary"} is alive, or this member has missed it for less than a lease.`;

@@ -113,7 +113,7 @@ export function memoryReader(log: MemoryLog, member: string, clock: Clock): LogR
 }
 
 export function memoryClaim(log: MemoryLog, self: WriterId, clock: Clock): Claim {
-  return async (end, epoch, signal, acceptedLoss) => {
+  return async (end, epoch, signal, { acceptedLoss } = {}) => {
     const sentMs = clock.monotonicMs();
     await log.travel(self.member, clock, signal);
     if (end.slot + 1 !== log.entries.length) return { outcome: "lost" };

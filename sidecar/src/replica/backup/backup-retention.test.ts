@@ -37,7 +37,11 @@ async function storeWith(times: readonly string[], storeClock = (ms: number): nu
   };
   const objects = async (): Promise<number[]> =>
     [...(await store.listObjects(never)).keys()].map((key) => Number(key.split("/")[1]));
-  return { bucket, store, clock, expire, objects };
+  const name = async (given: string, slot: number): Promise<void> => {
+    const snapshot = { ...(await store.load(`${slot}`, never)), name: given };
+    bucket.poke(`names/${given}`, await encodeSnapshot(snapshot, compression));
+  };
+  return { bucket, store, clock, expire, objects, name };
 }
 
 const TIMES = [
@@ -80,8 +84,8 @@ test.each([
 });
 
 test("a name keeps its backup until it is deleted, and foreign objects stay", async () => {
-  const { bucket, store, clock, expire, objects } = await storeWith(TIMES);
-  bucket.poke("names/x", new Map(bucket.entries()).get(snapshotKey(1))!);
+  const { bucket, store, clock, expire, objects, name } = await storeWith(TIMES);
+  await name("x", 1);
   bucket.poke("tables/notes.txt", Buffer.from("x"));
   expect(await expire(NOTHING)).toEqual([1, 5, 6, 7]);
   expect(await objects()).toEqual([1, 5, 6, 7]);
@@ -117,8 +121,8 @@ test("a time selects no older backup in place of one that can't be read", async 
 });
 
 test("a slot with a name is not deleted, and a foreign name is no backup", async () => {
-  const { bucket, store, clock, expire, objects } = await storeWith(TIMES);
-  bucket.poke("names/x", new Map(bucket.entries()).get(snapshotKey(1))!);
+  const { bucket, store, clock, expire, objects, name } = await storeWith(TIMES);
+  await name("x", 1);
   bucket.poke("names/README", Buffer.from("notes"));
   await expect(deleteBackup({ store, clock }, "1", never)).rejects.toThrow("has the name x");
   await expire(NOTHING);
@@ -126,8 +130,18 @@ test("a slot with a name is not deleted, and a foreign name is no backup", async
 });
 
 test("a name is the latest backup if the snapshot of its slot is lost", async () => {
-  const { bucket, store } = await storeWith(TIMES);
-  bucket.poke("names/x", new Map(bucket.entries()).get(snapshotKey(7))!);
+  const { bucket, store, name } = await storeWith(TIMES);
+  await name("x", 7);
   await bucket.delete(snapshotKey(7), {});
   expect((await store.load("latest", never)).position.slot).toBe(7);
+});
+
+test.each(["names/y", snapshotKey(2)])("a name with the object of %s is damaged", async (key) => {
+  const { bucket, store, name } = await storeWith(TIMES);
+  await name("y", 2);
+  bucket.poke("names/x", new Map(bucket.entries()).get(key)!);
+  await expect(store.load("x", never)).rejects.toMatchObject({
+    code: "BackupDamaged",
+    message: expect.stringContaining(`names/x is a copy of another backup, ${key}`),
+  });
 });

@@ -3,7 +3,12 @@ import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { Bucket, ListedObject } from "../../bucket/bucket.ts";
 import { isBackupName } from "../../bucket/backup-name.ts";
 import { pagesOf } from "../../bucket/list-pages.ts";
-import { SNAPSHOT_PREFIX, TABLE_PREFIX, type StoredPart } from "../../formats/entry.ts";
+import {
+  SNAPSHOT_PREFIX,
+  snapshotKey,
+  TABLE_PREFIX,
+  type StoredPart,
+} from "../../formats/entry.ts";
 import { objectsOf, oldestSlotNeeded } from "../../formats/image.ts";
 import type { ImageState } from "../../formats/image-state.ts";
 import { decodeSnapshot, SNAPSHOT_BYTES_MAX, type Snapshot } from "../../formats/snapshot.ts";
@@ -98,11 +103,15 @@ export class BackupStore {
       snapshot.cluster === this.cluster.uid &&
       (slotIn(key) ?? slot) === slot &&
       oldestSlotNeeded(snapshot) > slot;
-    if (isBackup) return snapshot;
-    throw new MetaMasterError(
-      "SnapshotCorrupt",
-      `${key} is no backup of this cluster: it was copied from slot ${slot} of the cluster ${snapshot.cluster}.`,
-    );
+    if (!isBackup) {
+      throw new MetaMasterError(
+        "SnapshotCorrupt",
+        `${key} is no backup of this cluster: it was copied from slot ${slot} of the cluster ${snapshot.cluster}.`,
+      );
+    }
+    const origin = snapshot.name === undefined ? snapshotKey(slot) : NAME_PREFIX + snapshot.name;
+    if (!key.startsWith(NAME_PREFIX) || key === origin) return snapshot;
+    throw new MetaMasterError("SnapshotCorrupt", `${key} is a copy of another backup, ${origin}.`);
   }
 
   /** `selector`: a name, a slot or `latest`. Throws `BackupMissing`. */

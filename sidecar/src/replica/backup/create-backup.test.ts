@@ -55,7 +55,7 @@ test("every slot can be backed up, and has the time of its entry", async () => {
   );
   for (const { position } of entries.slice(first).toReversed()) {
     const { slot, time } = await backups.create({ slot: position.slot });
-    expect(time).toBe(new Date(entries[slot!]!.header.wallTimeMs).toISOString());
+    expect(time).toBe(new Date(entries[slot]!.header.wallTimeMs).toISOString());
   }
   await backups.expectIntact();
   expect(differences(await backups.restore(await latest()), await backups.world.files())).toEqual(
@@ -362,7 +362,7 @@ test("a damaged snapshot is never replaced by an older one, and keeps all object
 test("a damaged name may be the latest backup, until there is a later one", async () => {
   await openWithOldBackups();
   await backups.write();
-  const { slot = 0 } = await backups.create({ name: "last" });
+  const { slot } = await backups.create({ name: "last" });
   await backups.target.delete(snapshotKey(slot), { signal: deadline() });
   backups.rot("names/last");
   await expect(latest()).rejects.toMatchObject({ code: "BackupDamaged" });

@@ -46,6 +46,7 @@ export interface BackupDeps {
 }
 
 export interface CreatedBackup extends BackupSummary {
+  readonly slot: number;
   readonly uploadedBytes: number;
   readonly reusedBytes: number;
   /** The keys of damaged objects that were stored again. */
@@ -114,7 +115,7 @@ async function create(
   );
   const { uploadedBytes, reusedBytes, repaired } = objects;
   const summary = summaryOf(snapshot, name === undefined ? [] : [name]);
-  return { ...summary, uploadedBytes, reusedBytes, repaired, expired };
+  return { ...summary, slot: image.position.slot, uploadedBytes, reusedBytes, repaired, expired };
 }
 
 async function imageAt(
@@ -197,7 +198,8 @@ async function commit(
     if (!isKept) await bucket.put(key, bytesSource(bytes), { signal });
   }
   if (name === undefined) return;
-  if ((await bucket.putIfAbsent(NAME_PREFIX + name, bytes, { signal })) === "created") return;
+  const copy = await encodeSnapshot({ ...snapshot, name }, compression);
+  if ((await bucket.putIfAbsent(NAME_PREFIX + name, copy, { signal })) === "created") return;
   // It may be an earlier attempt of the same request.
   const named = await store.read(NAME_PREFIX + name, signal);
   if (!isReadable(named) || named.position.chain !== chain) throw nameTaken(store, name);
