@@ -72,6 +72,8 @@ test("the topic has each change once, although feeders are killed, or run at the
   await admin.createTopics({ topics: [topic], partitions: 1, replicas: 1 });
   const member = await cluster.start("alpha", "Primary", { lease: "15s" });
   const master = await member.masterUrl();
+  // The log has the database once a write is acknowledged.
+  await put(master, "first", "value");
   const copy = await outputOf(member, "restore", "--to", `${cluster.root}/copy`, "-o", "json");
   const { cursor } = JSON.parse(copy) as { cursor: string };
   const address = `127.0.0.1:${await freePort()}`;

@@ -1,5 +1,13 @@
 import { spawn, spawnSync, type ChildProcess } from "node:child_process";
-import { closeSync, openSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
+import {
+  closeSync,
+  existsSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+} from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, jest, test } from "@jest/globals";
@@ -54,6 +62,9 @@ test("a standby locks its database against every master until it takes over", as
   const b = pod("beta");
   await b.member.untilRole("Standby");
   await untilHeld(b);
+  // A master that comes earlier is killed instead, and prints nothing.
+  const lock = join(b.member.database, "LOCK");
+  await until("the new database is locked", () => existsSync(lock));
   const forced = spawnSync(
     process.execPath,
     [KV_MASTER, "--db", b.member.database, "--port", "0"],

@@ -86,7 +86,7 @@ class Demo {
       `${primary.name} names a successor`,
       () => this.#statuses.get(primary)?.successor,
     );
-    this.#panel.say(`${successor} is the successor: it takes over after 3 s without a ping.`);
+    this.#panel.say(`${successor} is the successor: it takes over after 5 s without a ping.`);
     this.#panel.say(bold(`${primary.name} is killed: its master and its sidecar.`));
     const epoch = this.#statuses.get(primary)?.epoch ?? 0;
     this.#writer.takeGapMs();

@@ -591,7 +591,7 @@ spec:
                 failover:
                   description: failover configures the election of the primary.
                   default:
-                    detection: 3s
+                    detection: 5s
                     leaseDuration: 15s
                     restartGrace: 30s
                   x-kubernetes-validations:
@@ -602,11 +602,11 @@ spec:
                   type: object
                   properties:
                     detection:
-                      default: 3s
+                      default: 5s
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. A primary whose sidecar stalls for two thirds of this time loses its role. With 0s there is no successor, and a lost node costs leaseDuration. Defaults to "3s".
+                      description: detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. A primary whose sidecar stalls for two thirds of this time loses its role. With 0s there is no successor, and a lost node costs leaseDuration. Defaults to "5s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('0s') && duration(self) <= duration('1m')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 1m

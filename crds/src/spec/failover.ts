@@ -8,7 +8,7 @@ export const failover = section(
       "detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. A primary whose sidecar stalls for two thirds of this time loses its role. With 0s there is no successor, and a lost node costs leaseDuration.",
       "0s",
       "1m",
-    ).default("3s"),
+    ).default("5s"),
     leaseDuration: duration(
       "leaseDuration is how long a standby waits without a renewal by the primary before it takes over. A primary that reaches neither the API server nor the bucket stops its master after two thirds of this time.",
       "1s",

@@ -368,7 +368,7 @@ export const configSchema = z.strictObject({
       detection: duration(
         "The successor takes over after this time without a ping of the primary; `0s` names no successor.",
         { min: 0, max: MINUTE },
-      ).prefault("3s"),
+      ).prefault("5s"),
       restartGrace: advanced(
         duration(
           "A crashed master is restarted in place for this long before another member takes over.",

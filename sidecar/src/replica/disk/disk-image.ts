@@ -128,6 +128,10 @@ export class DiskImage {
     // CURRENT comes after the MANIFEST that it names.
     for (const current of currents) await this.#small(current);
     this.#removeAll(last);
+    // A removed database's files must not stay beside those of the next one in its place, which
+    // the same entries may have created.
+    if (operations.some((each) => each.type === "remove" && databaseWith(each.file) !== undefined))
+      this.#hasDisplaced = true;
   }
 
   /** Makes all changes so far durable. */
@@ -265,8 +269,6 @@ export class DiskImage {
     for (const path of removed) {
       this.#touched.delete(path);
       this.#removed.add(path);
-      // Its files must not stay beside those of the next database in this place.
-      if (databaseWith(path) !== undefined) this.#hasDisplaced = true;
       const local = layout.toLocal(path);
       if (written.has(local)) continue;
       this.#forgetTable(local);

@@ -182,6 +182,17 @@ test("a master that keeps running may remove its last database", async () => {
   expect(names()).toEqual([]);
 });
 
+test("a database that one entry replaces leaves no file beside the next", async () => {
+  const old = await shard("s");
+  standby = world.member("b");
+  await standby.follow();
+  await remove(old.path);
+  await (await primary.create("s")).put(1);
+  await primary.barrier();
+  await standby.catchUp();
+  expect(await treeOf(primary)).toMatchObject(await treeOf(standby));
+});
+
 test("200 databases come and go", async () => {
   standby = world.member("b");
   await standby.follow();

@@ -198,7 +198,10 @@ export class DiskFollower implements Follower, VerifiedDisk {
     if (effective.length > 0) this.#batches.push(effective);
     else if (entry.header.more) await this.#prefetch(entry, signal);
     await this.#applyPending(signal);
-    if (this.#disk.unsavedBytes >= SAVE_BYTES || this.#disk.shouldSave) await this.#save();
+    // The first entry is a claim, without files. Files without a state would look like a stranger's.
+    const isFirst = this.#savedSlot < 0;
+    if (isFirst || this.#disk.unsavedBytes >= SAVE_BYTES || this.#disk.shouldSave)
+      await this.#save();
   }
 
   async #applyPending(signal: AbortSignal): Promise<void> {
