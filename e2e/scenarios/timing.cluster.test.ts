@@ -12,7 +12,7 @@ import { setUpTestBed } from "./test-bed.ts";
 // These scenarios measure how long writes are interrupted and what an idle operator does. Other tests
 // on the same machine would distort the results, so this file runs alone.
 const NODES = [1, 2, 3];
-/** Longer than the default, because the whole Kubernetes cluster shares two cores. */
+/** Long enough for a Kubernetes cluster that shares two cores. */
 const DETECTION = "4s";
 const RESOURCES = 300;
 const RECONCILE_MS_MAX = 600_000;
