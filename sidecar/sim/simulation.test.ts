@@ -41,8 +41,11 @@ test("a power failure while the copied state is moved into place loses nothing",
 }, 120_000);
 
 test("a standby that waits for tails notices that its cluster was deleted", async () => {
-  const { violation } = await simulate({ seed: 35, scenario: "Deletion", successor: true });
-  expect(violation).toBeUndefined();
+  // In the last two, the standby has read entries that were put after the deletion.
+  for (const seed of [35, 60, 158]) {
+    const { violation } = await simulate({ seed, scenario: "Deletion", successor: true });
+    if (violation !== undefined) throw new Error(`seed ${seed}`, { cause: violation });
+  }
 }, 120_000);
 
 const goneMs = 4000;

@@ -2,6 +2,7 @@ import type { Logger } from "../base/logger.ts";
 import type { ImagePath } from "../formats/entry.ts";
 import { makeClaim, makeStandIn } from "../log/claim.ts";
 import { Collector } from "../log/collector.ts";
+import { checkNotDeleted } from "../log/cluster-identity.ts";
 import { DeletionCheck } from "../log/deletion-check.ts";
 import type { PutFailure } from "../log/slot-put.ts";
 import { BucketStandbyAnswers } from "../log/standby-answers.ts";
@@ -115,6 +116,7 @@ export class WiredReplica {
       },
       makeFollower: (image) => this.#follow(local.makeFollower(image)),
       findEnd: (...given) => local.findEnd(...given),
+      checkNotDeleted: (signal) => checkNotDeleted(replica.bucket, history.cluster, signal),
       prepareAhead: (...given) => local.prepareAhead(...given),
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
       makeShipper: (input) => this.#makeShipper(input),

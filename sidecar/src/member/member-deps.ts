@@ -61,6 +61,8 @@ export interface Replication {
   readonly reconcile: (signal: AbortSignal) => Promise<Reconciled>;
   /** Whether the log ends at this position: `LocalReplica.findEnd`. */
   readonly findEnd: (end: Position, signal: AbortSignal) => Promise<PositionFound>;
+  /** Throws `ClusterDeleted` and `ForeignCluster` (invalid). */
+  readonly checkNotDeleted: (signal: AbortSignal) => Promise<void>;
   readonly makeFollower: (image: ImageState) => Follower | Promise<Follower>;
   /**
    * Prepares a disk that is ahead of `image` for a master: breaks hard links to files that the

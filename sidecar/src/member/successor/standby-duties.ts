@@ -224,9 +224,11 @@ export class StandbyDuties {
    * their claim, but this one would wait forever.
    */
   async #checkEnd(): Promise<void> {
-    const { deps, config, stop } = this.#context;
+    const { deps, config, replication, stop } = this.#context;
     const nowMs = deps.clock.monotonicMs();
     if (nowMs < this.#endCheckDueMs) return;
+    // A primary that slept through the deletion may have put the last entries afterwards.
+    await replication.checkNotDeleted(stop);
     this.isTrimmed = (await findEnd(this.#context, this.#tracker, stop)) === "trimmed";
     this.#endCheckDueMs = nowMs + END_CHECK_LEASES * config.leaseMs;
   }

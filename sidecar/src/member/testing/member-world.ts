@@ -133,6 +133,7 @@ export class Machine {
       master: this.master,
       reconcile: (signal) => modelReconcile(this.disk, reader, signal),
       findEnd: (end, signal) => findPosition(reader, end, signal),
+      checkNotDeleted: async () => undefined,
       makeFollower: () => (this.follower = new ModelFollower(this.disk, reader)),
       prepareAhead: async (image, position, epoch) => {
         this.disk.ownEpoch = epoch;

@@ -2,7 +2,7 @@ import { link, readFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { Operation } from "../../formats/entry.ts";
-import { differences, rowCount, World } from "../testing/replica-world.ts";
+import { deadline, differences, rowCount, World } from "../testing/replica-world.ts";
 
 let world: World;
 beforeEach(async () => {
@@ -90,6 +90,20 @@ describe("a follower", () => {
     const state = `${standby.directory}/.metamaster/state.json`;
     const after = await readFile(state, "utf8");
     expect(JSON.parse(after)).toMatchObject({ image: { position: { slot: saved + 1 } } });
+  });
+
+  test("that dies with its first files doesn't take them for a stranger's", async () => {
+    const standby = world.member("b");
+    const follower = await standby.follow();
+    const writer = await world.member("a").claim(follower.seen, 1);
+    const send = (...operations: Operation[]): Promise<unknown> =>
+      writer.append({ kind: "checkpoint", operations, sequences: [], more: false }, deadline());
+    const content = { type: "append", offset: 0, bytes: Buffer.from("content") } as const;
+    await send({ ...content, file: "@extra/first" });
+    await standby.catchUp();
+    await standby.restart();
+    await send({ type: "remove", file: "@extra/first" }, { ...content, file: "@extra/second" });
+    expect(await standby.reconcile()).toMatchObject({ state: "Following" });
   });
 
   test("applies a trim inside a group that its own claim discards", async () => {
