@@ -61,23 +61,25 @@ scenario("a killed master restarts in place in the same epoch", async () => {
   );
 });
 
-scenario("a standby takes over when the pod of the primary is deleted", async () => {
-  await whileServing(
-    meta,
-    "pod deleted",
-    async (client) => {
-      const first = await meta.primary();
-      await cluster.kubectl(["delete", "pod", first, "--wait=false"]);
-      const second = await meta.untilOtherPrimary(first);
-      await client.untilAcknowledged();
-      await cluster.kubectl(["delete", "pod", second, "--force", "--grace-period=0"]);
-      await meta.untilOtherPrimary(second);
-      await client.untilAcknowledged();
-    },
-    { goalMs: 3000 },
-  );
-  await meta.untilStable(3);
-});
+// Each has its own client, because two interruptions within 2 s would count as a long one.
+for (const [what, options] of Object.entries({
+  deleted: ["--wait=false"],
+  "deleted by force": ["--force", "--grace-period=0"],
+})) {
+  scenario(`a standby takes over when the pod of the primary is ${what}`, async () => {
+    await whileServing(
+      meta,
+      `pod ${what}`,
+      async () => {
+        const primary = await meta.primary();
+        await cluster.kubectl(["delete", "pod", primary, ...options]);
+        await meta.untilOtherPrimary(primary);
+      },
+      { goalMs: 3000 },
+    );
+    await meta.untilStable(3);
+  });
+}
 
 scenario.slow("a declared switchover makes the target primary", async () => {
   await whileServing(
