@@ -436,11 +436,16 @@ describe("a tail that returns", () => {
     await tail.prepare(5);
   });
 
-  test("goes to quarantine as it is if it is damaged", async () => {
+  test.each([
+    ["its newest head", 0],
+    ["its newest piece", 1],
+    ["its older head", 16],
+  ])("goes to quarantine as it is if %s is damaged", async (_, sector) => {
     const volume = new Volume();
     const tail = await withWal(volume);
-    for (const half of [0, volume.bytes.length / 2]) HARMS.zero(volume.bytes, half + SECTOR_BYTES);
-    expect(await tail.quarantine(claimWith({}))).toBe(KEPT);
+    for (const half of [0, volume.bytes.length / 2])
+      HARMS.zero(volume.bytes, half + sector * SECTOR_BYTES);
+    expect(await tail.quarantine(claimWith({ connection: "a", logged: 2 }))).toBe(KEPT);
     expect(kept(volume, "report.json")).toContain("is damaged");
     expect(volume.disk.exists(`${KEPT}/tail`)).toBe(true);
   });

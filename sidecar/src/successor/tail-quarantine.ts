@@ -20,6 +20,7 @@ export type ClaimAfter = (
 export interface LostPieces extends PieceContent {
   readonly epoch: number;
   readonly claim: { readonly slot: number; readonly wallTimeMs: number };
+  /** With `damage` there may be more. */
   readonly count: number;
   /** Why the content is empty. */
   readonly damage?: string;
@@ -35,15 +36,16 @@ export async function lostPieces(
   const claim = head.last === 0 ? undefined : await claimAfter(epoch);
   if (claim?.acceptedLoss === undefined) return undefined;
   const { connection = head.connection, logged = head.logged } = claim.acceptedLoss;
-  if (connection !== head.connection || head.last <= logged) return undefined;
+  if (connection !== head.connection) return undefined;
   try {
+    // Also if `head` has no later piece, because a newer head may be damaged.
     const { pieces } = await tail.read(connection, logged);
     if (pieces.length === 0) return undefined;
     const { operations, sequences } = mergePieces(pieces.map(({ bytes }) => decodePiece(bytes)));
     return { epoch, claim, count: pieces.length, operations, sequences };
   } catch (error) {
     if (!hasCode(error, "TailDamaged")) throw error;
-    const count = head.last - logged;
+    const count = Math.max(0, head.last - logged);
     return { epoch, claim, count, operations: [], sequences: [], damage: messageOf(error) };
   }
 }

@@ -63,7 +63,7 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   const { fs, layout } = replica;
   if (matchesImage) await fs.removeTree(replica.folders.links);
   await removeExcluded(replica, image);
-  const { databases } = await listDataDirectory(replica, image);
+  const { databases, extraFiles } = await listDataDirectory(replica, image);
   for (const database of databases) await breakHardLinks(input, database);
   const found = await store.read();
   const before = found.found === "state" ? found.state : undefined;
@@ -75,6 +75,14 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   replica.damage.throwIfAny(await findDamage(replica, image, expectation, input.signal));
   if (matchesImage) await checkMatchesImage({ fs, layout }, image);
   await adaptForMaster(replica, disk, databases);
+  // A removal that a power failure takes back would count as the master's write from now on. An
+  // earlier run may have made it, so all directories are synced.
+  for (const directory of [
+    layout.layout.dataDirectory,
+    ...directoriesOf(databases).flatMap((each) => [each, `${each}/archive`]),
+    ...extraFiles.flatMap(({ local, stat }) => (stat.kind === "directory" ? local : [])),
+  ])
+    disk.directories.changed(directory);
   await disk.sync();
   const runs = matchesImage ? [] : (before?.runs ?? []);
   await store.write({

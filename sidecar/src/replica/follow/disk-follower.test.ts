@@ -92,19 +92,31 @@ describe("a follower", () => {
     expect(JSON.parse(after)).toMatchObject({ image: { position: { slot: saved + 1 } } });
   });
 
-  test("that dies with its first files doesn't take them for a stranger's", async () => {
-    const standby = world.member("b");
-    const follower = await standby.follow();
-    const writer = await world.member("a").claim(follower.seen, 1);
-    const send = (...operations: Operation[]): Promise<unknown> =>
-      writer.append({ kind: "checkpoint", operations, sequences: [], more: false }, deadline());
-    const content = { type: "append", offset: 0, bytes: Buffer.from("content") } as const;
-    await send({ ...content, file: "@extra/first" });
-    await standby.catchUp();
-    await standby.restart();
-    await send({ type: "remove", file: "@extra/first" }, { ...content, file: "@extra/second" });
-    expect(await standby.reconcile()).toMatchObject({ state: "Following" });
-  });
+  test.each(["succeed", "fail"])(
+    "knows its first files after a crash if saves %s",
+    async (saves) => {
+      const fs = new NodeFileSystem();
+      const write = fs.writeFileAtomic.bind(fs);
+      if (saves === "fail") fs.writeFileAtomic = () => Promise.reject(new Error("EIO"));
+      const standby = world.member("b", { fs });
+      const follower = await standby.follow();
+      const writer = await world.member("a").claim(follower.seen, 1);
+      const send = (...operations: Operation[]): Promise<unknown> =>
+        writer.append({ kind: "checkpoint", operations, sequences: [], more: false }, deadline());
+      const content = { type: "append", offset: 0, bytes: Buffer.from("content") } as const;
+      await send({ ...content, file: "@extra/first" });
+      expect(
+        await standby.catchUp().then(
+          () => "succeed",
+          () => "fail",
+        ),
+      ).toBe(saves);
+      fs.writeFileAtomic = write;
+      await standby.restart();
+      await send({ type: "remove", file: "@extra/first" }, { ...content, file: "@extra/second" });
+      expect(await standby.reconcile()).toMatchObject({ state: "Following" });
+    },
+  );
 
   test("applies a trim inside a group that its own claim discards", async () => {
     const primary = world.member("a");

@@ -198,22 +198,23 @@ export class DiskFollower implements Follower, VerifiedDisk {
     if (effective.length > 0) this.#batches.push(effective);
     else if (entry.header.more) await this.#prefetch(entry, signal);
     await this.#applyPending(signal);
-    // The first entry is a claim, without files. Files without a state would look like a stranger's.
-    const isFirst = this.#savedSlot < 0;
-    if (isFirst || this.#disk.unsavedBytes >= SAVE_BYTES || this.#disk.shouldSave)
-      await this.#save();
   }
 
+  /** Also repeats a save that was due and has failed, before another entry is read. */
   async #applyPending(signal: AbortSignal): Promise<void> {
     for (;;) {
       const [batch] = this.#batches;
-      if (batch === undefined) return;
+      if (batch === undefined) break;
       this.#hasDownloads = true;
       await this.#disk.apply(batch, signal);
       if (batch.some(({ entry }) => entry.operations.some(changesManifest)))
         this.#manifestChanges++;
       this.#batches.shift();
     }
+    // The first entry is a claim, without files. Files without a state would look like a stranger's.
+    const isFirst = this.#savedSlot < 0;
+    if (isFirst || this.#disk.unsavedBytes >= SAVE_BYTES || this.#disk.shouldSave)
+      await this.#save();
   }
 
   /** Downloads the tables of an open group, so that they are ready when it takes effect. */

@@ -9,9 +9,18 @@ import type { FileSystem } from "../../base/file-system.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { LOG_PREFIX, logKey, SNAPSHOT_PREFIX } from "../../formats/entry.ts";
+import { EMPTY_IMAGE } from "../../formats/image-state.ts";
+import { listLocalFiles } from "../disk/local-files.ts";
 import { StateStore } from "../disk/local-state.ts";
 import type { Files } from "../ship/testing/recover.ts";
-import { diskFiles, differences, rowCount, World, type Member } from "../testing/replica-world.ts";
+import {
+  deadline,
+  diskFiles,
+  differences,
+  rowCount,
+  World,
+  type Member,
+} from "../testing/replica-world.ts";
 
 const quick = { slowShare: 0, slowMsMax: 0, watchDelayMsMax: 0, watchLostShare: 0 };
 /** Groups of seeds, one test each. A failed test names its seed. */
@@ -274,4 +283,63 @@ describe("after a crash or power failure at any disk operation", () => {
     expect([...files.keys()]).toContain("@extra/meta/VERSION");
     await readFile(`${old.directory}/.metamaster/state.json`);
   });
+});
+
+describe.each(["this run", "an earlier run"])("what %s has removed as a standby", (run) => {
+  const removals: Readonly<Record<string, (primary: Member) => Promise<unknown>>> = {
+    "a database": ({ directory }) => rm(`${directory}/shards/s`, { recursive: true }),
+    "a database before the next one": async (primary) => {
+      await rm(`${primary.directory}/shards/s`, { recursive: true });
+      await (await primary.create("shards/s")).put(2);
+    },
+    "an extra file": ({ directory }) => rm(`${directory}/top`),
+    "the last file of a directory": ({ directory }) => rm(`${directory}/meta/inner`),
+  };
+
+  test.each(Object.keys(removals))("stays away after its promotion: %s", (removal) =>
+    eachSeed(0, async (seed) => {
+      const world = await World.open();
+      try {
+        const { member: primary, database } = await world.primary();
+        primary.shipper?.masterStarting();
+        await database.reopen();
+        const shard = await primary.create("shards/s");
+        await shard.put(2);
+        await shard.flush();
+        await shard.put(1);
+        await mkdir(`${primary.directory}/meta`);
+        for (const name of ["top", "meta/inner"])
+          await writeFile(`${primary.directory}/${name}`, "1");
+        await primary.checkpoint();
+        const { disk, random, scheduler } = new Machine(seed);
+        const fs = new SimulatedFileSystem(
+          disk,
+          new SimulatedProcess(scheduler, "x"),
+          random,
+          quick,
+        );
+        const standby = world.member("b", { fs, directory: "/data" });
+        await standby.follow();
+        disk.syncAll();
+        await removals[removal]!(primary);
+        await primary.checkpoint();
+        await primary.die();
+        await standby.catchUp();
+        if (run === "an earlier run") {
+          await standby.follower!.save();
+          await standby.restart();
+          await standby.follow();
+        }
+        const { position } = await standby.claim(standby.follower!.seen, 2);
+        await standby.follower!.prepareForOpen(position, 2, deadline());
+        const names = async (): Promise<string[]> =>
+          (await listLocalFiles(standby.replica, EMPTY_IMAGE)).map(({ local }) => local).toSorted();
+        const before = await names();
+        disk.powerFailure(random);
+        expect(await names()).toEqual(before);
+      } finally {
+        await world.close();
+      }
+    }),
+  );
 });
