@@ -281,6 +281,8 @@ export class LogChecker {
     // The proof of a connection is used once.
     if (key.includes("/_")) return;
     const slot = Number(key.slice(STANDBY_PREFIX.length, key.lastIndexOf("/")));
+    // Slot 0 has the requests for a handover, which a standby repeats.
+    if (slot === 0) return;
     const newest = this.#slots.findLastIndex(({ entry }) => entry.header.kind === "handover");
     if (slot >= newest)
       throw new Violation(

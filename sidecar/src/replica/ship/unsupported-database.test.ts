@@ -64,6 +64,24 @@ describe("databases that can't be replicated", () => {
     await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "BlobReferencesInWal" } });
   });
 
+  test("a table without any WAL is shipped after a power failure, but not from a running master", async () => {
+    const database = await open();
+    bench.start();
+    await database.put(5);
+    await bench.barrier();
+    await bench.die();
+    await database.flush();
+    await database.ingest();
+    await rm(database.walFile);
+    bench.restart();
+    bench.start();
+    await bench.checkpoint();
+    expect(await bench.prefixes()).toBe(6n);
+    bench.shipper.masterStarting();
+    await database.ingest();
+    await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "WalElsewhere" } });
+  });
+
   test("a live table outside the database's directory (db_paths, cf_paths) is reported by name", async () => {
     const database = await open();
     await database.put(5);

@@ -9,13 +9,7 @@ import { ShippedDatabase, type ShippedDatabaseDeps } from "./shipped-database.ts
 /** The end of a master is noticed within this time. It is shorter than that of `Suspicion`. */
 const OUTLIVED_MS = 1000;
 
-export interface DatabaseSetDeps extends Omit<
-  ShippedDatabaseDeps,
-  "others" | "hasOutlived" | "dataDirectory"
-> {
-  /** `Stopped`: it has ended because this member asked it to. */
-  readonly master: () => "Running" | "Stopped" | "Unknown";
-}
+export type DatabaseSetDeps = Omit<ShippedDatabaseDeps, "others" | "hasOutlived" | "dataDirectory">;
 
 /** The databases that are shipped: those of the image, and those that the master creates. */
 export class DatabaseSet {

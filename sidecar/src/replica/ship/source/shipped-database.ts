@@ -37,6 +37,8 @@ export interface CheckpointCause {
 export interface ShippedDatabaseDeps
   extends Omit<WalSetDeps, "onRecords" | "onGap" | "sequenceCounter" | "root">, HistoryGuardDeps {
   readonly dataDirectory: string;
+  /** `Stopped`: it has ended because this member asked it to. */
+  readonly master: () => "Running" | "Stopped" | "Unknown";
   readonly requireCheckpoint: (cause: CheckpointCause) => void;
   readonly metrics: { gapFound(database: string): void; databaseRemoved(database: string): void };
 }
@@ -274,7 +276,9 @@ export class ShippedDatabase implements CutDatabase {
     this.#stream.setMinimum(this.minimumWal);
     if (manifest.name === shipped) {
       if (this.#passedBelow === Infinity) await this.#readShippedMinimum(manifest, signal);
-      if (this.hasDependentEdits && cut.wals.length === 0) throw this.#walMissing();
+      // A power failure can take the new WAL's name, and keep the removal of the old one.
+      const needsWal = this.hasDependentEdits && this.#deps.master() !== "Unknown";
+      if (needsWal && cut.wals.length === 0) throw this.#walMissing();
       return;
     }
     if (this.continuesImage || manifest.name === this.#announced) return;
@@ -399,7 +403,7 @@ export class ShippedDatabase implements CutDatabase {
     });
   }
 
-  /** RocksDB always has a WAL file, if only an empty one. */
+  /** A running RocksDB always has a WAL file, if only an empty one. */
   #walMissing(): MetaMasterError {
     return new MetaMasterError(
       "WalElsewhere",
