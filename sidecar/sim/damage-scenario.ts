@@ -13,7 +13,9 @@ import { type Profile, dataDirectory } from "./profile.ts";
 /** How often an expensive condition is evaluated. */
 const CHECK_MS = 100;
 /** A primary knows this long after its last change that an extra file is shipped. */
-const SETTLED_MS = 3000;
+const SETTLED_MS = 6500;
+/** Until the log has all pieces of an idle master. */
+const LOGGED_MS = 1500;
 
 /** The profile for a cell: no faults but the one, and a master that has such a file. */
 export function withDamageCell(profile: Profile, cell: Cell, random: SeededRandom): Profile {
@@ -154,6 +156,10 @@ class DamageRun {
         return this.#cluster.addMachine();
       case "Restore":
         if (this.#cell.place === "Bucket") await this.#bucketIsWhole();
+        if (this.#context.profile.successor?.waitFor === "Standby") {
+          this.#cluster.quiet = true;
+          await this.#wait(LOGGED_MS);
+        }
         for (const machine of machines) machine.wipe();
         for (const machine of machines) faults.restart(machine);
     }

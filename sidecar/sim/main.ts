@@ -51,7 +51,7 @@ const usage = `Runs whole clusters in a simulation with faults, one per seed, an
   --seed N        run one seed in this process     --trace      print every event
   --twice         run it twice and compare the traces
   --scenario NAME run only this scenario: ${scenarios.join(", ")}
-  --successor     give every seed a successor, if its scenario allows one
+  --successor     give every seed a successor
   --summary FILE  write {"passed": n, "failed": n} to FILE
   --minutes N     start no seed after N minutes (no limit)
   --without-bug   with --bug: use the bug's profile, but not the bug

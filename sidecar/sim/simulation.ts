@@ -32,7 +32,7 @@ export interface SimulationOptions {
   readonly print?: (line: string) => void;
   /** Overrides the scenario that the seed draws. */
   readonly scenario?: Scenario | undefined;
-  /** Overrides whether the seed has a successor, in the scenarios that leave the choice. */
+  /** Overrides whether the seed has a successor. Scenario `Successor` always has one. */
   readonly successor?: boolean | undefined;
 }
 

@@ -10,6 +10,8 @@ import { Violation } from "./violation.ts";
 export interface TailCheckerDeps {
   readonly logChecker: LogChecker;
   readonly rowChecker: RowChecker;
+  /** False: the scenario wipes both tails only when the log has all their rows. */
+  readonly mayLoseRows: boolean;
   readonly report: (error: unknown) => void;
 }
 
@@ -151,7 +153,7 @@ export class TailChecker {
     this.counts[kind === "release" ? "takeovers" : "rests"]++;
     if (kind !== "release" || !isAccepted || this.intactOwners(before).length > 0) return;
     this.counts.losses++;
-    this.#deps.rowChecker.acceptLoss(epoch);
+    if (this.#deps.mayLoseRows) this.#deps.rowChecker.acceptLoss(epoch);
   }
 
   #checkPieces({ header, operations }: Entry, after: number): void {

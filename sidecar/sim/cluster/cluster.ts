@@ -123,6 +123,7 @@ export class Cluster {
     this.tailChecker = new TailChecker({
       logChecker: this.logChecker,
       rowChecker: this.rowChecker,
+      mayLoseRows: profile.scenario !== "Damage",
       report,
     });
     this.logChecker.onEntry = (entry, before) => this.tailChecker.appended(entry, before);

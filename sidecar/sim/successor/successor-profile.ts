@@ -7,15 +7,13 @@ import type { SuccessorPlan, SuccessorScript } from "../profile.ts";
 
 /** These scenarios require that the bucket alone has all acknowledged rows. */
 const BUCKET_ONLY: ReadonlySet<Scenario> = new Set(["Bootstrap", "ControlPlanes", "Loss"]);
-/** These count requests, or let no primary lose its leadership although puts hang. */
-const WITHOUT: ReadonlySet<Scenario> = new Set(["Rejoin", "Hanging", "Damage"]);
 /** Only here may a fault between members cost the leadership. */
 const CHAOTIC: ReadonlySet<Scenario> = new Set(["Cluster", "Successor", "Suspension", "Retention"]);
 
-/** Gives the members of any scenario a successor, if it allows one. */
+/** Gives the members of any scenario a successor. */
 export function withSuccessor(profile: Profile, random: SeededRandom): Profile {
   const { scenario, leaseMs, chaosMs } = profile;
-  if (WITHOUT.has(scenario) || profile.successor !== undefined) return profile;
+  if (profile.successor !== undefined) return profile;
   // Long runs would consist of pings.
   const isLong = chaosMs > 30_000 || scenario === "Undo";
   const detectionMs = leaseMs * (isLong ? 1.5 : random.pick([0.3, 0.5, 0.5, 1.5]));

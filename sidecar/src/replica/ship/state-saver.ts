@@ -3,6 +3,7 @@ import { pause } from "../../base/concurrency/scope.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { PrimaryState } from "../disk/primary-state.ts";
+import { SETTLED_MS_MAX } from "../disk/files/listing.ts";
 import type { Image } from "../../formats/image.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Clock } from "../../base/clock.ts";
@@ -25,30 +26,40 @@ export class StateSaver {
   readonly #deps: StateSaverDeps;
   readonly #changed = new Notify();
   #unsavedSlots = 0;
-  /** A file counts as shipped only some time after its last change, so each change needs two. */
-  #savesDue = 0;
+  #isDue = false;
   #hasFailed = false;
-  /** When the last round began whose whole cut is durable, in milliseconds since 1970. */
-  shippedThroughMs = 0;
+  /** These three are in milliseconds since 1970. */
+  #dataAppendedMs = -Infinity;
+  #shippedThroughMs = 0;
+  #savedThroughMs = 0;
 
   constructor(deps: StateSaverDeps) {
     this.#deps = deps;
   }
 
-  appended({ kind }: Draft): void {
-    if (kind === "wal" || kind === "checkpoint") this.#savesDue = 2;
-    else if (++this.#unsavedSlots >= SLOTS_MAX) this.#savesDue ||= 1;
-    if (this.#savesDue > 0) this.#changed.notify();
+  appended({ kind }: Pick<Draft, "kind">): void {
+    const hasData = kind === "wal" || kind === "checkpoint";
+    if (hasData) this.#dataAppendedMs = this.#deps.clock.wallMs();
+    if (hasData || ++this.#unsavedSlots >= SLOTS_MAX) this.#saveSoon();
+  }
+
+  /**
+   * The whole cut of the round that began at `wallMs` is durable. After a crash, an extra file is
+   * checked only if the state has a round from some time after its last change.
+   */
+  shippedThrough(wallMs: number): void {
+    this.#shippedThroughMs = wallMs;
+    if (this.#savedThroughMs <= this.#dataAppendedMs + SETTLED_MS_MAX) this.#saveSoon();
   }
 
   /** Until `signal` aborts. Never rejects. */
   async run(signal: AbortSignal): Promise<void> {
     const { clock, image } = this.#deps;
     while (!signal.aborted) {
-      if (this.#savesDue === 0) await this.#changed.wait(signal).catch(() => undefined);
+      if (!this.#isDue) await this.#changed.wait(signal).catch(() => undefined);
       if (!(await pause(clock, Math.max(INTERVAL_MS_MIN, image.files.size * MS_PER_FILE), signal)))
         return;
-      this.#savesDue--;
+      this.#isDue = false;
       await this.save();
     }
   }
@@ -57,13 +68,20 @@ export class StateSaver {
   async save(): Promise<void> {
     const { image, state, logger } = this.#deps;
     this.#unsavedSlots = 0;
+    const throughMs = this.#shippedThroughMs;
     try {
-      await state.save(image.state(), this.shippedThroughMs);
+      await state.save(image.state(), throughMs);
+      this.#savedThroughMs = throughMs;
       this.#hasFailed = false;
     } catch (error) {
       if (!this.#hasFailed)
         logger.warn({ err: error }, `Can't save the state of this disk: ${messageOf(error)}`);
       this.#hasFailed = true;
     }
+  }
+
+  #saveSoon(): void {
+    this.#isDue = true;
+    this.#changed.notify();
   }
 }
