@@ -55,8 +55,11 @@ function randomScenario(random: SeededRandom): Scenario {
  * network is good, and the scenario injects its faults itself.
  */
 function withLoss(profile: Profile, random: SeededRandom): Profile {
+  const { master } = profile;
+  const writeEveryMs = Math.min(master.process.writeEveryMs, 1000);
   return {
     ...profile,
+    master: { ...master, process: { ...master.process, writeEveryMs } },
     scenario: "Loss",
     foreignMember: false,
     adoption: undefined,

@@ -60,7 +60,7 @@ export async function runLossScenario(context: ScenarioContext): Promise<void> {
 
 function lose(
   { environment }: ScenarioContext,
-  { store, logChecker }: Cluster,
+  { store, logChecker, machines }: Cluster,
   earlier: readonly [string, Uint8Array][],
   random: SeededRandom,
 ): void {
@@ -70,7 +70,10 @@ function lose(
     .filter((key) => PREFIXES.some((prefix) => key.startsWith(prefix)));
   const log = keys.filter((key) => key.startsWith(LOG_PREFIX));
   // Without its claim a primary can't tell whether the cluster was deleted.
-  const identity = keys.includes(logKey(logChecker.lastClaim)) ? 2 : 0;
+  const hasClaim = keys.includes(logKey(logChecker.lastClaim));
+  // Nor can a standby that an earlier hole has left waiting for tails.
+  const isAnyWaiting = machines.some(({ member }) => member?.status.successor?.waitsFor);
+  const identity = hasClaim && !isAnyWaiting ? 2 : 0;
   const kind = random.weighted({ newest: 3, random: 3, earlier: 2, identity });
   const lost = new Set(
     kind === "identity"

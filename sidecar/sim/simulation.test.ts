@@ -48,6 +48,13 @@ test("a standby that waits for tails notices that its cluster was deleted", asyn
   }
 }, 120_000);
 
+test("an owner behind a hole in the log doesn't report its tail as damaged", async () => {
+  for (const seed of [33, 116]) {
+    const { violation } = await simulate({ seed, scenario: "Loss", successor: true });
+    if (violation !== undefined) throw new Error(`seed ${seed}`, { cause: violation });
+  }
+}, 120_000);
+
 const goneMs = 4000;
 
 /**

@@ -6,7 +6,7 @@ import { tailFaults, type Profile, type Scenario } from "../profile.ts";
 import type { SuccessorPlan, SuccessorScript } from "../profile.ts";
 
 /** These scenarios require that the bucket alone has all acknowledged rows. */
-const BUCKET_ONLY: ReadonlySet<Scenario> = new Set(["Bootstrap", "ControlPlanes", "Loss"]);
+const BUCKET_ONLY: ReadonlySet<Scenario> = new Set(["Bootstrap", "ControlPlanes"]);
 /** Only here may a fault between members cost the leadership. */
 const CHAOTIC: ReadonlySet<Scenario> = new Set(["Cluster", "Successor", "Suspension", "Retention"]);
 

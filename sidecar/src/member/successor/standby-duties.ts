@@ -229,8 +229,15 @@ export class StandbyDuties {
     if (nowMs < this.#endCheckDueMs) return;
     // A primary that slept through the deletion may have put the last entries afterwards.
     await replication.checkNotDeleted(stop);
-    this.isTrimmed = (await findEnd(this.#context, this.#tracker, stop)) === "trimmed";
+    await this.#checkTrimmed();
     this.#endCheckDueMs = nowMs + END_CHECK_LEASES * config.leaseMs;
+  }
+
+  /** Sets and returns `isTrimmed`. */
+  async #checkTrimmed(): Promise<boolean> {
+    const found = await findEnd(this.#context, this.#tracker, this.#context.stop);
+    this.isTrimmed = found === "trimmed";
+    return this.isTrimmed;
   }
 
   /** Early, so that a member with a new volume doesn't take the Lease from an owner. */
@@ -255,6 +262,8 @@ export class StandbyDuties {
     try {
       rest = isOwner ? await restOf(deps.tail, config.member, last) : undefined;
     } catch (error) {
+      // Behind a hole in the log, an intact tail has dropped pieces that this member hasn't read.
+      if (await this.#checkTrimmed()) return undefined;
       this.#tailFailed(last, error);
       deps.logger.error({ err: error }, problem("TailDamaged", messageOf(error)).message);
       return undefined;
@@ -264,8 +273,7 @@ export class StandbyDuties {
     const acceptedLoss = isOwner ? undefined : tails && { connection, logged: tails.logged };
     const release = { ...handoverDraft("release", to, config.switchover.reservedMs), acceptedLoss };
     try {
-      this.isTrimmed = (await findEnd(this.#context, this.#tracker, stop)) === "trimmed";
-      if (this.isTrimmed) return undefined;
+      if (await this.#checkTrimmed()) return undefined;
       const writer = await replication.standIn(last, end, stop);
       status.standIn = writer;
       if (rest !== undefined) await writer.append(rest, stop);
