@@ -13,7 +13,9 @@ import { type Profile, dataDirectory } from "./profile.ts";
 /** How often an expensive condition is evaluated. */
 const CHECK_MS = 100;
 /** A primary knows this long after its last change that an extra file is shipped. */
-const SETTLED_MS = 6500;
+const SETTLED_MS = 3000;
+/** The same if its rounds were so close together that only the next idle one is late enough. */
+const SETTLED_IDLE_MS = 6500;
 /** Until the log has all pieces of an idle master. */
 const LOGGED_MS = 1500;
 
@@ -102,7 +104,7 @@ class DamageRun {
       );
       cluster.quiet = true;
       await this.#until("the master is idle", () => primary.master?.settled === true);
-      await this.#wait(SETTLED_MS);
+      await this.#wait(this.#context.profile.ship.maxDelayMs < 200 ? SETTLED_IDLE_MS : SETTLED_MS);
       if (!isSilent(fault)) await this.#stop(victim);
       damage();
     } else await this.#until("there is such a file", damage);

@@ -12,7 +12,7 @@ import { installOperator, MetaCluster, operatorMetrics } from "../meta-cluster.t
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// A cluster with `barrier.waitFor: Standby`, half the default detection and a member on each node.
+// A cluster with `barrier.waitFor: Standby`, a short detection time and a member on each node.
 const DETECTION = "1500ms";
 const NODES = 3;
 

@@ -157,7 +157,9 @@ export class TailRing {
       const found = own.find((copy) => copy.stamp === stamp);
       if (found !== undefined) return found.payload;
       if (isInRing && own.some((copy) => copy.stamp > stamp))
-        throw this.#damaged(`piece ${number} was dropped`);
+        throw this.#damaged(
+          `piece ${number} was dropped, so the bucket may have lost the entry with it`,
+        );
       if (copies.length > 0 && index >= fullSectors(head.syncedEnd)) throw new TornWrite();
       throw this.#damaged(`both copies of piece ${number} are unreadable`);
     };

@@ -7,7 +7,7 @@ import {
   newestOptions,
   type FileName,
 } from "../../formats/rocksdb/file-names.ts";
-import { settledAfterMs } from "./files/listing.ts";
+import { settledAtMs } from "./files/listing.ts";
 import { hasCode } from "../../base/errors.ts";
 import { checkDatabase } from "./database/consistency.ts";
 import type { LocalDatabase } from "./database/local-database.ts";
@@ -109,7 +109,7 @@ async function isShipped(
   if (shippedThroughMs === Infinity) return true;
   const stat = await fs.stat(layout.toLocal(extraFile));
   if (stat === undefined) return false;
-  return Number(stat.modifiedNs / 1_000_000n) + settledAfterMs(stat.modifiedNs) < shippedThroughMs;
+  return settledAtMs(stat.modifiedNs) < shippedThroughMs;
 }
 
 /** True if the database's own files say that it has replaced this one. */

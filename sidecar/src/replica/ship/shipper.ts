@@ -270,7 +270,7 @@ export class PrimaryShipper implements Shipper {
         "The master has ended, and everything it wrote is shipped.",
       );
       await this.#end(error);
-      this.#saver.shippedThrough(Infinity);
+      this.#saver.shippedThrough(Infinity, []);
       await this.#saver.save();
       return this.writer.position;
     } catch (error) {
@@ -456,7 +456,7 @@ export class PrimaryShipper implements Shipper {
       if (callers.length > 0) this.#groupCommit.answering(callers.length);
       resolveAll(callers, { position: this.writer.position, absent: shipped.absent });
       if (!(await stored)) return;
-      this.#saver.shippedThrough(round.wallMs);
+      this.#saver.shippedThrough(round.wallMs, shipped.cut.extraFiles);
       await this.#files.releaseShipped();
     } catch (error) {
       rejectAll(callers, barrierFailed(error));

@@ -3,7 +3,7 @@ import { pause } from "../../base/concurrency/scope.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { PrimaryState } from "../disk/primary-state.ts";
-import { SETTLED_MS_MAX } from "../disk/files/listing.ts";
+import { settledAtMs } from "../disk/files/listing.ts";
 import type { Image } from "../../formats/image.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Clock } from "../../base/clock.ts";
@@ -13,6 +13,10 @@ const INTERVAL_MS_MIN = 1000;
 const MS_PER_FILE = 2;
 /** Entries without data are saved together. */
 const SLOTS_MAX = 64;
+
+interface ModifiedFile {
+  readonly stat: { readonly modifiedNs: bigint };
+}
 
 export interface StateSaverDeps {
   readonly clock: Clock;
@@ -28,8 +32,7 @@ export class StateSaver {
   #unsavedSlots = 0;
   #isDue = false;
   #hasFailed = false;
-  /** These three are in milliseconds since 1970. */
-  #dataAppendedMs = -Infinity;
+  /** Both are in milliseconds since 1970. */
   #shippedThroughMs = 0;
   #savedThroughMs = 0;
 
@@ -39,7 +42,6 @@ export class StateSaver {
 
   appended({ kind }: Pick<Draft, "kind">): void {
     const hasData = kind === "wal" || kind === "checkpoint";
-    if (hasData) this.#dataAppendedMs = this.#deps.clock.wallMs();
     if (hasData || ++this.#unsavedSlots >= SLOTS_MAX) this.#saveSoon();
   }
 
@@ -47,9 +49,13 @@ export class StateSaver {
    * The whole cut of the round that began at `wallMs` is durable. After a crash, an extra file is
    * checked only if the state has a round from some time after its last change.
    */
-  shippedThrough(wallMs: number): void {
+  shippedThrough(wallMs: number, extraFiles: readonly ModifiedFile[]): void {
     this.#shippedThroughMs = wallMs;
-    if (this.#savedThroughMs <= this.#dataAppendedMs + SETTLED_MS_MAX) this.#saveSoon();
+    const isNewlySettled = ({ stat }: ModifiedFile): boolean => {
+      const atMs = settledAtMs(stat.modifiedNs);
+      return this.#savedThroughMs <= atMs && atMs < wallMs;
+    };
+    if (!this.#isDue && extraFiles.some(isNewlySettled)) this.#saveSoon();
   }
 
   /** Until `signal` aborts. Never rejects. */

@@ -8,12 +8,17 @@ import type { DirectoryEntry, FileStat, FileSystem } from "../../../base/file-sy
  * up to 10 ms on Linux, or whole seconds in old formats: 2 s on FAT.
  */
 const SETTLED_MS = 100;
-export const SETTLED_MS_MAX = 2_100;
+const SETTLED_WHOLE_SECONDS_MS = 2_100;
 const SECOND_NS = 1_000_000_000n;
 
 /** How long after `modifiedNs` a further change is sure to show in the modification time. */
 export function settledAfterMs(modifiedNs: bigint): number {
-  return modifiedNs % SECOND_NS === 0n ? SETTLED_MS_MAX : SETTLED_MS;
+  return modifiedNs % SECOND_NS === 0n ? SETTLED_WHOLE_SECONDS_MS : SETTLED_MS;
+}
+
+/** When that is, in milliseconds since 1970. */
+export function settledAtMs(modifiedNs: bigint): number {
+  return Number(modifiedNs / 1_000_000n) + settledAfterMs(modifiedNs);
 }
 
 interface Cached {
