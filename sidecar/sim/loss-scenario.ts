@@ -71,8 +71,10 @@ function lose(
   const log = keys.filter((key) => key.startsWith(LOG_PREFIX));
   // Without its claim a primary can't tell whether the cluster was deleted.
   const hasClaim = keys.includes(logKey(logChecker.lastClaim));
-  // Nor can a standby that an earlier hole has left waiting for tails.
-  const isAnyWaiting = machines.some(({ member }) => member?.status.successor?.waitsFor);
+  // Nor can a standby that an earlier hole has left halted or waiting for tails.
+  const isAnyWaiting = machines.some(
+    ({ member }) => member?.status.halt ?? member?.status.successor?.waitsFor,
+  );
   const identity = hasClaim && !isAnyWaiting ? 2 : 0;
   const kind = random.weighted({ newest: 3, random: 3, earlier: 2, identity });
   const lost = new Set(

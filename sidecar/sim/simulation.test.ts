@@ -55,6 +55,13 @@ test("an owner behind a hole in the log doesn't report its tail as damaged", asy
   }
 }, 120_000);
 
+test("a MANIFEST without the log's rows is not shipped after a power failure brings their WAL back", async () => {
+  for (const seed of [110_001, 114_871]) {
+    const { violation } = await simulate({ seed, scenario: "Successor" });
+    if (violation !== undefined) throw new Error(`seed ${seed}`, { cause: violation });
+  }
+}, 120_000);
+
 const goneMs = 4000;
 
 /**

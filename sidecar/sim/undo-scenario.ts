@@ -232,11 +232,9 @@ class UndoRun {
         throw new Violation("UndoAnswerIsTrue", `epoch ${epoch} has an undo that was refused`);
     }
     const done = this.#asked.filter(({ answer }) => answer && answer.error === undefined);
-    for (const { epoch } of done)
-      if (
-        !undos.some((undo) => undo.epoch === epoch) ||
-        done.filter((each) => each.epoch === epoch).length > 1
-      )
+    // A copy of a request joins the running undo, and gets the same answer.
+    for (const { epoch, slot } of done)
+      if (!undos.some((undo) => undo.epoch === epoch && undo.slot === slot))
         throw new Violation("UndoAnswerIsTrue", `the undos of epoch ${epoch} are not in the log`);
     if (undos.some((undo, index) => undo.slot === undos[index - 1]?.slot))
       throw new Violation("UndoIsNotRepeated", "two undos in a row have the same target");

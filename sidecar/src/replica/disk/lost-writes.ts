@@ -6,7 +6,7 @@ import type { ReplicaDeps } from "./replica-deps.ts";
 
 /**
  * Finds out whether a master has opened a database without writes that the image has, and has then
- * deleted their WAL. The database is consistent in that case. Returns what shows it.
+ * given up their WAL. The database is consistent in that case. Returns what shows it.
  *
  * In rare cases RocksDB uses sequence numbers again without a loss (`SequenceFloor` lists them).
  * The disk is then repaired although it was intact, which is safe.
@@ -22,7 +22,10 @@ export async function findLostWrites(
   });
   const newest = Math.max(...shipped);
   const directory = location.walPath ?? location.path;
-  if (shipped.length === 0 || (await fs.stat(`${directory}/${walFileName(newest)}`)) !== undefined)
+  if (shipped.length === 0) return undefined;
+  // A WAL that the MANIFEST has given up is never replayed, even if a power failure brings it back.
+  const isKept = newest >= state.oldestWalToKeep();
+  if (isKept && (await fs.stat(`${directory}/${walFileName(newest)}`)) !== undefined)
     return undefined;
   const last = BigInt(sequences.get(location.name) ?? 0);
   if (state.lastSequence >= last) return undefined;
