@@ -1,6 +1,6 @@
 # `make` itself works with any Node >= 20. `make install` brings the version that runs everything else.
 export PATH := $(CURDIR)/node_modules/.bin:$(PATH)
-JEST = node --experimental-vm-modules --no-warnings node_modules/jest/bin/jest.js
+JEST = sh scripts/isolated.sh node --experimental-vm-modules --no-warnings node_modules/jest/bin/jest.js
 NATIVE = dist/sidecar/app
 SEEDS ?= 10000
 PROVIDER ?= local

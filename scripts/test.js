@@ -24,7 +24,7 @@ import { cells } from "../sidecar/sim/damage-table.ts";
  *   slowest?: string[];
  * }} Result
  */
-/** @typedef {{ command: string[]; result: () => Result }} Suite */
+/** @typedef {{ command: string[]; isIsolated?: boolean; result: () => Result }} Suite */
 
 const RESULTS = ".cache/test-results";
 const SEEDS = 480;
@@ -66,6 +66,8 @@ function jest(project, workers) {
       `--outputFile=${file}`,
       workers,
     ],
+    // The pods of a cluster have namespaces of their own, and its guard must outlive the tests.
+    isIsolated: project !== "cluster" && project !== "timing",
     result: () => {
       const report = JSON.parse(readFileSync(file, "utf8"));
       return {
@@ -128,13 +130,15 @@ function slowestFilesOf(report) {
  * and waits for the end. So two outputs never mix, and the terminal always shows one that is
  * running.
  *
- * @param {string[]} command
+ * @param {Omit<Suite, "result">} script
  * @param {boolean} inBackground
  */
-function start(command, inBackground) {
+function start({ command, isIsolated = false }, inBackground) {
   const startMs = performance.now();
   const output = inBackground ? "pipe" : "inherit";
-  const child = spawn(process.execPath, command, { stdio: ["ignore", output, output] });
+  const wrapper = isIsolated ? ["sh", "scripts/isolated.sh"] : [];
+  const [program = "", ...args] = [...wrapper, process.execPath, ...command];
+  const child = spawn(program, args, { stdio: ["ignore", output, output] });
   /** @type {Buffer[] | undefined} */
   let kept = [];
   for (const stream of [child.stdout, child.stderr])
@@ -164,7 +168,7 @@ function start(command, inBackground) {
 function startSuite(name, inBackground) {
   const suite = suites[name];
   if (suite === undefined) throw new Error(`Unknown suite ${name}`);
-  const { pid, finish } = start(suite.command, inBackground);
+  const { pid, finish } = start(suite, inBackground);
   if (inBackground && pid !== undefined) setPriority(pid, constants.priority.PRIORITY_LOW);
   return async () => {
     const { code, seconds } = await finish();
@@ -201,7 +205,7 @@ const total = { passed: 0, failed: 0, skipped: 0 };
 /** @type {string[]} */
 const failures = [];
 // It keeps its priority, because apt-get has a time limit.
-const tools = start(["dist/e2e/tools/main.js"], true);
+const tools = start({ command: ["dist/e2e/tools/main.js"] }, true);
 // Kubernetes, etcd and the stores then collect garbage less often, which costs memory.
 process.env.GOGC ??= "400";
 for (const group of groups) {

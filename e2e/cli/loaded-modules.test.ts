@@ -5,8 +5,9 @@ import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { text } from "node:stream/consumers";
 import { expect, test } from "@jest/globals";
+import { podTest } from "../tools/pod-test.ts";
 import { listenLocally } from "../tools/local-server.ts";
-import { METAMASTER } from "./member-process.ts";
+import { METAMASTER, POD_ENVIRONMENT } from "./member-process.ts";
 
 /** Prints at exit which files were loaded and which modules of Node.js. */
 const HOOK = `
@@ -61,7 +62,7 @@ test("packages that are imported later work in the bundle", () => {
 });
 
 // Every loaded module costs memory and delays a failover.
-test("a member loads only the modules that it needs", async () => {
+podTest("a member loads only the modules that it needs", async () => {
   const root = mkdtempSync(join(tmpdir(), "metamaster-e2e-loaded-"));
   try {
     const config = join(root, "metamaster.yaml");
@@ -71,7 +72,10 @@ test("a member loads only the modules that it needs", async () => {
       config,
       `cluster: test\ndataDirectory: data\nwatchdogSocket: watchdog.sock\nsyncDirectory: .\n${rest}\n`,
     );
-    const { files, builtins } = await modulesLoadedBy(["sidecar", "--config", config]);
+    const { files, builtins } = await modulesLoadedBy(
+      ["sidecar", "--config", config],
+      POD_ENVIRONMENT,
+    );
     const isLoaded = (part: string): boolean => files.some((file) => file.includes(part));
     const needed = ["/app/run-member.ts", "/member/member.ts", "node_modules/pino/"];
     expect(needed.filter(isLoaded)).toEqual(needed);

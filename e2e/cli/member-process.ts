@@ -8,6 +8,9 @@ export const METAMASTER = new URL("../../sidecar/bin/metamaster.js", import.meta
 export const KV_MASTER = new URL("../../dist/examples/kv-master/src/main.js", import.meta.url)
   .pathname;
 
+/** What the kubelet gives each container. `sidecar` and `watchdog` don't start without it. */
+export const POD_ENVIRONMENT = { KUBERNETES_SERVICE_HOST: "127.0.0.1" };
+
 export interface CommandResult {
   readonly code: number | null;
   readonly out: string;
@@ -136,7 +139,7 @@ export class MemberProcess {
 
   /** `metamaster sidecar`, next to a master that the test starts. */
   startSidecar(): void {
-    this.#launch([], this.sidecarArguments);
+    this.#launch([], this.sidecarArguments, POD_ENVIRONMENT);
   }
 
   /**
@@ -145,17 +148,17 @@ export class MemberProcess {
    */
   startSidecarInNamespace(): void {
     const unshare = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
-    this.#launch(unshare, this.sidecarArguments);
+    this.#launch(unshare, this.sidecarArguments, POD_ENVIRONMENT);
   }
 
-  #launch(wrapper: readonly string[], args: readonly string[]): void {
+  #launch(wrapper: readonly string[], args: readonly string[], pod = {}): void {
     const log = openSync(this.log, "a");
     const command = [...wrapper, process.execPath, METAMASTER, ...args];
     const child = spawn(command[0] ?? "", command.slice(1), {
       stdio: ["ignore", log, log],
       cwd: this.directory,
       // jest gives tests a copy of process.env, which spawn() would not use.
-      env: { ...process.env, ...this.environment },
+      env: { ...process.env, ...pod, ...this.environment },
     });
     closeSync(log);
     this.#child = child;

@@ -1,4 +1,5 @@
-import { afterAll, afterEach, beforeAll, expect, jest, test } from "@jest/globals";
+import { afterAll, afterEach, beforeAll, expect, jest } from "@jest/globals";
+import { podTest as test } from "../tools/pod-test.ts";
 import { startApiServer, type ApiServer } from "../cluster/api-server.ts";
 import { listKeys, put } from "./key-value.ts";
 import { MasterContainer, type PodGate } from "./master-container.ts";

@@ -10,11 +10,18 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { expect, jest, test } from "@jest/globals";
+import { expect, jest, test as anyTest } from "@jest/globals";
+import { podTest as test } from "../tools/pod-test.ts";
 import { variants } from "../tools/all-tests.ts";
 import { listKeys, put } from "./key-value.ts";
 import { MasterContainer } from "./master-container.ts";
-import { KV_MASTER, MemberProcess, METAMASTER, type MemberOptions } from "./member-process.ts";
+import {
+  KV_MASTER,
+  MemberProcess,
+  METAMASTER,
+  POD_ENVIRONMENT,
+  type MemberOptions,
+} from "./member-process.ts";
 import { WatchdogContainer } from "./watchdog-container.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { freePort } from "../tools/free-port.ts";
@@ -211,7 +218,9 @@ test("the watchdog of a deleted pod ends after its sidecar", async () => {
 });
 
 test("a sidecar without the socket of a watchdog does not start", async () => {
-  expect(await cluster.member("alpha").cli("sidecar")).toMatchObject({
+  expect(
+    await cluster.member("alpha", { environment: POD_ENVIRONMENT }).cli("sidecar"),
+  ).toMatchObject({
     code: 2,
     err: expect.stringContaining("needs `watchdogSocket`"),
   });
@@ -257,7 +266,7 @@ test("two switchovers return the leadership to the first member without losing a
   expect(await rowsOf(a.member)).toEqual(["a", "b"]);
 });
 
-const asRoot = process.getuid?.() === 0 ? test : test.skip;
+const asRoot = process.getuid?.() === 0 ? test : anyTest.skip;
 asRoot(
   "the successor of a pod that was deleted by force waits until the old pod has released the volume",
   async () => {
@@ -272,6 +281,7 @@ asRoot(
       ["--pid", "--fork", "--mount-proc", "--kill-child", ...command],
       {
         stdio: ["ignore", log, log],
+        env: { ...process.env, ...POD_ENVIRONMENT },
       },
     );
     closeSync(log);

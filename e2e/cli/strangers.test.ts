@@ -5,6 +5,7 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, jest, test } from "@jest/globals";
+import { podTest } from "../tools/pod-test.ts";
 import { OperatorMetrics } from "../../operator/src/metrics/operator-metrics.ts";
 import { serveHttp } from "../../operator/src/metrics/serve-http.ts";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
@@ -122,7 +123,7 @@ describe.each([false, true])("a primary in a pod (HTTPS: %s)", (isTls) => {
     .filter(([socket]) => (socket === "HTTPS") === isTls)
     .flatMap(([socket, targetOf]) => names.map((name) => ({ socket, name, targetOf })));
 
-  test.each(cells)("works while a stranger at $socket $name", async ({ name, targetOf }) => {
+  podTest.each(cells)("works while a stranger at $socket $name", async ({ name, targetOf }) => {
     const target: Target = targetOf(member);
     // Connections of the test before may still wait for their turn.
     const before = openFiles();

@@ -1,7 +1,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, openSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { METAMASTER, type MemberProcess } from "./member-process.ts";
+import { METAMASTER, POD_ENVIRONMENT, type MemberProcess } from "./member-process.ts";
 
 const RESTART_MS = 100;
 
@@ -57,6 +57,7 @@ export class WatchdogContainer {
       const out = openSync(log, "a");
       const child = spawn(process.execPath, [METAMASTER, "watchdog", ...options], {
         stdio: ["ignore", out, out],
+        env: { ...process.env, ...POD_ENVIRONMENT },
       });
       closeSync(out);
       this.#child = child;

@@ -11,18 +11,19 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, beforeEach, describe, expect, jest, test } from "@jest/globals";
+import { afterEach, beforeEach, describe, expect, jest } from "@jest/globals";
+import { podTest as test } from "../tools/pod-test.ts";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { ChildMaster } from "../../sidecar/src/master/child-master.ts";
 import { WatchdogClient } from "../../sidecar/src/pod/watchdog-client.ts";
 import { ContainerMaster } from "../../sidecar/src/pod/container-master.ts";
-import { LinuxProcessTable } from "../../sidecar/src/pod/container-processes.ts";
+import { LinuxProcessTable } from "../../sidecar/src/pod/process-table.ts";
 import { Gate } from "../../sidecar/src/pod/gate.ts";
 import { DatabaseLockout } from "../../sidecar/src/pod/database-lockout.ts";
 import { lockHolders } from "../../sidecar/src/master/lock-holders.ts";
 import type { Master } from "../../sidecar/src/master/master.ts";
 import { isLiving } from "../../sidecar/src/master/process-group.ts";
-import { METAMASTER } from "../cli/member-process.ts";
+import { METAMASTER, POD_ENVIRONMENT } from "../cli/member-process.ts";
 import { until } from "../tools/wait.ts";
 import { lockHolder } from "./lock-holder.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
@@ -92,6 +93,7 @@ function container(onSigterm: string): Master {
   const options = ["--socket", socket, "--data", root];
   const watchdogProcess = spawn(process.execPath, [METAMASTER, "watchdog", ...options], {
     stdio: "inherit",
+    env: { ...process.env, ...POD_ENVIRONMENT },
   });
   const watchdogEnded = once(watchdogProcess, "exit");
   const watchdog = new WatchdogClient(socket, clock, silent, (pid) => (table.peer = pid));

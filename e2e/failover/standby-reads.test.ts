@@ -2,7 +2,8 @@
 import { existsSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { beforeAll, describe, expect, test } from "@jest/globals";
+import { beforeAll, describe, expect } from "@jest/globals";
+import { podTest as test } from "../tools/pod-test.ts";
 import { tryPut } from "../cli/key-value.ts";
 import type { MemberOptions } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";

@@ -92,16 +92,23 @@ export class DemoMember {
     this.#closed = new Promise((resolve) => child.once("close", () => resolve()));
   }
 
+  /** Undefined once the sidecar has ended, because another process may then have its PID. */
+  get #running(): ChildProcess | undefined {
+    const child = this.#child;
+    return child?.exitCode === null && child.signalCode === null ? child : undefined;
+  }
+
   /** SIGKILL to sidecar, watchdog and master at once, as if the machine were lost. */
   async kill(): Promise<void> {
-    if (this.#child?.pid !== undefined) killTree(this.#child.pid);
+    const pid = this.#running?.pid;
+    if (pid !== undefined) killTree(pid);
     await this.#closed;
   }
 
   /** SIGTERM, then SIGKILL after `graceMs`. */
   async stop(graceMs: number): Promise<void> {
-    const child = this.#child;
-    if (child?.pid === undefined || child.exitCode !== null || child.signalCode !== null) return;
+    const child = this.#running;
+    if (child?.pid === undefined) return;
     child.kill("SIGTERM");
     const timer = setTimeout(() => void this.kill(), graceMs);
     await this.#closed;

@@ -13,7 +13,8 @@ import { ChildMaster } from "../master/child-master.ts";
 import { healthProbe } from "../master/health-probes.ts";
 import type { Master } from "../master/master.ts";
 import { ContainerMaster } from "../pod/container-master.ts";
-import { LinuxProcessTable } from "../pod/container-processes.ts";
+import { NOT_IN_POD_HINT, notInPodReason } from "../pod/pod-check.ts";
+import { LinuxProcessTable } from "../pod/process-table.ts";
 import { DatabaseLockout } from "../pod/database-lockout.ts";
 import { Gate } from "../pod/gate.ts";
 import { ProcessHold } from "../pod/process-hold.ts";
@@ -121,11 +122,16 @@ function shareWithMaster(
 
 /** `metamaster sidecar` */
 export function containerMaster({ config, system, logger }: MakeMasterDeps): MasterMaker {
+  const notInPod = notInPodReason(process.env);
+  if (notInPod !== undefined) {
+    const message = `\`metamaster sidecar\` runs only in a pod: ${notInPod}.`;
+    throw new MetaMasterError("UsageInvalid", message, { hint: NOT_IN_POD_HINT });
+  }
   const { syncDirectory, watchdogSocket } = config;
   if (watchdogSocket === undefined) {
     const message = "`metamaster sidecar` needs `watchdogSocket`.";
     const hint =
-      "Run `metamaster watchdog` in a container of its own, and set watchdogSocket to its --socket. The operator does both. Outside a pod, use `metamaster run`.";
+      "Run `metamaster watchdog` in a container of its own, and set watchdogSocket to its --socket. The operator does both.";
     throw new MetaMasterError("UsageInvalid", message, { hint });
   }
   if (config.durability === "OnSync")

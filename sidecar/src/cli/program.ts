@@ -168,7 +168,7 @@ function addSidecar(program: Command, invoke: Invoke, signals: RunSignals): void
     .command("sidecar")
     .summary("run a member next to a master in another container")
     .description(
-      "Runs one member in a pod whose containers share a process namespace. The master runs in another container of the pod, and can open its databases only while this member is primary. The sidecar's startup probe calls `GET /v1/gate`, which waits until the master's container may start.",
+      "Runs one member in a pod whose containers share a process namespace. The master runs in another container of the pod, and can open its databases only while this member is primary. The sidecar's startup probe calls `GET /v1/gate`, which waits until the master's container may start. Outside a pod it refuses to start.",
     )
     .action((options: CommonOptions) =>
       invoke(options, async (context) => (await commands.run()).sidecarCommand(context, signals)),
@@ -181,7 +181,7 @@ function addWatchdog(program: Command): void {
     .command("watchdog")
     .summary("stop the master if the sidecar can't")
     .description(
-      'Runs next to `metamaster sidecar` in a container of its own, with the same user and the same data directory, so that it survives when the sidecar is killed. It kills the master when the sidecar is gone or has not renewed its leadership in time. The sidecar connects to the socket that its setting `watchdogSocket` names. To save memory, the watchdog reads no configuration; run it with NODE_OPTIONS="--max-old-space-size=16 --max-semi-space-size=1".',
+      'Runs next to `metamaster sidecar` in a container of its own, with the same user and the same data directory, so that it survives when the sidecar is killed. It kills the master when the sidecar is gone or has not renewed its leadership in time. The sidecar connects to the socket that its setting `watchdogSocket` names. Outside a pod it refuses to start. To save memory, the watchdog reads no configuration; run it with NODE_OPTIONS="--max-old-space-size=16 --max-semi-space-size=1".',
     )
     .requiredOption("--socket <path>", "socket to listen on, on a volume shared with the sidecar")
     .requiredOption("--data <directory>", "absolute path of the data directory")

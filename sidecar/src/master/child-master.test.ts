@@ -219,7 +219,7 @@ describe("a child", () => {
   });
 
   test("has not ended while a process holds a LOCK", async () => {
-    let holders = [{ path: file("LOCK"), pid: 4711 }];
+    let holders = [{ path: file("LOCK"), pid: 4711, isPidCertain: true }];
     const master = makeMaster(`exit 0`, {}, { lockHolders: () => holders });
     await master.start(1, 60_000);
     await master.exited();
@@ -229,6 +229,24 @@ describe("a child", () => {
     });
     holders = [];
     await master.kill(50);
+  });
+
+  test("gives up the ID of its process group once that is empty, also if a LOCK is still held", async () => {
+    let members = [4711];
+    const signalGroup = jest.fn<ChildMasterSystem["signalGroup"]>();
+    const holders = [{ path: file("LOCK"), pid: 4712, isPidCertain: true }];
+    const system = { livingMembers: () => members, lockHolders: () => holders, signalGroup };
+    const master = makeMaster(`exit 0`, {}, system);
+    await master.start(1, 60_000);
+    await master.exited();
+    members = [];
+    await expect(master.kill(50)).rejects.toMatchObject({ code: "MasterWillNotDie" });
+    // Another group has the ID now.
+    members = [4713];
+    signalGroup.mockClear();
+    holders.length = 0;
+    await master.kill(50);
+    expect(signalGroup).not.toHaveBeenCalled();
   });
 
   test("has not ended while a process that /proc does not show holds a LOCK", async () => {
@@ -358,7 +376,9 @@ describe("/proc", () => {
   });
 
   test("a process name may contain spaces and parentheses", () => {
-    expect(parseStat("12 (a) S 9 (b) R 1 77 77 0 -1 4194560")).toEqual({ state: "R", group: 77 });
+    expect(parseStat("12 (a) S 9 (b) R 1 77 77 0 -1 4194564 0 0 0 0 0 0 0 0 20 0 1 0 815")).toEqual(
+      { state: "R", parent: 1, group: 77, isExiting: true, startTime: 815 },
+    );
     expect(parseStat("garbage")).toBeUndefined();
   });
 
@@ -372,9 +392,9 @@ describe("/proc", () => {
       "",
     ].join("\n");
     expect(parseLocks(text)).toEqual([
-      { pid: 1234, device: "08:01", inode: 131075n },
-      { pid: 5, device: "00:2f", inode: 7n },
-      { pid: -1, device: "103:02", inode: 8n },
+      { pid: 1234, isPidCertain: true, device: "08:01", inode: 131075n },
+      { pid: 5, isPidCertain: false, device: "00:2f", inode: 7n },
+      { pid: -1, isPidCertain: false, device: "103:02", inode: 8n },
     ]);
   });
 
@@ -396,7 +416,9 @@ describe("/proc", () => {
       detached: true,
     });
     await new Promise((resolve) => holder.stdout.once("data", resolve));
-    expect(lockHolders([directory])).toEqual([{ path: file("LOCK"), pid: holder.pid }]);
+    expect(lockHolders([directory])).toEqual([
+      { path: file("LOCK"), pid: holder.pid, isPidCertain: false },
+    ]);
     process.kill(-(holder.pid ?? 0), "SIGKILL");
     await until(() => lockHolders([directory]).length === 0);
   });

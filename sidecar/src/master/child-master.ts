@@ -224,7 +224,7 @@ export class ChildMaster implements Master {
     const run = this.#run;
     if (run !== undefined) {
       run.stopping = true;
-      this.#system.signalGroup(run.group, "SIGTERM");
+      this.#signal(run, "SIGTERM");
       await this.#waitUntilGone(run, how.graceMs, how.forceStop ?? new AbortController().signal);
     }
     await this.kill(how.killWithinMs);
@@ -238,8 +238,7 @@ export class ChildMaster implements Master {
     const never = new AbortController().signal;
     const outside = new Set<number>();
     for (;;) {
-      const living = run === undefined ? [] : this.#system.livingMembers(run.group);
-      if (run !== undefined && living.length > 0) this.#system.signalGroup(run.group, "SIGKILL");
+      const living = run === undefined ? [] : this.#signal(run, "SIGKILL");
       // Node has reaped the first process once it reports the exit: then there is no zombie, and the
       // kernel may reuse the PID.
       const reaped = run === undefined || run !== this.#run;
@@ -254,10 +253,7 @@ export class ChildMaster implements Master {
       }
       const isRunning = living.length > 0 || !reaped || holders.length > 0;
       const elsewhere = isRunning ? [] : this.#system.lockedByAnyProcess(this.#lockFiles());
-      if (!isRunning && elsewhere.length === 0) {
-        this.#clear(run);
-        return;
-      }
+      if (!isRunning && elsewhere.length === 0) return;
       if (this.#clock.monotonicMs() >= untilMs) {
         if (elsewhere.length > 0) throw heldElsewhere(elsewhere);
         throw holders.length > 0 ? heldOutside(holders) : willNotDie(living, withinMs);
@@ -324,14 +320,34 @@ export class ChildMaster implements Master {
     this.#leftover = run;
     this.#lastExit = run.exit;
     // Leftover processes would keep writing next to the restarted master.
-    if (this.#system.livingMembers(run.group).length === 0) this.#clear(run);
-    else if (!run.stopping) this.#system.signalGroup(run.group, "SIGKILL");
+    if (!run.stopping) this.#signal(run, "SIGKILL");
+    void this.#watchLeftover(run);
   }
 
-  #clear(run: Run | undefined): void {
-    if (run === undefined || this.#leftover !== run) return;
+  /** Notices the end of the group soon, because the kernel may then give its ID to another one. */
+  async #watchLeftover(run: Run): Promise<void> {
+    const never = new AbortController().signal;
+    while (this.#living(run).length > 0) await pause(this.#clock, checkIntervalMs, never);
+  }
+
+  /** The processes of the run's group. Once there is none, the group's ID is never used again. */
+  #living(run: Run): readonly number[] {
+    // Until Node has reaped the first process, no other one can get its ID.
+    if (this.#run === run) return this.#system.livingMembers(run.group);
+    if (this.#leftover !== run) return [];
+    const members = this.#system.livingMembers(run.group);
+    const isReused = groupOf(run.group) !== undefined;
+    if (members.length > 0 && !isReused) return members;
     this.#leftover = undefined;
     run.watchdog.groupEnded();
+    return [];
+  }
+
+  /** Returns the processes that got the signal. */
+  #signal(run: Run, signal: NodeJS.Signals): readonly number[] {
+    const living = this.#living(run);
+    if (living.length > 0) this.#system.signalGroup(run.group, signal);
+    return living;
   }
 
   /** Restarts a watchdog that has ended; if that fails the master is killed. */
@@ -340,7 +356,7 @@ export class ChildMaster implements Master {
     if (this.#run !== run || run.watchdog !== watchdog) return;
     // It has killed the master, whose exit is not reported yet.
     if (this.#clock.monotonicMs() + uptimeSlackMs >= run.deadlineMs)
-      return this.#system.signalGroup(run.group, "SIGKILL");
+      return void this.#signal(run, "SIGKILL");
     this.#logger.warn({ group: run.group }, "The master's watchdog has ended, restarting it");
     try {
       const next = new ChildWatchdog(this.#clock, run.group, run.deadlineMs);
@@ -352,7 +368,7 @@ export class ChildMaster implements Master {
         { err: error },
         `Can't restart the watchdog, killing the master: ${messageOf(error)}`,
       );
-      this.#system.signalGroup(run.group, "SIGKILL");
+      this.#signal(run, "SIGKILL");
     }
   }
 
@@ -366,7 +382,7 @@ export class ChildMaster implements Master {
       this.#system
         .lockHolders(this.#config.lockDirectories())
         .some(({ pid }) => isMasterOf(this.#config, pid));
-    while (this.#run === run || this.#system.livingMembers(run.group).length > 0 || isOutside()) {
+    while (this.#run === run || this.#living(run).length > 0 || isOutside()) {
       if (this.#clock.monotonicMs() >= untilMs) return;
       if (!(await pause(this.#clock, checkIntervalMs, signal))) return;
     }

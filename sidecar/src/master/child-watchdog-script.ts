@@ -25,15 +25,26 @@ export function deadlineRecord(deadline: number | "forever" | "end"): string {
  * - End of file on stdin means that the sidecar is dead.
  *
  * It reads the clock before the file, so it never kills for a deadline that was moved in time. It
- * reads the file again after each sleep, so it may lose a line. Any failure ends in the kill.
+ * reads the file again after each sleep, so it may lose a line. Any failure ends in the kill. It
+ * spares only a process that has got the same ID later, and so has another start time.
  */
 export const watchdogScript = `
 pgid=$1
 file=/proc/self/fd/3
 sleep 0.001 2> /dev/null || { echo "there is no sleep that takes fractions of a second"; exit 1; }
 read -r deadline < $file || { echo "it can't read $file"; exit 1; }
+start_of() {
+  start=
+  read -r stat < /proc/$1/stat && set -- \${stat##*) } && start=\${20}
+} 2> /dev/null
+kill_unless_reused() {
+  start_of $1
+  [ -n "$start" ] && [ "$start" != "$2" ] || kill -s KILL -- "$3"
+} 2> /dev/null
+start_of $pgid
+master_start=$start
 exec 4<&0
-trap 'kill -s KILL -- "-$pgid" 2> /dev/null; exit 0' EXIT
+trap 'kill_unless_reused $pgid "$master_start" -$pgid; exit 0' EXIT
 echo ready
 while read -r up rest < /proc/uptime && read -r deadline copy < $file; do
   [ "$deadline" = "$copy" ] || continue
@@ -46,7 +57,8 @@ while read -r up rest < /proc/uptime && read -r deadline copy < $file; do
   [ "$left" -le ${sleepMax} ] || left=${sleepMax}
   sleep $((left / 100)).$((left / 10 % 10))$((left % 10)) &
   timer=$!
-  { read -r line <&4 || echo 0 0 > $file; kill -s KILL $timer; } &
+  start_of $timer
+  { read -r line <&4 || echo 0 0 > $file; kill_unless_reused $timer "$start" $timer; } &
   reader=$!
   wait $timer
   kill -s KILL $reader

@@ -74,10 +74,16 @@ function runCommand(
     output = (output + text).slice(-reasonCharsMax);
   });
   child.on("error", (error) => report({ ok: false, reason: `${file}: ${error.message}` }));
+  // Only once: after that, the kernel may give the group's ID to another process.
+  let group = child.pid;
+  const endGroup = (): void => {
+    if (group !== undefined) killGroup(group);
+    group = undefined;
+  };
   child.on("exit", (code) => {
-    if (code === 0) report({ ok: true, reason: `${file} exited with code 0` });
     // A child that is left would keep stderr open.
-    else if (child.pid !== undefined) killGroup(child.pid);
+    endGroup();
+    if (code === 0) report({ ok: true, reason: `${file} exited with code 0` });
   });
   // All output was read, which may be later than the exit.
   child.on("close", (code, killedBy) => {
@@ -87,7 +93,7 @@ function runCommand(
   });
   return () => {
     child.stderr.destroy();
-    if (child.pid !== undefined) killGroup(child.pid);
+    endGroup();
   };
 }
 

@@ -7,6 +7,16 @@ import { isSystemError } from "./process-group.ts";
 export interface LockHolder {
   readonly path: string;
   readonly pid: number;
+  /**
+   * A lock of fcntl(2), which RocksDB takes, ends with its process. One of flock(2) is inherited,
+   * and keeps the PID of a process that may have ended long ago.
+   */
+  readonly isPidCertain: boolean;
+}
+
+interface FileLock extends Omit<LockHolder, "path"> {
+  readonly device: string;
+  readonly inode: bigint;
 }
 
 /** `major:minor` in hexadecimal as the kernel prints it, from a 64-bit st_dev (makedev(3)). */
@@ -24,18 +34,21 @@ function lockDevice(major: number, minor: number): string {
  * Lines such as `3: POSIX ADVISORY WRITE 1234 08:01:131075 0 EOF`; waiting ones (`->`) hold
  * nothing.
  */
-export function parseLocks(
-  text: string,
-): { readonly pid: number; readonly device: string; readonly inode: bigint }[] {
+export function parseLocks(text: string): FileLock[] {
   const locks = [];
   for (const line of text.split("\n")) {
     const match =
-      /^\d+: (?:POSIX|OFDLCK|FLOCK) +\S+ +(?:READ|WRITE) +(-?\d+) ([0-9a-f]+:[0-9a-f]+):(\d+) /.exec(
+      /^\d+: (POSIX|OFDLCK|FLOCK) +\S+ +(?:READ|WRITE) +(-?\d+) ([0-9a-f]+:[0-9a-f]+):(\d+) /.exec(
         line,
       );
-    const [, pid, device, inode] = match ?? [];
+    const [, kind, pid, device, inode] = match ?? [];
     if (pid !== undefined && device !== undefined && inode !== undefined) {
-      locks.push({ pid: Number(pid), device, inode: BigInt(inode) });
+      locks.push({
+        pid: Number(pid),
+        isPidCertain: kind === "POSIX",
+        device,
+        inode: BigInt(inode),
+      });
     }
   }
   return locks;
@@ -59,7 +72,7 @@ export function holdersOf(paths: readonly string[]): LockHolder[] {
         device === deviceText(dev) || device === mountDevice(path);
       return locks
         .filter(({ device, inode }) => inode === ino && isDevice(device))
-        .map(({ pid }) => ({ path, pid }));
+        .map(({ pid, isPidCertain }) => ({ path, pid, isPidCertain }));
     } catch (error) {
       if (isSystemError(error, "ENOENT")) return [];
       throw error;

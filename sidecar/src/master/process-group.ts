@@ -5,16 +5,33 @@ export function isSystemError(error: unknown, code: string): boolean {
   return typeof error === "object" && error !== null && "code" in error && error.code === code;
 }
 
+export interface ProcessStat {
+  readonly state: string;
+  readonly parent: number;
+  readonly group: number;
+  /** Its first thread has begun to exit. */
+  readonly isExiting: boolean;
+  /** Clock ticks since boot. */
+  readonly startTime: number;
+}
+
+const PF_EXITING = 0x4;
+
 /**
- * Parses /proc/<pid>/stat. The name in parentheses may contain spaces and parentheses, so the
- * fields are counted from the last one.
+ * Parses /proc/<pid>/stat (proc(5)). The name in parentheses may contain spaces and parentheses, so
+ * the fields are counted from the last one.
  */
-export function parseStat(
-  text: string,
-): { readonly state: string; readonly group: number } | undefined {
+export function parseStat(text: string): ProcessStat | undefined {
   const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
-  const [state, , group] = fields;
-  return state === undefined || group === undefined ? undefined : { state, group: Number(group) };
+  const { 0: state, 1: parent, 2: group, 6: flags, 19: startTime } = fields;
+  if (state === undefined || group === undefined) return undefined;
+  return {
+    state,
+    parent: Number(parent),
+    group: Number(group),
+    isExiting: (Number(flags) & PF_EXITING) !== 0,
+    startTime: Number(startTime),
+  };
 }
 
 /** Processes of the group that still run. A zombie counts only if one of its threads runs. */
@@ -51,7 +68,7 @@ function hasLivingThread(tasks: string): boolean {
   }
 }
 
-function statOf(path: string): ReturnType<typeof parseStat> {
+function statOf(path: string): ProcessStat | undefined {
   try {
     return parseStat(readProcFile(path));
   } catch {

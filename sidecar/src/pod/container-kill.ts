@@ -1,38 +1,30 @@
-import { containerProcesses, type ProcessInfo, type ProcessTable } from "./container-processes.ts";
+import { containerProcesses } from "./container-processes.ts";
 import type { DatabaseLockout } from "./database-lockout.ts";
+import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 
 /**
  * The processes of the master: those of `known` that still run, those that hold a `LOCK`, and those
- * that have one open and may lock it next. Each counts with its whole container.
+ * that have one open and may lock it next. `containerProcesses` adds their relatives.
  */
 export function masterProcesses(
   known: readonly ProcessInfo[],
   lockout: DatabaseLockout,
   table: ProcessTable,
 ): ProcessInfo[] {
-  const running = stillRunning(known, table.all()).map(({ pid }) => pid);
-  const { holders, files } = lockout.suspects();
-  return containerProcesses(
-    [...running, ...holders.map(({ pid }) => pid), ...table.openers(files)],
-    table,
-  );
-}
-
-/** Compares start times too, because the kernel reuses process IDs. */
-export function stillRunning(
-  processes: readonly ProcessInfo[],
-  all: readonly ProcessInfo[],
-): ProcessInfo[] {
-  const now = new Map(all.map((info) => [info.pid, info.startTime]));
-  return processes.filter(({ pid, startTime }) => now.get(pid) === startTime);
+  const findLockers = (): number[] => {
+    const { holders, files } = lockout.suspects();
+    const certain = holders.filter(({ isPidCertain }) => isPidCertain);
+    return [...certain.map(({ pid }) => pid), ...table.openers(files)];
+  };
+  return containerProcesses(known, findLockers, table);
 }
 
 /** Sends SIGKILL to each process and returns the last error. */
 function killAll(processes: readonly ProcessInfo[], table: ProcessTable): unknown {
   let lastError: unknown;
-  for (const { pid } of processes) {
+  for (const each of processes) {
     try {
-      table.signal(pid, "SIGKILL");
+      table.signal(each, "SIGKILL");
     } catch (error) {
       lastError = error;
     }

@@ -2,13 +2,9 @@ import type { Clock } from "../base/clock.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { WatchdogClient } from "./watchdog-client.ts";
-import { errorOf, lockOutAndKill, masterProcesses, stillRunning } from "./container-kill.ts";
-import {
-  containerProcesses,
-  rootProcesses,
-  type ProcessInfo,
-  type ProcessTable,
-} from "./container-processes.ts";
+import { errorOf, lockOutAndKill, masterProcesses } from "./container-kill.ts";
+import { rootProcesses, stillRunning } from "./container-processes.ts";
+import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 import type { Gate } from "./gate.ts";
 import type { Health, HealthProbe } from "../master/health.ts";
 import type { DatabaseLockout } from "./database-lockout.ts";
@@ -283,9 +279,8 @@ export class ContainerMaster implements Master {
     if (living.length > 0 && clock.monotonicMs() < run.holdersDueMs) return false;
     run.holdersDueMs = clock.monotonicMs() + holdersIntervalMs;
     const known = new Set(living.map(({ pid }) => pid));
-    const opened = lockout.holders().filter(({ pid }) => !known.has(pid));
-    if (opened.length > 0) {
-      run.processes = containerProcesses([...known, ...opened.map(({ pid }) => pid)], table);
+    if (lockout.holders().some(({ pid }) => !known.has(pid))) {
+      run.processes = masterProcesses(living, lockout, table);
       this.#lastProcesses = run.processes;
       return false;
     }
@@ -312,10 +307,11 @@ export class ContainerMaster implements Master {
     this.#lastProcesses = processes;
     const holders = new Set(lockout.suspects().holders.map(({ pid }) => pid));
     const roots = new Set(rootProcesses(processes).map(({ pid }) => pid));
-    for (const { pid } of processes) {
+    for (const each of processes) {
+      const { pid } = each;
       if (!roots.has(pid) && !holders.has(pid)) continue;
       try {
-        table.signal(pid, signal);
+        table.signal(each, signal);
       } catch (error) {
         logger.error(
           { err: error, pid },

@@ -1,127 +1,117 @@
-import { readdirSync, statSync } from "node:fs";
-import { readProcFile } from "../base/system/proc-file.ts";
-import { isLiving, isSystemError } from "../master/process-group.ts";
+import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 
-/** The processes of a pod's containers, from /proc in a shared process namespace. */
-export interface ProcessTable {
-  /** Without zombies. */
-  all(): ProcessInfo[];
-  signal(pid: number, signal: NodeJS.Signals): void;
-  /** Processes that have one of the files open, matched by device and inode. */
-  openers(files: readonly { readonly dev: bigint; readonly ino: bigint }[]): number[];
-  readonly self: number;
-  /**
-   * The watchdog's PID in the sidecar, the sidecar's in the watchdog. Both open `LOCK` files to
-   * check them, and neither may take the other for the master.
-   */
-  peer: number | undefined;
-}
+// Decides which processes of a pod are the master's, and so may get a signal (docs/decisions/0048).
 
-export interface ProcessInfo {
-  readonly pid: number;
-  readonly parent: number;
-  /** Clock ticks since boot: identifies a process together with its PID. */
-  readonly startTime: string;
-  /** /proc/<pid>/cgroup: the same for all processes of a container. */
-  readonly cgroup: string;
-}
-
-export class LinuxProcessTable implements ProcessTable {
-  readonly self = process.pid;
-  peer: number | undefined;
-
-  all(): ProcessInfo[] {
-    return allPids().flatMap((pid) => infoOf(pid) ?? []);
-  }
-
-  signal(pid: number, signal: NodeJS.Signals): void {
-    try {
-      process.kill(pid, signal);
-    } catch (error) {
-      // ESRCH: it has ended. Any other error (no permission) means that it still runs.
-      if (!isSystemError(error, "ESRCH")) throw error;
-    }
-  }
-
-  openers(files: readonly { readonly dev: bigint; readonly ino: bigint }[]): number[] {
-    if (files.length === 0) return [];
-    return allPids().filter((pid) => pid !== this.self && hasOpen(pid, files));
-  }
-}
+/** The pod's sandbox, which adopts the orphans of all containers. */
+const SANDBOX = 1;
+/** The parent of a container's first process, and of each command of `kubectl exec`. */
+const RUNTIME = 0;
 
 /**
- * All processes of the containers that the given PIDs belong to, without sidecar and watchdog. For
- * a process that shares our cgroup, so that its container is unknown: the process and its
- * descendants.
+ * The master's processes: those of `known` that still run, those that `findLockers` returns, and
+ * all their descendants. A locker that is new, and a known first process of a container, also bring
+ * the rest of their container. Sidecar, watchdog and sandbox are never among them.
  */
-export function containerProcesses(pids: readonly number[], table: ProcessTable): ProcessInfo[] {
+export function containerProcesses(
+  known: readonly ProcessInfo[],
+  findLockers: () => readonly number[],
+  table: ProcessTable,
+): ProcessInfo[] {
+  const before = table.all();
+  const pids = findLockers();
   const all = table.all();
-  const own = all.find(({ pid }) => pid === table.self)?.cgroup;
-  const isOurs = (pid: number): boolean => pid === table.self || pid === table.peer;
-  const found = new Map<number, ProcessInfo>();
-  for (const info of all) {
-    if (!pids.includes(info.pid) || isOurs(info.pid)) continue;
-    const apart = info.cgroup !== own;
-    const members = apart
-      ? all.filter(({ cgroup }) => cgroup === info.cgroup)
-      : [info, ...descendantsOf(info.pid, all)];
-    for (const member of members) if (!isOurs(member.pid)) found.set(member.pid, member);
-  }
-  return [...found.values()];
+  const isReused = (now: ProcessInfo): boolean =>
+    before.some((earlier) => earlier.pid === now.pid && !isSame(earlier, now));
+  const others = all.filter(({ pid }) => !isOurs(pid, table));
+  const running = stillRunning(known, others);
+  const seen = withDescendants(running, others);
+  const lockers = others.filter(
+    (each) => pids.includes(each.pid) && !isReused(each) && !seen.some((s) => isSame(s, each)),
+  );
+  // A process that was moved doesn't bring the processes of its new cgroup.
+  const unmoved = others.filter(
+    (now) =>
+      now.parent === RUNTIME &&
+      running.some((then) => isSame(then, now) && then.cgroup === now.cgroup),
+  );
+  const containers = [...unmoved, ...lockers].flatMap((each) => {
+    const container = containerOf(each, all, table);
+    return container?.isStartedByIt === true ? container.roots : [];
+  });
+  return withDescendants([...running, ...lockers, ...containers], others);
+}
+
+/** Compares start times too, because the kernel reuses process IDs. */
+export function stillRunning(
+  processes: readonly ProcessInfo[],
+  all: readonly ProcessInfo[],
+): ProcessInfo[] {
+  return processes.filter((each) => all.some((now) => isSame(each, now)));
 }
 
 /** Processes whose parent is not in the list: a container runtime signals these. */
 export function rootProcesses(processes: readonly ProcessInfo[]): ProcessInfo[] {
-  const members = new Set(processes.map(({ pid }) => pid));
-  return processes.filter(({ parent }) => !members.has(parent));
+  return processes.filter((each) => !processes.some((parent) => isParent(parent, each)));
 }
 
-function descendantsOf(pid: number, all: readonly ProcessInfo[]): ProcessInfo[] {
-  const children = all.filter(({ parent }) => parent === pid);
-  return children.flatMap((child) => [child, ...descendantsOf(child.pid, all)]);
+/**
+ * Whether the process belongs to `kubectl exec` or an exec probe and not to its container's own
+ * command. False if containers can't be told apart.
+ */
+export function isExec(process: ProcessInfo, table: ProcessTable): boolean {
+  return containerOf(process, table.all(), table)?.isStartedByIt === false;
 }
 
-function allPids(): number[] {
-  return readdirSync("/proc")
-    .filter((name) => /^[0-9]+$/.test(name))
-    .map(Number);
+interface Container {
+  /** Its first process, and the orphans in its cgroup. */
+  readonly roots: readonly ProcessInfo[];
+  /** The process in question is one of the roots, or descends from one. */
+  readonly isStartedByIt: boolean;
 }
 
-const STATE = 0;
-const PARENT = 1;
-const START_TIME = 19;
-
-/** Undefined: the process has ended. */
-function infoOf(pid: number): ProcessInfo | undefined {
-  try {
-    const stat = readProcFile(`/proc/${pid}/stat`);
-    // The name in parentheses may contain spaces and parentheses.
-    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    if (!isLiving(fields[STATE] ?? "X", `/proc/${pid}/task`)) return undefined;
-    const cgroup = readProcFile(`/proc/${pid}/cgroup`);
-    return { pid, parent: Number(fields[PARENT]), startTime: fields[START_TIME] ?? "", cgroup };
-  } catch {
-    return undefined;
-  }
+/** Undefined: the cgroup is unknown, is one of ours, or has no process that a runtime started. */
+function containerOf(
+  process: ProcessInfo,
+  all: readonly ProcessInfo[],
+  table: ProcessTable,
+): Container | undefined {
+  if (process.cgroup === undefined) return undefined;
+  const members = all.filter(({ cgroup }) => cgroup === process.cgroup);
+  const [first] = members.filter(({ parent }) => parent === RUNTIME).toSorted(byAge);
+  if (first === undefined || members.some(({ pid }) => isOurs(pid, table))) return undefined;
+  const roots = [first, ...members.filter(({ parent }) => parent === SANDBOX)];
+  const isStartedByIt = withDescendants(roots, members).some((each) => isSame(each, process));
+  return { roots, isStartedByIt };
 }
 
-function hasOpen(
-  pid: number,
-  files: readonly { readonly dev: bigint; readonly ino: bigint }[],
-): boolean {
-  let names: string[];
-  try {
-    names = readdirSync(`/proc/${pid}/fd`);
-  } catch {
-    // It has ended, or it is another user's: /proc/locks still shows the locks it holds.
-    return false;
-  }
-  return names.some((name) => {
-    try {
-      const stat = statSync(`/proc/${pid}/fd/${name}`, { bigint: true });
-      return files.some(({ dev, ino }) => stat.dev === dev && stat.ino === ino);
-    } catch {
-      return false;
-    }
-  });
+/** If a process is listed twice, its first description counts. */
+function withDescendants(
+  processes: readonly ProcessInfo[],
+  all: readonly ProcessInfo[],
+): ProcessInfo[] {
+  const found = new Map<number, ProcessInfo>();
+  const add = (each: ProcessInfo): void => void (found.has(each.pid) || found.set(each.pid, each));
+  for (const each of processes) add(each);
+  const children = Map.groupBy(all, ({ parent }) => parent);
+  // A map visits what is added on the way.
+  for (const parent of found.values())
+    for (const child of children.get(parent.pid) ?? []) if (isParent(parent, child)) add(child);
+  return [...found.values()];
+}
+
+/** The table is not read at one moment: a younger process may have got the parent's PID. */
+function isParent(parent: ProcessInfo, child: ProcessInfo): boolean {
+  return child.parent === parent.pid && parent.startTime <= child.startTime;
+}
+
+function isSame(a: ProcessInfo, b: ProcessInfo): boolean {
+  return a.pid === b.pid && a.startTime === b.startTime;
+}
+
+function isOurs(pid: number, { self, peer }: ProcessTable): boolean {
+  return pid === self || pid === peer || pid === SANDBOX;
+}
+
+function byAge(a: ProcessInfo, b: ProcessInfo): number {
+  return a.startTime - b.startTime || a.pid - b.pid;
 }

@@ -16,11 +16,10 @@ import { execFileSync, spawn, type ChildProcess } from "node:child_process";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { SystemClock } from "../base/system/system-clock.ts";
 import { ContainerMaster } from "./container-master.ts";
-import { containerProcesses, LinuxProcessTable, rootProcesses } from "./container-processes.ts";
 import { lockOutAndKill, masterProcesses } from "./container-kill.ts";
 import { Gate } from "./gate.ts";
 import { DatabaseLockout } from "./database-lockout.ts";
-import { processInfo as info, processTable } from "./testing/process-table.ts";
+import { LinuxProcessTable } from "./process-table.ts";
 import { silent } from "../base/testing/silent-logger.ts";
 
 let root: string;
@@ -47,7 +46,8 @@ async function opener(file: string, locks: boolean): Promise<number> {
   const descriptor = openSync(file, "r+");
   const child = spawn(
     "/bin/sh",
-    ["-c", `${locks ? "flock -x 0 && " : ""}echo ready; exec sleep 100`],
+    // In a PID namespace, /proc/locks omits a lock whose process has ended.
+    ["-c", `exec ${locks ? "flock --no-fork /dev/stdin" : ""} sh -c 'echo ready; exec sleep 100'`],
     {
       stdio: [descriptor, "pipe", "ignore"],
     },
@@ -263,25 +263,4 @@ test("a process that has the LOCK open without locking it belongs to the master,
   expect(masterProcesses([], lockout, new LinuxProcessTable()).map((each) => each.pid)).toContain(
     pid,
   );
-});
-
-test("all processes of another container count, and only descendants where the cgroup is ours", () => {
-  const all = [
-    info(1, 0, "pause"),
-    info(10, 0, "ours"),
-    info(11, 10, "ours"),
-    info(12, 11, "ours"),
-    info(20, 0, "master"),
-    info(21, 20, "master"),
-    info(22, 20, "master"),
-  ];
-  const table = processTable(all);
-  expect(containerProcesses([21], table).map(({ pid }) => pid)).toEqual([20, 21, 22]);
-  expect(rootProcesses(containerProcesses([21], table)).map(({ pid }) => pid)).toEqual([20]);
-  expect(containerProcesses([11], table).map(({ pid }) => pid)).toEqual([11, 12]);
-  expect(containerProcesses([99], table)).toEqual([]);
-  // Sidecar and watchdog open LOCK files, too: neither takes the other for the master.
-  const withPeer = { ...table, peer: 21 };
-  expect(containerProcesses([10, 21], withPeer)).toEqual([]);
-  expect(containerProcesses([21, 22], withPeer).map(({ pid }) => pid)).toEqual([20, 22]);
 });

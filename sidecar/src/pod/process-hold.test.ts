@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { Gate } from "./gate.ts";
 import { ProcessHold } from "./process-hold.ts";
-import { processInfo as info, processTable } from "./testing/process-table.ts";
+import { processInfo as info, processTable } from "./testing/fixed-process-table.ts";
 
 const never = new AbortController().signal;
 
@@ -55,7 +55,7 @@ test("a sidecar that restarts knows the processes that were let through", async 
   await held.wait(20, never);
   expect(hold().held.released.map(({ pid }) => pid)).toEqual([20]);
   // The kernel has given the PID to another process.
-  const later = processes.map((each) => (each.pid === 20 ? { ...each, startTime: "99" } : each));
+  const later = processes.map((each) => (each.pid === 20 ? { ...each, startTime: 99 } : each));
   expect(hold(later).held.released).toEqual([]);
 });
 

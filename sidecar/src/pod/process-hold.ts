@@ -1,9 +1,9 @@
 import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import { MetaMasterError } from "../base/errors.ts";
 import { isSystemError } from "../master/process-group.ts";
-import { stillRunning } from "./container-kill.ts";
-import { rootProcesses, type ProcessInfo, type ProcessTable } from "./container-processes.ts";
+import { isExec, stillRunning } from "./container-processes.ts";
 import type { Gate } from "./gate.ts";
+import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 
 /**
  * `gate: HoldProcess`: the master's container runs on every member, and its process waits until the
@@ -41,16 +41,17 @@ export class ProcessHold {
 
   /** Resolves when the process may run. */
   async wait(pid: number, signal: AbortSignal): Promise<void> {
-    if (isExec(pid, this.#table)) return;
+    // The process may end while it waits, and another one may get its PID.
+    const asking = this.#table.all().filter((each) => each.pid === pid);
+    if (asking.some((each) => isExec(each, this.#table))) return;
     this.#held.add(pid);
     try {
       await this.#gate.opened(signal);
     } finally {
       this.#held.delete(pid);
     }
-    const all = this.#table.all();
-    const before = stillRunning(this.#released, all).filter((each) => each.pid !== pid);
-    this.#released = [...before, ...all.filter((each) => each.pid === pid)];
+    const before = this.#released.filter((each) => each.pid !== pid);
+    this.#released = stillRunning([...before, ...asking], this.#table.all());
     writeFileSync(`${this.#releasedFile}.new`, this.#released.map(textOf).join("\n"));
     renameSync(`${this.#releasedFile}.new`, this.#releasedFile);
   }
@@ -67,28 +68,4 @@ function readReleased(file: string): ReadonlySet<string> {
     if (isSystemError(error, "ENOENT")) return new Set();
     throw error;
   }
-}
-
-/**
- * Whether the process belongs to `kubectl exec` or an exec probe and not to the container's own
- * command, which is the container's oldest process without a parent in it.
- */
-function isExec(pid: number, table: ProcessTable): boolean {
-  const all = table.all();
-  const asking = all.find((each) => each.pid === pid);
-  const own = all.find((each) => each.pid === table.self);
-  // In the same cgroup, containers can't be told apart.
-  if (asking === undefined || asking.cgroup === own?.cgroup) return false;
-  const container = all.filter(({ cgroup }) => cgroup === asking.cgroup);
-  const [first] = rootProcesses(container).toSorted(byAge);
-  return rootOf(asking, container).pid !== first?.pid;
-}
-
-function byAge(a: ProcessInfo, b: ProcessInfo): number {
-  return Number(a.startTime) - Number(b.startTime) || a.pid - b.pid;
-}
-
-function rootOf(process: ProcessInfo, container: readonly ProcessInfo[]): ProcessInfo {
-  const parent = container.find(({ pid }) => pid === process.parent);
-  return parent === undefined ? process : rootOf(parent, container);
 }

@@ -1,13 +1,15 @@
-import { rmSync } from "node:fs";
-import { createServer } from "node:net";
+import { existsSync, lstatSync, rmSync } from "node:fs";
+import { connect, createServer } from "node:net";
 import { parseArgs } from "node:util";
-import { LinuxProcessTable } from "./container-processes.ts";
 import { DatabaseLockout } from "./database-lockout.ts";
+import { NOT_IN_POD_HINT, notInPodReason } from "./pod-check.ts";
+import { LinuxProcessTable } from "./process-table.ts";
 import { Watchdog } from "./watchdog.ts";
 import { ConnectionLimit } from "../base/serving/connection-limit.ts";
 import { globFault } from "../base/glob.ts";
 import { standardError } from "../base/output.ts";
 import { uptimeHundredths } from "../base/system/uptime.ts";
+import { isSystemError } from "../master/process-group.ts";
 
 /**
  * The watchdog's process: `metamaster watchdog` in its own container. It imports as little as
@@ -57,11 +59,32 @@ function optionsOf(args: readonly string[]): {
   }
 }
 
+/**
+ * Removes the socket that a previous run has left. A second watchdog would get no deadline, and
+ * kill the master.
+ */
+async function removeStaleSocket(path: string): Promise<void> {
+  const isInUse = await new Promise<boolean>((resolve) => {
+    const stream = connect(path);
+    stream.once("error", (error) => resolve(isSystemError(error, "EAGAIN")));
+    stream.once("connect", () => {
+      stream.destroy();
+      resolve(true);
+    });
+  });
+  if (isInUse) fail(`a process listens at ${path}.`, "Run only one watchdog in a pod.");
+  // Any other file stays, and `listen` reports it.
+  if (existsSync(path) && lstatSync(path).isSocket()) rmSync(path);
+}
+
 const usage =
   "metamaster watchdog --socket PATH --data DIRECTORY [--exclude GLOB ...] (metamaster watchdog --help)";
 const { socket, data, exclude = [] } = optionsOf(process.argv.slice(2));
 if (socket === undefined || data?.startsWith("/") !== true)
   fail("the watchdog needs --socket, and --data with an absolute path.", usage);
+const notInPod = notInPodReason(process.env);
+if (notInPod !== undefined) fail(`the watchdog runs only in a pod: ${notInPod}.`, NOT_IN_POD_HINT);
+await removeStaleSocket(socket);
 // The sidecar reports an invalid pattern.
 const patterns = exclude.filter((pattern) => globFault(pattern) === undefined);
 
@@ -87,6 +110,4 @@ server.once("error", (error) =>
     "Mount a writable volume there that this container shares with the sidecar's; a path has at most 107 bytes.",
   ),
 );
-// A previous run may have left the socket behind.
-rmSync(socket, { force: true });
 server.listen(socket);

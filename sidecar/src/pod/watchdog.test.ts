@@ -18,7 +18,7 @@ import type { Logger } from "../base/logger.ts";
 import { SystemClock } from "../base/system/system-clock.ts";
 import { uptimeHundredths } from "../base/system/uptime.ts";
 import { WatchdogClient } from "./watchdog-client.ts";
-import { LinuxProcessTable } from "./container-processes.ts";
+import { LinuxProcessTable } from "./process-table.ts";
 import { DatabaseLockout } from "./database-lockout.ts";
 import { Watchdog } from "./watchdog.ts";
 

@@ -2,7 +2,7 @@ import { clearTimeout, setImmediate, setTimeout } from "node:timers";
 import type { Duplex } from "node:stream";
 import { lockOutAndKill, masterProcesses } from "./container-kill.ts";
 import { readLines } from "./socket-lines.ts";
-import type { ProcessTable } from "./container-processes.ts";
+import type { ProcessTable } from "./process-table.ts";
 import type { DatabaseLockout } from "./database-lockout.ts";
 
 const checkIntervalMs = 50;

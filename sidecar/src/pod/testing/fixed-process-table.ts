@@ -1,8 +1,8 @@
-import type { ProcessInfo, ProcessTable } from "../container-processes.ts";
+import type { ProcessInfo, ProcessTable } from "../process-table.ts";
 
 /** A lower PID is an older process. */
-export function processInfo(pid: number, parent: number, cgroup: string): ProcessInfo {
-  return { pid, parent, cgroup, startTime: String(pid) };
+export function processInfo(pid: number, parent: number, cgroup: string | undefined): ProcessInfo {
+  return { pid, parent, cgroup, startTime: pid };
 }
 
 /** Process 10 is the one that reads the table. */

@@ -1,0 +1,33 @@
+import { readlinkSync } from "node:fs";
+import { isSystemError } from "../master/process-group.ts";
+
+/** The kernel gives the machine's own PID namespace this fixed number (`PROC_PID_INIT_INO`). */
+const MACHINE_NAMESPACE = "pid:[4026531836]";
+
+/** What a person who gets a reason from `notInPodReason` should do. */
+export const NOT_IN_POD_HINT =
+  "Outside a pod, use `metamaster run`. In a pod of your own, set `shareProcessNamespace: true` and no `hostPID`.";
+
+/**
+ * Why sidecar and watchdog must not run here; undefined: this is a pod with processes of its own.
+ * Both kill every process that uses a database, and anywhere else that may be another program.
+ */
+export function notInPodReason(
+  environment: NodeJS.ProcessEnv,
+  namespace = pidNamespace(),
+): string | undefined {
+  // The kubelet sets it in every container.
+  if ((environment["KUBERNETES_SERVICE_HOST"] ?? "") === "")
+    return "KUBERNETES_SERVICE_HOST is not set";
+  return namespace === MACHINE_NAMESPACE ? "it can see all processes of the machine" : undefined;
+}
+
+function pidNamespace(): string {
+  try {
+    return readlinkSync("/proc/self/ns/pid");
+  } catch (error) {
+    // A kernel without PID namespaces.
+    if (isSystemError(error, "ENOENT")) return MACHINE_NAMESPACE;
+    throw error;
+  }
+}
