@@ -1,3 +1,4 @@
+import { readdirSync, rmSync } from "node:fs";
 import {
   Admin,
   Consumer,
@@ -111,8 +112,15 @@ test("the topic has each change once, although feeders are killed, or run at the
   });
   expect(withoutResolved(lines)).toEqual(withoutResolved(await linesAfter(member, cursor)));
 
+  // The topic now has rows that no longer exist, so no feeder may seem to be up to date.
+  await member.stop();
+  const folder = `${cluster.root}/bucket`;
+  for (const name of readdirSync(folder)) rmSync(`${folder}/${name}`, { recursive: true });
+  expect((await last.exited)[0]).toBe(1);
+  expect(last.err).toContain("HistoryReplaced");
+  expect((await server.exited)[0]).toBe(1);
+
   // As Kafka's retention would. To start again would repeat changes, or skip some.
-  await last.end();
   await admin.deleteRecords({
     topics: [{ name: topic, partitions: [{ partition: 0, offset: -1n }] }],
   });

@@ -11,6 +11,8 @@ import type { Machine } from "./cluster/machine.ts";
 import { Workload } from "./master/workload.ts";
 import type { Route } from "./environment/network.ts";
 import type { ScenarioContext } from "./scenario.ts";
+import { databaseName } from "../src/formats/database-name.ts";
+import { relativeTo } from "../src/replica/disk/files/layout.ts";
 import { dataDirectory, type BootstrapPlan } from "./profile.ts";
 import { SeededRandom } from "./environment/seeded-random.ts";
 import { Violation } from "./checks/violation.ts";
@@ -34,7 +36,9 @@ export async function runBootstrapScenario(context: ScenarioContext): Promise<vo
   const { databases = [] } = source.machines[0] ?? {};
   const hasHistory = (): boolean => {
     const files = source.logChecker.filesAt(source.logChecker.lastSlot);
-    return databases.every((_, index) => files.has(`db${index}/CURRENT`));
+    return databases.every(({ path }) =>
+      files.has(`${databaseName(relativeTo(dataDirectory, path))}/CURRENT`),
+    );
   };
   await context.until("the source has all databases", context.recoveryMs, hasHistory, true);
   if (!hasHistory()) {

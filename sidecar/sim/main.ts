@@ -5,6 +5,7 @@ import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { withoutBug } from "./bugs/planted-bug.ts";
 import { plantedBugs } from "./bugs/planted-bugs.ts";
+import { layoutNames } from "./master/database-layouts.ts";
 import { scenarios } from "./profile.ts";
 import { simulate, type Outcome } from "./simulation.ts";
 
@@ -31,6 +32,7 @@ const { values } = parseArgs({
     bug: { type: "string" },
     scenario: { type: "string" },
     successor: { type: "boolean" },
+    layout: { type: "string" },
     "without-bug": { type: "boolean", default: false },
     parallel: { type: "string", default: "2" },
     summary: { type: "string" },
@@ -52,6 +54,7 @@ const usage = `Runs whole clusters in a simulation with faults, one per seed, an
   --twice         run it twice and compare the traces
   --scenario NAME run only this scenario: ${scenarios.join(", ")}
   --successor     give every seed a successor
+  --layout NAME   where the databases are: ${layoutNames.join(", ")}
   --summary FILE  write {"passed": n, "failed": n} to FILE
   --minutes N     start no seed after N minutes (no limit)
   --without-bug   with --bug: use the bug's profile, but not the bug
@@ -61,6 +64,9 @@ const usage = `Runs whole clusters in a simulation with faults, one per seed, an
 const scenario = scenarios.find((each) => each === values.scenario);
 if (values.scenario !== undefined && scenario === undefined)
   throw new Error(`unknown scenario ${values.scenario}; see --help`);
+const layout = layoutNames.find((each) => each === values.layout);
+if (values.layout !== undefined && layout === undefined)
+  throw new Error(`unknown layout ${values.layout}; see --help`);
 
 const script = relative(process.cwd(), fileURLToPath(import.meta.url));
 
@@ -83,6 +89,7 @@ async function runSeed(seed: number, print?: (line: string) => void): Promise<Ou
       ...(print === undefined ? {} : { print }),
       scenario,
       successor: values.successor,
+      layout,
     });
     await new Promise((resolve) => setImmediate(resolve));
     if (unhandled === undefined || outcome.violation !== undefined) return outcome;
@@ -262,6 +269,7 @@ function bugArguments(): string[] {
     ...(bug === undefined ? [] : ["--bug", bug]),
     ...(scenario === undefined ? [] : ["--scenario", scenario]),
     ...(values.successor ? ["--successor"] : []),
+    ...(layout === undefined ? [] : ["--layout", layout]),
     ...(withoutTheBug ? ["--without-bug"] : []),
   ];
 }

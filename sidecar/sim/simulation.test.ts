@@ -50,14 +50,19 @@ test("a standby that waits for tails notices that its cluster was deleted", asyn
 
 test("an owner behind a hole in the log doesn't report its tail as damaged", async () => {
   for (const seed of [33, 116]) {
-    const { violation } = await simulate({ seed, scenario: "Loss", successor: true });
+    const { violation } = await simulate({
+      seed,
+      scenario: "Loss",
+      successor: true,
+      layout: "Apart",
+    });
     if (violation !== undefined) throw new Error(`seed ${seed}`, { cause: violation });
   }
 }, 120_000);
 
 test("a MANIFEST without the log's rows is not shipped after a power failure brings their WAL back", async () => {
   for (const seed of [110_001, 114_871]) {
-    const { violation } = await simulate({ seed, scenario: "Successor" });
+    const { violation } = await simulate({ seed, scenario: "Successor", layout: "Apart" });
     if (violation !== undefined) throw new Error(`seed ${seed}`, { cause: violation });
   }
 }, 120_000);

@@ -1,3 +1,4 @@
+import { join } from "node:path/posix";
 import { runApiOutageScenario } from "./api-outage-scenario.ts";
 import { runRejoinScenario } from "./rejoin-scenario.ts";
 import { runUndoScenario } from "./undo-scenario.ts";
@@ -15,8 +16,9 @@ import { noBug, type PlantedBug } from "./bugs/planted-bug.ts";
 import { BackingStore } from "./environment/object-store.ts";
 import type { BootstrapSource } from "./cluster/machine-deps.ts";
 import { runBootstrapScenario } from "./bootstrap-scenario.ts";
+import { drawLayout, withLayout, type DatabaseLayout } from "./master/database-layouts.ts";
 import { profileOf } from "./draw-profile.ts";
-import type { Scenario, Profile } from "./profile.ts";
+import { dataDirectory, type Scenario, type Profile } from "./profile.ts";
 import { epochMs } from "./environment/sim-clock.ts";
 import { SeededRandom } from "./environment/seeded-random.ts";
 import { Scheduler } from "./environment/scheduler.ts";
@@ -34,6 +36,8 @@ export interface SimulationOptions {
   readonly scenario?: Scenario | undefined;
   /** Overrides whether the seed has a successor. Scenario `Successor` always has one. */
   readonly successor?: boolean | undefined;
+  /** Overrides where the databases are. */
+  readonly layout?: DatabaseLayout | undefined;
 }
 
 export interface Outcome {
@@ -95,7 +99,7 @@ class SimulationRun implements ScenarioContext {
   readonly #clusters: Cluster[] = [];
   #failure: Error | undefined;
 
-  constructor({ seed, bug = noBug, print, scenario, successor }: SimulationOptions) {
+  constructor({ seed, bug = noBug, print, scenario, successor, layout }: SimulationOptions) {
     this.#seed = seed;
     const random = new SeededRandom(seed, "simulation");
     const scheduler = this.#scheduler;
@@ -112,7 +116,12 @@ class SimulationRun implements ScenarioContext {
     const isDrawn = choice.chance(SUCCESSOR_SHARE) && bug === noBug;
     const paired = (successor ?? isDrawn) ? withSuccessor(plain, choice) : plain;
     const keepsElection = bug === noBug || paired.scenario === "Successor";
-    const profile: Profile = keepsElection ? paired : { ...paired, election: "Log" };
+    const places = layout ?? (bug === noBug ? drawLayout(random.stream("places")) : "Apart");
+    const profile: Profile = {
+      ...paired,
+      election: keepsElection ? paired.election : "Log",
+      master: withLayout(paired.master, places),
+    };
     this.profile = bug.adjust?.(profile) ?? profile;
     this.#trace = new Trace(() => scheduler.nowMs, print);
     const report = (error: unknown): void => {
@@ -154,7 +163,7 @@ class SimulationRun implements ScenarioContext {
   async checkStreams(): Promise<void> {
     const [journal, state] = this.profile.master.workload.databases;
     const mayExpire = (database: string, key: string): boolean =>
-      state !== undefined && journal?.path.endsWith(`/${database}`) === true && key.startsWith("r");
+      state !== undefined && journal?.path === join(dataDirectory, database) && key.startsWith("r");
     const random = this.environment.random.stream("change stream");
     for (const { logChecker: log } of this.#clusters) await checkStream({ log, random, mayExpire });
   }

@@ -23,7 +23,8 @@ export interface DiskCheck {
 export function localPath(layout: Layout, file: string): string {
   const slash = file.indexOf("/");
   const [root, rest] = [file.slice(0, slash), file.slice(slash + 1)];
-  const path = root === "@extra" ? [] : (root.split("@wal:").at(-1) ?? "").split(":");
+  const name = root.split("@wal:").at(-1) ?? "";
+  const path = root === "@extra" || name === "%2E" ? [] : name.split(":");
   const directory = [layout.dataDirectory, ...path].join("/");
   return rest === "" ? directory : `${directory}/${rest}`;
 }

@@ -1,4 +1,4 @@
-import { dirname } from "node:path/posix";
+import { dirname, join } from "node:path/posix";
 import { messageOf } from "../../src/base/errors.ts";
 import { silent } from "../../src/base/testing/silent-logger.ts";
 import type { ReadEntry } from "../../src/formats/entry.ts";
@@ -69,7 +69,7 @@ function compare({ log, mayExpire }: StreamCheck, changes: readonly Change[], sl
     .filter((each) => each.slot <= slot);
   const files = log.filesAt(slot);
   const inImage = [...files.keys()].flatMap((file) => /^([^@/]+)\/CURRENT$/.exec(file)?.[1] ?? []);
-  const paths = inImage.map((name) => name.replaceAll(":", "/"));
+  const paths = inImage.map((name) => (name === "%2E" ? "." : name.replaceAll(":", "/")));
   for (const database of new Set([...paths, ...shown.map((change) => change.database)])) {
     const own = shown.filter((change) => change.database === database);
     const gapAt = own.findLastIndex(({ op }) => op === "gap");
@@ -91,11 +91,11 @@ function compare({ log, mayExpire }: StreamCheck, changes: readonly Change[], sl
 }
 
 function scan(files: ImageFiles, database: string): Rows {
-  const name = database.replaceAll("/", ":");
+  const name = database === "." ? "%2E" : database.replaceAll("/", ":");
   const rows: Rows = new Map();
   if (!files.has(`${name}/CURRENT`)) return rows;
   const disk = new Disk(1n, () => 0);
-  const path = `${layout.dataDirectory}/${database}`;
+  const path = join(layout.dataDirectory, database);
   let [walPath, twoPhase] = [path, false];
   for (const [file, content] of files) {
     if (content.kind === "directory" || file.split(/[@/]/)[0] !== name) continue;

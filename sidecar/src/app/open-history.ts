@@ -6,8 +6,9 @@ import type { Logger } from "../base/logger.ts";
 import { MIB } from "../formats/entry.ts";
 import { readCluster } from "../log/cluster-identity.ts";
 import { checkLocation } from "../log/cluster-location.ts";
+import { HistoryCheck } from "../log/history-check.ts";
 import { BucketLogReader, type LogReaderConfig } from "../log/log-reader.ts";
-import type { ClusterIdentity, LogReader } from "../log/log-types.ts";
+import type { ClusterIdentity, LogReader, SnapshotReader } from "../log/log-types.ts";
 import { OwnObjects } from "../log/own-objects.ts";
 import { Snapshots } from "../log/snapshots.ts";
 import { Strays } from "../log/strays.ts";
@@ -43,7 +44,9 @@ export async function openHistory(
   try {
     const cluster = await expectCluster(store, signal);
     checkLocation(cluster, locationOf(config));
-    return historyOf(store, cluster, system, logger);
+    const history = historyOf(store, cluster, system, logger);
+    const deps = { reader: history.reader, bucket: store.steady, clock: system.clock };
+    return { ...history, reader: new HistoryCheck(deps) };
   } catch (error) {
     await store.single.close();
     throw error;
@@ -121,10 +124,17 @@ export function changesDeps(
   const { clock } = system;
   const compression = collecting(system.compression);
   const bucket = store.steady;
-  const reader = new BucketLogReader({ cluster, bucket, compression, strays }, changesReadAhead);
+  const plain = new BucketLogReader({ cluster, bucket, compression, strays }, changesReadAhead);
+  const reader = new HistoryCheck({ reader: plain, bucket, clock });
+  // A server starts streams long after it has opened the history. It must not report the snapshots
+  // of a new cluster as strays.
+  const checked: SnapshotReader = {
+    list: (signal, known) => reader.check(signal).then(() => snapshots.list(signal, known)),
+    read: (slot, signal) => snapshots.read(slot, signal),
+  };
   // It only checks the names of files.
   const layout = new ImageLayout({ dataDirectory: "/data", exclude: [], databases: [] });
-  return { replica: { bucket, reader, layout, clock, logger, progress }, snapshots };
+  return { replica: { bucket, reader, layout, clock, logger, progress }, snapshots: checked };
 }
 
 /** Changes are views of an entry's body, so only the garbage collector can free it. */

@@ -32,6 +32,8 @@ export interface ChangeEventsDeps {
     cursor: string | undefined,
     signal: AbortSignal,
   ) => AsyncIterable<readonly Change[]>;
+  /** No stream can succeed any more. Called when a consumer has got this error. */
+  readonly onReplaced: (error: MetaMasterError) => void;
 }
 
 /** Serves the change stream as Server-Sent Events (docs/guides/changes.md). */
@@ -79,7 +81,10 @@ export class ChangeEvents {
       this.#streams.add(stream);
       await stream;
     } catch (error) {
-      if (!scope.signal.aborted) this.#fail(response, error);
+      if (scope.signal.aborted) return;
+      this.#fail(response, error);
+      if (hasCode(error, "HistoryReplaced"))
+        response.once("close", () => this.#deps.onReplaced(error));
     } finally {
       if (stream !== undefined) this.#streams.delete(stream);
       socket.off("close", disconnect);
@@ -139,7 +144,13 @@ export class ChangeEvents {
       response.write(`event: failure\ndata: ${text}\n\n`);
       return;
     }
-    const isGone = hasCode(error, "CursorInvalid", "TargetTooOld", "TargetNotReached");
+    const isGone = hasCode(
+      error,
+      "CursorInvalid",
+      "TargetTooOld",
+      "TargetNotReached",
+      "HistoryReplaced",
+    );
     response.writeHead(isGone ? 410 : status, {
       "content-type": "application/json",
       connection: "close",

@@ -47,7 +47,7 @@ export const replicaErrorCodes = {
     kind: "invalid",
     meaning: "A cursor of the change stream is malformed, or belongs to another log.",
     remedy:
-      "Check `bucket.url`. If the cluster was created again, restore a new copy and continue at its cursor.",
+      "Check `bucket.url`. If the cluster was created again, restore a new copy and continue at its cursor, or start `ui` again.",
   },
   CutUnsettled: {
     kind: "transient",
@@ -125,6 +125,13 @@ export const replicaErrorCodes = {
     kind: "corrupt",
     meaning: "The log in the bucket is not the one that this disk belongs to.",
     remedy: `The bucket was emptied, rolled back or replaced. Restore its objects, or adopt this disk's databases into a new prefix. ${startEmpty("If the bucket is right")}`,
+  },
+  HistoryReplaced: {
+    kind: "invalid",
+    meaning:
+      "The prefix was emptied, rolled back or given to a new cluster while a command read it.",
+    remedy:
+      "Start the command again. Rows and slots that it has shown may no longer exist: a consumer of changes must restore a new copy and continue at its cursor.",
   },
   ImageIncomplete: {
     kind: "corrupt",

@@ -78,7 +78,7 @@ describe("options", () => {
   });
 
   test.each([
-    [["--listen", "127.0.0.1:0", "--after", "99999-00000000"], 1, "TargetNotReached"],
+    [["--listen", "127.0.0.1:0", "--after", "99999-00000000"], 1, "CursorInvalid"],
     [["--after", "7-xyz"], 2, "a cursor like"],
     [["--after", "7", "--since", "1h"], 2, "cannot be used with"],
     [["--since", "2999-01-01T00:00:00Z"], 2, "in the future"],
@@ -89,7 +89,7 @@ describe("options", () => {
     [["--key", "a", "--key", "b"], 2, "only once"],
     [["--op", "resolved"], 2, "one of"],
     [["--summary", "0s"], 2, "--summary"],
-    [["--after", "99999-00000000"], 1, "TargetNotReached"],
+    [["--after", "99999-00000000"], 1, "CursorInvalid"],
     [["--after", "1-00000000"], 1, "TargetTooOld"],
   ])("%j is refused", async (args, code, part) => {
     const result = await cluster.cli("changes", ...args);

@@ -69,7 +69,7 @@ export async function changesCommand(
   }
 }
 
-/** Runs until a signal arrives. */
+/** Runs until a signal arrives, or until the bucket has another log. */
 async function serve(
   { system, logger, signal, console }: CommandContext,
   history: History,
@@ -89,10 +89,14 @@ async function serve(
     await batches.next().finally(() => checked.abort());
     await batches.return();
   }
-  const server = new ChangeEvents({ clock: system.clock, logger, read });
+  const replaced = new AbortController();
+  const onReplaced = (error: MetaMasterError): void => replaced.abort(error);
+  const server = new ChangeEvents({ clock: system.clock, logger, read, onReplaced });
   console.note(`Serving the changes at http://${formatAddress(await server.listen(address))}/`);
-  if (!signal.aborted) await once(signal, "abort");
+  const ended = AbortSignal.any([signal, replaced.signal]);
+  if (!ended.aborted) await once(ended, "abort");
   await server.close();
+  replaced.signal.throwIfAborted();
   return exitCodes.ok.code;
 }
 

@@ -116,7 +116,7 @@ test.each<[string, () => RequestOptions, number, string]>([
     "a cursor after the end",
     () => ({ headers: { "last-event-id": "9999-00000000" } }),
     410,
-    "TargetNotReached",
+    "CursorInvalid",
   ],
   ["a foreign Host", () => ({ headers: { host: "example.com" } }), 403, "HttpForbidden"],
   ["an Origin", () => ({ headers: { origin: "http://localhost" } }), 403, "HttpForbidden"],

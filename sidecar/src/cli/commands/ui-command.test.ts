@@ -1,3 +1,4 @@
+import { rmSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "@jest/globals";
 import { changesDeps } from "../../app/open-history.ts";
@@ -80,6 +81,17 @@ test("the timeline of a trimmed, encrypted log reads an entry once, and continue
   expect(requests[1]).toMatchObject({ after: { slot: cluster.end.slot } });
   await end();
 });
+
+test("the page is no longer live once the prefix is emptied", async () => {
+  const { until, requests, end } = await follow(false);
+  await until(({ log }) => log.isLive);
+  for (const key of cluster.objects.keys()) rmSync(cluster.fileOf(key));
+  await until(({ log }) => log.error !== undefined);
+  // The next attempt must not clear the error.
+  const { log } = await until(() => requests.length === 3);
+  expect(log).toMatchObject({ isLive: false, error: expect.stringContaining("it was emptied") });
+  await end();
+}, 60_000);
 
 test("the plugin gets a part of the log as JSON lines", async () => {
   cluster.reset(false);

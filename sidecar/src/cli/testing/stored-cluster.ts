@@ -2,7 +2,8 @@ import { randomBytes } from "node:crypto";
 import { cpSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { layoutOf } from "../../app/layer-config.ts";
-import { openHistory, replicaDeps, type History } from "../../app/open-history.ts";
+import { historyOf, openHistory, replicaDeps, type History } from "../../app/open-history.ts";
+import { openStore } from "../../app/store.ts";
 import { openSystem } from "../../app/system.ts";
 import { EncryptedBucket } from "../../bucket/encryption/encrypted-bucket.ts";
 import { EncryptionKeys } from "../../bucket/encryption/encryption-keys.ts";
@@ -41,8 +42,8 @@ export class StoredCluster {
   }
 
   /** The disk `standby` is at the end of the log, and `stale` at a slot that was trimmed. */
-  static async create(): Promise<StoredCluster> {
-    const cluster = new StoredCluster(await World.open());
+  static async create(uid?: string): Promise<StoredCluster> {
+    const cluster = new StoredCluster(await World.open(uid));
     await cluster.#write();
     for (const name of ["keys", "other-keys"]) {
       mkdirSync(cluster.path(name));
@@ -148,7 +149,10 @@ export class StoredCluster {
       environment: {},
     });
     const [system, logger] = [openSystem(), new RecordingLogger()];
-    const history = await openHistory(config, system, logger, deadline());
+    const { store, cluster } = await openHistory(config, system, logger, deadline());
+    await store.single.close();
+    // A member's reader has no `HistoryCheck`.
+    const history = historyOf(await openStore(config, system, logger), cluster, system, logger);
     const progress = { report: () => undefined };
     const replica = replicaDeps(history, layoutOf(config), { system, logger, progress });
     const deps = {

@@ -23,10 +23,14 @@ export function slotOfCursor(cursor: string): number {
 
 /** Throws `CursorInvalid` unless the cursor is that of the position. */
 export function checkCursor(cursor: string, position: Position): void {
-  if (cursor === cursorOf(position)) return;
-  throw new MetaMasterError(
+  if (cursor !== cursorOf(position))
+    throw ofAnotherLog(cursor, `has ${cursorOf(position)} in that slot`);
+}
+
+export function ofAnotherLog(cursor: string, difference: string): MetaMasterError {
+  return new MetaMasterError(
     "CursorInvalid",
-    `The cursor ${cursor} belongs to another log: this one has ${cursorOf(position)} in that slot.`,
+    `The cursor ${cursor} belongs to another log: this one ${difference}.`,
     { details: { cursor } },
   );
 }

@@ -46,7 +46,8 @@ describe("start and end", () => {
     ["malformed", { kind: "cursor", cursor: "5" }, "CursorInvalid"],
     ["of another cluster", { kind: "cursor", cursor: "6-00000000" }, "CursorInvalid"],
     ["of another cluster at a snapshot", { kind: "cursor", cursor: "5-00000000" }, "CursorInvalid"],
-    ["after the end", { kind: "cursor", cursor: "9-00000000" }, "TargetNotReached"],
+    ["after the end", { kind: "cursor", cursor: "9-00000000" }, "CursorInvalid"],
+    ["a slot after the end", { kind: "slot", slot: 9 }, "TargetNotReached"],
     ["just before the oldest snapshot", { kind: "slot", slot: 4 }, "TargetTooOld"],
   ] as const)("a start that is %s fails before the first batch", async (_, start, code) => {
     const log = await logUpTo(8);

@@ -5,7 +5,7 @@ import { readUnlessDamaged } from "../../log/log-positions.ts";
 import { ImageBuilder } from "../disk/image-builder.ts";
 import { isBeyond, isReached, type RestoreTarget } from "../restore/restore-target.ts";
 import type { Change, Resolved } from "./change.ts";
-import { checkCursor, cursorOf } from "./change-cursor.ts";
+import { checkCursor, cursorOf, ofAnotherLog } from "./change-cursor.ts";
 import type { ChangeFilter } from "./change-filter.ts";
 import {
   openStart,
@@ -44,8 +44,9 @@ interface ChangesObserver {
  * as fast as the caller takes them. The first batch is empty, and tells that the start is valid.
  * The last change is a `resolved`, unless the log is empty.
  *
- * Throws `CursorInvalid`, `TargetNotReached` if the start is after the end of the log,
- * `TargetTooOld`, also if a trim overtakes the reader, and `WritePolicyUnsupported`.
+ * Throws `CursorInvalid`, `TargetNotReached` if the start's slot is after the end of the log,
+ * `TargetTooOld`, also if a trim overtakes the reader, `HistoryReplaced` and
+ * `WritePolicyUnsupported`.
  */
 export async function* readChanges(
   deps: ChangesDeps,
@@ -145,6 +146,8 @@ class ChangeReader {
     if (start.kind === "time") return entry === undefined || isBeyond(start, entry);
     if (entry !== undefined) return false;
     const { slot } = this.#entries.position;
+    // Its entry was durable, so no wait helps.
+    if (start.kind === "cursor") throw ofAnotherLog(start.cursor, `ends at slot ${slot}`);
     throw new MetaMasterError(
       "TargetNotReached",
       `The log ends at slot ${slot}, before slot ${this.#startSlot}.`,

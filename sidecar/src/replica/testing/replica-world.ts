@@ -20,7 +20,7 @@ import { EMPTY_IMAGE, type ImageState } from "../../formats/image-state.ts";
 import { encodeSnapshot } from "../../formats/snapshot.ts";
 import { makeClaim } from "../../log/claim.ts";
 import { BucketLogReader } from "../../log/log-reader.ts";
-import type { LogWriter, SnapshotReader } from "../../log/log-types.ts";
+import type { ClusterIdentity, LogWriter, SnapshotReader } from "../../log/log-types.ts";
 import { BucketSnapshotReader } from "../../log/snapshot-reader.ts";
 import type { Layout } from "../disk/files/layout.ts";
 import { parseFileName } from "../../formats/rocksdb/file-names.ts";
@@ -69,19 +69,15 @@ export class World {
   readonly root: string;
   readonly bucket: MemoryBucket;
   readonly snapshots: SnapshotReader;
-  readonly cluster = {
-    formatVersion: 1,
-    name: "test",
-    uid: "c0ffee",
-    createdAt: "2026-01-01T00:00:00Z",
-  };
+  readonly cluster: ClusterIdentity;
   readonly compression = new ZstdCompression();
   readonly clock = new SystemClock();
   readonly random = new SystemRandom();
   readonly members: Member[] = [];
 
-  private constructor(root: string) {
+  private constructor(root: string, uid: string) {
     this.root = root;
+    this.cluster = { formatVersion: 1, name: "test", uid, createdAt: "2026-01-01T00:00:00Z" };
     this.bucket = new MemoryBucket();
     this.bucket.poke(CLUSTER_KEY, encodeCluster(this.cluster));
     this.snapshots = this.snapshotsOf(this.bucket);
@@ -92,8 +88,8 @@ export class World {
     return new BucketSnapshotReader({ cluster: cluster.uid, bucket, compression });
   }
 
-  static async open(): Promise<World> {
-    return new World(await mkdtemp(join(tmpdir(), "metamaster-replica-")));
+  static async open(uid = "c0ffee"): Promise<World> {
+    return new World(await mkdtemp(join(tmpdir(), "metamaster-replica-")), uid);
   }
 
   /** A primary with 30 rows in the bucket: 10 in a table, 20 in a WAL. */

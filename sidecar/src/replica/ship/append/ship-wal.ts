@@ -28,7 +28,7 @@ export async function shipWal(
     for (const database of databases) {
       const part = cut.databases.get(database.name);
       if (part?.manifest === undefined) continue;
-      for await (const chunk of database.unshipped(part, 0, appendQueue.signal)) {
+      for await (const chunk of database.unshipped(part, appendQueue.signal)) {
         if (isPaused()) return;
         await addChunk(database.name, chunk, batcher, deps);
       }

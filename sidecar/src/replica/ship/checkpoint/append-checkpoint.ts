@@ -10,6 +10,7 @@ import { CutOutdated, type Cut } from "../source/cut.ts";
 import type { ShippedDatabase } from "../source/shipped-database.ts";
 import type { ShippedExtraFiles } from "../source/shipped-extra-files.ts";
 import { hasAccess, type ShippedImage } from "../source/shipped-image.ts";
+import type { WalChunk } from "../source/wal-file.ts";
 import type { DatabasePlan, PlannedTable } from "./database-plan.ts";
 import type { ExtraFilePlan } from "./extra-file-plan.ts";
 import type { Uploaded, Uploader } from "./uploader.ts";
@@ -75,6 +76,8 @@ async function addAll(
   batcher: EntryBatcher,
   deps: AppendCheckpointDeps,
 ): Promise<void> {
+  // Before the first wait, while all WALs that `checkPlan` has found are there.
+  const wals = plan.kind === "background" ? [] : walsOf(plan, deps);
   if (plan.kind !== "dependent") {
     for (const operation of removals(plan, deps)) await batcher.add(operation);
   }
@@ -88,7 +91,8 @@ async function addAll(
     await addTable(table, isReplaced, uploaded, batcher, deps);
   }
   for (const database of plan.databases) await addManifest(database, batcher, deps);
-  if (plan.kind !== "background") await addWal(plan, batcher, deps);
+  for (const { name, chunks } of wals)
+    for await (const chunk of chunks) await addChunk(name, chunk, batcher, deps);
   for (const { small } of plan.databases) {
     for (const operation of small) await batcher.add(operation);
   }
@@ -224,16 +228,14 @@ async function addBytes(
   }
 }
 
-async function addWal(
+function walsOf(
   plan: CheckpointPlan,
-  batcher: EntryBatcher,
-  deps: AppendCheckpointDeps,
-): Promise<void> {
-  for (const database of deps.databases()) {
+  { databases, appendQueue }: AppendCheckpointDeps,
+): { readonly name: string; readonly chunks: AsyncIterable<WalChunk> }[] {
+  return databases().flatMap((database) => {
     const cut = plan.cut.databases.get(database.name);
-    if (cut?.manifest === undefined) continue;
-    const minimum = minimumOf(plan, database);
-    for await (const chunk of database.unshipped(cut, minimum, deps.appendQueue.signal))
-      await addChunk(database.name, chunk, batcher, deps);
-  }
+    if (cut?.manifest === undefined) return [];
+    const chunks = database.forGroup(cut, minimumOf(plan, database), appendQueue.signal);
+    return [{ name: database.name, chunks }];
+  });
 }

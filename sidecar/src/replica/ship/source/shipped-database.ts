@@ -323,13 +323,20 @@ export class ShippedDatabase implements CutDatabase {
     }
   }
 
+  /** WAL records of the cut that are in no entry yet, in the order in which they were written. */
+  unshipped(cut: DatabaseCut, signal: AbortSignal): AsyncIterable<WalChunk> {
+    return this.#stream.unshipped(this.#walsOf(cut), 0, signal);
+  }
+
   /**
-   * WAL records of the cut that are in no entry yet, in the order in which they were written.
-   * `minimum`: the first WAL that the MANIFEST in the same group needs. The earlier ones are
-   * shipped too, so that the log has every write.
+   * Like `unshipped`, for a group that begins now. `minimum`: the first WAL that its MANIFEST
+   * needs. Earlier ones are shipped too, so that the log has every write. A needed WAL that
+   * vanishes later is shipped from memory or fails the group: to skip it would leave a hole in the
+   * image.
    */
-  unshipped(cut: DatabaseCut, minimum: number, signal: AbortSignal): AsyncIterable<WalChunk> {
-    return this.#stream.unshipped(this.#walsOf(cut), minimum, signal);
+  forGroup(cut: DatabaseCut, minimum: number, signal: AbortSignal): AsyncIterable<WalChunk> {
+    const needed = this.wals.files.filter(({ number }) => number >= minimum);
+    return this.#stream.unshipped(this.#walsOf(cut), minimum, signal, needed);
   }
 
   #walsOf({ wals }: DatabaseCut): WalSizes {

@@ -404,8 +404,9 @@ export class WalSet {
    */
   async #gone(file: WalFile): Promise<void> {
     const { fs } = this.#deps;
-    if ((await fs.stat(file.path)) === undefined || file.path.startsWith(`${this.directory}/`)) {
-      const archived = `${this.directory}/archive/${walFileName(file.number)}`;
+    const name = walFileName(file.number);
+    if ((await fs.stat(file.path)) === undefined || file.path === `${this.directory}/${name}`) {
+      const archived = `${this.directory}/archive/${name}`;
       const stat = await fs.stat(archived);
       if (stat?.inode === file.inode) {
         file.moveTo(archived);

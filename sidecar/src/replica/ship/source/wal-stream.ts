@@ -52,16 +52,18 @@ export class WalStream {
   /**
    * Records up to the cut that are in no entry yet. Asking for the next chunk means that the one
    * before it is in an entry. Ends early at damage, because nothing may follow it, except in a WAL
-   * below `minimum`: those are obsolete by the MANIFEST that commits with the records.
+   * below `minimum`: those are obsolete by the MANIFEST that commits with the records. `held`:
+   * files that count although they were given up since.
    */
   async *unshipped(
     sizes: WalSizes,
     minimum: number,
     signal: AbortSignal,
+    held: readonly WalFile[] = [],
   ): AsyncGenerator<WalChunk> {
     this.#sizes = sizes;
     for (const { number, size } of sizes) {
-      const file = this.#deps.get(number);
+      const file = this.#deps.get(number) ?? held.find((each) => each.number === number);
       // Removed since the cut: a required checkpoint says why.
       if (file === undefined) continue;
       for (;;) {

@@ -11,6 +11,8 @@ export class TestEpochWriter implements LogWriter {
   readonly writer: WriterId = { member: "a", nonce: "00" };
   readonly entries: ReadEntry[] = [];
   fenced: Error | undefined;
+  /** Counts the entries that were appended while it was away. */
+  waiting = 0;
   readonly lastError = undefined;
   readonly lastSentMs = 0;
   #away: { readonly promise: Promise<void>; readonly resolve: () => void } | undefined;
@@ -41,6 +43,7 @@ export class TestEpochWriter implements LogWriter {
   }
 
   append(draft: Draft, signal: AbortSignal): Promise<Appended> {
+    if (this.#away !== undefined) this.waiting++;
     const appended = this.#last.then(() => this.#append(draft, signal));
     this.#last = appended.catch(() => undefined);
     return appended;
