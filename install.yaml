@@ -2145,6 +2145,12 @@ rules:
   - apiGroups:
       - ""
     resources:
+      - namespaces
+    verbs:
+      - get
+  - apiGroups:
+      - ""
+    resources:
       - pods
       - persistentvolumeclaims
     verbs:
@@ -2487,7 +2493,7 @@ spec:
       message: the operator may select only the pods of the object's cluster
     - expression: "!(variables.written in ['CronJob', 'Job']) || (!variables.workload.?manualSelector.orValue(false) && !variables.workload.template.?metadata.?labels[?'metamaster.io/cluster'].hasValue())"
       message: the pods of a Job of the operator may not look like members, and the Job may not choose its selector
-    - expression: variables.written != 'Role' || object.rules == null || object.rules.all(rule, (size(rule.?resourceNames.orValue([])) > 0 && ( (rule.resources == ['leases'] && rule.resourceNames == [variables.cluster]) || (rule.resourceNames.all(name, name.startsWith(variables.cluster + '-')) && ( rule.resources == ['pods/status'] || (rule.resources == ['pods'] && rule.verbs.all(verb, verb in ['get', 'watch', 'delete'])))))))
+    - expression: variables.written != 'Role' || object.rules == null || object.rules.all(rule, (size(rule.?resourceNames.orValue([])) > 0 && ( (rule.resources == ['leases'] && rule.resourceNames == [variables.cluster]) || (rule.resources == ['namespaces'] && rule.verbs == ['get']) || (rule.resourceNames.all(name, name.startsWith(variables.cluster + '-')) && ( rule.resources == ['pods/status'] || (rule.resources == ['pods'] && rule.verbs.all(verb, verb in ['get', 'watch', 'delete'])))))))
       message: a Role of the operator may grant only what a member needs
     - expression: "!(variables.written in ['RoleBinding', 'ClusterRoleBinding']) || (object.roleRef.kind + ' ' + object.roleRef.name == (variables.written == 'RoleBinding' ? 'Role ' + variables.cluster : 'ClusterRole metamaster-member') && object.?subjects.orValue([]).all(s, s.kind == 'ServiceAccount' && s.?namespace.orValue(variables.space) == variables.space))"
       message: the operator may bind only a member's roles, and only to ServiceAccounts of the cluster's namespace

@@ -44,7 +44,7 @@ export const conditionReasons = {
     Elected: "There is a primary.",
     Electing: "There is no primary yet. A member can become primary.",
     LedElsewhere:
-      "The primary runs in another Kubernetes cluster, or belongs to another `MetaMasterCluster` with the same prefix. The members here only follow it. The message says what to do.",
+      "The cluster belongs to another namespace or Kubernetes cluster. The members here only follow its log. The message says how to move it here.",
     WaitingForTails: "No member can become primary before one of those in the message is back.",
     NoCandidate: "There is no primary, and no member can become one.",
     PrimaryUnreachable: "There was a primary, and the operator can't reach it.",

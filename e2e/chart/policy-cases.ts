@@ -144,6 +144,7 @@ export const denied: Readonly<Record<string, readonly PolicyCase[]>> = {
     ["coordination.k8s.io", "leases", "create"],
     ["", "pods", "delete", "other"],
     ["", "pods", "patch", "own-0"],
+    ["", "namespaces", "get"],
     ["coordination.k8s.io", "leases", "update", "other"],
   ].map(([group = "", resource = "", verb = "", ...names]) => ({
     what: `${verb} ${resource} ${names.join()}`,

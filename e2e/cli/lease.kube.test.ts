@@ -1,3 +1,6 @@
+import { mkdirSync, symlinkSync } from "node:fs";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, afterEach, beforeAll, expect, jest, test } from "@jest/globals";
 import { startApiServer, type ApiServer } from "../cluster/api-server.ts";
 import { listKeys, put } from "./key-value.ts";
@@ -24,6 +27,7 @@ const rules = [
   },
   { apiGroups: [""], resources: ["pods"], verbs: ["get", "watch"] },
   { apiGroups: [""], resources: ["pods/status"], verbs: ["patch"] },
+  { apiGroups: [""], resources: ["namespaces"], verbs: ["get"] },
 ];
 
 beforeAll(async () => {
@@ -118,6 +122,41 @@ test("a primary takes writes without the API server, but a restarted one waits f
     await server.boot();
   }
   expect(await listKeys(await alpha.masterUrl())).toEqual(["first", "second"]);
+});
+
+test("a copy in another namespace takes over only when a person moves the cluster", async () => {
+  const original = await startPrimary("alpha", "2s");
+  await put(await original.masterUrl(), "first", "1");
+  await server.kubectl(["create", "namespace", "trial"]);
+  const lease = JSON.parse(await server.kubectl(["get", "lease", "test", "-o", "json"]));
+  lease.metadata = { ...lease.metadata, namespace: "trial", resourceVersion: undefined };
+  await server.kubectl(["create", "-f", "-"], JSON.stringify(lease));
+  const root = join(cluster.root, "trial");
+  mkdirSync(root);
+  symlinkSync(join(cluster.root, "bucket"), join(root, "bucket"));
+  const trial = await PodObjects.create(server, rules, "trial");
+  const copy = cluster.add(await trial.member(root, "alpha", "2s"));
+  copy.copyDataOf(original);
+  copy.startKeyValueMaster();
+  await copy.untilError(/This is a copy. The cluster belongs to the namespace default/);
+  // A copy that believes its Lease takes over after one lease, and after two if there is a release.
+  await sleep(4000);
+  await put(await original.masterUrl(), "second", "2");
+  await original.stop();
+  await sleep(6000);
+  const status = await copy.status();
+  expect(status).toMatchObject({ role: "Standby", epoch: 1, canTakeOver: false });
+
+  const command = /run: kubectl (.*)$/.exec(String(status?.["lastError"]))?.[1] ?? "";
+  await server.kubectl(command.split(" "));
+  await copy.untilRole("Primary");
+  expect(await listKeys(await copy.masterUrl())).toEqual(["first", "second"]);
+  await until("the request is removed", async () => {
+    const text = await server.kubectl(["get", "lease", "test", "-n", "trial", "-o", "json"]);
+    return !text.includes("move-to");
+  });
+  original.startKeyValueMaster();
+  await original.untilError(/belongs to the namespace trial.*annotate lease test -n default/);
 });
 
 test("a member reports a missing pod, a missing UID and a missing permission", async () => {

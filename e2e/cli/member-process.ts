@@ -1,5 +1,5 @@
 import { spawn, type ChildProcess } from "node:child_process";
-import { closeSync, mkdirSync, openSync, readFileSync, writeFileSync } from "node:fs";
+import { closeSync, cpSync, mkdirSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { until, type WaitOptions } from "../tools/wait.ts";
 
@@ -121,6 +121,11 @@ export class MemberProcess {
   get pid(): number {
     if (this.#child?.pid === undefined) throw new Error(`${this.name} was not started`);
     return this.#child.pid;
+  }
+
+  /** Also of a running member, whose socket can't be copied. */
+  copyDataOf(other: MemberProcess): void {
+    cpSync(other.data, this.data, { recursive: true, filter: (path) => !path.endsWith("/alive") });
   }
 
   /** `metamaster run -- command` */

@@ -16,36 +16,51 @@ export type Rule = Readonly<Record<"apiGroups" | "resources" | "verbs", readonly
 export class PodObjects {
   readonly server: ApiServer;
   readonly #token: string;
+  readonly #namespace: string;
 
-  private constructor(server: ApiServer, token: string) {
+  private constructor(server: ApiServer, token: string, namespace: string) {
+    this.#namespace = namespace;
     this.server = server;
     this.#token = token;
   }
 
-  static async create(server: ApiServer, rules: readonly Rule[]): Promise<PodObjects> {
-    const kubeconfig = await readFile(await server.kubeconfigOf("default", "member"), "utf8");
-    const pods = new PodObjects(server, /token"?: "?([^"\s]+)/.exec(kubeconfig)?.[1] ?? "");
+  static async create(
+    server: ApiServer,
+    rules: readonly Rule[],
+    namespace = "default",
+  ): Promise<PodObjects> {
+    const kubeconfig = await readFile(await server.kubeconfigOf(namespace, "member"), "utf8");
+    const pods = new PodObjects(
+      server,
+      /token"?: "?([^"\s]+)/.exec(kubeconfig)?.[1] ?? "",
+      namespace,
+    );
     await pods.allow(rules);
     await server.kubectl([
       "create",
       "rolebinding",
       "member",
       "--role=member",
-      "--serviceaccount=default:member",
+      `--serviceaccount=${namespace}:member`,
+      `--namespace=${namespace}`,
     ]);
     return pods;
   }
 
   /** Replaces the permissions of the members. */
   async allow(rules: readonly Rule[]): Promise<void> {
-    const metadata = { name: "member", namespace: "default" };
+    const metadata = { name: "member", namespace: this.#namespace };
     const role = { apiVersion: "rbac.authorization.k8s.io/v1", kind: "Role", metadata, rules };
     await this.server.kubectl(["apply", "-f", "-"], JSON.stringify(role));
   }
 
   /** Returns the UID of the new pod. */
   async create(name: string): Promise<string> {
-    const metadata = { name, namespace: "default", labels: { "metamaster.io/cluster": "test" } };
+    const metadata = {
+      name,
+      namespace: this.#namespace,
+      labels: { "metamaster.io/cluster": "test" },
+    };
     const pod = {
       apiVersion: "v1",
       kind: "Pod",
@@ -63,7 +78,7 @@ export class PodObjects {
     mkdirSync(serviceAccount);
     writeFileSync(join(serviceAccount, "token"), this.#token);
     writeFileSync(join(serviceAccount, "ca.crt"), this.server.ca);
-    writeFileSync(join(serviceAccount, "namespace"), "default");
+    writeFileSync(join(serviceAccount, "namespace"), this.#namespace);
     const { hostname, port } = new URL(this.server.url);
     const environment = {
       KUBERNETES_SERVICE_HOST: hostname,
@@ -81,6 +96,7 @@ export class PodObjects {
       "get",
       "pod",
       pod,
+      `--namespace=${this.#namespace}`,
       "--ignore-not-found",
       "-o",
       "jsonpath={.metadata.uid}",
@@ -88,7 +104,15 @@ export class PodObjects {
   }
 
   async annotations(pod: string): Promise<Readonly<Record<string, string>>> {
-    const text = await this.server.kubectl(["get", "pod", pod, "-o", "json"]);
+    const text = await this.server.kubectl([
+      "get",
+      "pod",
+      pod,
+      "-n",
+      this.#namespace,
+      "-o",
+      "json",
+    ]);
     const { metadata } = JSON.parse(text) as { metadata: { annotations?: Record<string, string> } };
     return metadata.annotations ?? {};
   }
@@ -98,6 +122,14 @@ export class PodObjects {
   }
 
   async clear(): Promise<void> {
-    await this.server.kubectl(["delete", "pods,leases", "--all", "--force", "--grace-period=0"]);
+    await this.server.kubectl([
+      "delete",
+      "pods,leases",
+      "-n",
+      this.#namespace,
+      "--all",
+      "--force",
+      "--grace-period=0",
+    ]);
   }
 }

@@ -197,6 +197,21 @@ describeStore("versitygw", "signals in a cluster with rows", () => {
     expect(await listKeys(await alpha.masterUrl())).toHaveLength(4);
   });
 
+  test("a copy of the running primary's directory halts, and says that it is one", async () => {
+    const alpha = await startPrimary();
+    const copy = make("copy", "direct");
+    copy.copyDataOf(alpha);
+    const config = readFileSync(copy.config, "utf8");
+    writeFileSync(copy.config, config.replace("member: copy", "member: alpha"));
+    const { epoch } = (await alpha.status()) ?? {};
+    copy.startKeyValueMaster();
+    await copy.untilRole("Halted");
+    expect((await copy.cli("status")).out).toMatch(
+      /DuplicateIdentity[^]*is a clone[^]*leave it running/,
+    );
+    expect(await alpha.status()).toMatchObject({ role: "Primary", epoch });
+  });
+
   test("a member and a copy of its data directory don't both run, and no acknowledged row is lost", async () => {
     const alpha = await startPrimary();
     await alpha.stop();

@@ -33,6 +33,7 @@ const withoutDelete: readonly Rule[] = [
   },
   { apiGroups: [""], resources: ["pods"], verbs: ["get", "watch"], resourceNames: names },
   { apiGroups: [""], resources: ["pods/status"], verbs: ["patch"], resourceNames: names },
+  { apiGroups: [""], resources: ["namespaces"], verbs: ["get"], resourceNames: ["default"] },
 ];
 const rules: readonly Rule[] = [
   ...withoutDelete,

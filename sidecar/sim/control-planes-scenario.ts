@@ -1,15 +1,46 @@
+import type { LeaseRecord } from "../src/kube/lease-store.ts";
 import type { Cluster } from "./cluster/cluster.ts";
 import type { Machine } from "./cluster/machine.ts";
+import { volumeCopies } from "./cluster/machine-parts.ts";
 import { LeaseServer } from "./environment/lease-server.ts";
 import { epochMs } from "./environment/sim-clock.ts";
 import type { Profile } from "./profile.ts";
 import type { ScenarioContext } from "./scenario.ts";
 import { Violation } from "./checks/violation.ts";
 
+interface Original {
+  readonly cluster: Cluster;
+  readonly blue: readonly Machine[];
+  readonly primary: Machine;
+}
+
+/** What happens to the original when its copy starts. It lasts for fifteen leases. */
+const moments = {
+  Idle: ({ cluster }) => (cluster.quiet = true),
+  Busy: () => undefined,
+  Failover: ({ cluster, primary }) => end(cluster, primary, "Killed"),
+  Switchover: ({ primary }) =>
+    void primary.member?.switchover({}, new AbortController().signal).catch(() => undefined),
+  Stopped: ({ cluster, blue }) => blue.forEach((each) => end(cluster, each, "Stopped")),
+  Killed: ({ cluster, blue }) => blue.forEach((each) => end(cluster, each, "Killed")),
+  WithoutApi: ({ blue }) => blue.forEach(({ apiRoute }) => (apiRoute.state = "refused")),
+  WithoutBucket: ({ blue }) => blue.forEach(({ route }) => (route.state = "refused")),
+} satisfies Record<string, (original: Original) => unknown>;
+
+const leaseCopies = {
+  None: () => undefined,
+  Whole: (record) => record,
+  WithoutAnnotations: (record) => ({ ...record, heldBy: [] }),
+  WithRequestToMove: (record) => ({ ...record, moveTo: "blue" }),
+} satisfies Record<string, (record: LeaseRecord) => LeaseRecord | undefined>;
+
 /**
- * Two Kubernetes clusters, blue and green, use the same prefix. Green must leave the healthy
- * primary of blue alone and take over when blue ends. Then blue comes back and must follow. In some
- * runs green elects through the log.
+ * Green is a copy of blue in another namespace or Kubernetes cluster, with the same prefix and
+ * member names. It must not take over, whatever was copied and whatever happens to blue, until a
+ * person requests that and blue has ended. Then blue comes back and must follow.
+ *
+ * In some runs green elects through the log instead. It needs no request, but leaves a healthy
+ * primary alone.
  */
 export async function runControlPlanesScenario(context: ScenarioContext): Promise<void> {
   const { environment, profile, recoveryMs } = context;
@@ -23,22 +54,42 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
   await context.until("blue leads", recoveryMs, () => leads(blue) && cluster.progressed(0));
 
   cluster.quiet = random.chance(0.5);
-  const leases = new LeaseServer();
-  const byLog = environment.random.stream("election of green").chance(0.4);
-  const own: Profile = byLog ? { ...profile, election: "Log", onBucketLoss: "Fence" } : profile;
-  const green = blue.map(() => cluster.makeMachine(false, { leases, profile: own }));
+  const leases = new LeaseServer({ name: random.pick(["production", "trial"]), uid: "green" });
+  const byLog = environment.random.stream("election of green").chance(0.25);
+  const own: Profile = { ...profile, election: "Log", onBucketLoss: "Fence" };
+  const green = blue.map(({ name }) =>
+    cluster.makeMachine(false, byLog ? { leases, profile: own } : { leases, member: name }),
+  );
   setClocks(environment.scheduler.nowMs, cluster);
-  for (const machine of green) machine.start();
-  await context.until("both run", profile.chaosMs, () => !leads(blue) && leads(green), true);
-  if (leads(green))
-    throw new Violation("HealthyPrimaryStays", `green replaced blue's: ${cluster.describe()}`);
+  const stays = async (what: string, forMs: number): Promise<void> => {
+    await context.until(what, forMs, () => green.some(isClaiming), true);
+    if (green.some(isClaiming))
+      throw new Violation("HealthyPrimaryStays", `green claims (${what}): ${cluster.describe()}`);
+  };
+  if (byLog) {
+    for (const machine of green) machine.start();
+  } else {
+    await startCopy(context, { cluster, blue, primary: cluster.primaries[0]! }, green, leases);
+    await stays("no move is requested", profile.chaosMs);
+    await context.until("green says what to do", recoveryMs, () => green.every(saysHowToMove));
+    cluster.retired.clear();
+    for (const machine of blue) {
+      machine.route.state = machine.apiRoute.state = "open";
+      machine.start();
+    }
+    await stays("blue recovers", 3 * profile.leaseMs);
+    await context.until(
+      "blue leads again",
+      recoveryMs,
+      () => leads(blue) && leases.stored !== undefined,
+    );
+    environment.trace.line("world", "a person requests the move");
+    leases.overwrite({ ...leases.stored!.record, moveTo: "green" });
+  }
+  await stays("blue runs", byLog ? profile.chaosMs : 6 * profile.leaseMs);
 
   environment.trace.line("world", "blue ends");
-  for (const machine of blue) {
-    cluster.retired.add(machine);
-    if (random.chance(0.5)) machine.stopGracefully();
-    else machine.crash();
-  }
+  for (const machine of blue) end(cluster, machine, random.pick(["Stopped", "Killed"]));
   await context.until("green takes over", recoveryMs, () => leads(green));
 
   environment.trace.line("world", "blue comes back");
@@ -48,9 +99,54 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
   await context.recover(cluster);
   if (!leads(green))
     throw new Violation("HealthyPrimaryStays", `blue replaced green's: ${cluster.describe()}`);
+  await context.until("the request is removed", recoveryMs, () => !leases.stored?.record.moveTo);
+}
+
+/** One cell of the table: the copied Lease, the copied volumes, and the moment. */
+async function startCopy(
+  context: ScenarioContext,
+  original: Original,
+  green: readonly Machine[],
+  leases: LeaseServer,
+): Promise<void> {
+  const { random: all, trace, scheduler } = context.environment;
+  const { leaseMs } = context.profile;
+  const random = all.stream("copy");
+  const [lease, copyLease] = random.pick(Object.entries(leaseCopies));
+  const [moment, happen] = random.pick(Object.entries(moments));
+  const volumes = random.pick(["None", ...volumeCopies] as const);
+  const hasApi = random.chance(0.7);
+  trace.line("world", `the copy: ${JSON.stringify({ lease, volumes, moment, hasApi })}`);
+  const stored = original.cluster.leases.stored;
+  const record = stored && copyLease(stored.record);
+  if (record !== undefined) leases.create(record);
+  for (const [index, machine] of green.entries()) {
+    if (volumes !== "None") machine.copyVolume(original.blue[index]!, volumes);
+    if (!hasApi) machine.apiRoute.state = "refused";
+    scheduler.after(3 * leaseMs, () => (machine.apiRoute.state = "open"));
+    scheduler.after(random.float() * leaseMs, () => machine.start());
+  }
+  await context.until("the moment", random.float() * leaseMs, () => green.some(isClaiming), true);
+  happen(original);
+}
+
+function end(cluster: Cluster, machine: Machine, how: "Stopped" | "Killed"): void {
+  cluster.retired.add(machine);
+  if (how === "Stopped") machine.stopGracefully();
+  else machine.crash();
+}
+
+export function isClaiming({ member }: Machine): boolean {
+  const role = member?.roles.state.role;
+  return role === "Promoting" || role === "Primary";
+}
+
+function saysHowToMove({ member }: Machine): boolean {
+  const { ineligibleReason, lastError = "", canTakeOver } = member?.status ?? {};
+  return ineligibleReason === "LedElsewhere" && lastError.endsWith("move-to=green") && !canTakeOver;
 }
 
 /** A clock that is far off may lead to one unnecessary failover. */
-function setClocks(nowMs: number, { machines }: Cluster): void {
+export function setClocks(nowMs: number, { machines }: Cluster): void {
   for (const { clock } of machines) clock.stepWall(epochMs + nowMs - clock.wallMs());
 }

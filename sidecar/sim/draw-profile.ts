@@ -1,3 +1,4 @@
+import { withClone } from "./clone-scenario.ts";
 import { withApiOutage } from "./api-outage-scenario.ts";
 import { noFaults, type NetworkFaults } from "./environment/network.ts";
 import type { SeededRandom } from "./environment/seeded-random.ts";
@@ -31,6 +32,7 @@ export function profileOf(
     return withApiOutage(plain, random.stream("API fault").pick(apiFaults));
   if (scenario === "Suspension") return withSuspensions(plain);
   if (scenario === "ControlPlanes") return withControlPlanes(plain);
+  if (scenario === "Clone") return withClone(plain, random.stream("clone"));
   if (scenario === "Cluster" && random.stream("broken member").chance(0.02))
     return withBrokenMember(plain);
   return random.stream("damage").chance(0.08) ? withDamage(plain) : plain;
@@ -47,7 +49,8 @@ function randomScenario(random: SeededRandom): Scenario {
   if (random.stream("API outage family").chance(0.03)) return "ApiOutage";
   if (random.stream("hanging family").chance(0.02)) return "Hanging";
   if (random.stream("successor family").chance(0.12)) return "Successor";
-  return random.stream("undo family").chance(0.03) ? "Undo" : "Cluster";
+  if (random.stream("undo family").chance(0.03)) return "Undo";
+  return random.stream("clone family").chance(0.02) ? "Clone" : "Cluster";
 }
 
 /**

@@ -120,6 +120,7 @@ export const scenarios = [
   "Suspension",
   "Loss",
   "ControlPlanes",
+  "Clone",
   "Hanging",
   "Damage",
   "Rejoin",

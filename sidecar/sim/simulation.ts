@@ -5,6 +5,7 @@ import { runUndoScenario } from "./undo-scenario.ts";
 import { withDamageCell, runDamageScenario } from "./damage-scenario.ts";
 import { cells } from "./damage-table.ts";
 import { Cluster, type Environment } from "./cluster/cluster.ts";
+import { runCloneScenario } from "./clone-scenario.ts";
 import { runControlPlanesScenario } from "./control-planes-scenario.ts";
 import { runLossScenario } from "./loss-scenario.ts";
 import { runHangingScenario } from "./hanging-scenario.ts";
@@ -146,6 +147,7 @@ class SimulationRun implements ScenarioContext {
     if (scenario === "Retention") return await runRetentionScenario(this);
     if (scenario === "Suspension") return await runSuspensionScenario(this);
     if (scenario === "ControlPlanes") return await runControlPlanesScenario(this);
+    if (scenario === "Clone") return await runCloneScenario(this);
     if (scenario === "Damage") return await runDamageScenario(this);
     if (scenario === "Rejoin") return await runRejoinScenario(this);
     if (scenario === "Undo") return await runUndoScenario(this);

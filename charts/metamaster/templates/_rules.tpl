@@ -42,6 +42,10 @@
 - apiGroups: [""]
   resources: ["pods/status"]
   verbs: ["patch"]
+# The operator only grants this to the members, which tell a copy from the original by the UID of their namespace.
+- apiGroups: [""]
+  resources: ["namespaces"]
+  verbs: ["get"]
 # Only for dry runs: no pod or volume is deleted if its successor would be refused.
 - apiGroups: [""]
   resources: ["pods", "persistentvolumeclaims"]

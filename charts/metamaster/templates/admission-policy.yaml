@@ -90,6 +90,7 @@ spec:
         variables.written != 'Role' || object.rules == null || object.rules.all(rule,
         (size(rule.?resourceNames.orValue([])) > 0 && (
         (rule.resources == ['leases'] && rule.resourceNames == [variables.cluster]) ||
+        (rule.resources == ['namespaces'] && rule.verbs == ['get']) ||
         (rule.resourceNames.all(name, name.startsWith(variables.cluster + '-')) && (
         rule.resources == ['pods/status'] ||
         (rule.resources == ['pods'] && rule.verbs.all(verb, verb in ['get', 'watch', 'delete'])))))))

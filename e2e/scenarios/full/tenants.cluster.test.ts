@@ -52,6 +52,10 @@ async function untilReason(name: string, type: string, reason: string): Promise<
 scenario("resources with credentials and the same or a nested prefix disturb nothing", async () => {
   const [before, epoch] = [await meta.pods(), await epochOfMeta()];
   await whileServing(meta, "overlapping prefixes", async () => {
+    // As in a restore of the whole namespace.
+    const { metadata, ...lease } = await cluster.api.get("lease", "meta");
+    const { name, labels, annotations } = metadata as Record<string, unknown>;
+    await createInOther({ ...lease, metadata: { name, labels, annotations } });
     await createCluster("meta");
     await untilReason("meta", "PrimaryElected", "LedElsewhere");
     await createCluster("renamed");
@@ -82,6 +86,8 @@ scenario("a cluster moves to another namespace with its data", async () => {
   const put = await fetch(`http://${address}:8080/kv/moved`, { method: "PUT", body: "row" });
   expect(put.status).toBe(200);
   await meta.delete();
+  const message = await untilReason("meta", "PrimaryElected", "LedElsewhere");
+  await cluster.kubectl((/run: kubectl (.*)$/.exec(message)?.[1] ?? "").split(" "));
   await untilReason("meta", "PrimaryElected", "Elected");
   const { status } = (await cluster.api.get("pod", "meta-0", "other")) as {
     status: { podIP: string };

@@ -279,13 +279,18 @@ test("the data volume is not mounted twice, and the API server rejects another v
   expect(mounts([other!])).toEqual([other, data]);
 });
 
-test("the members' permissions are limited to the Lease and the pods of their cluster", () => {
+test("the members' permissions are limited to their own Lease, pods and namespace", () => {
   const { rules } = find("Role");
   expect(rules?.[0]?.resourceNames).toEqual(["meta"]);
   const resourceNames = expect.arrayContaining(["meta-0", "meta-9"]);
   expect(rules?.slice(1)).toMatchObject([
     { resources: ["pods"], verbs: ["get", "watch", "delete"], resourceNames },
     { resources: ["pods/status"], verbs: ["patch"], resourceNames },
+    {
+      resources: ["namespaces"],
+      verbs: ["get"],
+      resourceNames: [find("Role").metadata?.namespace],
+    },
   ]);
 });
 

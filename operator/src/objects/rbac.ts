@@ -50,6 +50,12 @@ export function role(cluster: MetaMasterCluster): Manifest<V1Role> {
         resourceNames: pods,
       },
       { apiGroups: [""], resources: ["pods/status"], verbs: ["patch"], resourceNames: pods },
+      {
+        apiGroups: [""],
+        resources: ["namespaces"],
+        verbs: ["get"],
+        resourceNames: [namespaceOf(cluster)],
+      },
     ],
   };
 }

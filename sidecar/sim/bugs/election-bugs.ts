@@ -4,6 +4,8 @@ import { withControlPlanes } from "../draw-profile.ts";
 import type { Profile } from "../profile.ts";
 import { ForeignPrimary } from "../../src/election/foreign-primary.ts";
 import { LeaseClient } from "../../src/election/lease-client.ts";
+import { DuplicateIdentityDetector } from "../../src/member/failures/duplicate-identity.ts";
+import { StateStore } from "../../src/replica/disk/local-state.ts";
 import { withApiOutage } from "../api-outage-scenario.ts";
 import type { FaultWeights } from "../cluster/fault-kinds.ts";
 
@@ -75,6 +77,39 @@ export function ignoreForeignPrimary(): PlantedBug {
     scenario: "ControlPlanes",
     adjust: withControlPlanes,
     install: () => patchedGetter(ForeignPrimary.prototype, "waitUntilMs", () => -Infinity),
+  };
+}
+
+/** A member believes a copy of the Lease, because it ignores the primary's namespace. */
+export function believeCopiedLease(): PlantedBug {
+  return {
+    scenario: "ControlPlanes",
+    adjust: withControlPlanes,
+    install: () => patched(ForeignPrimary.prototype, "located", () => () => undefined),
+  };
+}
+
+/** A clone of the primary's volume claims at once, like the primary after a restart. */
+export function takeCloneForRestart(): PlantedBug {
+  return {
+    scenario: "Clone",
+    install: () => patched(StateStore.prototype, "mayBeClone", () => async () => false),
+  };
+}
+
+/** A clone takes the new entries of its original for late puts of an earlier run. */
+export function trustRunsOfClone(): PlantedBug {
+  return {
+    scenario: "Clone",
+    install: () =>
+      patched(
+        DuplicateIdentityDetector.prototype,
+        "observe",
+        (real) =>
+          function observe(this: DuplicateIdentityDetector, entry) {
+            real.call(this, { ...entry, header: { ...entry.header, wallTimeMs: 0 } });
+          },
+      ),
   };
 }
 

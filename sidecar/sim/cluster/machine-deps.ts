@@ -37,6 +37,8 @@ export interface MachineDeps<Machine> {
   readonly profile: Profile;
   readonly store: ObjectStore;
   readonly leases: LeaseServer;
+  /** The name of its member, if that is not the machine's. */
+  readonly member?: string;
   /** Whether this run of a sidecar has ended and its machine runs no master. */
   readonly hasEnded: (run: Holder) => boolean;
   readonly logChecker: LogChecker;

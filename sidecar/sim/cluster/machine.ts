@@ -26,6 +26,7 @@ import type { ObjectStore } from "../environment/object-store.ts";
 import { layoutOf } from "./machine-layout.ts";
 import { runMasterAlone, type ExistingData } from "./existing-data.ts";
 import type { MachineDeps } from "./machine-deps.ts";
+import type { Sidecar, VolumeCopy } from "./machine-parts.ts";
 import { failingToOpen } from "./broken-member.ts";
 import { DiskDamage, differsFromLog, losesRowsAtOpen } from "./disk-damage.ts";
 import { dataDirectory } from "../profile.ts";
@@ -34,14 +35,6 @@ import { SimulatedBucket } from "../environment/sim-bucket.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 
 import { Violation } from "../checks/violation.ts";
-
-interface Sidecar {
-  readonly process: SimulatedProcess;
-  readonly master: ModelMaster;
-  readonly stop: AbortController;
-  readonly nonce: string;
-  simulated: SimulatedMember | undefined;
-}
 
 /**
  * After a thaw the watchdog and the master wake in any order. For this long a master may still run.
@@ -165,6 +158,17 @@ export class Machine {
     this.existingData = from.existingData;
     this.#ownTail = true;
     this.#deps.rowChecker.addExistingRows(this.name, from.existingData?.rows ?? []);
+  }
+
+  /** Gets the data directory of a running member. */
+  copyVolume(from: Machine, how: VolumeCopy): void {
+    if (how === "Files") this.disk.copyFrom(from.disk, dataDirectory);
+    else this.disk.cloneFrom(from.disk);
+    this.disk.syncAll();
+    this.#boots = from.#boots + (how === "BlocksOnSameMachine" ? 0 : 1000);
+    this.#ownTail = from.#ownTail;
+    // The copy of a primary's disk falls behind the log of its own epoch.
+    this.wasDamaged = true;
   }
 
   /** Number of sidecar starts. */
@@ -345,6 +349,7 @@ export class Machine {
     const { bootstrapFrom } = this.#deps;
     const simulated = new SimulatedMember({
       name: this.name,
+      member: this.#deps.member ?? this.name,
       nonce,
       bootId: `boot-${this.#boots}`,
       isLocked: (path) =>

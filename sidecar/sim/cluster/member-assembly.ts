@@ -33,6 +33,7 @@ import type { SeededRandom } from "../environment/seeded-random.ts";
 
 export interface AssemblyDeps {
   readonly name: string;
+  readonly member: string;
   readonly nonce: string;
   readonly bootId: string;
   readonly isLocked: (path: string) => boolean;
@@ -88,7 +89,7 @@ export class SimulatedMember {
     const system = { fs, clock, random, compression: inlineCompression };
     this.#deps = deps;
     this.#system = system;
-    const config = simulatedConfig(deps);
+    const config = simulatedConfig({ ...deps, name: deps.member });
     const open = async (url: string | undefined): Promise<Bucket> => {
       if (url !== undefined && bootstrapFrom !== undefined) return bootstrapFrom.openBucket();
       const bucket = deps.openBucket();

@@ -241,6 +241,34 @@ export class Disk {
     }
   }
 
+  /** Like a volume from a snapshot: it has the same inodes and times, but is another device. */
+  cloneFrom(other: Disk): void {
+    const files = new Map<FileNode, FileNode>();
+    const cloneFile = (from: FileNode): FileNode => {
+      const file = files.get(from) ?? new FileNode(from.inode, from.permissions, 0n);
+      if (!files.has(from)) this.append(file, from.data.view());
+      files.set(from, file);
+      file.modifiedNs = from.modifiedNs;
+      file.links += 1;
+      return file;
+    };
+    const cloneEntries = (from: DirectoryNode, to: DirectoryNode): DirectoryNode => {
+      for (const [name, node] of from.entries) {
+        const { inode, permissions, modifiedNs } = node;
+        const clone =
+          node.kind === "file"
+            ? cloneFile(node)
+            : cloneEntries(node, new DirectoryNode(inode, permissions, modifiedNs));
+        to.entries.set(name, clone);
+        to.durable.set(name, clone);
+      }
+      return to;
+    };
+    cloneEntries(other.#root, this.#root);
+    this.#inodes = other.#inodes;
+    this.syncAll();
+  }
+
   /**
    * Calls `onChange` on every change directly in `path`. Returns undefined if there is no such
    * directory.

@@ -1,5 +1,10 @@
 import { MetaMasterError } from "../../src/base/errors.ts";
-import type { LeaseRecord, LeaseStore, StoredLease } from "../../src/kube/lease-store.ts";
+import type {
+  LeaseLocation,
+  LeaseRecord,
+  LeaseStore,
+  StoredLease,
+} from "../../src/kube/lease-store.ts";
 import { callOver, type NetworkEnd } from "./network.ts";
 
 /** The Kubernetes Lease that all members share. Updates need the current resource version. */
@@ -8,6 +13,11 @@ export class LeaseServer {
   #version = 0;
   /** Number of changes of the holder. */
   transfers = 0;
+  readonly location: LeaseLocation;
+
+  constructor(namespace = { name: "production", uid: "blue" }) {
+    this.location = { name: "sim", namespace };
+  }
 
   get stored(): StoredLease | undefined {
     return this.#stored;
@@ -53,6 +63,13 @@ export class SimulatedLeases implements LeaseStore {
   constructor(server: LeaseServer, end: NetworkEnd) {
     this.#server = server;
     this.#end = end;
+  }
+
+  /** Takes no time on an open route: it is asked once, and a delay would change every seed. */
+  async locate(signal: AbortSignal): Promise<LeaseLocation> {
+    const { location } = this.#server;
+    if (this.#end.route.state === "open") return location;
+    return await this.#call("read the namespace", signal, () => location);
   }
 
   read(signal: AbortSignal): Promise<StoredLease | undefined> {

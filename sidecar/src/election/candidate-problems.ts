@@ -1,6 +1,12 @@
-import { messageOf, MetaMasterError } from "../base/errors.ts";
+import { messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { isForeignHolder } from "./lease-record.ts";
+
+export function leaseUnreachable(cause: unknown): MetaMasterError {
+  const message = `It can't read or take the Lease: ${messageOf(cause)}`;
+  const hint = cause instanceof MetaMasterError ? cause.hint : undefined;
+  return new MetaMasterError("LeaseUnreachable", message, { cause, hint });
+}
 
 /** Logs once what keeps a candidate from the Lease, and keeps it for the status. */
 export class CandidateProblems {
@@ -8,7 +14,7 @@ export class CandidateProblems {
   #error: unknown;
   #unreachable: MetaMasterError | undefined;
   #foreignHolder: MetaMasterError | undefined;
-  #isLedElsewhere = false;
+  #ledElsewhere: string | undefined;
 
   constructor(logger: Logger) {
     this.#logger = logger;
@@ -24,11 +30,7 @@ export class CandidateProblems {
   }
 
   failed(error: unknown): void {
-    if (this.#error !== undefined) {
-      const message = `It can't read or take the Lease: ${messageOf(error)}`;
-      const hint = error instanceof MetaMasterError ? error.hint : undefined;
-      this.#unreachable = new MetaMasterError("LeaseUnreachable", message, { cause: error, hint });
-    }
+    if (this.#error !== undefined) this.#unreachable = leaseUnreachable(error);
     const level = this.#error === undefined ? "warn" : "debug";
     this.#logger[level](
       { err: error },
@@ -60,9 +62,10 @@ export class CandidateProblems {
   }
 
   ledElsewhere(reason: Error | undefined): void {
-    if (this.#isLedElsewhere === (reason !== undefined)) return;
-    this.#isLedElsewhere = reason !== undefined;
-    if (reason !== undefined) this.#logger.warn({ err: reason }, reason.message);
-    else this.#logger.info({}, "No other Kubernetes cluster leads this cluster any more");
+    const text = reason && messageWithHint(reason);
+    if (this.#ledElsewhere === text) return;
+    this.#ledElsewhere = text;
+    if (text !== undefined) this.#logger.warn({ err: reason }, text);
+    else this.#logger.info({}, "The cluster is no longer led from elsewhere");
   }
 }

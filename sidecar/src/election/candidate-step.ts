@@ -66,6 +66,8 @@ export interface Now {
   readonly ms: number;
   /** Until then the cluster is left to a primary that was elected elsewhere. */
   readonly foreignUntilMs: number;
+  /** That primary is in another namespace, so a disk with its epoch is a clone. */
+  readonly isInOtherNamespace?: boolean;
   /** The Lease that this run has won; see held-lease.ts. */
   readonly held:
     | {
@@ -245,8 +247,8 @@ export function logPollDelayMs(state: CandidateState, nowMs: number): number {
 }
 
 /** The last epoch is that of an earlier run in this data directory. */
-export function followsItself({ log }: CandidateState): boolean {
-  return log.last.kind === "OwnEpoch";
+export function followsItself({ log }: CandidateState, now: Now): boolean {
+  return log.last.kind === "OwnEpoch" && now.isInOtherNamespace !== true;
 }
 
 function to(state: CandidateState, ...actions: readonly CandidateAction[]): Step {
@@ -366,7 +368,7 @@ function logConfig({ config: { member, leaseMs }, jitter }: CandidateState): Log
 }
 
 function waitUntilMs(state: CandidateState, now: Now): number {
-  return followsItself(state) ? -Infinity : now.foreignUntilMs;
+  return followsItself(state, now) ? -Infinity : now.foreignUntilMs;
 }
 
 /** A member that may not claim, or can't read the log, must not take the Lease from others. */

@@ -1,4 +1,4 @@
-import type { ReadEntry, WriterId } from "../formats/entry.ts";
+import type { EntryHeader, Namespace, ReadEntry } from "../formats/entry.ts";
 import type { LogWriter } from "../log/log-types.ts";
 import type { Grant } from "./deadlines.ts";
 import type { Notify } from "../base/concurrency/notify.ts";
@@ -26,11 +26,15 @@ export interface StandbyStart {
   readonly slot: number;
   /** The entry in that slot, if it still exists. */
   readonly last: ReadEntry | undefined;
+  /** The last claim. Only if `last` is missing, because it also names the primary. */
+  readonly claim?: ReadEntry | undefined;
   /**
    * The last claim came from an earlier run in this data directory, which has ended. So there is no
    * primary to wait for.
    */
   readonly ownEpoch: boolean;
+  /** With `ownEpoch`: that run may have used the original of this disk, and may still be alive. */
+  readonly mayBeClone?: boolean | undefined;
   /** Monotonic ms. */
   readonly atMs: number;
 }
@@ -42,6 +46,10 @@ export interface StandbyStart {
  * what it makes durable. All times are monotonic milliseconds of this process.
  */
 export interface Election {
+  /** Finds out `namespace`. Call it before `startStandby`. Does not take long and never rejects. */
+  locate(signal: AbortSignal): Promise<void>;
+  /** Of the Lease, for the claim. It is known whenever there is a candidacy. */
+  readonly namespace: Namespace | undefined;
   /** Forgets all earlier observations. */
   startStandby(start: StandbyStart): void;
   /**
@@ -60,8 +68,8 @@ export interface Election {
   readonly isCutOff: boolean;
   /** This standby has won the Lease from a primary that continues by the log. */
   readonly wantsHandover: boolean;
-  /** False: this run does not belong to the members that take part in this election. */
-  isElectedHere(writer: WriterId): boolean;
+  /** False: its writer is not one of the members that take part in this election. */
+  isElectedHere(header: EntryHeader): boolean;
   /** Notified when `candidacy` may have changed without a new observation. */
   readonly changed: Notify;
   /** A standby has read this entry; entries come in order. `atMs`: after the read. */

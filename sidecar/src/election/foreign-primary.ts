@@ -1,6 +1,6 @@
 import { MetaMasterError } from "../base/errors.ts";
-import type { ReadEntry, WriterId } from "../formats/entry.ts";
-import type { StoredLease } from "../kube/lease-store.ts";
+import type { EntryHeader, Namespace, ReadEntry, WriterId } from "../formats/entry.ts";
+import { MOVE_TO, type LeaseLocation, type StoredLease } from "../kube/lease-store.ts";
 import { parseHolder } from "./lease-record.ts";
 
 /**
@@ -18,6 +18,7 @@ interface LastWriter {
   readonly hasReleased: boolean;
   /** Its `election.type`. */
   readonly election: string;
+  readonly namespace: Namespace | undefined;
   /** The longer one of its lease and ours. */
   readonly leaseMs: number;
   /** When this member read the first entry of this writer. */
@@ -27,14 +28,15 @@ interface LastWriter {
 }
 
 /**
- * Notices a primary that was elected elsewhere. Two Kubernetes clusters may use the same prefix, by
- * mistake or during a move, and neither sees the other's Lease. Both would replace the other's
- * healthy primary as soon as their own Lease is free. The same holds for members with different
- * types of election: a primary with a Lease writes too few heartbeats for the log's.
+ * Notices a primary that was elected elsewhere, so that our Lease says nothing about it. All times
+ * are monotonic ms.
  *
- * Every entry names the run that wrote it, and our Lease names the runs that it has elected. So no
- * request is needed, and the takeover from a primary of this Kubernetes cluster is not delayed. All
- * times are monotonic ms.
+ * The cluster belongs to the namespace that the log's last entry names. In any other one the
+ * members are a copy, and they claim only at a person's request (docs/decisions/0050). Neither a
+ * release nor silence is enough: the original may be restarting, or without its bucket.
+ *
+ * After that request they wait until the primary has stopped or is silent. They also do that for a
+ * primary with another type of election, and for one that our Lease has never named.
  */
 export class ForeignPrimary {
   readonly #leaseMs: number;
@@ -44,14 +46,21 @@ export class ForeignPrimary {
   /** When the last successful read of the Lease was sent. */
   #leaseReadMs = -Infinity;
   #last: LastWriter | undefined;
+  #location: LeaseLocation | undefined;
+  #moveTo: string | undefined;
 
   constructor(leaseMs: number, election: "Log" | "Lease") {
     this.#leaseMs = leaseMs;
     this.#election = election;
   }
 
+  located(location: LeaseLocation): void {
+    this.#location = location;
+  }
+
   leaseRead(stored: StoredLease | undefined, sentMs: number): void {
     this.#leaseReadMs = Math.max(this.#leaseReadMs, sentMs);
+    this.#moveTo = stored?.record.moveTo;
     if (stored === undefined) return;
     const { holder, heldBy } = stored.record;
     for (const nonce of [parseHolder(holder)?.nonce, ...heldBy])
@@ -67,31 +76,40 @@ export class ForeignPrimary {
     const election = settings?.election ?? this.#election;
     const leaseMs = Math.max(this.#leaseMs, settings?.leaseMs ?? 0);
     const hasReleased = kind === "release";
-    this.#last = { writer, epoch, hasReleased, election, leaseMs, sinceMs, aliveMs };
+    const namespace = settings?.namespace;
+    this.#last = { writer, epoch, hasReleased, election, namespace, leaseMs, sinceMs, aliveMs };
   }
 
-  isElectedHere({ nonce }: WriterId): boolean {
-    return this.#electedHere.has(nonce);
+  isElectedHere({ writer, settings }: EntryHeader): boolean {
+    return this.#isElectedHere(writer, settings?.namespace);
+  }
+
+  /** False until this member knows its own namespace. It takes no Lease before. */
+  get isInOtherNamespace(): boolean {
+    return this.#isOther(this.#last?.namespace);
   }
 
   /** No member here may claim before. In the past if the last writer was elected here. */
   get waitUntilMs(): number {
     if (this.#last === undefined) return -Infinity;
-    const { writer, election, aliveMs, hasReleased, leaseMs } = this.#last;
-    if (this.#election === "Log" ? election === "Log" : this.isElectedHere(writer))
+    const { writer, election, namespace, aliveMs, hasReleased, leaseMs } = this.#last;
+    if (this.#isOther(namespace) && !this.#isMoveRequested) return Infinity;
+    if (this.#election === "Log" ? election === "Log" : this.#isElectedHere(writer, namespace))
       return -Infinity;
     return aliveMs + (hasReleased ? releasedLeases : silentLeases) * leaseMs;
   }
 
   /**
-   * Undefined also after a release, and until our Lease was read: a run takes it before it writes
-   * its first entry.
+   * Within one namespace it is also undefined after a release, and until our Lease was read: a run
+   * takes it before it writes its first entry.
    */
   reason(nowMs: number): MetaMasterError | undefined {
     if (this.#last === undefined || nowMs >= this.waitUntilMs) return undefined;
     const { writer, epoch, sinceMs, hasReleased, election, leaseMs } = this.#last;
-    if (hasReleased) return undefined;
     const seconds = Math.round((silentLeases * leaseMs) / 1000);
+    if (this.#location !== undefined && this.isInOtherNamespace)
+      return copyError(this.#last, this.#location, this.#isMoveRequested ? seconds : undefined);
+    if (hasReleased) return undefined;
     if (election !== this.#election) {
       return new MetaMasterError(
         "ElectionDiffers",
@@ -105,11 +123,48 @@ export class ForeignPrimary {
     if (this.#leaseReadMs < sinceMs) return undefined;
     return new MetaMasterError(
       "LedElsewhere",
-      `The cluster is led from another Kubernetes cluster, by ${writer.member} in epoch ${epoch}.`,
+      `The cluster is led by ${writer.member} in epoch ${epoch}, which this Lease has not elected.`,
       {
-        hint: `Give this cluster another prefix, or stop the other one to move here. If the other one is lost, this one takes over ${seconds} s after its last entry.`,
+        hint: `The Lease may have been deleted or restored. If that primary is lost, a member here takes over ${seconds} s after its last entry.`,
         details: { member: writer.member, epoch },
       },
     );
   }
+
+  /** A copy of the request names another namespace. */
+  get #isMoveRequested(): boolean {
+    return this.#moveTo === this.#location?.namespace.uid;
+  }
+
+  #isOther(namespace: Namespace | undefined): boolean {
+    const own = this.#location?.namespace;
+    return own !== undefined && namespace !== undefined && namespace.uid !== own.uid;
+  }
+
+  /** A copied Lease names the runs of its original. */
+  #isElectedHere({ nonce }: WriterId, namespace: Namespace | undefined): boolean {
+    return !this.#isOther(namespace) && this.#electedHere.has(nonce);
+  }
+}
+
+/** `silentSeconds`: undefined unless a move is requested. */
+function copyError(
+  { writer: { member }, epoch, hasReleased, namespace: other }: LastWriter,
+  { name, namespace }: LeaseLocation,
+  silentSeconds: number | undefined,
+): MetaMasterError {
+  const where =
+    other?.name === namespace.name
+      ? `another namespace ${other.name}, an earlier one or one in another Kubernetes cluster`
+      : `the namespace ${other?.name}`;
+  const state = hasReleased ? "has stopped" : "is the last primary";
+  const hint =
+    silentSeconds === undefined
+      ? `For a trial, use a new prefix with \`bootstrap.from\`. To move the cluster here, or if the original is gone, run: kubectl annotate lease ${name} -n ${namespace.name} --overwrite ${MOVE_TO}=${namespace.uid}`
+      : `A move to here is requested, so stop the members there. If they are lost, a member here takes over ${silentSeconds} s after their last entry.`;
+  return new MetaMasterError(
+    "LedElsewhere",
+    `This is a copy. The cluster belongs to ${where}, where ${member} of epoch ${epoch} ${state}.`,
+    { hint, details: { member, epoch } },
+  );
 }

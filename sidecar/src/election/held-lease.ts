@@ -32,6 +32,7 @@ export class HeldLease {
   #lost: MetaMasterError | undefined;
   /** What is in the Lease while it is lost. */
   #other: LeaseObservation | undefined;
+  #hasClaimed = false;
   lastError: unknown;
 
   /** `sentMs`: before the request that won the Lease. `onChange`: called after each renewal. */
@@ -77,6 +78,11 @@ export class HeldLease {
       this.#renewal = undefined;
       this.#onChange();
     });
+  }
+
+  /** The cluster is here now. A request to move it would take it back after the next move. */
+  claimed(): void {
+    this.#hasClaimed = true;
   }
 
   /** Stops renewing. A renewal in flight may still take effect. */
@@ -189,10 +195,11 @@ export class HeldLease {
 
   async #write(record: StoredLease["record"], signal: AbortSignal): Promise<StoredLease> {
     const from = this.#stored;
+    const written = this.#hasClaimed ? { ...record, moveTo: undefined } : record;
     // The stored Lease is unknown until there is an answer.
     this.#isUncertain = true;
     try {
-      const stored = await this.#client.write("writing the Lease", from, record, signal);
+      const stored = await this.#client.write("writing the Lease", from, written, signal);
       this.#isUncertain = false;
       return stored;
     } catch (error) {

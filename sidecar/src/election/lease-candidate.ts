@@ -25,7 +25,7 @@ import type { Candidacy, StandbyStart } from "./election.ts";
 import type { ForeignPrimary } from "./foreign-primary.ts";
 import { HeldLease } from "./held-lease.ts";
 import type { LeaseClient } from "./lease-client.ts";
-import { holderText, takenBy, type Holder } from "./lease-record.ts";
+import { holderText, takenBy, unheld, type Holder } from "./lease-record.ts";
 
 /** Checks that allow to take a Lease before it has expired. An error counts as false. */
 export interface HolderCheck {
@@ -77,7 +77,7 @@ export class LeaseCandidate {
       // A wrong clock leads to one unnecessary failover, or to a longer wait.
       const ageMs = deps.client.clock.wallMs() - start.last.header.wallTimeMs;
       deps.foreignPrimary.observed(start.last, start.atMs, ageMs);
-    }
+    } else if (start.claim !== undefined) deps.foreignPrimary.observed(start.claim, start.atMs);
     this.#running = this.#run();
   }
 
@@ -115,7 +115,7 @@ export class LeaseCandidate {
   }
 
   get #ledElsewhere(): Error | undefined {
-    if (followsItself(this.#state)) return undefined;
+    if (followsItself(this.#state, this.#now())) return undefined;
     return this.#deps.foreignPrimary.reason(this.#now().ms);
   }
 
@@ -155,7 +155,8 @@ export class LeaseCandidate {
   #now(): Now {
     const { client, foreignPrimary } = this.#deps;
     const ms = client.clock.monotonicMs();
-    return { ms, foreignUntilMs: foreignPrimary.waitUntilMs, held: this.#hold };
+    const { waitUntilMs: foreignUntilMs, isInOtherNamespace } = foreignPrimary;
+    return { ms, foreignUntilMs, isInOtherNamespace, held: this.#hold };
   }
 
   /** Never rejects. */
@@ -235,13 +236,27 @@ export class LeaseCandidate {
 
   async #read(afterConflict: boolean): Promise<CandidateRequest | undefined> {
     const { client, foreignPrimary } = this.#deps;
+    const { signal } = this.#scope;
+    foreignPrimary.located(client.location ?? (await client.locate(signal)));
     const sentMs = client.clock.monotonicMs();
-    const stored = await client.read(this.#scope.signal);
+    const stored = await client.read(signal);
+    if (stored === undefined && foreignPrimary.isInOtherNamespace) await this.#createUnheld();
     foreignPrimary.leaseRead(stored, sentMs);
     this.#problems.heldBy(stored?.record.holder ?? "");
     this.#problems.ledElsewhere(this.#ledElsewhere);
     const writtenMs = stored === undefined ? undefined : client.sentMs(stored.record.renewTime);
     return this.#step({ kind: "LeaseRead", stored, sentMs, writtenMs, afterConflict });
+  }
+
+  /** A person needs a Lease to request a move. */
+  async #createUnheld(): Promise<void> {
+    const { client } = this.#deps;
+    const record = unheld(client.attempt().stamp);
+    try {
+      await client.write("creating the Lease", undefined, record, this.#scope.signal);
+    } catch (error) {
+      if (!isKind(error, "conflict")) throw error;
+    }
   }
 
   async #take(from: StoredLease | undefined): Promise<CandidateRequest | undefined> {

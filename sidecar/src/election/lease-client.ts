@@ -1,6 +1,6 @@
 import type { Clock } from "../base/clock.ts";
 import type { Logger } from "../base/logger.ts";
-import type { LeaseRecord, LeaseStore, StoredLease } from "../kube/lease-store.ts";
+import type { LeaseLocation, LeaseRecord, LeaseStore, StoredLease } from "../kube/lease-store.ts";
 import { callTimeoutMs } from "./lease-times.ts";
 import { uniqueTime, type Holder } from "./lease-record.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
@@ -28,6 +28,7 @@ export class LeaseClient {
   readonly leaseMs: number;
   #writeCount = 0;
   #writes: LeaseWrite[] = [];
+  #location: LeaseLocation | undefined;
 
   constructor(
     self: Holder,
@@ -54,6 +55,18 @@ export class LeaseClient {
   /** When the write with this timestamp was sent, if this run sent it. */
   sentMs(stamp: string): number | undefined {
     return this.#writes.find((attempt) => attempt.stamp === stamp)?.sentMs;
+  }
+
+  /** Undefined until `locate` has succeeded. */
+  get location(): LeaseLocation | undefined {
+    return this.#location;
+  }
+
+  /** Asks only once, because a pod doesn't outlive its namespace. */
+  async locate(signal: AbortSignal): Promise<LeaseLocation> {
+    return (this.#location ??= await this.call("reading the namespace", signal, (inner) =>
+      this.#store.locate(inner),
+    ));
   }
 
   read(signal: AbortSignal): Promise<StoredLease | undefined> {

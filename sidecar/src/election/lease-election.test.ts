@@ -39,6 +39,7 @@ class LeaseWorld extends SimulatedElections {
     const refuse = (): Promise<never> | undefined =>
       this.refusal && Promise.reject(this.refusal.error);
     const store: LeaseStore = {
+      locate: (signal) => real.locate(signal),
       read: (signal) => (this.refusal?.isReadable ? undefined : refuse()) ?? real.read(signal),
       create: (...given) => refuse() ?? real.create(...given),
       update: (...given) => refuse() ?? real.update(...given),

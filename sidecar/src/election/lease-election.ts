@@ -2,7 +2,7 @@ import type { Clock } from "../base/clock.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Random } from "../base/random.ts";
-import type { ReadEntry, WriterId } from "../formats/entry.ts";
+import type { EntryHeader, Namespace, ReadEntry } from "../formats/entry.ts";
 import type { LeaseStore } from "../kube/lease-store.ts";
 import { Notify } from "../base/concurrency/notify.ts";
 import type {
@@ -12,6 +12,7 @@ import type {
   LeadershipTerm,
   StandbyStart,
 } from "./election.ts";
+import { leaseUnreachable } from "./candidate-problems.ts";
 import { ForeignPrimary } from "./foreign-primary.ts";
 import { LeaseCandidate, type HolderCheck } from "./lease-candidate.ts";
 import type { HeldLease } from "./held-lease.ts";
@@ -45,6 +46,7 @@ export class LeaseElection implements Election {
   #hold: HeldLease | undefined;
   #leadership: Leadership | undefined;
   #releasing: Promise<boolean> | undefined;
+  #locateError: unknown;
 
   constructor(config: CandidateConfig, deps: LeaseElectionDeps) {
     this.#config = config;
@@ -77,11 +79,27 @@ export class LeaseElection implements Election {
   }
 
   get ineligibleReason(): Error | undefined {
-    return this.#candidate?.ineligibleReason;
+    const reason = this.#candidate?.ineligibleReason;
+    if (reason !== undefined || this.namespace !== undefined) return reason;
+    // It may be a copy, so it must not offer itself to the primary.
+    return this.#locateError === undefined ? undefined : leaseUnreachable(this.#locateError);
   }
 
-  isElectedHere(writer: WriterId): boolean {
-    return this.#foreignPrimary.isElectedHere(writer);
+  get namespace(): Namespace | undefined {
+    return this.#client.location?.namespace;
+  }
+
+  async locate(signal: AbortSignal): Promise<void> {
+    try {
+      this.#foreignPrimary.located(await this.#client.locate(signal));
+    } catch (error) {
+      // The candidate tries again, and logs the error.
+      this.#locateError = error;
+    }
+  }
+
+  isElectedHere(header: EntryHeader): boolean {
+    return this.#foreignPrimary.isElectedHere(header);
   }
 
   startStandby(start: StandbyStart): void {
@@ -145,6 +163,7 @@ export class LeaseElection implements Election {
       hold?.close();
       return { reason: "LeaseLost" };
     }
+    hold.claimed();
     this.#hold = hold;
     this.#releasing = undefined;
     this.#leadership = new Leadership(

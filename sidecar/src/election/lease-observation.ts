@@ -91,6 +91,8 @@ export function mayTakeLease(
   // Another member has the reservation, or the poll is older than the release.
   if (!log.mayClaim && (log.last === "Release" || stored === undefined)) return never;
   const holder = stored?.record.holder ?? "";
+  // This disk may be a clone, and a person may have cleared the Lease of the original.
+  if (holder === "" && log.last === "OwnEpoch" && !log.mayClaim) return never;
   if (holder === "") return { may: true, reason: reasonOf(log.last) };
   const of = parseHolder(holder);
   if (of?.uid === config.self.uid) {

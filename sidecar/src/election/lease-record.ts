@@ -48,6 +48,7 @@ export function takenBy(
     renewTime: stamp,
     transitions: before === undefined ? 0 : before.record.transitions + 1,
     heldBy: historyOf(self, before?.record),
+    moveTo: before?.record.moveTo,
   };
 }
 
@@ -63,6 +64,12 @@ export function renewed(record: LeaseRecord, durationMs: number, stamp: string):
 
 /** The shortest duration that the API accepts. Kubernetes' own client releases with it too. */
 const releasedMs = 1000;
+
+/** A Lease that no member has held yet. */
+export function unheld(stamp: string): LeaseRecord {
+  const times = { durationMs: releasedMs, acquireTime: stamp, renewTime: stamp };
+  return { holder: "", ...times, transitions: 0, heldBy: [] };
+}
 
 export function released(record: LeaseRecord, stamp: string): LeaseRecord {
   return { ...record, holder: "", durationMs: releasedMs, renewTime: stamp };

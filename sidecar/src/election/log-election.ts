@@ -42,6 +42,7 @@ export class LogElection implements Election {
   readonly isWithoutLease = false;
   readonly isCutOff = false;
   readonly wantsHandover = false;
+  readonly namespace = undefined;
   readonly #foreignPrimary: ForeignPrimary;
   #observation: LogObservation;
   #leadership: Leadership | undefined;
@@ -65,6 +66,10 @@ export class LogElection implements Election {
 
   isElectedHere(): boolean {
     return true;
+  }
+
+  async locate(): Promise<void> {
+    // All members that can read the log take part.
   }
 
   startStandby(start: StandbyStart): void {

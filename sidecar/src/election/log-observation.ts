@@ -1,4 +1,5 @@
 import type { ReadEntry } from "../formats/entry.ts";
+import { stopAfterMs } from "./deadlines.ts";
 import type { Candidacy, StandbyStart } from "./election.ts";
 
 /**
@@ -28,8 +29,11 @@ export type LastSeen =
   | { readonly kind: "NoHistory" }
   /** An entry of a primary that may be alive. */
   | { readonly kind: "Alive" }
-  /** The last claim came from an earlier run in this data directory. */
-  | { readonly kind: "OwnEpoch" }
+  /**
+   * The last claim came from an earlier run in this data directory. `mayBeClone`: or from the
+   * original of this disk, which shows itself with its next entry.
+   */
+  | { readonly kind: "OwnEpoch"; readonly mayBeClone: boolean }
   /**
    * The primary has stopped its master. `to`: the successor, with `boundMs` to claim first; empty:
    * any standby. `own`: this member wrote it.
@@ -77,7 +81,8 @@ export function startObservation(start: StandbyStart, member: string): LogObserv
   if (start.slot < 0) return { ...base, last: { kind: "NoHistory" } };
   const seen = start.last === undefined ? base : observeEntry(base, start.last, start.atMs, member);
   const reserved = seen.last.kind === "Release" && seen.last.to !== "" && seen.last.to !== member;
-  return start.ownEpoch && !reserved ? { ...seen, last: { kind: "OwnEpoch" } } : seen;
+  const mayBeClone = start.mayBeClone === true && seen.last.kind === "Alive";
+  return start.ownEpoch && !reserved ? { ...seen, last: { kind: "OwnEpoch", mayBeClone } } : seen;
 }
 
 export function observeEntry(
@@ -90,7 +95,8 @@ export function observeEntry(
   const announced = entry.operations.find((operation) => operation.type === "handover");
   const often = announced === undefined ? atMs : atMs + announced.untilMs;
   // Later entries in this epoch come from the same dead run.
-  const stillOwn = observation.last.kind === "OwnEpoch" && kind !== "claim" && kind !== "release";
+  const wasOwn = observation.last.kind === "OwnEpoch" && !observation.last.mayBeClone;
+  const stillOwn = wasOwn && kind !== "claim" && kind !== "release";
   const last: LastSeen = stillOwn
     ? observation.last
     : kind === "release"
@@ -125,16 +131,17 @@ export function observeEnd(observation: LogObservation, sentMs: number): LogObse
 /** How long the end of the log must have been unchanged. */
 function requiredMs(observation: LogObservation, config: LogObservationConfig): number {
   const small = config.jitter * Math.min(jitterMsMax, config.leaseMs * jitterOfLease);
+  const leaseMs = Math.max(config.leaseMs, observation.lastLeaseMs);
   switch (observation.last.kind) {
     case "NoHistory":
       return small;
     case "OwnEpoch":
-      return 0;
+      // An original stops after so long without an entry. The standbys wait longer, so the writes
+      // on this disk still go first.
+      return observation.last.mayBeClone ? stopAfterMs(leaseMs) : 0;
     case "Alive":
       // The primary's master runs until the end of its own lease.
-      return (
-        Math.max(config.leaseMs, observation.lastLeaseMs) * (1 + config.jitter * jitterOfLease)
-      );
+      return leaseMs * (1 + config.jitter * jitterOfLease);
     case "Release":
       break;
   }

@@ -4,6 +4,7 @@ import type {
   AcceptedLoss,
   EntryHeader,
   EntryKind,
+  Namespace,
   PrimarySettings,
   SequenceRange,
   Successor,
@@ -37,7 +38,7 @@ export function encodeHeader(header: EntryHeader): Uint8Array {
   const { version, cluster, slot, epoch, kind, previous, writer, wallTimeMs, more, sequences } =
     header;
   const { by, settings, successor, acceptedLoss: loss } = header;
-  const { peer } = settings ?? {};
+  const { peer, namespace } = settings ?? {};
   const { tails } = successor ?? {};
   const ordered = {
     version,
@@ -56,6 +57,7 @@ export function encodeHeader(header: EntryHeader): Uint8Array {
       leaseMs: settings.leaseMs,
       durability: settings.durability,
       peer: peer && { address: peer.address, fingerprint: peer.fingerprint },
+      namespace: namespace && { name: namespace.name, uid: namespace.uid },
     },
     successor: successor && {
       member: successor.member,
@@ -131,13 +133,20 @@ function parseWriter(value: unknown, where: string, fail: Fail): WriterId {
   return { member: fields.text("member", isName), nonce: fields.text("nonce", isId) };
 }
 
+function parseNamespace(value: unknown, fail: Fail): Namespace {
+  const fields = new Fields(value, ["name", "uid"], "header.settings.namespace", fail);
+  return { name: fields.text("name", isName), uid: fields.text("uid", isName) };
+}
+
 function parseSettings(value: unknown, fail: Fail): PrimarySettings {
-  const names = ["election", "leaseMs", "durability", "peer?"];
+  const names = ["election", "leaseMs", "durability", "peer?", "namespace?"];
   const fields = new Fields(value, names, "header.settings", fail);
+  const namespace = fields.raw("namespace");
   const settings = {
     election: fields.text("election", isName),
     leaseMs: fields.count("leaseMs"),
     durability: fields.text("durability", isName),
+    ...(namespace === undefined ? {} : { namespace: parseNamespace(namespace, fail) }),
   };
   if (fields.raw("peer") === undefined) return settings;
   const peer = new Fields(

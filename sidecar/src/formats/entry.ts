@@ -25,6 +25,13 @@ export interface WriterId {
   readonly nonce: string;
 }
 
+/** A namespace of Kubernetes. */
+export interface Namespace {
+  readonly name: string;
+  /** The API server assigns it, so no copy of the namespace has the same one. */
+  readonly uid: string;
+}
+
 /** The settings of a primary that the other members must know (docs/decisions/0027). */
 export interface PrimarySettings {
   /** `election.type`. */
@@ -33,6 +40,8 @@ export interface PrimarySettings {
   readonly durability: string;
   /** Where standbys offer themselves as its successor. Undefined: it names none. */
   readonly peer?: PeerEndpoint | undefined;
+  /** Of the Lease that has elected it (docs/decisions/0050). */
+  readonly namespace?: Namespace | undefined;
 }
 
 /** The standby that may release this epoch once the primary is silent (docs/decisions/0047). */

@@ -1,7 +1,8 @@
 import { hasCode, MetaMasterError } from "../base/errors.ts";
 import type { KubeClient, KubeObject } from "./kube-client.ts";
 import { field, isObject } from "./json.ts";
-import type { LeaseRecord, LeaseStore, StoredLease } from "./lease-store.ts";
+import { MOVE_TO } from "./lease-store.ts";
+import type { LeaseLocation, LeaseRecord, LeaseStore, StoredLease } from "./lease-store.ts";
 import type { KubeResource } from "./kube-resource.ts";
 
 const textMax = 1024;
@@ -26,6 +27,15 @@ export class KubeLeaseStore implements LeaseStore {
       name,
     };
     this.#labels = labels;
+  }
+
+  async locate(signal: AbortSignal): Promise<LeaseLocation> {
+    const { namespace, name } = this.#resource;
+    const resource = { group: "", version: "v1", resource: "namespaces", name: namespace };
+    const uid = field(await this.#client.get(resource, signal), "metadata", "uid");
+    if (typeof uid !== "string" || uid === "")
+      throw new MetaMasterError("KubeAnswerInvalid", `The namespace ${namespace} has no UID.`);
+    return { name, namespace: { name: namespace, uid } };
   }
 
   async read(signal: AbortSignal): Promise<StoredLease | undefined> {
@@ -63,7 +73,7 @@ export function encodeLease(object: KubeObject, record: LeaseRecord): KubeObject
     ...object,
     apiVersion: "coordination.k8s.io/v1",
     kind: "Lease",
-    metadata: withHistory(kept, record),
+    metadata: withAnnotations(kept, record),
     spec: {
       ...(isObject(before) ? before : {}),
       holderIdentity: record.holder,
@@ -75,13 +85,15 @@ export function encodeLease(object: KubeObject, record: LeaseRecord): KubeObject
   };
 }
 
-function withHistory(metadata: KubeObject, { heldBy }: LeaseRecord): KubeObject {
-  if (heldBy.length === 0) return metadata;
-  const { annotations } = metadata;
-  return {
-    ...metadata,
-    annotations: { ...(isObject(annotations) ? annotations : {}), [HELD_BY]: heldBy.join(",") },
+function withAnnotations(metadata: KubeObject, { heldBy, moveTo }: LeaseRecord): KubeObject {
+  const { annotations: before, ...rest } = metadata;
+  const { [MOVE_TO]: _, ...others } = isObject(before) ? before : {};
+  const annotations = {
+    ...others,
+    ...(heldBy.length === 0 ? {} : { [HELD_BY]: heldBy.join(",") }),
+    ...(moveTo === undefined ? {} : { [MOVE_TO]: moveTo }),
   };
+  return Object.keys(annotations).length === 0 ? rest : { ...rest, annotations };
 }
 
 /** Throws `KubeAnswerInvalid` if the object is not a valid Lease. */
@@ -92,6 +104,7 @@ export function decodeLease(object: KubeObject): StoredLease {
   const spec = field(object, "spec") ?? {};
   if (!isObject(spec)) throw invalidLease("has no spec");
   const seconds = count(spec["leaseDurationSeconds"], "leaseDurationSeconds");
+  const moveTo = field(object, "metadata", "annotations", MOVE_TO);
   return {
     resourceVersion,
     object,
@@ -102,6 +115,7 @@ export function decodeLease(object: KubeObject): StoredLease {
       renewTime: text(spec["renewTime"], "renewTime"),
       transitions: count(spec["leaseTransitions"], "leaseTransitions"),
       heldBy: names(field(object, "metadata", "annotations", HELD_BY)),
+      ...(typeof moveTo === "string" ? { moveTo } : {}),
     },
   };
 }

@@ -1,3 +1,6 @@
+/** A person sets it on the Lease to move the cluster into the Lease's namespace. */
+export const MOVE_TO = "metamaster.io/move-to";
+
 /** The fields of a Lease that the election uses. */
 export interface LeaseRecord {
   /** "" if there is no holder. */
@@ -10,6 +13,13 @@ export interface LeaseRecord {
   readonly transitions: number;
   /** The last holders, newest first, by the nonces of their log entries. */
   readonly heldBy: readonly string[];
+  /** The annotation `MOVE_TO`: the UID of a namespace. */
+  readonly moveTo?: string | undefined;
+}
+
+export interface LeaseLocation {
+  readonly name: string;
+  readonly namespace: { readonly name: string; readonly uid: string };
 }
 
 export interface StoredLease {
@@ -26,6 +36,8 @@ export interface StoredLease {
  * taken effect, or may still do so.
  */
 export interface LeaseStore {
+  /** Where the Lease is, also while it doesn't exist. */
+  locate(signal: AbortSignal): Promise<LeaseLocation>;
   /** Undefined if there is no Lease. */
   read(signal: AbortSignal): Promise<StoredLease | undefined>;
   create(record: LeaseRecord, signal: AbortSignal): Promise<StoredLease>;

@@ -24,13 +24,14 @@ export interface ClaimConfig {
  * same bytes, and its lease counts from the first time that they were sent.
  */
 export function makeClaim(
-  { cluster, writer, settings }: ClaimConfig,
+  { cluster, writer, settings: own }: ClaimConfig,
   deps: LogWriterDeps,
   config: PutConfig = putDefaults,
 ): Claim {
   let last: Attempt | undefined;
-  return async (end, epoch, signal, { acceptedLoss, onError } = {}) => {
+  return async (end, epoch, signal, { acceptedLoss, namespace, onError } = {}) => {
     signal.throwIfAborted();
+    const settings = own && namespace ? { ...own, namespace } : own;
     const { clock, compression, deletionCheck } = deps;
     await deletionCheck?.beforeClaim(signal);
     if (last?.end.slot !== end.slot || last.end.chain !== end.chain || last.epoch !== epoch) {

@@ -3,6 +3,7 @@ import type {
   Digest,
   EntryHeader,
   EntryKind,
+  Namespace,
   Operation,
   Position,
   ReadEntry,
@@ -160,6 +161,8 @@ export type Claim = (
   signal: AbortSignal,
   options?: {
     readonly acceptedLoss?: AcceptedLoss | undefined;
+    /** For `settings`. A member may connect to the bucket before it knows its namespace. */
+    readonly namespace?: Namespace | undefined;
     readonly onError?: (error: Error) => void;
   },
 ) => Promise<

@@ -50,6 +50,7 @@ function leaseElection(machine: Machine, server: LeaseServer): LeaseElection {
       random: new SeededRandom(1, "lease"),
       logger: silent,
       store: {
+        locate: async () => server.location,
         read: async () => server.stored,
         create: async (record) => server.create(record),
         update: async (from, record) => server.update(from, record),

@@ -11,6 +11,8 @@ import type { Reconciled } from "../replica/reconcile/reconciled.ts";
  */
 export interface LogTracker {
   readonly reconciled: Reconciled["state"];
+  /** See `Reconciled`. */
+  readonly mayBeClone?: boolean;
   /** The last entry that was read. A claim would follow it. */
   readonly end: Position;
   readonly epoch: number;
@@ -87,6 +89,7 @@ export type PrepareAhead = (
  */
 export class AheadTracker implements LogTracker {
   readonly reconciled: "Ahead" | "Adoptable";
+  readonly mayBeClone: boolean;
   readonly generation = undefined;
   readonly #reader: LogReader;
   readonly #image: ImageState;
@@ -103,7 +106,9 @@ export class AheadTracker implements LogTracker {
     image: ImageState,
     reader: LogReader,
     prepareForOpen: PrepareAhead,
+    mayBeClone = false,
   ) {
+    this.mayBeClone = mayBeClone;
     this.reconciled = reconciled;
     this.#reader = reader;
     this.#image = image;

@@ -307,7 +307,7 @@ export class Member {
     }
     return {
       ...this.#shared,
-      identity: new DuplicateIdentityDetector({ member, nonce }, earlier),
+      identity: new DuplicateIdentityDetector({ member, nonce }, earlier, clock.wallMs()),
       switchovers: this.#switchovers,
       stop,
       forceStop: this.#forceStop.signal,

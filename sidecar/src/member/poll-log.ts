@@ -29,7 +29,7 @@ export async function pollLog(
   }
   await answerHandover(context, tracker, entries);
   if (entries.length === 0) {
-    identity.arm();
+    identity.arm(tracker.end.slot);
     election.observedEnd(sentMs);
   }
   status.lastError = undefined;
@@ -37,9 +37,9 @@ export async function pollLog(
   return entries;
 }
 
-/** Members of two Kubernetes clusters may have the same names. */
+/** The members of a copy in another namespace have the same names. */
 export function observeIdentity({ identity, deps }: MemberContext, entry: ReadEntry): void {
-  if (deps.election.isElectedHere(entry.header.writer)) identity.observe(entry);
+  if (deps.election.isElectedHere(entry.header)) identity.observe(entry);
 }
 
 /** This is normal after a switchover. With the slot in the reason, only a loop repeats it. */

@@ -12,6 +12,7 @@ interface Unconfirmed {
 /** The primary's end of the connection to a standby. All times are monotonic ms. */
 export class ConnectedStandby {
   readonly hello: Hello;
+  readonly connectedMs: number;
   readonly #connection: PeerConnection;
   readonly #clock: Clock;
   /** When the pings without an answer were sent. */
@@ -24,6 +25,7 @@ export class ConnectedStandby {
 
   constructor(hello: Hello, connection: PeerConnection, clock: Clock) {
     this.hello = hello;
+    this.connectedMs = clock.monotonicMs();
     this.#connection = connection;
     this.#clock = clock;
   }

@@ -51,6 +51,23 @@ export class StandbyPool {
     return [...this.#standbys].filter((each) => each.closedReason === undefined && !each.hasLeft);
   }
 
+  /**
+   * A name that two processes use. The connection of an ended run may still be open, but it answers
+   * no ping that is sent after the next run has connected.
+   */
+  get duplicateName(): string | undefined {
+    const { standbys } = this;
+    return standbys.find((one) =>
+      standbys.some(
+        (other) =>
+          one.hello.member === other.hello.member &&
+          one.hello.nonce !== other.hello.nonce &&
+          one.grantedMs > other.connectedMs &&
+          other.grantedMs > one.connectedMs,
+      ),
+    )?.hello.member;
+  }
+
   /** For how long an answer of this standby is known to be missing, in milliseconds. */
   overdueMs(standby: ConnectedStandby): number {
     return this.#readUntilMs - standby.unansweredSinceMs;

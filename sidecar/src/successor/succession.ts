@@ -92,6 +92,13 @@ export class Succession {
     };
   }
 
+  /** Standbys write nothing into the log, so only their connections show this. */
+  get duplicateError(): string | undefined {
+    const name = this.#pool.duplicateName;
+    if (name === undefined) return undefined;
+    return `Two standbys run under the name ${name}, and one may have a clone of the other's disk. Stop one, or give it a name of its own.`;
+  }
+
   /** Until `signal` aborts or the log takes no more entries. Never rejects. */
   async run(signal: AbortSignal): Promise<void> {
     const pinging = this.#pool.run(signal);

@@ -73,9 +73,9 @@ export const memberErrorCodes = {
   LedElsewhere: {
     kind: "conflict",
     meaning:
-      "The prefix in the bucket is in use by another Kubernetes cluster, or by another `MetaMasterCluster`, whose primary is alive.",
+      "The cluster in the bucket belongs to another namespace or Kubernetes cluster, or this Lease has not elected its primary.",
     remedy:
-      "Give this cluster a prefix of its own. To move the cluster here, stop the other one: a standby takes over two leases later.",
+      "For a trial, use a new prefix with `bootstrap.from`. To move the cluster here, run the command in the status, and stop the members there.",
   },
   MasterNotHeld: {
     kind: "transient",

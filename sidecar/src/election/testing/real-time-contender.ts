@@ -2,7 +2,12 @@ import type { Clock, Timer } from "../../base/clock.ts";
 import { afterSleep } from "../../base/testing/test-clock.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
-import type { LeaseRecord, LeaseStore, StoredLease } from "../../kube/lease-store.ts";
+import type {
+  LeaseLocation,
+  LeaseRecord,
+  LeaseStore,
+  StoredLease,
+} from "../../kube/lease-store.ts";
 import type { Election } from "../election.ts";
 import { LogContender } from "./contender.ts";
 import type { Contender, ElectionWorld } from "./election-contract.ts";
@@ -65,6 +70,10 @@ class GatedLeases implements LeaseStore {
   constructor(store: LeaseStore, gate: Gate) {
     this.#store = store;
     this.#gate = gate;
+  }
+
+  locate(signal: AbortSignal): Promise<LeaseLocation> {
+    return this.#gated(() => this.#store.locate(signal));
   }
 
   read(signal: AbortSignal): Promise<StoredLease | undefined> {

@@ -34,7 +34,7 @@ const cases: readonly (readonly [string, readonly Write[], readonly Write[], boo
     false,
   ],
   [
-    "entries of an earlier run in this directory",
+    "entries that an earlier run in this directory wrote before this one started",
     [],
     [
       ["me", "before"],
@@ -77,9 +77,9 @@ const cases: readonly (readonly [string, readonly Write[], readonly Write[], boo
 test.each(cases)(
   "detects another process under this name: %s",
   (_name, before, after, expected) => {
-    const detector = new DuplicateIdentityDetector(self, ["before"]);
+    const detector = new DuplicateIdentityDetector(self, ["before"], Infinity);
     for (const entry of entriesOf(before).entries) detector.observe(entry);
-    detector.arm();
+    detector.arm(-1);
     const observe = (): void => {
       for (const entry of entriesOf(after).entries) detector.observe(entry);
     };

@@ -262,6 +262,8 @@ describe("a halt", () => {
     await pair();
     b.crash();
     const election: Election = {
+      locate: async () => {},
+      namespace: undefined,
       startStandby: () => {},
       endStandby: async () => {},
       released: () => {},
@@ -293,7 +295,7 @@ describe("a halt", () => {
       canTakeOver: false,
       ineligibleReason: "LedElsewhere",
       lastError: expect.stringContaining(
-        "This member can't become primary: Another one leads. Give",
+        "This member can't become primary: Another one leads. For a trial",
       ),
     });
   });
@@ -311,16 +313,18 @@ describe("a halt", () => {
     expect(c.role).not.toBe("Halted");
   });
 
-  test("does not follow from entries of an earlier run in the same directory", async () => {
+  test("follows from the second new entry of a run that this directory lists: it is a clone", async () => {
     await pair();
     b.crash();
     b.start();
     await world.until(() => b.role === "Standby");
     await world.pass(500);
     world.log.write("claim", { member: "b", nonce: "b#1" }, 2);
-    world.log.write("heartbeat", { member: "b", nonce: "b#1" }, 2);
-    await world.pass(2000);
+    await world.pass(500);
     expect(b.role).not.toBe("Halted");
+    world.log.write("heartbeat", { member: "b", nonce: "b#1" }, 2);
+    await world.until(() => b.role === "Halted");
+    expect(b.member.status.halt?.message).toMatch(/This data directory is a clone/);
   });
 });
 

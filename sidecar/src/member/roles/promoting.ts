@@ -159,7 +159,7 @@ async function tryClaim(
     // them, and to one that had not. A claim behind or in the gap would make a second primary.
     if ((await findEnd(context, tracker, signal)) === "trimmed")
       return { next: afterTrim(tracker) };
-    const options = { acceptedLoss, onError };
+    const options = { acceptedLoss, namespace: deps.election.namespace, onError };
     const result = await context.replication.claim(tracker.end, tracker.epoch + 1, signal, options);
     status.lastError = undefined;
     timer.claimTried();

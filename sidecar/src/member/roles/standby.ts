@@ -129,8 +129,9 @@ async function startElection(
   handovers: ReadEntry[],
 ): Promise<void> {
   const { deps, identity, memory, stop } = context;
+  await deps.election.locate(stop);
   let last = (await readToEnd(context, tracker)).at(-1);
-  identity.arm();
+  identity.arm(tracker.end.slot);
   while (
     !tracker.stale &&
     !(await context.replication.conformance.within(CONFORMANCE_POLL_MS, stop))
@@ -141,21 +142,30 @@ async function startElection(
   }
   if (tracker.stale) return;
   const { slot } = tracker.end;
-  if (last === undefined && slot >= 0) {
-    const entry = await readUnlessDamaged(context.replication.reader, slot, stop);
-    if (entry !== "damaged") last = entry;
-  }
-  // Now this member can take over. The last entry may be a handover that came while it was syncing.
-  await answerHandover(context, tracker, last === undefined ? handovers : [...handovers, last]);
-  handovers.length = 0;
+  last ??= await readIntact(context, slot);
+  const claim = last ? undefined : await readIntact(context, tracker.image.claims.at(-1) ?? -1);
   if (last !== undefined) noteEntry(context, last);
   if (last !== undefined) compareSettings(context, last);
   deps.election.startStandby({
     slot,
     last,
+    claim,
     ownEpoch: isOwnEpoch(tracker.reconciled, memory.steppedDown),
+    mayBeClone: tracker.mayBeClone,
     atMs: deps.clock.monotonicMs(),
   });
+  // Only now the election knows whether this member may take over from that primary. The last entry
+  // may be a handover that came while it was syncing.
+  await answerHandover(context, tracker, last === undefined ? handovers : [...handovers, last]);
+  handovers.length = 0;
+}
+
+async function readIntact(
+  { replication, stop }: MemberContext,
+  slot: number,
+): Promise<ReadEntry | undefined> {
+  const entry = slot < 0 ? undefined : await readUnlessDamaged(replication.reader, slot, stop);
+  return entry === "damaged" ? undefined : entry;
 }
 
 /** Returns only the last batch: a long log would not fit into memory. */

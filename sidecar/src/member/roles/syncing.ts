@@ -104,8 +104,10 @@ async function prepare(
       break;
   }
   const { state, image } = reconciled;
+  const mayBeClone = state === "Ahead" && reconciled.mayBeClone;
+  const { reader, prepareAhead } = replication;
   return {
-    tracker: new AheadTracker(state, image, replication.reader, replication.prepareAhead),
+    tracker: new AheadTracker(state, image, reader, prepareAhead, mayBeClone),
     how: state.toLowerCase(),
   };
 }

@@ -70,6 +70,7 @@ export function statusOf(shown: Shown): MemberStatus {
       writeError(shown) ??
       outsideError(shown) ??
       electionError(shown) ??
+      term?.succession?.duplicateError ??
       // A primary that serves has overcome it, for now.
       (role === "Primary" ? undefined : memory.failures.lastError),
     failovers: status.failovers,

@@ -56,6 +56,8 @@ export interface LocalState {
   readonly shippedThroughMs?: number;
   /** Only for a `primary`: the inode of `.metamaster`. A copy of the directory has another one. */
   readonly inode?: string;
+  /** Only for a `primary`: the device that it ran on. */
+  readonly device?: string;
 }
 
 /** The identities of a state that are valid for another image: those of the same tables. */
@@ -108,8 +110,10 @@ export class StateStore {
   /** Atomic: after a crash the file has the old or the new content. */
   async write(state: LocalState): Promise<void> {
     if (!this.#pathSynced) await this.#syncPath();
-    const inode = state.role === "primary" ? await this.#inode() : undefined;
-    const bytes = await encodeState(inode === undefined ? state : { ...state, inode });
+    const now = state.role === "primary" ? await this.#place() : undefined;
+    // A clone that only saves the state of its original must stay recognizable.
+    const place = now && { inode: now.inode, device: state.device ?? now.device };
+    const bytes = await encodeState({ ...state, ...place });
     // It holds the content of small extra files.
     await this.#fs.writeFileAtomic(this.#folders.state, bytes, PRIVATE_FILE);
   }
@@ -120,11 +124,20 @@ export class StateStore {
    */
   async isCopy(state: LocalState, run: Pick<LocalState, "member" | "bootId">): Promise<boolean> {
     if (state.member !== run.member && state.bootId !== run.bootId) return true;
-    return state.inode !== (await this.#inode());
+    return state.inode !== (await this.#place())?.inode;
   }
 
-  async #inode(): Promise<string | undefined> {
-    return (await this.#fs.stat(this.#folders.root))?.inode.toString();
+  /** False only if the primary ran in this very directory, whose lock proves that it has ended. */
+  async mayBeClone(state: LocalState, run: Pick<LocalState, "bootId">): Promise<boolean> {
+    const now = await this.#place();
+    return (
+      state.bootId !== run.bootId || state.inode !== now?.inode || state.device !== now?.device
+    );
+  }
+
+  async #place(): Promise<{ readonly inode: string; readonly device: string } | undefined> {
+    const stat = await this.#fs.stat(this.#folders.root);
+    return stat && { inode: stat.inode.toString(), device: stat.device.toString() };
   }
 
   /** Makes the path to the state durable. A power failure could remove the directory otherwise. */
@@ -217,6 +230,7 @@ export async function decodeState(bytes: Uint8Array, path: string): Promise<Loca
     image: await imageFromJson(raw["image"], fail),
     identities: await identitiesOf(raw["identities"], fail),
     ...(isDigits(raw["inode"]) ? { inode: raw["inode"] } : {}),
+    ...(isDigits(raw["device"]) ? { device: raw["device"] } : {}),
     ...(typeof shipped === "number"
       ? { shippedThroughMs: shipped === ALL_SHIPPED.shippedThroughMs ? Infinity : shipped }
       : {}),

@@ -204,8 +204,9 @@ export class Reconciler {
     const found = await this.#findDamage(state, image, signal);
     const [first] = found;
     if (first === undefined && replica.damage.error === undefined) {
+      const mayBeClone = await this.#deps.store.mayBeClone(state, this.#deps.run);
       await this.#recordRun(state);
-      return { reconciled: { state: "Ahead", image }, identities: new Map() };
+      return { reconciled: { state: "Ahead", image, mayBeClone }, identities: new Map() };
     }
 
     if (first !== undefined) replica.damage.report(first, ...found.slice(1));

@@ -20,9 +20,10 @@ export type Reconciled =
   /**
    * This member was the last primary, and its disk has writes that are not in the log. `image` is
    * the end of the log. After a new claim the member can ship these writes. If another member
-   * claims first, reconcile again.
+   * claims first, reconcile again. `mayBeClone`: a reboot looks like a clone of the volume on
+   * another machine, whose original may still be the primary.
    */
-  | { readonly state: "Ahead"; readonly image: ImageState };
+  | { readonly state: "Ahead"; readonly image: ImageState; readonly mayBeClone?: boolean };
 
 export interface QuarantineReport {
   readonly directory: string;
