@@ -19,7 +19,7 @@ function start(name: string, role: "Primary" | "Standby"): Promise<MemberProcess
     "wal: { maxDelay: 10s }",
     `backup: { bucket: { url: "file://${cluster.root}/backups" } }`,
   ];
-  return cluster.start(name, role, { lease: "6s", more: more.join("\n") });
+  return cluster.start(name, role, { more: more.join("\n") });
 }
 
 async function untilSuccessor(
@@ -35,16 +35,20 @@ function entries(): number {
   return files.filter((file) => /log\/\d+$/.test(file)).length;
 }
 
-/** Freezes the primary with an acknowledged row that the log lacks. A heartbeat would log it. */
-async function freezeWithRow(primary: MemberProcess, url: string): Promise<string> {
+/**
+ * Freezes both owners with an acknowledged row that the log lacks. A heartbeat would log it, and so
+ * would a successor that outlives the lease.
+ */
+async function freezeWithRow(owners: readonly MemberProcess[], url: string): Promise<string> {
   for (let attempt = 0; ; attempt++) {
     const [row, before] = [`only-in-tails-${attempt}`, entries()];
     await put(url, row, "1");
-    primary.signal("SIGSTOP");
-    const stat = (): string => readFileSync(`/proc/${primary.pid}/stat`, "utf8");
-    await until("the primary is frozen", () => stat().includes(") T "));
+    for (const owner of owners) owner.signal("SIGSTOP");
+    await until("both are frozen", () =>
+      owners.every(({ pid }) => readFileSync(`/proc/${pid}/stat`, "utf8").includes(") T ")),
+    );
     if (entries() === before) return row;
-    primary.signal("SIGCONT");
+    for (const owner of owners) owner.signal("SIGCONT");
   }
 }
 
@@ -63,7 +67,7 @@ test("a standby accepts the loss of both tails, and a tail that returns goes to 
     err: expect.stringMatching(/alpha is alive[^]*ReleaseRefused/),
   });
 
-  const row = await freezeWithRow(alpha, url);
+  const row = await freezeWithRow([alpha, beta], url);
   await beta.end();
   await alpha.end();
   await untilSuccessor(gamma, ({ waitsFor }) => waitsFor !== undefined);

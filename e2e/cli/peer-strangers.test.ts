@@ -14,7 +14,7 @@ import { MemberProcess } from "./member-process.ts";
 // All misbehaviors at once at `peer.address` (docs/decisions/0028). With METAMASTER_ALL_TESTS each
 // flood lasts longer, has a short detection time, and prints what it has cost.
 
-jest.setTimeout(300_000);
+jest.setTimeout(120_000);
 
 const FLOOD_MS = ALL_TESTS ? 20_000 : 0;
 const OWN_FILES_MAX = 100;
@@ -89,8 +89,7 @@ test("a standby becomes the successor while strangers flood the primary", async 
     standby.startKeyValueMaster();
     // It connects only after that, and starts slowly next to a flood.
     await standby.untilLogs("passed its conformance check");
-    // The flood may push out a standby that stalls before its knock. It then backs off.
-    await primary.untilLogs("The successor is b", { timeoutMs: 200_000 });
+    await primary.untilLogs("The successor is b");
   });
   const [status, log] = await Promise.all([primary.cli("status"), primary.cli("log", "list")]);
   expect(status.out).toMatch(/^successor +b, whose disk also makes writes durable$/m);

@@ -98,22 +98,30 @@ async function screenshot(page: Page, name: string): Promise<void> {
   await page.screenshot({ path: join(SCREENSHOTS, `${name}.png`), fullPage: true });
 }
 
-/** Clicks the longest red bar. The chart moves each second, so one script finds and clicks it. */
-async function clickSpike(page: Page): Promise<void> {
-  const isSpike = await page.evaluate<boolean>(`{
+/** Where the chart has the longest red bar, or -1. */
+function findSpike(page: Page): Promise<number> {
+  return page.evaluate<number>(`{
     const canvas = document.querySelector("canvas");
-    const { data, width } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
+    // A copy, because Chromium warns of a second read of the same canvas.
+    const copy = new OffscreenCanvas(canvas.width, canvas.height).getContext("2d");
+    copy.drawImage(canvas, 0, 0);
+    const { data, width } = copy.getImageData(0, 0, canvas.width, canvas.height);
     const red = new Array(width).fill(0);
     for (let at = 0; at < data.length; at += 4) if (data[at] > 2 * data[at + 2]) red[(at / 4) % width]++;
     const longest = Math.max(...red);
-    const { x, y } = canvas.getBoundingClientRect();
-    const at = { clientX: x + (red.indexOf(longest) + 2) / devicePixelRatio, clientY: y + 150 };
-    const target = document.elementFromPoint(at.clientX, at.clientY);
-    for (const type of ["mousemove", "mousedown", "mouseup", "click"])
-      target.dispatchEvent(new MouseEvent(type, { ...at, bubbles: true }));
-    longest >= canvas.height / 5;
+    longest < canvas.height / 5 ? -1 : (red.indexOf(longest) + 2) / devicePixelRatio;
   }`);
-  expect(isSpike).toBe(true);
+}
+
+/** The chart moves each second. A click counts only if the bar has stayed in its place. */
+async function clickSpike(page: Page): Promise<void> {
+  await until("the mouse has hit the bar", async () => {
+    const x = await findSpike(page);
+    expect(x).toBeGreaterThan(0);
+    const box = await page.locator("canvas").boundingBox();
+    await page.mouse.click((box?.x ?? 0) + x, (box?.y ?? 0) + 150);
+    return (await findSpike(page)) === x;
+  });
 }
 
 function startUi(member: MemberProcess, others: readonly MemberProcess[]): UiProcess {

@@ -90,15 +90,19 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
 
   environment.trace.line("world", "blue ends");
   for (const machine of blue) end(cluster, machine, random.pick(["Stopped", "Killed"]));
-  await context.until("green takes over", recoveryMs, () => leads(green));
+  // Only blue has the tails that the log may name. Green must wait for them, and say so.
+  const waits = (): boolean => green.every(({ member }) => member?.status.successor?.waitsFor);
+  await context.until("green takes over", recoveryMs, () => leads(green) || waits());
+  const hasTakenOver = leads(green);
 
   environment.trace.line("world", "blue comes back");
   cluster.quiet = false;
   cluster.retired.clear();
   for (const machine of blue) machine.start();
   await context.recover(cluster);
-  if (!leads(green))
+  if (hasTakenOver && !leads(green))
     throw new Violation("HealthyPrimaryStays", `blue replaced green's: ${cluster.describe()}`);
+  if (!hasTakenOver) return;
   await context.until("the request is removed", recoveryMs, () => !leases.stored?.record.moveTo);
 }
 

@@ -14,10 +14,6 @@ import { type Profile, dataDirectory } from "./profile.ts";
 const CHECK_MS = 100;
 /** A primary knows this long after its last change that an extra file is shipped. */
 const SETTLED_MS = 3000;
-/** The same if its rounds were so close together that only the next idle one is late enough. */
-const SETTLED_IDLE_MS = 6500;
-/** Until the log has all pieces of an idle master. */
-const LOGGED_MS = 1500;
 
 /** The profile for a cell: no faults but the one, and a master that has such a file. */
 export function withDamageCell(profile: Profile, cell: Cell, random: SeededRandom): Profile {
@@ -104,7 +100,7 @@ class DamageRun {
       );
       cluster.quiet = true;
       await this.#until("the master is idle", () => primary.master?.settled === true);
-      await this.#wait(this.#context.profile.ship.maxDelayMs < 200 ? SETTLED_IDLE_MS : SETTLED_MS);
+      await this.#wait(SETTLED_MS);
       if (!isSilent(fault)) await this.#stop(victim);
       damage();
     } else await this.#until("there is such a file", damage);
@@ -158,10 +154,8 @@ class DamageRun {
         return this.#cluster.addMachine();
       case "Restore":
         if (this.#cell.place === "Bucket") await this.#bucketIsWhole();
-        if (this.#context.profile.successor?.waitFor === "Standby") {
-          this.#cluster.quiet = true;
-          await this.#wait(LOGGED_MS);
-        }
+        // The loss of both tails may cost the rows that only they have.
+        await this.#untilLogged();
         for (const machine of machines) machine.wipe();
         for (const machine of machines) faults.restart(machine);
     }
@@ -188,6 +182,15 @@ class DamageRun {
     this.#cluster.retired.add(machine);
     machine.stopGracefully();
     await this.#until(`${machine.name} has stopped`, () => !machine.running);
+  }
+
+  async #untilLogged(): Promise<void> {
+    if (this.#context.profile.successor?.waitFor !== "Standby") return;
+    const { logChecker, tailChecker } = this.#cluster;
+    this.#cluster.quiet = true;
+    await this.#until("the log has all pieces", () =>
+      tailChecker.isLogged(logChecker.slot(logChecker.lastSlot)?.entry.header),
+    );
   }
 
   #bucketIsWhole(): Promise<void> {

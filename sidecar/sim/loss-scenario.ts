@@ -5,7 +5,9 @@ import {
   TABLE_PREFIX,
   logKey,
 } from "../src/formats/entry.ts";
+import { HINT_SLOTS } from "../src/log/end-hint.ts";
 import { findMissingObject } from "./checks/restore-checker.ts";
+import { Violation } from "./checks/violation.ts";
 import type { Cluster } from "./cluster/cluster.ts";
 import type { Machine } from "./cluster/machine.ts";
 import type { SeededRandom } from "./environment/seeded-random.ts";
@@ -23,10 +25,11 @@ const REPAIR_LEASES = 5;
  */
 export async function runLossScenario(context: ScenarioContext): Promise<void> {
   const { environment, profile, recoveryMs } = context;
-  const { leaseMs, ship } = profile;
+  const { leaseMs } = profile;
   const random = environment.random.stream("losses");
   const cluster = context.addCluster("", "m");
   cluster.start();
+  if (environment.random.stream("long hole").chance(0.3)) await loseLongRun(context, cluster);
   for (let losses = random.between(1, 4); losses > 0; losses--) {
     const before = cluster.rowChecker.acknowledgements;
     await context.until("the cluster writes", recoveryMs, () => cluster.progressed(before));
@@ -36,15 +39,8 @@ export async function runLossScenario(context: ScenarioContext): Promise<void> {
     lose(context, cluster, earlier, random);
     // Without the primary's disk the lost entries may be gone for good.
     if (random.chance(0.4)) disturb(cluster, random.pick(standbys(cluster)), random);
-    await context.until(
-      "the bucket is complete again",
-      ship.checkpointIntervalMs + REPAIR_LEASES * leaseMs,
-      every(
-        environment.scheduler,
-        CHECK_MS,
-        () => findMissingObject(cluster.store, cluster.logChecker) === undefined,
-      ),
-    );
+    await untilComplete(context, cluster);
+    resumeAfterLostFirstClaim(cluster);
     // Until the primary has shipped again what only its disk has, a power failure may destroy it.
     const repaired = cluster.rowChecker.acknowledgements;
     await context.until(
@@ -52,15 +48,63 @@ export async function runLossScenario(context: ScenarioContext): Promise<void> {
       recoveryMs,
       () => cluster.progressed(repaired) && cluster.logChecker.lastSlot > lastSlot,
     );
+    // A lost upload is missed only once an entry refers to it.
+    await untilComplete(context, cluster);
     if (random.chance(0.6)) disturb(cluster, random.pick(cluster.machines), random);
   }
   if (random.chance(0.5)) cluster.addMachine();
   await context.recover(cluster);
 }
 
+/**
+ * A standby is down while the primary writes more entries than a claim reads ahead. The store loses
+ * them all, and the standby returns. It must not take the hole for the end of the log.
+ */
+async function loseLongRun(context: ScenarioContext, cluster: Cluster): Promise<void> {
+  const { environment, profile, recoveryMs } = context;
+  const { store, logChecker, rowChecker } = cluster;
+  await context.until("the cluster writes", recoveryMs, () => cluster.progressed(0));
+  await context.until("all follow", recoveryMs, () =>
+    standbys(cluster).every(({ member }) => member?.roles.state.role === "Standby"),
+  );
+  const [standby] = standbys(cluster);
+  if (standby === undefined) return;
+  cluster.retired.add(standby);
+  standby.crash();
+  const earlier = store.entries();
+  for (const slot = logChecker.lastSlot + 2 * HINT_SLOTS; logChecker.lastSlot < slot;) {
+    const { lastSlot } = logChecker;
+    await context.until("the log grows", recoveryMs, () => logChecker.lastSlot > lastSlot);
+  }
+  environment.trace.line("world", `the store loses a long run up to slot ${logChecker.lastSlot}`);
+  store.revertTo(earlier);
+  cluster.retired.delete(standby);
+  standby.start();
+  const { epoch } = logChecker;
+  await context.until("a while passes", 3 * profile.leaseMs, () => false, true);
+  const before = rowChecker.acknowledgements;
+  await context.until("the cluster writes", recoveryMs, () => cluster.progressed(before));
+  await untilComplete(context, cluster);
+  if (logChecker.epoch !== epoch)
+    throw new Violation("HealthyPrimaryStays", `a hole ended its term: ${cluster.describe()}`);
+}
+
+function untilComplete(context: ScenarioContext, { store, logChecker }: Cluster): Promise<void> {
+  const { environment, profile } = context;
+  return context.until(
+    "the bucket is complete again",
+    profile.ship.checkpointIntervalMs + REPAIR_LEASES * profile.leaseMs,
+    every(
+      environment.scheduler,
+      CHECK_MS,
+      () => findMissingObject(store, logChecker) === undefined,
+    ),
+  );
+}
+
 function lose(
   { environment }: ScenarioContext,
-  { store, logChecker, machines }: Cluster,
+  { store, logChecker }: Cluster,
   earlier: readonly [string, Uint8Array][],
   random: SeededRandom,
 ): void {
@@ -71,12 +115,7 @@ function lose(
   const log = keys.filter((key) => key.startsWith(LOG_PREFIX));
   // Without its claim a primary can't tell whether the cluster was deleted.
   const hasClaim = keys.includes(logKey(logChecker.lastClaim));
-  // Nor can a standby that an earlier hole has left halted or waiting for tails.
-  const isAnyWaiting = machines.some(
-    ({ member }) => member?.status.halt ?? member?.status.successor?.waitsFor,
-  );
-  const identity = hasClaim && !isAnyWaiting ? 2 : 0;
-  const kind = random.weighted({ newest: 3, random: 3, earlier: 2, identity });
+  const kind = random.weighted({ newest: 3, random: 3, earlier: 2, identity: hasClaim ? 2 : 0 });
   const lost = new Set(
     kind === "identity"
       ? [CLUSTER_KEY]
@@ -86,6 +125,13 @@ function lose(
   );
   environment.trace.line("world", `the store loses ${kind} objects: ${[...lost].join(", ")}`);
   store.revertTo(kind === "earlier" ? earlier : now.filter(([key]) => !lost.has(key)));
+}
+
+/** Without `cluster.json` and the first claim a standby takes the prefix for an emptied one. */
+function resumeAfterLostFirstClaim({ store, machines }: Cluster): void {
+  if (store.entries().some(([key]) => key === logKey(0))) return;
+  for (const { member } of machines)
+    if (member?.status.halt?.reason === "ClusterDeleted") member.resume("ClusterDeleted");
 }
 
 function standbys({ machines, primaries }: Cluster): readonly Machine[] {

@@ -1,4 +1,5 @@
 import { hasCode, messageOf } from "../src/base/errors.ts";
+import type { UndoResult } from "../src/member/undo/undo-requests.ts";
 import type { UndoRequest } from "../src/replica/undo/undo-watch.ts";
 import { findMissingObject } from "./checks/restore-checker.ts";
 import { UndoChecker } from "./checks/undo-checker.ts";
@@ -48,7 +49,9 @@ export async function runUndoScenario(context: ScenarioContext): Promise<void> {
 interface Asked extends UndoRequest {
   readonly machine: Machine;
   readonly starts: number;
-  answer?: { readonly error?: unknown };
+  /** An equal request had been answered with "done" before this one was sent. */
+  readonly isLate: boolean;
+  answer?: { readonly error?: unknown; readonly result?: UndoResult | undefined };
 }
 
 class UndoRun {
@@ -154,14 +157,19 @@ class UndoRun {
   }
 
   #ask(machine: Machine, request: UndoRequest): Asked {
-    const asked: Asked = { ...request, machine, starts: machine.starts };
-    const answered = (error?: unknown): void => {
-      asked.answer = { error };
+    const isLate = this.#asked.some(
+      ({ epoch, answer }) => epoch === request.epoch && answer?.result,
+    );
+    const asked: Asked = { ...request, machine, starts: machine.starts, isLate };
+    const answered = (error?: unknown, result?: UndoResult): void => {
+      asked.answer = { error, result };
       const answer = error === undefined ? "done" : messageOf(error);
       this.#context.environment.trace.line(machine.name, `answers the undo: ${answer}`);
     };
     this.#asked.push(asked);
-    machine.member?.undo(request, new AbortController().signal).then(() => answered(), answered);
+    machine.member
+      ?.undo(request, new AbortController().signal)
+      .then((result) => answered(undefined, result), answered);
     return asked;
   }
 
@@ -232,10 +240,14 @@ class UndoRun {
         throw new Violation("UndoAnswerIsTrue", `epoch ${epoch} has an undo that was refused`);
     }
     const done = this.#asked.filter(({ answer }) => answer && answer.error === undefined);
-    // A copy of a request joins the running undo, and gets the same answer.
-    for (const { epoch, slot } of done)
+    for (const { epoch, slot, isLate, answer } of done) {
       if (!undos.some((undo) => undo.epoch === epoch && undo.slot === slot))
         throw new Violation("UndoAnswerIsTrue", `the undos of epoch ${epoch} are not in the log`);
+      // Only a copy that joins the running undo may succeed too. It shares that undo's result.
+      const first = done.find((each) => each.epoch === epoch);
+      if (isLate || answer?.result !== first?.answer?.result)
+        throw new Violation("UndoAnswerIsTrue", `two undos of epoch ${epoch} have succeeded`);
+    }
     if (undos.some((undo, index) => undo.slot === undos[index - 1]?.slot))
       throw new Violation("UndoIsNotRepeated", "two undos in a row have the same target");
   }

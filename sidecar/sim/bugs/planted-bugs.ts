@@ -55,7 +55,7 @@ import {
   retentionByWallClock,
 } from "./log-bugs.ts";
 import { trustListings } from "./listing-bugs.ts";
-import { ignoreLostObjects } from "./loss-bugs.ts";
+import { ignoreEndHint, ignoreLostObjects } from "./loss-bugs.ts";
 import { keepDiskAfterUndo } from "./undo-bugs.ts";
 import {
   forgetFailures,
@@ -152,6 +152,7 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   rejoinByReadingTheLog,
   dropPreparedTransactions,
   ignoreLostObjects,
+  ignoreEndHint,
   trustListings,
   waitForHungRequests,
   waitForHungUploads,

@@ -2,6 +2,7 @@ import { createHash } from "node:crypto";
 import { messageOf } from "../../src/base/errors.ts";
 import { decodeEntry } from "../../src/formats/entry-codec.ts";
 import {
+  END_HINT_KEY,
   logKey,
   LOG_PREFIX,
   SNAPSHOT_PREFIX,
@@ -149,6 +150,7 @@ export class LogChecker {
       return this.#window.deleted(key, who, this.#nowMs());
     }
     this.#trace.line("store", `${who} ${what} ${key} ${bytes.length}`);
+    if (key === END_HINT_KEY) return;
     checkNameHidesContent(change);
     if (what === "created" && this.#continuesLostLog(key)) this.#goBackTo(key);
     const before = this.#objects.get(key);

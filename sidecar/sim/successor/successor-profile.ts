@@ -5,8 +5,8 @@ import { noPeerFaults, type PeerFaults } from "../environment/sim-peer-network.t
 import { tailFaults, type Profile, type Scenario } from "../profile.ts";
 import type { SuccessorPlan, SuccessorScript } from "../profile.ts";
 
-/** These scenarios require that the bucket alone has all acknowledged rows. */
-const BUCKET_ONLY: ReadonlySet<Scenario> = new Set(["Bootstrap", "ControlPlanes"]);
+/** Such a scenario requires that the bucket alone has all acknowledged rows. */
+const BUCKET_ONLY: ReadonlySet<Scenario> = new Set(["Bootstrap"]);
 /** Only here may a fault between members cost the leadership. */
 const CHAOTIC: ReadonlySet<Scenario> = new Set(["Cluster", "Successor", "Suspension", "Retention"]);
 

@@ -4,6 +4,7 @@ import { makeClaim, makeStandIn } from "../log/claim.ts";
 import { Collector } from "../log/collector.ts";
 import { checkNotDeleted } from "../log/cluster-identity.ts";
 import { DeletionCheck } from "../log/deletion-check.ts";
+import { keepEndHint } from "../log/end-hint.ts";
 import type { PutFailure } from "../log/slot-put.ts";
 import { BucketStandbyAnswers } from "../log/standby-answers.ts";
 import { untilConformant } from "../member/conformance.ts";
@@ -182,7 +183,10 @@ export class WiredReplica {
     });
     if (!ahead) await shipper.diskEqualsImage();
     this.#collector = new Collector(config.collector, collectorDeps);
-    const tasks = [this.#collector, this.#bucketRepair.of(shipper)];
+    const endHint = {
+      run: (ended: AbortSignal) => keepEndHint(config.member.leaseMs, shared, ended),
+    };
+    const tasks = [this.#collector, this.#bucketRepair.of(shipper), endHint];
     return { shipper, tasks };
   }
 }

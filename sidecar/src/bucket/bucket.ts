@@ -23,7 +23,7 @@ export interface Bucket {
    * so.
    */
   putIfAbsent(key: string, body: Uint8Array, call: PutOptions): Promise<"created" | "exists">;
-  /** Creates or replaces an object, in parts if it is large. The key must determine the content. */
+  /** Creates or replaces an object, in parts if it is large. Of two puts, either may be the last. */
   put(key: string, source: ByteSource, call: CallOptions): Promise<void>;
   /**
    * The whole object or a `range` of it, or undefined if there is no object. A range past the end

@@ -288,6 +288,7 @@ export const SMALL_FILE_BYTES_MAX = 256 * 1024;
 export const IMAGE_PATH_BYTES_MAX = 1024;
 
 export const CLUSTER_KEY = "cluster.json";
+export const END_HINT_KEY = "end-hint";
 export const LOG_PREFIX = "log/";
 export const SNAPSHOT_PREFIX = "snapshots/";
 export const TABLE_PREFIX = "tables/";

@@ -225,19 +225,26 @@ export async function checkNotDeleted(
   { uid }: ClusterIdentity,
   signal: AbortSignal,
 ): Promise<void> {
-  if ((await readCluster(bucket, signal, uid)) === undefined) throw clusterGone(bucket);
+  if ((await readCluster(bucket, signal, uid)) === undefined)
+    throw await clusterGone(bucket, signal);
 }
 
 /**
  * `cluster.json` is missing, although this cluster has used the prefix. A member can't tell a
- * deletion from a store that lost everything.
+ * deletion from a store that lost everything. `details.hasLog`: the first claim is still there, so
+ * the prefix is not emptied yet.
  */
-export function clusterGone({ url }: Bucket): MetaMasterError {
+export async function clusterGone(bucket: Bucket, signal: AbortSignal): Promise<MetaMasterError> {
+  const hasLog = (await bucket.head(logKey(0), { signal })) !== undefined;
+  const remedy = hasLog
+    ? `A running primary stores ${CLUSTER_KEY} again, and this member then continues by itself. Without one, restore it from the bucket's versions.`
+    : "Restore the bucket's objects from their versions or a backup, or adopt the databases into a new prefix.";
   return new MetaMasterError(
     "ClusterDeleted",
-    `${CLUSTER_KEY} in ${url} is gone: the cluster was deleted, or the bucket has lost its objects.`,
+    `${CLUSTER_KEY} in ${bucket.url} is gone: the cluster was deleted, or the bucket has lost its objects.`,
     {
-      hint: "If you did not delete it, keep the members' data directories, which may have the last copy. Restore the bucket's objects from their versions or a backup, or adopt the databases into a new prefix.",
+      details: { hasLog },
+      hint: `If you did not delete it, keep the members' data directories, which may have the last copy. ${remedy}`,
     },
   );
 }

@@ -6,6 +6,7 @@ import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { ENTRY_OBJECT_BYTES_MAX, decodeEntry } from "../formats/entry-codec.ts";
 import { LOG_PREFIX, MIB, logKey, type Position, type ReadEntry } from "../formats/entry.ts";
 import { clusterGone, readCluster } from "./cluster-identity.ts";
+import { probeLaterSlots } from "./end-hint.ts";
 import type { ClusterIdentity, LogReader } from "./log-types.ts";
 import { slotIn } from "./own-objects.ts";
 import { BucketSnapshotReader } from "./snapshot-reader.ts";
@@ -95,10 +96,19 @@ export class BucketLogReader implements LogReader {
     return entry;
   }
 
-  async findGap(slot: number, signal: AbortSignal): Promise<"trimmed" | undefined> {
+  async findGap(
+    slot: number,
+    signal: AbortSignal,
+    isWriter = false,
+  ): Promise<"trimmed" | undefined> {
     const { bucket } = this.#deps;
     const call = { startAfter: logKey(slot), limit: INSPECTED_MAX, signal };
-    const { objects } = await bucket.list(LOG_PREFIX, call);
+    const [listed, probed] = await Promise.all([
+      bucket.list(LOG_PREFIX, call),
+      isWriter ? probeLaterSlots(bucket, slot, signal) : [],
+    ]);
+    const byKey = new Map([...probed, ...listed.objects].map((object) => [object.key, object]));
+    const objects = [...byKey.values()].toSorted((a, b) => (a.key < b.key ? -1 : 1));
     // The slot may have been written since `next` read it.
     if (objects.length === 0 || (await bucket.head(logKey(slot), { signal })) !== undefined)
       return undefined;
@@ -111,7 +121,7 @@ export class BucketLogReader implements LogReader {
     const isProven = behind !== undefined && behind.error === undefined;
     if (!isProven && (await bucket.head(logKey(slot), { signal })) !== undefined) return undefined;
     if (isCovered || behind === undefined) return "trimmed";
-    if (identity === undefined) throw clusterGone(bucket);
+    if (identity === undefined) throw await clusterGone(bucket, signal);
     // A key or a permission may be all that is missing.
     if (behind.error?.kind === "invalid") throw behind.error;
     throw logGap(slot, behind, bucket.url);

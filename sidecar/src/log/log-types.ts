@@ -48,10 +48,11 @@ export interface LogReader {
   /**
    * Tells whether an empty slot is the end of the log (undefined) or was trimmed. In the second
    * case a snapshot at or after the slot exists, from which the member can restore. Throws `LogGap`
-   * (corrupt) if entries follow, or may follow, and no snapshot covers the gap. Strays don't
-   * count.
+   * (corrupt) if entries follow, or may follow, and no snapshot covers the gap. Strays don't count.
+   * `isWriter`: the caller will put an entry into the slot, so this must also find entries that the
+   * store doesn't list yet. That costs more requests.
    */
-  findGap(slot: number, signal: AbortSignal): Promise<"trimmed" | undefined>;
+  findGap(slot: number, signal: AbortSignal, isWriter?: boolean): Promise<"trimmed" | undefined>;
 }
 
 /** Reads the bucket's snapshots. */

@@ -3,6 +3,7 @@ import { isKeySegment } from "../bucket/keys.ts";
 import { WrappedBucket } from "../bucket/wrapped-bucket.ts";
 import {
   CLUSTER_KEY,
+  END_HINT_KEY,
   LOG_PREFIX,
   SNAPSHOT_PREFIX,
   STANDBY_PREFIX,
@@ -28,7 +29,7 @@ const NAMES: Readonly<Record<string, RegExp>> = {
 };
 
 export function isOurs(key: string): boolean {
-  if (key === CLUSTER_KEY) return true;
+  if (key === CLUSTER_KEY || key === END_HINT_KEY) return true;
   if (key.startsWith(LOG_PREFIX) || key.startsWith(SNAPSHOT_PREFIX))
     return slotIn(key) !== undefined;
   // No call accepts other characters, so such an object could never be deleted.

@@ -261,3 +261,16 @@ describe("peer.address", () => {
     });
   });
 });
+
+test("a standby that is pushed out before its knock tries again at once", async () => {
+  const { port, dial } = await openPrimary();
+  let left = 3;
+  const proxy = createServer((socket) => {
+    socket.on("error", () => undefined);
+    cleanups.push(() => socket.destroy());
+    if (left-- > 0) socket.destroy();
+    else socket.pipe(connect(port, "127.0.0.1").on("error", () => undefined)).pipe(socket);
+  });
+  await dial(await serve(proxy));
+  expect(left).toBe(-1);
+});

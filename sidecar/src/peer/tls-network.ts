@@ -22,6 +22,8 @@ export const UNTRUSTED_MAX = 32;
 const UNTRUSTED_MS_MAX = 30_000;
 /** In a long queue behind a flood, every attempt of a standby would time out. */
 const BACKLOG = 128;
+/** A flood pushes out a standby that stalls before its knock. That is no reason to back off. */
+const TRIES_MAX = 8;
 
 const TEXTS = {
   inUse: "Give `peer.address` another port. Each member on a machine needs its own.",
@@ -77,6 +79,16 @@ export class TlsNetwork implements PeerNetwork {
   }
 
   async connect(to: PeerEndpoint, signal: AbortSignal): Promise<PeerConnection> {
+    for (let tries = 1; ; tries++) {
+      try {
+        return await this.#connect(to, signal);
+      } catch (error) {
+        if (tries === TRIES_MAX || !hasCause(error, "ECONNRESET", "EPIPE")) throw error;
+      }
+    }
+  }
+
+  async #connect(to: PeerEndpoint, signal: AbortSignal): Promise<PeerConnection> {
     signal.throwIfAborted();
     let socket: Socket | undefined;
     let step = "Can't connect to";
@@ -119,7 +131,7 @@ export class TlsNetwork implements PeerNetwork {
     try {
       await listen(listener, { host: isName ? EVERYWHERE : host, port }, TEXTS, BACKLOG);
     } catch (error) {
-      if (!isNotLocal(error)) throw error;
+      if (!hasCause(error, "EADDRNOTAVAIL", "EAFNOSUPPORT")) throw error;
       await listen(listener, { host: EVERYWHERE, port }, TEXTS, BACKLOG);
       const message = `peer.address ${host} is not an address of this machine, so the member listens on all of them. Unless ${host} is forwarded to this machine, correct the setting`;
       logger.warn({}, message);
@@ -177,7 +189,7 @@ function keyOf({ remoteAddress, remotePort, localAddress }: Socket): string {
   return `${remoteAddress} ${remotePort} ${localAddress}`;
 }
 
-function isNotLocal(error: unknown): boolean {
+function hasCause(error: unknown, ...codes: readonly unknown[]): boolean {
   const code: unknown = error instanceof Error && Reflect.get(Object(error.cause), "code");
-  return code === "EADDRNOTAVAIL" || code === "EAFNOSUPPORT";
+  return codes.includes(code);
 }

@@ -110,8 +110,10 @@ export function isClearedByRestart({ code }: Halt): boolean {
  * Something is missing or damaged in the bucket, and nothing was changed. The primary re-creates
  * it, or a person restores it.
  */
-export function mayEndByItself({ code }: Halt): boolean {
+export function mayEndByItself({ code, details }: Halt): boolean {
   if (code === undefined) return false;
+  // A member must not continue while a person restores an emptied prefix, object by object.
+  if (code === "ClusterDeleted") return details["hasLog"] === true;
   if (code === "ClusterFileCorrupt" || code === "ClusterMissing") return true;
   return code === "LogGap" || code === "HistoryMismatch" || unreadableObjectCodes.has(code);
 }

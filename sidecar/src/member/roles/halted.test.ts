@@ -12,14 +12,14 @@ beforeEach(() => {
 });
 afterEach(() => world.close());
 
-function startWithout(code: ErrorCode, tries: number): void {
+function startWithout(code: ErrorCode, tries: number, details = {}): void {
   let left = tries;
   a.start(
     { haltRetry: { minMs: 5000, maxMs: 60_000 } },
     {
       reconcile: (signal) =>
         left-- > 0
-          ? Promise.reject(new MetaMasterError(code, "an object is missing"))
+          ? Promise.reject(new MetaMasterError(code, "an object is missing", { details }))
           : modelReconcile(a.disk, memoryReader(world.log, "a", a.clock), signal),
     },
   );
@@ -41,4 +41,14 @@ test("a halt because of an invalid history waits for a person", async () => {
   await world.until(() => a.role === "Halted");
   await world.pass(24 * 3_600_000);
   expect(a.role).toBe("Halted");
+});
+
+test.each([
+  ["ends by itself if the log is still there", true, "Primary"],
+  ["waits for a person if the prefix was emptied", false, "Halted"],
+])("a halt because cluster.json is gone %s", async (_, hasLog, role) => {
+  startWithout("ClusterDeleted", 1, { hasLog });
+  await world.until(() => a.role === "Halted");
+  await world.pass(120_000);
+  expect(a.role).toBe(role);
 });

@@ -247,7 +247,8 @@ async function confirm(
         context.replication.findEnd(end, signal),
       ]);
       if (next !== undefined) return lost("another claim followed at once");
-      if ((await reader.findGap(writer.position.slot + 1, signal)) === undefined) return { writer };
+      if ((await reader.findGap(writer.position.slot + 1, signal, true)) === undefined)
+        return { writer };
       return lost("the log continues after the claimed slot");
     } catch (error) {
       signal.throwIfAborted();

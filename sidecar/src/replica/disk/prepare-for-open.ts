@@ -12,6 +12,7 @@ import { DiskImage } from "./disk-image.ts";
 import { RUNS_MAX, type StateStore, identitiesIn } from "./local-state.ts";
 import type { ReplicaDeps, RunIdentity } from "./replica-deps.ts";
 import { addRequiredWals } from "./required-wal.ts";
+import { findTornWals, truncateTornWals } from "./torn-wals.ts";
 
 export interface PrepareForOpenInput {
   readonly replica: ReplicaDeps;
@@ -74,6 +75,7 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   };
   replica.damage.throwIfAny(await findDamage(replica, image, expectation, input.signal));
   if (matchesImage) await checkMatchesImage({ fs, layout }, image);
+  else await truncateTornWals(replica, await findTornWals(fs, databases));
   await adaptForMaster(replica, disk, databases);
   // A removal that a power failure takes back would count as the master's write from now on. An
   // earlier run may have made it, so all directories are synced.

@@ -2,6 +2,7 @@ import { link, readFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { Operation } from "../../formats/entry.ts";
+import { EMPTY_IMAGE } from "../../formats/image-state.ts";
 import { deadline, differences, rowCount, World } from "../testing/replica-world.ts";
 
 let world: World;
@@ -11,6 +12,15 @@ beforeEach(async () => {
 afterEach(() => world.close());
 
 describe("a follower", () => {
+  test("saves a state before its first file, so that a crash leaves no files without one", async () => {
+    const standby = world.member("b");
+    await standby.reconcile();
+    standby.follower = standby.localReplica.makeFollower(EMPTY_IMAGE);
+    await world.primary();
+    await standby.catchUp();
+    expect(await standby.deps.store.read()).toMatchObject({ found: "state" });
+  });
+
   test("has the same bytes as the image after flushes, compactions and new MANIFESTs", async () => {
     const primary = world.member("a");
     await primary.lead();

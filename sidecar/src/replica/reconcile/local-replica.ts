@@ -21,6 +21,9 @@ import {
   type ReconcileConfig,
 } from "./reconcile.ts";
 import { claimedImage, prepareForOpen } from "../disk/prepare-for-open.ts";
+import { listDataDirectory } from "../disk/local-files.ts";
+import { findTornWals, truncateTornWals } from "../disk/torn-wals.ts";
+import { walTorn } from "./reconcile-errors.ts";
 
 /**
  * One member's disk: compares it with the log, follows the log, or prepares the disk for the
@@ -63,7 +66,7 @@ export class LocalReplica {
     const [slots, found, gap] = await Promise.all([
       snapshots.list(signal, slot),
       comparePosition(reader, end, signal),
-      reader.findGap(slot + 1, signal),
+      reader.findGap(slot + 1, signal, true),
     ]);
     const newest = slots.at(-1) ?? -1;
     const isBehind =
@@ -127,7 +130,8 @@ export class LocalReplica {
 
   /**
    * Before the master starts again in the same epoch. `image` is what the log has, and `isShipped`
-   * is true if that is all that the master wrote. Throws `LocalDamaged` (corrupt).
+   * is true if that is all that the master wrote. Throws `LocalDamaged` (corrupt) and `WalTorn`
+   * (transient).
    */
   async checkBeforeRestart(
     image: ImageState,
@@ -144,5 +148,10 @@ export class LocalReplica {
       identities: identitiesIn(image, state),
     };
     replica.damage.throwIfAny(await findDamage(replica, image, expectation, signal));
+    const { databases } = await listDataDirectory(replica, image);
+    const torn = await findTornWals(replica.fs, databases);
+    // The shipper may still read it. The next promotion truncates it before it ships.
+    if (torn[0] !== undefined && !isShipped) throw walTorn(torn[0].path);
+    await truncateTornWals(replica, torn);
   }
 }

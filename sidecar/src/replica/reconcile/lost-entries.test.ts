@@ -1,7 +1,7 @@
 import { cp, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { codeOf } from "../../base/testing/error-code.ts";
-import { LOG_PREFIX, logKey, snapshotKey } from "../../formats/entry.ts";
+import { CLUSTER_KEY, LOG_PREFIX, logKey, snapshotKey } from "../../formats/entry.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { LocalReplica } from "./local-replica.ts";
 import { deadline, rowCount, World, type Member } from "../testing/replica-world.ts";
@@ -134,4 +134,43 @@ test("a member behind whose position the log ends may not claim", async () => {
   expect(seen.slot).toBeGreaterThan(await newestSnapshot());
   await loseFrom(seen.slot);
   expect(await codeOf(standby.localReplica.findEnd(seen, deadline()))).toBe("HistoryMismatch");
+});
+
+test.each([
+  ["a snapshot", [0]],
+  ["a snapshot and an entry", [0, 1]],
+])("a deleted cluster is reported although %s was put late", async (_, late) => {
+  const standby = world.member("b");
+  await standby.follow();
+  await database.put(5);
+  await primary.barrier();
+  await database.put(5);
+  await primary.checkpoint();
+  await primary.die();
+  const slot = await newestSnapshot();
+  const kept = late.map((index) => [snapshotKey(slot), logKey(slot)][index]);
+  for (const [key] of world.bucket.entries())
+    if (!kept.includes(key)) await world.bucket.delete(key, {});
+  await standby.localReplica.findEnd(standby.follower!.seen, deadline()).catch(() => undefined);
+  await expect(standby.reconcile()).rejects.toMatchObject({
+    code: "ClusterDeleted",
+    details: { hasLog: false },
+  });
+});
+
+test("a member behind a hole says that the log is still there if only cluster.json is gone", async () => {
+  const standby = world.member("b");
+  await standby.follow();
+  for (let entries = 0; entries < 2; entries++) {
+    await database.put(5);
+    await primary.barrier();
+  }
+  await world.bucket.delete(logKey(standby.follower!.seen.slot + 1), {});
+  await world.bucket.delete(CLUSTER_KEY, {});
+  await expect(
+    standby.localReplica.findEnd(standby.follower!.seen, deadline()),
+  ).rejects.toMatchObject({
+    code: "ClusterDeleted",
+    details: { hasLog: true },
+  });
 });

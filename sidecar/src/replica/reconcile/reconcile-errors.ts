@@ -28,6 +28,14 @@ export function entriesLost(slot: number, snapshot: number): MetaMasterError {
   );
 }
 
+export function walTorn(path: string): MetaMasterError {
+  return new MetaMasterError(
+    "WalTorn",
+    `The master can't be restarted in place: ${path} ends in an incomplete record, and the last writes are not shipped yet.`,
+    { details: { path } },
+  );
+}
+
 export function notInHistory({ layout }: ReplicaDeps, why: string): MetaMasterError {
   const path = layout.layout.dataDirectory;
   return new MetaMasterError(

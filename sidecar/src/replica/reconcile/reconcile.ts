@@ -1,6 +1,6 @@
 import { findDifferentFiles } from "./different-files.ts";
 import type { Damage } from "../disk/known-damage.ts";
-import { hasCode, MetaMasterError, messageOf } from "../../base/errors.ts";
+import { hasCode, isKind, MetaMasterError, messageOf } from "../../base/errors.ts";
 import type { ImagePath, Position } from "../../formats/entry.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../formats/image-state.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
@@ -81,8 +81,8 @@ export class Reconciler {
       return result;
     } catch (error) {
       const { bucket, reader } = this.#deps.replica;
-      // If the cluster was deleted, report that instead.
-      if (hasCode(error, "HistoryMismatch") || hasCode(error, "AdoptionRefused"))
+      // If the cluster was deleted, report that instead. Late puts can leave any part of a history.
+      if (isKind(error, "corrupt") || hasCode(error, "AdoptionRefused"))
         await checkNotDeleted(bucket, reader.cluster, signal);
       throw error;
     }

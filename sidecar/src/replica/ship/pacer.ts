@@ -17,6 +17,8 @@ export interface PacerDeps {
   readonly directories: () => readonly string[];
   /** Bytes of WAL on the disk that were not read yet. */
   readonly peek: () => Promise<number>;
+  /** Milliseconds until a round is due although nothing has changed. */
+  readonly dueInMs: () => number;
   /** A caller waits for a round. */
   readonly isUrgent: () => boolean;
 }
@@ -83,7 +85,8 @@ export class Pacer {
     try {
       // Changes before the watcher existed.
       if ((await this.#deps.peek()) > 0) changed = true;
-      else if (!this.#deps.isUrgent()) await this.#sleep(POLL_MS, signal);
+      else if (!this.#deps.isUrgent())
+        await this.#sleep(Math.min(POLL_MS, this.#deps.dueInMs()), signal);
     } finally {
       watch.close();
     }

@@ -155,6 +155,7 @@ export class PrimaryShipper implements Shipper {
       wal,
       directories: () => this.#files.directories(),
       peek: () => this.#files.peek(),
+      dueInMs: () => this.#saver.roundDueInMs(),
       isUrgent: () => this.#isUrgent,
     });
     this.#walRetention = new WalRetention(clock, wal, {
@@ -407,6 +408,7 @@ export class PrimaryShipper implements Shipper {
       if (restart !== undefined && restart === this.#restart)
         this.#startsWithImage = this.#required.cause === undefined && this.#files.expectRestart();
       const isNew = this.#shippedBytes > bytesBefore;
+      this.#saver.cutTaken(round.wallMs, cut.extraFiles);
       void this.#answer(callers, { cut, isNew, absent: this.#files.absent }, round);
       this.#lastError = undefined;
       this.#suspicion.roundSucceeded();

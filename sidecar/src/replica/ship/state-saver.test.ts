@@ -9,6 +9,21 @@ import { StateSaver } from "./state-saver.ts";
 
 const IDLE_MS = [5000, 5000, 5000];
 
+test.each([
+  ["a fine time", 1n, 101],
+  ["a time in whole seconds", 0n, 2101],
+])("one round is due when an extra file with %s has settled", (_, offsetNs, dueMs) => {
+  const clock = new ManualClock();
+  const state = { save: async () => undefined };
+  const saver = new StateSaver({ clock, logger: silent, image: new Image(EMPTY_IMAGE), state });
+  const files = [{ stat: { modifiedNs: BigInt(clock.wallMs()) * 1_000_000n + offsetNs } }];
+  saver.cutTaken(clock.wallMs(), files);
+  expect(saver.roundDueInMs()).toBe(dueMs);
+  clock.advance(dueMs);
+  saver.cutTaken(clock.wallMs(), files);
+  expect(saver.roundDueInMs()).toBe(Infinity);
+});
+
 describe.each([
   ["with new bytes", true, 1n],
   ["with the same bytes", false, 1n],

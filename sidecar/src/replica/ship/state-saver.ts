@@ -35,6 +35,7 @@ export class StateSaver {
   /** Both are in milliseconds since 1970. */
   #shippedThroughMs = 0;
   #savedThroughMs = 0;
+  #lastCut = { wallMs: 0, extraFiles: [] as readonly ModifiedFile[] };
 
   constructor(deps: StateSaverDeps) {
     this.#deps = deps;
@@ -56,6 +57,22 @@ export class StateSaver {
       return this.#savedThroughMs <= atMs && atMs < wallMs;
     };
     if (!this.#isDue && extraFiles.some(isNewlySettled)) this.#saveSoon();
+  }
+
+  /** Call it with each cut, before it is durable. `wallMs`: when its round began. */
+  cutTaken(wallMs: number, extraFiles: readonly ModifiedFile[]): void {
+    this.#lastCut = { wallMs, extraFiles };
+  }
+
+  /** Milliseconds until a round would be the first after an extra file has settled, or Infinity. */
+  roundDueInMs(): number {
+    const { wallMs, extraFiles } = this.#lastCut;
+    let dueMs = Infinity;
+    for (const { stat } of extraFiles) {
+      const atMs = settledAtMs(stat.modifiedNs);
+      if (atMs >= wallMs) dueMs = Math.min(dueMs, atMs + 1);
+    }
+    return Math.max(1, dueMs - this.#deps.clock.wallMs());
   }
 
   /** Until `signal` aborts. Never rejects. */

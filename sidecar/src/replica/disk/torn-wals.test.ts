@@ -1,0 +1,60 @@
+import { appendFile, stat, truncate } from "node:fs/promises";
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
+import { codeOf } from "../../base/testing/error-code.ts";
+import { ModelDatabase } from "../ship/testing/model-database.ts";
+import { deadline, World } from "../testing/replica-world.ts";
+
+// The rule: with two-phase commit no master opens a WAL whose first batch is incomplete.
+let world: World;
+beforeEach(async () => {
+  world = await World.open();
+});
+afterEach(() => world.close());
+
+const tears: Record<string, (wal: string) => Promise<void>> = {
+  "in its header": (wal) => truncate(wal, 3),
+  "in its data": (wal) => truncate(wal, 50),
+  "after a block": (wal) => truncate(wal, 32_768),
+  "and followed by zeros": async (wal) => {
+    await truncate(wal, 50);
+    await appendFile(wal, Buffer.alloc(200_000));
+  },
+};
+
+async function tornPrimary(tear: string, twoPhase = true) {
+  const member = world.member("a");
+  await member.lead();
+  const path = `${member.directory}/db`;
+  const database = await ModelDatabase.create(new NodeFileSystem(), { path, twoPhase });
+  await database.put(10);
+  await member.checkpoint();
+  const { image } = member.shipper!;
+  await member.restart();
+  await database.switchWal();
+  await database.put(1, 100_000);
+  await tears[tear]!(database.walFile);
+  const size = async (): Promise<number> => (await stat(database.walFile)).size;
+  return { member, image, size };
+}
+
+test.each(Object.keys(tears))("a promotion removes a first record that is cut %s", async (tear) => {
+  const { member, size } = await tornPrimary(tear);
+  await member.lead();
+  expect(await size()).toBe(0);
+});
+
+test.each(Object.keys(tears))("a restart removes a first record that is cut %s", async (tear) => {
+  const { member, image, size } = await tornPrimary(tear);
+  const { localReplica } = member;
+  expect(await codeOf(localReplica.checkBeforeRestart(image, false, deadline()))).toBe("WalTorn");
+  expect(await size()).toBeGreaterThan(0);
+  await localReplica.checkBeforeRestart(image, true, deadline());
+  expect(await size()).toBe(0);
+});
+
+test("a WAL stays as it is without two-phase commit", async () => {
+  const { member, size } = await tornPrimary("in its data", false);
+  await member.lead();
+  expect(await size()).toBe(50);
+});

@@ -1,0 +1,63 @@
+import type { FileSystem } from "../../base/file-system.ts";
+import { parseFileName } from "../../formats/rocksdb/file-names.ts";
+import { hasTwoPhaseCommit } from "./database/newest-options.ts";
+import { readWalTail } from "./database/wal-tail.ts";
+import type { DatabaseLocation } from "./files/layout.ts";
+import type { ReplicaDeps } from "./replica-deps.ts";
+
+export interface TornWal {
+  readonly path: string;
+  /** Where the incomplete record begins. */
+  readonly wholeEnd: number;
+}
+
+/**
+ * The WALs whose first batch is incomplete, in databases with two-phase commit. RocksDB keeps such
+ * a WAL and can't record where its recovery stopped. So every later start stops there too, and
+ * drops all newer WALs or refuses the database (db/db_impl/db_impl_open.cc, `RecoverLogFiles`).
+ */
+export async function findTornWals(
+  fs: FileSystem,
+  databases: readonly DatabaseLocation[],
+): Promise<TornWal[]> {
+  const found: TornWal[] = [];
+  for (const { path: directory, walPath = directory } of databases) {
+    if ((await fs.stat(directory))?.kind !== "directory") continue;
+    if (!(await hasTwoPhaseCommit(fs, directory))) continue;
+    if ((await fs.stat(walPath))?.kind !== "directory") continue;
+    for (const { name } of await fs.list(walPath)) {
+      const parsed = parseFileName(name);
+      if (parsed?.type !== "wal") continue;
+      const path = `${walPath}/${name}`;
+      const file = await fs.open(path, "read");
+      try {
+        const { size } = await file.stat();
+        const { state, last, wholeEnd } = await readWalTail(file, path, parsed.number, size);
+        if (state.kind === "torn" && last === undefined) found.push({ path, wholeEnd });
+      } finally {
+        await file.close();
+      }
+    }
+  }
+  return found;
+}
+
+/** Call it while no master runs, and after the disk was compared with the log. */
+export async function truncateTornWals(
+  { fs, logger }: Pick<ReplicaDeps, "fs" | "logger">,
+  wals: readonly TornWal[],
+): Promise<void> {
+  for (const { path, wholeEnd } of wals) {
+    const file = await fs.open(path, "readWrite");
+    try {
+      await file.truncate(wholeEnd);
+      await file.sync();
+    } finally {
+      await file.close();
+    }
+    logger.warn(
+      { path, offset: wholeEnd },
+      `Removed an incomplete record from the end of ${path}, so that RocksDB replays the WALs after it`,
+    );
+  }
+}
