@@ -71,10 +71,11 @@ models: ## check every order of steps in the models of the successor (g++; five 
 	@sh models/run.sh $(ARGS)
 
 ##@ Before you commit
-lint: install words ## types, oxlint, layers, words, format, unused exports
+lint: install words ## types, oxlint, layers, removals, words, format, unused exports
 	@tsc -p tsconfig.json --noEmit
 	@oxlint --deny-warnings
 	@node scripts/check-layout.js
+	@node scripts/check-removals.js
 	@oxfmt --check
 	@knip
 

@@ -67,7 +67,7 @@ export const spec = z
     backup,
     deletionPolicy: z.enum(["Retain", "Delete"]).default("Retain").meta({
       description:
-        "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. With `barrier.waitFor: Standby` the volumes stay unless the last primary has stopped gracefully. The data in the bucket always stays.",
+        "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. With `barrier.waitFor: Standby` the volumes stay unless the last primary has stopped gracefully. A volume with a quarantine stays. The data in the bucket always stays.",
     }),
     gate: z.enum(["HoldStart", "HoldProcess", "RoleAware"]).default("HoldProcess").meta({
       description:

@@ -105,7 +105,7 @@ export const conditionReasons = {
     Reloading: "A member has not reported yet that it uses the settings of the spec.",
     UpdatePaused: "A rollout waits for you. The message says how to continue.",
     VolumeReplacementStopped:
-      "A member doesn't work with its new volume, or can't get one. The other volumes stay. The message says what to do.",
+      "A member doesn't work with its new volume, or can't get one, or its volume may have data that the log lacks. The other volumes stay. The message says what to do.",
     Resizing: "Volumes are growing.",
     SwitchingOver: "The primary is about to change as planned.",
     SwitchoverRefused:

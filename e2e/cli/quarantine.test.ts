@@ -1,6 +1,7 @@
-import { existsSync, readdirSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, globSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
+import { until } from "../tools/wait.ts";
 import { put } from "./key-value.ts";
 import { MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
@@ -44,4 +45,53 @@ test("a switchover or a kill without unshipped writes quarantines no files", asy
   await alpha.untilRole("Standby");
   expect([quarantines(alpha), quarantines(beta)]).toEqual([[], []]);
   for (const { output } of [alpha, beta]) expect(output).not.toMatch(/to quarantine/);
+});
+
+const place = (path: string): string => {
+  mkdirSync(dirname(path), { recursive: true });
+  writeFileSync(path, "mine");
+  return path;
+};
+
+test("a person's files survive on a former primary, on a standby and in a restore", async () => {
+  const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
+  alpha.startKeyValueMaster();
+  await writeTo(alpha, "first");
+  beta.startKeyValueMaster();
+  await beta.untilRole("Standby");
+  const own = ["quarantine", "alive", "staging", "incoming", "links", "undo"].flatMap((folder) =>
+    ["rows.txt", "rescued/rows.txt"].map((name) =>
+      place(join(alpha.data, ".metamaster", folder, name)),
+    ),
+  );
+  alpha.signal("SIGKILL");
+  await alpha.ended;
+  await writeTo(beta, "second");
+  place(join(alpha.data, "unshipped.txt"));
+  alpha.startKeyValueMaster();
+  await alpha.untilRole("Standby");
+  alpha.signal("SIGKILL");
+  await alpha.ended;
+  place(join(alpha.data, "notes.txt"));
+  alpha.startKeyValueMaster();
+  await alpha.untilRole("Standby");
+  expect(own.filter((path) => !existsSync(path))).toEqual([]);
+  const kept = globSync("*/files/**/*.txt", { cwd: join(alpha.data, ".metamaster/quarantine") });
+  expect(kept.map((path) => path.replace(/^\w+-/, "")).toSorted()).toEqual([
+    "epoch1/files/@extra/unshipped.txt",
+    "found/files/notes.txt",
+  ]);
+  await until("the status shows them", async () =>
+    /-found and 3 more/.test((await alpha.cli("status")).out),
+  );
+
+  // A restore that has failed may be continued.
+  const target = join(dirname(alpha.data), "restored");
+  expect(await alpha.cli("restore", "--to", target, "--slot", "99999")).not.toMatchObject({
+    code: 0,
+  });
+  place(join(target, "notes.txt"));
+  expect(await alpha.cli("restore", "--to", target)).toMatchObject({ code: 0 });
+  expect(readdirSync(join(target, ".metamaster"))).toEqual(["quarantine"]);
+  expect(globSync(".metamaster/quarantine/*/files/notes.txt", { cwd: target })).toHaveLength(1);
 });

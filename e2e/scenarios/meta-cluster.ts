@@ -347,6 +347,19 @@ export class MetaCluster {
     });
   }
 
+  /** Does what a user must do before volumes go: failovers may have left writes in quarantine. */
+  async discardQuarantines(): Promise<void> {
+    const program = `require("node:fs").rmSync("/data/.metamaster/quarantine", { recursive: true, force: true })`;
+    const command = ["-c", "metamaster", "--", "/bin/node", "-e", program];
+    const pods = [...(await this.pods()).keys()];
+    for (const pod of pods) await this.cluster.kubectl(["exec", pod, ...command]);
+    await eventually(`no claim of ${this.name} names a quarantine`, async () => {
+      const claims = pods.map((pod) => `data-${pod}`);
+      const text = await this.cluster.kubectl(["get", "pvc", ...claims, "-o", "json"]);
+      return !text.includes("metamaster.io/quarantine");
+    });
+  }
+
   /** Waits until another pod is labelled as primary. Returns its name. */
   async untilOtherPrimary(name: string): Promise<string> {
     return await eventually(`another member than ${name} is primary`, async () => {

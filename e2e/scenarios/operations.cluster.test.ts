@@ -95,6 +95,7 @@ scenario("draining the node of the primary starts with a switchover", async () =
 scenario.slow("all nodes with members and their local volumes can be replaced", async () => {
   await scale(2);
   const name = await meta.untilStable(2);
+  await meta.discardQuarantines();
   const members = await meta.pods();
   const [standby = ""] = [...members.keys()].filter((each) => each !== name);
   // The standby's node comes first, or the primary would move there in between.

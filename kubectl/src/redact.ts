@@ -15,7 +15,7 @@ const SHOWN_SECTIONS = /^(?:labels|matchLabels|nodeSelector|resources|toleration
 /** Maps whose keys a user chooses. */
 const FREE_MAPS = /^(?:annotations|volumeAttributes|options)$/;
 const SHOWN_ANNOTATIONS =
-  /^metamaster\.io\/(?:applied|canary|fenced-by|held-by|move-to|new-volume|restarted-at|scheme|settings|switchover-\w+|template)$|^(?:pv|volume(?:\.beta)?)\.kubernetes\.io\/|\/default-container$/;
+  /^metamaster\.io\/(?:applied|canary|fenced-by|held-by|move-to|new-volume|quarantine|restarted-at|scheme|settings|switchover-\w+|template|volume-outdated)$|^(?:pv|volume(?:\.beta)?)\.kubernetes\.io\/|\/default-container$/;
 /** Annotations that the operator or kubectl make from a spec. */
 const COPIES = /^metamaster\.io\/|last-applied-configuration$/;
 const CONFIG_ANNOTATION = "metamaster.io/config";

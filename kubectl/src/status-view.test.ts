@@ -214,10 +214,10 @@ test("lost objects are a problem, with what can't be restored", () => {
 });
 
 test("a quarantine is shown, and is no problem", () => {
-  const quarantines = { count: 1, newest: "/data/q" };
+  const quarantines = { count: 1, newest: "/data/q", isComplete: false };
   expect(statusView(observe([primary({ quarantines }), standby(1), standby(2)]))).toMatchObject({
     health: "Ready",
-    quarantines: ["m-0: writes that the log lacks are in /data/q"],
+    quarantines: ["m-0: data that the log lacks is in /data/q"],
   });
 });
 

@@ -1201,7 +1201,7 @@ spec:
                     - schedule
                 deletionPolicy:
                   default: Retain
-                  description: "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. With `barrier.waitFor: Standby` the volumes stay unless the last primary has stopped gracefully. The data in the bucket always stays. Defaults to \"Retain\"."
+                  description: "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. With `barrier.waitFor: Standby` the volumes stay unless the last primary has stopped gracefully. A volume with a quarantine stays. The data in the bucket always stays. Defaults to \"Retain\"."
                   type: string
                   enum:
                     - Retain

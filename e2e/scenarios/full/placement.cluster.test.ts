@@ -118,6 +118,7 @@ scenario("two primaries that leave a node at once go to different nodes", async 
 
 scenario("a node with two members and their local volumes can be drained", async () => {
   await meta.untilStable(3);
+  await meta.discardQuarantines();
   const [moved, third] = await standbysOf(meta);
   if (moved === undefined || third === undefined) throw new Error("A standby is missing");
   const { node } = await meta.primaryAndNode();

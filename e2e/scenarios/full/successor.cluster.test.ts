@@ -178,6 +178,7 @@ scenario("a rollout and a new volume for the successor lose no row", async () =>
   await whileServing(meta, "rollout with tails", async () => {
     const all = [...(await meta.pods()).keys()];
     await untilReplaced(all, ["mmc", "meta", "metamaster.io/restarted-at=now"]);
+    await meta.discardQuarantines();
     const successor = await meta.untilSuccessor();
     await untilReplaced([successor], ["pod", successor, "metamaster.io/new-volume=true"]);
   });

@@ -1,8 +1,9 @@
-import { writeFile } from "node:fs/promises";
+import { stat, writeFile } from "node:fs/promises";
 import type { CoreV1Event, V1Pod } from "@kubernetes/client-node";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
+import { Failure } from "../failure.ts";
 import type { KubeApi } from "../kube-api.ts";
 import { MemberLogs, type LogLine } from "../member-logs.ts";
 import { Observer, podsPath, type Observation } from "../observe.ts";
@@ -58,6 +59,9 @@ export async function reportCommand(
       ),
     ),
   ].join("\n");
+  const found = await stat(path).catch(() => undefined);
+  if (found?.isFile() === true && found.size > 0)
+    throw new Failure(`${path} already exists.`, "Remove it, or choose another file.");
   await writeFile(path, text, { mode: 0o600 });
   context.result(
     { file: path },

@@ -42,5 +42,9 @@ export const MASTER_ANNOTATION = "kubectl.kubernetes.io/default-container";
 export const SCHEME_ANNOTATION = `${GROUP}/scheme`;
 /** On a pod: `true` replaces it together with its volume. Its member is no successor any more. */
 export const NEW_VOLUME_ANNOTATION = `${GROUP}/new-volume`;
+/** On a pod: the operator is about to replace its volume. Its member is no successor any more. */
+export const VOLUME_OUTDATED_ANNOTATION = `${GROUP}/volume-outdated`;
+/** On a claim: the newest quarantine that its member has reported. The operator keeps the claim. */
+export const QUARANTINE_ANNOTATION = `${GROUP}/quarantine`;
 /** On a node. Its pods get it from Kubernetes 1.35, or else from the operator. */
 export const ZONE_LABEL = "topology.kubernetes.io/zone";

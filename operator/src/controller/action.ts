@@ -28,7 +28,7 @@ export type Action =
       readonly forCanary?: boolean;
       readonly message: string;
     }
-  /** Sets the annotation that asks for a new volume, with which a member is no successor. */
+  /** Sets the annotation of an outdated volume, with which a member is no successor. */
   | { readonly type: "MarkVolume"; readonly pod: string; readonly message: string }
   /** Sets or removes the annotation that makes a pod a canary. */
   | {

@@ -70,6 +70,15 @@ test.each<[string, object, string | undefined, boolean]>([
   },
 );
 
+test("a volume with a quarantine stays, and an event names it", async () => {
+  const annotations = { "metamaster.io/quarantine": "/data/q" };
+  const objects = [data, volume("data-meta-1", { annotations })];
+  const cluster = testCluster({ deletionPolicy: "Delete" }, { name: "meta", namespace: "storage" });
+  const events = ["VolumesKept"];
+  expect(await step(cluster, objects)).toMatchObject({ deleted: ["data-meta-0"], events });
+  expect(await step(cluster, objects.slice(1))).toMatchObject({ waitsFor: undefined, events });
+});
+
 /** `holder`: undefined if there is no Lease. */
 async function step(cluster: MetaMasterCluster, objects: readonly KubeObject[], holder?: string) {
   const deleted: (string | undefined)[] = [];

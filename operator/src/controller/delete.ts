@@ -8,6 +8,7 @@ import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
 import { namespaceOf, selectorLabels } from "../objects/metadata.ts";
 import { clusterRoleBindingName } from "../objects/rbac.ts";
+import { quarantineOf } from "./changes/volume-guard.ts";
 import { hasHadPrimary } from "./failover.ts";
 
 export interface DeletionDeps {
@@ -41,9 +42,17 @@ export async function continueDeletion(
     return "Waiting for the members to stop.";
   // Not the StatefulSet's retention policy: it is out of date while a spec can't be applied.
   if (cluster.spec.deletionPolicy === "Delete") {
-    const claims = store
+    const all = store
       .listOf("PersistentVolumeClaim", cluster)
       .filter((claim) => isMemberVolume(cluster, claim));
+    const claims = all.filter(
+      (each) => isDeleting(each) || quarantineOf(undefined, each) === undefined,
+    );
+    const kept = all.filter((each) => !claims.includes(each)).map(nameOf);
+    if (kept.length > 0) {
+      const message = `Volumes stay that have the only copy of quarantined data. If you don't need that, run: kubectl delete pvc ${kept.join(" ")}`;
+      await recorder.record(cluster, { type: "Warning", reason: "VolumesKept", message });
+    }
     const staying = claims.filter((claim) => !isDeleting(claim));
     if (staying.length > 0 && (await mayNameTails(cluster, lookup))) {
       const message = `The volumes stay, because the last primary has not stopped gracefully, and they may have the only copies of its last writes. If you don't need those, run: kubectl delete pvc -l ${CLUSTER_LABEL}=${name}`;

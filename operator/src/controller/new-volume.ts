@@ -1,5 +1,4 @@
 import { primaryOf, type Member } from "../members/member.ts";
-import { mayHaveTail } from "../members/tails.ts";
 import { NEW_VOLUME_ANNOTATION } from "../base/labels.ts";
 import { nothing, wait, type Action } from "./action.ts";
 
@@ -9,7 +8,7 @@ import { nothing, wait, type Action } from "./action.ts";
  * primary shows that the data exists elsewhere.
  */
 export function newVolume(members: readonly Member[]): Action {
-  const member = members.find(isMarked);
+  const member = members.find(isRequested);
   if (member === undefined) return nothing;
   const primary = primaryOf(members);
   if (primary === undefined || primary === member) {
@@ -27,23 +26,8 @@ export function newVolume(members: readonly Member[]): Action {
   return { type: "DeletePod", pod: member.name, withVolume: true, graceSeconds, message };
 }
 
-function isMarked({ pod }: Member): boolean {
+export function isRequested({ pod }: Member): boolean {
   return pod.metadata?.annotations?.[NEW_VOLUME_ANNOTATION] === "true";
-}
-
-/**
- * Every step passes this check: no volume is deleted while the log may name its tail. The deletion
- * of a claim can't be taken back if the primary is lost before it has dropped that successor.
- * Without a primary, no step deletes a volume that has data.
- */
-export function keepingTails(members: readonly Member[], action: Action): Action {
-  if (action.type !== "DeletePod" || action.withVolume !== true) return action;
-  const { pod } = action;
-  if (!mayHaveTail(members, pod)) return action;
-  const message = `The volume of ${pod} stays until the primary has dropped it as its successor.`;
-  return members.some((each) => each.name === pod && isMarked(each))
-    ? wait("Updating", message)
-    : { type: "MarkVolume", pod, message };
 }
 
 function obstacle({ name, pod, deleting }: Member, force: boolean): string {

@@ -1,4 +1,8 @@
-import type { V1ServiceAccount, V1StatefulSet } from "@kubernetes/client-node";
+import type {
+  V1PersistentVolumeClaim,
+  V1ServiceAccount,
+  V1StatefulSet,
+} from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { secondsOf } from "../base/duration.ts";
 import type { Member } from "../members/member.ts";
@@ -8,8 +12,9 @@ import { leaveCanary, markCanaries, tryCanary, type CanaryGoal } from "./canary/
 import type { RolloutPlan } from "./canary/rollout-plan.ts";
 import { replaceVolumes, replicasForVolumes, type VolumeGoal } from "./changes/replace-volumes.ts";
 import { replaceStaleToken } from "./changes/stale-token.ts";
+import { guardVolume } from "./changes/volume-guard.ts";
 import { leaveNode, type NodeGoal } from "./leave-node.ts";
-import { keepingTails, newVolume } from "./new-volume.ts";
+import { newVolume } from "./new-volume.ts";
 import type { HoldBack } from "./placement/replacement-check.ts";
 import { rollout, type RolloutGoal } from "./rollout.ts";
 import { scale, type ScaleGoal } from "./scale.ts";
@@ -18,6 +23,7 @@ import { pendingSwitchover, requestedSwitchover } from "./switchover.ts";
 export interface Goal extends ScaleGoal, RolloutGoal, NodeGoal {
   readonly canary?: CanaryGoal | undefined;
   readonly accounts?: readonly V1ServiceAccount[];
+  readonly claims?: readonly V1PersistentVolumeClaim[];
   readonly keepsPods?: boolean;
   readonly volumes?: VolumeGoal;
   readonly switchover: { readonly target: string; readonly maxLagSeconds: number } | undefined;
@@ -101,7 +107,7 @@ export function nextAction(
   ];
   let waiting: Action = nothing;
   for (const step of steps) {
-    const action = holdBack(keepingTails(members, step()));
+    const action = holdBack(guardVolume(members, goal.claims ?? [], step()));
     if (action.type === "Nothing") continue;
     if (action.type === "Wait") {
       if (waiting.type === "Nothing") waiting = action;

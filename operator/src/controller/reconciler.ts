@@ -3,7 +3,7 @@ import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
 import { secondsOf } from "../base/duration.ts";
-import { CANARY_ANNOTATION, NEW_VOLUME_ANNOTATION, ZONE_LABEL } from "../base/labels.ts";
+import { CANARY_ANNOTATION, VOLUME_OUTDATED_ANNOTATION, ZONE_LABEL } from "../base/labels.ts";
 import { RejectedError, statusCodeOf } from "../kube/api-errors.ts";
 import type { ApiLookup } from "../kube/api-lookup.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
@@ -276,6 +276,7 @@ export class Reconciler {
     const next = await this.#nextAction(context, maintenanceGoalOf(cluster, set, members));
     const { action, shown } = memory.switchovers.pace(next, primaryOf(members));
     await this.#act(context, action, shown);
+    await memory.volumes.updateMarks(context, undefined);
     await this.#updateStatus(memory, {
       cluster,
       members,
@@ -304,7 +305,9 @@ export class Reconciler {
       secondsOf(cluster.spec.failover.leaseDuration),
     );
     if (urgent !== undefined) return urgent;
-    const all = { ...goal, accounts: this.#deps.store.listOf("ServiceAccount", cluster) };
+    const { store } = this.#deps;
+    const claims = store.listOf("PersistentVolumeClaim", cluster);
+    const all = { ...goal, claims, accounts: store.listOf("ServiceAccount", cluster) };
     const choose = (holdBack: HoldBack): Action =>
       this.#placement.choose(cluster, members, (ranked) => nextAction(ranked, all, holdBack));
     return await memory.replacements.allowedAction(members, set, choose, canarySet);
@@ -382,7 +385,7 @@ export class Reconciler {
         const annotations =
           action.type === "MarkCanary"
             ? { [CANARY_ANNOTATION]: action.terms }
-            : { [NEW_VOLUME_ANNOTATION]: "true" };
+            : { [VOLUME_OUTDATED_ANNOTATION]: "true" };
         if (pod !== undefined)
           await writer.patch(pod, { metadata: { uid: pod.metadata?.uid, annotations } });
         return;

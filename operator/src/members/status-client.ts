@@ -54,6 +54,9 @@ const report = z.object({
   lastError: z.string().optional(),
   bucketError: z.string().optional(),
   excludedFiles: z.array(z.string()).optional(),
+  quarantines: z
+    .object({ count: z.number(), newest: z.string().optional(), isComplete: z.boolean() })
+    .optional(),
   oldestSnapshotWallMs: z.number().optional(),
   warning: z.string().optional(),
   settings: z.record(z.string(), z.unknown()).optional(),

@@ -73,6 +73,7 @@ export class FakePods {
       epoch,
       since: "2026-01-01T00:00:00.000Z",
       position: { slot },
+      quarantines: { count: 0, isComplete: role === "Standby" },
       settings: sidecarSettings(testCluster().spec),
       ...(ship === undefined ? {} : { ship }),
     });

@@ -299,6 +299,11 @@ export class Cluster {
     for (const machine of this.machines) {
       const { disk, layout, name, foreign } = machine;
       if (foreign) continue;
+      // No scenario puts a person's file on a member, so each one is a false alarm.
+      const folder = `${dataDirectory}/.metamaster/quarantine`;
+      for (const kept of disk.exists(folder) ? disk.list(folder) : [])
+        if (kept.name.endsWith("-found"))
+          throw new Violation("OwnFilesAreKnown", `${name} has ${folder}/${kept.name}`);
       if (machine.existingData !== undefined && this.#holdsForeignData(machine)) {
         checkUnchanged(name, disk, dataDirectory, machine.existingData);
         continue;

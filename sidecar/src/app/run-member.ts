@@ -43,6 +43,7 @@ import { sourceBucketOf } from "../config/source-bucket.ts";
 import { holdersOf } from "../master/lock-holders.ts";
 import { layerConfigOf } from "./layer-config.ts";
 import { isRetryable, openStore } from "./store.ts";
+import { removeUndoFiles } from "../replica/disk/files/own-folders.ts";
 import { watchQuarantines } from "./watch-quarantines.ts";
 import type { Wiring } from "./wiring.ts";
 import { productVersion, type System } from "./system.ts";
@@ -84,7 +85,7 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
   let peers: TlsNetwork | undefined;
   try {
     // An undo that was killed has left its downloads.
-    await system.fs.removeTree(folders.undo);
+    await removeUndoFiles(system.fs, folders);
     if (config.peer.address !== undefined && config.failover.detection > 0)
       peers = await TlsNetwork.listen(config.peer.address, { ...system, logger });
     const end = await runServed({ ...deps, kubernetes, peers, scope });

@@ -4,6 +4,7 @@ import { hasCode, messageOf } from "../base/errors.ts";
 import type { FileSystem } from "../base/file-system.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Quarantines } from "../http/status-document.ts";
+import type { RoleState } from "../member/role-board.ts";
 
 const CHECK_MS = 2000;
 
@@ -11,7 +12,10 @@ export interface QuarantineWatchDeps {
   readonly clock: Clock;
   readonly fs: FileSystem;
   readonly logger: Logger;
-  readonly served: { quarantines: Quarantines | undefined };
+  readonly served: {
+    quarantines: Quarantines | undefined;
+    readonly memberStatus: { readonly role: Pick<RoleState, "role"> };
+  };
 }
 
 /**
@@ -25,20 +29,24 @@ export async function watchQuarantines(
 ): Promise<void> {
   let hasFailed = false;
   do {
+    // Before the listing, because a member adds to the quarantine before it becomes a standby.
+    const isComplete = served.memberStatus.role.role === "Standby";
     try {
-      const found = (await fs.list(directory)).filter(({ kind }) => kind === "directory");
-      // Each name begins with its time.
-      const newest = found.at(-1)?.name;
-      served.quarantines =
-        newest === undefined
-          ? undefined
-          : { count: found.length, newest: `${directory}/${newest}` };
+      const names = (await fs.list(directory)).map(({ name }) => name);
+      // Each of our names begins with its time. A person's files are listed too.
+      const newest = names.findLast((name) => /^\d{8}T/.test(name)) ?? names.at(-1);
+      served.quarantines = {
+        count: names.length,
+        newest: newest && `${directory}/${newest}`,
+        isComplete,
+      };
       hasFailed = false;
     } catch (error) {
-      if (hasCode(error, "FileNotFound")) served.quarantines = undefined;
-      else if (!hasFailed)
+      const isAbsent = hasCode(error, "FileNotFound");
+      served.quarantines = isAbsent ? { count: 0, isComplete } : undefined;
+      if (!isAbsent && !hasFailed)
         logger.warn({ err: error }, `Can't list the quarantines: ${messageOf(error)}`);
-      hasFailed = !hasCode(error, "FileNotFound");
+      hasFailed = !isAbsent;
     }
   } while (await pause(clock, CHECK_MS, signal));
 }

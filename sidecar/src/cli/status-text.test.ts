@@ -15,7 +15,7 @@ test.each([
   [{ role: "Standby", lastFailover: { epoch: 1 } }, /last became primary, in epoch 1/],
   [{ ineligibleReason: "AdoptionPending" }, /^waiting .*`metamaster init`/m],
   [{ verification: { repaired: 1 } }, /damaged files repaired: 1$/m],
-  [{ quarantines: { count: 1, newest: "/q/a" } }, /^quarantine writes .* in \/q\/a$/m],
+  [{ quarantines: { count: 1, newest: "/q/a" } }, /^quarantine data .* in \/q\/a$/m],
   [{ quarantines: { count: 3, newest: "/q/c" } }, /in \/q\/c and 2 more$/m],
   [{ successor: { hasTails: false } }, /^successor +none$/m],
   [{ successor: { member: "b" } }, /^successor +b$/m],

@@ -143,9 +143,9 @@ export function verificationRows(verification: unknown): [string, string][] {
 
 /** Undefined if there is none. */
 export function quarantinesText(quarantines: unknown): string | undefined {
-  if (!isPlainObject(quarantines)) return undefined;
+  if (!isPlainObject(quarantines) || quarantines["count"] === 0) return undefined;
   const older = Number(quarantines["count"]) - 1;
-  return `writes that the log lacks are in ${word(quarantines["newest"])}${older > 0 ? ` and ${older} more` : ""}`;
+  return `data that the log lacks is in ${word(quarantines["newest"])}${older > 0 ? ` and ${older} more` : ""}`;
 }
 
 function lossText({ noticed, objects, isRepaired, slots }: Fields): string {

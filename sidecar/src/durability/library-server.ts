@@ -49,7 +49,8 @@ export class LibraryServer {
   /** Throws `SyncSocketInvalid`. Call it before the master starts, and then `run`. */
   async listen(): Promise<void> {
     // A previous run may have left it behind.
-    await rm(this.#socket, { force: true });
+    const left = await lstat(this.#socket).catch(() => undefined);
+    if (left?.isSocket() === true) await rm(this.#socket, { force: true });
     const server = createServer((socket) => this.#connected(socket));
     const isNeeded = (socket: Socket): boolean => this.#asking.has(socket);
     void new ConnectionLimit(server, { total: this.#deps.connectionsMax ?? 512, isNeeded });

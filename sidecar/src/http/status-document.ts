@@ -29,15 +29,17 @@ export interface AcknowledgedWrites {
   readonly cautions: readonly string[];
 }
 
-/** Writes on this disk that the log lacks. They stay until a person removes them. */
+/** Data on this disk that the log lacks. It stays until a person removes it. */
 export interface Quarantines {
   readonly count: number;
   /** The path of its directory. */
-  readonly newest: string;
+  readonly newest?: string | undefined;
+  /** False unless the member is a standby: its disk may have more that the log lacks. */
+  readonly isComplete: boolean;
 }
 
 interface StartedFacts {
-  /** Undefined if there is none. */
+  /** Undefined until they were listed. */
   readonly quarantines?: Quarantines | undefined;
   /** Only for a primary in a pod. */
   readonly serving?: Serving | undefined;

@@ -60,7 +60,9 @@ export class BucketStandbyAnswers implements StandbyAnswers {
 
   async clearBefore(slot: number, signal: AbortSignal): Promise<void> {
     const { objects } = await this.#bucket.list(STANDBY_PREFIX, { signal });
-    for (const { key } of objects)
-      if (key < standbyFolder(slot)) await this.#bucket.delete(key, { signal });
+    for (const { key, size } of objects) {
+      const isAnswer = size === 0 && /^\d{20}\/[^/]+$/.test(key.slice(STANDBY_PREFIX.length));
+      if (isAnswer && key < standbyFolder(slot)) await this.#bucket.delete(key, { signal });
+    }
   }
 }

@@ -264,3 +264,16 @@ test("a process that has the LOCK open without locking it belongs to the master,
     pid,
   );
 });
+
+test("a person's files beside the displaced locks stay", () => {
+  mkdirSync(path);
+  writeFileSync(lock, "");
+  lockout.engage();
+  const folder = join(root, ".metamaster/locks");
+  mkdirSync(join(folder, "rescued-1"));
+  const own = ["rows.txt", "db-2026", "rescued-1/rows.txt"].map((name) => join(folder, name));
+  for (const each of own) writeFileSync(each, "mine");
+  lockout.release();
+  expect(own.filter((each) => !existsSync(each))).toEqual([]);
+  expect(statSync(lock).size).toBe(0);
+});

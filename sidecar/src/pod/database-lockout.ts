@@ -6,7 +6,6 @@ import {
   readdirSync,
   renameSync,
   rmdirSync,
-  rmSync,
   statSync,
   unlinkSync,
   type BigIntStats,
@@ -93,7 +92,8 @@ export class DatabaseLockout {
       ? readdirSync(this.#displacedFolder)
       : []) {
       const path = join(this.#displacedFolder, name);
-      if (!spares.has(path)) rmSync(path, { recursive: true, force: true });
+      const isLockout = /(\.lockout|-\d+)$/.test(name) && !spares.has(path) && isDirectory(path);
+      if (isLockout && readdirSync(path).length === 0) rmdirSync(path);
     }
   }
 
@@ -193,7 +193,10 @@ export class DatabaseLockout {
       const path = join(this.#displacedFolder, name);
       return policy(() => {
         const stat = lstatSync(path, { bigint: true, throwIfNoEntry: false });
-        return stat?.isFile() === true ? [{ path, changed: stat.ctimeNs }] : [];
+        if (stat?.isFile() !== true) return [];
+        // In a copy of the volume it has another inode. RocksDB writes nothing to it.
+        const isLock = name.endsWith(`-${stat.ino}`) || (/-\d+$/.test(name) && stat.size === 0n);
+        return isLock ? [{ path, changed: stat.ctimeNs }] : [];
       });
     });
     return files.toSorted((a, b) => (a.changed > b.changed ? -1 : 1)).map(({ path }) => path);

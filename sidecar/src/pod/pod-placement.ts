@@ -1,8 +1,11 @@
 import type { PodView } from "./own-pod.ts";
 
 const ZONE_LABEL = "topology.kubernetes.io/zone";
-/** The operator deletes the volume of this pod once its member is no successor. */
-const NEW_VOLUME_ANNOTATION = "metamaster.io/new-volume";
+/**
+ * A user sets the first and the operator the second. The operator deletes the volume of this pod
+ * once its member is no successor.
+ */
+const VOLUME_ANNOTATIONS = ["metamaster.io/new-volume", "metamaster.io/volume-outdated"];
 
 /** What decides whether this member is a good successor. */
 export interface PodPlacement {
@@ -21,6 +24,7 @@ export function placementOf(
   const zone = view.labels[ZONE_LABEL];
   return {
     zone: typeof zone === "string" && zone !== "" ? zone : undefined,
-    isLeaving: view.isTerminating || view.annotations[NEW_VOLUME_ANNOTATION] === "true",
+    isLeaving:
+      view.isTerminating || VOLUME_ANNOTATIONS.some((key) => view.annotations[key] === "true"),
   };
 }

@@ -50,10 +50,7 @@ export async function lostPieces(
   }
 }
 
-/**
- * The tail moves last, so a crash repeats everything in the same directory. A restore removes a
- * quarantine without a report.
- */
+/** The tail moves last, so a crash repeats everything in the same directory. */
 export async function moveToQuarantine(
   { epoch, claim, count, operations, sequences, damage }: LostPieces,
   paths: TailPaths,

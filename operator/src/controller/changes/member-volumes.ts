@@ -14,6 +14,7 @@ import {
   StatefulSetReplacer,
   type StatefulSetReplacerDeps,
 } from "./stateful-set-replacer.ts";
+import { updateVolumeMarks } from "./volume-guard.ts";
 
 export interface MemberVolumesDeps extends StatefulSetReplacerDeps {
   readonly store: Pick<ObjectStore, "listOf">;
@@ -62,6 +63,16 @@ export class MemberVolumes {
     };
   }
 
+  /** `goal`: undefined while no volume is replaced, because the spec can't be applied. */
+  updateMarks(
+    { cluster, members }: Observed,
+    goal: VolumeGoal | undefined,
+  ): Promise<string | undefined> {
+    const claims = this.#deps.store.listOf("PersistentVolumeClaim", cluster);
+    const outdated = new Set(goal?.policy === "Held" ? [] : goal?.states.keys());
+    return updateVolumeMarks(members, claims, outdated, this.#deps.writer);
+  }
+
   /** Updates the claims that can stay. `isSetCurrent`: the store has the applied StatefulSet. */
   async update(observed: Observed, isSetCurrent: boolean): Promise<ResizeState> {
     const { cluster, members, set } = observed;
@@ -71,7 +82,9 @@ export class MemberVolumes {
     await this.#updater.update(claims, wantedClaim(cluster));
     // During a rollout the StatefulSet has the only record of the last good template. It is at stake
     // only for a member that the rollout may be waiting for.
-    const { states, isRollingOut } = this.goalOf(observed);
+    const goal = this.goalOf(observed);
+    const { states, isRollingOut } = goal;
+    const rejection = await this.updateMarks(observed, goal);
     const isUrgent = members.some(
       (each) => states.get(each.name) === "Unbound" || (states.has(each.name) && isBroken(each)),
     );
@@ -81,6 +94,6 @@ export class MemberVolumes {
       claims,
       members.map(({ name }) => name),
     );
-    return { error: refusal ?? this.#updater.error ?? error, progress };
+    return { error: refusal ?? this.#updater.error ?? error ?? rejection, progress };
   }
 }

@@ -11,6 +11,7 @@ import { eventsOf } from "../status-changes.ts";
 
 type Reported = NonNullable<MemberReport["successor"]>;
 
+const quarantines = { count: 0, isComplete: true };
 const because = (reason: string): Reported => ({ problem: { reason, message: `${reason}.` } });
 const primary = (successor: Reported, changes: Partial<Member> = {}): Member =>
   member(0, "Primary", { successor }, changes);
@@ -18,7 +19,7 @@ const standby = (
   ordinal: number,
   successor: Reported = {},
   changes: Partial<Member> = {},
-): Member => member(ordinal, "Standby", { successor, primary: "meta-0" }, changes);
+): Member => member(ordinal, "Standby", { successor, primary: "meta-0", quarantines }, changes);
 const lost = (ordinal: number): Member =>
   testMember(ordinal, "Unknown", {
     name: `meta-${ordinal}`,

@@ -108,9 +108,10 @@ export async function untilUnlocked(directory: string, signal: AbortSignal): Pro
 
 /** Connects to every living process. Removes the sockets of dead ones: a name is never used again. */
 async function connectAll(folder: FileHandle, self?: string): Promise<Socket[]> {
-  const names = (await readdir(pathIn(folder, "."))).filter(
-    (name) => name !== self && !name.endsWith(starting),
-  );
+  const names = (await readdir(pathIn(folder, "."), { withFileTypes: true }))
+    .filter((entry) => entry.isSocket())
+    .map(({ name }) => name)
+    .filter((name) => name !== self && !name.endsWith(starting));
   const sockets: Socket[] = [];
   for (const name of names) {
     const socket = await connectTo(pathIn(folder, name));

@@ -98,17 +98,17 @@ describe("file bucket", () => {
 
   test("removes the temporary files of crashed processes when they are old, and never lists them", async () => {
     await mkdir(join(root, "~tmp"));
-    await writeFile(join(root, "~tmp", "old"), "x");
-    await writeFile(join(root, "~tmp", "young"), "x");
+    const [old, young] = ["a".repeat(32), "b".repeat(32)];
+    for (const name of [old, young, "notes"]) await writeFile(join(root, "~tmp", name), "x");
     const hourAgo = new Date(Date.now() - 3_700_000);
-    await utimes(join(root, "~tmp", "old"), hourAgo, hourAgo);
+    for (const name of [old, "notes"]) await utimes(join(root, "~tmp", name), hourAgo, hourAgo);
     await mkdir(join(root, "log"));
     await writeFile(join(root, "log", ".nfs0001"), "x");
     await writeFile(join(root, "log", "a~"), "x");
     await symlink("/etc/passwd", join(root, "log", "passwd"));
     await bucket.putIfAbsent("log/1", text("x"), {});
     expect((await bucket.list("", {})).objects.map(({ key }) => key)).toEqual(["log/1"]);
-    expect(await temporaries()).toEqual(["young"]);
+    expect((await temporaries()).toSorted()).toEqual([young, "notes"]);
   });
 
   test("a listing of many pages ends with the newest objects, and skips deleted ones", async () => {

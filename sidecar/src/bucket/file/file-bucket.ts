@@ -305,6 +305,7 @@ export class FileBucket implements Bucket {
     this.#sweptMs = nowMs;
     const { mtimeMs: now } = await fresh.stat();
     for (const name of await readdir(folder)) {
+      if (!/^[0-9a-f]{32}$/.test(name)) continue;
       const path = join(folder, name);
       const found = await this.#unlessMissing(stat(path));
       if (found !== undefined && now - found.mtimeMs > temporaryMaxAgeMs)

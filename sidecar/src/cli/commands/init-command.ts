@@ -19,6 +19,7 @@ import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { masterCommand, nextStepsText, observationText } from "../trial-text.ts";
 import type { RunSignals } from "./run-command.ts";
+import { removeOwn } from "../../replica/disk/files/own-folders.ts";
 
 type Config = LoadedConfig["config"];
 type Command = readonly [string, ...string[]];
@@ -175,7 +176,7 @@ async function watchUnused(
     );
   } finally {
     await lock.release();
-    if (!hadFolder) rmSync(folders.root, { recursive: true, force: true });
+    if (!hadFolder) await removeOwn(system.fs, folders.root, () => false);
   }
 }
 

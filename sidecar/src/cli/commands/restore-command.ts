@@ -19,9 +19,13 @@ import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { newerWritesText } from "../newer-writes.ts";
 import { wallMsOf, type Moment } from "../option-parsers.ts";
+import { removeRestoreFiles } from "../../replica/disk/files/own-folders.ts";
 
 /** File systems create these. */
 const OF_FRESH_VOLUMES: ReadonlySet<string> = new Set(["lost+found", ".snapshot"]);
+
+/** In the state, it shows that this command has made the directory, and no member. */
+const RESTORE_RUN = "restore";
 
 export interface RestoreOptions {
   readonly to: string;
@@ -53,7 +57,7 @@ export async function restoreCommand(
   try {
     const replica = replicaDeps(history, layout, { system, logger, progress });
     await checkDatabase(target, replica, history.snapshots, signal);
-    const run = { member: config.member, nonce: "restore", bootId: "restore" };
+    const run = { member: config.member, nonce: RESTORE_RUN, bootId: "restore" };
     const { image, fetchedBytes, reusedBytes, logBytes } = await restoreForMaster(
       { replica, snapshots: history.snapshots, store, run },
       await withUndos({ replica, snapshots: history.snapshots }, target, signal),
@@ -64,7 +68,7 @@ export async function restoreCommand(
         ? new Date(target.snapshot.wallTimeMs).toISOString()
         : await timeOf(image.position.slot, replica, history.snapshots, signal);
     // Without this state, a member that is started on the directory checks it against the log.
-    await system.fs.removeTree(folders.root);
+    await removeRestoreFiles(system.fs, folders);
     const seconds = (system.clock.monotonicMs() - startMs) / 1000;
     const databases = replica.layout
       .databasesOf(image.files)
@@ -186,11 +190,12 @@ async function checkTarget(
   if (stat.kind !== "directory") throw notEmpty(directory, "it is not a directory");
   const entries = (await fs.list(directory)).filter(({ name }) => !OF_FRESH_VOLUMES.has(name));
   if (entries.length === 0) return;
-  // Another member's directory is in the state `restoring` too, if that member crashed in a restore.
   if ((await fs.stat(new LocalFolders(directory).tail)) !== undefined)
     throw notEmpty(directory, "it has a member's tail, which may hold acknowledged writes");
   const found = await store.read();
-  if (found.found === "state" && found.state.role === "restoring") return;
+  const state = found.found === "state" ? found.state : undefined;
+  // A member's directory is in the state `restoring` too, while that member restores.
+  if (state?.role === "restoring" && state.runs.includes(RESTORE_RUN)) return;
   throw notEmpty(directory, `it already contains ${entries[0]?.name ?? "files"}`);
 }
 

@@ -9,7 +9,8 @@ import { FileAccess } from "./files/file-access.ts";
 import type { EffectiveEntry } from "./image-builder.ts";
 import { Staging } from "./staging.ts";
 import { TableFetcher, type FetchRequest } from "./table-fetch.ts";
-import { removeIfUnused } from "./local-files.ts";
+import { localFilesOf, removeIfUnused } from "./local-files.ts";
+import { OwnFiles, type NewFile } from "./own-files.ts";
 import type { FileIdentity } from "./local-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
@@ -37,6 +38,7 @@ export class DiskImage {
   readonly appends: AppendFiles;
   readonly access: FileAccess;
   readonly fetcher: TableFetcher;
+  readonly own: OwnFiles;
   readonly #replica: ReplicaDeps;
   /** A local path with this content. */
   readonly #byDigest = new Map<Digest, string>();
@@ -58,6 +60,7 @@ export class DiskImage {
     this.staging = new Staging(fs, folders, this.access);
     this.appends = new AppendFiles(fs, this.directories, this.staging, this.access);
     this.fetcher = new TableFetcher(replica, replica.fetch);
+    this.own = new OwnFiles(replica, localFilesOf(layout, { files }));
     for (const [path, file] of files)
       if (file.kind === "table") this.#addTable(layout.toLocal(path), file.sha256);
   }
@@ -108,6 +111,7 @@ export class DiskImage {
     const isFinal = (operation: Operation): boolean =>
       !("file" in operation) || last.get(operation.file) === operation;
     await this.prefetch(operations.filter(isFinal), signal);
+    await this.#claim(last);
     const currents: WriteOperation[] = [];
     // Directories come first, so that no file is in one that is too open.
     for (const operation of operations)
@@ -160,9 +164,9 @@ export class DiskImage {
       const stat = await fs.stat(local);
       if (stat !== undefined) await this.directories.ensure(dirname(local));
       if (stat?.kind === "directory") {
-        await removeIfUnused(fs, local);
+        await removeIfUnused(fs, this.own, local);
         this.directories.forget(local);
-      } else if (stat !== undefined) {
+      } else if (stat !== undefined && !(await this.own.isForeign(local, stat))) {
         await this.appends.forget(local);
         await fs.unlink(local);
       }
@@ -170,10 +174,32 @@ export class DiskImage {
     }
     if (this.#hasDisplaced) await this.staging.clear();
     this.#hasDisplaced = false;
+    await this.own.reset();
+  }
+
+  /** Frees a path for another kind of file. What isn't ours there goes to quarantine. */
+  async displace(local: string): Promise<void> {
+    await this.directories.ensure(dirname(local));
+    await this.own.evacuate(local);
+    if ((await this.#replica.fs.stat(local)) !== undefined)
+      await this.staging.displace(this.directories, local);
+    else this.directories.forget(local);
   }
 
   close(): Promise<void> {
     return this.appends.close();
+  }
+
+  /** `last`: the last operation for each file of a group. */
+  #claim(last: ReadonlyMap<ImagePath, Operation>): Promise<void> {
+    const written: NewFile[] = [];
+    const removed: string[] = [];
+    for (const [path, operation] of last) {
+      const local = this.#replica.layout.toLocal(path);
+      if (operation.type === "remove" || operation.type === "directory") removed.push(local);
+      else written.push({ local, bytes: operation.type === "write" ? operation.bytes : undefined });
+    }
+    return this.own.claim(written, removed);
   }
 
   async #directory(operation: DirectoryOperation): Promise<void> {
@@ -293,7 +319,7 @@ export class DiskImage {
 
   async #displace(path: ImagePath, local: string): Promise<void> {
     await this.appends.forget(local);
-    await this.staging.displace(this.directories, local);
+    await this.displace(local);
     this.#touched.add(path);
     this.#hasDisplaced = true;
   }

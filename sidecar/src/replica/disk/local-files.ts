@@ -10,6 +10,8 @@ import { EXTRA_FILES } from "./files/extra-files.ts";
 import { directoriesOf, type DatabaseLocation } from "./files/layout.ts";
 import { Listings } from "./files/listing.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
+import { removeOwn } from "./files/own-folders.ts";
+import type { OwnFiles } from "./own-files.ts";
 
 /** A file or directory that may be part of an image. */
 export interface LocalFile {
@@ -124,55 +126,77 @@ async function databaseNames(
   return names;
 }
 
+/** The local paths of an image's files, without its directories. */
+export function localFilesOf(layout: Deps["layout"], { files }: Files): string[] {
+  return [...files].flatMap(([path, { kind }]) =>
+    kind === "directory" ? [] : [layout.toLocal(path)],
+  );
+}
+
 /**
- * Removes files that are not in the image, the deepest first, unless `keep` selects them. Returns
- * the directories whose content changed.
+ * Removes our files that are not in the image, unless `keep` selects them, and moves all other such
+ * files to quarantine. Returns the directories whose content changed.
  */
 export async function removeUnknownFiles(
   replica: Deps & Pick<ReplicaDeps, "logger" | "folders">,
+  own: OwnFiles,
   image: Files,
   keep: (path: ImagePath) => boolean = () => false,
 ): Promise<readonly string[]> {
   const { fs, logger } = replica;
-  await removeExcluded(replica, image);
+  await removeExcluded(replica, own, image);
   const unknown = (await listLocalFiles(replica, image)).filter(
     ({ path }) => !image.files.has(path) && !keep(path),
   );
+  const foreign = new Set<string>();
+  for (const { local } of unknown)
+    if (await own.isForeign(local, await fs.stat(local))) foreign.add(local);
+  await own.quarantine([...foreign]);
+  const ours = unknown.filter(({ local }) => !foreign.has(local));
   const changed = new Set<string>();
-  for (const { local, kind } of unknown.toSorted((left, right) =>
+  // Directories come after the files in them.
+  for (const { local, kind } of ours.toSorted((left, right) =>
     left.local < right.local ? 1 : -1,
   )) {
     if (kind === "file") await fs.unlink(local);
-    else if (!(await removeIfUnused(fs, local))) continue;
+    else if (!(await removeIfUnused(fs, own, local))) continue;
     changed.add(dirname(local));
   }
-  if (unknown.length > 0) {
-    const files = unknown.slice(0, 20).map(({ path }) => path);
-    // A person may have put an extra file there.
-    const isExtra = unknown.some(({ path, kind }) => kind === "file" && databaseOf(path) === "");
-    logger[isExtra ? "warn" : "info"](
-      { count: unknown.length, files },
-      `removed ${unknown.length} files that the primary does not have`,
+  if (ours.length > 0) {
+    const files = ours.slice(0, 20).map(({ path }) => path);
+    logger.info(
+      { count: ours.length, files },
+      `removed ${ours.length} files that the primary does not have`,
     );
   }
   return [...changed];
 }
 
 /** Removes a directory that has nothing but what RocksDB leaves of a database. False otherwise. */
-export async function removeIfUnused(fs: FileSystem, directory: string): Promise<boolean> {
-  const isUnused = (await fs.list(directory)).every(({ name }) => isLeftover(name));
-  if (isUnused) await fs.removeTree(directory);
-  return isUnused;
+export async function removeIfUnused(
+  fs: FileSystem,
+  own: OwnFiles,
+  directory: string,
+): Promise<boolean> {
+  for (const { name, kind } of await fs.list(directory)) {
+    const path = `${directory}/${name}`;
+    if (!isLeftover(name) || (await own.isForeign(path, await fs.stat(path)))) return false;
+    if (kind === "directory" && (await fs.list(path)).length > 0) return false;
+  }
+  await fs.removeTree(directory);
+  return true;
 }
 
 /** Removes the copies of excluded files once the log no longer has any. */
 export async function removeExcluded(
   { fs, layout, folders }: Pick<ReplicaDeps, "fs" | "layout" | "folders">,
+  own: OwnFiles,
   { files }: Files,
 ): Promise<void> {
   if ((await fs.stat(folders.excluded)) === undefined) return;
-  if (![...files.keys()].some((path) => layout.isExcluded(layout.toLocal(path))))
-    await fs.removeTree(folders.excluded);
+  if ([...files.keys()].some((path) => layout.isExcluded(layout.toLocal(path)))) return;
+  const names = await own.names();
+  await removeOwn(fs, folders.excluded, (path) => names.has(path));
 }
 
 /** True if the file at `local` has exactly these bytes and permissions. */

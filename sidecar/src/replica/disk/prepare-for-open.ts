@@ -13,6 +13,7 @@ import { RUNS_MAX, type StateStore, identitiesIn } from "./local-state.ts";
 import type { ReplicaDeps, RunIdentity } from "./replica-deps.ts";
 import { addRequiredWals } from "./required-wal.ts";
 import { findTornWals, truncateTornWals } from "./torn-wals.ts";
+import { removeLinks } from "./files/own-folders.ts";
 
 export interface PrepareForOpenInput {
   readonly replica: ReplicaDeps;
@@ -62,8 +63,8 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   const { replica, store, run, image, claim, epoch, disk, matchesImage } = input;
   checkExcluded(replica, image);
   const { fs, layout } = replica;
-  if (matchesImage) await fs.removeTree(replica.folders.links);
-  await removeExcluded(replica, image);
+  if (matchesImage) await removeLinks(fs, replica.folders);
+  await removeExcluded(replica, disk.own, image);
   const { databases, extraFiles } = await listDataDirectory(replica, image);
   for (const database of databases) await breakHardLinks(input, database);
   const found = await store.read();

@@ -4,6 +4,7 @@ import type { Access } from "../../formats/entry.ts";
 import type { Directories } from "./files/directories.ts";
 import { PRIVATE_FILE, type FileAccess } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
+import { removeNamed, STAGED_NAME } from "./files/own-folders.ts";
 
 /**
  * Keeps new files until they are renamed into place, and displaced files until the next state is
@@ -31,7 +32,7 @@ export class Staging {
   /** An unused path. */
   async name(): Promise<string> {
     if (!this.#ready) await this.clear();
-    return `${this.#folder}/${this.#next++}`;
+    return `${this.#folder}/staged-${this.#next++}`;
   }
 
   /** Replaces a file atomically. It gets a new inode. */
@@ -66,7 +67,7 @@ export class Staging {
   }
 
   async clear(): Promise<void> {
-    await this.#fs.removeTree(this.#folder);
+    await removeNamed(this.#fs, this.#folder, STAGED_NAME);
     await this.#fs.makeDirectory(this.#folder);
     this.#ready = true;
   }

@@ -11,6 +11,7 @@ import { MIB, type Digest } from "../../formats/entry.ts";
 import { PRIVATE_FILE } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 import { RangePool } from "./range-pool.ts";
+import { DOWNLOAD_NAME, removeNamed } from "./files/own-folders.ts";
 
 export interface FetchConfig {
   /** Size of one request for a part of a larger object. */
@@ -111,15 +112,10 @@ export class TableFetcher {
     });
   }
 
-  /** Removes all downloads, complete or not, except those in `keep`. */
-  async clear(keep: ReadonlySet<Digest> = new Set()): Promise<void> {
-    const { fs, folders } = this.#deps;
+  /** Removes all downloads, complete or not. */
+  async clear(): Promise<void> {
     this.#downloaded.clear();
-    if ((await fs.stat(folders.incoming)) === undefined) return;
-    for (const { name } of await fs.list(folders.incoming)) {
-      if (!keep.has(name.replace(/\.part$/, "")))
-        await fs.removeTree(`${folders.incoming}/${name}`);
-    }
+    await removeNamed(this.#deps.fs, this.#deps.folders.incoming, DOWNLOAD_NAME);
   }
 
   async #fetch(

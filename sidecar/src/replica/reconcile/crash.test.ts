@@ -254,7 +254,6 @@ describe("after a crash or power failure at any disk operation", () => {
           const reports = [];
           for (const { name } of kept) {
             const directory = `${root}/${name}`;
-            if ((await fs.stat(`${directory}/report.json`)) === undefined) continue;
             const report: unknown = JSON.parse(
               Buffer.from(await fs.readFile(`${directory}/report.json`, 1e6)).toString(),
             );

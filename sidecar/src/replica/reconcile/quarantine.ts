@@ -15,6 +15,9 @@ import { FileDigests } from "../disk/file-digests.ts";
 import { holdsBytes, listLocalFiles, type LocalFile } from "../disk/local-files.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { readWal } from "../disk/database/read-wal.ts";
+import { FileAccess } from "../disk/files/file-access.ts";
+import { newQuarantinePath, OwnFiles } from "../disk/own-files.ts";
+import { Staging } from "../disk/staging.ts";
 
 /** Above either limit, each new quarantine logs an error. Only a person removes one. */
 const COUNT_MAX = 10;
@@ -44,8 +47,8 @@ const REPORT_BYTES_MAX = 16 * MIB;
 /**
  * Saves data that only this disk has, before the disk is repaired from the bucket. Immutable files
  * are hard-linked, the others copied, under their image paths. Together with a restore to
- * `forkedAt` they give the diverged databases. The report is written last. A directory without one
- * is incomplete and is removed.
+ * `forkedAt` they give the diverged databases. A quarantine is put together in `staging/`, so
+ * nothing in `quarantine/` is ever removed.
  */
 export class Quarantine {
   readonly #replica: ReplicaDeps;
@@ -55,37 +58,51 @@ export class Quarantine {
   }
 
   /**
-   * Undefined if the disk has no data beyond the image. Changes nothing outside the quarantine
-   * directory.
+   * Undefined if the disk has no data beyond the image. Afterwards a restore may remove all files
+   * that were compared. Changes nothing outside `.metamaster/`.
    */
   async keep(diverged: Diverged, signal: AbortSignal): Promise<QuarantineReport | undefined> {
-    const kept = await this.#findUnshipped(diverged, signal);
-    if (!kept.some((file) => holdsData(file, diverged.image))) return undefined;
-    const earlier = await this.#findEarlier(diverged);
-    if (earlier !== undefined) return earlier;
-    const { fs, folders, logger, clock } = this.#replica;
-    const stamp = new Date(clock.wallMs()).toISOString().replaceAll(/[-:]|\.\d+/g, "");
-    const directory = `${folders.quarantine}/${stamp}-epoch${diverged.epoch}`;
+    const listed = await listLocalFiles(this.#replica, diverged.image);
+    const files = listed.filter(({ kind }) => kind === "file");
+    const kept = await this.#findUnshipped(files, diverged, signal);
+    const report = kept.some((file) => holdsData(file, diverged.image))
+      ? ((await this.#findEarlier(diverged, kept)) ?? (await this.#save(diverged, kept, signal)))
+      : undefined;
+    await new OwnFiles(this.#replica).record(files.map(({ local }) => local));
+    return report;
+  }
+
+  async #save(
+    diverged: Diverged,
+    kept: readonly UnshippedFile[],
+    signal: AbortSignal,
+  ): Promise<QuarantineReport> {
+    const { fs, folders, logger } = this.#replica;
+    const staged = await new Staging(fs, folders, new FileAccess(fs, logger)).name();
     for (const file of kept) {
       signal.throwIfAborted();
-      await this.#copy(file, `${directory}/files/${file.path}`);
+      await this.#copy(file, `${staged}/files/${file.path}`);
     }
-    // Everything must be durable before the report is written.
-    await this.#syncAll(directory);
-    await fs.syncDirectory(folders.quarantine);
-    await fs.syncDirectory(folders.root);
+    await this.#syncAll(staged);
+    const directory = await newQuarantinePath(this.#replica, `epoch${diverged.epoch}`);
     const report: QuarantineReport = {
       directory,
       epoch: diverged.epoch,
       forkedAt: diverged.forkedAt,
       databases: await this.#measure(kept),
     };
-    const files = kept.map(({ path, size, from }) => ({ path, size, from }));
+    const files = summaryOf(kept);
     const { run } = diverged;
     await fs.writeFileAtomic(
-      `${directory}/${REPORT}`,
+      `${staged}/${REPORT}`,
       Buffer.from(`${JSON.stringify({ ...report, run, files }, undefined, 2)}\n`),
     );
+    await fs.makeDirectory(folders.quarantine);
+    await fs.syncDirectory(folders.root);
+    // A power failure must not bring back the name in `staging/` beside the new one.
+    await fs.syncDirectory(folders.staging);
+    await fs.rename(staged, directory);
+    await fs.syncDirectory(folders.quarantine);
     logger.warn(
       { ...report, files: kept.length },
       `saved data that is not in the log to ${directory}`,
@@ -107,19 +124,18 @@ export class Quarantine {
   }
 
   async #findUnshipped(
+    files: readonly LocalFile[],
     { image, different, trustTables }: Diverged,
     signal: AbortSignal,
   ): Promise<UnshippedFile[]> {
     const kept: UnshippedFile[] = [];
     const digests = new FileDigests(this.#replica.fs);
-    const files = await listLocalFiles(this.#replica, image);
     // Obsolete files can be skipped only if the disk is as its master left it.
     const isUntouched = trustTables && different.size === 0;
     const obsolete = isUntouched
       ? await findObsoleteFiles(this.#replica, files, image)
       : new Set<ImagePath>();
     for (const file of files) {
-      if (file.kind !== "file") continue;
       const known = image.files.get(file.path);
       const keep = (from: number): unknown => kept.push({ ...file, from });
       if (known === undefined && obsolete.has(file.path)) continue;
@@ -150,26 +166,26 @@ export class Quarantine {
     return stat === undefined ? undefined : (await digests.of(local, stat, signal)).sha256;
   }
 
-  /**
-   * Returns the report if this data was saved before. Removes incomplete quarantines, whose files
-   * are still on the disk.
-   */
-  async #findEarlier(diverged: Diverged): Promise<QuarantineReport | undefined> {
+  /** Returns the report if this data was saved before. */
+  async #findEarlier(
+    diverged: Diverged,
+    kept: readonly UnshippedFile[],
+  ): Promise<QuarantineReport | undefined> {
     const { fs, folders } = this.#replica;
     if ((await fs.stat(folders.quarantine)) === undefined) return undefined;
-    for (const { name } of await fs.list(folders.quarantine)) {
+    for (const { name, kind } of await fs.list(folders.quarantine)) {
+      if (kind !== "directory" || !name.endsWith(`-epoch${diverged.epoch}`)) continue;
       const directory = `${folders.quarantine}/${name}`;
       const stored = await readReport(fs, `${directory}/${REPORT}`);
-      if (stored === undefined) await fs.removeTree(directory);
-      if (stored === undefined || stored === "unreadable") continue;
-      const { run, epoch, forkedAt, databases } = stored;
+      if (stored === undefined) continue;
+      const { run, epoch, forkedAt, databases, files } = stored;
       const same =
         run === diverged.run &&
-        epoch === diverged.epoch &&
-        forkedAt.slot === diverged.forkedAt.slot;
+        forkedAt.slot === diverged.forkedAt.slot &&
+        JSON.stringify(files) === JSON.stringify(summaryOf(kept));
       if (!same) continue;
-      // The process may have died before the report's name was durable.
-      await fs.syncDirectory(directory);
+      // The process may have died before the name was durable.
+      await fs.syncDirectory(folders.quarantine);
       return { directory, epoch, forkedAt, databases };
     }
     return undefined;
@@ -287,26 +303,21 @@ async function countRecords(
   }
 }
 
-type StoredReport = QuarantineReport & { readonly run: string };
+function summaryOf(kept: readonly UnshippedFile[]): object[] {
+  return kept.map(({ path, size, from }) => ({ path, size, from }));
+}
 
-async function readReport(
-  fs: FileSystem,
-  path: string,
-): Promise<StoredReport | "unreadable" | undefined> {
-  let bytes: Uint8Array;
+type StoredReport = QuarantineReport & { readonly run: string; readonly files: unknown };
+
+/** Undefined if it can't be read. The data is then saved once more. */
+async function readReport(fs: FileSystem, path: string): Promise<StoredReport | undefined> {
   try {
-    bytes = await fs.readFile(path, REPORT_BYTES_MAX);
-  } catch (error) {
-    if (hasCode(error, "FileNotFound")) return undefined;
-    throw error;
-  }
-  try {
-    // MetaMaster wrote the file itself, atomically.
+    const text = Buffer.from(await fs.readFile(path, REPORT_BYTES_MAX)).toString();
     // oxlint-disable-next-line typescript/no-unsafe-type-assertion
-    const report = JSON.parse(Buffer.from(bytes).toString()) as StoredReport;
-    return typeof report.forkedAt?.slot === "number" ? report : "unreadable";
+    const report = JSON.parse(text) as StoredReport;
+    return typeof report.forkedAt.slot === "number" ? report : undefined;
   } catch {
-    return "unreadable";
+    return undefined;
   }
 }
 
@@ -315,6 +326,11 @@ async function treeBytes(fs: FileSystem, path: string): Promise<number> {
   const stat = await fs.stat(path);
   if (stat?.kind !== "directory") return stat?.size ?? 0;
   let bytes = 0;
-  for (const { name } of await fs.list(path)) bytes += await treeBytes(fs, `${path}/${name}`);
+  try {
+    for (const { name } of await fs.list(path)) bytes += await treeBytes(fs, `${path}/${name}`);
+  } catch (error) {
+    // A person's folder.
+    if (!hasCode(error, "FileDenied") && !hasCode(error, "FileNotFound")) throw error;
+  }
   return bytes;
 }

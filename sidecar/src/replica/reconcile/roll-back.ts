@@ -3,7 +3,7 @@ import type { ImagePath } from "../../formats/entry.ts";
 import type { AppendFile, ChunkedFile, ImageFile } from "../../formats/image-state.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
 import type { FileIdentity, LocalState } from "../disk/local-state.ts";
-import { holdsSmallFile, removeUnknownFiles } from "../disk/local-files.ts";
+import { holdsSmallFile, localFilesOf, removeUnknownFiles } from "../disk/local-files.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
 /**
@@ -27,6 +27,9 @@ export async function rollBack(
   const found = new Map(identities);
   try {
     await disk.staging.clear();
+    // `exclude` may have changed, which gives files of the state another place.
+    const locals = localFilesOf(replica.layout, image);
+    await disk.own.record(locals.filter((local) => replica.layout.isExcluded(local)));
     for (const [path, file] of image.files) {
       const local = replica.layout.toLocal(path);
       if (isWrittenInPlace(file)) await disk.appends.truncate(local, file.size);
@@ -36,9 +39,10 @@ export async function rollBack(
       // A power failure may have undone the change.
       await disk.access.apply(local, file);
     }
-    for (const directory of await removeUnknownFiles(replica, image))
+    for (const directory of await removeUnknownFiles(replica, disk.own, image))
       disk.directories.changed(directory);
     await disk.sync();
+    await disk.own.reset();
     for (const [path, file] of image.files) {
       // Truncating a file with a second hard link gave it a new inode.
       const stat = isWrittenInPlace(file)

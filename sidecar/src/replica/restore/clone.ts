@@ -15,6 +15,7 @@ import type { RestoreTarget } from "./restore-target.ts";
 import { adaptForMaster } from "../disk/prepare-for-open.ts";
 import { StateStore } from "../disk/local-state.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
+import { removeNamed, removeOwn } from "../disk/files/own-folders.ts";
 
 /** The setting `bootstrapFrom`. */
 export interface CloneSource {
@@ -75,7 +76,7 @@ export async function clone(deps: CloneDeps, signal: AbortSignal): Promise<void>
   }
   if ((await fs.stat(folders.cloned)) !== undefined) {
     // Already done. A power failure may have brought back leftovers.
-    await fs.removeTree(folders.root);
+    await removeClone(fs, folders);
     if (source !== undefined && (await isEmptied(deps, source, signal)))
       throw bootstrapEmptied(source, folders);
     await checkSameSource(deps, folders.cloned, signal);
@@ -86,7 +87,7 @@ export async function clone(deps: CloneDeps, signal: AbortSignal): Promise<void>
     const cloning = source && { ...deps, source, folders };
     if (cloning === undefined || !(await isWanted(cloning, signal))) {
       // Remove what an earlier run may have restored.
-      await fs.removeTree(folders.root);
+      await removeClone(fs, folders);
       warnIfSet(deps);
       return;
     }
@@ -98,8 +99,13 @@ export async function clone(deps: CloneDeps, signal: AbortSignal): Promise<void>
   await disk.sync();
   await disk.staging.clear();
   await fs.writeFileAtomic(folders.cloned, await fs.readFile(folders.whole, 65_536));
-  await fs.removeTree(folders.root);
+  await removeClone(fs, folders);
   logger.info({}, "restored the other cluster's state; this cluster starts with it");
+}
+
+async function removeClone(fs: FileSystem, folders: CloneFolders): Promise<void> {
+  await removeNamed(fs, folders.root, /^(data|whole\.json(\..+\.tmp)?)$/);
+  await removeOwn(fs, folders.root, () => false);
 }
 
 /** The paths that `clone` uses. */

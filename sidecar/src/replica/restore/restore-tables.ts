@@ -158,8 +158,7 @@ export class TableRestore {
     const { fs, layout } = this.#replica;
     const local = layout.toLocal(path);
     const there = await fs.stat(local);
-    if (there !== undefined && there.kind !== "file")
-      await this.#disk.staging.displace(this.#disk.directories, local);
+    if (there !== undefined && there.kind !== "file") await this.#disk.displace(local);
     await this.#disk.directories.ensure(dirname(local));
     const source = this.#sources.get(table.sha256);
     const stat = source === undefined ? undefined : await fs.stat(source);

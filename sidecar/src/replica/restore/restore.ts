@@ -23,9 +23,16 @@ import { adaptForMaster } from "../disk/prepare-for-open.ts";
 import { FileDigests, hashOf } from "../disk/file-digests.ts";
 import { historyMismatch, comparePosition } from "../../log/log-positions.ts";
 import type { FileIdentity, LocalState, StateStore } from "../disk/local-state.ts";
-import { holdsSmallFile, removeUnknownFiles } from "../disk/local-files.ts";
+import {
+  holdsSmallFile,
+  listLocalFiles,
+  localFilesOf,
+  removeUnknownFiles,
+} from "../disk/local-files.ts";
+import { OwnFiles, type NewFile } from "../disk/own-files.ts";
 import type { ReplicaDeps, RunIdentity } from "../disk/replica-deps.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
+import { databaseOf } from "../../formats/database-name.ts";
 
 export interface RestoreDeps {
   readonly replica: ReplicaDeps;
@@ -61,11 +68,14 @@ export async function restore(
   const disk = new DiskImage(replica, new Map());
   try {
     await disk.staging.clear();
+    // The states that follow no longer name them.
+    await disk.own.record(localFilesOf(replica.layout, known.image));
     const base = await placeStart(deps, disk, { target, saved: known.image }, signal);
     const sink = new DiskSink(replica, disk);
     const image = await replayFrom(replica, sink, base, target, signal);
     // The bucket was emptied a moment ago, and this disk may have the last copy.
     if (image.position.slot < 0) throw historyMismatch(0, "the log is empty");
+    await disk.own.claim(newFilesOf(replica, image));
     await sink.finish(image);
     await removeUnknown(replica, disk, image, known);
     await checkSpace(replica, image);
@@ -85,6 +95,7 @@ export async function restore(
     const identities = await identitiesOf(replica, image);
     await store.write(stateOf(deps, { role: "follower", image, identities, epoch: image.epoch }));
     replica.damage.clear();
+    await disk.own.reset();
     await disk.fetcher.clear();
     await disk.staging.clear();
     const { fetchedBytes, reusedBytes } = tables;
@@ -118,8 +129,15 @@ export async function restoreAppends(
   }
 }
 
-/** The next reconciliation makes the disk equal to the log, and keeps nothing that differs. */
-export async function markRestoring(deps: RestoreDeps): Promise<void> {
+/**
+ * The next reconciliation makes the disk equal to the log. It keeps nothing of the databases and of
+ * the files in `shipped`, which must have all that the master wrote.
+ */
+export async function markRestoring(deps: RestoreDeps, shipped: ImageState): Promise<void> {
+  const files = (await listLocalFiles(deps.replica, shipped)).filter(
+    ({ path, kind }) => kind === "file" && (shipped.files.has(path) || databaseOf(path) !== ""),
+  );
+  await new OwnFiles(deps.replica).record(files.map(({ local }) => local));
   await writeRestoring(deps, await knownFiles(deps.replica, deps.store));
 }
 
@@ -211,11 +229,9 @@ class DiskSink implements AppendSink {
   }
 
   async append(file: ImagePath, offset: number, bytes: Uint8Array): Promise<void> {
-    const written = await this.#disk.appends.writeIfDifferent(
-      this.#replica.layout.toLocal(file),
-      offset,
-      bytes,
-    );
+    const local = this.#replica.layout.toLocal(file);
+    await this.#disk.own.claim([{ local }]);
+    const written = await this.#disk.appends.writeIfDifferent(local, offset, bytes);
     if (written) this.writtenBytes += bytes.length;
   }
 
@@ -244,8 +260,16 @@ async function removeUnknown(
     const file = known?.image.files.get(path);
     return file?.kind === "table" && wanted.has(file.sha256);
   };
-  const changed = await removeUnknownFiles(replica, image, serves);
+  const changed = await removeUnknownFiles(replica, disk.own, image, serves);
   for (const directory of changed) disk.directories.changed(directory);
+}
+
+function newFilesOf({ layout }: ReplicaDeps, { files }: ImageState): NewFile[] {
+  return [...files].flatMap(([path, file]) =>
+    file.kind === "directory"
+      ? []
+      : [{ local: layout.toLocal(path), bytes: file.kind === "small" ? file.bytes : undefined }],
+  );
 }
 
 function stateOf(
@@ -302,6 +326,7 @@ async function placeBases(
   const { fs, layout } = replica;
   for (const { path, base } of basesOf(start)) {
     const local = layout.toLocal(path);
+    await disk.own.claim([{ local }]);
     let offset = 0;
     for (const part of base.parts) {
       if (!(await holdsPart(fs, local, offset, part, signal))) {
@@ -382,8 +407,7 @@ async function placeChunked(
     if (file.kind !== "chunked") continue;
     const local = layout.toLocal(path);
     const stat = await fs.stat(local);
-    if (stat !== undefined && stat.kind !== "file")
-      await disk.staging.displace(disk.directories, local);
+    if (stat !== undefined && stat.kind !== "file") await disk.displace(local);
     await disk.appends.resize(local, file.size);
     written += await placeChunks(disk, local, { ...file, chunks: allChunks(file) }, signal);
   }
@@ -401,7 +425,7 @@ async function placeSmall(replica: ReplicaDeps, disk: DiskImage, image: ImageSta
     const local = layout.toLocal(path);
     const stat = await fs.stat(local);
     if (stat !== undefined && stat.kind !== (file.kind === "small" ? "file" : "directory")) {
-      await disk.staging.displace(disk.directories, local);
+      await disk.displace(local);
     }
     if (file.kind === "directory") await disk.directories.ensure(local);
     else if (stat?.kind !== "file" || !(await holdsSmallFile(replica, local, file))) {

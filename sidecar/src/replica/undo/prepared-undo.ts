@@ -14,6 +14,7 @@ import { TableFetcher } from "../disk/table-fetch.ts";
 import { markRestoring, restoreAppends, type RestoreDeps } from "../restore/restore.ts";
 import { appendUndoGroup, copyDiffers } from "./undo-group.ts";
 import { checkObjects, planUndo, usedKeys } from "./undo-plan.ts";
+import { DOWNLOAD_NAME, removeUndoFiles } from "../disk/files/own-folders.ts";
 
 export interface UndoDeps extends RestoreDeps {
   readonly bodyBytesMax: number;
@@ -57,7 +58,7 @@ export async function prepareUndo(
   const fetcher = new TableFetcher(copy, copy.fetch);
   const discard = (): Promise<void> => discardUndo(replica);
   try {
-    await replica.fs.removeTree(dataDirectory);
+    await removeUndoFiles(replica.fs, replica.folders);
     await replica.fs.makeDirectory(dataDirectory, PRIVATE_DIRECTORY);
     await download({ ...deps, replica: copy }, fetcher, { current, target }, signal);
   } catch (error) {
@@ -69,7 +70,7 @@ export async function prepareUndo(
     commit: async (image, append, inner) => {
       checkObjects(target, image);
       // Otherwise this member would take its longer WALs for writes that the log lacks.
-      await markRestoring(deps);
+      await markRestoring(deps, image);
       const { bodyBytesMax } = deps;
       const images = { current: image, target };
       await appendUndoGroup({ copy, fetcher, bodyBytesMax, append }, images, inner);
@@ -80,7 +81,7 @@ export async function prepareUndo(
 }
 
 async function discardUndo({ fs, folders, logger }: ReplicaDeps): Promise<void> {
-  await fs.removeTree(folders.undo).catch((error: unknown) => {
+  await removeUndoFiles(fs, folders).catch((error: unknown) => {
     logger.warn({ err: error }, `Can't remove ${folders.undo}: ${messageOf(error)}`);
   });
 }
@@ -137,8 +138,10 @@ const FREE_SHARE_MAX = 0.9;
 async function keepTables({ fs, folders, logger }: ReplicaDeps, from: LocalFolders): Promise<void> {
   try {
     if ((await fs.stat(from.incoming)) === undefined) return;
-    await fs.removeTree(folders.incoming);
-    await fs.rename(from.incoming, folders.incoming);
+    await fs.makeDirectory(folders.incoming);
+    for (const { name } of await fs.list(from.incoming))
+      if (DOWNLOAD_NAME.test(name))
+        await fs.rename(`${from.incoming}/${name}`, `${folders.incoming}/${name}`);
   } catch (error) {
     logger.warn({ err: error }, `Can't keep the downloaded tables: ${messageOf(error)}`);
   }

@@ -3,6 +3,8 @@ export class LocalFolders {
   readonly root: string;
   /** The local state (local-state.ts). */
   readonly state: string;
+  /** Files of MetaMaster that the state doesn't name (own-files.ts). */
+  readonly ownFiles: string;
   /** The uid of the cluster that was founded for this directory. */
   readonly founder: string;
   /** Socket of the process that uses the directory (`InstanceLock`). */
@@ -28,6 +30,7 @@ export class LocalFolders {
   constructor(dataDirectory: string) {
     this.root = `${dataDirectory}/.metamaster`;
     this.state = `${this.root}/state.json`;
+    this.ownFiles = `${this.root}/own-files`;
     this.founder = `${this.root}/founder`;
     this.alive = `${this.root}/alive`;
     this.incoming = `${this.root}/incoming`;

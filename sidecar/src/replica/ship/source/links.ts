@@ -2,6 +2,7 @@ import { MetaMasterError, hasCode } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import type { Layout } from "../../disk/files/layout.ts";
 import { Mutex } from "../../../base/concurrency/mutex.ts";
+import { isLinkName, removeOwn } from "../../disk/files/own-folders.ts";
 
 const LINKS_FOLDER = ".metamaster/links";
 
@@ -54,7 +55,8 @@ export class Links {
     for (const { name: folder, kind } of await this.#fs.list(this.#root)) {
       if (kind !== "directory") continue;
       const path = `${this.#root}/${folder}`;
-      for (const { name } of await this.#fs.list(path)) {
+      for (const { name, kind: entryKind } of await this.#fs.list(path).catch(unlessDenied)) {
+        if (entryKind !== "file" || !isLinkName(folder, name)) continue;
         if (keep(folder, name)) {
           this.#paths.add(`${path}/${name}`);
           kept.set(folder, [...(kept.get(folder) ?? []), name]);
@@ -73,7 +75,7 @@ export class Links {
   async removeFolder(folder: string): Promise<void> {
     const path = `${this.#root}/${folder}`;
     if (![...this.#paths].some((each) => each.startsWith(`${path}/`)))
-      await this.#fs.removeTree(path);
+      await removeOwn(this.#fs, path, (file) => isLinkName(folder, file.slice(path.length + 1)));
   }
 
   /**
@@ -146,6 +148,12 @@ export class Links {
     }
     return bytes;
   }
+}
+
+/** The shipper can read the folders that it has made. */
+function unlessDenied(error: unknown): [] {
+  if (hasCode(error, "FileDenied")) return [];
+  throw error;
 }
 
 function crossDevice(path: string, root: string, cause: unknown): MetaMasterError {

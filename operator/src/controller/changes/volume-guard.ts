@@ -1,0 +1,122 @@
+import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
+import { DATA_VOLUME } from "../../../../crds/src/index.ts";
+import {
+  NEW_VOLUME_ANNOTATION,
+  QUARANTINE_ANNOTATION,
+  VOLUME_OUTDATED_ANNOTATION,
+} from "../../base/labels.ts";
+import { nameOf, type KubeObject } from "../../base/object.ts";
+import { apiMessage, statusCodeOf } from "../../kube/api-errors.ts";
+import type { Writer } from "../../kube/writer.ts";
+import { primaryOf, type Member } from "../../members/member.ts";
+import { mayHaveTail } from "../../members/tails.ts";
+import { isBound } from "../../objects/claim-template.ts";
+import { wait, type Action } from "../action.ts";
+import { isRequested } from "../new-volume.ts";
+import { podNameOf } from "../volumes.ts";
+
+/**
+ * Every step passes this check: no volume is deleted that may have the only copy of any data. The
+ * deletion of a claim can't be taken back if the primary is lost before it has dropped that
+ * successor. Without a primary, no step deletes a volume that has data.
+ */
+export function guardVolume(
+  members: readonly Member[],
+  claims: readonly V1PersistentVolumeClaim[],
+  action: Action,
+): Action {
+  if (action.type !== "DeletePod" || action.withVolume !== true) return action;
+  const { pod } = action;
+  const member = members.find(({ name }) => name === pod);
+  if (member === undefined) return action;
+  const claim = claims.find((each) => podNameOf(each) === pod);
+  // Once its claim is being deleted, a pod that stays saves nothing.
+  const isDecided = claim?.metadata?.deletionTimestamp !== undefined;
+  const held = isDecided ? undefined : keepQuarantine(member, claim, primaryOf(members));
+  if (held !== undefined) return held;
+  if (!mayHaveTail(members, pod)) return action;
+  const message = `The volume of ${pod} stays until the primary has dropped it as its successor.`;
+  return isRequested(member) ? wait("Updating", message) : { type: "MarkVolume", pod, message };
+}
+
+function keepQuarantine(
+  member: Member,
+  claim: V1PersistentVolumeClaim | undefined,
+  primary: Member | undefined,
+): Action | undefined {
+  const { name, role, report } = member;
+  const reported = report?.quarantines;
+  const path = quarantineOf(member, claim);
+  if (path !== undefined) {
+    const remedy =
+      reported === undefined
+        ? `To give it up, run: kubectl annotate pvc ${DATA_VOLUME}-${name} ${QUARANTINE_ANNOTATION}-`
+        : "Copy what you need, and then empty the quarantine folder.";
+    const state = `The volume of ${name} stays, because it has the only copy of ${path}.`;
+    return wait("VolumeReplacementStopped", `${state} ${remedy}`);
+  }
+  if (reported?.isComplete === true || isRequested(member) || hasNeverServed(claim, primary))
+    return undefined;
+  // A standby reports its quarantine a moment after its role.
+  return wait(
+    role === "Standby" ? "Updating" : "VolumeReplacementStopped",
+    `The volume of ${name} stays, because the member has not confirmed that the log has all of its data. To replace the volume anyway, run: kubectl annotate pod ${name} ${NEW_VOLUME_ANNOTATION}=true`,
+  );
+}
+
+/** Only a primary's volume gets writes, and this one is empty or newer than the current term. */
+function hasNeverServed(
+  claim: V1PersistentVolumeClaim | undefined,
+  primary: Member | undefined,
+): boolean {
+  if (claim === undefined) return false;
+  if (!isBound(claim)) return true;
+  const createdMs = new Date(claim.metadata?.creationTimestamp ?? 0).getTime();
+  // Kubernetes cuts the time to whole seconds.
+  return createdMs + 1000 > Date.parse(primary?.report?.since ?? "");
+}
+
+/** What the member reports, or else what it reported last. */
+export function quarantineOf(
+  member: Member | undefined,
+  claim: V1PersistentVolumeClaim | undefined,
+): string | undefined {
+  const reported = member?.report?.quarantines;
+  if (reported === undefined) return claim?.metadata?.annotations?.[QUARANTINE_ANNOTATION];
+  return reported.count === 0 ? undefined : (reported.newest ?? "its quarantine");
+}
+
+/**
+ * Notes each quarantine on its claim, which outlasts the pod and the operator. Also takes back the
+ * mark of `MarkVolume` from the pods that are not in `outdated`. Returns why the API server has
+ * rejected a change.
+ */
+export async function updateVolumeMarks(
+  members: readonly Member[],
+  claims: readonly V1PersistentVolumeClaim[],
+  outdated: ReadonlySet<string>,
+  writer: Pick<Writer, "patch">,
+): Promise<string | undefined> {
+  let rejection: string | undefined;
+  const annotate = async (object: KubeObject, key: string, value: string | null): Promise<void> => {
+    const metadata = { uid: object.metadata?.uid, annotations: { [key]: value } };
+    await writer.patch(object, { metadata }).catch((error: unknown) => {
+      const code = statusCodeOf(error);
+      if (code === 403 || code === 422)
+        rejection = `${nameOf(object)} can't get the annotation ${key}: ${apiMessage(error) ?? ""}`;
+      // With these two, the object was replaced in the meantime.
+      else if (code !== 404 && code !== 409) throw error;
+    });
+  };
+  for (const member of members) {
+    const { name, pod } = member;
+    const claim = claims.find((each) => podNameOf(each) === name);
+    const path = quarantineOf(member, claim);
+    if (claim !== undefined && path !== claim.metadata?.annotations?.[QUARANTINE_ANNOTATION])
+      await annotate(claim, QUARANTINE_ANNOTATION, path ?? null);
+    const isMarked = pod.metadata?.annotations?.[VOLUME_OUTDATED_ANNOTATION] !== undefined;
+    if (isMarked && (!outdated.has(name) || path !== undefined))
+      await annotate(pod, VOLUME_OUTDATED_ANNOTATION, null);
+  }
+  return rejection;
+}
