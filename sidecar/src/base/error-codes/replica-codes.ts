@@ -232,15 +232,15 @@ export const replicaErrorCodes = {
     remedy:
       "Set the master's `wal_dir` to a directory in the data directory that `exclude` doesn't match, and don't change it later.",
   },
-  WalTorn: {
-    kind: "transient",
-    meaning: "A master with two-phase commit ended during its first write to a WAL.",
-    remedy: "Nothing. The primary steps down, and repairs the WAL before its master starts again.",
-  },
   WalShrank: {
     kind: "corrupt",
     meaning: "A WAL became shorter than the part that is in the bucket.",
     remedy:
       "A program other than the master changed it. The member ships nothing from this WAL until a checkpoint covers it.",
+  },
+  WalTorn: {
+    kind: "transient",
+    meaning: "A master with two-phase commit ended during its first write to a WAL.",
+    remedy: "Nothing. The primary steps down, and repairs the WAL before its master starts again.",
   },
 } satisfies Catalog;
