@@ -34,7 +34,7 @@ function createDatabase(): void {
   writeFileSync(join(cluster.root, "data/CURRENT"), "");
 }
 
-/** Locks as RocksDB does. Until the kernel has freed its memory, an exiting process keeps the lock. */
+/** Locks as RocksDB does. An exiting process keeps the lock until its memory has been freed. */
 const holder = (megabytes = 0): string =>
   `exec ${process.execPath} --no-warnings -e '
     globalThis.memory = Buffer.alloc(${megabytes} << 20, 1);
