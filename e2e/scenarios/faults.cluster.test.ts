@@ -5,7 +5,7 @@ import { eventually } from "../tools/wait.ts";
 import { CAPABILITY_IMAGE, loadCapabilityImage } from "./capability-image.ts";
 import { MASTER_IMAGE } from "./images.ts";
 import { killProcesses } from "./kill-processes.ts";
-import { installOperator, MASTER_PORT, MetaCluster } from "./meta-cluster.ts";
+import { installOperator, LEASE_MS, MASTER_PORT, MetaCluster } from "./meta-cluster.ts";
 import { untilEndpoints } from "./primary-endpoints.ts";
 import { missingRows, readRows } from "./read-rows.ts";
 import { whileServing, writeRows, type ServiceClient } from "./service-client.ts";
@@ -15,7 +15,6 @@ import { setUpTestBed } from "./test-bed.ts";
 
 // Several faults at the same time, repeated crashes, and clusters with unusual settings.
 const NODES = [1, 2, 3];
-const LEASE_MS = 6000;
 const VOLUME_MIB = 32;
 /** After three restarts the kubelet waits for 20 s, which is longer than the lease. */
 const CRASHES = 3;

@@ -10,6 +10,8 @@ const SECRET_NAME = "meta-bucket";
 /** The status is up to a few seconds old, so a state must last for this time. */
 const STABLE_MS = 4000;
 const CALL_MS = 5000;
+/** The default of `failover.leaseDuration`. No scenario changes a setting of `failover`. */
+export const LEASE_MS = 15_000;
 export const SIDECAR_PORT = 8400;
 export const MASTER_PORT = 8080;
 
@@ -73,8 +75,6 @@ export interface MetaClusterOptions {
   readonly replicas?: number;
   /** Additional fields of the spec. */
   readonly spec?: object;
-  /** Default: no successor, because a busy machine stalls a sidecar for seconds. */
-  readonly detection?: string;
   readonly masterImage?: string;
   /** Additional fields of the master's container. */
   readonly master?: object;
@@ -198,7 +198,7 @@ export class MetaCluster {
 
   manifest(changes: object = {}): object {
     const { replicas = 3, spec = {}, masterImage = MASTER_IMAGE } = this.#options;
-    const { unmodified, masterModule, detection = "0s" } = this.#options;
+    const { unmodified, masterModule } = this.#options;
     const module = `data:text/javascript,${encodeURIComponent(masterModule ?? "")}`;
     const security = {
       runAsUser: 65532,
@@ -241,11 +241,6 @@ export class MetaCluster {
           },
         },
         volumeClaimTemplate: { spec: { resources: { requests: { storage: "1Gi" } } } },
-        failover: {
-          detection,
-          leaseDuration: "6s",
-          restartGrace: "10s",
-        },
         sidecar: { imagePullPolicy: "Never" },
         // On a busy machine a good master may miss the default.
         update: { minReady: "2s", startTimeout: "60s" },

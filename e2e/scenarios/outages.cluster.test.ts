@@ -6,14 +6,19 @@ import { eventually } from "../tools/wait.ts";
 import { killProcesses } from "./kill-processes.ts";
 import { recordMeasurement } from "./measurements.ts";
 import { sidecarMegabytes } from "./member-measurements.ts";
-import { applySecret, installOperator, MASTER_PORT, MetaCluster } from "./meta-cluster.ts";
+import {
+  applySecret,
+  installOperator,
+  LEASE_MS,
+  MASTER_PORT,
+  MetaCluster,
+} from "./meta-cluster.ts";
 import { readRows } from "./read-rows.ts";
 import { whileServing } from "./service-client.ts";
 import { setUpTestBed } from "./test-bed.ts";
 
 // One dependency of a running cluster fails: the bucket, the API server, or the primary itself.
 const NODES = [1, 2, 3];
-const LEASE_MS = 6000;
 const BUCKET_OUTAGE_MS = 120_000;
 const PUT_MS_MAX = 1500;
 const UNSHIPPED = "unshipped-row";

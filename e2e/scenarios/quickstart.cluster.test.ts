@@ -24,8 +24,6 @@ const scenario = setUpTestBed(2, async (testBed) => {
     ["image: metamaster-kv-master:latest", `image: ${MASTER_IMAGE}`],
     ["url: s3://my-bucket/meta", `url: ${url}`],
     ["region: eu-central-1", `region: us-east-1\n    endpoint: ${endpoint}`],
-    // Five members start at once on a busy machine, which stalls a sidecar for seconds.
-    ["\nspec:\n", "\nspec:\n  failover: { detection: 12s }\n"],
     ["storage: 10Gi", "storage: 1Gi"],
   ]);
 });

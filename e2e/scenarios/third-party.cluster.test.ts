@@ -261,8 +261,6 @@ async function create(server: ThirdPartyServer, store: StoreServer): Promise<Met
     spec: {
       ...server.spec,
       durability: IS_ASYNC ? "Async" : server.durability,
-      // A shorter lease could expire on a busy machine without a fault.
-      failover: { leaseDuration: "15s", detection: "0s" },
       // The kubelet kills a frozen sidecar after the pod's grace period, which this makes longer.
       // On a busy machine the new primary can need two minutes for its first rows.
       stop: { shipTimeout: "4m" },

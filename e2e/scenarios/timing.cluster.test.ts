@@ -12,8 +12,6 @@ import { setUpTestBed } from "./test-bed.ts";
 // These scenarios measure how long writes are interrupted and what an idle operator does. Other tests
 // on the same machine would distort the results, so this file runs alone.
 const NODES = [1, 2, 3];
-/** Long enough for a Kubernetes cluster that shares two cores. */
-const DETECTION = "4s";
 const RESOURCES = 300;
 const RECONCILE_MS_MAX = 600_000;
 const SETTLE_MS = 10_000;
@@ -25,7 +23,7 @@ let meta: MetaCluster;
 const scenario = setUpTestBed(NODES.length, async (testBed) => {
   cluster = testBed.cluster;
   await installOperator(cluster);
-  meta = await MetaCluster.create(cluster, testBed.store, "meta", { detection: DETECTION });
+  meta = await MetaCluster.create(cluster, testBed.store, "meta");
 });
 
 scenario("a new cluster shows three members and healthy conditions", async () => {
@@ -110,7 +108,7 @@ scenario("the successor takes over when the node of the primary is disconnected"
         await client.untilAcknowledged();
       });
     },
-    { goalMs: 6500 },
+    { goalMs: 7500 },
   );
   await meta.untilStable(3);
   expect(await meta.untilFailoverTo(next)).toBe("PrimarySilent");

@@ -2,13 +2,12 @@ import { expect } from "@jest/globals";
 import { setTimeout as sleep } from "node:timers/promises";
 import { nodeReady, whileDisconnected, type Cluster } from "../../cluster/cluster.ts";
 import { eventually } from "../../tools/wait.ts";
-import { installOperator, MetaCluster, SIDECAR_PORT } from "../meta-cluster.ts";
+import { installOperator, LEASE_MS, MetaCluster, SIDECAR_PORT } from "../meta-cluster.ts";
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// A healthy primary needs no control plane. The cluster has the default lease.
+// A healthy primary needs no control plane.
 const NODES = [1, 2, 3];
-const LEASE_MS = 15_000;
 const OUTAGE_MS = 600_000;
 /** Long enough for the operator to return, and to act on what it finds. */
 const AFTERMATH_MS = 75_000;
@@ -30,7 +29,7 @@ let meta: MetaCluster;
 const scenario = setUpTestBed(NODES.length, async (testBed) => {
   ({ cluster } = testBed);
   await installOperator(cluster);
-  const options = { spec: { failover: { detection: "0s" } }, masterModule: CRASHES_ON_REQUEST };
+  const options = { masterModule: CRASHES_ON_REQUEST };
   meta = await MetaCluster.create(cluster, testBed.store, "meta", options);
   await meta.apply();
   await meta.untilStable(3);

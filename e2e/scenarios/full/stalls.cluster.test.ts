@@ -7,7 +7,7 @@ import { installOperator, MetaCluster } from "../meta-cluster.ts";
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// States that the members don't leave by themselves. The cluster has the default lease.
+// States that the members don't leave by themselves.
 /** A primary that alone is without the bucket would be replaced by then. */
 const OUTAGE_MS = 40_000;
 let cluster: Cluster;
@@ -16,7 +16,7 @@ let meta: MetaCluster;
 const scenario = setUpTestBed(2, async (testBed) => {
   ({ cluster } = testBed);
   await installOperator(cluster, undefined, ["replicas=1"]);
-  const spec = { durability: "OnReply", failover: { detection: "0s" } };
+  const spec = { durability: "OnReply" };
   meta = await MetaCluster.create(cluster, testBed.store, "meta", {
     replicas: 2,
     unmodified: true,

@@ -8,12 +8,11 @@ import {
 import { KubectlPlugin } from "../../cluster/kubectl-plugin.ts";
 import { eventually } from "../../tools/wait.ts";
 import { recordMeasurement } from "../measurements.ts";
-import { installOperator, MetaCluster, operatorMetrics } from "../meta-cluster.ts";
+import { installOperator, LEASE_MS, MetaCluster, operatorMetrics } from "../meta-cluster.ts";
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// A cluster with `barrier.waitFor: Standby`, a short detection time and a member on each node.
-const DETECTION = "1500ms";
+// A cluster with `barrier.waitFor: Standby` and a member on each node.
 const NODES = 3;
 
 let cluster: Cluster;
@@ -23,7 +22,7 @@ const scenario = setUpTestBed(NODES, async (testBed) => {
   ({ cluster } = testBed);
   await installOperator(cluster);
   const spec = { barrier: { waitFor: "Standby" }, deletionPolicy: "Delete" };
-  meta = await MetaCluster.create(cluster, testBed.store, "meta", { detection: DETECTION, spec });
+  meta = await MetaCluster.create(cluster, testBed.store, "meta", { spec });
   await meta.apply();
   await meta.untilStable(NODES);
 });
@@ -65,7 +64,7 @@ scenario("the Service leads to the successor soon after the primary's node is lo
         await client.untilAcknowledged();
       });
     },
-    { goalMs: 4000 },
+    { goalMs: 7500 },
   );
   await meta.untilStable(NODES);
   expect(await meta.untilFailoverTo(next)).toBe("PrimarySilent");
@@ -160,7 +159,7 @@ scenario("a blocked port is reported, and a lost node then costs the lease", asy
         await meta.untilOtherPrimary(name);
         await client.untilAcknowledged();
       }),
-    { goalMs: 9000 },
+    { goalMs: LEASE_MS + 3000 },
   );
   expect(await meta.untilFailoverTo(await meta.untilStable(NODES))).toBe("LeaseExpired");
 });
