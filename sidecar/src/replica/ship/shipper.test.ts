@@ -1,4 +1,4 @@
-import { appendFile, writeFile } from "node:fs/promises";
+import { appendFile, rename, writeFile } from "node:fs/promises";
 import { afterEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
@@ -67,6 +67,22 @@ describe("shipping one database", () => {
     await database.put(1);
     await bench.barrier();
     expect(bench.writer.entries).toHaveLength(length + 1);
+  });
+
+  test("OPTIONS that are replaced while the master runs are not uploaded", async () => {
+    await open();
+    const database = await bench.create();
+    bench.start();
+    const path = `${database.path}/OPTIONS-000099`;
+    await writeFile(path, "[Version]\n");
+    await bench.until(async () => (await bench.replay()).has("db/OPTIONS-000099"));
+    const shipped = (await bench.replay()).get("db/OPTIONS-000099");
+    await writeFile(`${path}.copy`, "[Version]\n# older\n");
+    await rename(`${path}.copy`, path);
+    await database.addFamily();
+    await bench.barrier();
+    await bench.checkpoint();
+    expect((await bench.replay()).get("db/OPTIONS-000099")).toEqual(shipped);
   });
 
   test("a directory that can't be read for a moment does not end the epoch", async () => {

@@ -47,6 +47,8 @@ export interface DatabasePlan {
   readonly small: readonly Operation[];
   /** Of the small files that were read, by name. */
   readonly inodes: ReadonlyMap<string, bigint>;
+  /** The name of the OPTIONS among `small`. */
+  readonly newOptions: string | undefined;
 }
 
 export interface PlanDeps {
@@ -93,6 +95,9 @@ export async function planDatabase(
       tables,
       small,
       inodes,
+      newOptions: newestOptions(
+        small.flatMap((each) => (each.type === "write" ? [{ name: basename(each.file) }] : [])),
+      ),
     };
   } catch (error) {
     await manifestHandle.close();
@@ -261,11 +266,21 @@ async function planOne(
   const bytes = await readWhole(deps.fs, path, stat.size);
   if (name.startsWith("OPTIONS-")) checkOptions(bytes, path);
   if (!database.replaced && sameSmall(deps.shipped, file, bytes, stat)) return;
-  const known = database.smallInodes.get(name) === stat.inode && deps.shipped.files.get(file);
-  // Other bytes in the same file are damage, which the disk's verification reports.
+  const known = isFinal(database, name, stat.inode) && deps.shipped.files.get(file);
+  // Other bytes are damage then, which the disk's verification reports.
   if (known && known.kind === "small" && known.sha256 !== sha256Hex(bytes)) return;
   const { permissions, owner } = stat;
   into.operations.push({ type: "write", file, permissions, owner, bytes });
+}
+
+/**
+ * RocksDB writes into neither OPTIONS nor IDENTITY, but it may replace them. It uses the name of
+ * OPTIONS again only in a later run, because the MANIFEST's `next_file_number` can be older.
+ */
+function isFinal(database: ShippedDatabase, name: string, inode: bigint): boolean {
+  const { smallInodes, shippedOptions, manifest } = database;
+  if (smallInodes.get(name) === inode) return true;
+  return shippedOptions?.name === name && shippedOptions.manifest === manifest.name;
 }
 
 async function readWhole(fs: FileSystem, path: string, size: number): Promise<Uint8Array> {

@@ -63,6 +63,8 @@ export class ShippedDatabase implements CutDatabase {
   manifestCommits = 0;
   /** The inodes of OPTIONS and IDENTITY when they were shipped. RocksDB never writes into them. */
   readonly smallInodes = new Map<string, bigint>();
+  /** The OPTIONS that were last shipped, and the MANIFEST that the master had open then. */
+  shippedOptions: { readonly name: string; readonly manifest: string } | undefined;
   /** Column families that have had a table in the database's directory, so not in `cf_paths`. */
   readonly localFamilies = new Set<number>();
   /** The MANIFEST for which a checkpoint was required. */
@@ -381,11 +383,15 @@ export class ShippedDatabase implements CutDatabase {
     readonly replaced: boolean;
     readonly minimumWal: number;
     readonly inodes: ReadonlyMap<string, bigint>;
+    readonly newOptions: string | undefined;
+    readonly manifest: { readonly name: string };
   }): void {
     this.manifestCommits++;
     const known = this.#passedBelow === Infinity ? 0 : this.#passedBelow;
     this.#passedBelow = Math.max(known, plan.minimumWal);
     for (const [name, inode] of plan.inodes) this.smallInodes.set(name, inode);
+    if (plan.newOptions !== undefined)
+      this.shippedOptions = { name: plan.newOptions, manifest: plan.manifest.name };
     if (!plan.replaced) return;
     this.replaced = false;
     this.wals.restarted();
@@ -403,6 +409,7 @@ export class ShippedDatabase implements CutDatabase {
     this.#stream.restart();
     this.manifest.restart();
     this.smallInodes.clear();
+    this.shippedOptions = undefined;
     this.localFamilies.clear();
     this.#deps.requireCheckpoint({
       reason: "Reopen",
