@@ -1,4 +1,4 @@
-import { appendFile, stat, truncate } from "node:fs/promises";
+import { appendFile, readFile, stat, truncate, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { codeOf } from "../../base/testing/error-code.ts";
@@ -16,6 +16,10 @@ const tears: Record<string, (wal: string) => Promise<void>> = {
   "in its header": (wal) => truncate(wal, 3),
   "in its data": (wal) => truncate(wal, 50),
   "after a block": (wal) => truncate(wal, 32_768),
+  "by a hole": async (wal) => {
+    const bytes = await readFile(wal);
+    await writeFile(wal, bytes.fill(0, 4096, 8192));
+  },
   "and followed by zeros": async (wal) => {
     await truncate(wal, 50);
     await appendFile(wal, Buffer.alloc(200_000));

@@ -1,7 +1,7 @@
 import type { FileSystem } from "../../base/file-system.ts";
 import { parseFileName } from "../../formats/rocksdb/file-names.ts";
 import { hasTwoPhaseCommit } from "./database/newest-options.ts";
-import { readWalTail } from "./database/wal-tail.ts";
+import { readWalHead } from "./database/wal-tail.ts";
 import type { DatabaseLocation } from "./files/layout.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
@@ -32,8 +32,10 @@ export async function findTornWals(
       const file = await fs.open(path, "read");
       try {
         const { size } = await file.stat();
-        const { state, last, wholeEnd } = await readWalTail(file, path, parsed.number, size);
-        if (state.kind === "torn" && last === undefined) found.push({ path, wholeEnd });
+        const { state, last, wholeEnd } = await readWalHead(file, path, parsed.number, size);
+        // A power failure can also leave a hole in what was not synced.
+        const isBroken = state.kind === "torn" || state.kind === "corrupt";
+        if (isBroken && last === undefined) found.push({ path, wholeEnd });
       } finally {
         await file.close();
       }

@@ -50,8 +50,27 @@ export async function readWalTail(
           timestampSizes: [],
           lastSequence: undefined,
         });
+  return await readOn(file, cursor, size, () => false);
+}
 
-  for (let offset = cursor.nextOffset; offset < size;) {
+/** Reads from the beginning until a batch is complete, or the records end. */
+export async function readWalHead(
+  file: FileHandle,
+  name: string,
+  number: number,
+  size: number,
+): Promise<WalTail> {
+  const cursor = new WalCursor({ fileNumber: number, file: name });
+  return await readOn(file, cursor, size, () => cursor.lastBatch !== undefined);
+}
+
+async function readOn(
+  file: FileHandle,
+  cursor: WalCursor,
+  size: number,
+  isEnough: () => boolean,
+): Promise<WalTail> {
+  for (let offset = cursor.nextOffset; offset < size && !isEnough();) {
     cursor.feed(await read(file, offset, Math.min(STEP_BYTES, size - offset)));
 
     if (cursor.nextOffset <= offset) break;
