@@ -33,9 +33,12 @@ test.each([
   expect(actionText(leaveNode(testMembers(text), goal, keep))).toBe(expected);
 });
 
-test("a node that has only just turned not Ready is left only if it is drained too", () => {
+test.each([
+  ["has only just turned not Ready", false],
+  ["is Ready again when its age is read", undefined],
+])("a node that %s is left only if it is drained too", (_, nodeLongNotReady) => {
   const actions = ["P0% S1", "P0%! S1"].map((text) => {
-    const members = testMembers(text).map((each) => ({ ...each, nodeJustNotReady: true }));
+    const members = testMembers(text).map((each) => ({ ...each, nodeLongNotReady }));
     return actionText(leaveNode(members, goal, allow));
   });
   expect(actions).toEqual(["Nothing", "Switchover m-1"]);

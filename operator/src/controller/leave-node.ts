@@ -20,7 +20,7 @@ export function leaveNode(members: readonly Member[], goal: NodeGoal, holdBack: 
   if (primary === undefined) return nothing;
   if (isOnGoodNode(primary)) return blockedStandby(members);
   const { name, nodeDrained } = primary;
-  if (nodeDrained === undefined && primary.nodeJustNotReady === true) return nothing;
+  if (nodeDrained === undefined && primary.nodeLongNotReady !== true) return nothing;
   const state = `The node of the primary ${name} ${nodeDrained ?? "is not Ready"}`;
   const target = bestTarget(members, goal.maxLagSeconds);
   if (target !== undefined) {

@@ -45,8 +45,8 @@ export interface Member {
   readonly nodeFailure?: string | undefined;
   /** The member doesn't answer, but its node has shown since then that it runs. */
   readonly nodeWorks?: boolean;
-  /** The node has been not Ready so briefly that only its report may be late. */
-  readonly nodeJustNotReady?: boolean;
+  /** The node has been not Ready for longer than a late report explains. */
+  readonly nodeLongNotReady?: boolean | undefined;
 }
 
 /** The pod's template has not proven itself yet, or has failed. */

@@ -28,7 +28,7 @@ interface Silence {
   verdict: Verdict;
 }
 
-type Verdict = Pick<Member, "nodeFailure" | "nodeWorks" | "nodeJustNotReady">;
+type Verdict = Pick<Member, "nodeFailure" | "nodeWorks" | "nodeLongNotReady">;
 
 const unknown: Verdict = { nodeFailure: undefined, nodeWorks: false };
 
@@ -59,8 +59,8 @@ export class NodeCheck {
     const node = await this.#deps.node(name);
     if (node === "Gone") return isSilent(member) ? failed(name, "no longer exists") : unknown;
     if (node === undefined ? isMarked(member.pod) : nodeState(node).notReady) {
-      const nodeJustNotReady = hasJustTurnedNotReady(node ?? {}, this.#deps.clock.wallMs());
-      return { ...failed(name, "is not Ready"), nodeJustNotReady };
+      const nodeLongNotReady = !hasJustTurnedNotReady(node ?? {}, this.#deps.clock.wallMs());
+      return { ...failed(name, "is not Ready"), nodeLongNotReady };
     }
     return isSilent(member) ? await this.#byLease(member, name) : unknown;
   }

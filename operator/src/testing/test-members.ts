@@ -70,6 +70,7 @@ export function testMembers(text: string): Member[] {
         deleting: marks.includes("-"),
         nodeDrained: marks.includes("!") ? "is cordoned" : undefined,
         nodeNotReady: marks.includes("%"),
+        nodeLongNotReady: marks.includes("%"),
       });
     });
 }
