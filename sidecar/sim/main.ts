@@ -1,5 +1,5 @@
 import { fork, type ChildProcess } from "node:child_process";
-import { writeFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { relative } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
@@ -70,7 +70,10 @@ if (values.layout !== undefined && layout === undefined)
 
 const script = relative(process.cwd(), fileURLToPath(import.meta.url));
 
-/** Real time for one seed. The slowest seeds take a fraction of it. */
+/**
+ * Real time for one seed, without the waits for a processor. The slowest seeds take a fraction of
+ * it.
+ */
 const hangMs = 300_000;
 
 async function runSeed(seed: number, print?: (line: string) => void): Promise<Outcome> {
@@ -161,6 +164,7 @@ async function runMany(from: number, count: number, parallel: number): Promise<b
   let isLate = false;
   let [passed, failed, steps, rows, acknowledged, epochs] = [0, 0, 0, 0, 0, 0];
   const successors = new Map<string, number>();
+  const failures: string[] = [];
   let shownMs = startMs;
   const rate = (): string =>
     (((passed + failed) * 1000) / (performance.now() - startMs)).toFixed(1);
@@ -168,6 +172,8 @@ async function runMany(from: number, count: number, parallel: number): Promise<b
     if (report.failure === undefined) passed++;
     else {
       failed++;
+      const cause = report.failure.split("\n").findLast((line) => !line.startsWith(" "));
+      failures.push(`${replay(report.seed)}\n${cause ?? ""}`);
       process.stdout.write(
         `\nseed ${report.seed} FAILED\n${report.failure}\nreplay with: ${replay(report.seed)}\n`,
       );
@@ -203,7 +209,7 @@ async function runMany(from: number, count: number, parallel: number): Promise<b
   const counts = [...successors].map(([name, sum]) => `${sum} ${name}`);
   if (counts.length > 0) process.stdout.write(`with a successor: ${counts.join(", ")}\n`);
   if (values.summary !== undefined)
-    writeFileSync(values.summary, `${JSON.stringify({ passed, failed, skipped: 0 })}\n`);
+    writeFileSync(values.summary, `${JSON.stringify({ passed, failed, skipped: 0, failures })}\n`);
   return failed === 0;
 }
 
@@ -217,7 +223,7 @@ function serve(nextSeed: () => number | undefined, take: (report: Report) => voi
     let watch: NodeJS.Timeout | undefined;
     let served = 0;
     const more = (): void => {
-      clearTimeout(watch);
+      clearInterval(watch);
       if (served++ % SEEDS_PER_WORKER === 0) {
         child?.disconnect();
         child = undefined;
@@ -253,14 +259,26 @@ function serve(nextSeed: () => number | undefined, take: (report: Report) => voi
       };
       worked.once("message", (report) => answer(report as Report));
       worked.once("exit", (code) => failed(`the worker exited with code ${code}`));
-      watch = setTimeout(() => {
+      const startMs = ownTimeMs(worked);
+      watch = setInterval(() => {
+        if (ownTimeMs(worked) - startMs < hangMs) return;
         worked.kill("SIGKILL");
         failed(`hangs: not finished after ${hangMs / 1000} s of real time`);
-      }, hangMs);
+      }, hangMs / 10);
       worked.send(seed);
     };
     more();
   });
+}
+
+/**
+ * A clock that stops while the worker waits for a processor: in the background of other tests it
+ * gets a hundredth of one. Only Linux tells that (Documentation/scheduler/sched-stats.rst).
+ */
+function ownTimeMs({ pid }: ChildProcess): number {
+  const path = `/proc/${pid}/schedstat`;
+  const waitedNs = existsSync(path) ? Number(readFileSync(path, "utf8").split(" ")[1]) : 0;
+  return performance.now() - waitedNs / 1e6;
 }
 
 function bugArguments(): string[] {
