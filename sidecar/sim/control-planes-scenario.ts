@@ -14,6 +14,15 @@ interface Original {
   readonly primary: Machine;
 }
 
+/** Where the copy runs: in another namespace, outside Kubernetes, or on a snapshot of etcd. */
+const places = ["Namespace", "Namespace", "Log", "Snapshot"] as const;
+
+interface Copy {
+  readonly place: (typeof places)[number];
+  readonly green: readonly Machine[];
+  readonly leases: LeaseServer;
+}
+
 /** What happens to the original when its copy starts. It lasts for fifteen leases. */
 const moments = {
   Idle: ({ cluster }) => (cluster.quiet = true),
@@ -27,6 +36,11 @@ const moments = {
   WithoutBucket: ({ blue }) => blue.forEach(({ route }) => (route.state = "refused")),
 } satisfies Record<string, (original: Original) => unknown>;
 
+/** Nothing tells a snapshot's members from the original's, so they take over from a silent log. */
+const SILENT = new Set(["Stopped", "Killed", "WithoutBucket"]);
+/** No control plane is restored faster. The log of an idle primary has an entry by then. */
+const SNAPSHOT_AGE_LEASES = 6;
+
 const leaseCopies = {
   None: () => undefined,
   Whole: (record) => record,
@@ -39,8 +53,8 @@ const leaseCopies = {
  * member names. It must not take over, whatever was copied and whatever happens to blue, until a
  * person requests that and blue has ended. Then blue comes back and must follow.
  *
- * In some runs green elects through the log instead. It needs no request, but leaves a healthy
- * primary alone.
+ * In some runs green can't be moved to: it elects through the log, or its control plane is from a
+ * snapshot of blue's etcd. Then it only has to leave blue alone.
  */
 export async function runControlPlanesScenario(context: ScenarioContext): Promise<void> {
   const { environment, profile, recoveryMs } = context;
@@ -54,11 +68,16 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
   await context.until("blue leads", recoveryMs, () => leads(blue) && cluster.progressed(0));
 
   cluster.quiet = random.chance(0.5);
-  const leases = new LeaseServer({ name: random.pick(["production", "trial"]), uid: "green" });
-  const byLog = environment.random.stream("election of green").chance(0.25);
-  const own: Profile = { ...profile, election: "Log", onBucketLoss: "Fence" };
+  const place = environment.random.stream("place of green").pick(places);
+  const namespace = { name: random.pick(["production", "trial"]), uid: "green" };
+  const leases = new LeaseServer(place === "Snapshot" ? undefined : namespace);
+  const byLog: Profile = { ...profile, election: "Log", onBucketLoss: "Fence" };
   const green = blue.map(({ name }) =>
-    cluster.makeMachine(false, byLog ? { leases, profile: own } : { leases, member: name }),
+    cluster.makeMachine(false, {
+      leases,
+      member: name,
+      profile: place === "Log" ? byLog : profile,
+    }),
   );
   setClocks(environment.scheduler.nowMs, cluster);
   const stays = async (what: string, forMs: number): Promise<void> => {
@@ -66,27 +85,27 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
     if (green.some(isClaiming))
       throw new Violation("HealthyPrimaryStays", `green claims (${what}): ${cluster.describe()}`);
   };
-  if (byLog) {
-    for (const machine of green) machine.start();
-  } else {
-    await startCopy(context, { cluster, blue, primary: cluster.primaries[0]! }, green, leases);
-    await stays("no move is requested", profile.chaosMs);
+  await startCopy(context, { cluster, blue }, { place, green, leases });
+  await stays("no move is requested", profile.chaosMs);
+  if (place === "Namespace")
     await context.until("green says what to do", recoveryMs, () => green.every(saysHowToMove));
-    cluster.retired.clear();
-    for (const machine of blue) {
-      machine.route.state = machine.apiRoute.state = "open";
-      machine.start();
-    }
-    await stays("blue recovers", 3 * profile.leaseMs);
-    await context.until(
-      "blue leads again",
-      recoveryMs,
-      () => leads(blue) && leases.stored !== undefined,
-    );
-    environment.trace.line("world", "a person requests the move");
-    leases.overwrite({ ...leases.stored!.record, moveTo: "green" });
+  cluster.retired.clear();
+  for (const machine of blue) {
+    machine.route.state = machine.apiRoute.state = "open";
+    machine.start();
   }
-  await stays("blue runs", byLog ? profile.chaosMs : 6 * profile.leaseMs);
+  await stays("blue recovers", 3 * profile.leaseMs);
+  if (place !== "Namespace") {
+    for (const machine of green) end(cluster, machine, "Killed");
+    cluster.machines.splice(blue.length);
+    cluster.quiet = false;
+    return await context.recover(cluster);
+  }
+  const isBack = (): boolean => leads(blue) && leases.stored !== undefined;
+  await context.until("blue leads again", recoveryMs, isBack);
+  environment.trace.line("world", "a person requests the move");
+  leases.overwrite({ ...leases.stored!.record, moveTo: "green" });
+  await stays("blue runs", 6 * profile.leaseMs);
 
   environment.trace.line("world", "blue ends");
   for (const machine of blue) end(cluster, machine, random.pick(["Stopped", "Killed"]));
@@ -109,21 +128,28 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
 /** One cell of the table: the copied Lease, the copied volumes, and the moment. */
 async function startCopy(
   context: ScenarioContext,
-  original: Original,
-  green: readonly Machine[],
-  leases: LeaseServer,
+  original: Omit<Original, "primary">,
+  { place, green, leases }: Copy,
 ): Promise<void> {
   const { random: all, trace, scheduler } = context.environment;
   const { leaseMs } = context.profile;
   const random = all.stream("copy");
-  const [lease, copyLease] = random.pick(Object.entries(leaseCopies));
-  const [moment, happen] = random.pick(Object.entries(moments));
+  const isSnapshot = place === "Snapshot";
+  const [lease, copyLease] = random.pick(
+    Object.entries(leaseCopies).filter(([name]) => !isSnapshot || name === "Whole"),
+  );
+  const [moment, happen] = random.pick(
+    Object.entries(moments).filter(([name]) => !isSnapshot || !SILENT.has(name)),
+  );
   const volumes = random.pick(["None", ...volumeCopies] as const);
   const hasApi = random.chance(0.7);
-  trace.line("world", `the copy: ${JSON.stringify({ lease, volumes, moment, hasApi })}`);
+  trace.line("world", `the copy: ${JSON.stringify({ place, lease, volumes, moment, hasApi })}`);
   const stored = original.cluster.leases.stored;
   const record = stored && copyLease(stored.record);
   if (record !== undefined) leases.create(record);
+  if (isSnapshot)
+    await context.until("the restore", SNAPSHOT_AGE_LEASES * leaseMs, () => false, true);
+  const primary = original.cluster.primaries[0]!;
   for (const [index, machine] of green.entries()) {
     if (volumes !== "None") machine.copyVolume(original.blue[index]!, volumes);
     if (!hasApi) machine.apiRoute.state = "refused";
@@ -131,7 +157,7 @@ async function startCopy(
     scheduler.after(random.float() * leaseMs, () => machine.start());
   }
   await context.until("the moment", random.float() * leaseMs, () => green.some(isClaiming), true);
-  happen(original);
+  happen({ ...original, primary });
 }
 
 function end(cluster: Cluster, machine: Machine, how: "Stopped" | "Killed"): void {

@@ -68,6 +68,8 @@ export interface Now {
   readonly foreignUntilMs: number;
   /** That primary is in another namespace, so a disk with its epoch is a clone. */
   readonly isInOtherNamespace?: boolean;
+  /** It may renew another Lease, so a disk that may be a clone must wait for it too. */
+  readonly hasOutdatedLease?: boolean;
   /** The Lease that this run has won; see held-lease.ts. */
   readonly held:
     | {
@@ -248,7 +250,8 @@ export function logPollDelayMs(state: CandidateState, nowMs: number): number {
 
 /** The last epoch is that of an earlier run in this data directory. */
 export function followsItself({ log }: CandidateState, now: Now): boolean {
-  return log.last.kind === "OwnEpoch" && now.isInOtherNamespace !== true;
+  if (log.last.kind !== "OwnEpoch" || now.isInOtherNamespace === true) return false;
+  return !log.last.mayBeClone || now.hasOutdatedLease !== true;
 }
 
 function to(state: CandidateState, ...actions: readonly CandidateAction[]): Step {

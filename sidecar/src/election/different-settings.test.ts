@@ -5,6 +5,7 @@ import { ManualClock } from "../base/testing/test-clock.ts";
 import type { EntryKind, ReadEntry } from "../formats/entry.ts";
 import { header } from "../log/testing/log-harness.ts";
 import { ForeignPrimary } from "./foreign-primary.ts";
+import { takenBy, uniqueTime } from "./lease-record.ts";
 import { LogElection } from "./log-election.ts";
 
 const LEASE_MS = 3000;
@@ -24,9 +25,6 @@ test.each<[string, number, EntryKind, number, string | undefined]>([
   ["Log", 1000, "heartbeat", 3000, undefined],
   ["Log", 15_000, "heartbeat", 15_000, undefined],
   ["Log", 15_000, "release", 0, undefined],
-  ["Lease", 3000, "heartbeat", 30_000, "ElectionDiffers"],
-  ["Lease", 15_000, "heartbeat", 150_000, "ElectionDiffers"],
-  ["Lease", 3000, "release", 6000, undefined],
 ])(
   "if the primary has %s and %i ms, a standby with Log and 3000 ms waits after a %s for %i ms",
   (type, leaseMs, kind, waitMs, code) => {
@@ -50,6 +48,38 @@ test.each<[string, number, EntryKind, number, string | undefined]>([
     }
   },
 );
+
+test.each<[EntryKind, boolean]>([
+  ["heartbeat", false],
+  ["heartbeat", true],
+  ["release", false],
+  ["release", true],
+])("a standby with Log never claims after a %s with Lease (its disk: %s)", (kind, ownEpoch) => {
+  const clock = new ManualClock();
+  const config = { member: "b", leaseMs: LEASE_MS, onBucketLoss: "Fence" } as const;
+  const election = new LogElection(config, { clock, random: new SystemRandom(), logger: silent });
+  const [atMs, last] = [clock.monotonicMs(), lastEntry(kind, "Lease", LEASE_MS, clock.wallMs())];
+  election.startStandby({ slot: 0, last, ownEpoch, atMs });
+  election.observedEnd(atMs + 1000 * LEASE_MS);
+  expect(election.candidacy(atMs + 1000 * LEASE_MS)).toBeUndefined();
+  expect(election.ineligibleReason).toMatchObject({ code: "ElectionDiffers" });
+});
+
+test.each<[string, number, number[], number]>([
+  ["is as new as the last entry", 3000, [0], -Infinity],
+  ["is older than the last entry", 3001, [0, 0], 30_000],
+  ["was renewed before the primary lost the API server", 60_000, [0, 1000, 1000], -Infinity],
+])("if the Lease names the primary and %s", (_, entryMs, renewals, waitMs) => {
+  const foreign = new ForeignPrimary(LEASE_MS, "Lease");
+  const entry = lastEntry("heartbeat", "Lease", LEASE_MS, entryMs);
+  const holder = { uid: "pod", nonce: entry.header.writer.nonce };
+  foreign.observed(entry, 0);
+  for (const wallMs of renewals) {
+    const record = takenBy(holder, LEASE_MS, uniqueTime(wallMs, 1), undefined);
+    foreign.leaseRead({ record, resourceVersion: "1", object: {} }, 1);
+  }
+  expect(foreign.waitUntilMs).toBe(waitMs);
+});
 
 test.each<[string, number, EntryKind, number, string | undefined]>([
   ["Log", 3000, "heartbeat", 30_000, "ElectionDiffers"],

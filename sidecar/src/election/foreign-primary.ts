@@ -25,6 +25,8 @@ interface LastWriter {
   readonly sinceMs: number;
   /** When it wrote its last entry, as far as this member knows. */
   readonly aliveMs: number;
+  /** The time in that entry, by the writer's clock. */
+  readonly wallTimeMs: number;
 }
 
 /**
@@ -36,7 +38,8 @@ interface LastWriter {
  * release nor silence is enough: the original may be restarting, or without its bucket.
  *
  * After that request they wait until the primary has stopped or is silent. They also do that for a
- * primary with another type of election, and for one that our Lease has never named.
+ * primary that elects through the log, and for one that our Lease has never named or that it names
+ * from a backup. A member that elects through the log is in no namespace, so it is always a copy.
  */
 export class ForeignPrimary {
   readonly #leaseMs: number;
@@ -48,6 +51,8 @@ export class ForeignPrimary {
   #last: LastWriter | undefined;
   #location: LeaseLocation | undefined;
   #moveTo: string | undefined;
+  /** The renewal that this member first found in the Lease. Infinity once it has seen another. */
+  #renewedWallMs: number | undefined;
 
   constructor(leaseMs: number, election: "Log" | "Lease") {
     this.#leaseMs = leaseMs;
@@ -62,14 +67,16 @@ export class ForeignPrimary {
     this.#leaseReadMs = Math.max(this.#leaseReadMs, sentMs);
     this.#moveTo = stored?.record.moveTo;
     if (stored === undefined) return;
-    const { holder, heldBy } = stored.record;
+    const { holder, heldBy, renewTime } = stored.record;
+    this.#renewedWallMs ??= Date.parse(renewTime);
+    if (this.#renewedWallMs !== Date.parse(renewTime)) this.#renewedWallMs = Infinity;
     for (const nonce of [parseHolder(holder)?.nonce, ...heldBy])
       if (nonce !== undefined) this.#electedHere.add(nonce);
   }
 
   /** `ageMs`: how long ago the entry was written. */
   observed({ header }: ReadEntry, atMs: number, ageMs = 0): void {
-    const { writer, epoch, kind, settings } = header;
+    const { writer, epoch, kind, settings, wallTimeMs } = header;
     const before = this.#last?.writer.nonce === writer.nonce ? this.#last : undefined;
     const aliveMs = Math.max(atMs - Math.max(0, ageMs), before?.aliveMs ?? -Infinity);
     const sinceMs = before?.sinceMs ?? atMs;
@@ -77,7 +84,8 @@ export class ForeignPrimary {
     const leaseMs = Math.max(this.#leaseMs, settings?.leaseMs ?? 0);
     const hasReleased = kind === "release";
     const namespace = settings?.namespace;
-    this.#last = { writer, epoch, hasReleased, election, namespace, leaseMs, sinceMs, aliveMs };
+    const times = { leaseMs, sinceMs, aliveMs, wallTimeMs };
+    this.#last = { writer, epoch, hasReleased, election, namespace, ...times };
   }
 
   isElectedHere({ writer, settings }: EntryHeader): boolean {
@@ -89,13 +97,23 @@ export class ForeignPrimary {
     return this.#isOther(this.#last?.namespace);
   }
 
+  /**
+   * The primary has outlived the last renewal that our Lease shows, and this member has seen none.
+   * So it may renew another Lease: a control plane from a snapshot of etcd has the original's UIDs.
+   * A wrong clock leads to a longer wait.
+   */
+  get hasOutdatedLease(): boolean {
+    if (this.#last === undefined || this.#renewedWallMs === undefined) return false;
+    return this.#last.wallTimeMs > this.#renewedWallMs + this.#last.leaseMs;
+  }
+
   /** No member here may claim before. In the past if the last writer was elected here. */
   get waitUntilMs(): number {
     if (this.#last === undefined) return -Infinity;
     const { writer, election, namespace, aliveMs, hasReleased, leaseMs } = this.#last;
+    if (this.#election === "Log") return election === "Log" ? -Infinity : Infinity;
     if (this.#isOther(namespace) && !this.#isMoveRequested) return Infinity;
-    if (this.#election === "Log" ? election === "Log" : this.#isElectedHere(writer, namespace))
-      return -Infinity;
+    if (this.#isElectedHere(writer, namespace)) return -Infinity;
     return aliveMs + (hasReleased ? releasedLeases : silentLeases) * leaseMs;
   }
 
@@ -109,21 +127,20 @@ export class ForeignPrimary {
     const seconds = Math.round((silentLeases * leaseMs) / 1000);
     if (this.#location !== undefined && this.isInOtherNamespace)
       return copyError(this.#last, this.#location, this.#isMoveRequested ? seconds : undefined);
+    if (this.#election === "Log") {
+      const hint =
+        "To continue the cluster outside Kubernetes, stop it there. Then start it here on a new prefix, with `bootstrapFrom`.";
+      return electionDiffers(this.#last, hint);
+    }
     if (hasReleased) return undefined;
-    if (election !== this.#election) {
-      return new MetaMasterError(
-        "ElectionDiffers",
-        `The primary ${writer.member} has \`election.type: ${election}\`, and this member has ${this.#election}.`,
-        {
-          hint: `Give all members the same type. To change it, stop the members with the old one. If they are lost, this member takes over ${seconds} s after their last entry.`,
-          details: { member: writer.member, epoch },
-        },
-      );
+    if (election === "Log") {
+      const hint = `To continue the cluster here, stop the members there. If they are lost, this member takes over ${seconds} s after their last entry.`;
+      return electionDiffers(this.#last, hint);
     }
     if (this.#leaseReadMs < sinceMs) return undefined;
     return new MetaMasterError(
       "LedElsewhere",
-      `The cluster is led by ${writer.member} in epoch ${epoch}, which this Lease has not elected.`,
+      `The cluster is led by ${writer.member} in epoch ${epoch}, which does not renew this Lease.`,
       {
         hint: `The Lease may have been deleted or restored. If that primary is lost, a member here takes over ${seconds} s after its last entry.`,
         details: { member: writer.member, epoch },
@@ -143,8 +160,16 @@ export class ForeignPrimary {
 
   /** A copied Lease names the runs of its original. */
   #isElectedHere({ nonce }: WriterId, namespace: Namespace | undefined): boolean {
-    return !this.#isOther(namespace) && this.#electedHere.has(nonce);
+    return !this.#isOther(namespace) && !this.hasOutdatedLease && this.#electedHere.has(nonce);
   }
+}
+
+function electionDiffers({ writer, epoch, election }: LastWriter, hint: string): MetaMasterError {
+  return new MetaMasterError(
+    "ElectionDiffers",
+    `The last primary, ${writer.member}, has \`election.type: ${election}\`, and this member has another type.`,
+    { hint, details: { member: writer.member, epoch } },
+  );
 }
 
 /** `silentSeconds`: undefined unless a move is requested. */

@@ -155,8 +155,8 @@ export class LeaseCandidate {
   #now(): Now {
     const { client, foreignPrimary } = this.#deps;
     const ms = client.clock.monotonicMs();
-    const { waitUntilMs: foreignUntilMs, isInOtherNamespace } = foreignPrimary;
-    return { ms, foreignUntilMs, isInOtherNamespace, held: this.#hold };
+    const { waitUntilMs: foreignUntilMs, isInOtherNamespace, hasOutdatedLease } = foreignPrimary;
+    return { ms, foreignUntilMs, isInOtherNamespace, hasOutdatedLease, held: this.#hold };
   }
 
   /** Never rejects. */

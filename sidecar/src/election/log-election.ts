@@ -60,7 +60,6 @@ export class LogElection implements Election {
   }
 
   get ineligibleReason(): Error | undefined {
-    if (this.#observation.last.kind === "OwnEpoch") return undefined;
     return this.#foreignPrimary.reason(this.#deps.clock.monotonicMs());
   }
 
@@ -101,9 +100,8 @@ export class LogElection implements Election {
   }
 
   candidacy(nowMs: number): Candidacy | undefined {
-    const { last, lastEmptyMs = -Infinity } = this.#observation;
-    if (last.kind !== "OwnEpoch" && lastEmptyMs < this.#foreignPrimary.waitUntilMs)
-      return undefined;
+    const { lastEmptyMs = -Infinity } = this.#observation;
+    if (lastEmptyMs < this.#foreignPrimary.waitUntilMs) return undefined;
     return candidacyByLog(this.#observation, this.#observationConfig(), nowMs);
   }
 
