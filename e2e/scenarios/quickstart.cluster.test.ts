@@ -8,7 +8,7 @@ import { IMAGE, MASTER_IMAGE } from "./images.ts";
 import { applySecret } from "./meta-cluster.ts";
 import { checkHistoryCommands } from "./plugin-history.ts";
 import { setUpTestBed } from "./test-bed.ts";
-import { eventually } from "../tools/wait.ts";
+import { eventually, until } from "../tools/wait.ts";
 
 // Runs the commands of the quick start on an empty cluster. Replaces images, bucket and endpoint, as
 // a reader would, and polls instead of using `-w`.
@@ -66,6 +66,9 @@ async function run({ words: [program, ...args], comment }: CommandLine): Promise
   }
 }
 
+const CONDITIONS = "{range .status.conditions[*]}{.type}={.status} {end}";
+const ROLES = '{range .status.members[*]}{.name} {.role}{"\\n"}{end}';
+
 async function untilReady(count: number): Promise<string> {
   return await eventually(`${count} of ${count} are ready`, async () => {
     const shown = await cluster.kubectl(["get", "mmc"]);
@@ -94,28 +97,39 @@ scenario("the commands of the quick start create three members, then five", asyn
     "status",
   ]);
   expect(status).toMatch(/^role +Primary/m);
-  // On this busy machine a member may answer late, and the status then says so.
-  await eventually("the conditions are healthy", async () => {
-    const path = "jsonpath={range .status.conditions[*]}{.type}={.status} {end}";
-    expect((await cluster.kubectl(["get", "mmc", "meta", "-o", path])).trim()).toBe(
-      "Ready=True PrimaryElected=True Replicating=True BucketReachable=True AcknowledgedWritesDurable=False Progressing=False Degraded=False Spread=False SuccessorReady=True",
-    );
-    return true;
-  });
+  const conditions = await whenAllAnswer(() =>
+    cluster.kubectl(["get", "mmc", "meta", "-o", `jsonpath=${CONDITIONS}{"\\n"}${ROLES}`]),
+  );
+  expect(conditions.split("\n")[0]?.trim()).toBe(
+    "Ready=True PrimaryElected=True Replicating=True BucketReachable=True AcknowledgedWritesDurable=False Progressing=False Degraded=False Spread=False SuccessorReady=True",
+  );
 });
+
+/**
+ * Two clusters share two processors, so a member may not answer within 2 s. A status that says so
+ * is right. Any other one must be healthy at once.
+ */
+async function whenAllAnswer(read: () => Promise<string>): Promise<string> {
+  return await until("all members answer", async () => {
+    const shown = await read();
+    return /^meta-\d +Unknown/m.test(shown) ? undefined : shown;
+  });
+}
 
 scenario("kubectl metamaster shows, controls and reports the cluster", async () => {
   const plugin = await KubectlPlugin.open(cluster.kubeconfig);
   try {
-    const shown = await eventually("the plugin shows five ready members", async () => {
-      const { out, code } = await plugin.run("status", "meta");
-      expect([out.split("\n").slice(0, 2), code]).toEqual([
-        ["meta in default: ready", expect.stringMatching(/^meta-\d is primary\. 5 of 5 members/)],
-        0,
-      ]);
-      expect(out).toMatch(/^Successor +meta-\d is the successor/m);
-      return out;
+    let code: number | null = null;
+    const shown = await whenAllAnswer(async () => {
+      const result = await plugin.run("status", "meta");
+      ({ code } = result);
+      return result.out;
     });
+    expect([shown.split("\n").slice(0, 2), code]).toEqual([
+      ["meta in default: ready", expect.stringMatching(/^meta-\d is primary\. 5 of 5 members/)],
+      0,
+    ]);
+    expect(shown).toMatch(/^Successor +meta-\d is the successor/m);
     const target = /^(meta-\d) +Standby/m.exec(shown)?.[1] ?? "";
     expect((await plugin.run("promote", "meta", target)).out).toContain(`${target} is primary`);
     expect((await plugin.run("checkpoint", "meta")).out).toContain("checkpoint written at slot");

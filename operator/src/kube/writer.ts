@@ -55,11 +55,11 @@ export class Writer {
    */
   async apply(manifest: Manifest, current: KubeObject | undefined): Promise<boolean> {
     if (this.#isUpToDate(manifest, current)) return false;
-    const { metadata } = await this.#apply(manifest, current, false);
+    const applied = await this.#apply(manifest, current, false);
     const key = writeKeyOf(manifest);
-    const version = metadata?.resourceVersion ?? "";
+    const version = applied.metadata?.resourceVersion ?? "";
     const changed = current === undefined || version !== current.metadata?.resourceVersion;
-    if (changed) this.#normalized.delete(key);
+    if (changed && covers(applied, manifest)) this.#normalized.delete(key);
     else this.#normalized.set(key, `${appliedDigest(manifest)} ${version}`);
     return changed;
   }

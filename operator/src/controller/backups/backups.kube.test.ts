@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/globals";
 import type { V1Job } from "@kubernetes/client-node";
 import type { RunStatus } from "../../../../crds/src/index.ts";
@@ -61,8 +60,6 @@ test("the status keeps the results of deleted Jobs, but not those of another sto
   );
   await fixture.apply({ replicas: 0, backup: { ...backup, bucket: { url: "s3://backups/b" } } });
   expect(await untilState("Pending")).not.toHaveProperty("lastSuccess");
-  // The change of the CronJob causes one more reconciliation.
-  await sleep(2000);
   await fixture.expectNoWrites(1200);
   await fixture.apply({ replicas: 0 });
   await fixture.until("the CronJobs and their status are gone", async () => {

@@ -34,7 +34,8 @@ export const memberErrorCodes = {
     kind: "invalid",
     meaning:
       "The primary has another `election.type`, so this standby can't tell whether it is alive.",
-    remedy: "Give all members the same type. To change it, stop the members with the old one.",
+    remedy:
+      "Give all members the same type. To move from `Log` to `Lease`, stop the members with `Log`. In the other direction, use a new prefix with `bootstrapFrom`.",
   },
   LagTooLarge: {
     kind: "transient",
@@ -73,7 +74,7 @@ export const memberErrorCodes = {
   LedElsewhere: {
     kind: "conflict",
     meaning:
-      "The cluster in the bucket belongs to another namespace or Kubernetes cluster, or this Lease has not elected its primary.",
+      "The cluster in the bucket belongs to another namespace or Kubernetes cluster, or its primary does not renew this Lease.",
     remedy:
       "For a trial, use a new prefix with `bootstrap.from`. To move the cluster here, run the command in the status, and stop the members there.",
   },
