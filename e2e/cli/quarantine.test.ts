@@ -1,4 +1,4 @@
-import { existsSync, globSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { copyFileSync, existsSync, globSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
 import { until } from "../tools/wait.ts";
@@ -78,7 +78,7 @@ test("a person's files survive on a former primary, on a standby and in a restor
   expect(own.filter((path) => !existsSync(path))).toEqual([]);
   const kept = globSync("*/files/**/*.txt", { cwd: join(alpha.data, ".metamaster/quarantine") });
   expect(kept.map((path) => path.replace(/^\w+-/, "")).toSorted()).toEqual([
-    "epoch1/files/@extra/unshipped.txt",
+    "epoch1/files/unshipped.txt",
     "found/files/notes.txt",
   ]);
   await until("the status shows them", async () =>
@@ -94,4 +94,14 @@ test("a person's files survive on a former primary, on a standby and in a restor
   expect(await alpha.cli("restore", "--to", target)).toMatchObject({ code: 0 });
   expect(readdirSync(join(target, ".metamaster"))).toEqual(["quarantine"]);
   expect(globSync(".metamaster/quarantine/*/files/notes.txt", { cwd: target })).toHaveLength(1);
+});
+
+test("a command in a copy of the data directory can't change the original", async () => {
+  const [alpha, copy] = [cluster.member("alpha"), cluster.member("copy")];
+  alpha.startKeyValueMaster();
+  await writeTo(alpha, "first");
+  const file = ".metamaster/http.json";
+  copyFileSync(join(alpha.data, file), place(join(copy.data, file)));
+  expect(await copy.cli("checkpoint")).not.toMatchObject({ code: 0 });
+  expect(await alpha.cli("checkpoint")).toMatchObject({ code: 0 });
 });

@@ -1,3 +1,4 @@
+import { appendFile, readdir } from "node:fs/promises";
 import { join } from "node:path";
 import { beforeAll, expect, jest, test } from "@jest/globals";
 import type { MemberProcess } from "../cli/member-process.ts";
@@ -83,6 +84,28 @@ test.each(variants(Object.entries(features), Object.entries(otherFeatures)))(
     expect(await verified(beta.database, beta.data)).toBeGreaterThanOrEqual(last);
   },
 );
+
+test("with two-phase commit, a torn first record hides no later WAL from RocksDB", async () => {
+  if (program === undefined) return;
+  const alpha = cluster.member("alpha");
+  const command = `exec ${program} write ${alpha.database} --barrier=$METAMASTER_URL/v1/barrier --group=20 --rate=600 --2pc`;
+  const run = async (line: string, isDone: () => boolean): Promise<void> => {
+    alpha.start("sh", "-c", line);
+    await until("the master has written", isDone, { details: () => alpha.output.slice(-4000) });
+    alpha.signal("SIGKILL");
+    await alpha.ended;
+  };
+  // After a flush the only WAL is empty, so RocksDB knows no sequence to continue from.
+  await run(`${command} --rows=80 --flush=80 --stay`, () => progressOf(alpha).acknowledged >= 80);
+  const wal = (await readdir(alpha.database)).findLast((name) => name.endsWith(".log"));
+  const torn = Buffer.from([1, 2, 3, 4, 100, 0, 1, 0, 0, 0, 0, 0]);
+  await appendFile(join(alpha.database, wal!), torn);
+  for (let starts = 0; starts < 2; starts++) {
+    const { acknowledged } = progressOf(alpha);
+    await run(command, () => progressOf(alpha).acknowledged > acknowledged + ROWS);
+    expect(progressOf(alpha).opens.at(-1)).toBeGreaterThanOrEqual(acknowledged);
+  }
+});
 
 /** Kills each primary but the first as soon as it has acknowledged a row. */
 async function loseEachAfterPromotion(

@@ -39,6 +39,8 @@ export class TailChecker {
   readonly #harmed = new Set<string>();
   /** The slots after which a person has accepted the loss of the tails. */
   readonly acceptedSlots = new Set<number>();
+  /** The machines whose disk is a copy of another's. */
+  readonly #copies = new Set<string>();
   /** How often the paths were reached that only a successor has. */
   readonly counts = { namings: 0, pieces: 0, rests: 0, takeovers: 0, losses: 0 };
 
@@ -54,6 +56,11 @@ export class TailChecker {
 
   harm(member: string): void {
     for (const id of this.knownOf(member).ids) this.#harmed.add(id);
+  }
+
+  /** The original's tail stays intact. */
+  copiedTo(member: string): void {
+    this.#copies.add(member);
   }
 
   /** The members whose tails the entry names, and that no fault has hit. */
@@ -100,6 +107,7 @@ export class TailChecker {
   }
 
   reportsDamage(member: string, what: string): void {
+    if (this.#copies.has(member)) return;
     if (this.knownOf(member).ids.some((id) => this.#harmed.has(id))) return;
     this.#deps.report(new Violation("NoFalseAlarm", `the tail of ${member} is intact: ${what}`));
   }

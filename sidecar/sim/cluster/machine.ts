@@ -169,6 +169,8 @@ export class Machine {
     this.#ownTail = from.#ownTail;
     // The copy of a primary's disk falls behind the log of its own epoch.
     this.wasDamaged = true;
+    // So does its tail.
+    this.#deps.tailChecker.copiedTo(this.name);
   }
 
   /** Number of sidecar starts. */

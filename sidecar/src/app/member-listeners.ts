@@ -5,7 +5,7 @@ import { fileError } from "../base/system/node-file-errors.ts";
 import type { Random } from "../base/random.ts";
 import { formatAddress } from "../config/address.ts";
 import type { Config } from "../config/config-schema.ts";
-import { httpFile } from "../http/member-client.ts";
+import { directoryId, httpFile } from "../http/member-client.ts";
 import type { ServedMember } from "../http/served-member.ts";
 import { CertificateFiles } from "../http/certificate-files.ts";
 import { RemoteListener } from "../http/remote-listener.ts";
@@ -66,8 +66,9 @@ export class MemberListeners {
   async #writeFile(url: string): Promise<void> {
     const { dataDirectory, member } = this.#config;
     const path = httpFile(dataDirectory);
-    const content = { url, token: this.#token, pid: process.pid, member };
     try {
+      const directory = await directoryId(dataDirectory);
+      const content = { url, token: this.#token, pid: process.pid, member, directory };
       // A file that a killed member left behind would keep its mode and owner.
       await rm(path, { force: true });
       await writeFile(path, `${JSON.stringify(content)}\n`, { mode: 0o600 });

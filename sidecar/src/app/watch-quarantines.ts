@@ -14,7 +14,7 @@ export interface QuarantineWatchDeps {
   readonly logger: Logger;
   readonly served: {
     quarantines: Quarantines | undefined;
-    readonly memberStatus: { readonly role: Pick<RoleState, "role"> };
+    readonly memberStatus: { readonly role: Pick<RoleState, "role">; readonly isAhead?: boolean };
   };
 }
 
@@ -30,7 +30,8 @@ export async function watchQuarantines(
   let hasFailed = false;
   do {
     // Before the listing, because a member adds to the quarantine before it becomes a standby.
-    const isComplete = served.memberStatus.role.role === "Standby";
+    const { role, isAhead = false } = served.memberStatus;
+    const isComplete = role.role === "Standby" && !isAhead;
     try {
       const names = (await fs.list(directory)).map(({ name }) => name);
       // Each of our names begins with its time. A person's files are listed too.

@@ -7,6 +7,7 @@ import {
   pauseMs,
   startCandidate,
   step,
+  waitUntilMs,
   wantsHandover,
   type CandidateEvent,
   type CandidateState,
@@ -295,4 +296,15 @@ test.each<[string, readonly Timed[], Now, number]>([
   ["soon while a renewal is overdue", holding, nowOf(17_000, held()), 500],
 ])("the next tick comes %s", (_name, events, now, ms) => {
   expect(pauseMs(play(events).state, now)).toBe(ms);
+});
+
+test.each([
+  ["a standby", false, false, false, 150_000],
+  ["the primary's disk in the same boot", true, false, false, -Infinity],
+  ["the primary's disk after a reboot, or its clone", true, true, false, 105_000],
+  ["its clone in another namespace", true, true, true, 150_000],
+])("%s waits for a primary that our Lease doesn't show", (_, ownEpoch, mayBeClone, other, ms) => {
+  const start = { slot: 0, last: entryOf("heartbeat"), ownEpoch, mayBeClone, atMs: 0 };
+  const now = { ms: 0, foreignUntilMs: 150_000, isInOtherNamespace: other, held: undefined };
+  expect(waitUntilMs(startCandidate(config, start, 0, undefined), now)).toBe(ms);
 });

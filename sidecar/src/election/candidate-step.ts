@@ -61,6 +61,9 @@ export interface CandidateState {
   readonly failedMs: number;
 }
 
+/** Of the ten leases of silence. The rest is still longer than the pauses of an idle primary. */
+const headStartLeases = 3;
+
 /** The present, with the facts that outlive a candidate. */
 export interface Now {
   readonly ms: number;
@@ -68,8 +71,6 @@ export interface Now {
   readonly foreignUntilMs: number;
   /** That primary is in another namespace, so a disk with its epoch is a clone. */
   readonly isInOtherNamespace?: boolean;
-  /** It may renew another Lease, so a disk that may be a clone must wait for it too. */
-  readonly hasOutdatedLease?: boolean;
   /** The Lease that this run has won; see held-lease.ts. */
   readonly held:
     | {
@@ -248,10 +249,13 @@ export function logPollDelayMs(state: CandidateState, nowMs: number): number {
   return pollDelay(state.log, logConfig(state), nowMs);
 }
 
-/** The last epoch is that of an earlier run in this data directory. */
-export function followsItself({ log }: CandidateState, now: Now): boolean {
-  if (log.last.kind !== "OwnEpoch" || now.isInOtherNamespace === true) return false;
-  return !log.last.mayBeClone || now.hasOutdatedLease !== true;
+/**
+ * Until then the member leaves the cluster to a primary that was elected elsewhere. A disk with the
+ * last epoch needn't wait for itself. If it may be a clone, it only goes before the standbys.
+ */
+export function waitUntilMs({ log: { last }, config }: CandidateState, now: Now): number {
+  if (last.kind !== "OwnEpoch" || now.isInOtherNamespace === true) return now.foreignUntilMs;
+  return last.mayBeClone ? now.foreignUntilMs - headStartLeases * config.leaseMs : -Infinity;
 }
 
 function to(state: CandidateState, ...actions: readonly CandidateAction[]): Step {
@@ -368,10 +372,6 @@ function pausedUntilMs({ failedMs, config }: CandidateState): number {
 function logConfig({ config: { member, leaseMs }, jitter }: CandidateState): LogObservationConfig {
   // A takeover also waits for the Lease, so the log needs no closer watch than that.
   return { member, leaseMs, jitter, idlePollMs: retryPeriodMs(leaseMs) };
-}
-
-function waitUntilMs(state: CandidateState, now: Now): number {
-  return followsItself(state, now) ? -Infinity : now.foreignUntilMs;
 }
 
 /** A member that may not claim, or can't read the log, must not take the Lease from others. */

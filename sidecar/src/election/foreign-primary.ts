@@ -102,7 +102,7 @@ export class ForeignPrimary {
    * So it may renew another Lease: a control plane from a snapshot of etcd has the original's UIDs.
    * A wrong clock leads to a longer wait.
    */
-  get hasOutdatedLease(): boolean {
+  get #hasOutdatedLease(): boolean {
     if (this.#last === undefined || this.#renewedWallMs === undefined) return false;
     return this.#last.wallTimeMs > this.#renewedWallMs + this.#last.leaseMs;
   }
@@ -160,7 +160,7 @@ export class ForeignPrimary {
 
   /** A copied Lease names the runs of its original. */
   #isElectedHere({ nonce }: WriterId, namespace: Namespace | undefined): boolean {
-    return !this.#isOther(namespace) && !this.hasOutdatedLease && this.#electedHere.has(nonce);
+    return !this.#isOther(namespace) && !this.#hasOutdatedLease && this.#electedHere.has(nonce);
   }
 }
 

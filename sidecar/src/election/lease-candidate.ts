@@ -7,12 +7,12 @@ import { Scope } from "../base/concurrency/scope.ts";
 import { CandidateProblems } from "./candidate-problems.ts";
 import {
   candidacyOf,
-  followsItself,
   isVacant,
   logPollDelayMs,
   pauseMs,
   startCandidate,
   step,
+  waitUntilMs,
   wantsHandover,
   type CandidateAction,
   type CandidateConfig,
@@ -115,8 +115,9 @@ export class LeaseCandidate {
   }
 
   get #ledElsewhere(): Error | undefined {
-    if (followsItself(this.#state, this.#now())) return undefined;
-    return this.#deps.foreignPrimary.reason(this.#now().ms);
+    const now = this.#now();
+    if (now.ms >= waitUntilMs(this.#state, now)) return undefined;
+    return this.#deps.foreignPrimary.reason(now.ms);
   }
 
   /** The last error while reading, taking or keeping the Lease. */
@@ -155,8 +156,8 @@ export class LeaseCandidate {
   #now(): Now {
     const { client, foreignPrimary } = this.#deps;
     const ms = client.clock.monotonicMs();
-    const { waitUntilMs: foreignUntilMs, isInOtherNamespace, hasOutdatedLease } = foreignPrimary;
-    return { ms, foreignUntilMs, isInOtherNamespace, hasOutdatedLease, held: this.#hold };
+    const { waitUntilMs: foreignUntilMs, isInOtherNamespace } = foreignPrimary;
+    return { ms, foreignUntilMs, isInOtherNamespace, held: this.#hold };
   }
 
   /** Never rejects. */

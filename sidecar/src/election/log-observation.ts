@@ -136,8 +136,8 @@ function requiredMs(observation: LogObservation, config: LogObservationConfig): 
     case "NoHistory":
       return small;
     case "OwnEpoch":
-      // An original stops after so long without an entry. The standbys wait longer, so the writes
-      // on this disk still go first.
+      // An original stops after so long without an entry. Standbys that have started with this
+      // member wait longer, so the writes on this disk still go first.
       return observation.last.mayBeClone ? stopAfterMs(leaseMs) : 0;
     case "Alive":
       // The primary's master runs until the end of its own lease.

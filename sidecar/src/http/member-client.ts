@@ -1,4 +1,4 @@
-import { readFile } from "node:fs/promises";
+import { readFile, stat } from "node:fs/promises";
 import type { IncomingMessage, RequestOptions } from "node:http";
 import { join } from "node:path";
 import { text as readText } from "node:stream/consumers";
@@ -23,15 +23,25 @@ export function httpFile(dataDirectory: string): string {
   return join(dataDirectory, ".metamaster", "http.json");
 }
 
-/** Without the member's file, which only its user can read: the configured address. */
+/** Differs between a data directory and its copy, but not between two paths to one directory. */
+export async function directoryId(dataDirectory: string): Promise<string> {
+  const { dev, ino } = await stat(dataDirectory, { bigint: true });
+  return `${dev}:${ino}`;
+}
+
+/**
+ * Without the member's file, which only its user can read: the configured address. A copy of the
+ * file doesn't count, because a command in a copy of the directory would change the original.
+ */
 export async function memberEndpoint(
   dataDirectory: string,
   configured: Address,
 ): Promise<MemberEndpoint> {
   try {
     const value: unknown = JSON.parse(await readFile(httpFile(dataDirectory), "utf8"));
-    const { url, token } = isPlainObject(value) ? value : {};
-    if (typeof url === "string" && URL.canParse(url))
+    const { url, token, directory } = isPlainObject(value) ? value : {};
+    const isOwn = directory === (await directoryId(dataDirectory));
+    if (isOwn && typeof url === "string" && URL.canParse(url))
       return { url, token: typeof token === "string" ? token : undefined };
   } catch {
     // The member is not running, or has another data directory. It may still use the address.

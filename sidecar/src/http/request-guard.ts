@@ -41,7 +41,7 @@ export function checkRequest(
   if (needs === "Token" && !isEqual(authorization, `Bearer ${access.token}`))
     throw forbidden(
       "this call needs the member's token",
-      "Use the command line as the member's user or as root. It sends the token from `<dataDirectory>/.metamaster/http.json`.",
+      "Use the command line as the member's user or as root, with the member's own data directory and not a copy. It sends the token from `<dataDirectory>/.metamaster/http.json`.",
     );
 }
 

@@ -28,7 +28,7 @@ export const memberErrorCodes = {
     kind: "invalid",
     meaning: "Another process writes to the log under this member's name.",
     remedy:
-      "Stop the other process and give each member its own name and data directory. Then run `metamaster resume --reason DuplicateIdentity`.",
+      "Give each member its own name and data directory. If the other process is the primary, leave it running and change this one. Then run `metamaster resume --reason DuplicateIdentity`.",
   },
   ElectionDiffers: {
     kind: "invalid",

@@ -8,7 +8,7 @@ export const haltReasons = {
   DuplicateIdentity: {
     meaning: "Another process writes to the log under this member's name.",
     remedy:
-      "Stop the other process and give each member its own name and data directory. Then resume.",
+      "Give each member its own name and data directory. If the other process is the primary, leave it running and change this one. Then resume.",
   },
   ForeignCluster: {
     meaning:

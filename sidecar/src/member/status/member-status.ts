@@ -40,6 +40,8 @@ export interface MemberStatus {
   readonly logReadSecondsAgo?: number | undefined;
   /** A switchover to this member is not complete, because its master has not shown that it serves. */
   readonly isCompletingSwitchover: boolean;
+  /** The disk was found with writes that the log lacks, and is not rewound yet. */
+  readonly isAhead?: boolean;
   /** The newest failed canary that this member has read in the log. */
   readonly failedCanary?: FailedCanary | undefined;
   /** The code of the error that keeps this standby from becoming primary. */
@@ -84,6 +86,7 @@ export function statusOf(shown: Shown): MemberStatus {
         ? Math.round(deps.clock.monotonicMs() - status.polledMs) / 1000
         : undefined,
     isCompletingSwitchover: term?.fallback !== undefined,
+    isAhead: memory.tracker?.reconciled === "Ahead" || memory.tracker?.reconciled === "Adoptable",
     failedCanary: memory.failedCanary,
     ineligibleReason: ineligible instanceof MetaMasterError ? ineligible.code : undefined,
     successor: term ? (term.succession?.status ?? withoutSuccessor(shown)) : status.successor?.(),

@@ -70,6 +70,20 @@ export class OwnFiles {
     }
   }
 
+  /** Like `record`, for the files that a master has left. */
+  async recordLeft(locals: readonly string[]): Promise<void> {
+    const { fs, layout } = this.#replica;
+    const { length } = layout.layout.dataDirectory;
+    const directories = new Set(locals.map((local) => dirname(local)));
+    // Otherwise a power failure could bring back a file that the master has removed, without a
+    // record. A set visits what is added on the way.
+    for (const directory of directories) {
+      await fs.syncDirectory(directory);
+      if (directory.length > length) directories.add(dirname(directory));
+    }
+    await this.record(locals);
+  }
+
   /**
    * Must be called before the log's files are written. Moves foreign files out of their way.
    * `removed`: files that the next state won't name.
@@ -93,9 +107,12 @@ export class OwnFiles {
     const paths = [local];
     for (const path of paths) {
       const stat = await fs.stat(path);
-      if (stat?.kind === "directory")
-        for (const { name } of await fs.list(path)) paths.push(`${path}/${name}`);
-      else if (await this.isForeign(path, stat)) foreign.push(path);
+      if (stat?.kind === "directory") {
+        const names = (await fs.list(path)).map(({ name }) => name);
+        // No string addresses a file whose name is not UTF-8, so it moves with its directory.
+        if (names.some((name) => name.includes("\uFFFD"))) foreign.push(path);
+        else for (const name of names) paths.push(`${path}/${name}`);
+      } else if (await this.isForeign(path, stat)) foreign.push(path);
     }
     await this.quarantine(foreign);
   }

@@ -1,4 +1,4 @@
-import { appendFile, readFile, stat, truncate, writeFile } from "node:fs/promises";
+import { appendFile, readdir, readFile, stat, truncate, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { codeOf } from "../../base/testing/error-code.ts";
@@ -55,6 +55,15 @@ test.each(Object.keys(tears))("a restart removes a first record that is cut %s",
   expect(await size()).toBeGreaterThan(0);
   await localReplica.checkBeforeRestart(image, true, deadline());
   expect(await size()).toBe(0);
+});
+
+test("a WAL with records behind a hole is copied to quarantine first", async () => {
+  const { member, size } = await tornPrimary("by a hole");
+  const before = await size();
+  await member.lead();
+  const folder = `${member.directory}/.metamaster/quarantine`;
+  const copy = (await readdir(folder, { recursive: true })).find((name) => name.endsWith(".log"));
+  expect((await stat(`${folder}/${copy}`)).size).toBe(before);
 });
 
 test("a WAL stays as it is without two-phase commit", async () => {

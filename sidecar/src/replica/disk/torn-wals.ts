@@ -1,14 +1,20 @@
+import { basename } from "node:path";
 import type { FileSystem } from "../../base/file-system.ts";
 import { parseFileName } from "../../formats/rocksdb/file-names.ts";
 import { hasTwoPhaseCommit } from "./database/newest-options.ts";
 import { readWalHead } from "./database/wal-tail.ts";
+import { copyFile } from "./files/copy-file.ts";
+import { PRIVATE_DIRECTORY } from "./files/file-access.ts";
 import type { DatabaseLocation } from "./files/layout.ts";
+import { newQuarantinePath } from "./own-files.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 export interface TornWal {
   readonly path: string;
   /** Where the incomplete record begins. */
   readonly wholeEnd: number;
+  /** Whole records may follow it. RocksDB would not replay them. */
+  readonly hasMore: boolean;
 }
 
 /**
@@ -34,8 +40,9 @@ export async function findTornWals(
         const { size } = await file.stat();
         const { state, last, wholeEnd } = await readWalHead(file, path, parsed.number, size);
         // A power failure can also leave a hole in what was not synced.
-        const isBroken = state.kind === "torn" || state.kind === "corrupt";
-        if (isBroken && last === undefined) found.push({ path, wholeEnd });
+        const hasMore = state.kind === "corrupt";
+        if ((hasMore || state.kind === "torn") && last === undefined)
+          found.push({ path, wholeEnd, hasMore });
       } finally {
         await file.close();
       }
@@ -46,10 +53,12 @@ export async function findTornWals(
 
 /** Call it while no master runs, and after the disk was compared with the log. */
 export async function truncateTornWals(
-  { fs, logger }: Pick<ReplicaDeps, "fs" | "logger">,
+  replica: ReplicaDeps,
   wals: readonly TornWal[],
 ): Promise<void> {
-  for (const { path, wholeEnd } of wals) {
+  const { fs, logger } = replica;
+  for (const { path, wholeEnd, hasMore } of wals) {
+    const copy = hasMore ? await keepCopy(replica, path) : undefined;
     const file = await fs.open(path, "readWrite");
     try {
       await file.truncate(wholeEnd);
@@ -58,8 +67,18 @@ export async function truncateTornWals(
       await file.close();
     }
     logger.warn(
-      { path, offset: wholeEnd },
+      { path, offset: wholeEnd, copy },
       `Removed an incomplete record from the end of ${path}, so that RocksDB replays the WALs after it`,
     );
   }
+}
+
+async function keepCopy(replica: ReplicaDeps, path: string): Promise<string> {
+  const { fs, folders } = replica;
+  const directory = await newQuarantinePath(replica, "wal");
+  await fs.makeDirectory(directory, PRIVATE_DIRECTORY);
+  const copy = `${directory}/${basename(path)}`;
+  await copyFile(fs, path, copy);
+  for (const each of [directory, folders.quarantine, folders.root]) await fs.syncDirectory(each);
+  return copy;
 }

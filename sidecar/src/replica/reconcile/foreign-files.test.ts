@@ -114,6 +114,19 @@ describe.each(["following", "restoring"])("while %s", (how) => {
   });
 });
 
+test("a file whose name is not UTF-8 moves to quarantine with its directory", async () => {
+  const { member } = await world.primary();
+  const standby = world.member("b");
+  await standby.follow();
+  await mkdir(`${standby.directory}/a`);
+  await writeFile(Buffer.from(`${standby.directory}/a/caf\u00E9`, "latin1"), "mine");
+  await put(member, "a");
+  await member.barrier();
+  await standby.catchUp();
+  const [folder] = globSync(`${standby.replica.folders.quarantine}/*/files/a`);
+  expect(await readdir(folder!, "latin1")).toEqual(["caf\u00E9"]);
+});
+
 test("a person's file stays in a directory that the log removes", async () => {
   const { member } = await world.primary();
   await put(member, "a/extra");

@@ -1,3 +1,4 @@
+import { copyFile } from "../disk/files/copy-file.ts";
 import { databaseOf } from "../../formats/database-name.ts";
 import { dirname } from "node:path";
 import { hasCode } from "../../base/errors.ts";
@@ -15,6 +16,7 @@ import { FileDigests } from "../disk/file-digests.ts";
 import { holdsBytes, listLocalFiles, type LocalFile } from "../disk/local-files.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { readWal } from "../disk/database/read-wal.ts";
+import { relativeTo } from "../disk/files/layout.ts";
 import { FileAccess } from "../disk/files/file-access.ts";
 import { newQuarantinePath, OwnFiles } from "../disk/own-files.ts";
 import { Staging } from "../disk/staging.ts";
@@ -68,7 +70,7 @@ export class Quarantine {
     const report = kept.some((file) => holdsData(file, diverged.image))
       ? ((await this.#findEarlier(diverged, kept)) ?? (await this.#save(diverged, kept, signal)))
       : undefined;
-    await new OwnFiles(this.#replica).record(files.map(({ local }) => local));
+    await new OwnFiles(this.#replica).recordLeft(files.map(({ local }) => local));
     return report;
   }
 
@@ -77,11 +79,12 @@ export class Quarantine {
     kept: readonly UnshippedFile[],
     signal: AbortSignal,
   ): Promise<QuarantineReport> {
-    const { fs, folders, logger } = this.#replica;
+    const { fs, folders, layout, logger } = this.#replica;
     const staged = await new Staging(fs, folders, new FileAccess(fs, logger)).name();
     for (const file of kept) {
       signal.throwIfAborted();
-      await this.#copy(file, `${staged}/files/${file.path}`);
+      const path = relativeTo(layout.layout.dataDirectory, file.local);
+      await this.#copy(file, `${staged}/files/${path}`);
     }
     await this.#syncAll(staged);
     const directory = await newQuarantinePath(this.#replica, `epoch${diverged.epoch}`);
@@ -206,25 +209,7 @@ export class Quarantine {
       await fs.link(file.local, to);
       return;
     }
-    const source = await fs.open(file.local, "read");
-    try {
-      const { permissions } = await source.stat();
-      const target = await fs.open(to, "createExclusive", permissions & 0o777);
-      try {
-        const slice = new Uint8Array(MIB);
-        for (let offset = 0; ;) {
-          const got = await source.read(slice, offset);
-          if (got === 0) break;
-          await target.write(slice.subarray(0, got), offset);
-          offset += got;
-        }
-        await target.sync();
-      } finally {
-        await target.close();
-      }
-    } finally {
-      await source.close();
-    }
+    await copyFile(fs, file.local, to);
   }
 
   async #syncAll(directory: string): Promise<void> {

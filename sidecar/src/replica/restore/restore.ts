@@ -137,10 +137,7 @@ export async function markRestoring(deps: RestoreDeps, shipped: ImageState): Pro
   const files = (await listLocalFiles(deps.replica, shipped)).filter(
     ({ path, kind }) => kind === "file" && (shipped.files.has(path) || databaseOf(path) !== ""),
   );
-  // Otherwise a power failure could bring back a file that the master has removed, without a record.
-  for (const directory of new Set(files.map(({ local }) => dirname(local))))
-    await deps.replica.fs.syncDirectory(directory);
-  await new OwnFiles(deps.replica).record(files.map(({ local }) => local));
+  await new OwnFiles(deps.replica).recordLeft(files.map(({ local }) => local));
   await writeRestoring(deps, await knownFiles(deps.replica, deps.store));
 }
 
