@@ -21,7 +21,7 @@ export interface DurabilityCheckerDeps extends UndoCheckerDeps {
   readonly tailChecker: TailChecker;
   readonly tailBytes: number;
   readonly checkedShare: number;
-  readonly diskOf: (member: string) => Disk | undefined;
+  readonly disksOf: (member: string) => readonly Disk[];
 }
 
 /**
@@ -50,7 +50,12 @@ export async function checkDurable(
   }
   await Promise.all(
     tailChecker.intactOwners(header).map(async (owner) => {
-      const rest = await syncedRest(deps, owner, header);
+      // Of the machines with this member's name, one has the tail that the log names.
+      const tries = deps.disksOf(owner).map((disk) => syncedRest(deps, disk, owner, header));
+      const rest = await Promise.any(tries).catch(({ errors }: AggregateError) => {
+        const what = `the synced tail of ${owner} is of no use: ${errors.map(messageOf).join(" ")}`;
+        throw new Violation("AcknowledgedRowsAreDurable", what);
+      });
       check(ReferenceImage.after(last.files, rest?.operations ?? []), `with the tail of ${owner}`);
     }),
   );
@@ -58,22 +63,17 @@ export async function checkDurable(
 
 /** What the owner would append after a power failure right now. */
 function syncedRest(
-  { diskOf, tailBytes, random }: DurabilityCheckerDeps,
+  { tailBytes, random }: DurabilityCheckerDeps,
+  original: Disk,
   owner: string,
   header: EntryHeader,
 ): ReturnType<typeof restOf> {
   const disk = new Disk(0n, () => 0);
-  const original = diskOf(owner);
   disk.makeDirectory(folders.root);
-  if (original?.exists(folders.tail) === true)
+  if (original.exists(folders.tail))
     disk.append(disk.create(folders.tail), original.file(folders.tail).data.synced());
   const process = new SimulatedProcess(new Scheduler(), "a check");
   const fs = new SimulatedFileSystem(disk, process, random, AT_ONCE);
   const logger = new Trace(() => 0).logger(owner);
-  return restOf(new FileTail(folders, tailBytes, { fs, random, logger }), owner, header).catch(
-    (error: unknown) => {
-      const what = `the synced tail of ${owner} is of no use: ${messageOf(error)}`;
-      throw new Violation("AcknowledgedRowsAreDurable", what);
-    },
-  );
+  return restOf(new FileTail(folders, tailBytes, { fs, random, logger }), owner, header);
 }

@@ -143,7 +143,8 @@ export class Cluster {
       tailBytes: successor.tailBytes,
       checkedShare: successor.checkedShare,
       random: random.stream("durability"),
-      diskOf: (name: string) => this.#machine(name)?.disk,
+      disksOf: (member: string) =>
+        this.machines.filter(({ memberName }) => memberName === member).map(({ disk }) => disk),
     };
     return {
       scheduler,

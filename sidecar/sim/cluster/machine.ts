@@ -173,6 +173,11 @@ export class Machine {
     this.#deps.tailChecker.copiedTo(this.name);
   }
 
+  /** A copy has that of its original. */
+  get memberName(): string {
+    return this.#deps.member ?? this.name;
+  }
+
   /** Number of sidecar starts. */
   get starts(): number {
     return this.#runs;
@@ -351,7 +356,7 @@ export class Machine {
     const { bootstrapFrom } = this.#deps;
     const simulated = new SimulatedMember({
       name: this.name,
-      member: this.#deps.member ?? this.name,
+      member: this.memberName,
       nonce,
       bootId: `boot-${this.#boots}`,
       isLocked: (path) =>

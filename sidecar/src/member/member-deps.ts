@@ -60,7 +60,11 @@ export interface Replication {
   readonly standbyAnswers: StandbyAnswers;
   readonly reconcile: (signal: AbortSignal) => Promise<Reconciled>;
   /** Whether the log ends at this position: `LocalReplica.findEnd`. */
-  readonly findEnd: (end: Position, signal: AbortSignal) => Promise<PositionFound>;
+  readonly findEnd: (
+    end: Position,
+    signal: AbortSignal,
+    willWrite?: boolean,
+  ) => Promise<PositionFound>;
   /** Throws `ClusterDeleted` and `ForeignCluster` (invalid). */
   readonly checkNotDeleted: (signal: AbortSignal) => Promise<void>;
   readonly makeFollower: (image: ImageState) => Follower | Promise<Follower>;

@@ -242,13 +242,13 @@ async function confirm(
   for (;;) {
     signal.throwIfAborted();
     try {
+      // The lease runs now, and the slots behind a hole were read before the claim.
       const [next] = await Promise.all([
         reader.next(writer.position, signal),
-        context.replication.findEnd(end, signal),
+        context.replication.findEnd(end, signal, false),
       ]);
       if (next !== undefined) return lost("another claim followed at once");
-      if ((await reader.findGap(writer.position.slot + 1, signal, true)) === undefined)
-        return { writer };
+      if ((await reader.findGap(writer.position.slot + 1, signal)) === undefined) return { writer };
       return lost("the log continues after the claimed slot");
     } catch (error) {
       signal.throwIfAborted();

@@ -58,7 +58,7 @@ export class LocalReplica {
    * would be in a gap. A store that has lost its newest entries may still have a snapshot of them.
    * Throws like `findPosition`.
    */
-  async findEnd(end: Position, signal: AbortSignal): Promise<PositionFound> {
+  async findEnd(end: Position, signal: AbortSignal, willWrite = true): Promise<PositionFound> {
     const { replica, snapshots } = this.#deps;
     const { reader } = replica;
     const { slot, chain } = end;
@@ -66,7 +66,7 @@ export class LocalReplica {
     const [slots, found, gap] = await Promise.all([
       snapshots.list(signal, slot),
       comparePosition(reader, end, signal),
-      reader.findGap(slot + 1, signal, true),
+      reader.findGap(slot + 1, signal, willWrite),
     ]);
     const newest = slots.at(-1) ?? -1;
     const isBehind =

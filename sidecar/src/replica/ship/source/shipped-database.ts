@@ -344,13 +344,10 @@ export class ShippedDatabase implements CutDatabase {
   #walsOf({ wals }: DatabaseCut): WalSizes {
     if ((wals[0]?.number ?? Infinity) >= this.#passedBelow) return wals;
     const { minimumWal } = this;
-    const unflushed = this.manifest.state.oldestWalToReplay(false);
     // A power failure can bring back a flushed WAL that the log has removed. If the MANIFEST names
-    // no minimum, it then seems to be needed.
+    // no minimum, it then seems to be needed, also by a column family that has no rows in it.
     const isNeeded = (number: number): boolean =>
-      this.#passedBelow === Infinity ||
-      number >= unflushed ||
-      (this.wals.get(number)?.shipped ?? 0) > 0;
+      this.#passedBelow === Infinity || (this.wals.get(number)?.shipped ?? 0) > 0;
     return wals.filter(
       ({ number }) => number >= this.#passedBelow || (number >= minimumWal && isNeeded(number)),
     );
