@@ -48,6 +48,8 @@ const wakeFromSuspensionMs = 300;
  */
 export class Machine {
   readonly name: string;
+  /** A copy has that of its original. */
+  readonly memberName: string;
   readonly foreign: boolean;
   readonly disk: Disk;
   readonly clock: MachineClock;
@@ -82,6 +84,7 @@ export class Machine {
   /** `foreign`: a member of another cluster that uses this cluster's bucket by mistake. */
   constructor(name: string, deps: MachineDeps<Machine>, foreign = false) {
     this.name = name;
+    this.memberName = deps.member ?? name;
     this.foreign = foreign;
     this.#deps = deps;
     this.#random = deps.random.stream(name);
@@ -171,11 +174,6 @@ export class Machine {
     this.wasDamaged = true;
     // So does its tail.
     this.#deps.tailChecker.copiedTo(this.name);
-  }
-
-  /** A copy has that of its original. */
-  get memberName(): string {
-    return this.#deps.member ?? this.name;
   }
 
   /** Number of sidecar starts. */
