@@ -102,11 +102,13 @@ async function readDatabases(
 }
 
 async function isShipped(
-  { fs, layout }: Deps,
+  { fs, layout, clock }: Deps,
   extraFile: ImagePath,
   { shippedThroughMs }: Expectation,
 ): Promise<boolean> {
   if (shippedThroughMs === Infinity) return true;
+  // The clock was set back, so a later change has an earlier time.
+  if (clock.wallMs() < shippedThroughMs) return false;
   const stat = await fs.stat(layout.toLocal(extraFile));
   if (stat === undefined) return false;
   return settledAtMs(stat.modifiedNs) < shippedThroughMs;

@@ -1,3 +1,4 @@
+import { hasTwoPhaseCommit } from "../../disk/database/newest-options.ts";
 import { databaseOf } from "../../../formats/database-name.ts";
 import { rootsOf, type ImageRoot } from "../../disk/files/image-layout.ts";
 import type { CutDatabase } from "./take-cut.ts";
@@ -245,6 +246,7 @@ export class ShippedDatabase implements CutDatabase {
   async follow(cut: DatabaseCut, signal: AbortSignal): Promise<void> {
     await this.#transactionsFound;
     const { manifest } = cut;
+    const { fs } = this.#deps;
     const shipped = this.replaced ? undefined : this.shippedManifest();
     if (manifest === undefined) {
       if (shipped !== undefined) await this.#guard.checkRemoved();
@@ -283,6 +285,9 @@ export class ShippedDatabase implements CutDatabase {
       if (needsWal && cut.wals.length === 0) throw this.#walMissing();
       return;
     }
+    // The image's MANIFEST may be gone. Only prepared transactions need a WAL that is flushed.
+    if (this.#passedBelow === Infinity && !(await hasTwoPhaseCommit(fs, this.location.path)))
+      this.#passedBelow = this.manifest.state.oldestWalToReplay(false);
     if (this.continuesImage || manifest.name === this.#announced) return;
     this.#announced = manifest.name;
     const message =
