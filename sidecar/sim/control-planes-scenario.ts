@@ -87,8 +87,13 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
   };
   await startCopy(context, { cluster, blue }, { place, green, leases });
   await stays("no move is requested", profile.chaosMs);
-  if (place === "Namespace")
+  if (place === "Namespace") {
+    // A member judges the last primary at the end of the log, and may be slower than the master.
+    const { quiet } = cluster;
+    cluster.quiet = true;
     await context.until("green says what to do", recoveryMs, () => green.every(saysHowToMove));
+    cluster.quiet = quiet;
+  }
   cluster.retired.clear();
   for (const machine of blue) {
     machine.route.state = machine.apiRoute.state = "open";

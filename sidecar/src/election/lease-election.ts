@@ -79,7 +79,9 @@ export class LeaseElection implements Election {
   }
 
   get ineligibleReason(): Error | undefined {
-    const reason = this.#candidate?.ineligibleReason;
+    // Only a candidate tries again, so the error would be stale while a long log is read.
+    if (this.#candidate === undefined) return undefined;
+    const reason = this.#candidate.ineligibleReason;
     if (reason !== undefined || this.namespace !== undefined) return reason;
     // It may be a copy, so it must not offer itself to the primary.
     return this.#locateError === undefined ? undefined : leaseUnreachable(this.#locateError);
