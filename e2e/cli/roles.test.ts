@@ -185,7 +185,7 @@ describeStore("versitygw", "signals in a cluster with rows", () => {
     await twin.untilRole("Halted");
     expect(await twin.cli("status")).toMatchObject({
       code: 3,
-      out: expect.stringMatching(/DuplicateIdentity[^]*give each member its own name/),
+      out: expect.stringMatching(/DuplicateIdentity[^]*Give each member its own name/),
     });
     await put(await alpha.masterUrl(), "later", "1");
     await twin.end();
