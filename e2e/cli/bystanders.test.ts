@@ -1,6 +1,6 @@
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -45,8 +45,14 @@ const holder = (megabytes = 0): string =>
 
 /** Returns once the watchdog lets a master run as long as the connection lasts. */
 async function connectAsSidecar(): Promise<Socket> {
-  await until("the watchdog listens", () => existsSync(socket()));
-  const sidecar = connect(socket()).on("error", () => undefined);
+  // The socket's file exists a moment before the watchdog listens.
+  const sidecar = await until("the watchdog listens", () => {
+    const attempt = connect(socket()).on("error", () => undefined);
+    return once(attempt, "connect").then(
+      () => attempt,
+      () => undefined,
+    );
+  });
   sidecar.write("forever\n");
   await once(sidecar, "data");
   return sidecar;
