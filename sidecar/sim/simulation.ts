@@ -71,6 +71,7 @@ const CELL_STEP = 331;
  */
 const recoveryLeases = 25;
 const recoveryMs = 60_000;
+const SAVE_MS = 500;
 
 /**
  * Runs one seed: a phase with faults, then one without. The checkers run after every event; at the
@@ -226,6 +227,11 @@ class SimulationRun implements ScenarioContext {
     cluster.quiet = true;
     this.#trace.line("world", "masters stop writing");
     await this.until("all members agree", limitMs, () => cluster.agreed());
+    // A standby removes a replaced database's files a moment after it shows the new position.
+    if (this.profile.master.workload.shards) {
+      await this.until("the standbys save their state", SAVE_MS, () => false, true);
+      await this.until("all members still agree", limitMs, () => cluster.agreed());
+    }
     this.#trace.line("world", `agreed at slot ${cluster.logChecker.lastSlot}`);
     if (this.profile.damage) {
       // While masters write, compactions may remove a damaged table before anything reads it.

@@ -108,6 +108,9 @@ export class StandbyDuties {
     if (isAtEnd && this.status.waitsFor !== undefined) {
       await this.#reportWaiting(last);
       await this.#checkEnd();
+    } else if (isAtEnd && last === undefined && needsRelease(this.#context, this.#tracker)) {
+      // While the Lease names this pod's earlier run, the role never counts as vacant.
+      await this.#checkEnd();
     }
     const primary = this.#dialer?.current;
     if (primary?.silentSinceMs === undefined) return false;
