@@ -146,7 +146,7 @@ export async function ourManifest(manifest: string, pieceBytes: number): Promise
       (table) =>
         `${name(table.columnFamily)} ${table.number} ${table.size} ${table.smallestSequence} ${table.largestSequence}`,
     ),
-    blobs: [...state.blobFiles()].map(String),
+    blobs: [...state.blobFiles()].map(({ number }) => String(number)),
     counters: `${state.nextFileNumber + 1} ${state.lastSequence} ${state.previousLogNumber} ${state.minLogNumberToKeep}`,
   });
 }

@@ -19,6 +19,11 @@ export function encodeBlobFile(number: number): Uint8Array {
   return Buffer.concat([header, record, value, footer]);
 }
 
+/** What the MANIFEST records: the file without its header and footer. */
+export function blobBytes(number: number): number {
+  return encodeBlobFile(number).length - 62;
+}
+
 /** RocksDB reads the rest of the header only for features that the model lacks. */
 export function isBlobFileIntact(number: number, bytes: Uint8Array): boolean {
   const expected = encodeBlobFile(number);

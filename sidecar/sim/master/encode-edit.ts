@@ -1,3 +1,4 @@
+import { blobBytes } from "./blob-file.ts";
 import { Decoder, Encoder } from "./coding.ts";
 
 export interface TableMetadata {
@@ -79,12 +80,20 @@ export function encodeEdit(edit: VersionEdit): Uint8Array {
       out.varint(OLDEST_BLOB_FIELD).text(new Encoder().varint(each.blob).done());
     out.varint(1);
   }
-  // One blob of one byte, without a checksum or further fields.
+  // One blob, without a checksum or further fields.
   for (const { blob } of edit.added ?? [])
     if (blob !== undefined)
-      out.varint(tag.blobAdded).varint(blob).varint(1).varint(1).text("").text("").varint(0);
+      out
+        .varint(tag.blobAdded)
+        .varint(blob)
+        .varint(1)
+        .varint(blobBytes(blob))
+        .text("")
+        .text("")
+        .varint(0);
   for (const { blob } of edit.deleted ?? [])
-    if (blob !== undefined) out.varint(tag.blobGarbage).varint(blob).varint(1).varint(1).varint(0);
+    if (blob !== undefined)
+      out.varint(tag.blobGarbage).varint(blob).varint(1).varint(blobBytes(blob)).varint(0);
   if (edit.family !== undefined && edit.family !== 0) number("family", edit.family);
   if (edit.addFamily !== undefined && edit.family !== 0)
     out.varint(tag.addFamily).text(edit.addFamily);

@@ -7,7 +7,12 @@ export interface LiveTable extends AddedTable {
   readonly columnFamily: number;
 }
 
+/** The header and the footer around the blobs (db/blob/blob_file_meta.cc, GetBlobFileSize). */
+const BLOB_FRAME_BYTES = 30 + 32;
+
 interface LiveBlob {
+  /** Of the file, in bytes. */
+  readonly size: number;
   readonly blobs: bigint;
   garbage: bigint;
 }
@@ -143,7 +148,7 @@ export class ManifestState {
    * The live blob files (db/version_builder.cc, SaveBlobFilesTo). A file is live if it is not older
    * than all that tables refer to, and if a table refers to it or some of it is not garbage.
    */
-  *blobFiles(): IterableIterator<number> {
+  *blobFiles(): IterableIterator<{ readonly number: number; readonly size: number }> {
     for (const family of this.#columnFamilies.values()) {
       const linked = new Set<number>();
       for (const table of family.tables.values())
@@ -151,7 +156,8 @@ export class ManifestState {
       let oldest = Number.POSITIVE_INFINITY;
       for (const number of linked) if (family.blobs.has(number)) oldest = Math.min(oldest, number);
       for (const [number, blob] of family.blobs) {
-        if (number >= oldest && (linked.has(number) || blob.garbage < blob.blobs)) yield number;
+        if (number >= oldest && (linked.has(number) || blob.garbage < blob.blobs))
+          yield { number, size: blob.size };
       }
     }
   }
@@ -171,7 +177,7 @@ export class ManifestState {
       }
       names.push(tableFileName(table.number));
     }
-    for (const number of this.blobFiles()) names.push(blobFileName(number));
+    for (const { number } of this.blobFiles()) names.push(blobFileName(number));
     return names;
   }
 
@@ -218,9 +224,9 @@ export class ManifestState {
         this.#corrupt(`table ${table.number} is added twice`, end);
       family.tables.set(table.number, { ...table, columnFamily: family.id });
     }
-    for (const { number, blobs } of edit.addedBlobs) {
+    for (const { number, blobs, bytes } of edit.addedBlobs) {
       if (family.blobs.has(number)) this.#corrupt(`blob file ${number} is added twice`, end);
-      family.blobs.set(number, { blobs, garbage: 0n });
+      family.blobs.set(number, { size: Number(bytes) + BLOB_FRAME_BYTES, blobs, garbage: 0n });
     }
     for (const { number, blobs } of edit.blobGarbage) {
       const blob = family.blobs.get(number);

@@ -129,7 +129,7 @@ describe("ManifestState", () => {
       read(write([start, { blobGarbage: [blob(32), { number: 31, blobs: 10, bytes: 1000 }] }]))
         .units,
     );
-    expect([...state.blobFiles()]).toEqual([31, 33]);
+    expect([...state.blobFiles()].map(({ number }) => number)).toEqual([31, 33]);
     const none = apply(read(write([start, { deletedTables: [{ level: 0, number: 20 }] }])).units);
     expect([...none.blobFiles()]).toEqual([]);
   });

@@ -2,6 +2,7 @@ import { MetaMasterError, hasCode, messageOf } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import {
   CURRENT_BYTES_MAX,
+  blobFileName,
   oldTableFileName,
   parseCurrent,
   parseFileName,
@@ -92,9 +93,9 @@ export async function checkLiveFiles(
     const stat = await fs.stat(`${location.path}/${name}`);
     if (stat !== undefined) sizes.set(name, stat.size);
   }
-  const live = new Set(state.liveFiles());
+  // It throws for tables in other directories.
+  state.liveFiles();
   for (const { number, size } of state.tables()) {
-    live.delete(tableFileName(number));
     const name = sizes.has(tableFileName(number))
       ? tableFileName(number)
       : oldTableFileName(number);
@@ -109,9 +110,12 @@ export async function checkLiveFiles(
       });
     }
   }
-  for (const name of live) {
-    if (!sizes.has(name))
-      throw databaseIncomplete(location, `blob file ${name} is missing`, { file: name });
+  for (const { number, size } of state.blobFiles()) {
+    const name = blobFileName(number);
+    const found = sizes.get(name);
+    if (found === size) continue;
+    const fault = found === undefined ? "is missing" : `has ${found} bytes instead of ${size}`;
+    throw databaseIncomplete(location, `blob file ${name} ${fault}`, { file: name });
   }
 }
 

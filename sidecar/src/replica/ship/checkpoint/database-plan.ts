@@ -117,19 +117,14 @@ async function planTables(
     const { name, size } = liveFile;
     const file = database.imagePath(name);
     const known = deps.shipped.files.get(file);
-    if (
-      known?.kind === "table" &&
-      !database.replaced &&
-      (size === undefined || size === known.size)
-    ) {
+    if (known?.kind === "table" && !database.replaced && size === known.size) {
       // A database never uses a file number twice, and after a power failure the disk was repaired
       // from the log.
       live.add(file);
       continue;
     }
     const { linked, stat } = await linkTable(database, liveFile, manifest, deps);
-    if (size !== undefined && size !== stat.size)
-      throw wrongSize(database, linked, size, stat.size);
+    if (size !== stat.size) throw wrongSize(database, linked, size, stat.size);
     const actual = database.imagePath(linked);
     live.add(actual);
     const local = deps.links.pathOf(database.name, linked);

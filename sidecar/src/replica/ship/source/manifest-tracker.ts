@@ -13,7 +13,7 @@ const READ_BYTES = 128 * 1024;
 /** A table or blob file of the MANIFEST; the size of a blob file is not in it. */
 export interface LiveFile {
   readonly name: string;
-  readonly size: number | undefined;
+  readonly size: number;
   /** Undefined for a blob file. */
   readonly columnFamily?: number;
 }
@@ -190,8 +190,8 @@ export class ManifestTracker {
     const files: LiveFile[] = [];
     for (const { number, size, columnFamily } of this.#state.tables())
       files.push({ name: tableFileName(number), size, columnFamily });
-    for (const number of this.#state.blobFiles())
-      files.push({ name: blobFileName(number), size: undefined });
+    for (const { number, size } of this.#state.blobFiles())
+      files.push({ name: blobFileName(number), size });
     return files;
   }
 
