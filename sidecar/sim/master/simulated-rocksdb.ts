@@ -470,6 +470,9 @@ export class SimulatedRocksDb {
   }
 
   #snapshotEdits(): VersionEdit[] {
+    // RocksDB 7 always repeats the minimum. RocksDB 6 has none that the families don't show.
+    const numbers = [...this.#families.values()].map(({ logNumber }) => logNumber);
+    const shown = this.config.twoPhase ? 0 : Math.min(...numbers);
     return [...this.#families].map(([id, { name, logNumber, tables }]) => ({
       family: id,
       addFamily: name,
@@ -478,9 +481,7 @@ export class SimulatedRocksDb {
       nextFile: this.#nextFile,
       lastSequence: this.#lastSequence,
       maxFamily: this.#maxFamily,
-      ...(id === 0 && this.config.twoPhase && this.#minLogToKeep > 0
-        ? { minLogToKeep: this.#minLogToKeep }
-        : {}),
+      ...(id === 0 && this.#minLogToKeep > shown ? { minLogToKeep: this.#minLogToKeep } : {}),
     }));
   }
 
