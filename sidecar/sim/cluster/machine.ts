@@ -396,10 +396,10 @@ export class Machine {
         if (slot < 0 || logChecker.slot(slot)?.chain === chain) this.#check(slot, "Followed");
       },
       onDamage: ({ path, fault }) => {
-        const isPossible = this.wasDamaged || profile.master.workload.losesTailOnReopen;
         // The end of a master in the middle of a removal can't be told from damage.
-        if (path.startsWith("shards:") && this.#master === undefined) return;
-        if (!isPossible && fault !== MAY_BE_FLUSHED && process.alive)
+        const isOver = this.#master === undefined || this.member?.status.role.role === "Syncing";
+        if ((path.startsWith("shards:") && isOver) || this.wasDamaged) return;
+        if (!profile.master.workload.losesTailOnReopen && fault !== MAY_BE_FLUSHED && process.alive)
           report(new Violation("NoFalseAlarm", `${this.name} reports that ${path} ${fault}`));
       },
       onUncheckedClaim: () =>

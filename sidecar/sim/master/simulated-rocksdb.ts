@@ -157,10 +157,9 @@ export class SimulatedRocksDb {
     }));
     // With two-phase commit a WAL with a torn tail stays, and the next one must continue where
     // recovery stopped. So no edit may name the sequence of a record that is still being written.
-    const { twoPhase } = this.config;
-    if (!twoPhase) this.#lastSequence += rows.length;
+    if (!this.config.twoPhase) this.#lastSequence += rows.length;
     yield* this.#log(encodeBatch(numbered[0]?.sequence ?? 0, numbered));
-    if (twoPhase) this.#lastSequence += rows.length;
+    if (this.config.twoPhase) this.#lastSequence += rows.length;
     for (const row of numbered) this.#families.get(row.family)?.memtable.push(row);
     this.#writing = false;
   }
@@ -337,11 +336,10 @@ export class SimulatedRocksDb {
       yield* this.#beginManifest([], this.#snapshotEdits());
       yield;
     }
-    const recovered = [...this.#families].filter(([, { memtable }]) => memtable.length > 0);
+    const recovered = [...this.#families.values()].filter(({ memtable }) => memtable.length > 0);
     const tables: [Family, Table][] = [];
-    if (flushes)
-      for (const [, family] of recovered)
-        tables.push([family, yield* this.#writeTable(family.memtable, 0)]);
+    for (const family of flushes ? recovered : [])
+      tables.push([family, yield* this.#writeTable(family.memtable, 0)]);
     const walNumber = this.#nextFile++;
     // The new MANIFEST begins with the state before recovery (db/version_set.cc,
     // ProcessManifestWrites).
@@ -355,6 +353,9 @@ export class SimulatedRocksDb {
         if (added.length > 0) family.memtable = [];
         family.logNumber = walNumber;
       }
+      // A version that records a minimum also raises it here (db/db_impl/db_impl_open.cc).
+      if (!this.config.twoPhase && snapshot[0]?.minLogToKeep !== undefined)
+        edits.push({ family: 0, minLogToKeep: (this.#minLogToKeep = walNumber) });
     }
     yield* this.#beginManifest(edits, snapshot);
     yield;
@@ -471,8 +472,8 @@ export class SimulatedRocksDb {
 
   #snapshotEdits(): VersionEdit[] {
     // RocksDB 7 always repeats the minimum. RocksDB 6 has none that the families don't show.
-    const numbers = [...this.#families.values()].map(({ logNumber }) => logNumber);
-    const shown = this.config.twoPhase ? 0 : Math.min(...numbers);
+    const logs = [...this.#families.values()].map(({ logNumber }) => logNumber);
+    const shown = this.config.twoPhase ? 0 : Math.min(...logs);
     return [...this.#families].map(([id, { name, logNumber, tables }]) => ({
       family: id,
       addFamily: name,
