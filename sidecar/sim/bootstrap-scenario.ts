@@ -232,6 +232,8 @@ class BootstrapRun {
     if (this.#copies.has(copy)) return;
     this.#copies.add(copy);
     trace.line("world", `${machine.name} copied the source's state at slot ${slot}`);
+    const { logChecker, rowChecker } = this.#cluster ?? {};
+    if (logChecker?.filesAt(logChecker.lastSlot).size === 0) rowChecker?.startOver();
     const files = this.#source.logChecker.filesAt(slot);
     if (machine.name !== copyingMember) report(bad("it is not the configured member"));
     else if (

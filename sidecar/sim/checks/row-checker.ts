@@ -140,6 +140,11 @@ export class RowChecker {
     for (const value of rows) this.#acknowledged.push({ value, epoch: 0 });
   }
 
+  /** The only disk with the existing rows is lost, and the log has no file. Others may be adopted. */
+  startOver(): void {
+    if (this.acknowledgements === 0) this.#epochs.length = this.#acknowledged.length = 0;
+  }
+
   /** An undo has ended this epoch. Later masters must find exactly these rows. */
   undone(epoch: number, rows: readonly string[]): void {
     this.#undoneEpoch = epoch;
