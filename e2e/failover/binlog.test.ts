@@ -50,9 +50,10 @@ const connect = (usr: string, member: MemberProcess): SqlConnection =>
   cluster.endsWithTest(new SqlConnection(usr, member));
 
 /** Undefined if everything written so far is durable. */
-async function barrierError({ url }: MemberProcess): Promise<string | undefined> {
+async function barrierError(member: MemberProcess): Promise<string | undefined> {
   try {
-    const response = await fetch(`${url}/v1/barrier`, { method: "POST" });
+    // The address is on the disk, which may be lost while a query is still being answered.
+    const response = await fetch(`${member.url}/v1/barrier`, { method: "POST" });
     return response.ok ? undefined : await response.text();
   } catch (error) {
     return String(error);
