@@ -50,13 +50,16 @@ export async function checkDurable(
   }
   await Promise.all(
     tailChecker.intactOwners(header).map(async (owner) => {
-      // Of the machines with this member's name, one has the tail that the log names.
-      const tries = deps.disksOf(owner).map((disk) => syncedRest(deps, disk, owner, header));
-      const rest = await Promise.any(tries).catch(({ errors }: AggregateError) => {
+      // One machine with this name has confirmed the pieces. A clone of its disk has the same ID,
+      // and lacks those that came later.
+      const tries = deps.disksOf(owner).map(async (disk) => {
+        const rest = await syncedRest(deps, disk, owner, header);
+        check(ReferenceImage.after(last.files, rest?.operations ?? []), "with this tail");
+      });
+      await Promise.any(tries).catch(({ errors }: AggregateError) => {
         const what = `the synced tail of ${owner} is of no use: ${errors.map(messageOf).join(" ")}`;
         throw new Violation("AcknowledgedRowsAreDurable", what);
       });
-      check(ReferenceImage.after(last.files, rest?.operations ?? []), `with the tail of ${owner}`);
     }),
   );
 }
