@@ -87,10 +87,19 @@ async function primaryStays(outage: Outage): Promise<void> {
 
 /** It hands over in order. If it loses the bucket first, no two masters may write. */
 async function primaryIsCutOff(outage: Outage): Promise<void> {
-  const { context, cluster, random, primary } = outage;
+  const { context, cluster, random, primary, standbys } = outage;
   const { leaseMs } = context.profile;
+  const late = context.environment.random.stream("late standbys");
+  // Such standbys never see a renewal, and neither do those on a snapshot of etcd.
+  const starting = late.chance(0.5) ? standbys : [];
+  for (const machine of starting) {
+    cluster.retired.add(machine);
+    machine.stopGracefully();
+  }
   setApi(outage, [primary], "away");
-  await staysPrimary(outage, 0.6);
+  await staysPrimary(outage, starting.length > 0 ? 2 + 4 * late.float() : 0.6);
+  cluster.retired.clear();
+  for (const machine of starting) machine.start();
   const losesBucket = random.chance(0.5);
   if (losesBucket) {
     await context.until("the bucket is lost", 0.6 * leaseMs * random.float(), () => false, true);

@@ -32,6 +32,11 @@ export function claimDespiteLog(): PlantedBug {
   }));
 }
 
+/** A primary without its Lease doesn't say so, and new standbys take themselves for copies. */
+export function hideLastRenewal(): PlantedBug {
+  return inElection("Primary", () => ({ leaseRenewedWallMs: undefined }));
+}
+
 /** A standby claims once the log is quiet, although the Lease is renewed. */
 export function claimDespiteLease(): PlantedBug {
   return inElection("Standbys", (election, { leaseMs }) => {

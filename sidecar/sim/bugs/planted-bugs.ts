@@ -80,6 +80,7 @@ import {
 import {
   leadByLeaseAlone,
   claimDespiteLog,
+  hideLastRenewal,
   claimDespiteLease,
   countEntryFromResponse,
   trustOldRelease,
@@ -162,6 +163,7 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   ignorePrimarySettings,
   leadByLeaseAlone,
   claimDespiteLog,
+  hideLastRenewal,
   claimDespiteLease,
   countEntryFromResponse,
   trustOldRelease,

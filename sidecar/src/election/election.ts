@@ -64,7 +64,9 @@ export interface Election {
   readonly ineligibleReason: Error | undefined;
   /** This primary's Lease has run out, and only its entries in the log keep it alive. */
   readonly isWithoutLease: boolean;
-  /** The same, because its requests to the API server fail. */
+  /** See `PrimarySettings`. Undefined unless `isWithoutLease`. */
+  readonly leaseRenewedWallMs: number | undefined;
+  /** It is without its Lease because its requests to the API server fail. */
   readonly isCutOff: boolean;
   /** This standby has won the Lease from a primary that continues by the log. */
   readonly wantsHandover: boolean;

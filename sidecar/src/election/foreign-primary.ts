@@ -25,8 +25,8 @@ interface LastWriter {
   readonly sinceMs: number;
   /** When it wrote its last entry, as far as this member knows. */
   readonly aliveMs: number;
-  /** The time in that entry, by the writer's clock. */
-  readonly wallTimeMs: number;
+  /** About when it last renewed its Lease, by that entry and the writer's clock. */
+  readonly renewedWallMs: number;
 }
 
 /**
@@ -84,7 +84,8 @@ export class ForeignPrimary {
     const leaseMs = Math.max(this.#leaseMs, settings?.leaseMs ?? 0);
     const hasReleased = kind === "release";
     const namespace = settings?.namespace;
-    const times = { leaseMs, sinceMs, aliveMs, wallTimeMs };
+    const renewedWallMs = settings?.leaseRenewedWallMs ?? wallTimeMs;
+    const times = { leaseMs, sinceMs, aliveMs, renewedWallMs };
     this.#last = { writer, epoch, hasReleased, election, namespace, ...times };
   }
 
@@ -98,13 +99,13 @@ export class ForeignPrimary {
   }
 
   /**
-   * The primary has outlived the last renewal that our Lease shows, and this member has seen none.
-   * So it may renew another Lease: a control plane from a snapshot of etcd has the original's UIDs.
-   * A wrong clock leads to a longer wait.
+   * The primary has made a later renewal than our Lease shows, and this member has seen none. So it
+   * renews another Lease: a control plane from a snapshot of etcd has the original's UIDs. A wrong
+   * clock leads to a longer wait.
    */
   get #hasOutdatedLease(): boolean {
     if (this.#last === undefined || this.#renewedWallMs === undefined) return false;
-    return this.#last.wallTimeMs > this.#renewedWallMs + this.#last.leaseMs;
+    return this.#last.renewedWallMs > this.#renewedWallMs + this.#last.leaseMs;
   }
 
   /** No member here may claim before. In the past if the last writer was elected here. */

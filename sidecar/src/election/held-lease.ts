@@ -50,6 +50,11 @@ export class HeldLease {
     return this.#renewedMs;
   }
 
+  /** The time that this renewal has put into the Lease, in ms since 1970. */
+  get renewedWallMs(): number {
+    return Math.max(0, Date.parse(this.#record.renewTime));
+  }
+
   get untilMs(): number {
     return this.#deadlines().stopMs;
   }

@@ -70,6 +70,10 @@ export class LeaseElection implements Election {
     return this.#deps.clock.monotonicMs() >= (this.#hold?.untilMs ?? Infinity);
   }
 
+  get leaseRenewedWallMs(): number | undefined {
+    return this.isWithoutLease ? this.#hold?.renewedWallMs : undefined;
+  }
+
   get isCutOff(): boolean {
     return this.isWithoutLease && this.#hold?.lastError !== undefined;
   }

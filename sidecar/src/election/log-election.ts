@@ -40,6 +40,7 @@ export class LogElection implements Election {
   /** The log's reader and writer report its errors. */
   readonly lastError = undefined;
   readonly isWithoutLease = false;
+  readonly leaseRenewedWallMs = undefined;
   readonly isCutOff = false;
   readonly wantsHandover = false;
   readonly namespace = undefined;

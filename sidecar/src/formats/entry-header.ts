@@ -58,6 +58,7 @@ export function encodeHeader(header: EntryHeader): Uint8Array {
       durability: settings.durability,
       peer: peer && { address: peer.address, fingerprint: peer.fingerprint },
       namespace: namespace && { name: namespace.name, uid: namespace.uid },
+      leaseRenewedWallMs: settings.leaseRenewedWallMs,
     },
     successor: successor && {
       member: successor.member,
@@ -139,7 +140,7 @@ function parseNamespace(value: unknown, fail: Fail): Namespace {
 }
 
 function parseSettings(value: unknown, fail: Fail): PrimarySettings {
-  const names = ["election", "leaseMs", "durability", "peer?", "namespace?"];
+  const names = ["election", "leaseMs", "durability", "peer?", "namespace?", "leaseRenewedWallMs?"];
   const fields = new Fields(value, names, "header.settings", fail);
   const namespace = fields.raw("namespace");
   const settings = {
@@ -147,6 +148,9 @@ function parseSettings(value: unknown, fail: Fail): PrimarySettings {
     leaseMs: fields.count("leaseMs"),
     durability: fields.text("durability", isName),
     ...(namespace === undefined ? {} : { namespace: parseNamespace(namespace, fail) }),
+    ...(fields.raw("leaseRenewedWallMs") === undefined
+      ? {}
+      : { leaseRenewedWallMs: fields.count("leaseRenewedWallMs") }),
   };
   if (fields.raw("peer") === undefined) return settings;
   const peer = new Fields(

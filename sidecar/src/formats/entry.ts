@@ -42,6 +42,8 @@ export interface PrimarySettings {
   readonly peer?: PeerEndpoint | undefined;
   /** Of the Lease that has elected it (docs/decisions/0050). */
   readonly namespace?: Namespace | undefined;
+  /** Only while it is without that Lease: the `renewTime` of its last renewal, in ms since 1970. */
+  readonly leaseRenewedWallMs?: number | undefined;
 }
 
 /** The standby that may release this epoch once the primary is silent (docs/decisions/0047). */

@@ -29,7 +29,8 @@ export function makeClaim(
   config: PutConfig = putDefaults,
 ): Claim {
   let last: Attempt | undefined;
-  return async (end, epoch, signal, { acceptedLoss, namespace, onError } = {}) => {
+  return async (end, epoch, signal, options = {}) => {
+    const { acceptedLoss, namespace, leaseRenewedWallMs, onError } = options;
     signal.throwIfAborted();
     const settings = own && namespace ? { ...own, namespace } : own;
     const { clock, compression, deletionCheck } = deps;
@@ -65,7 +66,7 @@ export function makeClaim(
     if (outcome === "taken") return { outcome: "lost" };
     const position = { slot, chain: entry.chain };
     await deletionCheck?.afterClaim(position, sentMs, signal);
-    const start = { cluster, writer, settings, epoch, position, sentMs };
+    const start = { cluster, writer, settings, leaseRenewedWallMs, epoch, position, sentMs };
     return { outcome: "won", writer: new BucketLogWriter(start, deps, config), chain: entry.chain };
   };
 }

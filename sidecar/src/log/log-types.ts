@@ -164,6 +164,8 @@ export type Claim = (
     readonly acceptedLoss?: AcceptedLoss | undefined;
     /** For `settings`. A member may connect to the bucket before it knows its namespace. */
     readonly namespace?: Namespace | undefined;
+    /** For `settings`, in each later entry of the epoch. */
+    readonly leaseRenewedWallMs?: () => number | undefined;
     readonly onError?: (error: Error) => void;
   },
 ) => Promise<

@@ -37,6 +37,7 @@ export interface EpochStart {
   /** See `EntryHeader`. */
   readonly by?: WriterId;
   readonly settings?: PrimarySettings | undefined;
+  readonly leaseRenewedWallMs?: (() => number | undefined) | undefined;
   readonly epoch: number;
   readonly position: Position;
   readonly sentMs: number;
@@ -282,6 +283,7 @@ export class BucketLogWriter implements LogWriter {
   #header(draft: Draft, after: Position): EntryHeader {
     const { cluster, by, settings } = this.#start;
     const { successor, acceptedLoss } = draft;
+    const leaseRenewedWallMs = this.#start.leaseRenewedWallMs?.();
     return {
       version: 1,
       cluster,
@@ -293,7 +295,10 @@ export class BucketLogWriter implements LogWriter {
       wallTimeMs: Math.max(0, Math.trunc(this.#deps.clock.wallMs())),
       more: draft.more,
       sequences: draft.sequences,
-      settings,
+      settings:
+        settings && leaseRenewedWallMs !== undefined
+          ? { ...settings, leaseRenewedWallMs }
+          : settings,
       ...(by && { by }),
       ...(successor && { successor }),
       ...(acceptedLoss && { acceptedLoss }),

@@ -270,6 +270,7 @@ describe("a halt", () => {
       lastError: undefined,
       ineligibleReason: new MetaMasterError("LedElsewhere", "Another one leads."),
       isWithoutLease: false,
+      leaseRenewedWallMs: undefined,
       isCutOff: false,
       wantsHandover: false,
       isVacant: () => false,

@@ -159,7 +159,9 @@ async function tryClaim(
     // them, and to one that had not. A claim behind or in the gap would make a second primary.
     if ((await findEnd(context, tracker, signal)) === "trimmed")
       return { next: afterTrim(tracker) };
-    const options = { acceptedLoss, namespace: deps.election.namespace, onError };
+    const { namespace } = deps.election;
+    const leaseRenewedWallMs = (): number | undefined => deps.election.leaseRenewedWallMs;
+    const options = { acceptedLoss, namespace, leaseRenewedWallMs, onError };
     const result = await context.replication.claim(tracker.end, tracker.epoch + 1, signal, options);
     status.lastError = undefined;
     timer.claimTried();
