@@ -16,7 +16,7 @@ const startOf: Readonly<Record<string, number>> = {
   claimBeforeConformanceCheck: 4,
   assumeOwnPut: 146,
   continueEveryImage: 268,
-  measureDatabasesOnce: 55,
+  measureDatabasesOnce: 67,
   measureBinlogOnce: 26,
   trimClaims: 2,
   gracePeriodByWallClock: 2,
