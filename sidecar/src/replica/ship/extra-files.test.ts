@@ -118,3 +118,29 @@ test("files that come and go all the time stop no barrier, hide no other change,
   const files = [...(await bench.replay()).keys()].filter((file) => file.startsWith("@extra/tmp/"));
   expect(files.toSorted()).toEqual([`@extra/tmp/${calls}`, "@extra/tmp/state"]);
 });
+
+// ext4 gives a new file the inode of the one that was removed last. A rename does it anywhere.
+test.each([
+  ["nothing", undefined],
+  ["a small file", "small"],
+  ["another table", "b".repeat(300_000)],
+])("a table's inode may come back after %s had its name while it was linked", async (_, other) => {
+  const fs = new HookedFileSystem(new NodeFileSystem());
+  await open({ fs });
+  await (await bench.create()).put(1);
+  const [table, aside] = [`${bench.directory}/000007.sst`, `${bench.directory}/.metamaster/aside`];
+  bench.start();
+  await bench.barrier();
+  fs.before = (call, path) => {
+    if (call !== "link" || path !== table) return;
+    fs.before = () => undefined;
+    renameSync(table, aside);
+    if (other !== undefined) writeFileSync(table, other);
+  };
+  writeFileSync(table, "a".repeat(300_000));
+  await bench.barrier();
+  renameSync(aside, table);
+  await bench.barrier();
+  const shipped = (await bench.replay()).get("@extra/000007.sst");
+  expect(Buffer.from(shipped ?? []).toString()).toBe("a".repeat(300_000));
+});

@@ -274,7 +274,10 @@ async function planFile(
     }
     const name = `${stat.inode}`;
     const link = await deps.links.acquire("@extra", name, local);
-    const linked = await deps.fs.stat(link);
+    let linked = await deps.fs.stat(link);
+    // An outdated plan may have left another file under this name, and inodes come back.
+    if (linked?.inode !== stat.inode)
+      linked = await deps.fs.stat(await deps.links.acquire("@extra", name, local, true));
     if (linked?.inode !== stat.inode || linked.modifiedNs !== stat.modifiedNs)
       throw new CutOutdated(`${local} changed`);
     into.tables.push({
