@@ -3,6 +3,7 @@ import type { Cluster } from "./cluster/cluster.ts";
 import type { Machine } from "./cluster/machine.ts";
 import { volumeCopies } from "./cluster/machine-parts.ts";
 import { LeaseServer } from "./environment/lease-server.ts";
+import { noFaults } from "./environment/network.ts";
 import { epochMs } from "./environment/sim-clock.ts";
 import type { Profile } from "./profile.ts";
 import type { ScenarioContext } from "./scenario.ts";
@@ -41,6 +42,9 @@ const SILENT = new Set(["Stopped", "Killed", "WithoutBucket"]);
 /** No control plane is restored faster. The log of an idle primary has an entry by then. */
 const SNAPSHOT_AGE_LEASES = 6;
 
+/** Blue may lose its API server just after the snapshot, and have it back when green starts. */
+const outages = ["None", "Ended", "Continues"] as const;
+
 const leaseCopies = {
   None: () => undefined,
   Whole: (record) => record,
@@ -72,10 +76,11 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
   const namespace = { name: random.pick(["production", "trial"]), uid: "green" };
   const leases = new LeaseServer(place === "Snapshot" ? undefined : namespace);
   const byLog: Profile = { ...profile, election: "Log", onBucketLoss: "Fence" };
-  const green = blue.map(({ name }) =>
+  const green = blue.map(({ name, uid }) =>
     cluster.makeMachine(false, {
       leases,
       member: name,
+      podUid: place === "Snapshot" ? uid : undefined,
       profile: place === "Log" ? byLog : profile,
     }),
   );
@@ -137,32 +142,56 @@ async function startCopy(
   { place, green, leases }: Copy,
 ): Promise<void> {
   const { random: all, trace, scheduler } = context.environment;
+  const { cluster, blue } = original;
   const { leaseMs } = context.profile;
   const random = all.stream("copy");
   const isSnapshot = place === "Snapshot";
   const [lease, copyLease] = random.pick(
     Object.entries(leaseCopies).filter(([name]) => !isSnapshot || name === "Whole"),
   );
+  const outage = isSnapshot ? all.stream("outage").pick(outages) : "None";
   const [moment, happen] = random.pick(
-    Object.entries(moments).filter(([name]) => !isSnapshot || !SILENT.has(name)),
+    Object.entries(moments).filter(([name]) =>
+      outage === "Continues" ? name === "WithoutApi" : !isSnapshot || !SILENT.has(name),
+    ),
   );
   const volumes = random.pick(["None", ...volumeCopies] as const);
   const hasApi = random.chance(0.7);
-  trace.line("world", `the copy: ${JSON.stringify({ place, lease, volumes, moment, hasApi })}`);
-  const stored = original.cluster.leases.stored;
+  const cell = { place, lease, volumes, outage, moment, hasApi };
+  trace.line("world", `the copy: ${JSON.stringify(cell)}`);
+  if (outage !== "None") await calm(context, cluster);
+  const stored = cluster.leases.stored;
   const record = stored && copyLease(stored.record);
   if (record !== undefined) leases.create(record);
+  if (outage !== "None") for (const { apiRoute } of blue) apiRoute.state = "refused";
   if (isSnapshot)
     await context.until("the restore", SNAPSHOT_AGE_LEASES * leaseMs, () => false, true);
-  const primary = original.cluster.primaries[0]!;
+  if (outage === "Ended") {
+    for (const { apiRoute } of blue) apiRoute.state = "open";
+    await context.until("blue renews", leaseMs / 2, () => false, true);
+  }
+  const primary = cluster.primaries[0]!;
   for (const [index, machine] of green.entries()) {
-    if (volumes !== "None") machine.copyVolume(original.blue[index]!, volumes);
+    // The primary would switch over to the copy of a standby, as the limits say.
+    if (outage === "Continues" && machine.memberName !== primary.memberName) {
+      cluster.retired.add(machine);
+      continue;
+    }
+    if (volumes !== "None") machine.copyVolume(blue[index]!, volumes);
     if (!hasApi) machine.apiRoute.state = "refused";
     scheduler.after(3 * leaseMs, () => (machine.apiRoute.state = "open"));
     scheduler.after(random.float() * leaseMs, () => machine.start());
   }
   await context.until("the moment", random.float() * leaseMs, () => green.some(isClaiming), true);
   happen({ ...original, primary });
+}
+
+/** A primary that loses its term can't begin another without its API server. */
+async function calm(context: ScenarioContext, cluster: Cluster): Promise<void> {
+  const { profile, recoveryMs } = context;
+  for (const { route, apiRoute } of cluster.machines) route.faults = apiRoute.faults = noFaults;
+  await context.until("late calls end", profile.network.lateMsMax, () => false, true);
+  await context.until("blue leads", recoveryMs, () => cluster.primaries.length === 1);
 }
 
 function end(cluster: Cluster, machine: Machine, how: "Stopped" | "Killed"): void {

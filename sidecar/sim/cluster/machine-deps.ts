@@ -39,6 +39,8 @@ export interface MachineDeps<Machine> {
   readonly leases: LeaseServer;
   /** The name of its member, if that is not the machine's. */
   readonly member?: string;
+  /** A snapshot of etcd has the UID of the original pod. */
+  readonly podUid?: string | undefined;
   /** Whether this run of a sidecar has ended and its machine runs no master. */
   readonly hasEnded: (run: Holder) => boolean;
   readonly logChecker: LogChecker;

@@ -132,7 +132,7 @@ export class Machine {
 
   /** Pod UID. It survives restarts of the containers. */
   get uid(): string {
-    return `${this.name}-${this.#wipes}`;
+    return this.#deps.podUid ?? `${this.name}-${this.#wipes}`;
   }
 
   /** True also while only the master of this run is left. */

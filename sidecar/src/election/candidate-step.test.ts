@@ -288,6 +288,27 @@ describe("a candidate with the Lease", () => {
   });
 });
 
+test.each([
+  ["an empty disk", {}, 15_000],
+  ["a disk that may be a clone", { ownEpoch: true, mayBeClone: true }, 10_000],
+  ["the same disk in the same boot", { ownEpoch: true }, 0],
+])("the pod of a primary without its Lease waits for the log with %s", (_, disk, waitMs) => {
+  const settings = { election: "Lease", leaseMs: 0, durability: "Async", leaseRenewedWallMs: 0 };
+  const usual = entryOf("heartbeat", "old");
+  const last = { ...usual, header: { ...usual.header, settings } };
+  const taken: Timed[] = [
+    ...watching,
+    read(0, ofEarlierRun),
+    [0, { kind: "HolderEnded", check: "OwnMaster" }],
+    [0, { kind: "Taken", stored: own, sentMs: 0 }],
+  ];
+  const mayClaim = (ms: number): boolean => {
+    const { state } = play([...taken, polled(ms)], { ...disk, last });
+    return candidacyOf(state, nowOf(ms, held({ sinceMs: 0 }))) !== undefined;
+  };
+  expect([mayClaim(Math.max(0, waitMs - 1)), mayClaim(waitMs)]).toEqual([waitMs === 0, true]);
+});
+
 test.each<[string, readonly Timed[], Now, number]>([
   ["after a retry period", watching, nowOf(0), 2000],
   ["when the Lease expires", watching, nowOf(14_500), 500],

@@ -225,6 +225,7 @@ export function isVacant(state: CandidateState, now: Now): boolean {
  * primary that reaches the API server find that out.
  */
 export function wantsHandover(state: CandidateState, now: Now): boolean {
+  if (state.log.last.kind !== "Alive") return false;
   const heldMs = now.ms - (now.held?.sinceMs ?? Infinity);
   return holds(now) && heldMs >= retryPeriodMs(state.config.leaseMs) && isPrimaryAlive(state, now);
 }
@@ -353,11 +354,16 @@ function logFacts(state: CandidateState, now: Now): LogFacts | undefined {
   return { last: last.kind, mayClaim, writer: state.writer, polledMs: lastEmptyMs };
 }
 
-/** The log's last entry may still keep a master running, whatever the Lease says. */
+/**
+ * The log's last entry may still keep a master running, whatever the Lease says. If its writer is
+ * without its Lease, the pod that has ended here may be a copy from a snapshot of etcd.
+ */
 function isPrimaryAlive(state: CandidateState, now: Now): boolean {
   const { log, writer, ended, config } = state;
-  if (log.last.kind !== "Alive") return false;
-  if (writer !== undefined && (writer === ended || writer === config.self.nonce)) return false;
+  const { kind } = log.last;
+  if (kind === "NoHistory" || kind === "Release" || writer === config.self.nonce) return false;
+  const hasEnded = kind === "OwnEpoch" || (writer !== undefined && writer === ended);
+  if (hasEnded && !log.isWithoutLease) return false;
   return candidacyByLog(log, logConfig(state), now.ms) === undefined;
 }
 

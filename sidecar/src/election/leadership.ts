@@ -101,9 +101,12 @@ export class Leadership {
   }
 
   #renew({ heartbeatMs }: Deadlines, nowMs: number): void {
-    const { lease } = this.#deps;
+    const { lease, term } = this.#deps;
     if (lease !== undefined && nowMs >= lease.dueMs) lease.renew();
-    if (nowMs >= Math.max(heartbeatMs, this.#notBeforeMs.heartbeat)) void this.#renewInLog(nowMs);
+    // The last entry may say that the Lease has run out. A copy of that Lease would look current.
+    const hasLeaseBack = lease !== undefined && term.writer.lastSentMs < lease.sinceMs;
+    if ((hasLeaseBack || nowMs >= heartbeatMs) && nowMs >= this.#notBeforeMs.heartbeat)
+      void this.#renewInLog(nowMs);
   }
 
   #waitMs({ renewLeaseMs, heartbeatMs, stopMs }: Deadlines, nowMs: number): number {

@@ -16,6 +16,8 @@ export interface LogObservation {
   readonly last: LastSeen;
   /** The lease of the member that wrote it; 0 if it is not known. */
   readonly lastLeaseMs: number;
+  /** That member had not renewed its Kubernetes Lease in time. */
+  readonly isWithoutLease: boolean;
   /** When the first and the latest poll that found no new entry were sent. */
   readonly firstEmptyMs: number | undefined;
   readonly lastEmptyMs: number | undefined;
@@ -73,6 +75,7 @@ export function startObservation(start: StandbyStart, member: string): LogObserv
     lastAtMs: start.atMs,
     last: { kind: "Alive" },
     lastLeaseMs: 0,
+    isWithoutLease: false,
     firstEmptyMs: undefined,
     lastEmptyMs: undefined,
     pollOftenUntilMs: start.atMs,
@@ -113,6 +116,7 @@ export function observeEntry(
     lastAtMs: atMs,
     last,
     lastLeaseMs: settings?.leaseMs ?? 0,
+    isWithoutLease: settings?.leaseRenewedWallMs !== undefined,
     firstEmptyMs: undefined,
     lastEmptyMs: undefined,
     pollOftenUntilMs: Math.max(often, before),
