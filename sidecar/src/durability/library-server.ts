@@ -52,8 +52,8 @@ export class LibraryServer {
     const left = await lstat(this.#socket).catch(() => undefined);
     if (left?.isSocket() === true) await rm(this.#socket, { force: true });
     const server = createServer((socket) => this.#connected(socket));
-    const isNeeded = (socket: Socket): boolean => this.#asking.has(socket);
-    void new ConnectionLimit(server, { total: this.#deps.connectionsMax ?? 512, isNeeded });
+    const priority = (socket: Socket): number => Number(this.#asking.has(socket));
+    void new ConnectionLimit(server, { total: this.#deps.connectionsMax ?? 512, priority });
     server.listen(this.#socket);
     try {
       await once(server, "listening");

@@ -1,4 +1,5 @@
-import { connect } from "node:net";
+import { once } from "node:events";
+import { connect, type Socket } from "node:net";
 import { networkInterfaces } from "node:os";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { TestServer } from "./testing/test-server.ts";
@@ -131,6 +132,45 @@ test.each([
   },
   60_000,
 );
+
+describe.each([
+  ["nothing", undefined],
+  ["a request", "GET /livez"],
+  ["a POST that fails", "POST /v1/switchover"],
+])("beside more strangers than the limit that have sent %s", (_what, request) => {
+  const sockets: Socket[] = [];
+  afterEach(() => sockets.splice(0).forEach((socket) => socket.destroy()));
+
+  async function open(): Promise<Socket> {
+    const socket = connect(Number(new URL(server.url).port), "127.0.0.1");
+    sockets.push(socket.on("error", () => undefined));
+    await once(socket, "connect");
+    return socket;
+  }
+
+  function ask(socket: Socket, line: string): Promise<string> {
+    return new Promise((resolve) => {
+      socket.once("data", (bytes) => resolve(bytes.toString("latin1", 9, 12)));
+      socket.write(
+        `${line} HTTP/1.1\r\nHost: localhost\r\n\r\n`,
+        (error) => error && resolve("closed"),
+      );
+      socket.once("close", () => resolve("closed"));
+    });
+  }
+
+  test("the master keeps its connection between two barriers", async () => {
+    const master = await open();
+    expect(await ask(master, "POST /v1/barrier")).toBe("200");
+    for (let count = 0; count < 2100; count++) {
+      const stranger = await open();
+      if (request !== undefined) await ask(stranger, request);
+    }
+    // Its answer shows that the server has accepted all of them.
+    await server.call("/livez");
+    expect(await ask(master, "POST /v1/barrier")).toBe("200");
+  });
+});
 
 describe("for other machines", () => {
   const outside = { address: { host: "*", port: 0 }, access: { from: "Anywhere" } } as const;

@@ -103,7 +103,10 @@ for (const signal of ["SIGTERM", "SIGINT", "SIGHUP"] as const)
   process.on(signal, () => watchdog.exitWhenIdle());
 
 const server = createServer((stream) => watchdog.accept(stream));
-void new ConnectionLimit(server, { total: 64, isNeeded: (each) => watchdog.isSidecar(each) });
+void new ConnectionLimit(server, {
+  total: 64,
+  priority: (each) => Number(watchdog.isSidecar(each)),
+});
 server.once("error", (error) =>
   fail(
     `the watchdog can't listen at ${socket}: ${error.message}`,

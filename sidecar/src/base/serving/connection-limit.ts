@@ -9,8 +9,8 @@ export interface ConnectionLimitConfig {
   readonly total: number;
   /** Default: `total`. */
   readonly perAddress?: number | undefined;
-  /** True for a connection that should be closed only if no other one can be. */
-  readonly isNeeded?: (socket: Socket) => boolean;
+  /** A connection is closed only if none has a lower priority. The default, 0, is the lowest. */
+  readonly priority?: (socket: Socket) => number;
 }
 
 /**
@@ -20,16 +20,16 @@ export interface ConnectionLimitConfig {
 export class ConnectionLimit {
   readonly #total: number;
   readonly #perAddress: number;
-  readonly #isNeeded: (socket: Socket) => boolean;
+  readonly #priority: (socket: Socket) => number;
   /** A Unix socket has the address "". */
   readonly #addresses = new Map<Socket, string>();
   /** Each set is in the order of last use. */
   readonly #byAddress = new Map<string, Set<Socket>>();
 
-  constructor(server: Server, { total, perAddress, isNeeded }: ConnectionLimitConfig) {
+  constructor(server: Server, { total, perAddress, priority }: ConnectionLimitConfig) {
     this.#total = Math.ceil(total * Math.min(1, openFilesMax() / OPEN_FILES_NEEDED));
     this.#perAddress = perAddress ?? total;
-    this.#isNeeded = isNeeded ?? (() => false);
+    this.#priority = priority ?? (() => 0);
     server.on("connection", (socket) => this.#add(socket));
   }
 
@@ -69,13 +69,13 @@ export class ConnectionLimit {
 
   /** Only from the older half: a new connection has had no time to show that it is needed. */
   #closeOne(sockets: ReadonlySet<Socket>): void {
-    let [closed] = sockets;
+    let closed: Socket | undefined;
+    let lowest = Infinity;
     let left = sockets.size / 2;
     for (const socket of sockets) {
-      if (left-- <= 0) break;
-      if (this.#isNeeded(socket)) continue;
-      closed = socket;
-      break;
+      if (left-- <= 0 || lowest === 0) break;
+      const priority = this.#priority(socket);
+      if (priority < lowest) [closed, lowest] = [socket, priority];
     }
     if (closed === undefined) return;
     this.#remove(closed);

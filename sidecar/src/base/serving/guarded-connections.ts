@@ -35,8 +35,8 @@ export function guardConnections(
   const accepts = server.listeners("connection");
   server.removeAllListeners("connection");
   const connections = new WeakMap<Socket, PacedConnection>();
-  const isNeeded = (socket: Socket): boolean => connections.get(socket)?.isNeeded === true;
-  const limit = new ConnectionLimit(server, { ...limits, isNeeded });
+  const priority = (socket: Socket): number => connections.get(socket)?.priority ?? 0;
+  const limit = new ConnectionLimit(server, { ...limits, priority });
   const queue = new FairQueue(clock);
   const open = (connection: PacedConnection): void => {
     for (const accept of accepts) accept.call(server, connection);

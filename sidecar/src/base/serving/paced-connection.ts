@@ -14,7 +14,8 @@ const READ_BYTES_MIN = 256;
 const ANSWERED_BYTES_MAX = 256 * 1024;
 /** For the header and the body of one request. */
 const FREE_SLICES = 2;
-const BARRIER = "POST /v1/barrier";
+const BARRIER_PATH = "/v1/barrier";
+const BARRIER = `POST ${BARRIER_PATH}`;
 /** One ends the header of a request, and one a body in chunks. */
 const EMPTY_LINES_MAX = 2;
 /** A request right behind another one. `begin` would refuse it, but only after many slow turns. */
@@ -61,9 +62,15 @@ export class PacedConnection extends Duplex {
     this.on("error", () => undefined);
   }
 
-  /** A barrier or another POST is running. */
-  get isNeeded(): boolean {
-    return this.#response?.req.method === "POST" && !this.#response.writableEnded;
+  /**
+   * 2: a barrier or another POST is running. 1: the last request was a successful barrier. The
+   * master may send its next one at any moment, which would fail if the connection closed then.
+   */
+  get priority(): number {
+    const response = this.#response;
+    if (response?.req.method !== "POST") return 0;
+    if (!response.writableEnded) return 2;
+    return isSuccessfulBarrier(response) ? 1 : 0;
   }
 
   /** False: the client has not waited for its last answer, and the connection is closed now. */
@@ -178,7 +185,7 @@ export class PacedConnection extends Duplex {
 }
 
 function isBarrier({ method, url }: IncomingMessage): boolean {
-  return `${method} ${url}`.startsWith(BARRIER);
+  return method === "POST" && url?.startsWith(BARRIER_PATH) === true;
 }
 
 function isSuccessfulBarrier(response: ServerResponse | undefined): boolean {

@@ -57,8 +57,10 @@ export class StoredCluster {
 
   async #write(): Promise<void> {
     const { world } = this;
-    const primary = world.member("primary", { baseAfterSlots: 1 });
+    // Only barriers and checkpoints make entries, so the slots are the same on a slow machine.
+    const primary = world.member("primary", { baseAfterSlots: 1, maxDelayMs: 3_600_000 });
     await primary.lead();
+    await primary.checkpoint();
     const database = await primary.create();
     for (let round = 0; round < 4; round++) {
       await database.put(5);

@@ -163,6 +163,8 @@ export interface MemberOptions {
   readonly directory?: string;
   readonly snapshots?: boolean;
   readonly baseAfterSlots?: number;
+  /** Until writes are shipped without a barrier. */
+  readonly maxDelayMs?: number;
 }
 
 /** One member's directory and the processes that use it one after another. */
@@ -346,7 +348,7 @@ export class Member {
     this.shipper = new PrimaryShipper(
       {
         ...shipDefaults,
-        wal: { ...shipDefaults.wal, maxDelayMs: 5 },
+        wal: { ...shipDefaults.wal, maxDelayMs: this.#options.maxDelayMs ?? 5 },
         layout: this.layout,
         baseAfterSlots: this.#options.baseAfterSlots ?? shipDefaults.baseAfterSlots,
       },
