@@ -42,8 +42,11 @@ const SILENT = new Set(["Stopped", "Killed", "WithoutBucket"]);
 /** No control plane is restored faster. The log of an idle primary has an entry by then. */
 const SNAPSHOT_AGE_LEASES = 6;
 
-/** Blue may lose its API server just after the snapshot, and have it back when green starts. */
-const outages = ["None", "Ended", "Continues"] as const;
+/**
+ * Blue may lose its API server just after the snapshot. It has it back when green starts, or soon
+ * after green has taken its own Lease, or not at all.
+ */
+const outages = ["None", "Ended", "EndsLate", "Continues"] as const;
 
 const leaseCopies = {
   None: () => undefined,
@@ -151,9 +154,7 @@ async function startCopy(
   );
   const outage = isSnapshot ? all.stream("outage").pick(outages) : "None";
   const [moment, happen] = random.pick(
-    Object.entries(moments).filter(([name]) =>
-      outage === "Continues" ? name === "WithoutApi" : !isSnapshot || !SILENT.has(name),
-    ),
+    Object.entries(moments).filter(([name]) => isPossible(name, isSnapshot, outage)),
   );
   const volumes = random.pick(["None", ...volumeCopies] as const);
   const hasApi = random.chance(0.7);
@@ -171,19 +172,38 @@ async function startCopy(
     await context.until("blue renews", leaseMs / 2, () => false, true);
   }
   const primary = cluster.primaries[0]!;
-  for (const [index, machine] of green.entries()) {
-    // The primary would switch over to the copy of a standby, as the limits say.
-    if (outage === "Continues" && machine.memberName !== primary.memberName) {
-      cluster.retired.add(machine);
-      continue;
-    }
-    if (volumes !== "None") machine.copyVolume(blue[index]!, volumes);
+  const start = (machine: Machine): void => {
+    cluster.retired.delete(machine);
+    if (volumes !== "None") machine.copyVolume(blue[green.indexOf(machine)]!, volumes);
     if (!hasApi) machine.apiRoute.state = "refused";
     scheduler.after(3 * leaseMs, () => (machine.apiRoute.state = "open"));
     scheduler.after(random.float() * leaseMs, () => machine.start());
+  };
+  // Without its API server the primary would switch over to a standby's copy, as the limits say.
+  const isCutOff = outage === "EndsLate" || outage === "Continues";
+  const later = green.filter(({ memberName }) => isCutOff && memberName !== primary.memberName);
+  for (const machine of green)
+    if (later.includes(machine)) cluster.retired.add(machine);
+    else start(machine);
+  if (outage === "EndsLate") {
+    const isTaken = (): boolean => leases.stored?.record.holder !== record?.holder;
+    await context.until("green takes its Lease", 6 * leaseMs, isTaken, true);
+    await context.until("the outage ends", random.float() * leaseMs, () => false, true);
+    for (const { apiRoute } of blue) apiRoute.state = "open";
+    later.forEach(start);
   }
   await context.until("the moment", random.float() * leaseMs, () => green.some(isClaiming), true);
   happen({ ...original, primary });
+}
+
+function isPossible(
+  moment: string,
+  isSnapshot: boolean,
+  outage: (typeof outages)[number],
+): boolean {
+  if (outage === "Continues") return moment === "WithoutApi";
+  if (outage === "EndsLate") return moment === "Idle" || moment === "Busy";
+  return !isSnapshot || !SILENT.has(moment);
 }
 
 /** A primary that loses its term can't begin another without its API server. */

@@ -4,6 +4,7 @@ import { withControlPlanes } from "../draw-profile.ts";
 import type { Profile } from "../profile.ts";
 import { ForeignPrimary } from "../../src/election/foreign-primary.ts";
 import { LeaseClient } from "../../src/election/lease-client.ts";
+import { wallMsOf } from "../../src/election/lease-record.ts";
 import { DuplicateIdentityDetector } from "../../src/member/failures/duplicate-identity.ts";
 import { StateStore } from "../../src/replica/disk/local-state.ts";
 import { withApiOutage } from "../api-outage-scenario.ts";
@@ -86,6 +87,26 @@ export function believeCopiedLease(): PlantedBug {
     scenario: "ControlPlanes",
     adjust: withControlPlanes,
     install: () => patched(ForeignPrimary.prototype, "located", () => () => undefined),
+  };
+}
+
+/** On a snapshot of etcd, a member takes any write to the Lease for a renewal by the primary. */
+export function countRenewalsOfCopies(): PlantedBug {
+  return {
+    scenario: "ControlPlanes",
+    adjust: withControlPlanes,
+    install: () =>
+      patched(
+        ForeignPrimary.prototype,
+        "leaseRead",
+        (real) =>
+          function leaseRead(this: ForeignPrimary, stored, sentMs) {
+            if (stored === undefined) return real.call(this, stored, sentMs);
+            const wallMs = wallMsOf(stored.record.renewTime);
+            const heldBy = stored.record.heldBy.map(({ nonce }) => ({ nonce, wallMs }));
+            real.call(this, { ...stored, record: { ...stored.record, heldBy } }, sentMs);
+          },
+      ),
   };
 }
 

@@ -36,6 +36,7 @@ const startOf: Readonly<Record<string, number>> = {
   trustObjectNames: 2,
   ignorePrimarySettings: 12,
   believeCopiedLease: 3,
+  countRenewalsOfCopies: 5,
   takeCloneForRestart: 10,
   trustRunsOfClone: 8,
   waitForHungUploads: 29,

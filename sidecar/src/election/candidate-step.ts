@@ -225,7 +225,8 @@ export function isVacant(state: CandidateState, now: Now): boolean {
  * primary that reaches the API server find that out.
  */
 export function wantsHandover(state: CandidateState, now: Now): boolean {
-  if (state.log.last.kind !== "Alive") return false;
+  const hasEnded = state.writer !== undefined && state.writer === state.ended;
+  if (state.log.last.kind !== "Alive" || hasEnded) return false;
   const heldMs = now.ms - (now.held?.sinceMs ?? Infinity);
   return holds(now) && heldMs >= retryPeriodMs(state.config.leaseMs) && isPrimaryAlive(state, now);
 }

@@ -1,7 +1,7 @@
 import { MetaMasterError } from "../base/errors.ts";
 import type { EntryHeader, Namespace, ReadEntry, WriterId } from "../formats/entry.ts";
 import { MOVE_TO, type LeaseLocation, type StoredLease } from "../kube/lease-store.ts";
-import { parseHolder } from "./lease-record.ts";
+import { lastRenewals } from "./lease-record.ts";
 
 /**
  * A primary without entries for this many leases is dead: an idle one writes a heartbeat every
@@ -44,15 +44,16 @@ interface LastWriter {
 export class ForeignPrimary {
   readonly #leaseMs: number;
   readonly #election: "Log" | "Lease";
-  /** Nonces of the runs that our Lease has named. */
-  readonly #electedHere = new Set<string>();
+  /**
+   * The runs that our Lease has named, by nonce, each with the last renewal that the first read
+   * found. Infinity once this member has seen that run write the Lease.
+   */
+  readonly #renewedWallMs = new Map<string, number>();
   /** When the last successful read of the Lease was sent. */
   #leaseReadMs = -Infinity;
   #last: LastWriter | undefined;
   #location: LeaseLocation | undefined;
   #moveTo: string | undefined;
-  /** The renewal that this member first found in the Lease. Infinity once it has seen another. */
-  #renewedWallMs: number | undefined;
 
   constructor(leaseMs: number, election: "Log" | "Lease") {
     this.#leaseMs = leaseMs;
@@ -67,11 +68,11 @@ export class ForeignPrimary {
     this.#leaseReadMs = Math.max(this.#leaseReadMs, sentMs);
     this.#moveTo = stored?.record.moveTo;
     if (stored === undefined) return;
-    const { holder, heldBy, renewTime } = stored.record;
-    this.#renewedWallMs ??= Date.parse(renewTime);
-    if (this.#renewedWallMs !== Date.parse(renewTime)) this.#renewedWallMs = Infinity;
-    for (const nonce of [parseHolder(holder)?.nonce, ...heldBy])
-      if (nonce !== undefined) this.#electedHere.add(nonce);
+    const isFirst = this.#renewedWallMs.size === 0;
+    for (const { nonce, wallMs } of lastRenewals(stored.record)) {
+      const isUnchanged = isFirst || this.#renewedWallMs.get(nonce) === wallMs;
+      this.#renewedWallMs.set(nonce, isUnchanged ? wallMs : Infinity);
+    }
   }
 
   /** `ageMs`: how long ago the entry was written. */
@@ -100,12 +101,13 @@ export class ForeignPrimary {
 
   /**
    * The primary has made a later renewal than our Lease shows, and this member has seen none. So it
-   * renews another Lease: a control plane from a snapshot of etcd has the original's UIDs. A wrong
-   * clock leads to a longer wait.
+   * renews another Lease: a control plane from a snapshot of etcd has the original's UIDs. Writes
+   * of other runs prove nothing, because they may be copies too.
    */
   get #hasOutdatedLease(): boolean {
-    if (this.#last === undefined || this.#renewedWallMs === undefined) return false;
-    return this.#last.renewedWallMs > this.#renewedWallMs + this.#last.leaseMs;
+    if (this.#last === undefined) return false;
+    const { writer, renewedWallMs, leaseMs } = this.#last;
+    return renewedWallMs > (this.#renewedWallMs.get(writer.nonce) ?? Infinity) + leaseMs;
   }
 
   /** No member here may claim before. In the past if the last writer was elected here. */
@@ -161,7 +163,7 @@ export class ForeignPrimary {
 
   /** A copied Lease names the runs of its original. */
   #isElectedHere({ nonce }: WriterId, namespace: Namespace | undefined): boolean {
-    return !this.#isOther(namespace) && !this.#hasOutdatedLease && this.#electedHere.has(nonce);
+    return !this.#isOther(namespace) && !this.#hasOutdatedLease && this.#renewedWallMs.has(nonce);
   }
 }
 

@@ -3,7 +3,7 @@ import type { StoredLease } from "../kube/lease-store.ts";
 import { deadlinesOf, stopAfterMs, type Deadlines } from "./deadlines.ts";
 import type { LeaseClient } from "./lease-client.ts";
 import { afterExpiry, observeLease, type LeaseObservation } from "./lease-observation.ts";
-import { holderText, released, renewed, takenBy } from "./lease-record.ts";
+import { holderText, released, renewed, takenBy, wallMsOf } from "./lease-record.ts";
 import { retryDelayMs, callTimeoutMs } from "./lease-times.ts";
 import { Scope } from "../base/concurrency/scope.ts";
 
@@ -52,7 +52,7 @@ export class HeldLease {
 
   /** The time that this renewal has put into the Lease, in ms since 1970. */
   get renewedWallMs(): number {
-    return Math.max(0, Date.parse(this.#record.renewTime));
+    return wallMsOf(this.#record.renewTime);
   }
 
   get untilMs(): number {

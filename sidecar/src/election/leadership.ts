@@ -104,7 +104,8 @@ export class Leadership {
     const { lease, term } = this.#deps;
     if (lease !== undefined && nowMs >= lease.dueMs) lease.renew();
     // The last entry may say that the Lease has run out. A copy of that Lease would look current.
-    const hasLeaseBack = lease !== undefined && term.writer.lastSentMs < lease.sinceMs;
+    const hasLeaseBack =
+      lease !== undefined && term.writer.lastSentMs < lease.sinceMs && nowMs < lease.untilMs;
     if ((hasLeaseBack || nowMs >= heartbeatMs) && nowMs >= this.#notBeforeMs.heartbeat)
       void this.#renewInLog(nowMs);
   }

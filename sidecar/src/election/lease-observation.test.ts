@@ -203,16 +203,22 @@ describe("records", () => {
     for (const text of ["", "_", "x", "_n", "u_"]) expect(parseHolder(text)).toBeUndefined();
   });
 
-  test("the last holders are kept, each once, newest first", () => {
-    const again = released(takenBy(self, 6000, "t", lease("uid-b_b1")), "u");
-    const other = takenBy({ uid: "uid-b", nonce: "b1" }, 6000, "t", storing(again));
-    expect(other.heldBy).toEqual(["b1", "a2"]);
-    expect(again.heldBy).toEqual(["a2", "b1"]);
+  test("the last holders are kept, each once with its last write, newest first", () => {
+    const at = (wallMs: number): string => uniqueTime(wallMs, 1);
+    const taken = takenBy(self, 6000, at(10), lease("uid-b_b1"));
+    expect(renewed(taken, 6000, at(20)).heldBy[0]).toEqual({ nonce: "a2", wallMs: 20 });
+    const again = released(taken, at(30));
+    const other = takenBy({ uid: "uid-b", nonce: "b1" }, 6000, at(40), storing(again));
+    expect(other.heldBy).toEqual([
+      { nonce: "b1", wallMs: 40 },
+      { nonce: "a2", wallMs: 30 },
+    ]);
+    expect(again.heldBy.map(({ nonce }) => nonce)).toEqual(["a2", "b1"]);
     let record = other;
     for (let i = 0; i < 100; i++)
       record = takenBy({ uid: "u", nonce: `n${i}` }, 6000, "t", storing(record));
     expect(record.heldBy).toHaveLength(32);
-    expect(record.heldBy[0]).toBe("n99");
+    expect(record.heldBy[0]?.nonce).toBe("n99");
   });
 
   test("the times of two writes never match, and each has microseconds", () => {
@@ -229,9 +235,12 @@ describe("records", () => {
       acquireTime: "t",
       renewTime: "t",
       transitions: 1,
-      heldBy: ["a2", "b1"],
+      heldBy: ["a2", "b1"].map((nonce) => ({ nonce, wallMs: 0 })),
     });
-    expect(takenBy(self, 6000, "t", undefined)).toMatchObject({ transitions: 0, heldBy: ["a2"] });
+    expect(takenBy(self, 6000, "t", undefined)).toMatchObject({
+      transitions: 0,
+      heldBy: [{ nonce: "a2" }],
+    });
     expect(renewed(taken, 9000, "u")).toEqual({ ...taken, durationMs: 9000, renewTime: "u" });
     expect(released(taken, "u")).toEqual({
       ...taken,

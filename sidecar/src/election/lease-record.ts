@@ -1,4 +1,4 @@
-import type { LeaseRecord, StoredLease } from "../kube/lease-store.ts";
+import type { LastRenewal, LeaseRecord, StoredLease } from "../kube/lease-store.ts";
 
 /** One run of one pod's sidecar. */
 export interface Holder {
@@ -41,25 +41,41 @@ export function takenBy(
   stamp: string,
   before: StoredLease | undefined,
 ): LeaseRecord {
+  const earlier = before === undefined ? [] : lastRenewals(before.record);
   return {
     holder: holderText(self),
     durationMs,
     acquireTime: stamp,
     renewTime: stamp,
     transitions: before === undefined ? 0 : before.record.transitions + 1,
-    heldBy: historyOf(self, before?.record),
+    heldBy: withRenewal(earlier, self.nonce, stamp),
     moveTo: before?.record.moveTo,
   };
 }
 
-/** Includes the previous holder, in case it kept no history. */
-function historyOf(self: Holder, before: LeaseRecord | undefined): readonly string[] {
-  const { nonce } = parseHolder(before?.holder ?? "") ?? self;
-  return [...new Set([self.nonce, nonce, ...(before?.heldBy ?? [])])].slice(0, heldByMax);
+/** Newest first. Includes the holder, in case the annotation was removed. */
+export function lastRenewals({ holder, renewTime, heldBy }: LeaseRecord): readonly LastRenewal[] {
+  const nonce = parseHolder(holder)?.nonce;
+  return nonce === undefined ? heldBy : withRenewal(heldBy, nonce, renewTime);
+}
+
+function withRenewal(
+  before: readonly LastRenewal[],
+  nonce: string,
+  stamp: string,
+): readonly LastRenewal[] {
+  const others = before.filter((each) => each.nonce !== nonce);
+  return [{ nonce, wallMs: wallMsOf(stamp) }, ...others].slice(0, heldByMax);
+}
+
+/** Ms since 1970. 0 for a time that is missing, or earlier. */
+export function wallMsOf(stamp: string): number {
+  return Math.max(0, Date.parse(stamp) || 0);
 }
 
 export function renewed(record: LeaseRecord, durationMs: number, stamp: string): LeaseRecord {
-  return { ...record, durationMs, renewTime: stamp };
+  const next = { ...record, durationMs, renewTime: stamp };
+  return { ...next, heldBy: lastRenewals(next) };
 }
 
 /** The shortest duration that the API accepts. Kubernetes' own client releases with it too. */
@@ -72,5 +88,5 @@ export function unheld(stamp: string): LeaseRecord {
 }
 
 export function released(record: LeaseRecord, stamp: string): LeaseRecord {
-  return { ...record, holder: "", durationMs: releasedMs, renewTime: stamp };
+  return { ...renewed(record, releasedMs, stamp), holder: "" };
 }

@@ -8,7 +8,10 @@ describe("KubeLeaseStore", () => {
     acquireTime: "a",
     renewTime: "r",
     transitions: 3,
-    heldBy: ["n", "m"],
+    heldBy: [
+      { nonce: "n", wallMs: 20 },
+      { nonce: "m", wallMs: 10 },
+    ],
   };
 
   test("an update keeps the fields of other programs, and the version", () => {
@@ -26,7 +29,7 @@ describe("KubeLeaseStore", () => {
         name: "meta",
         resourceVersion: "7",
         labels: { by: "hand" },
-        annotations: { "metamaster.io/held-by": "n,m" },
+        annotations: { "metamaster.io/held-by": "n@20,m@10" },
       },
       spec: {
         strategy: "x",

@@ -6,7 +6,7 @@ import type { LeaseLocation, LeaseRecord, LeaseStore, StoredLease } from "./leas
 import type { KubeResource } from "./kube-resource.ts";
 
 const textMax = 1024;
-/** Lists the last holders, because the Lease itself only has the current one. */
+/** The last holders as `NONCE@MS,...`, because the Lease itself only has the current one. */
 const HELD_BY = "metamaster.io/held-by";
 
 /** A Lease in the Kubernetes API (coordination.k8s.io/v1). */
@@ -88,9 +88,10 @@ export function encodeLease(object: KubeObject, record: LeaseRecord): KubeObject
 function withAnnotations(metadata: KubeObject, { heldBy, moveTo }: LeaseRecord): KubeObject {
   const { annotations: before, ...rest } = metadata;
   const { [MOVE_TO]: _, ...others } = isObject(before) ? before : {};
+  const holders = heldBy.map(({ nonce, wallMs }) => `${nonce}@${wallMs}`).join(",");
   const annotations = {
     ...others,
-    ...(heldBy.length === 0 ? {} : { [HELD_BY]: heldBy.join(",") }),
+    ...(holders === "" ? {} : { [HELD_BY]: holders }),
     ...(moveTo === undefined ? {} : { [MOVE_TO]: moveTo }),
   };
   return Object.keys(annotations).length === 0 ? rest : { ...rest, annotations };
@@ -114,7 +115,7 @@ export function decodeLease(object: KubeObject): StoredLease {
       acquireTime: text(spec["acquireTime"], "acquireTime"),
       renewTime: text(spec["renewTime"], "renewTime"),
       transitions: count(spec["leaseTransitions"], "leaseTransitions"),
-      heldBy: names(field(object, "metadata", "annotations", HELD_BY)),
+      heldBy: renewals(field(object, "metadata", "annotations", HELD_BY)),
       ...(typeof moveTo === "string" ? { moveTo } : {}),
     },
   };
@@ -128,8 +129,11 @@ function text(value: unknown, name: string): string {
 }
 
 /** Another program may have changed the annotation. */
-function names(value: unknown): readonly string[] {
-  return typeof value === "string" ? value.split(",").filter((name) => name !== "") : [];
+function renewals(value: unknown): LeaseRecord["heldBy"] {
+  return (typeof value === "string" ? value.split(",") : []).flatMap((item) => {
+    const [, nonce, ms] = /^([^@]+)@(\d{1,16})$/.exec(item) ?? [];
+    return nonce === undefined ? [] : [{ nonce, wallMs: Number(ms) }];
+  });
 }
 
 function count(value: unknown, name: string): number {

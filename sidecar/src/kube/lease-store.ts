@@ -1,18 +1,26 @@
 /** A person sets it on the Lease to move the cluster into the Lease's namespace. */
 export const MOVE_TO = "metamaster.io/move-to";
 
+/** The last write of one run to the Lease. */
+export interface LastRenewal {
+  /** The same as in the run's log entries. */
+  readonly nonce: string;
+  /** Ms since 1970, by that run's clock. 0 if it is not known. */
+  readonly wallMs: number;
+}
+
 /** The fields of a Lease that the election uses. */
 export interface LeaseRecord {
   /** "" if there is no holder. */
   readonly holder: string;
   /** The API stores whole seconds. 0 if the Lease has no duration. */
   readonly durationMs: number;
-  /** RFC 3339 with microseconds. It identifies an update; we never compare it with a clock. */
+  /** RFC 3339 with microseconds. It identifies an update, and never decides about an expiry. */
   readonly acquireTime: string;
   readonly renewTime: string;
   readonly transitions: number;
-  /** The last holders, newest first, by the nonces of their log entries. */
-  readonly heldBy: readonly string[];
+  /** The last holders, newest first. */
+  readonly heldBy: readonly LastRenewal[];
   /** The annotation `MOVE_TO`: the UID of a namespace. */
   readonly moveTo?: string | undefined;
 }

@@ -49,7 +49,10 @@ const record = {
   acquireTime: "2026-01-02T03:04:05.678901Z",
   renewTime: "2026-01-02T03:04:05.678002Z",
   transitions: 2,
-  heldBy: ["nonce", "before"],
+  heldBy: [
+    { nonce: "nonce", wallMs: 20 },
+    { nonce: "before", wallMs: 10 },
+  ],
 };
 
 function leaseResource(name: string) {
