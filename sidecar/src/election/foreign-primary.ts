@@ -77,7 +77,7 @@ export class ForeignPrimary {
 
   /** `ageMs`: how long ago the entry was written. */
   observed({ header }: ReadEntry, atMs: number, ageMs = 0): void {
-    const { writer, epoch, kind, settings, wallTimeMs } = header;
+    const { writer, by, epoch, kind, settings, wallTimeMs } = header;
     const before = this.#last?.writer.nonce === writer.nonce ? this.#last : undefined;
     const aliveMs = Math.max(atMs - Math.max(0, ageMs), before?.aliveMs ?? -Infinity);
     const sinceMs = before?.sinceMs ?? atMs;
@@ -85,7 +85,9 @@ export class ForeignPrimary {
     const leaseMs = Math.max(this.#leaseMs, settings?.leaseMs ?? 0);
     const hasReleased = kind === "release";
     const namespace = settings?.namespace;
-    const renewedWallMs = settings?.leaseRenewedWallMs ?? wallTimeMs;
+    // The time of an entry that a standby has written in the primary's name shows no renewal.
+    const ownWallMs = by === undefined ? wallTimeMs : (before?.renewedWallMs ?? -Infinity);
+    const renewedWallMs = settings?.leaseRenewedWallMs ?? ownWallMs;
     const times = { leaseMs, sinceMs, aliveMs, renewedWallMs };
     this.#last = { writer, epoch, hasReleased, election, namespace, ...times };
   }

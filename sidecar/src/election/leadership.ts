@@ -41,10 +41,13 @@ export class Leadership {
   readonly #notBeforeMs = { heartbeat: -Infinity, check: -Infinity };
   #heartbeatError: unknown;
   #excusedSinceMs: number | undefined;
+  /** The `sinceMs` of the Lease that an entry of the log shows as held. */
+  #loggedSinceMs: number | undefined;
 
   constructor(config: LeadershipConfig, deps: LeadershipDeps) {
     this.#config = config;
     this.#deps = deps;
+    this.#loggedSinceMs = deps.lease?.sinceMs;
   }
 
   /** Extends the term at once, so that a barrier that waits for this entry can succeed. */
@@ -101,11 +104,12 @@ export class Leadership {
   }
 
   #renew({ heartbeatMs }: Deadlines, nowMs: number): void {
-    const { lease, term } = this.#deps;
+    const { lease } = this.#deps;
     if (lease !== undefined && nowMs >= lease.dueMs) lease.renew();
-    // The last entry may say that the Lease has run out. A copy of that Lease would look current.
+    // An entry may say that the Lease has run out, also one that is not sent yet. If it stayed the
+    // last one, a copy of that Lease would look current.
     const hasLeaseBack =
-      lease !== undefined && term.writer.lastSentMs < lease.sinceMs && nowMs < lease.untilMs;
+      lease !== undefined && lease.sinceMs !== this.#loggedSinceMs && nowMs < lease.untilMs;
     if ((hasLeaseBack || nowMs >= heartbeatMs) && nowMs >= this.#notBeforeMs.heartbeat)
       void this.#renewInLog(nowMs);
   }
@@ -159,9 +163,11 @@ export class Leadership {
 
   /** Never rejects. A failure shows as a fenced writer, or as a lease that runs out. */
   async #appendHeartbeat(): Promise<void> {
-    const { term, signal, logger } = this.#deps;
+    const { term, signal, logger, lease } = this.#deps;
+    const sinceMs = lease?.sinceMs;
     try {
       await term.writer.append(heartbeat, signal);
+      this.#loggedSinceMs = sinceMs;
       this.#heartbeatError = undefined;
     } catch (error) {
       this.#heartbeatError = error;

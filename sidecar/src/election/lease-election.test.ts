@@ -358,6 +358,38 @@ describe("a primary without its Lease", () => {
     world.close();
   });
 
+  test("says that it has it back, also after an entry that had to wait", async () => {
+    const world = new LeaseWorld();
+    const a = world.contender("a");
+    const lead = a.election.lead.bind(a.election);
+    // As an entry would say it: the writer encodes one before its turn.
+    const withoutLease: boolean[] = [];
+    let turn = Promise.resolve();
+    a.election.lead = (term, signal) => {
+      const append: typeof term.writer.append = async (...given) => {
+        withoutLease.push(a.election.isWithoutLease);
+        await turn;
+        return await term.writer.append(...given);
+      };
+      return lead({ ...term, writer: overriding(term.writer, { append }) }, signal);
+    };
+    a.stand();
+    await world.until(() => a.leads);
+    world.cutOffApi("a", true);
+    await world.pass(3 * world.leaseMs);
+    const { promise, resolve } = Promise.withResolvers<void>();
+    turn = promise;
+    const { length } = withoutLease;
+    await world.until(() => withoutLease.length > length);
+    world.cutOffApi("a", false);
+    await world.until(() => !a.election.isWithoutLease);
+    await world.pass(1);
+    resolve();
+    await world.pass(world.leaseMs);
+    expect([a.leads, ...withoutLease.slice(length)]).toEqual([true, true, false]);
+    world.close();
+  });
+
   test("does not lead with a claim that was sent before the Lease was won", async () => {
     const world = new LeaseWorld();
     const a = world.contender("a");

@@ -196,6 +196,8 @@ describe("an unchanged lease", () => {
   });
 });
 
+const at = (wallMs: number): string => uniqueTime(wallMs, 1);
+
 describe("records", () => {
   test("holders", () => {
     expect(parseHolder(holderText(self))).toEqual(self);
@@ -204,7 +206,6 @@ describe("records", () => {
   });
 
   test("the last holders are kept, each once with its last write, newest first", () => {
-    const at = (wallMs: number): string => uniqueTime(wallMs, 1);
     const taken = takenBy(self, 6000, at(10), lease("uid-b_b1"));
     expect(renewed(taken, 6000, at(20)).heldBy[0]).toEqual({ nonce: "a2", wallMs: 20 });
     const again = released(taken, at(30));

@@ -133,37 +133,41 @@ test.each([
   60_000,
 );
 
+/** The status of the answer, or "closed". */
+function ask(socket: Socket, line: string): Promise<string> {
+  return new Promise((resolve) => {
+    socket.once("data", (bytes) => resolve(bytes.toString("latin1", 9, 12)));
+    socket.write(
+      `${line} HTTP/1.1\r\nHost: localhost\r\n\r\n`,
+      (error) => error && resolve("closed"),
+    );
+    socket.once("close", () => resolve("closed"));
+  });
+}
+
 describe.each([
-  ["nothing", undefined],
-  ["a request", "GET /livez"],
-  ["a POST that fails", "POST /v1/switchover"],
-])("beside more strangers than the limit that have sent %s", (_what, request) => {
+  ["have sent nothing", undefined, 1],
+  ["have sent a request", "GET /livez", 1],
+  ["have sent a POST that fails", "POST /v1/switchover", 1],
+  ["each have their own address", undefined, Infinity],
+])("beside more strangers than the limit that %s", (_what, request, addresses) => {
   const sockets: Socket[] = [];
   afterEach(() => sockets.splice(0).forEach((socket) => socket.destroy()));
 
-  async function open(): Promise<Socket> {
-    const socket = connect(Number(new URL(server.url).port), "127.0.0.1");
+  async function open(from = 0): Promise<Socket> {
+    const localAddress = `127.0.${Math.floor(from / 250)}.${(from % 250) + 1}`;
+    const port = Number(new URL(server.url).port);
+    const socket = connect({ host: "127.0.0.1", port, localAddress });
     sockets.push(socket.on("error", () => undefined));
     await once(socket, "connect");
     return socket;
-  }
-
-  function ask(socket: Socket, line: string): Promise<string> {
-    return new Promise((resolve) => {
-      socket.once("data", (bytes) => resolve(bytes.toString("latin1", 9, 12)));
-      socket.write(
-        `${line} HTTP/1.1\r\nHost: localhost\r\n\r\n`,
-        (error) => error && resolve("closed"),
-      );
-      socket.once("close", () => resolve("closed"));
-    });
   }
 
   test("the master keeps its connection between two barriers", async () => {
     const master = await open();
     expect(await ask(master, "POST /v1/barrier")).toBe("200");
     for (let count = 0; count < 2100; count++) {
-      const stranger = await open();
+      const stranger = await open((count + 1) % addresses);
       if (request !== undefined) await ask(stranger, request);
     }
     // Its answer shows that the server has accepted all of them.

@@ -9,7 +9,12 @@ export interface ConnectionLimitConfig {
   readonly total: number;
   /** Default: `total`. */
   readonly perAddress?: number | undefined;
-  /** A connection is closed only if none has a lower priority. The default, 0, is the lowest. */
+  /** All clients count as one: a process on this machine can use any loopback address. */
+  readonly isLocal?: boolean;
+  /**
+   * A connection is closed only if none of its address has a lower priority. The default, 0, is the
+   * lowest.
+   */
   readonly priority?: (socket: Socket) => number;
 }
 
@@ -20,15 +25,17 @@ export interface ConnectionLimitConfig {
 export class ConnectionLimit {
   readonly #total: number;
   readonly #perAddress: number;
+  readonly #isLocal: boolean;
   readonly #priority: (socket: Socket) => number;
   /** A Unix socket has the address "". */
   readonly #addresses = new Map<Socket, string>();
   /** Each set is in the order of last use. */
   readonly #byAddress = new Map<string, Set<Socket>>();
 
-  constructor(server: Server, { total, perAddress, priority }: ConnectionLimitConfig) {
+  constructor(server: Server, { total, perAddress, isLocal, priority }: ConnectionLimitConfig) {
     this.#total = Math.ceil(total * Math.min(1, openFilesMax() / OPEN_FILES_NEEDED));
     this.#perAddress = perAddress ?? total;
+    this.#isLocal = isLocal === true;
     this.#priority = priority ?? (() => 0);
     server.on("connection", (socket) => this.#add(socket));
   }
@@ -48,7 +55,7 @@ export class ConnectionLimit {
   }
 
   #add(socket: Socket): void {
-    const address = socket.remoteAddress ?? "";
+    const address = this.#isLocal ? "" : (socket.remoteAddress ?? "");
     const own = this.#byAddress.get(address) ?? new Set();
     this.#byAddress.set(address, own.add(socket));
     this.#addresses.set(socket, address);

@@ -36,7 +36,7 @@ export function guardConnections(
   server.removeAllListeners("connection");
   const connections = new WeakMap<Socket, PacedConnection>();
   const priority = (socket: Socket): number => connections.get(socket)?.priority ?? 0;
-  const limit = new ConnectionLimit(server, { ...limits, priority });
+  const limit = new ConnectionLimit(server, { ...limits, isLocal: servesMaster, priority });
   const queue = new FairQueue(clock);
   const open = (connection: PacedConnection): void => {
     for (const accept of accepts) accept.call(server, connection);
