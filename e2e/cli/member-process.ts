@@ -1,5 +1,13 @@
 import { spawn, type ChildProcess } from "node:child_process";
-import { closeSync, cpSync, mkdirSync, openSync, readFileSync, writeFileSync } from "node:fs";
+import {
+  closeSync,
+  cpSync,
+  mkdirSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { until, type WaitOptions } from "../tools/wait.ts";
 
@@ -125,7 +133,18 @@ export class MemberProcess {
 
   /** Also of a running member, whose socket can't be copied. */
   copyDataOf(other: MemberProcess): void {
-    cpSync(other.data, this.data, { recursive: true, filter: (path) => !path.endsWith("/alive") });
+    for (let tries = 1; ; tries++) {
+      try {
+        return cpSync(other.data, this.data, {
+          recursive: true,
+          filter: (path) => !path.endsWith("/alive"),
+        });
+      } catch (error) {
+        // The member has renamed or removed a file of its own since the listing.
+        if (!String(error).includes("ENOENT") || tries === 5) throw error;
+        rmSync(this.data, { recursive: true, force: true });
+      }
+    }
   }
 
   /** `metamaster run -- command` */

@@ -64,7 +64,7 @@ export interface Election {
   readonly ineligibleReason: Error | undefined;
   /** This primary's Lease has run out, and only its entries in the log keep it alive. */
   readonly isWithoutLease: boolean;
-  /** See `PrimarySettings`. Undefined unless `isWithoutLease`. */
+  /** See `PrimarySettings`. Undefined unless the Lease that this run has won has run out. */
   readonly leaseRenewedWallMs: number | undefined;
   /** It is without its Lease because its requests to the API server fail. */
   readonly isCutOff: boolean;

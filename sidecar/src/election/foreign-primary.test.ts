@@ -12,15 +12,15 @@ const stored = (record: LeaseRecord): StoredLease => ({ resourceVersion: "1", re
 const ofPrimary = takenBy({ uid: "p", nonce: "p" }, leaseMs, at(1), undefined);
 const taken = takenBy({ uid: "s", nonce: "s" }, leaseMs, at(9), stored(ofPrimary));
 
-/** What a member reads in its Lease, one after the other. */
-const leases = {
-  "doesn't change": [ofPrimary, ofPrimary],
-  "is taken by a standby": [ofPrimary, taken],
-  "was taken by a standby before": [taken, renewed(taken, leaseMs, at(10))],
-  "was given back by a standby before": [released(taken, at(10))],
-  "is renewed by the primary": [ofPrimary, renewed(ofPrimary, leaseMs, at(2))],
-  "is released by the primary": [ofPrimary, released(ofPrimary, at(2))],
-};
+/** What a member reads in its Lease, one after the other, and which run writes it last. */
+const leases: [string, LeaseRecord[], string][] = [
+  ["doesn't change", [ofPrimary, ofPrimary], ""],
+  ["is taken by a standby", [ofPrimary, taken], "s"],
+  ["was taken by a standby before", [taken, renewed(taken, leaseMs, at(10))], "s"],
+  ["was given back by a standby before", [released(taken, at(10))], "s"],
+  ["is renewed by the primary", [ofPrimary, renewed(ofPrimary, leaseMs, at(2))], "p"],
+  ["is released by the primary", [ofPrimary, released(ofPrimary, at(2))], "p"],
+];
 
 function entry(inLeases: number, more: Partial<EntryHeader> = {}): ReadEntry {
   const writer = { member: "p", nonce: "p" };
@@ -31,23 +31,23 @@ function entry(inLeases: number, more: Partial<EntryHeader> = {}): ReadEntry {
 const withoutLease = entry(9, {
   settings: { election: "Lease", leaseMs, durability: "Async", leaseRenewedWallMs: leaseMs },
 });
-const byStandby = entry(11, { kind: "release", by: { member: "s", nonce: "s" } });
+const releasedBy = (nonce: string): ReadEntry =>
+  entry(10.5, { kind: "release", by: { member: "s", nonce } });
 
-/** The last entries of the log, and whether they show a later renewal by the primary. */
-const logs: [string, ReadEntry[], boolean][] = [
-  ["ends at the renewal", [entry(1.5)], false],
-  ["continues without the Lease", [withoutLease], false],
-  ["continues with a Lease", [entry(10)], true],
-  ["says that the Lease is back", [withoutLease, entry(10)], true],
-  ["ends at the renewal, and is released by a standby", [entry(1.5), byStandby], false],
-  ["is first read at a standby's release", [byStandby], false],
-  ["continues, and is released by a standby", [entry(10), byStandby], true],
+/** The last entries of the log, and the runs of which one must have written the Lease since. */
+const logs: [string, ReadEntry[], string[] | undefined][] = [
+  ["ends at the renewal", [entry(1.5)], undefined],
+  ["continues without the Lease", [withoutLease], undefined],
+  ["continues with a Lease", [entry(10)], ["p"]],
+  ["says that the Lease is back", [withoutLease, entry(10)], ["p"]],
+  ["is released by that standby", [entry(1.5), releasedBy("s")], ["p", "s"]],
+  ["is first read at that standby's release", [releasedBy("s")], ["p", "s"]],
+  ["is first read at another standby's release", [releasedBy("other")], ["p"]],
 ];
 
-const cells = Object.entries(leases).flatMap(([lease, records]) =>
-  logs.map(([log, entries, isLater]) => {
-    const waits = isLater && !lease.endsWith("by the primary");
-    return { lease, log, waits, records, entries };
+const cells = leases.flatMap(([lease, records, run]) =>
+  logs.map(([log, entries, runs]) => {
+    return { lease, log, waits: runs?.includes(run) === false, records, entries };
   }),
 );
 
@@ -60,3 +60,14 @@ test.each(cells)(
     expect(foreign.waitUntilMs > 0).toBe(waits);
   },
 );
+
+test("a primary that has its Lease back counts as foreign only after another read", () => {
+  const foreign = new ForeignPrimary(leaseMs, "Lease");
+  foreign.observed(withoutLease, 0);
+  foreign.leaseRead(stored(ofPrimary), 1);
+  foreign.observed(entry(10), 2);
+  expect(foreign.reason(3)).toBeUndefined();
+  foreign.leaseRead(stored(ofPrimary), 3);
+  foreign.observed(entry(11), 4);
+  expect(foreign.reason(5)?.code).toBe("LedElsewhere");
+});

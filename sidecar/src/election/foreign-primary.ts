@@ -14,6 +14,8 @@ const releasedLeases = 2;
 
 interface LastWriter {
   readonly writer: WriterId;
+  /** The standby that has written the last entry in its name. */
+  readonly by: WriterId | undefined;
   readonly epoch: number;
   readonly hasReleased: boolean;
   /** Its `election.type`. */
@@ -21,7 +23,7 @@ interface LastWriter {
   readonly namespace: Namespace | undefined;
   /** The longer one of its lease and ours. */
   readonly leaseMs: number;
-  /** When this member read the first entry of this writer. */
+  /** Only a read of our Lease after this time can show that the writer doesn't renew it. */
   readonly sinceMs: number;
   /** When it wrote its last entry, as far as this member knows. */
   readonly aliveMs: number;
@@ -85,11 +87,12 @@ export class ForeignPrimary {
     const leaseMs = Math.max(this.#leaseMs, settings?.leaseMs ?? 0);
     const hasReleased = kind === "release";
     const namespace = settings?.namespace;
-    // The time of an entry that a standby has written in the primary's name shows no renewal.
-    const ownWallMs = by === undefined ? wallTimeMs : (before?.renewedWallMs ?? -Infinity);
-    const renewedWallMs = settings?.leaseRenewedWallMs ?? ownWallMs;
+    const renewedWallMs = settings?.leaseRenewedWallMs ?? wallTimeMs;
+    const wasOutdated = this.#hasOutdatedLease;
     const times = { leaseMs, sinceMs, aliveMs, renewedWallMs };
-    this.#last = { writer, epoch, hasReleased, election, namespace, ...times };
+    this.#last = { writer, by, epoch, hasReleased, election, namespace, ...times };
+    // The primary has its Lease back, and our next read may show that.
+    if (!wasOutdated && this.#hasOutdatedLease) this.#last = { ...this.#last, sinceMs: atMs };
   }
 
   isElectedHere({ writer, settings }: EntryHeader): boolean {
@@ -108,8 +111,10 @@ export class ForeignPrimary {
    */
   get #hasOutdatedLease(): boolean {
     if (this.#last === undefined) return false;
-    const { writer, renewedWallMs, leaseMs } = this.#last;
-    return renewedWallMs > (this.#renewedWallMs.get(writer.nonce) ?? Infinity) + leaseMs;
+    const { writer, by, renewedWallMs, leaseMs } = this.#last;
+    const ofWriter = this.#renewedWallMs.get(writer.nonce) ?? Infinity;
+    const ofStandby = (by && this.#renewedWallMs.get(by.nonce)) ?? -Infinity;
+    return renewedWallMs > Math.max(ofWriter, ofStandby) + leaseMs;
   }
 
   /** No member here may claim before. In the past if the last writer was elected here. */

@@ -61,6 +61,8 @@ export class LeaseCandidate {
   readonly #running: Promise<void>;
   #state: CandidateState;
   #hold: HeldLease | undefined;
+  /** Also after it was lost or given back. */
+  lastHold: HeldLease | undefined;
 
   /** `before`: a Lease that an earlier attempt has won and not used. */
   constructor(
@@ -72,7 +74,7 @@ export class LeaseCandidate {
     this.#deps = deps;
     this.#problems = new CandidateProblems(deps.client.logger);
     this.#state = startCandidate(config, start, deps.random.float(), before?.candidacy);
-    this.#hold = before?.hold;
+    this.#hold = this.lastHold = before?.hold;
     if (start.last !== undefined) {
       // A wrong clock leads to one unnecessary failover, or to a longer wait.
       const ageMs = deps.client.clock.wallMs() - start.last.header.wallTimeMs;
@@ -211,7 +213,7 @@ export class LeaseCandidate {
       { reason, transitions: stored.record.transitions },
       `Took the Lease: ${reason}`,
     );
-    this.#hold = new HeldLease(client, stored, sentMs, () => {
+    this.#hold = this.lastHold = new HeldLease(client, stored, sentMs, () => {
       changed.notify();
       wake.notify();
     });

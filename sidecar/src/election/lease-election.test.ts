@@ -390,6 +390,20 @@ describe("a primary without its Lease", () => {
     world.close();
   });
 
+  test("names its last renewal in a claim that comes late", async () => {
+    const world = new LeaseWorld();
+    const a = world.contender("a");
+    a.election.candidacy = () => undefined;
+    a.stand();
+    await world.until(() => world.server.stored !== undefined);
+    await world.pass(world.leaseMs);
+    expect(a.election.leaseRenewedWallMs).toBeUndefined();
+    world.cutOffApi("a", true);
+    await world.pass(world.leaseMs);
+    expect(a.election.leaseRenewedWallMs).toBe(world.server.stored?.record.heldBy[0]?.wallMs);
+    world.close();
+  });
+
   test("does not lead with a claim that was sent before the Lease was won", async () => {
     const world = new LeaseWorld();
     const a = world.contender("a");

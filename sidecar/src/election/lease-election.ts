@@ -71,7 +71,10 @@ export class LeaseElection implements Election {
   }
 
   get leaseRenewedWallMs(): number | undefined {
-    return this.isWithoutLease ? this.#hold?.renewedWallMs : undefined;
+    // A member that stalls before its claim writes that without a Lease too.
+    const hold = this.#hold ?? this.#candidate?.lastHold;
+    const hasRunOut = hold !== undefined && this.#deps.clock.monotonicMs() >= hold.untilMs;
+    return hasRunOut ? hold.renewedWallMs : undefined;
   }
 
   get isCutOff(): boolean {

@@ -58,6 +58,19 @@ test("a claim reports each put that has failed", async () => {
   expect(errors).toHaveLength(2);
 });
 
+test("a claim says that its writer is without its Lease, and a later entry that it isn't", async () => {
+  const { store, clock } = setUp();
+  const settings = { election: "Lease", leaseMs: 1000, durability: "Async" };
+  const a = testMember(store, clock, "a", 1, { settings });
+  let renewedWallMs: number | undefined = 5;
+  const options = { leaseRenewedWallMs: () => renewedWallMs };
+  const writer = await won((...given) => a.claim(given[0], given[1], given[2], options), START, 1);
+  renewedWallMs = undefined;
+  await writer.append(wal("x"), never);
+  const headers = (await readAll(a.reader)).map(({ header }) => header);
+  expect(headers.map(({ settings }) => settings?.leaseRenewedWallMs)).toEqual([5, undefined]);
+});
+
 test("a repeated claim sends the same bytes, even if the first put arrives late", async () => {
   const { a, store, clock } = setUp();
   const late = Promise.withResolvers<undefined>();

@@ -1,7 +1,7 @@
 import { encodeEntry, type EncodedEntry } from "../formats/entry-codec.ts";
 import type { Position, PrimarySettings, WriterId } from "../formats/entry.ts";
 import type { Claim, StandIn } from "./log-types.ts";
-import { BucketLogWriter, type LogWriterDeps } from "./log-writer.ts";
+import { BucketLogWriter, settingsNow, type LogWriterDeps } from "./log-writer.ts";
 import { putDefaults, putIntoSlot, type PutConfig, type PutDeps } from "./slot-put.ts";
 
 interface Attempt {
@@ -47,7 +47,7 @@ export function makeClaim(
         wallTimeMs: Math.max(0, Math.trunc(clock.wallMs())),
         more: false,
         sequences: [],
-        settings,
+        settings: settingsNow(settings, leaseRenewedWallMs?.()),
         acceptedLoss,
       };
       const entry = await encodeEntry({ header, operations: [] }, compression);

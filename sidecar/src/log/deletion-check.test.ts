@@ -36,7 +36,7 @@ function setUp(): Setup {
   const store = new MemoryBucket();
   store.poke(CLUSTER_KEY, encodeCluster(identity));
   const clock = new JumpingClock();
-  const member = testMember(store, clock, "m1", 1, true);
+  const member = testMember(store, clock, "m1", 1, { checksDeletion: true });
   const empty = async (): Promise<void> => {
     for (const [key] of store.entries()) await store.delete(key, {});
   };

@@ -283,7 +283,6 @@ export class BucketLogWriter implements LogWriter {
   #header(draft: Draft, after: Position): EntryHeader {
     const { cluster, by, settings } = this.#start;
     const { successor, acceptedLoss } = draft;
-    const leaseRenewedWallMs = this.#start.leaseRenewedWallMs?.();
     return {
       version: 1,
       cluster,
@@ -295,10 +294,7 @@ export class BucketLogWriter implements LogWriter {
       wallTimeMs: Math.max(0, Math.trunc(this.#deps.clock.wallMs())),
       more: draft.more,
       sequences: draft.sequences,
-      settings:
-        settings && leaseRenewedWallMs !== undefined
-          ? { ...settings, leaseRenewedWallMs }
-          : settings,
+      settings: settingsNow(settings, this.#start.leaseRenewedWallMs?.()),
       ...(by && { by }),
       ...(successor && { successor }),
       ...(acceptedLoss && { acceptedLoss }),
@@ -315,6 +311,16 @@ export class BucketLogWriter implements LogWriter {
     this.#noCallers.abort(this.#fenced);
     return this.#fenced;
   }
+}
+
+/** For the header of an entry that is encoded now. */
+export function settingsNow(
+  settings: PrimarySettings | undefined,
+  leaseRenewedWallMs: number | undefined,
+): PrimarySettings | undefined {
+  return settings && leaseRenewedWallMs !== undefined
+    ? { ...settings, leaseRenewedWallMs }
+    : settings;
 }
 
 function fencedError(slot: number, epoch: number, by: EntryHeader | undefined): MetaMasterError {

@@ -18,6 +18,7 @@ import {
   type EntryHeader,
   type Operation,
   type Position,
+  type PrimarySettings,
 } from "../../formats/entry.ts";
 import { makeClaim } from "../claim.ts";
 import { DeletionCheck } from "../deletion-check.ts";
@@ -159,7 +160,10 @@ export function testMember(
   clock: JumpingClock,
   member: string,
   seed = 1,
-  checksDeletion = false,
+  {
+    checksDeletion = false,
+    settings,
+  }: { checksDeletion?: boolean; settings?: PrimarySettings } = {},
 ): TestMember {
   const bucket = new FaultyBucket(store);
   const errors: (PutFailure | undefined)[] = [];
@@ -174,7 +178,7 @@ export function testMember(
   const onError = (lastError: PutFailure | undefined): unknown =>
     lastError !== undefined && errors.push(lastError);
   const claim = makeClaim(
-    { cluster: CLUSTER, writer: { member, nonce } },
+    { cluster: CLUSTER, writer: { member, nonce }, ...(settings && { settings }) },
     {
       bucket,
       clock,

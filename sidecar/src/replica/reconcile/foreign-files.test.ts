@@ -1,5 +1,5 @@
 import { globSync, lstatSync, readFileSync } from "node:fs";
-import { mkdir, readdir, rm, symlink, writeFile } from "node:fs/promises";
+import { mkdir, readdir, rename, rm, symlink, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { removeUndoFiles } from "../disk/files/own-folders.ts";
@@ -14,7 +14,9 @@ afterEach(() => world.close());
 
 async function put({ directory }: Member, path: string, text = `a person's ${path}`) {
   await mkdir(dirname(`${directory}/${path}`), { recursive: true });
-  await writeFile(`${directory}/${path}`, text);
+  // A primary would ship the empty file if it came between the open and the write.
+  await writeFile(`${world.root}/next`, text);
+  await rename(`${world.root}/next`, `${directory}/${path}`);
 }
 
 /** The content of each file in quarantine, or `link`. */
