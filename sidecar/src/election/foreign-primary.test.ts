@@ -34,12 +34,16 @@ const withoutLease = entry(9, {
 const releasedBy = (nonce: string): ReadEntry =>
   entry(10.5, { kind: "release", by: { member: "s", nonce } });
 
+const rest = entry(10.5, { kind: "wal", by: { member: "s", nonce: "other" } });
+
 /** The last entries of the log, and the runs of which one must have written the Lease since. */
 const logs: [string, ReadEntry[], string[] | undefined][] = [
   ["ends at the renewal", [entry(1.5)], undefined],
   ["continues without the Lease", [withoutLease], undefined],
   ["continues with a Lease", [entry(10)], ["p"]],
   ["says that the Lease is back", [withoutLease, entry(10)], ["p"]],
+  ["is first read at a standby's pieces", [rest], undefined],
+  ["continues, and ends with a standby's pieces", [entry(10), rest], ["p"]],
   ["is released by that standby", [entry(1.5), releasedBy("s")], ["p", "s"]],
   ["is first read at that standby's release", [releasedBy("s")], ["p", "s"]],
   ["is first read at another standby's release", [releasedBy("other")], ["p"]],

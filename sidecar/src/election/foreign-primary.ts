@@ -87,7 +87,11 @@ export class ForeignPrimary {
     const leaseMs = Math.max(this.#leaseMs, settings?.leaseMs ?? 0);
     const hasReleased = kind === "release";
     const namespace = settings?.namespace;
-    const renewedWallMs = settings?.leaseRenewedWallMs ?? wallTimeMs;
+    // A successor writes without the Lease. If it dies before its release, the others must not
+    // wait for ten leases.
+    const isRest = by !== undefined && !hasReleased;
+    const ownWallMs = isRest ? (before?.renewedWallMs ?? -Infinity) : wallTimeMs;
+    const renewedWallMs = settings?.leaseRenewedWallMs ?? ownWallMs;
     const wasOutdated = this.#hasOutdatedLease;
     const times = { leaseMs, sinceMs, aliveMs, renewedWallMs };
     this.#last = { writer, by, epoch, hasReleased, election, namespace, ...times };
