@@ -7,6 +7,7 @@ import {
   type ServerResponse,
 } from "node:http";
 import { buffer } from "node:stream/consumers";
+import { pipeline } from "node:stream/promises";
 import { PutBucketPolicyCommand, S3Client } from "@aws-sdk/client-s3";
 import { accessKey, secretKey, type StoreServer } from "./server.ts";
 import { newBucket } from "./stores.ts";
@@ -92,7 +93,8 @@ export class DirectoryProxy {
     const [answer] = (await once(forwarded, "response")) as [IncomingMessage];
     const { connection: _, ...answered } = answer.headers;
     response.writeHead(answer.statusCode ?? 502, answered);
-    response.end(await buffer(answer));
+    // As a store does it: the header doesn't wait for the body, and a client's abort ends both.
+    await pipeline(answer, response);
   }
 
   async #list(url: URL, response: ServerResponse): Promise<void> {
