@@ -160,7 +160,7 @@ async function startCopy(
   const hasApi = random.chance(0.7);
   const cell = { place, lease, volumes, outage, moment, hasApi };
   trace.line("world", `the copy: ${JSON.stringify(cell)}`);
-  if (outage !== "None") await calm(context, cluster);
+  if (outage !== "None" || (isSnapshot && moment === "WithoutApi")) await calm(context, cluster);
   const stored = cluster.leases.stored;
   const record = stored && copyLease(stored.record);
   if (record !== undefined) leases.create(record);
