@@ -68,7 +68,7 @@ test("a claim says that its writer is without its Lease, and a later entry that 
   renewedWallMs = undefined;
   await writer.append(wal("x"), never);
   const headers = (await readAll(a.reader)).map(({ header }) => header);
-  expect(headers.map(({ settings }) => settings?.leaseRenewedWallMs)).toEqual([5, undefined]);
+  expect(headers.map((each) => each.settings?.leaseRenewedWallMs)).toEqual([5, undefined]);
 });
 
 test("a repeated claim sends the same bytes, even if the first put arrives late", async () => {
