@@ -225,8 +225,7 @@ export function isVacant(state: CandidateState, now: Now): boolean {
  * primary that reaches the API server find that out.
  */
 export function wantsHandover(state: CandidateState, now: Now): boolean {
-  const hasEnded = state.writer !== undefined && state.writer === state.ended;
-  if (state.log.last.kind !== "Alive" || hasEnded) return false;
+  if (state.log.last.kind !== "Alive" || hasWriterEnded(state)) return false;
   const heldMs = now.ms - (now.held?.sinceMs ?? Infinity);
   return holds(now) && heldMs >= retryPeriodMs(state.config.leaseMs) && isPrimaryAlive(state, now);
 }
@@ -360,12 +359,16 @@ function logFacts(state: CandidateState, now: Now): LogFacts | undefined {
  * without its Lease, the pod that has ended here may be a copy from a snapshot of etcd.
  */
 function isPrimaryAlive(state: CandidateState, now: Now): boolean {
-  const { log, writer, ended, config } = state;
+  const { log, writer, config } = state;
   const { kind } = log.last;
   if (kind === "NoHistory" || kind === "Release" || writer === config.self.nonce) return false;
-  const hasEnded = kind === "OwnEpoch" || (writer !== undefined && writer === ended);
-  if (hasEnded && !log.isWithoutLease) return false;
+  if (hasWriterEnded(state) && !log.isWithoutLease) return false;
   return candidacyByLog(log, logConfig(state), now.ms) === undefined;
+}
+
+/** The run that wrote the last entry is known to have ended, or at least its pod here. */
+function hasWriterEnded({ log, writer, ended }: CandidateState): boolean {
+  return log.last.kind === "OwnEpoch" || (writer !== undefined && writer === ended);
 }
 
 function holds({ held, ms }: Now): boolean {

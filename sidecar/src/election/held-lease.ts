@@ -59,6 +59,10 @@ export class HeldLease {
     return this.#deadlines().stopMs;
   }
 
+  get hasRunOut(): boolean {
+    return this.#client.clock.monotonicMs() >= this.untilMs;
+  }
+
   /** Since when this run has held the Lease without a gap. */
   get sinceMs(): number {
     return this.#sinceMs;

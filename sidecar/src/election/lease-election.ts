@@ -67,14 +67,13 @@ export class LeaseElection implements Election {
   }
 
   get isWithoutLease(): boolean {
-    return this.#deps.clock.monotonicMs() >= (this.#hold?.untilMs ?? Infinity);
+    return this.#hold?.hasRunOut ?? false;
   }
 
   get leaseRenewedWallMs(): number | undefined {
     // A member that stalls before its claim writes that without a Lease too.
     const hold = this.#hold ?? this.#candidate?.lastHold;
-    const hasRunOut = hold !== undefined && this.#deps.clock.monotonicMs() >= hold.untilMs;
-    return hasRunOut ? hold.renewedWallMs : undefined;
+    return hold?.hasRunOut === true ? hold.renewedWallMs : undefined;
   }
 
   get isCutOff(): boolean {
