@@ -72,13 +72,7 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
   const blue = [...cluster.machines];
   const leads = (machines: readonly Machine[]): boolean =>
     machines.includes(cluster.primaries[0] as Machine);
-  const hasBegun = (): boolean => leads(blue) && cluster.progressed(0);
-  await context.until("blue leads", recoveryMs, hasBegun, true);
-  // As in `recover`, progress is required only once the faults have ended.
-  if (!hasBegun()) {
-    await calm(context, cluster);
-    await context.until("blue leads on a calm network", recoveryMs, hasBegun);
-  }
+  await context.until("blue leads", recoveryMs, () => leads(blue) && cluster.progressed(0));
 
   cluster.quiet = random.chance(0.5);
   const place = environment.random.stream("place of green").pick(places);

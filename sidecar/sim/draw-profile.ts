@@ -6,6 +6,7 @@ import { withHanging } from "./hanging-profile.ts";
 import { masterProfile } from "./master/model-profile.ts";
 import { apiFaults, dataDirectory, type Adoption, type Profile, type Scenario } from "./profile.ts";
 import { withRejoin } from "./rejoin-scenario.ts";
+import { withSlowClaim } from "./slow-claim-scenario.ts";
 import { aroundSuccessor } from "./successor/successor-profile.ts";
 import { withUndo } from "./undo-scenario.ts";
 
@@ -30,6 +31,7 @@ export function profileOf(
   if (scenario === "Undo") return withUndo(plain, longLived(plain), random.stream("undo"));
   if (scenario === "ApiOutage")
     return withApiOutage(plain, random.stream("API fault").pick(apiFaults));
+  if (scenario === "SlowClaim") return withSlowClaim(plain, random.stream("slow claim"));
   if (scenario === "Suspension") return withSuspensions(plain);
   if (scenario === "ControlPlanes") return withControlPlanes(plain);
   if (scenario === "Clone") return withClone(plain, random.stream("clone"));
@@ -50,6 +52,7 @@ function randomScenario(random: SeededRandom): Scenario {
   if (random.stream("hanging family").chance(0.02)) return "Hanging";
   if (random.stream("successor family").chance(0.12)) return "Successor";
   if (random.stream("undo family").chance(0.03)) return "Undo";
+  if (random.stream("slow claim family").chance(0.02)) return "SlowClaim";
   return random.stream("clone family").chance(0.02) ? "Clone" : "Cluster";
 }
 

@@ -126,6 +126,7 @@ export const scenarios = [
   "Rejoin",
   "Undo",
   "ApiOutage",
+  "SlowClaim",
   "Successor",
 ] as const;
 export type Scenario = (typeof scenarios)[number];

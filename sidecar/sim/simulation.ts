@@ -1,4 +1,5 @@
 import { join } from "node:path/posix";
+import { runSlowClaimScenario } from "./slow-claim-scenario.ts";
 import { runApiOutageScenario } from "./api-outage-scenario.ts";
 import { runRejoinScenario } from "./rejoin-scenario.ts";
 import { runUndoScenario } from "./undo-scenario.ts";
@@ -153,6 +154,7 @@ class SimulationRun implements ScenarioContext {
     if (scenario === "Rejoin") return await runRejoinScenario(this);
     if (scenario === "Undo") return await runUndoScenario(this);
     if (scenario === "ApiOutage") return await runApiOutageScenario(this);
+    if (scenario === "SlowClaim") return await runSlowClaimScenario(this);
     if (scenario === "Hanging") return await runHangingScenario(this);
     if (scenario === "Successor") return await runSuccessorScenario(this);
     const cluster = this.addCluster("", "m");

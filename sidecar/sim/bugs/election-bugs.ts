@@ -256,3 +256,11 @@ export function renewLeaseWithDeadMaster(): PlantedBug {
 function byLease(profile: Profile, faults: Partial<FaultWeights>): Profile {
   return { ...onlyFaults(profile, faults), election: "Lease" };
 }
+
+/** A term begins with what is left of the claim's lease. */
+export function leadAfterSlowClaim(): PlantedBug {
+  return {
+    scenario: "SlowClaim",
+    election: (election) => overriding(election, { hasTimeToLead: () => true }),
+  };
+}

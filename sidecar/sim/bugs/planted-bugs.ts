@@ -33,6 +33,7 @@ import {
   trustLeaseTimestamps,
   unreachableMeansDead,
   renewLeaseWithDeadMaster,
+  leadAfterSlowClaim,
 } from "./election-bugs.ts";
 import {
   staleExtraFileListing,
@@ -171,6 +172,7 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   trustOldRelease,
   switchOverWithoutApi,
   neverAskForHandover,
+  leadAfterSlowClaim,
   streamWithoutGaps,
   streamFromEmptyState,
   keepDiskAfterUndo,

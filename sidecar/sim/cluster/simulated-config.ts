@@ -88,7 +88,7 @@ function putConfigOf({ scenario }: Profile): PutConfig {
 
 /** Undefined: the run tests the deadlines of production. */
 export function retryPolicyOf({ scenario, leaseMs }: Profile): RetryPolicy | undefined {
-  if (scenario === "Hanging") return undefined;
+  if (scenario === "Hanging" || scenario === "SlowClaim") return undefined;
   return {
     attempt: { callMs: 600, minBytesPerSecond: 1_000_000 },
     totalMs: 2 * leaseMs,

@@ -284,7 +284,7 @@ function bringBack(machine: Machine): void {
   machine.start();
 }
 
-function isNamed({ primaries }: Cluster): boolean {
+export function isNamed({ primaries }: Cluster): boolean {
   return primaries[0]?.member?.status.successor?.member !== undefined;
 }
 

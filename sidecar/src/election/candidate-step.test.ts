@@ -275,6 +275,14 @@ describe("a candidate with the Lease", () => {
     expect(candidacyOf(state, nowOf(3040, held({ sinceMs: 3010 }))) !== undefined).toBe(may);
   });
 
+  test("asks no run that has ended for a handover", () => {
+    const { state } = play([...holding, entry(16_000, "heartbeat"), polled(16_010)]);
+    const log = { ...state.log, isWithoutLease: true };
+    const asks = (nonce: string): boolean =>
+      wantsHandover({ ...state, log, ended: nonce }, nowOf(17_010, held()));
+    expect([asks("a"), asks("c")]).toEqual([false, true]);
+  });
+
   test("asks a primary that continues for a handover, and takes over after its release", () => {
     const continued = [...holding, entry(16_000, "heartbeat"), polled(16_010)];
     const { state } = play(continued);

@@ -80,7 +80,7 @@ export interface Election {
   observedEnd(atMs: number): void;
   /**
    * This member would claim if it may. Only then does it take the Lease, which blocks the others.
-   * It counts for half a lease, so call it after each poll.
+   * It counts for half a lease, so call it after each poll and each step of a claim.
    */
   wantToLead(nowMs: number): void;
   /** Undefined: this member may not claim yet. Asking changes nothing. */
@@ -92,6 +92,11 @@ export interface Election {
    * fraction of the lease.
    */
   pollDelayMs(nowMs: number): number;
+  /**
+   * A term that began now would have as long for its first renewal as for any other. `logSentMs`:
+   * when the last entry of its epoch was sent.
+   */
+  hasTimeToLead(logSentMs: number, nowMs: number): boolean;
   /** An entry of this primary is durable, or its grant has changed. */
   durable(): void;
   /**

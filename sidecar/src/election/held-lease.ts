@@ -79,9 +79,13 @@ export class HeldLease {
     return Math.max(this.#deadlines().renewLeaseMs, this.#notBeforeMs);
   }
 
+  get isClosed(): boolean {
+    return this.#scope.signal.aborted;
+  }
+
   /** Starts a renewal unless one is running. */
   renew(): void {
-    if (this.#renewal !== undefined || this.#scope.signal.aborted) return;
+    if (this.#renewal !== undefined || this.isClosed) return;
     this.#notBeforeMs = this.#client.clock.monotonicMs() + retryDelayMs(this.#client.leaseMs);
     this.#renewal = this.#renewOnce().finally(() => {
       this.#renewal = undefined;

@@ -9,7 +9,7 @@ import { idleHeartbeatLeases } from "./foreign-primary.ts";
 import type { HeldLease } from "./held-lease.ts";
 
 /** Only shows that its writer is alive. */
-const heartbeat: Draft = { kind: "heartbeat", operations: [], sequences: [], more: false };
+export const heartbeat: Draft = { kind: "heartbeat", operations: [], sequences: [], more: false };
 
 /** How often an overdue renewal is considered again: the master may have become healthy. */
 const pollOfLease = 1 / 30;

@@ -1,82 +1,13 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { overriding } from "../../sim/bugs/patching.ts";
-import { LeaseServer, SimulatedLeases } from "../../sim/environment/lease-server.ts";
-import { noFaults, type NetworkFaults, type Route } from "../../sim/environment/network.ts";
+import { noFaults, type NetworkFaults } from "../../sim/environment/network.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import { responseError } from "../kube/kube-errors.ts";
-import type { LeaseRecord, LeaseStore } from "../kube/lease-store.ts";
-import { LeaseElection } from "./lease-election.ts";
+import type { LeaseRecord } from "../kube/lease-store.ts";
+import { heartbeat } from "./leadership.ts";
 import { electionContract } from "./testing/election-contract.ts";
-import { SimulatedContender, SimulatedElections } from "./testing/contender.ts";
-import { silent } from "../base/testing/silent-logger.ts";
-
-class LeaseWorld extends SimulatedElections {
-  readonly server = new LeaseServer();
-  readonly routes = new Map<string, Route>();
-  readonly faults: NetworkFaults;
-  readonly dead = new Set<string>();
-  /** The API server answers these requests with an error. */
-  refusal: { readonly error: Error; readonly isReadable: boolean } | undefined;
-  /** How often the holder was checked. */
-  asked = 0;
-
-  constructor(faults: NetworkFaults = { ...noFaults, deadlineMs: 300 }) {
-    super();
-    this.faults = faults;
-  }
-
-  override contender(name: string): SimulatedContender {
-    const place = this.place(name);
-    const route: Route = { faults: this.faults, state: "open" };
-    this.routes.set(name, route);
-    const random = this.random.stream(name);
-    const real = new SimulatedLeases(this.server, {
-      ...place,
-      scheduler: this.scheduler,
-      random,
-      route,
-    });
-    const refuse = (): Promise<never> | undefined =>
-      this.refusal && Promise.reject(this.refusal.error);
-    const store: LeaseStore = {
-      locate: (signal) => real.locate(signal),
-      read: (signal) => (this.refusal?.isReadable ? undefined : refuse()) ?? real.read(signal),
-      create: (...given) => refuse() ?? real.create(...given),
-      update: (...given) => refuse() ?? real.update(...given),
-    };
-    const election = new LeaseElection(
-      {
-        member: name,
-        self: { uid: `uid-${name}`, nonce: name },
-        leaseMs: this.leaseMs,
-      },
-      {
-        clock: place.clock,
-        random,
-        logger: silent,
-        store,
-        holderCheck: {
-          ownMasterEnded: async () => true,
-          hasEnded: async ({ nonce }) => {
-            this.asked += 1;
-            return this.dead.has(nonce);
-          },
-        },
-      },
-    );
-    return this.keep(new SimulatedContender(this, name, place, election));
-  }
-
-  override cutOff(name: string, cut: boolean): void {
-    super.cutOff(name, cut);
-    this.cutOffApi(name, cut);
-  }
-
-  cutOffApi(name: string, cut: boolean): void {
-    const route = this.routes.get(name);
-    if (route !== undefined) route.state = cut ? "cut" : "open";
-  }
-}
+import type { SimulatedContender } from "./testing/contender.ts";
+import { LeaseWorld } from "./testing/lease-world.ts";
 
 electionContract("through a lease", () => new LeaseWorld());
 
@@ -401,6 +332,30 @@ describe("a primary without its Lease", () => {
     world.cutOffApi("a", true);
     await world.pass(world.leaseMs);
     expect(a.election.leaseRenewedWallMs).toBe(world.server.stored?.record.heldBy[0]?.wallMs);
+    world.close();
+  });
+
+  test("begins by the log if its Lease was taken during a slow claim, and takes it back", async () => {
+    const world = new LeaseWorld();
+    const a = world.contender("a");
+    const lead = a.election.lead.bind(a.election);
+    const slowClaim = Promise.withResolvers<void>();
+    a.election.lead = async (term, signal) => {
+      await slowClaim.promise;
+      await term.writer.append(heartbeat, signal);
+      return await lead(term, signal);
+    };
+    a.stand();
+    await world.until(() => a.wins === 1);
+    edited({ holder: "another_holder" })(world, true);
+    await world.pass(world.leaseMs / 2);
+    edited({ renewTime: "later" })(world, true);
+    await world.pass(world.leaseMs / 2);
+    slowClaim.resolve();
+    await world.pass(world.leaseMs / 4);
+    expect([a.ended, a.election.isWithoutLease]).toEqual([undefined, true]);
+    await world.pass(2 * world.leaseMs);
+    expect([a.ended, a.election.isWithoutLease]).toEqual([undefined, false]);
     world.close();
   });
 

@@ -18,7 +18,7 @@ import { LeaseCandidate, type HolderCheck } from "./lease-candidate.ts";
 import type { HeldLease } from "./held-lease.ts";
 import { LeaseClient } from "./lease-client.ts";
 import type { CandidateConfig } from "./candidate-step.ts";
-import { retryPeriodMs } from "./deadlines.ts";
+import { deadlinesOf, retryPeriodMs } from "./deadlines.ts";
 import { Leadership } from "./leadership.ts";
 
 export interface LeaseElectionDeps {
@@ -155,6 +155,12 @@ export class LeaseElection implements Election {
     return this.#candidate?.pollDelayMs(nowMs) ?? retryPeriodMs(this.#config.leaseMs);
   }
 
+  hasTimeToLead(logSentMs: number, nowMs: number): boolean {
+    const hold = this.#holdFor(logSentMs);
+    const proofs = { leaseSentMs: hold?.renewedMs, logSentMs };
+    return hold !== undefined && nowMs < deadlinesOf(this.#config.leaseMs, proofs).heartbeatMs;
+  }
+
   durable(): void {
     this.#leadership?.durable();
   }
@@ -164,11 +170,11 @@ export class LeaseElection implements Election {
   }
 
   async lead(term: LeadershipTerm, signal: AbortSignal): Promise<LeadershipEnd> {
-    const hold = this.#candidate?.transfer()?.hold;
+    const hold = this.#holdFor(term.writer.lastSentMs);
+    const won = this.#candidate?.transfer();
     this.#candidate = undefined;
-    // Between the claim and a later win, another member may have won the Lease and claimed too.
-    if (hold === undefined || hold.sinceMs > term.writer.lastSentMs) {
-      hold?.close();
+    if (hold === undefined) {
+      won?.hold.close();
       return { reason: "LeaseLost" };
     }
     hold.claimed();
@@ -187,6 +193,16 @@ export class LeaseElection implements Election {
       hold.close();
       await this.#releaseSettled();
     }
+  }
+
+  /**
+   * The Lease with which a term can begin. If it was lost during a slow claim, the term begins by
+   * the log alone.
+   */
+  #holdFor(logSentMs: number): HeldLease | undefined {
+    const hold = this.#candidate?.lastHold;
+    // Between the entry and a later win, another member may have won the Lease and claimed too.
+    return hold?.isClosed === false && hold.sinceMs <= logSentMs ? hold : undefined;
   }
 
   /** Waits until the Lease is given up, or for the attempt to fail. */

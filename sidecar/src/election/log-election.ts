@@ -10,6 +10,7 @@ import type {
   LeadershipTerm,
   StandbyStart,
 } from "./election.ts";
+import { deadlinesOf } from "./deadlines.ts";
 import { ForeignPrimary } from "./foreign-primary.ts";
 import { Leadership, type LeadershipConfig } from "./leadership.ts";
 import {
@@ -112,6 +113,11 @@ export class LogElection implements Election {
 
   pollDelayMs(nowMs: number): number {
     return pollDelay(this.#observation, this.#observationConfig(), nowMs);
+  }
+
+  hasTimeToLead(logSentMs: number, nowMs: number): boolean {
+    const proofs = { leaseSentMs: undefined, logSentMs };
+    return nowMs < deadlinesOf(this.#config.leaseMs, proofs).heartbeatMs;
   }
 
   durable(): void {

@@ -46,6 +46,7 @@ interface TermContext {
 }
 
 export interface TermOrigin {
+  readonly claim: Position;
   readonly timer: FailoverTimer;
   /** The previous primary. */
   readonly from: string | undefined;
@@ -91,14 +92,14 @@ export class Term implements Primary {
   constructor(context: TermContext, writer: LogWriter, origin: TermOrigin) {
     this.#context = context;
     this.#origin = origin;
-    this.claim = writer.position;
+    this.claim = origin.claim;
     const { config, deps, board } = context;
     this.writer = new EpochWriter(writer, (draft, appended) => this.#durable(draft, appended), {
       make: (append) => new PieceQueue(config.successor.pieces, { clock: deps.clock, append }),
       signal: this.signal,
     });
     const isServing = (): boolean => board.state.role === "Primary" && deps.master.running;
-    this.succession = makeSuccession(context, this.writer, isServing);
+    this.succession = makeSuccession(context, this, isServing);
     this.#renewUntilMs = this.#nowMs() + context.config.failover.openTimeoutMs;
     context.memory.term = this;
     void this.track(this.#lead());

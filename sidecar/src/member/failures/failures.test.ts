@@ -281,6 +281,7 @@ describe("a halt", () => {
       durable: () => {},
       pollDelayMs: () => 100,
       wantToLead: () => {},
+      hasTimeToLead: () => true,
       candidacy: () => undefined,
       lead: async () => ({ reason: "Stopped" }),
     };

@@ -9,18 +9,19 @@ import type { Candidacy } from "../../election/election.ts";
 import { isUnusable } from "../decisions.ts";
 import { FailoverTimer } from "../status/failover-record.ts";
 import { pollLog, afterPollError, afterStale, afterTrim, findEnd } from "../poll-log.ts";
-import { haltFor, haltReasonFor } from "../failures/halt-reasons.ts";
+import { haltFor } from "../failures/halt-reasons.ts";
 import { withGrace } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { lossBeforeClaim, quarantineLostTail } from "../successor/accept-loss.ts";
 import { needsRelease } from "../successor/standby-duties.ts";
 import { EpochWriter } from "../epoch-writer.ts";
+import { confirmClaim } from "./confirm-claim.ts";
 import { stopStandby } from "./standby.ts";
 import { Term } from "../term.ts";
 import type { LogTracker } from "../log-tracker.ts";
 
 type Claimed =
-  | { readonly writer: LogWriter; readonly isAfterLoss?: boolean }
+  | { readonly writer: LogWriter; readonly claim: Position; readonly isAfterLoss: boolean }
   | { readonly next: Next };
 
 /**
@@ -38,25 +39,21 @@ export async function runPromoting(
   const { epoch: epochBefore } = tracker;
   const claimed = await claimNextSlot(context, tracker, timer);
   if ("next" in claimed) return claimed.next;
-  const { writer } = claimed;
+  const { writer, claim } = claimed;
   const from = memory.lastPrimary?.member;
   notePrimary(context, context.config.member, writer.epoch);
   deps.logger.info(
-    { epoch: writer.epoch, slot: writer.position.slot, from },
+    { epoch: writer.epoch, slot: claim.slot, from },
     `Claimed epoch ${writer.epoch}`,
   );
-  const term = new Term(context, writer, { timer, from });
+  const term = new Term(context, writer, { claim, timer, from });
   term.fallback = memory.switchedOverBy;
   memory.switchedOverBy = undefined;
   board.enter("Promoting", `won epoch ${writer.epoch}`, { epoch: writer.epoch });
   try {
     // The standby has checked the earlier claims, and a usual failover has no time for a request.
     if (tracker.epoch !== epochBefore || claimed.isAfterLoss)
-      await quarantineLostTail(
-        context,
-        [...tracker.image.claims, writer.position.slot],
-        term.signal,
-      );
+      await quarantineLostTail(context, [...tracker.image.claims, claim.slot], term.signal);
     await term.open(tracker);
   } catch (error) {
     const reason = messageOf(error);
@@ -159,6 +156,7 @@ async function tryClaim(
     // them, and to one that had not. A claim behind or in the gap would make a second primary.
     if ((await findEnd(context, tracker, signal)) === "trimmed")
       return { next: afterTrim(tracker) };
+    deps.election.wantToLead(clock.monotonicMs());
     const { namespace } = deps.election;
     const leaseRenewedWallMs = (): number | undefined => deps.election.leaseRenewedWallMs;
     const options = { acceptedLoss, namespace, leaseRenewedWallMs, onError };
@@ -166,10 +164,12 @@ async function tryClaim(
     status.lastError = undefined;
     timer.claimTried();
     if (result.outcome === "lost") return undefined;
-    const confirmed = await confirm(context, tracker.end, result.writer, signal);
-    if ("next" in confirmed) return confirmed;
-    if (!stop.aborted) return { ...confirmed, isAfterLoss: acceptedLoss !== undefined };
-    await releaseClaim(context, tracker, result.writer, signal);
+    const { writer } = result;
+    const claim = writer.position;
+    const next = await confirmClaim(context, tracker.end, writer, signal);
+    if (next !== undefined) return { next };
+    if (!stop.aborted) return { writer, claim, isAfterLoss: acceptedLoss !== undefined };
+    await releaseClaim(context, tracker, writer, signal);
     return { next: await stopStandby(context, tracker) };
   });
 }
@@ -216,53 +216,5 @@ async function readToEnd(context: MemberContext, tracker: LogTracker): Promise<b
     const entries = await pollLog(context, tracker);
     if (entries.length === 0 || tracker.stale) return found;
     found = true;
-  }
-}
-
-/**
- * A process that slept longer than the garbage collector's grace may claim a slot that was written
- * and deleted long ago. Then the log continues after the claim, which is void. So check this before
- * the epoch is opened.
- */
-async function confirm(
-  context: MemberContext,
-  end: Position,
-  writer: LogWriter,
-  signal: AbortSignal,
-): Promise<Claimed> {
-  const { deps, config, status } = context;
-  const { logger, clock } = deps;
-  const { reader } = context.replication;
-  const backoff = new Backoff(config.retry, deps.random);
-  const lost = (reason: string, cause?: unknown): Claimed => {
-    logger.error(
-      { epoch: writer.epoch, slot: writer.position.slot },
-      `The claim of epoch ${writer.epoch} is void: ${reason}`,
-    );
-    return { next: { to: "Syncing", reason, cause } };
-  };
-  for (;;) {
-    signal.throwIfAborted();
-    try {
-      // The lease runs now, and the slots behind a hole were read before the claim.
-      const [next] = await Promise.all([
-        reader.next(writer.position, signal),
-        context.replication.findEnd(end, signal, false),
-      ]);
-      if (next !== undefined) return lost("another claim followed at once");
-      if ((await reader.findGap(writer.position.slot + 1, signal)) === undefined) return { writer };
-      return lost("the log continues after the claimed slot");
-    } catch (error) {
-      signal.throwIfAborted();
-      const reason = haltReasonFor(error);
-      if (reason === "LogGap" || reason === "CorruptHistory") return lost(messageOf(error), error);
-      // Objects of another cluster, or a cluster that is being deleted: retrying would never
-      // succeed.
-      if (reason !== undefined)
-        return { next: { to: "Halted", halt: haltFor(error, reason, clock.wallMs()) } };
-      status.lastError = messageWithHint(error);
-      logger.warn({ err: error }, `Can't confirm the claim, retrying: ${messageOf(error)}`);
-      await pause(clock, backoff.nextMs(), signal);
-    }
   }
 }

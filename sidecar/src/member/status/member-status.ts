@@ -117,7 +117,7 @@ function outsideError({ board, deps: { master } }: Shown): string | undefined {
 
 /** Why the newest entry is not durable yet. */
 function writeError({ memory, status }: Shown): string | undefined {
-  const writer = memory.term?.writer ?? status.standIn;
+  const writer = memory.term?.writer ?? status.writer;
   if (writer?.lastError === undefined) return undefined;
   return `Slot ${writer.position.slot + 1} is not durable yet: ${messageWithHint(writer.lastError)}`;
 }

@@ -13,8 +13,11 @@ export class StatusRecord {
   polledMs: number | undefined;
   /** Set on a standby. */
   successor: (() => SuccessorStatus) | undefined;
-  /** While this standby releases the epoch of another run. */
-  standIn: Pick<LogWriter, "position" | "lastError"> | undefined;
+  /**
+   * While this member appends without a term: after a late claim, or to release another run's
+   * epoch.
+   */
+  writer: Pick<LogWriter, "position" | "lastError"> | undefined;
   failovers: readonly FailoverRecord[] = [];
   masterExit: MasterExit | undefined;
   /** Of the master in place. */

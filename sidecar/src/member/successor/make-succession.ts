@@ -1,3 +1,4 @@
+import type { Position } from "../../formats/entry.ts";
 import { Succession, type SuccessionDeps } from "../../successor/succession.ts";
 import { problem, type SuccessorStatus } from "../../successor/successor-status.ts";
 import type { EpochWriter } from "../epoch-writer.ts";
@@ -9,17 +10,16 @@ interface Context {
   readonly deps: MemberDeps;
 }
 
-/** Undefined: this primary names no successor. Call it right after the claim. */
+/** Undefined: this primary names no successor. */
 export function makeSuccession(
   { config, deps, replication }: Context & { readonly replication: Replication },
-  writer: EpochWriter,
+  { writer, claim }: { readonly writer: EpochWriter; readonly claim: Position },
   mayName: SuccessionDeps["mayName"],
 ): Succession | undefined {
   const { peers: network, election } = deps;
   const { pieces } = writer;
   if (network === undefined || pieces === undefined || config.successor.detectionMs === 0)
     return undefined;
-  const { slot } = writer.position;
   return new Succession(config.successor, {
     ...deps,
     cluster: replication.reader.cluster.uid,
@@ -28,7 +28,7 @@ export function makeSuccession(
     pieces,
     mayName,
     isOfMember: (connection, signal) =>
-      replication.standbyAnswers.takeProof(slot, connection, signal),
+      replication.standbyAnswers.takeProof(claim.slot, connection, signal),
     onGrant: () => election.durable(),
   });
 }

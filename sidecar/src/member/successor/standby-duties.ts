@@ -278,7 +278,7 @@ export class StandbyDuties {
     try {
       if (await this.#checkTrimmed()) return undefined;
       const writer = await replication.standIn(last, end, stop);
-      status.standIn = writer;
+      status.writer = writer;
       if (rest !== undefined) await writer.append(rest, stop);
       const { position } = await writer.append(release, stop);
       const isLoss = acceptedLoss !== undefined;
@@ -291,7 +291,7 @@ export class StandbyDuties {
       if (!isKind(error, "fenced")) throw error;
       return undefined;
     } finally {
-      status.standIn = undefined;
+      status.writer = undefined;
     }
   }
 

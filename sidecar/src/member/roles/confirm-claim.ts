@@ -1,0 +1,104 @@
+import { Backoff } from "../../base/concurrency/backoff.ts";
+import { pause } from "../../base/concurrency/scope.ts";
+import { messageOf, messageWithHint } from "../../base/errors.ts";
+import { heartbeat } from "../../election/leadership.ts";
+import type { Position } from "../../formats/entry.ts";
+import type { LogReader, LogWriter } from "../../log/log-types.ts";
+import { haltFor, haltReasonFor } from "../failures/halt-reasons.ts";
+import type { MemberContext, Next } from "../member-context.ts";
+
+/** A member whose puts are always too slow to keep a lease must leave the log to the others. */
+const heartbeatsMax = 3;
+
+/**
+ * Makes sure that a term can begin with the claim that `writer` has put after `end`. Undefined: it
+ * can. Retries until `signal` aborts, and then throws its reason.
+ *
+ * A process that slept longer than the garbage collector's grace may claim a slot that was written
+ * and deleted long ago. Then the log continues after the claim, which is void.
+ */
+export async function confirmClaim(
+  context: MemberContext,
+  end: Position,
+  writer: LogWriter,
+  signal: AbortSignal,
+): Promise<Next | undefined> {
+  const { deps, config, status, replication } = context;
+  const { logger, clock, election } = deps;
+  const backoff = new Backoff(config.retry, deps.random);
+  const { slot } = writer.position;
+  const lost = (reason: string, cause?: unknown): Next => {
+    logger.error(
+      { epoch: writer.epoch, slot },
+      `The claim of epoch ${writer.epoch} is void: ${reason}`,
+    );
+    return { to: "Syncing", reason, cause };
+  };
+  election.wantToLead(clock.monotonicMs());
+  for (;;) {
+    signal.throwIfAborted();
+    try {
+      // In parallel: a standby needs a lease and one listing to claim, and must not be faster. The
+      // slots behind a hole were read before the claim.
+      const [reason] = await Promise.all([
+        whyVoid(replication.reader, writer.position, signal),
+        replication.findEnd(end, signal, false),
+      ]);
+      if (reason !== undefined) return lost(reason);
+      status.lastError = undefined;
+      await renewIfLate(context, writer, signal);
+      return undefined;
+    } catch (error) {
+      signal.throwIfAborted();
+      const reason = haltReasonFor(error);
+      if (reason === "LogGap" || reason === "CorruptHistory") return lost(messageOf(error), error);
+      // Objects of another cluster, or a cluster that is being deleted: retrying would never
+      // succeed.
+      if (reason !== undefined)
+        return { to: "Halted", halt: haltFor(error, reason, clock.wallMs()) };
+      if (writer.fenced !== undefined) return lost("another claim followed at once", error);
+      status.lastError = messageWithHint(error);
+      logger.warn({ err: error }, `Can't confirm the claim, retrying: ${messageOf(error)}`);
+      await pause(clock, backoff.nextMs(), signal);
+    }
+  }
+}
+
+async function whyVoid(
+  reader: LogReader,
+  last: Position,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  if ((await reader.next(last, signal)) !== undefined) return "another claim followed at once";
+  const gap = await reader.findGap(last.slot + 1, signal);
+  return gap === undefined ? undefined : "the log continues after the claimed slot";
+}
+
+/**
+ * On a slow store the claim and its checks use up the lease (docs/decisions/0053). No master runs
+ * yet, so a gap does no harm: another member could only have taken the next slot with a claim, and
+ * claims are never deleted.
+ */
+async function renewIfLate(
+  { deps: { election, clock, logger }, status, stop }: MemberContext,
+  writer: LogWriter,
+  signal: AbortSignal,
+): Promise<void> {
+  // After a stop, the time that is left belongs to the release.
+  for (let sent = 0; sent < heartbeatsMax && !stop.aborted; sent++) {
+    const nowMs = clock.monotonicMs();
+    election.wantToLead(nowMs);
+    if (election.hasTimeToLead(writer.lastSentMs, nowMs)) return;
+    const ageMs = Math.round(nowMs - writer.lastSentMs);
+    logger.warn(
+      { epoch: writer.epoch, ageMs },
+      `The last entry of epoch ${writer.epoch} was sent ${ageMs} ms ago, renewing before the master starts`,
+    );
+    status.writer = writer;
+    try {
+      await writer.append(heartbeat, signal);
+    } finally {
+      status.writer = undefined;
+    }
+  }
+}
