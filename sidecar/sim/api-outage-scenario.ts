@@ -189,6 +189,6 @@ async function editLease(outage: Outage): Promise<void> {
     throw new Violation("RenewedLeaseStays", `it was taken too soon: ${cluster.describe()}`);
 }
 
-function switchOver({ member }: Machine): void {
+export function switchOver({ member }: Machine): void {
   member?.switchover({}, new AbortController().signal).catch(() => undefined);
 }

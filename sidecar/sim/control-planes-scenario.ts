@@ -1,4 +1,5 @@
 import type { LeaseRecord } from "../src/kube/lease-store.ts";
+import { switchOver } from "./api-outage-scenario.ts";
 import type { Cluster } from "./cluster/cluster.ts";
 import type { Machine } from "./cluster/machine.ts";
 import { volumeCopies } from "./cluster/machine-parts.ts";
@@ -29,8 +30,7 @@ const moments = {
   Idle: ({ cluster }) => (cluster.quiet = true),
   Busy: () => undefined,
   Failover: ({ cluster, primary }) => end(cluster, primary, "Killed"),
-  Switchover: ({ primary }) =>
-    void primary.member?.switchover({}, new AbortController().signal).catch(() => undefined),
+  Switchover: ({ primary }) => switchOver(primary),
   Stopped: ({ cluster, blue }) => blue.forEach((each) => end(cluster, each, "Stopped")),
   Killed: ({ cluster, blue }) => blue.forEach((each) => end(cluster, each, "Killed")),
   WithoutApi: ({ blue }) => blue.forEach(({ apiRoute }) => (apiRoute.state = "refused")),
@@ -214,7 +214,7 @@ async function calm(context: ScenarioContext, cluster: Cluster): Promise<void> {
   await context.until("blue leads", recoveryMs, () => cluster.primaries.length === 1);
 }
 
-function end(cluster: Cluster, machine: Machine, how: "Stopped" | "Killed"): void {
+export function end(cluster: Cluster, machine: Machine, how: "Stopped" | "Killed"): void {
   cluster.retired.add(machine);
   if (how === "Stopped") machine.stopGracefully();
   else machine.crash();

@@ -1,5 +1,7 @@
+import { switchOver } from "./api-outage-scenario.ts";
 import type { Cluster } from "./cluster/cluster.ts";
 import type { Machine } from "./cluster/machine.ts";
+import { end } from "./control-planes-scenario.ts";
 import { noFaults } from "./environment/network.ts";
 import type { SeededRandom } from "./environment/seeded-random.ts";
 import type { Profile } from "./profile.ts";
@@ -9,13 +11,9 @@ import { isNamed } from "./successor/successor-scenario.ts";
 /** How a term ends, so that another must begin. */
 const moments = {
   SidecarKilled: (primary) => primary.crash(),
-  MachineLost: (primary, cluster) => {
-    cluster.retired.add(primary);
-    primary.crash();
-  },
+  MachineLost: (primary, cluster) => end(cluster, primary, "Killed"),
   Stop: (primary) => primary.stopGracefully(),
-  Switchover: ({ member }) =>
-    void member?.switchover({}, new AbortController().signal).catch(() => undefined),
+  Switchover: switchOver,
 } satisfies Record<string, (primary: Machine, cluster: Cluster) => unknown>;
 
 /**
