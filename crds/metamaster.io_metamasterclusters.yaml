@@ -769,7 +769,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: startTimeout is how long the canary's master may take until it serves. If unset, it is 5 s plus twice the time that the current master took.
+                      description: startTimeout is how long the canary's master may take until it serves. If unset, it is 4 s plus twice the time that the current master took. Waits for a processor extend it, to at most four times as long.
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 24h

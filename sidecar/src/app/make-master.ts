@@ -15,6 +15,8 @@ import type { Master } from "../master/master.ts";
 import { ContainerMaster } from "../pod/container-master.ts";
 import { NOT_IN_POD_HINT, notInPodReason } from "../pod/pod-check.ts";
 import { LinuxProcessTable } from "../pod/process-table.ts";
+import { ProcessorWaits } from "../master/processor-waits.ts";
+import { masterProcesses } from "../pod/container-kill.ts";
 import { DatabaseLockout } from "../pod/database-lockout.ts";
 import { Gate } from "../pod/gate.ts";
 import { ProcessHold } from "../pod/process-hold.ts";
@@ -49,6 +51,8 @@ export interface MasterMaker {
     readonly isDatabaseOpen: () => boolean;
     /** Those that a process has open, relative to the data directory. Throws if the disk fails. */
     readonly openDatabases: () => readonly string[];
+    /** For the master's processes, see `ProcessorWaits.sampleMs`. Throws if the disk fails. */
+    readonly waitedMs: () => number;
     /** See `ContainerMaster.guard`. */
     readonly guard: (signal: AbortSignal) => Promise<void>;
   };
@@ -142,6 +146,7 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
   const gate = new Gate();
   const lockout = new DatabaseLockout(config.dataDirectory, config.exclude);
   const table = new LinuxProcessTable();
+  const waits = new ProcessorWaits();
   const hold =
     config.gate === "HoldProcess"
       ? new ProcessHold(gate, table, `${syncDirectory}/released`)
@@ -170,6 +175,8 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
       watchdogReady: () => watchdog.handshake(),
       isDatabaseOpen: () => isAnyOpen(lockout),
       openDatabases: () => lockout.open(),
+      waitedMs: () =>
+        waits.sampleMs(masterProcesses(hold?.released ?? [], lockout, table).map(({ pid }) => pid)),
       guard: (signal) => master.guard(signal),
     },
   };

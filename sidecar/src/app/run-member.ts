@@ -327,8 +327,8 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
   }
   const { member } = served;
   if (pod !== undefined && container !== undefined) {
-    const { gate, isDatabaseOpen, openDatabases } = container;
-    const checked = { served, gate, openDatabases, ...pod };
+    const { gate, isDatabaseOpen, openDatabases, waitedMs } = container;
+    const checked = { served, gate, openDatabases, waitedMs, ...pod };
     const servingCheck = makeServingCheck(run.config, { ...system, logger, ...checked });
     served.servingCheck = servingCheck;
     inBackground((signal) => servingCheck.run(signal));

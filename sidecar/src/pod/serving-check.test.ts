@@ -30,6 +30,8 @@ interface Pod {
   unaccepted?: () => [string, number][];
   probeFailure: string | undefined;
   ready: boolean;
+  /** The share of the time in which the master waits for a processor. */
+  waitRatio?: number;
   /** What a request finds, if the watch is dead. */
   fresh?: Partial<Pod> | "NoAnswer";
   terminated: object | undefined;
@@ -87,6 +89,7 @@ async function start(): Promise<
     },
     openDatabases: () => pod.databases,
     sockets: () => ({ ports: pod.ports, unaccepted: new Map(pod.unaccepted?.()) }),
+    waitedMs: () => next.clock.monotonicMs() * (pod.waitRatio ?? 0),
     probeFailure: async () => pod.probeFailure,
     clock: next.clock,
     logger: silent,
@@ -137,6 +140,38 @@ test.each([{ ready: true }, "NoAnswer"] as const)(
     await world.settle(old.member.switchover({ to: "next" }, never));
     await world.pass(60_000);
     expect([next.role, next.master.epochs]).toEqual(["Primary", [2]]);
+  },
+);
+
+// The limit is 5 s.
+test.each(
+  [0, 60_000].flatMap((afterMs) =>
+    (
+      [
+        [0, 7000, "spare"],
+        [0.5, 8000, "next"],
+        [0.5, 12_000, "spare"],
+        [1, 18_000, "next"],
+        [1, 22_000, "spare"],
+      ] as const
+    ).map((cell) => [afterMs, ...cell] as const),
+  ),
+)(
+  "if a canary waits for a processor %d ms after its start, for %d of %d ms without serving, %s is primary",
+  async (afterMs, waitRatio, forMs, primary) => {
+    const members = await start();
+    const { old, next, pod } = members;
+    const busy = { probeFailure: "its readiness probe fails: no answer" };
+    pod.waitRatio = waitRatio;
+    if (afterMs === 0) Object.assign(pod, busy);
+    old.member.switchover({ to: "next" }, never).catch(() => undefined);
+    await world.until(() => next.master.running);
+    await world.pass(afterMs);
+    Object.assign(pod, busy);
+    await world.pass(forMs);
+    pod.probeFailure = undefined;
+    await world.pass(30_000);
+    expect(members[primary].role).toBe("Primary");
   },
 );
 

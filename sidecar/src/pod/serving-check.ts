@@ -22,6 +22,11 @@ const PROBE_MS_MAX = 2000;
 /** A master hangs if the same connection waits to be accepted in two samples this far apart. */
 const SAMPLE_MS = 3000;
 const HELD_SECONDS = 2;
+/**
+ * Waits for a processor stretch a canary's time by at most this factor. The template may be their
+ * cause, with too low a limit or with threads that spin.
+ */
+const STRETCH_MAX = 4;
 /** The operator passes the names on in an annotation. */
 const DATABASE_CHARS_MAX = 4000;
 
@@ -30,7 +35,7 @@ const NOT_READY = "the kubelet reports that its container is not ready";
 const canarySchema = z.object({
   /** The member that takes over if the canary fails. */
   fallback: z.string(),
-  /** The canary fails when the master has not served for this long. */
+  /** The canary fails when the master has not served for this long, without waits for a processor. */
   timeoutSeconds: z.number(),
   /** The master must listen on all of these. */
   ports: z.array(z.number()),
@@ -60,10 +65,18 @@ export interface ServingCheckDeps {
   readonly gate: Pick<Gate, "isOpen">;
   readonly openDatabases: () => readonly string[];
   readonly sockets: () => Sockets | undefined;
+  /** For the master's processes, see `ProcessorWaits.sampleMs`. */
+  readonly waitedMs: () => number;
   /** See `MasterProbes.failure`. */
   readonly probeFailure: (host: string, signal: AbortSignal) => Promise<string | undefined>;
   readonly clock: Clock;
   readonly logger: Logger;
+}
+
+interface Failing {
+  readonly sinceMs: number;
+  /** The value of `waitedMs` at the first check that failed on a canary. */
+  waitedBeforeMs?: number;
 }
 
 /** One run of the master as primary. Times are monotonic, unless their name says otherwise. */
@@ -72,7 +85,7 @@ interface Run {
   readonly sinceMs: number;
   readonly sinceWallMs: number;
   /** Undefined: the last check succeeded. */
-  failingSinceMs: number | undefined;
+  failing: Failing | undefined;
   startMs: number | undefined;
   problem: string | undefined;
   sample: { readonly unaccepted: Sockets["unaccepted"]; readonly atMs: number } | undefined;
@@ -119,7 +132,7 @@ export class ServingCheck {
     const run = this.#run;
     if (run === undefined) return CHECK_MS;
     const isSlow = this.#deps.clock.monotonicMs() - run.sinceMs > SLOW_AFTER_MS;
-    const isServing = run.failingSinceMs === undefined && this.#canary === undefined;
+    const isServing = run.failing === undefined && this.#canary === undefined;
     return isSlow || isServing ? SLOW_CHECK_MS : CHECK_MS;
   }
 
@@ -148,7 +161,7 @@ export class ServingCheck {
     if (master === undefined) return;
     if (isSettled) {
       run.problem = undefined;
-      run.failingSinceMs = undefined;
+      run.failing = undefined;
       return;
     }
     // The sidecar itself notices only the end of a master that has opened a database.
@@ -167,22 +180,28 @@ export class ServingCheck {
       return;
     }
     const beforeMs = clock.monotonicMs();
+    const waitedMs = canary === undefined ? 0 : this.#deps.waitedMs();
     run.problem = wrong ?? (await this.#problem(master, run, canary, signal));
     const nowMs = clock.monotonicMs();
     if (run.problem === undefined) {
       run.startMs ??= Math.round(nowMs - run.sinceMs);
-      run.failingSinceMs = undefined;
+      run.failing = undefined;
       return;
     }
-    run.failingSinceMs ??= beforeMs;
-    const isLate =
-      canary !== undefined && nowMs - run.failingSinceMs >= canary.timeoutSeconds * 1000;
-    if (!isLate) return;
+    const failing = (run.failing ??= { sinceMs: beforeMs });
+    if (canary === undefined) return;
+    failing.waitedBeforeMs ??= waitedMs;
+    const [failingMs, limitMs] = [nowMs - failing.sinceMs, canary.timeoutSeconds * 1000];
+    if (failingMs < limitMs) return;
+    // No template is to blame for a busy node.
+    const ownMs = failingMs - (this.#deps.waitedMs() - failing.waitedBeforeMs);
+    if (ownMs < limitMs && failingMs < STRETCH_MAX * limitMs) return;
     // The watch may be dead. Without the API server this throws, and no member could take over.
     const fresh = await this.#deps.pod.get(signal);
-    if (run.problem === NOT_READY && fresh?.master?.isReady === true) run.failingSinceMs = nowMs;
+    if (run.problem === NOT_READY && fresh?.master?.isReady === true)
+      run.failing = { sinceMs: nowMs };
     else if (this.#currentRun() === run)
-      member.failCanary(`it did not serve for ${canary.timeoutSeconds} s: ${run.problem}`);
+      member.failCanary(`it did not serve for ${Math.floor(failingMs / 1000)} s: ${run.problem}`);
   }
 
   /** With a mistyped path, a master creates an empty database next to the right one, and serves. */
@@ -206,7 +225,7 @@ export class ServingCheck {
         epoch,
         sinceMs,
         sinceWallMs: Math.floor((clock.wallMs() - CHECK_MS) / 1000) * 1000,
-        failingSinceMs: sinceMs,
+        failing: { sinceMs },
         startMs: undefined,
         problem: "it is starting",
         sample: undefined,
