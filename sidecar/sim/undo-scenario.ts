@@ -89,7 +89,8 @@ class UndoRun {
     const slot = takesBack ? last.replaced : random.between(first, lastSlot);
     const fault = random.pick(faults);
     const down = cluster.machines.find((each) => !cluster.primaries.includes(each));
-    if (down !== undefined && random.chance(0.3)) {
+    // A lone member between two terms is no standby, and the undo needs it.
+    if (down !== undefined && random.chance(0.3) && cluster.machines.length > 1) {
       cluster.retired.add(down);
       down.crash();
     }
