@@ -4,6 +4,7 @@ import { putDefaults, type PutConfig } from "../../src/log/slot-put.ts";
 import { defaultMemberConfig, type MemberConfig } from "../../src/member/member-config.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import type { CloneSource } from "../../src/replica/restore/clone.ts";
+import { fetchDefaults } from "../../src/replica/disk/table-fetch.ts";
 import type { Profile } from "../profile.ts";
 import { topologyOf } from "../successor/successor-profile.ts";
 
@@ -37,7 +38,11 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
       baseAfterBytes: ship.baseAfterBytes,
     },
     put: putConfigOf(profile),
-    fetch: { rangeBytes: 4096, parallelRanges: 4, parallelFiles: 2 },
+    // That store stays slow. With 16 KiB in each round trip, a standby may never catch up.
+    fetch:
+      profile.scenario === "SlowClaim"
+        ? fetchDefaults
+        : { rangeBytes: 4096, parallelRanges: 4, parallelFiles: 2 },
     collector: {
       retention: { snapshots, windowMs, gracePeriodMs: graceMs },
       intervalMs,
