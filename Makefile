@@ -20,7 +20,7 @@ demo: build ## three members on this machine: a killed primary, a switchover, a 
 	@node dist/examples/demo/main.js
 
 dev: install ## the command line from the sources, restarted when a file is saved (ARGS="status")
-	@node --experimental-import-text --watch --watch-preserve-output sidecar/src/cli/main.ts $(ARGS)
+	@node --experimental-import-text --watch --watch-preserve-output sidecar/src/tools/cli/main.ts $(ARGS)
 
 cluster: build ## the quick start on a Kubernetes cluster of its own, until Ctrl-C (root, Go; NODES=3)
 	@node dist/e2e/servers/main.js
@@ -86,7 +86,7 @@ format: install ## format code, comments and Markdown
 	@oxfmt
 
 docs: build ## generate docs/reference and the CustomResourceDefinition from the sources
-	@node dist/sidecar/src/docs/main.js
+	@node dist/sidecar/src/tools/docs/main.js
 	@node dist/crds/src/main.js
 	@node dist/operator/src/docs.js
 

@@ -49,10 +49,10 @@ if (import.meta.main) {
   const { metafile } = bundle({
     absWorkingDir: project,
     entryPoints: {
-      main: "sidecar/src/cli/main.ts",
-      "rehearsal-main": "sidecar/src/trial/rehearsal-main.ts",
-      "remote-main": "sidecar/src/http/remote-main.ts",
-      "watchdog-main": "sidecar/src/pod/watchdog-main.ts",
+      main: "sidecar/src/tools/cli/main.ts",
+      "rehearsal-main": "sidecar/src/tools/trial/rehearsal-main.ts",
+      "remote-main": "sidecar/src/runtime/http/remote-main.ts",
+      "watchdog-main": "sidecar/src/runtime/pod/watchdog-main.ts",
     },
     outdir: SIDECAR,
     // What is imported later stays in files of its own.

@@ -1,11 +1,14 @@
 /**
- * Checks the layers of layers.js, the size of folders, and that file names are unique in their
- * package. `make lint` runs it in the project's root. oxlint finds import cycles.
+ * Checks the layers and public files of layers.js, the size of folders, and that file names are
+ * unique in their package. `make lint` runs it in the project's root. oxlint finds import cycles.
  */
 import { existsSync, globSync, readFileSync } from "node:fs";
 import { basename, dirname, join, relative } from "node:path";
-import { layers } from "./layers.js";
+import { layers, publicFiles } from "./layers.js";
 
+const MODULES = "sidecar/src";
+/** It builds the parts of all modules, so it may import their private files. */
+const WIRING = "sidecar/src/runtime/app";
 const FILES_MAX = 25;
 /** A package can have several programs, and each starts in a main.ts. */
 const SHARED_NAMES = new Set(["index.ts", "main.ts"]);
@@ -34,11 +37,32 @@ function importError(file, target) {
   return `${join(folder, row)} may import ${names} of its neighbors. Move the code to a lower layer, or pass it in (scripts/layers.js).`;
 }
 
+/** The entries of `publicFiles` that no import has used yet. */
+const unused = new Set(
+  Object.entries(publicFiles).flatMap(([module, names]) =>
+    names.map((name) => `${module}/${name}`),
+  ),
+);
+
+/** Why `target` is closed to `file`, or undefined. @param {string} file @param {string} target */
+function privateError(file, target) {
+  const module = Object.keys(publicFiles).find((each) => isIn(target, join(MODULES, each)));
+  if (module === undefined || isIn(file, join(MODULES, module))) return undefined;
+  if (isTestCode(file) || isIn(file, WIRING)) return undefined;
+  const path = relative(join(MODULES, module), target).replace(/\.ts$/, "");
+  const name = publicFiles[module].find((each) => isIn(path, each));
+  if (name === undefined)
+    return `It is private to ${module}/. Use a public file, or add it to \`publicFiles\` in scripts/layers.js.`;
+  unused.delete(`${module}/${name}`);
+  return undefined;
+}
+
 /** @param {string} file */
 function importErrors(file) {
   const text = readFileSync(file, "utf8");
   return [...text.matchAll(IMPORT)].flatMap(({ 1: path, index }) => {
-    const error = importError(file, join(dirname(file), path));
+    const target = join(dirname(file), path);
+    const error = importError(file, target) ?? privateError(file, target);
     if (error === undefined) return [];
     return [`${file}:${text.slice(0, index).split("\n").length}: imports ${path}. ${error}`];
   });
@@ -78,6 +102,9 @@ const programs = sourcesOf("crds,sidecar,operator,kubectl");
 const errors = [
   ...unusedRows(),
   ...programs.flatMap(importErrors),
+  ...[...unused].map(
+    (name) => `scripts/layers.js: no other module imports ${name}. Remove it from \`publicFiles\`.`,
+  ),
   ...largeFolders(programs),
   ...repeatedNames([...programs, ...sourcesOf("e2e,bench")]),
 ];

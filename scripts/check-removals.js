@@ -17,7 +17,7 @@ const CALLS = [
   /\b(rm|rmdir|unlink|rename|f?truncate|cp|copyFile|writeFile)(Sync|at)?\(/,
   /\b(removeTree|removeOwn|removeNamed|writeFileAtomic|createWriteStream|displace)\(/,
   /\b(staging\.replace|client\.remove|deleteObject|deleteLabeled|putFile)\(/,
-  /\b(bucket|target|inner|steady)\.put\(/,
+  /\b(bucket|target|inner|retrying)\.put\(/,
   // That of a Map or Set has one argument, and is not awaited.
   /\.delete\([^()]*,|(await [\w.#]+|\b(bucket|writer|pod))\.delete\(/,
   /method: "DELETE"|type: "DeletePod",|\bO_TRUNC\b|\bopen(Sync)?\([^()]*"w\+?"|\brm -/,

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, jest, test } from "@jest/globals";
 import type { Bucket } from "../../sidecar/src/bucket/bucket.ts";
 import { bucketContract } from "../../sidecar/src/bucket/testing/bucket-contract.ts";
-import { logKey } from "../../sidecar/src/formats/entry.ts";
+import { logKey } from "../../sidecar/src/log/format/entry.ts";
 import { describeStore } from "../servers/describe-store.ts";
 import { DirectoryProxy } from "../servers/directory-proxy.ts";
 import { StoreServer } from "../servers/server.ts";

@@ -1,7 +1,7 @@
 import { mkdirSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
-import type { SuccessorStatus } from "../../sidecar/src/successor/successor-status.ts";
+import type { SuccessorStatus } from "../../sidecar/src/member/successor/successor-status.ts";
 import { until } from "../tools/wait.ts";
 import { listKeys, put } from "./key-value.ts";
 import type { MemberProcess } from "./member-process.ts";

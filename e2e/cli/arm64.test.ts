@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "@jest/globals";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
-import { syncListener } from "../../sidecar/src/durability/sync-listener.ts";
+import { syncListener } from "../../sidecar/src/runtime/durability/sync-listener.ts";
 import {
   ARM64_COMPILER,
   ARM64_EMULATOR,

@@ -5,7 +5,10 @@ import { connect, type Socket } from "node:net";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "@jest/globals";
-import { deadlineRecord, watchdogScript } from "../../sidecar/src/master/child-watchdog-script.ts";
+import {
+  deadlineRecord,
+  watchdogScript,
+} from "../../sidecar/src/runtime/master/child-watchdog-script.ts";
 import { podTest } from "../tools/pod-test.ts";
 import { isRunning, untilExited } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";

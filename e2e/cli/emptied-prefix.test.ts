@@ -30,7 +30,7 @@ test("a standby that sleeps while its prefix is emptied halts, and stores nothin
   expect(new BucketFolder(folder).keys("")).toEqual([]);
 });
 
-// sidecar/src/cli/another-history.test.ts has all readers and all other histories.
+// sidecar/src/tools/cli/another-history.test.ts has all readers and all other histories.
 test("a reader of changes ends when its cluster is recovered from a backup in the same prefix", async () => {
   const [folder, backups] = [join(cluster.root, "bucket"), join(cluster.root, "backups")];
   mkdirSync(backups);

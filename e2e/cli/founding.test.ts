@@ -1,10 +1,10 @@
 import { readdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
-import { foundCluster } from "../../sidecar/src/app/founding.ts";
-import { openSystem } from "../../sidecar/src/app/system.ts";
+import { foundCluster } from "../../sidecar/src/runtime/app/founding.ts";
+import { openSystem } from "../../sidecar/src/runtime/app/system.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
-import { loadConfig } from "../../sidecar/src/config/load-config.ts";
+import { loadConfig } from "../../sidecar/src/runtime/config/load-config.ts";
 import { until } from "../tools/wait.ts";
 import { put } from "./key-value.ts";
 import type { MemberProcess } from "./member-process.ts";

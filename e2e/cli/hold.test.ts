@@ -4,7 +4,7 @@ import { copyFileSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { LibraryServer, type Answer } from "../../sidecar/src/durability/library-server.ts";
+import { LibraryServer, type Answer } from "../../sidecar/src/runtime/durability/library-server.ts";
 import { until } from "../tools/wait.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 

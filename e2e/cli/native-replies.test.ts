@@ -7,8 +7,11 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
-import { checkReplyProgram, NativeReplies } from "../../sidecar/src/durability/native-replies.ts";
-import type { Standstill } from "../../sidecar/src/member/standstill.ts";
+import {
+  checkReplyProgram,
+  NativeReplies,
+} from "../../sidecar/src/runtime/durability/native-replies.ts";
+import type { CachedBarrier } from "../../sidecar/src/member/cached-barrier.ts";
 import { proxyTests } from "./proxy-tests.ts";
 
 const PROGRAM = resolve("dist/sidecar/app/hold-replies");
@@ -49,7 +52,7 @@ function programPid(): number {
 describe("the program compares the master's files", () => {
   /** The questions that the program asks, and what it is told about the master's files. */
   let questions: number;
-  let standstill: Standstill;
+  let cachedBarrier: CachedBarrier;
   let directory: string;
   let wal: string;
   let master: Server;
@@ -66,7 +69,7 @@ describe("the program compares the master's files", () => {
     directory = mkdtempSync(join(tmpdir(), "mm-replies-"));
     wal = join(directory, "000004.log");
     writeFileSync(wal, "old rows");
-    standstill = {
+    cachedBarrier = {
       files: [
         { path: directory, onlyGrows: false },
         { path: wal, onlyGrows: false },
@@ -89,7 +92,7 @@ describe("the program compares the master's files", () => {
       onRefused: () => undefined,
       durable: async () => {
         questions++;
-        return standstill;
+        return cachedBarrier;
       },
     });
     const port = Promise.withResolvers<number>();
@@ -144,8 +147,8 @@ describe("the program compares the master's files", () => {
   });
 
   test("a write's own barrier covers the reads after it, if its file only grows", async () => {
-    const files = standstill.files.map(({ path }) => ({ path, onlyGrows: path === wal }));
-    standstill = { ...standstill, files };
+    const files = cachedBarrier.files.map(({ path }) => ({ path, onlyGrows: path === wal }));
+    cachedBarrier = { ...cachedBarrier, files };
     // The list is new.
     appendFileSync(wal, "new row");
     await ask();
@@ -158,7 +161,7 @@ describe("the program compares the master's files", () => {
   });
 
   test("a reply needs a barrier once this member may have lost its leadership", async () => {
-    standstill = { ...standstill, leadershipMs: 50 };
+    cachedBarrier = { ...cachedBarrier, leadershipMs: 50 };
     appendFileSync(wal, "new row");
     await sleep(TICK_MS);
     await ask();
@@ -170,7 +173,7 @@ describe("the program compares the master's files", () => {
   });
 
   test("no file is watched if it isn't certain that it shows all changes", async () => {
-    standstill = { files: [], leadershipMs: 60_000 };
+    cachedBarrier = { files: [], leadershipMs: 60_000 };
     appendFileSync(wal, "new row");
     await ask();
     await sleep(TICK_MS);

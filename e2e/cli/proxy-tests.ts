@@ -9,8 +9,8 @@ import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { selfSigned } from "../../sidecar/src/base/self-signed.ts";
 import { RoleBoard } from "../../sidecar/src/member/role-board.ts";
-import type { Standstill } from "../../sidecar/src/member/standstill.ts";
-import { ReplyProxy } from "../../sidecar/src/durability/reply-proxy.ts";
+import type { CachedBarrier } from "../../sidecar/src/member/cached-barrier.ts";
+import { ReplyProxy } from "../../sidecar/src/runtime/durability/reply-proxy.ts";
 import { freePort } from "../tools/free-port.ts";
 import { until as untilTrue } from "../tools/wait.ts";
 
@@ -82,7 +82,7 @@ export function proxyTests(program: () => string): void {
         program: program(),
         connectionsMax: CONNECTIONS_MAX,
         barrier: (signal) =>
-          new Promise<Standstill>((resolve, reject) => {
+          new Promise<CachedBarrier>((resolve, reject) => {
             const unknown = { files: [], leadershipMs: 0 };
             barriers.push({ sent, resolve: () => resolve(unknown), reject });
             signal.addEventListener("abort", () => reject(signal.reason), { once: true });

@@ -7,7 +7,7 @@ import { until } from "../tools/wait.ts";
 import { put } from "./key-value.ts";
 import { TestCluster } from "./test-cluster.ts";
 
-// sidecar/src/app/reloaded-settings.test.ts has the table of wrong values.
+// sidecar/src/runtime/app/reloaded-settings.test.ts has the table of wrong values.
 jest.setTimeout(120_000);
 
 const cluster = new TestCluster();

@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
-import { syncListener } from "../../sidecar/src/durability/sync-listener.ts";
+import { syncListener } from "../../sidecar/src/runtime/durability/sync-listener.ts";
 import { onPath } from "../tools/apt.ts";
 import { until } from "../tools/wait.ts";
 

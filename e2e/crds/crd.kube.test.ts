@@ -6,7 +6,7 @@ import { parse } from "yaml";
 import { customResourceDefinition } from "../../crds/src/crd.ts";
 import { resource, type MetaMasterCluster } from "../../crds/src/resource.ts";
 import { sidecarConfig } from "../../operator/src/objects/sidecar-config.ts";
-import { loadConfig } from "../../sidecar/src/config/load-config.ts";
+import { loadConfig } from "../../sidecar/src/runtime/config/load-config.ts";
 import { startApiServer, type ApiServer } from "../cluster/api-server.ts";
 import { untilEstablished } from "../cluster/established.ts";
 import { eventually } from "../tools/wait.ts";

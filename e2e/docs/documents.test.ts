@@ -2,7 +2,7 @@ import { existsSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { describe, expect, test } from "@jest/globals";
 import { resource } from "../../crds/src/resource.ts";
-import { buildProgram } from "../../sidecar/src/cli/program.ts";
+import { buildProgram } from "../../sidecar/src/tools/cli/program.ts";
 import { documentedClusters, fencesOf, filesOf, project, textOf } from "./documents.ts";
 
 const pages = filesOf("**/*.md");

@@ -1,6 +1,6 @@
 import { once } from "node:events";
 import { expect } from "@jest/globals";
-import type { MembersView } from "../../sidecar/src/ui/ui-types.ts";
+import type { MembersView } from "../../sidecar/src/tools/ui/ui-types.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 import type { KubectlPlugin } from "../cluster/kubectl-plugin.ts";
 import { eventually } from "../tools/wait.ts";

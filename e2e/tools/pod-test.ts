@@ -1,5 +1,5 @@
 import { test } from "@jest/globals";
-import { notInPodReason } from "../../sidecar/src/pod/pod-check.ts";
+import { notInPodReason } from "../../sidecar/src/runtime/pod/pod-check.ts";
 import { POD_ENVIRONMENT } from "../cli/member-process.ts";
 
 /**

@@ -2,8 +2,8 @@ import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "@jest/globals";
 import { resource } from "../../crds/src/resource.ts";
-import { ConfigDocument } from "../../sidecar/src/config/document.ts";
-import { parseConfig } from "../../sidecar/src/config/load-config.ts";
+import { ConfigDocument } from "../../sidecar/src/runtime/config/document.ts";
+import { parseConfig } from "../../sidecar/src/runtime/config/load-config.ts";
 
 const read = (path: string): string => readFileSync(join(import.meta.dirname, path), "utf8");
 const files = readdirSync(import.meta.dirname).filter((file) => file.endsWith(".yaml"));

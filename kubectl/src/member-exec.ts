@@ -3,7 +3,7 @@ import { createInterface } from "node:readline";
 import { SIDECAR_CONTAINER } from "../../crds/src/index.ts";
 import type { Member } from "../../operator/src/members/member.ts";
 import type { Clock } from "../../sidecar/src/base/clock.ts";
-import { ATTACHED, HEARTBEAT_MS } from "../../sidecar/src/cli/attached.ts";
+import { ATTACHED, HEARTBEAT_MS } from "../../sidecar/src/tools/cli/attached.ts";
 import { exitCodes } from "./exit-codes.ts";
 import { Failure } from "./failure.ts";
 import { notStarted, type KubeApi } from "./kube-api.ts";

@@ -1,4 +1,4 @@
-import type { ProblemBody } from "../../sidecar/src/http/problem.ts";
+import type { ProblemBody } from "../../sidecar/src/runtime/http/problem.ts";
 import type { CommandContext } from "./command-context.ts";
 import { Failure } from "./failure.ts";
 import { outputFromPod } from "./member-exec.ts";

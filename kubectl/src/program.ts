@@ -1,9 +1,14 @@
 import { Argument, Command, InvalidArgumentError, Option } from "commander";
-import { addChanges as addChangeStream } from "../../sidecar/src/cli/changes-options.ts";
-import { count, moment, waitSeconds, wholeNumber } from "../../sidecar/src/cli/option-parsers.ts";
-import { addRelease, type ReleaseOptions } from "../../sidecar/src/cli/release-plan.ts";
-import { addUi } from "../../sidecar/src/cli/ui-options.ts";
-import { parseDuration } from "../../sidecar/src/config/units.ts";
+import { addChanges as addChangeStream } from "../../sidecar/src/tools/cli/changes-options.ts";
+import {
+  count,
+  moment,
+  waitSeconds,
+  wholeNumber,
+} from "../../sidecar/src/tools/cli/option-parsers.ts";
+import { addRelease, type ReleaseOptions } from "../../sidecar/src/tools/cli/release-plan.ts";
+import { addUi } from "../../sidecar/src/tools/cli/ui-options.ts";
+import { parseDuration } from "../../sidecar/src/runtime/config/units.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
 import { backupCommand, drillCommand, type BackupOptions } from "./commands/backup-command.ts";
 import { checkpointCommand, promoteCommand, restartCommand } from "./commands/change-commands.ts";

@@ -1,5 +1,5 @@
-import { approximateDuration } from "../../sidecar/src/config/units.ts";
-import { table } from "../../sidecar/src/cli/console.ts";
+import { approximateDuration } from "../../sidecar/src/runtime/config/units.ts";
+import { table } from "../../sidecar/src/tools/cli/console.ts";
 import { wrap, wrapMessage, type Colour, type Paint } from "./paint.ts";
 import type { RunView } from "./run-view.ts";
 import type { Health, StatusView } from "./status-view.ts";

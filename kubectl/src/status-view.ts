@@ -17,7 +17,7 @@ import { isReady, isStarting } from "../../operator/src/controller/conditions/re
 import { causeText } from "../../operator/src/controller/failover.ts";
 import { isFollowing, primaryOf, type Member } from "../../operator/src/members/member.ts";
 import { podFailure } from "../../operator/src/members/pod-failure.ts";
-import { quarantinesText, verificationRows } from "../../sidecar/src/cli/status-text.ts";
+import { quarantinesText, verificationRows } from "../../sidecar/src/tools/cli/status-text.ts";
 import type { Observation } from "./observe.ts";
 import { runViews, type RunView } from "./run-view.ts";
 

@@ -4,7 +4,7 @@ import { hostname } from "node:os";
 import { pino } from "pino";
 import { standardOutput } from "../../sidecar/src/base/output.ts";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
-import { CertificateFiles } from "../../sidecar/src/http/certificate-files.ts";
+import { CertificateFiles } from "../../sidecar/src/runtime/http/certificate-files.ts";
 import { withSharedConnections } from "./kube/connections.ts";
 import { LeaderElection } from "./kube/leader-election.ts";
 import { StatusClient } from "./members/status-client.ts";

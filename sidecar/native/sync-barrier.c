@@ -4,7 +4,7 @@
  * `durability: OnSync`: may this sync return? The sync of a replicated file returns only when
  * everything that was written before is in the bucket. METAMASTER_SYNC has the sidecar's socket.
  * The library asks about every file, because a path doesn't tell what a file is: it may be a second
- * mount or a link. sidecar/src/durability/sync-request.ts has the format.
+ * mount or a link. sidecar/src/runtime/durability/sync-request.ts has the format.
  *
  * `gate: HoldProcess`: may this process start? It waits before `main` until its member is primary.
  * METAMASTER_HOLD has the sidecar's socket. Programs that the process starts later don't ask again.

@@ -1,4 +1,4 @@
-import { CLUSTER_KEY } from "../src/formats/entry.ts";
+import { CLUSTER_KEY } from "../src/log/format/entry.ts";
 import { CloneFolders } from "../src/replica/restore/clone.ts";
 import { LocalFolders } from "../src/replica/disk/files/local-folders.ts";
 import type { Cluster } from "./cluster/cluster.ts";
@@ -11,7 +11,7 @@ import type { Machine } from "./cluster/machine.ts";
 import { Workload } from "./master/workload.ts";
 import type { Route } from "./environment/network.ts";
 import type { ScenarioContext } from "./scenario.ts";
-import { databaseName } from "../src/formats/database-name.ts";
+import { databaseName } from "../src/log/format/database-name.ts";
 import { relativeTo } from "../src/replica/disk/files/layout.ts";
 import { dataDirectory, type BootstrapPlan } from "./profile.ts";
 import { SeededRandom } from "./environment/seeded-random.ts";

@@ -1,4 +1,4 @@
-import type { LeaseRecord } from "../src/kube/lease-store.ts";
+import type { LeaseRecord } from "../src/member/election/lease-store.ts";
 import { switchOver } from "./api-outage-scenario.ts";
 import type { Cluster } from "./cluster/cluster.ts";
 import type { Machine } from "./cluster/machine.ts";

@@ -1,4 +1,4 @@
-import { CLUSTER_KEY } from "../src/formats/entry.ts";
+import { CLUSTER_KEY } from "../src/log/format/entry.ts";
 import type { Cluster } from "./cluster/cluster.ts";
 import type { ScenarioContext } from "./scenario.ts";
 import type { DeletionPlan } from "./profile.ts";

@@ -4,7 +4,7 @@ import {
   SNAPSHOT_PREFIX,
   TABLE_PREFIX,
   logKey,
-} from "../src/formats/entry.ts";
+} from "../src/log/format/entry.ts";
 import { HINT_SLOTS } from "../src/log/end-hint.ts";
 import { findMissingObject } from "./checks/restore-checker.ts";
 import { Violation } from "./checks/violation.ts";

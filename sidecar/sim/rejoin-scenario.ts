@@ -1,5 +1,5 @@
 import { Violation } from "./checks/violation.ts";
-import { LOG_PREFIX, logKey } from "../src/formats/entry.ts";
+import { LOG_PREFIX, logKey } from "../src/log/format/entry.ts";
 import type { ScenarioContext } from "./scenario.ts";
 import { noFaults } from "./environment/network.ts";
 import type { Profile } from "./profile.ts";

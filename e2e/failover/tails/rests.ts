@@ -1,7 +1,10 @@
 import { ZstdCompression } from "../../../sidecar/src/base/system/zstd-compression.ts";
 import type { Bucket } from "../../../sidecar/src/bucket/bucket.ts";
-import { decodeEntry, ENTRY_OBJECT_BYTES_MAX } from "../../../sidecar/src/formats/entry-codec.ts";
-import { logKey } from "../../../sidecar/src/formats/entry.ts";
+import {
+  decodeEntry,
+  ENTRY_OBJECT_BYTES_MAX,
+} from "../../../sidecar/src/log/format/entry-codec.ts";
+import { logKey } from "../../../sidecar/src/log/format/entry.ts";
 import { rowsIn } from "./row-servers.ts";
 
 /**

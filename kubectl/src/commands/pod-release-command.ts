@@ -1,7 +1,7 @@
 import type { Member } from "../../../operator/src/members/member.ts";
-import { dryRunText, lossText, releasedText } from "../../../sidecar/src/cli/release-plan.ts";
-import type { Released, ReleaseOptions } from "../../../sidecar/src/cli/release-plan.ts";
-import type { LossPlan } from "../../../sidecar/src/member/successor/accept-loss.ts";
+import { dryRunText, lossText, releasedText } from "../../../sidecar/src/tools/cli/release-plan.ts";
+import type { Released, ReleaseOptions } from "../../../sidecar/src/tools/cli/release-plan.ts";
+import type { LossPlan } from "../../../sidecar/src/member/standby/accept-loss.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes, healthCodes } from "../exit-codes.ts";
 import { Failure } from "../failure.ts";

@@ -1,6 +1,10 @@
-import { serveUi } from "../../../sidecar/src/ui/ui-server.ts";
-import { UiSession, type UiSource } from "../../../sidecar/src/ui/ui-session.ts";
-import type { BackupsView, FeedMessage, MembersView } from "../../../sidecar/src/ui/ui-types.ts";
+import { serveUi } from "../../../sidecar/src/tools/ui/ui-server.ts";
+import { UiSession, type UiSource } from "../../../sidecar/src/tools/ui/ui-session.ts";
+import type {
+  BackupsView,
+  FeedMessage,
+  MembersView,
+} from "../../../sidecar/src/tools/ui/ui-types.ts";
 import { MetaMasterError } from "../../../sidecar/src/base/errors.ts";
 import type { CommandContext } from "../command-context.ts";
 import { Failure } from "../failure.ts";
@@ -60,7 +64,7 @@ export async function uiCommand(
     ],
   };
   const session = new UiSession(source, clock);
-  const { page } = await import("../../../sidecar/src/ui/page.ts");
+  const { page } = await import("../../../sidecar/src/tools/ui/page.ts");
   const { url } = await serveUi({ session, page }, port).catch((error: unknown) => {
     throw error instanceof MetaMasterError ? new Failure(error.message, error.hint) : error;
   });

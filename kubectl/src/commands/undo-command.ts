@@ -1,12 +1,12 @@
 import { primaryOf } from "../../../operator/src/members/member.ts";
-import { wallMsOf, type Moment } from "../../../sidecar/src/cli/option-parsers.ts";
+import { wallMsOf, type Moment } from "../../../sidecar/src/tools/cli/option-parsers.ts";
 import {
   confirmText,
   masterText,
   planText,
   takeBackText,
   type UndoPlan,
-} from "../../../sidecar/src/cli/undo-text.ts";
+} from "../../../sidecar/src/tools/cli/undo-text.ts";
 import type { NextMaster } from "../../../sidecar/src/replica/undo/undo-watch.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes, healthCodes } from "../exit-codes.ts";

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parse } from "yaml";
 import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { loadConfig, parseConfig } from "../../../sidecar/src/config/load-config.ts";
+import { loadConfig, parseConfig } from "../../../sidecar/src/runtime/config/load-config.ts";
 import type { V1Container, V1PodSpec, V1VolumeMount } from "@kubernetes/client-node";
 import type { Manifest } from "../base/object.ts";
 import type { Watched } from "../kube/kinds.ts";

@@ -5,7 +5,10 @@ import { join } from "node:path";
 import { openApiSchema } from "../../../crds/src/crd.ts";
 import { effectOf, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Structural } from "../../../crds/src/structural-schema.ts";
-import { RELOADED_SETTINGS, readSettings } from "../../../sidecar/src/config/settings-file.ts";
+import {
+  RELOADED_SETTINGS,
+  readSettings,
+} from "../../../sidecar/src/runtime/config/settings-file.ts";
 import { testCluster } from "../testing/test-cluster.ts";
 import { inputsOf } from "./rendering.ts";
 import { sidecarSettings } from "./sidecar-config.ts";

@@ -2,7 +2,7 @@ import type { V1Pod, V1StatefulSet } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { CANARY_ANNOTATION, TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import type { Action } from "../controller/action.ts";
-import { termsOf } from "../controller/canary/canary-terms.ts";
+import { termsOf } from "../controller/canary/canary-settings.ts";
 import { offeredCanary, safeChange } from "../controller/canary/safe-change.ts";
 import { goalOf, nextAction } from "../controller/next-action.ts";
 import type { Member } from "../members/member.ts";

@@ -1,5 +1,5 @@
 import { hasCode } from "../../src/base/errors.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../src/formats/image-state.ts";
+import { EMPTY_IMAGE, type ImageState } from "../../src/log/format/image-state.ts";
 import type { LogReader } from "../../src/log/log-types.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
 import type { Profile } from "../profile.ts";

@@ -1,4 +1,4 @@
-import type { Election } from "../../src/election/election.ts";
+import type { Election } from "../../src/member/election/election.ts";
 import { withApiOutage } from "../api-outage-scenario.ts";
 import type { ApiFault } from "../profile.ts";
 import { overriding } from "./patching.ts";

@@ -1,4 +1,4 @@
-import { CLUSTER_KEY } from "../../src/formats/entry.ts";
+import { CLUSTER_KEY } from "../../src/log/format/entry.ts";
 import { DeletionCheck } from "../../src/log/deletion-check.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 import { overriding } from "./patching.ts";

@@ -1,4 +1,4 @@
-import type { Operation } from "../../src/formats/entry.ts";
+import type { Operation } from "../../src/log/format/entry.ts";
 import { DataDirectory, type DataListing } from "../../src/replica/disk/files/data-directory.ts";
 import { EXTRA_FILES } from "../../src/replica/disk/files/extra-files.ts";
 import { CutTaker } from "../../src/replica/ship/source/take-cut.ts";

@@ -1,9 +1,9 @@
 import { BufferPool } from "../../src/base/buffer-pool.ts";
 import { isKind } from "../../src/base/errors.ts";
 import { bytesSource } from "../../src/bucket/byte-source.ts";
-import { decodeEntry, decodeEntryHeader, encodeEntry } from "../../src/formats/entry-codec.ts";
-import { LOG_PREFIX, type Operation, type ReadEntry } from "../../src/formats/entry.ts";
-import { GroupAssembler } from "../../src/formats/image.ts";
+import { decodeEntry, decodeEntryHeader, encodeEntry } from "../../src/log/format/entry-codec.ts";
+import { LOG_PREFIX, type Operation, type ReadEntry } from "../../src/log/format/entry.ts";
+import { GroupAssembler } from "../../src/log/format/image.ts";
 import { StoreClock } from "../../src/log/store-clock.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";

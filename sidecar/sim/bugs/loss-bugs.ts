@@ -1,4 +1,4 @@
-import { END_HINT_KEY } from "../../src/formats/entry.ts";
+import { END_HINT_KEY } from "../../src/log/format/entry.ts";
 import { BucketRepair } from "../../src/replica/verify/bucket-repair.ts";
 import { overriding, patched } from "./patching.ts";
 import type { PlantedBug } from "./planted-bug.ts";

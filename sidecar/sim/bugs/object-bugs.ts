@@ -1,4 +1,4 @@
-import type { ReadEntry } from "../../src/formats/entry.ts";
+import type { ReadEntry } from "../../src/log/format/entry.ts";
 import { Strays } from "../../src/log/strays.ts";
 import { RepeatedFailures } from "../../src/member/failures/repeated-failures.ts";
 import { TableKeys } from "../../src/replica/ship/checkpoint/table-keys.ts";

@@ -1,5 +1,5 @@
-import { ManifestState } from "../../src/formats/rocksdb/manifest-state.ts";
-import { WalCursor } from "../../src/formats/rocksdb/wal-cursor.ts";
+import { ManifestState } from "../../src/rocksdb/manifest-state.ts";
+import { WalCursor } from "../../src/rocksdb/wal-cursor.ts";
 import { ManifestTracker } from "../../src/replica/ship/source/manifest-tracker.ts";
 import { ShippedDatabase } from "../../src/replica/ship/source/shipped-database.ts";
 import { RequiredCheckpoint } from "../../src/replica/ship/checkpoint/required-checkpoint.ts";

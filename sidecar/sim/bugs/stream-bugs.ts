@@ -1,5 +1,5 @@
-import { DatabaseChanges } from "../../src/replica/changes/database-changes.ts";
-import { ImageLoader } from "../../src/replica/changes/load-image.ts";
+import { DatabaseChanges } from "../../src/tools/changes/database-changes.ts";
+import { ImageLoader } from "../../src/tools/changes/load-image.ts";
 import { patched } from "./patching.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 

@@ -3,10 +3,10 @@ import type { PeerConnection } from "../../src/base/peer-network.ts";
 import type { Draft } from "../../src/log/log-types.ts";
 import { EpochWriter } from "../../src/member/epoch-writer.ts";
 import { AppendQueue } from "../../src/replica/ship/append/append-queue.ts";
-import { ConnectedPrimary } from "../../src/successor/connected-primary.ts";
-import { ConnectedStandby } from "../../src/successor/connected-standby.ts";
-import { decodeMessage, encodeMessage } from "../../src/successor/peer-messages.ts";
-import { PieceQueue } from "../../src/successor/piece-queue.ts";
+import { ConnectedPrimary } from "../../src/member/successor/connected-primary.ts";
+import { ConnectedStandby } from "../../src/member/successor/connected-standby.ts";
+import { decodeMessage, encodeMessage } from "../../src/member/successor/peer-messages.ts";
+import { PieceQueue } from "../../src/member/successor/piece-queue.ts";
 import { noFaults } from "../environment/network.ts";
 import type { Profile, SuccessorScript } from "../profile.ts";
 import { inScript } from "./in-script.ts";
@@ -40,8 +40,8 @@ function appendEmptyRest(): PlantedBug {
     ...inScript("LostPrimary", {}, ({ ship }) => ({ ship: { ...ship, maxDelayMs: 5 } })),
     replication: (replication) => ({
       ...replication,
-      standIn: async (last, end, signal) => {
-        const writer = await replication.standIn(last, end, signal);
+      recoveryWriter: async (last, end, signal) => {
+        const writer = await replication.recoveryWriter(last, end, signal);
         const { successor } = last;
         const empty = { operations: [], sequences: [], more: false, successor };
         let isFirst = true;

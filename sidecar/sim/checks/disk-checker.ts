@@ -1,4 +1,4 @@
-import { parseFileName } from "../../src/formats/rocksdb/file-names.ts";
+import { parseFileName } from "../../src/rocksdb/file-names.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import type { Disk } from "../environment/disk.ts";
 import { bytesOf, type ImageFiles } from "./reference-image.ts";

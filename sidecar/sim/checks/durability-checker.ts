@@ -1,8 +1,8 @@
 import { messageOf } from "../../src/base/errors.ts";
-import type { EntryHeader } from "../../src/formats/entry.ts";
+import type { EntryHeader } from "../../src/log/format/entry.ts";
 import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
-import { FileTail } from "../../src/successor/file-tail.ts";
-import { restOf } from "../../src/successor/rest.ts";
+import { FileTail } from "../../src/member/successor/file-tail.ts";
+import { unloggedPieces } from "../../src/member/successor/named-tails.ts";
 import { Disk } from "../environment/disk.ts";
 import { Scheduler } from "../environment/scheduler.ts";
 import { SimulatedFileSystem } from "../environment/sim-file-system.ts";
@@ -70,7 +70,7 @@ function syncedRest(
   original: Disk,
   owner: string,
   header: EntryHeader,
-): ReturnType<typeof restOf> {
+): ReturnType<typeof unloggedPieces> {
   const disk = new Disk(0n, () => 0);
   disk.makeDirectory(folders.root);
   if (original.exists(folders.tail))
@@ -78,5 +78,5 @@ function syncedRest(
   const process = new SimulatedProcess(new Scheduler(), "a check");
   const fs = new SimulatedFileSystem(disk, process, random, AT_ONCE);
   const logger = new Trace(() => 0).logger(owner);
-  return restOf(new FileTail(folders, tailBytes, { fs, random, logger }), owner, header);
+  return unloggedPieces(new FileTail(folders, tailBytes, { fs, random, logger }), owner, header);
 }

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "@jest/globals";
 import { sha256Hex } from "../../src/base/sha256.ts";
-import { encodeEntry } from "../../src/formats/entry-codec.ts";
-import { logKey, type EntryHeader, type Operation } from "../../src/formats/entry.ts";
+import { encodeEntry } from "../../src/log/format/entry-codec.ts";
+import { logKey, type EntryHeader, type Operation } from "../../src/log/format/entry.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
 import { bytesOf } from "./reference-image.ts";
 import { LogChecker } from "./log-checker.ts";

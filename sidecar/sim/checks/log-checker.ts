@@ -1,6 +1,6 @@
 import { createHash } from "node:crypto";
 import { messageOf } from "../../src/base/errors.ts";
-import { decodeEntry } from "../../src/formats/entry-codec.ts";
+import { decodeEntry } from "../../src/log/format/entry-codec.ts";
 import {
   END_HINT_KEY,
   logKey,
@@ -12,9 +12,9 @@ import {
   type Operation,
   type Position,
   TABLE_PREFIX,
-} from "../../src/formats/entry.ts";
-import { objectsIn, partsOf } from "../../src/formats/image.ts";
-import { decodeSnapshot, type Snapshot } from "../../src/formats/snapshot.ts";
+} from "../../src/log/format/entry.ts";
+import { objectsIn, partsOf } from "../../src/log/format/image.ts";
+import { decodeSnapshot, type Snapshot } from "../../src/log/format/snapshot.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
 import { checkNameHidesContent } from "./name-checker.ts";
 import { ReferenceImage, storedObjectsOf, type ImageFiles } from "./reference-image.ts";

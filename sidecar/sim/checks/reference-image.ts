@@ -1,4 +1,4 @@
-import type { Entry, Operation, PatchOperation } from "../../src/formats/entry.ts";
+import type { Entry, Operation, PatchOperation } from "../../src/log/format/entry.ts";
 import { Violation } from "./violation.ts";
 import { WalOrder } from "./wal-order.ts";
 

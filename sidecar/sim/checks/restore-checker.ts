@@ -1,6 +1,6 @@
 import { sha256Hex } from "../../src/base/sha256.ts";
-import { CLUSTER_KEY, logKey, SNAPSHOT_PREFIX } from "../../src/formats/entry.ts";
-import { oldestSlotNeeded, partsOf } from "../../src/formats/image.ts";
+import { CLUSTER_KEY, logKey, SNAPSHOT_PREFIX } from "../../src/log/format/entry.ts";
+import { oldestSlotNeeded, partsOf } from "../../src/log/format/image.ts";
 import type { ObjectStore } from "../environment/object-store.ts";
 import type { LogChecker } from "./log-checker.ts";
 import { storedObjectsOf } from "./reference-image.ts";

@@ -1,4 +1,4 @@
-import type { Entry } from "../../src/formats/entry.ts";
+import type { Entry } from "../../src/log/format/entry.ts";
 import type { ImageFiles } from "./reference-image.ts";
 
 export interface Slot {

@@ -1,11 +1,11 @@
 import { dirname, join } from "node:path/posix";
 import { messageOf } from "../../src/base/errors.ts";
 import { silent } from "../../src/base/testing/silent-logger.ts";
-import type { ReadEntry } from "../../src/formats/entry.ts";
-import type { Change } from "../../src/replica/changes/change.ts";
-import { jsonLines } from "../../src/replica/changes/change-lines.ts";
-import type { ChangesDeps, ChangeStart } from "../../src/replica/changes/change-start.ts";
-import { readChanges } from "../../src/replica/changes/read-changes.ts";
+import type { ReadEntry } from "../../src/log/format/entry.ts";
+import type { Change } from "../../src/tools/changes/change.ts";
+import { jsonLines } from "../../src/tools/changes/change-lines.ts";
+import type { ChangesDeps, ChangeStart } from "../../src/tools/changes/change-start.ts";
+import { readChanges } from "../../src/tools/changes/read-changes.ts";
 import { ImageLayout } from "../../src/replica/disk/files/image-layout.ts";
 import { Disk } from "../environment/disk.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";

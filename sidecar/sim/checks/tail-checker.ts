@@ -1,7 +1,7 @@
 import { hasCode, messageOf } from "../../src/base/errors.ts";
-import type { Entry, EntryHeader, Operation } from "../../src/formats/entry.ts";
-import { decodePiece } from "../../src/successor/piece.ts";
-import type { Piece, Tail } from "../../src/successor/tail.ts";
+import type { Entry, EntryHeader, Operation } from "../../src/log/format/entry.ts";
+import { decodePiece } from "../../src/member/successor/piece.ts";
+import type { Piece, Tail } from "../../src/member/successor/tail.ts";
 import { overriding } from "../bugs/patching.ts";
 import type { LogChecker } from "./log-checker.ts";
 import type { RowChecker } from "./row-checker.ts";
@@ -120,7 +120,7 @@ export class TailChecker {
     const named = before?.successor;
     if (kind === "claim" && named?.tails !== undefined) throw bad("is a claim after named tails");
     if (kind === "claim" || before === undefined) return;
-    if (by !== undefined) this.#checkStandIn(entry.header, before);
+    if (by !== undefined) this.#checkRecoveryWriter(entry.header, before);
     else if (before.by !== undefined) throw bad("is of a primary that was replaced");
     if (kind === "successor" && successor !== undefined) {
       if (named !== undefined || this.#named.has(successor.connection))
@@ -152,7 +152,7 @@ export class TailChecker {
     }
   }
 
-  #checkStandIn({ slot, epoch, kind, by }: EntryHeader, before: EntryHeader): void {
+  #checkRecoveryWriter({ slot, epoch, kind, by }: EntryHeader, before: EntryHeader): void {
     const { successor, writer } = before;
     const isAccepted = this.acceptedSlots.has(slot - 1);
     const isOwner = successor?.tails !== undefined && by?.member === writer.member;

@@ -1,5 +1,5 @@
-import { databaseOf } from "../../src/formats/database-name.ts";
-import type { Entry } from "../../src/formats/entry.ts";
+import { databaseOf } from "../../src/log/format/database-name.ts";
+import type { Entry } from "../../src/log/format/entry.ts";
 import { Violation } from "./violation.ts";
 
 /** Checks that no WAL grows after a later one of its database, or after its removal. */

@@ -1,6 +1,6 @@
-import { logKey, snapshotKey } from "../../src/formats/entry.ts";
-import { objectKeysOf, oldestSlotNeeded } from "../../src/formats/image.ts";
-import type { Snapshot } from "../../src/formats/snapshot.ts";
+import { logKey, snapshotKey } from "../../src/log/format/entry.ts";
+import { objectKeysOf, oldestSlotNeeded } from "../../src/log/format/image.ts";
+import type { Snapshot } from "../../src/log/format/snapshot.ts";
 import type { Slot } from "./slot.ts";
 import { storedObjectsOf } from "./reference-image.ts";
 import { Violation } from "./violation.ts";

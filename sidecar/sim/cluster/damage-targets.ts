@@ -1,6 +1,6 @@
 import type { Machine } from "./machine.ts";
-import { objectsOf, oldestSlotNeeded } from "../../src/formats/image.ts";
-import { SNAPSHOT_PREFIX, logKey } from "../../src/formats/entry.ts";
+import { objectsOf, oldestSlotNeeded } from "../../src/log/format/image.ts";
+import { SNAPSHOT_PREFIX, logKey } from "../../src/log/format/entry.ts";
 import { recover } from "../master/recovery.ts";
 import { localPath } from "../checks/disk-checker.ts";
 import { type ImageFiles, bytesOf } from "../checks/reference-image.ts";

@@ -1,5 +1,5 @@
 import type { Bucket } from "../../src/bucket/bucket.ts";
-import { CLUSTER_KEY } from "../../src/formats/entry.ts";
+import { CLUSTER_KEY } from "../../src/log/format/entry.ts";
 import { decodeCluster, encodeCluster } from "../../src/log/cluster-identity.ts";
 import { overriding } from "../bugs/patching.ts";
 

@@ -1,4 +1,4 @@
-import type { Holder } from "../../src/election/lease-record.ts";
+import type { Holder } from "../../src/member/election/lease-record.ts";
 import type { LeaseServer } from "../environment/lease-server.ts";
 import type { Route } from "../environment/network.ts";
 import type { RowChecker } from "../checks/row-checker.ts";

@@ -7,7 +7,7 @@ import type { Bucket } from "../../src/bucket/bucket.ts";
 import type { Member } from "../../src/member/member.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import { SimulatedMember } from "./member-assembly.ts";
-import type { Holder } from "../../src/election/lease-record.ts";
+import type { Holder } from "../../src/member/election/lease-record.ts";
 import { SimulatedLeases } from "../environment/lease-server.ts";
 import { callOver, type NetworkEnd, type Route } from "../environment/network.ts";
 import { MachineClock, processClock, wallOffsetMs } from "../environment/sim-clock.ts";

@@ -6,27 +6,27 @@ import type { Logger } from "../../src/base/logger.ts";
 import type { PeerNetwork } from "../../src/base/peer-network.ts";
 import type { TailChecker } from "../checks/tail-checker.ts";
 import type { Bucket } from "../../src/bucket/bucket.ts";
-import type { Position } from "../../src/formats/entry.ts";
-import type { LeaseStore } from "../../src/kube/lease-store.ts";
+import type { Position } from "../../src/log/format/entry.ts";
+import type { LeaseStore } from "../../src/member/election/lease-store.ts";
 import { DeletionCheck } from "../../src/log/deletion-check.ts";
-import type { HolderCheck } from "../../src/election/lease-candidate.ts";
-import type { Master } from "../../src/master/master.ts";
+import type { HolderCheck } from "../../src/member/election/lease-candidate.ts";
+import type { Master } from "../../src/member/master.ts";
 import { ImageLayout } from "../../src/replica/disk/files/image-layout.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import type { Follower } from "../../src/replica/follow/follower.ts";
 import { noMetrics } from "../../src/replica/ship/ship-config.ts";
 import { CloneFolders, type CloneSource } from "../../src/replica/restore/clone.ts";
-import { entryBuffers } from "../../src/formats/entry-codec.ts";
+import { entryBuffers } from "../../src/log/format/entry-codec.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
 import type { PlantedBug, PlantedBugDeps } from "../bugs/planted-bug.ts";
 import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
 import { dataDirectory, type Profile } from "../profile.ts";
-import { makeMember, type MadeMember } from "../../src/app/make-member.ts";
-import { historyOf, type History } from "../../src/app/open-history.ts";
-import { isRetryable, storeOf } from "../../src/app/store.ts";
-import type { System } from "../../src/app/system.ts";
-import type { Wiring } from "../../src/app/wiring.ts";
-import { repeatAfterMs } from "../../src/election/lease-times.ts";
+import { makeMember, type MadeMember } from "../../src/runtime/app/make-member.ts";
+import { historyOf, type History } from "../../src/runtime/app/open-history.ts";
+import { isRetryable, storeOf } from "../../src/runtime/app/store.ts";
+import type { System } from "../../src/runtime/app/system.ts";
+import type { Wiring } from "../../src/runtime/app/wiring.ts";
+import { repeatAfterMs } from "../../src/member/election/lease-times.ts";
 import type { Replication } from "../../src/member/member-deps.ts";
 import { retryPolicyOf, simulatedConfig } from "./simulated-config.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
@@ -146,7 +146,7 @@ export class SimulatedMember {
     const { openBucket, profile, random } = this.#deps;
     const { clock } = this.#system;
     return {
-      bucket: this.#history?.store.steady ?? openBucket(),
+      bucket: this.#history?.store.retrying ?? openBucket(),
       clock,
       leaseMs: profile.leaseMs,
       random,
@@ -204,7 +204,7 @@ export class SimulatedMember {
   async #withBugs(real: History, signal: AbortSignal): Promise<History> {
     const { bug, logger } = this.#deps;
     this.#history = real;
-    const other = await bug.readsAs?.(real.cluster, real.store.steady, signal);
+    const other = await bug.readsAs?.(real.cluster, real.store.retrying, signal);
     const { reader, snapshots } = other ? historyOf(real.store, other, this.#system, logger) : real;
     return { ...real, snapshots, reader: bug.reader?.(reader, this.#bugDeps) ?? reader };
   }

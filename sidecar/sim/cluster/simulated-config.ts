@@ -1,4 +1,4 @@
-import type { LayerConfig } from "../../src/app/layer-config.ts";
+import type { LayerConfig } from "../../src/runtime/app/layer-config.ts";
 import type { RetryPolicy } from "../../src/bucket/retrying-bucket.ts";
 import { putDefaults, type PutConfig } from "../../src/log/slot-put.ts";
 import { defaultMemberConfig, type MemberConfig } from "../../src/member/member-config.ts";

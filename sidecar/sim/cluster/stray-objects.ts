@@ -1,7 +1,7 @@
-import { encodeEntry } from "../../src/formats/entry-codec.ts";
-import { logKey, snapshotKey, standbyFolder } from "../../src/formats/entry.ts";
-import { EMPTY_IMAGE } from "../../src/formats/image-state.ts";
-import { encodeSnapshot } from "../../src/formats/snapshot.ts";
+import { encodeEntry } from "../../src/log/format/entry-codec.ts";
+import { logKey, snapshotKey, standbyFolder } from "../../src/log/format/entry.ts";
+import { EMPTY_IMAGE } from "../../src/log/format/image-state.ts";
+import { encodeSnapshot } from "../../src/log/format/snapshot.ts";
 import type { LogChecker } from "../checks/log-checker.ts";
 import type { ObjectStore } from "../environment/object-store.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";

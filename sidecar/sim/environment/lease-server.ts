@@ -4,7 +4,7 @@ import type {
   LeaseRecord,
   LeaseStore,
   StoredLease,
-} from "../../src/kube/lease-store.ts";
+} from "../../src/member/election/lease-store.ts";
 import { callOver, type NetworkEnd } from "./network.ts";
 
 /** The Kubernetes Lease that all members share. Updates need the current resource version. */

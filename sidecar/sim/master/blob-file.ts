@@ -1,4 +1,4 @@
-import { crc32c, maskCrc } from "../../src/formats/rocksdb/crc32c.ts";
+import { crc32c, maskCrc } from "../../src/rocksdb/crc32c.ts";
 
 const MAGIC = 0x248f37;
 

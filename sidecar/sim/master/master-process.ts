@@ -1,5 +1,5 @@
 import { hasCode } from "../../src/base/errors.ts";
-import type { MasterExit } from "../../src/master/master.ts";
+import type { MasterExit } from "../../src/member/master.ts";
 import type { SimulatedProcess } from "../environment/sim-process.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import { Violation } from "../checks/violation.ts";

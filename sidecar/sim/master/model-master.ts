@@ -1,5 +1,5 @@
 import { MetaMasterError } from "../../src/base/errors.ts";
-import type { Master, MasterExit } from "../../src/master/master.ts";
+import type { Master, MasterExit } from "../../src/member/master.ts";
 import { roundingMs, type MachineClock } from "../environment/sim-clock.ts";
 import { never, type SimulatedProcess } from "../environment/sim-process.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
-import { BLOCK_BYTES } from "../../src/formats/rocksdb/record-framing.ts";
-import { RecordWriter } from "../../src/formats/rocksdb/testing/record-writer.ts";
+import { BLOCK_BYTES } from "../../src/rocksdb/record-framing.ts";
+import { RecordWriter } from "../../src/rocksdb/testing/record-writer.ts";
 import { readRecordFile } from "./record-file.ts";
 
 // A recyclable header has 11 bytes, a legacy one 7. Shorter rests of a block are padded.

@@ -1,5 +1,5 @@
 import { zstdDecompressSync } from "node:zlib";
-import { crc32c, maskCrc } from "../../src/formats/rocksdb/crc32c.ts";
+import { crc32c, maskCrc } from "../../src/rocksdb/crc32c.ts";
 
 /**
  * Reads a WAL or MANIFEST as RocksDB's recovery does. It does not share code with the product's

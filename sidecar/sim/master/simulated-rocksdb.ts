@@ -1,7 +1,7 @@
 import { encodeBlobFile } from "./blob-file.ts";
 import { dirname } from "node:path/posix";
-import { RecordWriter } from "../../src/formats/rocksdb/testing/record-writer.ts";
-import { WalWriter } from "../../src/formats/rocksdb/testing/wal-writer.ts";
+import { RecordWriter } from "../../src/rocksdb/testing/record-writer.ts";
+import { WalWriter } from "../../src/rocksdb/testing/wal-writer.ts";
 import type { Disk, FileNode } from "../environment/disk.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import { oldestWalOf, type Family, type Table, byKey } from "./column-family.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { checkBytes, flipped, isNoticed } from "../../src/formats/rocksdb/testing/table-source.ts";
+import { checkBytes, flipped, isNoticed } from "../../src/rocksdb/testing/table-source.ts";
 import { decodeTable, encodeTable, type Row } from "./table-file.ts";
 
 const rowsOf = (count: number): Row[] =>

@@ -1,4 +1,4 @@
-import { crc32c, maskCrc } from "../../src/formats/rocksdb/crc32c.ts";
+import { crc32c, maskCrc } from "../../src/rocksdb/crc32c.ts";
 import { Decoder, Encoder } from "./coding.ts";
 
 /** A value under a key, with the sequence number that wrote it. */

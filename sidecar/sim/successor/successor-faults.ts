@@ -1,4 +1,4 @@
-import type { EntryHeader } from "../../src/formats/entry.ts";
+import type { EntryHeader } from "../../src/log/format/entry.ts";
 import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
 import type { LogChecker } from "../checks/log-checker.ts";
 import type { TailChecker } from "../checks/tail-checker.ts";

@@ -1,4 +1,4 @@
-import type { Topology } from "../../src/successor/successor-config.ts";
+import type { Topology } from "../../src/member/successor/successor-config.ts";
 import { noFaults } from "../environment/network.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import { noPeerFaults, type PeerFaults } from "../environment/sim-peer-network.ts";

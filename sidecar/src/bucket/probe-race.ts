@@ -38,19 +38,19 @@ interface Race {
  */
 export async function raceRounds(
   bucket: Bucket,
-  steady: Bucket,
+  retrying: Bucket,
   config: RaceConfig,
   deps: RaceDeps,
 ): Promise<string | undefined> {
   const races: Race[] = [];
   for (let round = 0; round < config.rounds; round++) {
-    const raced = await race(round, bucket, steady, config, deps);
+    const raced = await race(round, bucket, retrying, config, deps);
     if (typeof raced === "string") return raced;
     races.push(raced);
   }
   // Finds a loser's write that took effect late.
   for (const { round, key, held } of races) {
-    const now = await readBody(steady, key, deps.call);
+    const now = await readBody(retrying, key, deps.call);
     if (now?.equals(held) !== true)
       return `race ${round + 1}: the object changed after the race was over`;
   }
@@ -60,7 +60,7 @@ export async function raceRounds(
 async function race(
   round: number,
   bucket: Bucket,
-  steady: Bucket,
+  retrying: Bucket,
   config: RaceConfig,
   { random, call, keyOf }: RaceDeps,
 ): Promise<Race | string> {
@@ -75,7 +75,7 @@ async function race(
   if (winners.length > 1)
     return `${name}: ${winners.length} of ${config.racers} concurrent creates of one key succeeded`;
   if (count("unknown") === config.racers) throw racers[0]?.error;
-  const held = await readBody(steady, key, call);
+  const held = await readBody(retrying, key, call);
   if (held === undefined)
     return `${name}: the object was missing after ${count("created")} successful and ${count("exists")} rejected creates`;
   const candidates =
@@ -102,10 +102,10 @@ async function runRacer(
 }
 
 async function readBody(
-  steady: Bucket,
+  retrying: Bucket,
   key: string,
   call: CallOptions,
 ): Promise<Buffer | undefined> {
-  const got = await steady.get(key, { ...call, maxBytes: 1 << 20 });
+  const got = await retrying.get(key, { ...call, maxBytes: 1 << 20 });
   return got === undefined ? undefined : Buffer.from(got);
 }

@@ -95,7 +95,7 @@ async function allSettled<T>(work: readonly Promise<T>[]): Promise<T[]> {
 
 class Probe {
   readonly #bucket: Bucket;
-  readonly #steady: Bucket;
+  readonly #retrying: Bucket;
   readonly #deps: ProbeDeps;
   readonly #signal: AbortSignal;
   readonly #config: ProbeConfig;
@@ -104,7 +104,7 @@ class Probe {
 
   constructor(bucket: Bucket, deps: ProbeDeps, signal: AbortSignal, config: ProbeConfig) {
     this.#bucket = bucket;
-    this.#steady = retrying(bucket, deps);
+    this.#retrying = retrying(bucket, deps);
     this.#deps = deps;
     this.#signal = signal;
     this.#config = config;
@@ -181,7 +181,7 @@ class Probe {
     key: string,
     range?: { offset: number; length: number },
   ): Promise<Buffer | undefined> {
-    const got = await this.#steady.get(key, { ...this.#call, maxBytes: 1 << 20, range });
+    const got = await this.#retrying.get(key, { ...this.#call, maxBytes: 1 << 20, range });
     return got === undefined ? undefined : Buffer.from(got);
   }
 
@@ -189,7 +189,7 @@ class Probe {
     const key = this.#key("absent");
     expectThat((await this.#read(key)) === undefined, "a new random key already had an object");
     expectThat(
-      (await this.#steady.head(key, this.#call)) === undefined,
+      (await this.#retrying.head(key, this.#call)) === undefined,
       "the store returned a size for a new random key",
     );
     return "no object under a new key";
@@ -200,12 +200,12 @@ class Probe {
     const first = this.#deps.random.bytes(100);
     const second = this.#deps.random.bytes(100);
     // `exists` may mean our own earlier attempt, so only the content counts.
-    await this.#steady.putIfAbsent(key, first, this.#call);
+    await this.#retrying.putIfAbsent(key, first, this.#call);
     expectThat(
       (await this.#read(key))?.equals(first) === true,
       "the object did not have the content of the first create",
     );
-    const again = await this.#steady.putIfAbsent(key, second, this.#call);
+    const again = await this.#retrying.putIfAbsent(key, second, this.#call);
     const kept = (await this.#read(key))?.equals(first) === true;
     expectThat(kept, "a second create replaced the object: the store ignores If-None-Match");
     expectThat(again === "exists", "a second create succeeded: the store ignores If-None-Match");
@@ -216,12 +216,12 @@ class Probe {
     const key = this.#key("written");
     for (let i = 0; i < 5; i++) {
       const bytes = this.#deps.random.bytes(1000 + i);
-      await this.#steady.put(key, bytesSource(bytes), this.#call);
+      await this.#retrying.put(key, bytesSource(bytes), this.#call);
       expectThat(
         (await this.#read(key))?.equals(bytes) === true,
         `a read did not return write ${i + 1} of 5`,
       );
-      const size = await this.#steady.head(key, this.#call);
+      const size = await this.#retrying.head(key, this.#call);
       expectThat(
         size === bytes.length,
         `the size was ${size} after a write of ${bytes.length} bytes`,
@@ -233,7 +233,7 @@ class Probe {
   async #range(): Promise<string> {
     const key = this.#key("range");
     const bytes = Buffer.from(this.#deps.random.bytes(5_000));
-    await this.#steady.put(key, bytesSource(bytes), this.#call);
+    await this.#retrying.put(key, bytesSource(bytes), this.#call);
     const got = await this.#read(key, { offset: 1_234, length: 2_000 });
     expectThat(
       got?.equals(bytes.subarray(1_234, 3_234)) === true,
@@ -245,8 +245,8 @@ class Probe {
   async #listAfterWrite(): Promise<string> {
     const names = ["l/00", "l/01", "l/02", "l/03", "l/04"].map((name) => this.#key(name));
     for (const key of names.toReversed()) {
-      await this.#steady.put(key, bytesSource(Buffer.from(key)), this.#call);
-      const page = await this.#steady.list(key, this.#call);
+      await this.#retrying.put(key, bytesSource(Buffer.from(key)), this.#call);
+      const page = await this.#retrying.list(key, this.#call);
       expectThat(
         page.objects.length === 1 && page.objects[0]?.key === key,
         "a new object was not listed",
@@ -258,7 +258,7 @@ class Probe {
       seen.length <= names.length;
       startAfter = seen.at(-1)
     ) {
-      const page = await this.#steady.list(`${this.#folder}/l/`, {
+      const page = await this.#retrying.list(`${this.#folder}/l/`, {
         ...this.#call,
         startAfter,
         limit: 2,
@@ -275,7 +275,7 @@ class Probe {
 
   async #race(): Promise<string> {
     const { rounds, racers } = this.#config;
-    const broken = await raceRounds(this.#bucket, this.#steady, this.#config, {
+    const broken = await raceRounds(this.#bucket, this.#retrying, this.#config, {
       random: this.#deps.random,
       call: this.#call,
       keyOf: (round) => this.#key(`race/${round}`),
@@ -286,10 +286,10 @@ class Probe {
 
   async #deleteAtOnce(): Promise<string> {
     const key = this.#key("deleted");
-    await this.#steady.put(key, bytesSource(Buffer.from("x")), this.#call);
-    await this.#steady.delete(key, this.#call);
+    await this.#retrying.put(key, bytesSource(Buffer.from("x")), this.#call);
+    await this.#retrying.delete(key, this.#call);
     expectThat((await this.#read(key)) === undefined, "a read returned a deleted object");
-    const page = await this.#steady.list(key, this.#call);
+    const page = await this.#retrying.list(key, this.#call);
     expectThat(page.objects.length === 0, "a listing contained a deleted object");
     return "missing in reads and listings";
   }
@@ -297,7 +297,7 @@ class Probe {
   async #cleanUp(): Promise<string[]> {
     const left: string[] = [];
     const remove = async (key: string): Promise<void> => {
-      await this.#steady
+      await this.#retrying
         .delete(key, { signal: this.#signal, deadlineMs: 5_000 })
         .catch((error: unknown) => {
           // Leftovers are harmless, because their names are random.

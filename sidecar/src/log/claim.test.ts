@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { JumpingClock } from "../base/testing/test-clock.ts";
-import { logKey } from "../formats/entry.ts";
+import { logKey } from "./format/entry.ts";
 import {
   START,
   readAll,

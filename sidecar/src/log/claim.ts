@@ -1,6 +1,6 @@
-import { encodeEntry, type EncodedEntry } from "../formats/entry-codec.ts";
-import type { Position, PrimarySettings, WriterId } from "../formats/entry.ts";
-import type { Claim, StandIn } from "./log-types.ts";
+import { encodeEntry, type EncodedEntry } from "./format/entry-codec.ts";
+import type { Position, PrimarySettings, WriterId } from "./format/entry.ts";
+import type { Claim, RecoveryWriter } from "./log-types.ts";
 import { BucketLogWriter, settingsNow, type LogWriterDeps } from "./log-writer.ts";
 import { putDefaults, putIntoSlot, type PutConfig, type PutDeps } from "./slot-put.ts";
 
@@ -72,11 +72,11 @@ export function makeClaim(
 }
 
 /** The put of its first entry fences the primary, as a claim does. */
-export function makeStandIn(
+export function makeRecoveryWriter(
   self: ClaimConfig,
   { deletionCheck, ...deps }: LogWriterDeps,
   config: PutConfig = putDefaults,
-): StandIn {
+): RecoveryWriter {
   return async ({ writer, settings, epoch }, position, signal) => {
     // The claim that follows checks again, and nothing is acknowledged before it.
     await deletionCheck?.beforeClaim(signal);

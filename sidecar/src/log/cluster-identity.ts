@@ -5,14 +5,8 @@ import type { Random } from "../base/random.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
 import { keyIdOf } from "../bucket/encryption/object-cipher.ts";
-import {
-  CLUSTER_KEY,
-  LOG_PREFIX,
-  logKey,
-  SNAPSHOT_PREFIX,
-  type WriterId,
-} from "../formats/entry.ts";
-import { Check, parseJson } from "../formats/image-json.ts";
+import { CLUSTER_KEY, LOG_PREFIX, logKey, SNAPSHOT_PREFIX, type WriterId } from "./format/entry.ts";
+import { Check, parseJson } from "./format/image-json.ts";
 import { canonicalUrl, checkLocation, type ClusterLocation } from "./cluster-location.ts";
 import type { ClusterIdentity, LogReader } from "./log-types.ts";
 import { isOurs } from "./own-objects.ts";

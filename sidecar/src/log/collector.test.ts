@@ -1,8 +1,8 @@
 import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import { logKey, snapshotKey } from "../formats/entry.ts";
-import { objectKeysOf } from "../formats/image.ts";
-import { EMPTY_IMAGE, type ImageFile } from "../formats/image-state.ts";
+import { logKey, snapshotKey } from "./format/entry.ts";
+import { objectKeysOf } from "./format/image.ts";
+import { EMPTY_IMAGE, type ImageFile } from "./format/image-state.ts";
 import { SmallRandom, draft, never, testMember, won } from "./testing/log-harness.ts";
 
 import {

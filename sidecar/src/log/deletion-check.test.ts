@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { JumpingClock } from "../base/testing/test-clock.ts";
-import { CLUSTER_KEY } from "../formats/entry.ts";
+import { CLUSTER_KEY } from "./format/entry.ts";
 import { encodeCluster } from "./cluster-identity.ts";
 
 import {

@@ -4,7 +4,7 @@ import { retry } from "../base/concurrency/retry.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import { sha256Hex } from "../base/sha256.ts";
 import type { Bucket } from "../bucket/bucket.ts";
-import type { Position } from "../formats/entry.ts";
+import type { Position } from "./format/entry.ts";
 import { checkNotDeleted, readCluster } from "./cluster-identity.ts";
 import type { ClusterIdentity } from "./log-types.ts";
 import { putDefaults, readSlot } from "./slot-put.ts";

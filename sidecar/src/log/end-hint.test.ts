@@ -2,7 +2,7 @@ import { expect, test } from "@jest/globals";
 import { codeOf } from "../base/testing/error-code.ts";
 import { JumpingClock } from "../base/testing/test-clock.ts";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
-import { CLUSTER_KEY, END_HINT_KEY, logKey } from "../formats/entry.ts";
+import { CLUSTER_KEY, END_HINT_KEY, logKey } from "./format/entry.ts";
 import { encodeCluster } from "./cluster-identity.ts";
 import { HINT_SLOTS, updateEndHint } from "./end-hint.ts";
 import { header, never, poke, testMember } from "./testing/log-harness.ts";

@@ -4,7 +4,7 @@ import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
-import { END_HINT_KEY, logKey } from "../formats/entry.ts";
+import { END_HINT_KEY, logKey } from "./format/entry.ts";
 import type { LogWriter } from "./log-types.ts";
 import { isUnusableObject } from "./strays.ts";
 

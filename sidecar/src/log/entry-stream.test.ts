@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { ManualClock } from "../base/testing/test-clock.ts";
-import { EMPTY_IMAGE } from "../formats/image-state.ts";
-import type { Position, ReadEntry } from "../formats/entry.ts";
+import { EMPTY_IMAGE } from "./format/image-state.ts";
+import type { Position, ReadEntry } from "./format/entry.ts";
 import type { LogReader } from "./log-types.ts";
 import { EntryStream } from "./entry-stream.ts";
 

@@ -1,6 +1,6 @@
 import type { Clock } from "../base/clock.ts";
 import { MetaMasterError } from "../base/errors.ts";
-import type { Position, ReadEntry } from "../formats/entry.ts";
+import type { Position, ReadEntry } from "./format/entry.ts";
 import type { LogReader } from "./log-types.ts";
 
 /**

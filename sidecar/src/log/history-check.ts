@@ -1,7 +1,7 @@
 import type { Clock } from "../base/clock.ts";
 import { MetaMasterError, hasCode, isKind } from "../base/errors.ts";
 import type { Bucket } from "../bucket/bucket.ts";
-import { logKey, type Position, type ReadEntry } from "../formats/entry.ts";
+import { logKey, type Position, type ReadEntry } from "./format/entry.ts";
 import { readIdentity } from "./cluster-identity.ts";
 import { readUnlessDamaged } from "./log-positions.ts";
 import type { ClusterIdentity, LogReader } from "./log-types.ts";

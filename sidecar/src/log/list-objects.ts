@@ -1,12 +1,6 @@
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
-import {
-  LOG_PREFIX,
-  SNAPSHOT_PREFIX,
-  TABLE_PREFIX,
-  logKey,
-  snapshotKey,
-} from "../formats/entry.ts";
+import { LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX, logKey, snapshotKey } from "./format/entry.ts";
 
 /** In the order of their keys. */
 const PREFIXES = [LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX] as const;

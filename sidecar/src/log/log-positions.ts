@@ -1,5 +1,5 @@
 import { MetaMasterError, isKind } from "../base/errors.ts";
-import type { Position, ReadEntry } from "../formats/entry.ts";
+import type { Position, ReadEntry } from "./format/entry.ts";
 import type { LogReader, SnapshotReader } from "./log-types.ts";
 
 /** `in`: the log contains the position. `trimmed`: a snapshot covers it. */

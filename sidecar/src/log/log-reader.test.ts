@@ -1,8 +1,8 @@
 import { describe, expect, test } from "@jest/globals";
 import type { MetaMasterError } from "../base/errors.ts";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
-import { ENTRY_OBJECT_BYTES_MAX } from "../formats/entry-codec.ts";
-import { CLUSTER_KEY, logKey, snapshotKey, type Position } from "../formats/entry.ts";
+import { ENTRY_OBJECT_BYTES_MAX } from "./format/entry-codec.ts";
+import { CLUSTER_KEY, logKey, snapshotKey, type Position } from "./format/entry.ts";
 import { encodeCluster } from "./cluster-identity.ts";
 import { BucketLogReader } from "./log-reader.ts";
 import {

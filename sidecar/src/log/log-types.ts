@@ -1,4 +1,4 @@
-import type { AcceptedLoss, StoredPart } from "../formats/entry.ts";
+import type { AcceptedLoss, StoredPart } from "./format/entry.ts";
 import type {
   Digest,
   EntryHeader,
@@ -10,8 +10,8 @@ import type {
   SequenceRange,
   Successor,
   WriterId,
-} from "../formats/entry.ts";
-import type { Snapshot } from "../formats/snapshot.ts";
+} from "./format/entry.ts";
+import type { Snapshot } from "./format/snapshot.ts";
 
 /** `cluster.json`, created once with put-if-absent. */
 export interface ClusterIdentity {
@@ -174,7 +174,7 @@ export type Claim = (
 >;
 
 /** Continues the epoch of `last`, the entry at `end`, in place of its primary. */
-export type StandIn = (
+export type RecoveryWriter = (
   last: EntryHeader,
   end: Position,
   signal: AbortSignal,

@@ -4,7 +4,7 @@ import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import { codeOf } from "../base/testing/error-code.ts";
 import { JumpingClock } from "../base/testing/test-clock.ts";
-import { logKey, type Position } from "../formats/entry.ts";
+import { logKey, type Position } from "./format/entry.ts";
 import {
   START,
   SmallRandom,

@@ -1,14 +1,14 @@
 import type { BufferPool } from "../base/buffer-pool.ts";
 import type { Compression } from "../base/compression.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
-import { encodeEntry, entryBuffers, type EncodedEntry } from "../formats/entry-codec.ts";
+import { encodeEntry, entryBuffers, type EncodedEntry } from "./format/entry-codec.ts";
 import {
   logKey,
   type EntryHeader,
   type Position,
   type PrimarySettings,
   type WriterId,
-} from "../formats/entry.ts";
+} from "./format/entry.ts";
 import { isClusterGone, type DeletionCheck } from "./deletion-check.ts";
 import type { Appended, Draft, LogWriter } from "./log-types.ts";
 import { putDefaults, putIntoSlot, readSlot, type PutDeps, type PutConfig } from "./slot-put.ts";

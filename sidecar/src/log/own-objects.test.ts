@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
-import { LOG_PREFIX, logKey, snapshotKey } from "../formats/entry.ts";
+import { LOG_PREFIX, logKey, snapshotKey } from "./format/entry.ts";
 import { isOurs, OwnObjects } from "./own-objects.ts";
 import {
   START,

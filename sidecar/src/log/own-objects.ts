@@ -8,7 +8,7 @@ import {
   SNAPSHOT_PREFIX,
   STANDBY_PREFIX,
   TABLE_PREFIX,
-} from "../formats/entry.ts";
+} from "./format/entry.ts";
 import type { Strays } from "./strays.ts";
 
 const PROBE_PREFIX = "probe/";

@@ -4,8 +4,8 @@ import { retry } from "../base/concurrency/retry.ts";
 import { MetaMasterError, hasCode, isKind } from "../base/errors.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "../bucket/bucket.ts";
-import { ENTRY_OBJECT_BYTES_MAX, decodeEntryHeader } from "../formats/entry-codec.ts";
-import { logKey, type Digest, type EntryHeader } from "../formats/entry.ts";
+import { ENTRY_OBJECT_BYTES_MAX, decodeEntryHeader } from "./format/entry-codec.ts";
+import { logKey, type Digest, type EntryHeader } from "./format/entry.ts";
 
 export interface PutConfig {
   /**

@@ -2,8 +2,8 @@ import { expect, test } from "@jest/globals";
 import { bytesSource } from "../bucket/byte-source.ts";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { JumpingClock } from "../base/testing/test-clock.ts";
-import { snapshotKey } from "../formats/entry.ts";
-import { EMPTY_IMAGE, type ImageFile, type ImageState } from "../formats/image-state.ts";
+import { snapshotKey } from "./format/entry.ts";
+import { EMPTY_IMAGE, type ImageFile, type ImageState } from "./format/image-state.ts";
 import { Snapshots } from "./snapshots.ts";
 import { CLUSTER, FaultyBucket, compression, never } from "./testing/log-harness.ts";
 

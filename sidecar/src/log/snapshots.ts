@@ -1,9 +1,9 @@
 import type { Clock } from "../base/clock.ts";
 import { MetaMasterError } from "../base/errors.ts";
-import { snapshotKey, type ImagePath } from "../formats/entry.ts";
-import { objectsOf, oldestSlotNeeded } from "../formats/image.ts";
-import type { ImageState } from "../formats/image-state.ts";
-import { encodeSnapshot } from "../formats/snapshot.ts";
+import { snapshotKey, type ImagePath } from "./format/entry.ts";
+import { objectsOf, oldestSlotNeeded } from "./format/image.ts";
+import type { ImageState } from "./format/image-state.ts";
+import { encodeSnapshot } from "./format/snapshot.ts";
 import { BucketSnapshotReader, type SnapshotReaderDeps } from "./snapshot-reader.ts";
 import { isUnusableObject } from "./strays.ts";
 

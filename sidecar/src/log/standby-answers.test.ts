@@ -6,7 +6,7 @@ import { SystemClock } from "../base/system/system-clock.ts";
 import { SystemRandom } from "../base/system/system-random.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { openBucket } from "../bucket/open.ts";
-import { STANDBY_PREFIX } from "../formats/entry.ts";
+import { STANDBY_PREFIX } from "./format/entry.ts";
 import { BucketStandbyAnswers } from "./standby-answers.ts";
 
 const never = new AbortController().signal;

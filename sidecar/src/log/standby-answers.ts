@@ -1,5 +1,5 @@
 import type { Bucket } from "../bucket/bucket.ts";
-import { STANDBY_PREFIX, standbyFolder } from "../formats/entry.ts";
+import { STANDBY_PREFIX, standbyFolder } from "./format/entry.ts";
 
 /**
  * Finds the standbys that could take over. There is no list of them: each standby answers a

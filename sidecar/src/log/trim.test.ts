@@ -1,6 +1,6 @@
 import { describe, expect, test } from "@jest/globals";
-import { snapshotKey } from "../formats/entry.ts";
-import { EMPTY_IMAGE, type ImageFile, type ImageState } from "../formats/image-state.ts";
+import { snapshotKey } from "./format/entry.ts";
+import { EMPTY_IMAGE, type ImageFile, type ImageState } from "./format/image-state.ts";
 import {
   keptSnapshots,
   planTrim,

@@ -1,7 +1,7 @@
-import { TABLE_PREFIX, snapshotKey, type Operation } from "../formats/entry.ts";
-import { objectKeysOf } from "../formats/image.ts";
-import type { ImageState } from "../formats/image-state.ts";
-import { TRIM_KEYS_MAX } from "../formats/operation-codec.ts";
+import { TABLE_PREFIX, snapshotKey, type Operation } from "./format/entry.ts";
+import { objectKeysOf } from "./format/image.ts";
+import type { ImageState } from "./format/image-state.ts";
+import { TRIM_KEYS_MAX } from "./format/operation-codec.ts";
 
 export interface Retention {
   /** How many of the newest snapshots are kept, at least 1. */

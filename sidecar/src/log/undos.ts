@@ -1,5 +1,5 @@
-import type { Entry, Operation } from "../formats/entry.ts";
-import type { ImageState } from "../formats/image-state.ts";
+import type { Entry, Operation } from "./format/entry.ts";
+import type { ImageState } from "./format/image-state.ts";
 import { readUnlessDamaged } from "./log-positions.ts";
 import type { LogReader } from "./log-types.ts";
 

@@ -1,8 +1,8 @@
 import { exponentialBackoff } from "../base/concurrency/backoff.ts";
 import { Scope } from "../base/concurrency/scope.ts";
 import { MetaMasterError } from "../base/errors.ts";
-import type { Position } from "../formats/entry.ts";
-import type { Placement } from "../master/master.ts";
+import type { Position } from "../log/format/entry.ts";
+import type { Placement } from "./master.ts";
 import { barrierFailed } from "../replica/ship/ship-errors.ts";
 import type { ShippedCut } from "../replica/ship/ship-types.ts";
 import type { RoleState } from "./role-board.ts";
@@ -19,7 +19,7 @@ import type { RoleState } from "./role-board.ts";
  * Two paths don't ask:
  *
  * - `hold-replies` repeats the last answer while no file has changed and the leadership lasts
- *   (standstill.ts).
+ *   (cached-barrier.ts).
  * - Nothing waits during the first upload of adopted databases (adoption.ts). The status then says
  *   that acknowledged writes are not durable.
  */

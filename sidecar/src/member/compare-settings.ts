@@ -1,4 +1,4 @@
-import type { ReadEntry } from "../formats/entry.ts";
+import type { ReadEntry } from "../log/format/entry.ts";
 import type { MemberContext } from "./member-context.ts";
 
 const NAMES = [

@@ -1,7 +1,7 @@
 import { MetaMasterError } from "../base/errors.ts";
-import type { Position, WriterId } from "../formats/entry.ts";
+import type { Position, WriterId } from "../log/format/entry.ts";
 import type { Appended, Draft, LogWriter } from "../log/log-types.ts";
-import type { PieceQueue, PieceQueueDeps } from "../successor/piece-queue.ts";
+import type { PieceQueue, PieceQueueDeps } from "./successor/piece-queue.ts";
 import type { FailedMember } from "./failures/failed-terms.ts";
 
 /**

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { LeaseServer } from "../../sim/environment/lease-server.ts";
 import { SeededRandom } from "../../sim/environment/seeded-random.ts";
 import { MetaMasterError } from "../base/errors.ts";
-import { LeaseElection } from "../election/lease-election.ts";
+import { LeaseElection } from "./election/lease-election.ts";
 import { silent } from "../base/testing/silent-logger.ts";
 import { World, type Machine } from "./testing/member-world.ts";
 

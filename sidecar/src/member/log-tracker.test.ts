@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
-import type { Operation } from "../formats/entry.ts";
-import { EMPTY_IMAGE } from "../formats/image-state.ts";
+import type { Operation } from "../log/format/entry.ts";
+import { EMPTY_IMAGE } from "../log/format/image-state.ts";
 import { World } from "../replica/testing/replica-world.ts";
 import { AheadTracker } from "./log-tracker.ts";
 

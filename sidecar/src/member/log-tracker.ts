@@ -1,6 +1,6 @@
-import type { Position, ReadEntry } from "../formats/entry.ts";
-import { Image } from "../formats/image.ts";
-import type { ImageState } from "../formats/image-state.ts";
+import type { Position, ReadEntry } from "../log/format/entry.ts";
+import { Image } from "../log/format/image.ts";
+import type { ImageState } from "../log/format/image-state.ts";
 import type { LogReader } from "../log/log-types.ts";
 import type { Follower } from "../replica/follow/follower.ts";
 import type { Reconciled } from "../replica/reconcile/reconciled.ts";

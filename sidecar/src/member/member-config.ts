@@ -1,5 +1,5 @@
-import { ENTRY_BODY_BYTES_MAX, type PrimarySettings } from "../formats/entry.ts";
-import type { SuccessorConfig } from "../successor/successor-config.ts";
+import { ENTRY_BODY_BYTES_MAX, type PrimarySettings } from "../log/format/entry.ts";
+import type { SuccessorConfig } from "./successor/successor-config.ts";
 
 /** All times in milliseconds. */
 export interface MemberConfig {

@@ -1,10 +1,10 @@
 import { MetaMasterError } from "../base/errors.ts";
-import type { EntryHeader, ReadEntry } from "../formats/entry.ts";
-import type { Candidacy } from "../election/election.ts";
+import type { EntryHeader, ReadEntry } from "../log/format/entry.ts";
+import type { Candidacy } from "./election/election.ts";
 import type { FailedTerms } from "./failures/failed-terms.ts";
 import type { Halt } from "./failures/halt-reasons.ts";
 import type { DuplicateIdentityDetector } from "./failures/duplicate-identity.ts";
-import type { MasterExit } from "../master/master.ts";
+import type { MasterExit } from "./master.ts";
 import type { StatusRecord } from "./status/status-record.ts";
 import type { RepeatedFailures, Resync } from "./failures/repeated-failures.ts";
 import type { RoleBoard } from "./role-board.ts";

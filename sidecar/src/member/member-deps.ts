@@ -2,21 +2,21 @@ import type { KnownDamage } from "../replica/disk/known-damage.ts";
 import type { Clock } from "../base/clock.ts";
 import type { Logger } from "../base/logger.ts";
 import type { PeerNetwork } from "../base/peer-network.ts";
-import type { ClaimAfter } from "../successor/tail-quarantine.ts";
-import type { Tail } from "../successor/tail.ts";
+import type { ClaimAfter } from "./successor/tail-quarantine.ts";
+import type { Tail } from "./successor/tail.ts";
 import type { Random } from "../base/random.ts";
-import type { Position } from "../formats/entry.ts";
-import type { ImageState } from "../formats/image-state.ts";
-import type { Claim, LogReader, LogWriter, StandIn } from "../log/log-types.ts";
+import type { Position } from "../log/format/entry.ts";
+import type { ImageState } from "../log/format/image-state.ts";
+import type { Claim, LogReader, LogWriter, RecoveryWriter } from "../log/log-types.ts";
 import type { StandbyAnswers } from "../log/standby-answers.ts";
 import type { PositionFound } from "../log/log-positions.ts";
 import type { Follower } from "../replica/follow/follower.ts";
 import type { Reconciled } from "../replica/reconcile/reconciled.ts";
 import type { Shipper } from "../replica/ship/ship-types.ts";
 import type { PreparedUndo } from "../replica/undo/prepared-undo.ts";
-import type { Election } from "../election/election.ts";
+import type { Election } from "./election/election.ts";
 import type { FailoverRecord } from "./status/failover-record.ts";
-import type { Master } from "../master/master.ts";
+import type { Master } from "./master.ts";
 import type { BucketConformance } from "./conformance.ts";
 import type { PrimaryTask } from "./primary-task.ts";
 import type { MemberRecords } from "./records.ts";
@@ -52,7 +52,7 @@ export interface MemberDeps {
 export interface Replication {
   readonly reader: LogReader;
   readonly claim: Claim;
-  readonly standIn: StandIn;
+  readonly recoveryWriter: RecoveryWriter;
   /** The cluster was founded for this data directory, so the history begins with its contents. */
   readonly isFounder?: boolean;
   /** Must pass before this member claims. */
@@ -110,8 +110,8 @@ export interface MemberHooks {
   readonly quarantined?: (directory: string) => void;
   readonly grantAged?: (ageMs: number) => void;
   readonly successorDropped?: () => void;
-  /** `isTailDurable`: everything that an earlier run in this term wrote is in the log. */
-  readonly masterStarting?: (isTailDurable: boolean) => void;
+  /** `isShipped`: everything that an earlier run in this term wrote is in the log. */
+  readonly masterStarting?: (isShipped: boolean) => void;
   /** Before the master is stopped at the planned end of a term, which waits for it. */
   readonly masterStopping?: () => Promise<void>;
 }

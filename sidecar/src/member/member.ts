@@ -1,7 +1,7 @@
 import { messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
-import type { Standstill } from "./standstill.ts";
+import type { CachedBarrier } from "./cached-barrier.ts";
 import type { CheckpointReason } from "../replica/ship/ship-types.ts";
-import type { Position } from "../formats/entry.ts";
+import type { Position } from "../log/format/entry.ts";
 import { leads, notPrimary, type Barrier, type BarrierScope } from "./acknowledgement.ts";
 import type { AdoptionPhase } from "./adoption.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
@@ -35,7 +35,7 @@ import {
 import { runSyncing } from "./roles/syncing.ts";
 import { statusOf, type MemberStatus } from "./status/member-status.ts";
 import { StatusRecord } from "./status/status-record.ts";
-import { acceptLoss, planLoss, type LossAccepted, type LossPlan } from "./successor/accept-loss.ts";
+import { acceptLoss, planLoss, type LossAccepted, type LossPlan } from "./standby/accept-loss.ts";
 import type { Term } from "./term.ts";
 import type { PreparedUndo } from "../replica/undo/prepared-undo.ts";
 import { undoRefused } from "../replica/undo/undo-plan.ts";
@@ -151,8 +151,8 @@ export class Member {
   }
 
   /** Call it after a successful barrier. Throws `NotPrimary`. */
-  standstill(): Standstill {
-    return this.#writingTerm().standstill;
+  cachedBarrier(): CachedBarrier {
+    return this.#writingTerm().cachedBarrier;
   }
 
   async checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position> {

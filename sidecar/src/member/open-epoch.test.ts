@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import { EMPTY_IMAGE } from "../formats/image-state.ts";
+import { EMPTY_IMAGE } from "../log/format/image-state.ts";
 import type { Replication } from "./member-deps.ts";
 import { World, type Machine } from "./testing/member-world.ts";
 import { ModelShipper } from "./testing/model-replica.ts";

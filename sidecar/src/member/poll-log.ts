@@ -1,6 +1,6 @@
 import type { PositionFound } from "../log/log-positions.ts";
 import { hasCode, messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
-import type { ReadEntry } from "../formats/entry.ts";
+import type { ReadEntry } from "../log/format/entry.ts";
 import { noteEntry, type MemberContext, type Next } from "./member-context.ts";
 import { compareSettings } from "./compare-settings.ts";
 import { afterFollowError } from "./decisions.ts";

@@ -2,8 +2,8 @@ import { messageOf } from "../base/errors.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import type { MemberContext } from "./member-context.ts";
 import { afterMasterFailure } from "./decisions.ts";
-import type { Health } from "../master/health.ts";
-import type { MasterExit } from "../master/master.ts";
+import type { Health } from "./health.ts";
+import type { MasterExit } from "./master.ts";
 import { withDeadline } from "../base/concurrency/deadline.ts";
 import { pause, Scope } from "../base/concurrency/scope.ts";
 import type { Term } from "./term.ts";
@@ -22,7 +22,7 @@ const openLogAfterMs = 10_000;
  * For shipping the last writes of a crashed master before the restart. If it takes longer, the
  * checkpoint after the restart includes them.
  */
-const tailShipMsMax = 5000;
+const lastWritesMsMax = 5000;
 /** After this many failed starts in a row a failure that another member had is not retried here. */
 const hopelessRuns = 3;
 
@@ -86,7 +86,7 @@ export async function superviseMaster(
     await stopBeforeRestart(context, term, Math.min(graceMs, restOfGraceMs), signal);
     if (!(await pause(clock, backoff.nextMs(), signal))) return undefined;
     try {
-      await context.replication.checkBeforeRestart(term.shipper.image, term.isTailDurable, signal);
+      await context.replication.checkBeforeRestart(term.shipper.image, term.isShipped, signal);
       if (deps.damage.error !== undefined) throw deps.damage.error;
     } catch (error) {
       if (signal.aborted) return undefined;
@@ -264,12 +264,12 @@ async function stopBeforeRestart(
   });
   try {
     await withDeadline(
-      { clock, ms: tailShipMsMax, signal, what: "shipping the last writes before the restart" },
+      { clock, ms: lastWritesMsMax, signal, what: "shipping the last writes before the restart" },
       (inner) => term.track(term.shipper.beforeRestart(inner)),
     );
-    term.isTailDurable = term.facts.bucketProblem === undefined;
+    term.isShipped = term.facts.bucketProblem === undefined;
   } catch (error) {
-    term.isTailDurable = false;
+    term.isShipped = false;
     if (!signal.aborted) {
       logger.warn(
         { err: error },

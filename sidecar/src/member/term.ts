@@ -1,5 +1,5 @@
 import { isKind, messageOf, MetaMasterError, hasCode } from "../base/errors.ts";
-import type { Position } from "../formats/entry.ts";
+import type { Position } from "../log/format/entry.ts";
 import type { Appended, Draft, LogWriter } from "../log/log-types.ts";
 import type { ShippedCut, Shipper, ShipStatus } from "../replica/ship/ship-types.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
@@ -15,12 +15,12 @@ import type { PrimaryTask } from "./primary-task.ts";
 import type { FailoverRecord, FailoverTimer } from "./status/failover-record.ts";
 import { EpochWriter } from "./epoch-writer.ts";
 import { pause, Scope } from "../base/concurrency/scope.ts";
-import type { Standstill } from "./standstill.ts";
+import type { CachedBarrier } from "./cached-barrier.ts";
 import type { LogTracker } from "./log-tracker.ts";
-import type { LeadershipEnd } from "../election/election.ts";
-import { PieceQueue } from "../successor/piece-queue.ts";
-import type { Succession } from "../successor/succession.ts";
-import { makeSuccession } from "./successor/make-succession.ts";
+import type { LeadershipEnd } from "./election/election.ts";
+import { PieceQueue } from "./successor/piece-queue.ts";
+import type { Succession } from "./successor/succession.ts";
+import { makeSuccession } from "./make-succession.ts";
 
 /**
  * After this many time limits without an entry or an uploaded file, an epoch can't be opened, even
@@ -78,7 +78,7 @@ export class Term implements Primary {
   /** When data of this epoch became durable last. */
   #progressMs = -Infinity;
   /** Everything that the last run of the master wrote in this term is in the log. */
-  isTailDurable = true;
+  isShipped = true;
   /**
    * After a switchover, until the master serves: the previous primary. A failure of the term goes
    * back to that member at once.
@@ -242,7 +242,7 @@ export class Term implements Primary {
   /** The master is about to open its databases. With `gate: RoleAware` it may run already. */
   masterStarting(): void {
     this.shipper.masterStarting();
-    this.#context.deps.hooks?.masterStarting?.(this.isTailDurable);
+    this.#context.deps.hooks?.masterStarting?.(this.isShipped);
   }
 
   /** The watchdog kills the master at the end of the lease unless it is renewed. */
@@ -266,7 +266,7 @@ export class Term implements Primary {
     return this.track(this.shipper.barrier(signal));
   }
 
-  get standstill(): Standstill {
+  get cachedBarrier(): CachedBarrier {
     const { placement, leadershipMs } = this.facts;
     // Unchanged files prove nothing while the master may be writing elsewhere.
     if ((placement?.place ?? "Inside") !== "Inside") return { files: [], leadershipMs: 0 };

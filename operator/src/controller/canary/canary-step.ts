@@ -5,12 +5,12 @@ import { nothing, wait, type Action } from "../action.ts";
 import { describeMember, sentences } from "../conditions/member-text.ts";
 import { rollout, type RolloutGoal } from "../rollout.ts";
 import { bestTarget } from "../switchover.ts";
-import type { CanaryTerms } from "./canary-terms.ts";
+import type { CanarySettings } from "./canary-settings.ts";
 
 export interface CanaryGoal {
   /** The revision of the unproven template. */
   readonly revision: string;
-  readonly terms: (canary: Member) => CanaryTerms | undefined;
+  readonly terms: (canary: Member) => CanarySettings | undefined;
   /** A waiting master's container is ready. Other containers may be ready only with the master. */
   readonly needsReadyMaster: boolean;
   readonly isSupervised: boolean;

@@ -4,7 +4,7 @@ import { primaryOf, type Member } from "../../members/member.ts";
 import type { Rendering } from "../../objects/rendering.ts";
 import { hasHadPrimary } from "../failover.ts";
 import type { CanaryGoal } from "./canary-step.ts";
-import { canaryTerms, proofSeconds } from "./canary-terms.ts";
+import { canarySettings, proofSeconds } from "./canary-settings.ts";
 import { isCollectingLines, judge } from "./verdict.ts";
 
 // A change is proven by serving, and the last good pod goes last (docs/decisions/0035).
@@ -63,7 +63,7 @@ export function planRollout(facts: RolloutFacts): RolloutPlan {
   const canary: CanaryGoal = {
     revision,
     terms: (member) =>
-      canaryTerms(cluster.spec, member, members, {
+      canarySettings(cluster.spec, member, members, {
         proven: stored.revision,
         startMs: status.startMs,
       }),

@@ -3,7 +3,7 @@ import { expect, test } from "@jest/globals";
 import type { Member } from "../../members/member.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { testMember } from "../../testing/test-members.ts";
-import { canaryTerms } from "./canary-terms.ts";
+import { canarySettings } from "./canary-settings.ts";
 import { safePorts } from "./service-ports.ts";
 
 function member(ordinal: number, listed: readonly number[], open?: number[]): Member {
@@ -38,7 +38,10 @@ test.each([
 ])("a canary must listen on %s", (_what, listed, ports) => {
   const members = [member(0, [8080, 9090], [8080]), { ...member(1, listed), revision: "next" }];
   expect(
-    canaryTerms(testCluster().spec, members[1] as Member, members, { proven: "new", startMs: 400 }),
+    canarySettings(testCluster().spec, members[1] as Member, members, {
+      proven: "new",
+      startMs: 400,
+    }),
   ).toEqual({
     fallback: "m-0",
     timeoutSeconds: 5,

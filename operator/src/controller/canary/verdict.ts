@@ -5,7 +5,7 @@ import {
   type RolloutStatus,
 } from "../../../../crds/src/index.ts";
 import { isCanary, primaryOf, type Member } from "../../members/member.ts";
-import { isPodReady, termsOf } from "./canary-terms.ts";
+import { isPodReady, termsOf } from "./canary-settings.ts";
 import { lostPorts } from "./service-ports.ts";
 
 /** A slow node or API server may cause one. */

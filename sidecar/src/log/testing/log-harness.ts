@@ -11,7 +11,7 @@ import type {
 } from "../../bucket/bucket.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import { JumpingClock } from "../../base/testing/test-clock.ts";
-import { encodeEntry } from "../../formats/entry-codec.ts";
+import { encodeEntry } from "../format/entry-codec.ts";
 import {
   logKey,
   type Entry,
@@ -19,7 +19,7 @@ import {
   type Operation,
   type Position,
   type PrimarySettings,
-} from "../../formats/entry.ts";
+} from "../format/entry.ts";
 import { makeClaim } from "../claim.ts";
 import { DeletionCheck } from "../deletion-check.ts";
 import { BucketLogReader } from "../log-reader.ts";

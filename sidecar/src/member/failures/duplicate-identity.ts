@@ -1,4 +1,4 @@
-import type { ReadEntry, WriterId } from "../../formats/entry.ts";
+import type { ReadEntry, WriterId } from "../../log/format/entry.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 
 const CLONE_HINT =

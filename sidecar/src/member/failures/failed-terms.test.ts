@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import type { EntryKind, Operation, ReadEntry } from "../../formats/entry.ts";
+import type { EntryKind, Operation, ReadEntry } from "../../log/format/entry.ts";
 import { FailedTerms } from "./failed-terms.ts";
 
 const config = { reservedMs: 1000, startMsMax: 100_000, triesAfterRestart: false };

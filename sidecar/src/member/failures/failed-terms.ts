@@ -1,4 +1,4 @@
-import type { Operation, ReadEntry } from "../../formats/entry.ts";
+import type { Operation, ReadEntry } from "../../log/format/entry.ts";
 
 export type FailedMember = Omit<Extract<Operation, { type: "failure" }>, "type">;
 

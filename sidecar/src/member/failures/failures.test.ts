@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
-import type { Election } from "../../election/election.ts";
+import type { Election } from "../election/election.ts";
 import { ModelFollower, modelReconcile } from "../testing/model-replica.ts";
 import { memoryReader } from "../testing/memory-log.ts";
 import { World, type Machine } from "../testing/member-world.ts";

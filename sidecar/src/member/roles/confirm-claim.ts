@@ -1,8 +1,8 @@
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { messageOf, messageWithHint } from "../../base/errors.ts";
-import { heartbeat } from "../../election/leadership.ts";
-import type { Position } from "../../formats/entry.ts";
+import { heartbeat } from "../election/leadership.ts";
+import type { Position } from "../../log/format/entry.ts";
 import type { LogReader, LogWriter } from "../../log/log-types.ts";
 import { haltFor, haltReasonFor } from "../failures/halt-reasons.ts";
 import type { MemberContext, Next } from "../member-context.ts";

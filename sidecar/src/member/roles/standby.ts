@@ -1,6 +1,6 @@
 import { readUnlessDamaged } from "../../log/log-positions.ts";
 import { messageOf } from "../../base/errors.ts";
-import type { ReadEntry } from "../../formats/entry.ts";
+import type { ReadEntry } from "../../log/format/entry.ts";
 import { compareSettings } from "../compare-settings.ts";
 import { becameIneligible } from "../ineligible.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
@@ -18,7 +18,7 @@ import { HandoverRequest } from "../switchover/cut-off-primary.ts";
 import { answerHandover } from "../switchover/switchover-answers.ts";
 import { sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { pause } from "../../base/concurrency/scope.ts";
-import { needsRelease, StandbyDuties } from "../successor/standby-duties.ts";
+import { needsRelease, StandbyDuties } from "../standby/standby-duties.ts";
 import type { LogTracker } from "../log-tracker.ts";
 
 /** How often the log is polled until the bucket conformance check has passed. */

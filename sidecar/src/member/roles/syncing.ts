@@ -1,5 +1,5 @@
 import { messageOf, messageWithHint } from "../../base/errors.ts";
-import { EMPTY_IMAGE } from "../../formats/image-state.ts";
+import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { stopped, type MemberContext, type Next } from "../member-context.ts";
 import { afterSyncError } from "../decisions.ts";

@@ -1,5 +1,5 @@
 import type { Clock } from "../../base/clock.ts";
-import type { Candidacy } from "../../election/election.ts";
+import type { Candidacy } from "../election/election.ts";
 
 /**
  * How a member became primary and how long each part took, in milliseconds. Shown by `metamaster

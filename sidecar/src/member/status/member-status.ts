@@ -1,12 +1,12 @@
 import { messageWithHint, MetaMasterError } from "../../base/errors.ts";
-import type { Position } from "../../formats/entry.ts";
+import type { Position } from "../../log/format/entry.ts";
 import type { ShipStatus } from "../../replica/ship/ship-types.ts";
 import type { FailoverRecord } from "./failover-record.ts";
 import { haltAdvice, haltReasons, type Halt } from "../failures/halt-reasons.ts";
 import { ineligibleText } from "../ineligible.ts";
 import type { MemberContext } from "../member-context.ts";
-import type { SuccessorStatus } from "../../successor/successor-status.ts";
-import { withoutSuccessor } from "../successor/make-succession.ts";
+import type { SuccessorStatus } from "../successor/successor-status.ts";
+import { withoutSuccessor } from "../make-succession.ts";
 import type { RoleState } from "../role-board.ts";
 import type { FailedCanary } from "../switchover/failed-canary.ts";
 

@@ -1,6 +1,6 @@
-import type { SuccessorStatus } from "../../successor/successor-status.ts";
+import type { SuccessorStatus } from "../successor/successor-status.ts";
 import type { LogWriter } from "../../log/log-types.ts";
-import type { MasterExit } from "../../master/master.ts";
+import type { MasterExit } from "../master.ts";
 import type { FailoverRecord } from "./failover-record.ts";
 
 /** What the roles report for the status. No decision reads it. */

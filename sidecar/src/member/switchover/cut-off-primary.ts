@@ -1,7 +1,7 @@
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
-import { retryPeriodMs } from "../../election/deadlines.ts";
+import { retryPeriodMs } from "../election/deadlines.ts";
 import type { MemberContext } from "../member-context.ts";
 
 // A primary that alone is cut off from the API server continues by the log. But clients may not

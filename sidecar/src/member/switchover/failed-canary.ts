@@ -1,4 +1,4 @@
-import type { ReadEntry } from "../../formats/entry.ts";
+import type { ReadEntry } from "../../log/format/entry.ts";
 
 // A canary that fails says so in its release. So the verdict outlives its pod, and every
 // other member can report it to the operator (docs/decisions/0035).

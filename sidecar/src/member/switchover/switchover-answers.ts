@@ -1,5 +1,5 @@
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
-import type { ReadEntry } from "../../formats/entry.ts";
+import type { ReadEntry } from "../../log/format/entry.ts";
 import { whyIneligible } from "../ineligible.ts";
 import type { MemberContext } from "../member-context.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";

@@ -1,6 +1,6 @@
 import type { Clock } from "../../base/clock.ts";
 import { MetaMasterError } from "../../base/errors.ts";
-import type { ReadEntry } from "../../formats/entry.ts";
+import type { ReadEntry } from "../../log/format/entry.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 
 export interface SwitchoverRequest {

@@ -1,6 +1,6 @@
 import type { Clock } from "../../base/clock.ts";
 import { MetaMasterError } from "../../base/errors.ts";
-import type { Master, MasterExit } from "../../master/master.ts";
+import type { Master, MasterExit } from "../master.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 
 /** A master in memory that fails as a test wants. Its watchdog kills it when the lease runs out. */

@@ -2,7 +2,7 @@ import { KnownDamage } from "../../replica/disk/known-damage.ts";
 import { findPosition } from "../../log/log-positions.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/logger.ts";
-import type { WriterId } from "../../formats/entry.ts";
+import type { WriterId } from "../../log/format/entry.ts";
 import { MachineClock, SimulatedClock } from "../../../sim/environment/sim-clock.ts";
 import { SimulatedProcess } from "../../../sim/environment/sim-process.ts";
 import { SeededRandom } from "../../../sim/environment/seeded-random.ts";
@@ -11,9 +11,9 @@ import type { MemberEnd } from "../member-context.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import type { FailoverRecord } from "../status/failover-record.ts";
 import type { Halt } from "../failures/halt-reasons.ts";
-import { LogElection } from "../../election/log-election.ts";
+import { LogElection } from "../election/log-election.ts";
 import { Member } from "../member.ts";
-import type { Tail } from "../../successor/tail.ts";
+import type { Tail } from "../successor/tail.ts";
 import { isKind } from "../../base/errors.ts";
 import type { PrimaryTask } from "../primary-task.ts";
 import type { MemberRecords } from "../records.ts";
@@ -120,7 +120,7 @@ export class Machine {
       records: this.records,
       reader,
       claim: memoryClaim(log, this.self, this.clock),
-      standIn: () => Promise.reject(new Error("This model has no successor.")),
+      recoveryWriter: () => Promise.reject(new Error("This model has no successor.")),
       tail: noTail,
       quarantineTail: async () => undefined,
       peers: undefined,

@@ -1,7 +1,13 @@
 import { createHash } from "node:crypto";
 import type { Clock } from "../../base/clock.ts";
 import { MetaMasterError } from "../../base/errors.ts";
-import type { EntryKind, Operation, Position, ReadEntry, WriterId } from "../../formats/entry.ts";
+import type {
+  EntryKind,
+  Operation,
+  Position,
+  ReadEntry,
+  WriterId,
+} from "../../log/format/entry.ts";
 import type { Appended, Claim, Draft, LogReader, LogWriter } from "../../log/log-types.ts";
 import type { StandbyAnswers } from "../../log/standby-answers.ts";
 

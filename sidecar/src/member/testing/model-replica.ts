@@ -1,8 +1,8 @@
 import type { ChangingFile } from "../../replica/ship/source/cut.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
-import type { Position, ReadEntry } from "../../formats/entry.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../formats/image-state.ts";
+import type { Position, ReadEntry } from "../../log/format/entry.ts";
+import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
 import type { Appended, Draft, LogReader, LogWriter } from "../../log/log-types.ts";
 import type {
   ShippedCut,

@@ -1,5 +1,5 @@
 import { MetaMasterError } from "../../base/errors.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import { roleAwareRefusal, undoRefused } from "../../replica/undo/undo-plan.ts";
 import type { UndoRequest } from "../../replica/undo/undo-watch.ts";
 import type { MemberContext } from "../member-context.ts";

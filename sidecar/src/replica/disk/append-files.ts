@@ -1,6 +1,6 @@
 import { dirname } from "node:path";
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
-import { isZeros } from "../../formats/chunks.ts";
+import { isZeros } from "../../log/format/chunks.ts";
 import type { Directories } from "./files/directories.ts";
 import { PRIVATE_FILE, type FileAccess } from "./files/file-access.ts";
 import type { Staging } from "./staging.ts";

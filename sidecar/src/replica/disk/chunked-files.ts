@@ -1,9 +1,9 @@
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { FileHandle } from "../../base/file-system.ts";
-import { CHUNK_BLOCKS, chunkCount, chunkLength, HOLE, NO_BLOCKS } from "../../formats/chunks.ts";
-import type { Chunk } from "../../formats/entry.ts";
-import type { ChunkedFile } from "../../formats/image-state.ts";
+import { CHUNK_BLOCKS, chunkCount, chunkLength, HOLE, NO_BLOCKS } from "../../log/format/chunks.ts";
+import type { Chunk } from "../../log/format/entry.ts";
+import type { ChunkedFile } from "../../log/format/image-state.ts";
 import type { AppendFiles } from "./append-files.ts";
 import type { TableFetcher } from "./table-fetch.ts";
 

@@ -6,7 +6,7 @@ import {
   parseFileName,
   newestOptions,
   type FileName,
-} from "../../formats/rocksdb/file-names.ts";
+} from "../../rocksdb/file-names.ts";
 import { settledAtMs } from "./files/listing.ts";
 import { hasCode } from "../../base/errors.ts";
 import { checkDatabase } from "./database/consistency.ts";
@@ -14,10 +14,10 @@ import type { LocalDatabase } from "./database/local-database.ts";
 import { listDataDirectory } from "./local-files.ts";
 import { findLostWrites } from "./lost-writes.ts";
 import type { Damage } from "./known-damage.ts";
-import type { ImageState, ImageFile } from "../../formats/image-state.ts";
+import type { ImageState, ImageFile } from "../../log/format/image-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 import type { FileIdentity } from "./local-state.ts";
-import type { ImagePath } from "../../formats/entry.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
 
 /** How a disk may differ from an image. */
 export interface Expectation {

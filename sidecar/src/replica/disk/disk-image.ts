@@ -1,7 +1,7 @@
 import { dirname } from "node:path";
 import type { FileStat } from "../../base/file-system.ts";
-import type { Digest, ImagePath, Operation, PatchOperation } from "../../formats/entry.ts";
-import { databaseWith, type ImageFile } from "../../formats/image-state.ts";
+import type { Digest, ImagePath, Operation, PatchOperation } from "../../log/format/entry.ts";
+import { databaseWith, type ImageFile } from "../../log/format/image-state.ts";
 import { AppendFiles } from "./append-files.ts";
 import { placeChunks } from "./chunked-files.ts";
 import { Directories } from "./files/directories.ts";

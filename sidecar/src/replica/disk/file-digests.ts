@@ -1,7 +1,7 @@
 import { createHash, type Hash } from "node:crypto";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { FileHandle, FileStat, FileSystem } from "../../base/file-system.ts";
-import type { Digest } from "../../formats/entry.ts";
+import type { Digest } from "../../log/format/entry.ts";
 
 /** One read and one step of the hash take 0.7 ms of the event loop at 1.5 GB/s. */
 const SLICE_BYTES = 1024 * 1024;

@@ -1,6 +1,6 @@
-import { OPTIONS_BYTES_MAX, rewriteOptions } from "../../formats/rocksdb/options-file.ts";
+import { OPTIONS_BYTES_MAX, rewriteOptions } from "../../rocksdb/options-file.ts";
 import { ImageLayout } from "./files/image-layout.ts";
-import { extendCrc } from "../../formats/rocksdb/crc32c.ts";
+import { extendCrc } from "../../rocksdb/crc32c.ts";
 import { holdsChunks } from "./chunked-files.ts";
 import { slicesOf } from "./file-digests.ts";
 import { createHash } from "node:crypto";
@@ -13,8 +13,8 @@ import type {
   ChunkedFile,
   TableFile,
   ImageState,
-} from "../../formats/image-state.ts";
-import type { ImagePath } from "../../formats/entry.ts";
+} from "../../log/format/image-state.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 /** Called after each piece that was read, with its size in bytes. It may wait, or throw. */

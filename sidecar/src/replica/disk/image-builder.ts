@@ -1,8 +1,13 @@
-import { extendCrc } from "../../formats/rocksdb/crc32c.ts";
+import { extendCrc } from "../../rocksdb/crc32c.ts";
 import { MetaMasterError } from "../../base/errors.ts";
-import { ENTRY_BODY_BYTES_MAX, MIB, type Operation, type ReadEntry } from "../../formats/entry.ts";
-import { Image } from "../../formats/image.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import {
+  ENTRY_BODY_BYTES_MAX,
+  MIB,
+  type Operation,
+  type ReadEntry,
+} from "../../log/format/entry.ts";
+import { Image } from "../../log/format/image.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 /**

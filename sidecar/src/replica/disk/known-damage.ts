@@ -1,7 +1,7 @@
 import { MetaMasterError, messageWithHint } from "../../base/errors.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import type { Logger } from "../../base/logger.ts";
-import type { ImagePath } from "../../formats/entry.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
 
 /** A file of this disk that is not what it must be. */
 export interface Damage {

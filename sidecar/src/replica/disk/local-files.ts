@@ -1,9 +1,9 @@
-import { databaseOf } from "../../formats/database-name.ts";
+import { databaseOf } from "../../log/format/database-name.ts";
 import { basename, dirname } from "node:path";
 import type { FileSystem } from "../../base/file-system.ts";
-import { parseFileName } from "../../formats/rocksdb/file-names.ts";
-import type { ImagePath } from "../../formats/entry.ts";
-import { EMPTY_IMAGE, type ImageFile, type ImageState } from "../../formats/image-state.ts";
+import { parseFileName } from "../../rocksdb/file-names.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
+import { EMPTY_IMAGE, type ImageFile, type ImageState } from "../../log/format/image-state.ts";
 import { DataDirectory, isLeftover, type DataListing } from "./files/data-directory.ts";
 import { databaseFileKind, rootsOf } from "./files/image-layout.ts";
 import { EXTRA_FILES } from "./files/extra-files.ts";

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "@jest/globals";
 import { hasCode } from "../../base/errors.ts";
-import { EMPTY_IMAGE } from "../../formats/image-state.ts";
+import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import { decodeState, encodeState, type LocalState, checksumField } from "./local-state.ts";
 
 const digest = "ab".repeat(32);

@@ -4,9 +4,9 @@ import { decodeUtf8 } from "../../base/utf8.ts";
 import { dirname } from "node:path";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
-import type { ImagePath, Position } from "../../formats/entry.ts";
-import type { ImageState } from "../../formats/image-state.ts";
-import { Check, encodeImage, imageFromJson, joinInSlices } from "../../formats/image-json.ts";
+import type { ImagePath, Position } from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
+import { Check, encodeImage, imageFromJson, joinInSlices } from "../../log/format/image-json.ts";
 import { PRIVATE_FILE } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 

@@ -1,6 +1,6 @@
-import { databaseOf } from "../../formats/database-name.ts";
-import { walFileName } from "../../formats/rocksdb/file-names.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import { databaseOf } from "../../log/format/database-name.ts";
+import { walFileName } from "../../rocksdb/file-names.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import type { LocalDatabase } from "./database/local-database.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 

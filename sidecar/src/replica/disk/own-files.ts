@@ -1,7 +1,7 @@
 import { basename, dirname } from "node:path";
 import { hasCode } from "../../base/errors.ts";
 import type { FileStat, FileSystem } from "../../base/file-system.ts";
-import { parseFileName } from "../../formats/rocksdb/file-names.ts";
+import { parseFileName } from "../../rocksdb/file-names.ts";
 import { Directories } from "./files/directories.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE } from "./files/file-access.ts";
 import { below, relativeTo } from "./files/layout.ts";

@@ -1,11 +1,11 @@
 import { directoriesOf, type DatabaseLocation } from "./files/layout.ts";
 import { checkExcluded, listDataDirectory, removeExcluded } from "./local-files.ts";
 import { EXACT, TABLES_BEFORE_OPEN_MS, findDamage } from "./damage.ts";
-import type { Position } from "../../formats/entry.ts";
-import type { Image } from "../../formats/image.ts";
-import type { ImageState } from "../../formats/image-state.ts";
-import { parseFileName } from "../../formats/rocksdb/file-names.ts";
-import { OPTIONS_BYTES_MAX, rewriteOptions } from "../../formats/rocksdb/options-file.ts";
+import type { Position } from "../../log/format/entry.ts";
+import type { Image } from "../../log/format/image.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
+import { parseFileName } from "../../rocksdb/file-names.ts";
+import { OPTIONS_BYTES_MAX, rewriteOptions } from "../../rocksdb/options-file.ts";
 import { breakLink } from "./append-files.ts";
 import { checkMatchesImage } from "./database/consistency.ts";
 import { DiskImage } from "./disk-image.ts";

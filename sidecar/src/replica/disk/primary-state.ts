@@ -1,5 +1,5 @@
 import { fileIdentity } from "./disk-image.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import { StateStore, type LocalState, identitiesIn } from "./local-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 

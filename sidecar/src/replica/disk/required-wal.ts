@@ -1,5 +1,5 @@
-import { newestOptions, parseFileName, walFileName } from "../../formats/rocksdb/file-names.ts";
-import { OPTIONS_BYTES_MAX, verifiesWals } from "../../formats/rocksdb/options-file.ts";
+import { newestOptions, parseFileName, walFileName } from "../../rocksdb/file-names.ts";
+import { OPTIONS_BYTES_MAX, verifiesWals } from "../../rocksdb/options-file.ts";
 import type { DiskImage } from "./disk-image.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { DatabaseLocation } from "./files/layout.ts";

@@ -1,6 +1,6 @@
 import { dirname } from "node:path";
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
-import type { Access } from "../../formats/entry.ts";
+import type { Access } from "../../log/format/entry.ts";
 import type { Directories } from "./files/directories.ts";
 import { PRIVATE_FILE, type FileAccess } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";

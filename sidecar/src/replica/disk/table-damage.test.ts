@@ -6,8 +6,8 @@ import type { FileHandle } from "../../base/file-system.ts";
 import { fileError } from "../../base/system/node-file-errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { codeOf } from "../../base/testing/error-code.ts";
-import { flipped } from "../../formats/rocksdb/testing/table-source.ts";
-import { writeBlobFile, writeTable } from "../../formats/rocksdb/testing/table-writer.ts";
+import { flipped } from "../../rocksdb/testing/table-source.ts";
+import { writeBlobFile, writeTable } from "../../rocksdb/testing/table-writer.ts";
 import { findTableDamage, type TableDamage } from "./table-damage.ts";
 
 type Hook = () => Promise<void>;

@@ -1,9 +1,9 @@
 import { MetaMasterError, hasCode } from "../../base/errors.ts";
 import type { FileStat, FileSystem } from "../../base/file-system.ts";
-import { parseFileName } from "../../formats/rocksdb/file-names.ts";
-import { checkBlobFile } from "../../formats/rocksdb/table/check-blob-file.ts";
-import { checkTable } from "../../formats/rocksdb/table/check-table.ts";
-import { READ_BYTES_MAX, type TableCheck } from "../../formats/rocksdb/table/table-check.ts";
+import { parseFileName } from "../../rocksdb/file-names.ts";
+import { checkBlobFile } from "../../rocksdb/table/check-blob-file.ts";
+import { checkTable } from "../../rocksdb/table/check-table.ts";
+import { READ_BYTES_MAX, type TableCheck } from "../../rocksdb/table/table-check.ts";
 import { identityOf } from "./file-digests.ts";
 
 export interface CheckedTable {

@@ -7,7 +7,7 @@ import { freeMemory } from "../../base/system/free-memory.ts";
 import { sha256Hex } from "../../base/sha256.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
-import { MIB, type Digest } from "../../formats/entry.ts";
+import { MIB, type Digest } from "../../log/format/entry.ts";
 import { PRIVATE_FILE } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 import { RangePool } from "./range-pool.ts";

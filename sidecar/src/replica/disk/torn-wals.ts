@@ -1,8 +1,8 @@
 import { basename } from "node:path";
 import type { FileSystem } from "../../base/file-system.ts";
-import { parseFileName } from "../../formats/rocksdb/file-names.ts";
+import { parseFileName } from "../../rocksdb/file-names.ts";
 import { hasTwoPhaseCommit } from "./database/newest-options.ts";
-import { readWalHead } from "./database/wal-tail.ts";
+import { readWalHead } from "./database/wal-end.ts";
 import { copyFile } from "./files/copy-file.ts";
 import { PRIVATE_DIRECTORY } from "./files/file-access.ts";
 import type { DatabaseLocation } from "./files/layout.ts";

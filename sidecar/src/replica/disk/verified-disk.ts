@@ -1,5 +1,5 @@
-import type { ImagePath } from "../../formats/entry.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 
 /** A member's disk, as its current role uses it. */
 export interface VerifiedDisk {

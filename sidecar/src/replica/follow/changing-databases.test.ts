@@ -1,7 +1,7 @@
 import { existsSync, rmSync, statSync } from "node:fs";
 import { chmod, cp, mkdir, readFile, readdir, rename, rm, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
-import { databaseNames } from "../../formats/image-state.ts";
+import { databaseNames } from "../../log/format/image-state.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, rowCount, World, type Member } from "../testing/replica-world.ts";

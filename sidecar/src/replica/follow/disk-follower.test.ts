@@ -1,8 +1,8 @@
 import { link, readFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
-import type { Operation } from "../../formats/entry.ts";
-import { EMPTY_IMAGE } from "../../formats/image-state.ts";
+import type { Operation } from "../../log/format/entry.ts";
+import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import { deadline, differences, rowCount, World } from "../testing/replica-world.ts";
 
 let world: World;

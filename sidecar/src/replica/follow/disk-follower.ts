@@ -8,9 +8,9 @@ import {
   type Operation,
   type Position,
   type ReadEntry,
-} from "../../formats/entry.ts";
-import type { ImageState } from "../../formats/image-state.ts";
-import { parseFileName } from "../../formats/rocksdb/file-names.ts";
+} from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
+import { parseFileName } from "../../rocksdb/file-names.ts";
 import { DiskImage } from "../disk/disk-image.ts";
 import { EntryStream } from "../../log/entry-stream.ts";
 import { ImageBuilder, type EffectiveEntry } from "../disk/image-builder.ts";

@@ -4,7 +4,7 @@ import { MetaMasterError } from "../../base/errors.ts";
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { Bucket, GetOptions } from "../../bucket/bucket.ts";
-import { LOG_PREFIX, logKey, TABLE_PREFIX } from "../../formats/entry.ts";
+import { LOG_PREFIX, logKey, TABLE_PREFIX } from "../../log/format/entry.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, differences, rowCount, World, type Member } from "../testing/replica-world.ts";
 

@@ -1,5 +1,5 @@
-import type { Position, ReadEntry } from "../../formats/entry.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import type { Position, ReadEntry } from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 
 /** Applies the log to this member's disk. */
 export interface Follower {

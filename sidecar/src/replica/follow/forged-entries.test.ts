@@ -1,7 +1,7 @@
 import { existsSync, statSync } from "node:fs";
 import { mkdir, readFile, symlink, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
-import type { Operation } from "../../formats/entry.ts";
+import type { Operation } from "../../log/format/entry.ts";
 import { deadline, World, type Member } from "../testing/replica-world.ts";
 
 let world: World;

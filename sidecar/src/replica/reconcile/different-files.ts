@@ -4,8 +4,8 @@ import { findReplayStart } from "../restore/restore-target.ts";
 import { CompareSink } from "../restore/compare-sink.ts";
 import { appendFileSizes } from "../disk/damage.ts";
 import { findIntactAppends } from "../disk/file-fault.ts";
-import type { ImagePath } from "../../formats/entry.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import { type RestoreDeps, startsWithBase, replayFrom } from "../restore/restore.ts";
 
 /**

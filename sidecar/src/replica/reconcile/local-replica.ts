@@ -1,8 +1,8 @@
 import { identitiesIn } from "../disk/local-state.ts";
 import { TABLES_BEFORE_OPEN_MS, findDamage } from "../disk/damage.ts";
-import type { Position } from "../../formats/entry.ts";
-import { Image } from "../../formats/image.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import type { Position } from "../../log/format/entry.ts";
+import { Image } from "../../log/format/image.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import { DiskImage } from "../disk/disk-image.ts";
 import { DiskFollower } from "../follow/disk-follower.ts";
 import type { Follower } from "../follow/follower.ts";

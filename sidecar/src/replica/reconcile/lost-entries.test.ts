@@ -1,7 +1,7 @@
 import { cp, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { codeOf } from "../../base/testing/error-code.ts";
-import { CLUSTER_KEY, LOG_PREFIX, logKey, snapshotKey } from "../../formats/entry.ts";
+import { CLUSTER_KEY, LOG_PREFIX, logKey, snapshotKey } from "../../log/format/entry.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { LocalReplica } from "./local-replica.ts";
 import { deadline, rowCount, World, type Member } from "../testing/replica-world.ts";

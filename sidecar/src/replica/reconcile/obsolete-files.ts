@@ -1,8 +1,8 @@
-import { databaseOf } from "../../formats/database-name.ts";
+import { databaseOf } from "../../log/format/database-name.ts";
 import { hasCode } from "../../base/errors.ts";
-import { parseFileName, type FileName } from "../../formats/rocksdb/file-names.ts";
-import type { ImagePath } from "../../formats/entry.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import { parseFileName, type FileName } from "../../rocksdb/file-names.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import { readLocalDatabase, type LocalDatabase } from "../disk/database/local-database.ts";
 import type { LocalFile } from "../disk/local-files.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";

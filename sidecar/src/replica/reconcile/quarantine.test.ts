@@ -1,7 +1,7 @@
 import { existsSync } from "node:fs";
 import { chmod, mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
-import { logKey, SNAPSHOT_PREFIX } from "../../formats/entry.ts";
+import { logKey, SNAPSHOT_PREFIX } from "../../log/format/entry.ts";
 import { deadline, rowCount, World } from "../testing/replica-world.ts";
 
 let world: World;

@@ -1,12 +1,12 @@
 import { copyFile } from "../disk/files/copy-file.ts";
-import { databaseOf } from "../../formats/database-name.ts";
+import { databaseOf } from "../../log/format/database-name.ts";
 import { dirname } from "node:path";
 import { hasCode } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
-import { MIB, type ImagePath, type Position } from "../../formats/entry.ts";
-import type { ImageState } from "../../formats/image-state.ts";
-import { parseFileName } from "../../formats/rocksdb/file-names.ts";
-import { WalCursor } from "../../formats/rocksdb/wal-cursor.ts";
+import { MIB, type ImagePath, type Position } from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
+import { parseFileName } from "../../rocksdb/file-names.ts";
+import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import { findObsoleteFiles } from "./obsolete-files.ts";
 import { EXTRA_FILES } from "../disk/files/extra-files.ts";
 import { databaseFileKind } from "../disk/files/image-layout.ts";

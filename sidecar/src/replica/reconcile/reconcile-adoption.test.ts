@@ -1,7 +1,7 @@
 import { rm, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { codeOf } from "../../base/testing/error-code.ts";
-import { EMPTY_IMAGE } from "../../formats/image-state.ts";
+import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { loseWal } from "../testing/lost-wal.ts";
 import { rowCount, World, type Member } from "../testing/replica-world.ts";

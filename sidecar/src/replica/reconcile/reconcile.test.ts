@@ -11,8 +11,8 @@ import {
 } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { codeOf } from "../../base/testing/error-code.ts";
-import { CLUSTER_KEY, logKey, SNAPSHOT_PREFIX } from "../../formats/entry.ts";
-import { EMPTY_IMAGE } from "../../formats/image-state.ts";
+import { CLUSTER_KEY, logKey, SNAPSHOT_PREFIX } from "../../log/format/entry.ts";
+import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { loseWal } from "../testing/lost-wal.ts";
 import { deadline, differences, rowCount, World, type Member } from "../testing/replica-world.ts";

@@ -1,8 +1,8 @@
 import { findDifferentFiles } from "./different-files.ts";
 import type { Damage } from "../disk/known-damage.ts";
 import { hasCode, isKind, MetaMasterError, messageOf } from "../../base/errors.ts";
-import type { ImagePath, Position } from "../../formats/entry.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../formats/image-state.ts";
+import type { ImagePath, Position } from "../../log/format/entry.ts";
+import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import { findDamage } from "../disk/damage.ts";
 import {

@@ -1,5 +1,5 @@
-import type { Position } from "../../formats/entry.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import type { Position } from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 
 /** The result of comparing this member's disk with the log. */
 export type Reconciled =

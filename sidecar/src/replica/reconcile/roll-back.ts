@@ -1,6 +1,6 @@
 import { MISSING, faultOf } from "../disk/file-fault.ts";
-import type { ImagePath } from "../../formats/entry.ts";
-import type { AppendFile, ChunkedFile, ImageFile } from "../../formats/image-state.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
+import type { AppendFile, ChunkedFile, ImageFile } from "../../log/format/image-state.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
 import type { FileIdentity, LocalState } from "../disk/local-state.ts";
 import { holdsSmallFile, localFilesOf, removeUnknownFiles } from "../disk/local-files.ts";

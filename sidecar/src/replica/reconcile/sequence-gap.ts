@@ -1,9 +1,9 @@
 import type { Damage } from "../disk/known-damage.ts";
 import type { FileSystem } from "../../base/file-system.ts";
-import { parseFileName, walFileName } from "../../formats/rocksdb/file-names.ts";
-import { SequenceCounter } from "../../formats/rocksdb/sequence-counter.ts";
-import { WalCursor } from "../../formats/rocksdb/wal-cursor.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import { parseFileName, walFileName } from "../../rocksdb/file-names.ts";
+import { SequenceCounter } from "../../rocksdb/sequence-counter.ts";
+import { WalCursor } from "../../rocksdb/wal-cursor.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import { readLocalDatabase, type LocalDatabase } from "../disk/database/local-database.ts";
 import { listDataDirectory } from "../disk/local-files.ts";
 import { readWal } from "../disk/database/read-wal.ts";

@@ -1,4 +1,4 @@
-import { databaseNames, EMPTY_IMAGE } from "../../formats/image-state.ts";
+import { databaseNames, EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import type { ClusterLocation } from "../../log/cluster-location.ts";

@@ -1,5 +1,5 @@
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
-import type { ImagePath } from "../../formats/entry.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
 import type { ImageLayout } from "../disk/files/image-layout.ts";
 import type { AppendSink } from "./log-replay.ts";
 

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import type { Operation } from "../../formats/entry.ts";
+import type { Operation } from "../../log/format/entry.ts";
 import type { LogWriter } from "../../log/log-types.ts";
 import { restore } from "./restore.ts";
 import { deadline, differences, World, type Member } from "../testing/replica-world.ts";

@@ -1,7 +1,7 @@
 import { MetaMasterError } from "../../base/errors.ts";
-import type { ImagePath, Operation, Position, ReadEntry } from "../../formats/entry.ts";
-import { oldestSlotNeeded } from "../../formats/image.ts";
-import type { Base, ImageState } from "../../formats/image-state.ts";
+import type { ImagePath, Operation, Position, ReadEntry } from "../../log/format/entry.ts";
+import { oldestSlotNeeded } from "../../log/format/image.ts";
+import type { Base, ImageState } from "../../log/format/image-state.ts";
 import { EntryStream } from "../../log/entry-stream.ts";
 import { ImageBuilder, type EffectiveEntry } from "../disk/image-builder.ts";
 import { isBeyond, isReached, type RestoreTarget, type ReplayStart } from "./restore-target.ts";

@@ -1,7 +1,7 @@
 import { dirname } from "node:path";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
-import type { Digest, ImagePath } from "../../formats/entry.ts";
-import type { ImageState, TableFile } from "../../formats/image-state.ts";
+import type { Digest, ImagePath } from "../../log/format/entry.ts";
+import type { ImageState, TableFile } from "../../log/format/image-state.ts";
 import type { DiskImage } from "../disk/disk-image.ts";
 import { fileIdentity } from "../disk/disk-image.ts";
 import type { FileDigests } from "../disk/file-digests.ts";

@@ -1,9 +1,9 @@
 import { readUnlessDamaged } from "../../log/log-positions.ts";
 import { MetaMasterError, messageOf } from "../../base/errors.ts";
-import type { Position, ReadEntry, EntryHeader, ImagePath } from "../../formats/entry.ts";
-import { oldestSlotNeeded } from "../../formats/image.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../formats/image-state.ts";
-import type { Snapshot } from "../../formats/snapshot.ts";
+import type { Position, ReadEntry, EntryHeader, ImagePath } from "../../log/format/entry.ts";
+import { oldestSlotNeeded } from "../../log/format/image.ts";
+import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
+import type { Snapshot } from "../../log/format/snapshot.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import { isUnusableObject } from "../../log/strays.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";

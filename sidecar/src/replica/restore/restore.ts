@@ -4,9 +4,9 @@ import { findDamage, EXACT, appendFileSizes } from "../disk/damage.ts";
 import { dirname } from "node:path";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
-import { MIB, type ImagePath, type StoredPart } from "../../formats/entry.ts";
-import { EMPTY_IMAGE, type Base, type ImageState } from "../../formats/image-state.ts";
-import { objectsOf } from "../../formats/image.ts";
+import { MIB, type ImagePath, type StoredPart } from "../../log/format/entry.ts";
+import { EMPTY_IMAGE, type Base, type ImageState } from "../../log/format/image-state.ts";
+import { objectsOf } from "../../log/format/image.ts";
 import { checkMatchesImage } from "../disk/database/consistency.ts";
 import { allChunks, placeChunks } from "../disk/chunked-files.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
@@ -32,7 +32,7 @@ import {
 import { OwnFiles, type NewFile } from "../disk/own-files.ts";
 import type { ReplicaDeps, RunIdentity } from "../disk/replica-deps.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
-import { databaseOf } from "../../formats/database-name.ts";
+import { databaseOf } from "../../log/format/database-name.ts";
 
 export interface RestoreDeps {
   readonly replica: ReplicaDeps;

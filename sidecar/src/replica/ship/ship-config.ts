@@ -1,7 +1,7 @@
-import type { ImagePath } from "../../formats/entry.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
 import { KnownDamage } from "../disk/known-damage.ts";
 import { PrimaryState } from "../disk/primary-state.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import type { Layout } from "../disk/files/layout.ts";
 import type {
   CheckpointMetrics,

@@ -1,8 +1,8 @@
 import type { MetaMasterError } from "../../base/errors.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import type { ChangingFile } from "./source/cut.ts";
 import type { UnprotectedFile } from "./source/shipped-extra-files.ts";
-import type { Position } from "../../formats/entry.ts";
+import type { Position } from "../../log/format/entry.ts";
 import type { Appended, Draft, LogWriter } from "../../log/log-types.ts";
 import type { CheckpointReason } from "./checkpoint/checkpoint-types.ts";
 
@@ -47,7 +47,7 @@ export interface Shipper {
   barrier(signal: AbortSignal): Promise<ShippedCut>;
   /** Call it before the barrier of a sync: a modification time may not show mapped writes. */
   fileSynced(inode: bigint, isMapping: boolean): void;
-  /** The files of a `Standstill` (member/standstill.ts). */
+  /** The files of a `CachedBarrier` (member/cached-barrier.ts). */
   changingFiles(): readonly ChangingFile[];
   checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position>;
   /**

@@ -1,8 +1,8 @@
 import { open as openFile, readFile, writeFile } from "node:fs/promises";
 import { afterEach, describe, expect, test } from "@jest/globals";
-import { GroupAssembler } from "../../formats/image.ts";
-import { WalCursor } from "../../formats/rocksdb/wal-cursor.ts";
-import { SequenceCounter } from "../../formats/rocksdb/sequence-counter.ts";
+import { GroupAssembler } from "../../log/format/image.ts";
+import { WalCursor } from "../../rocksdb/wal-cursor.ts";
+import { SequenceCounter } from "../../rocksdb/sequence-counter.ts";
 import { Bench } from "./testing/harness.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
 

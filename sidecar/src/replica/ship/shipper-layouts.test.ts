@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
-import { databaseName } from "../../formats/database-name.ts";
+import { databaseName } from "../../log/format/database-name.ts";
 import { below } from "../disk/files/layout.ts";
 import { Bench } from "./testing/harness.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";

@@ -1,5 +1,5 @@
 import { afterEach, expect, test } from "@jest/globals";
-import { walFileName } from "../../formats/rocksdb/file-names.ts";
+import { walFileName } from "../../rocksdb/file-names.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { Bench } from "./testing/harness.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";

@@ -1,4 +1,4 @@
-import { walFileName } from "../../formats/rocksdb/file-names.ts";
+import { walFileName } from "../../rocksdb/file-names.ts";
 import { afterEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";

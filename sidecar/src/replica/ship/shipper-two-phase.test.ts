@@ -1,6 +1,6 @@
 import { writeFile } from "node:fs/promises";
 import { afterEach, expect, test } from "@jest/globals";
-import { walFileName } from "../../formats/rocksdb/file-names.ts";
+import { walFileName } from "../../rocksdb/file-names.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { Bench } from "./testing/harness.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";

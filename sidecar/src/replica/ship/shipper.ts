@@ -12,8 +12,8 @@ import {
   type Batch,
 } from "../../base/concurrency/shared-flush.ts";
 import { MetaMasterError, hasCode, messageWithHint } from "../../base/errors.ts";
-import type { Position, ImagePath } from "../../formats/entry.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import type { Position, ImagePath } from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import type { Appended, Draft, LogWriter, NewestSnapshot } from "../../log/log-types.ts";
 import { FileDigests } from "../disk/file-digests.ts";
 import { Listings } from "../disk/files/listing.ts";
@@ -25,7 +25,7 @@ import { RequiredCheckpoint } from "./checkpoint/required-checkpoint.ts";
 import { Snapshotter } from "./checkpoint/snapshotter.ts";
 import { Uploader } from "./checkpoint/uploader.ts";
 import { LastDurableCut, type DurableCut } from "./durable-cut.ts";
-import { Image } from "../../formats/image.ts";
+import { Image } from "../../log/format/image.ts";
 import { GroupCommit } from "./group-commit.ts";
 import { Lag } from "./lag.ts";
 import { Pacer, type Outcome } from "./pacer.ts";

@@ -2,7 +2,7 @@ import { afterEach, expect, test } from "@jest/globals";
 import { createHash } from "node:crypto";
 import { readFile, rm } from "node:fs/promises";
 import type { ByteSource, CallOptions } from "../../bucket/bucket.ts";
-import { partsOf } from "../../formats/image.ts";
+import { partsOf } from "../../log/format/image.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";
 

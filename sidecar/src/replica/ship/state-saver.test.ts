@@ -2,8 +2,8 @@ import { setImmediate } from "node:timers/promises";
 import { describe, expect, test } from "@jest/globals";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
-import { EMPTY_IMAGE } from "../../formats/image-state.ts";
-import { Image } from "../../formats/image.ts";
+import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { Image } from "../../log/format/image.ts";
 import { settledAtMs } from "../disk/files/listing.ts";
 import { StateSaver } from "./state-saver.ts";
 

@@ -4,7 +4,7 @@ import type { Draft } from "../../log/log-types.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { PrimaryState } from "../disk/primary-state.ts";
 import { settledAtMs } from "../disk/files/listing.ts";
-import type { Image } from "../../formats/image.ts";
+import type { Image } from "../../log/format/image.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Clock } from "../../base/clock.ts";
 

@@ -1,9 +1,9 @@
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { overriding } from "../../../sim/bugs/patching.ts";
-import { NO_BLOCKS } from "../../formats/chunks.ts";
-import type { Operation } from "../../formats/entry.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import { NO_BLOCKS } from "../../log/format/chunks.ts";
+import type { Operation } from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import type { Draft } from "../../log/log-types.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, differences, rowCount, World, type Member } from "../testing/replica-world.ts";

@@ -1,8 +1,8 @@
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError, messageOf } from "../../base/errors.ts";
-import type { StoredPart } from "../../formats/entry.ts";
-import { trackedObjectsOf } from "../../formats/image.ts";
-import type { ImageFile, ImageState } from "../../formats/image-state.ts";
+import type { StoredPart } from "../../log/format/entry.ts";
+import { trackedObjectsOf } from "../../log/format/image.ts";
+import type { ImageFile, ImageState } from "../../log/format/image-state.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { appendFileSizes } from "../disk/damage.ts";
 import { findIntactAppends } from "../disk/file-fault.ts";

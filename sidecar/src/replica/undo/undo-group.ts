@@ -1,20 +1,20 @@
 import { MetaMasterError } from "../../base/errors.ts";
-import { chunkLength, patchBytes } from "../../formats/chunks.ts";
+import { chunkLength, patchBytes } from "../../log/format/chunks.ts";
 import {
   MIB,
   type Chunk,
   type ChunkChange,
   type ImagePath,
   type Operation,
-} from "../../formats/entry.ts";
-import { accessOf, differentFiles } from "../../formats/image.ts";
+} from "../../log/format/entry.ts";
+import { accessOf, differentFiles } from "../../log/format/image.ts";
 import {
   databaseWith,
   type AppendFile,
   type ChunkedFile,
   type ImageFile,
   type ImageState,
-} from "../../formats/image-state.ts";
+} from "../../log/format/image-state.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { ImageBuilder } from "../disk/image-builder.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";

@@ -1,7 +1,7 @@
 import { MetaMasterError } from "../../base/errors.ts";
-import { databaseName } from "../../formats/database-name.ts";
-import { trackedObjectsOf } from "../../formats/image.ts";
-import { databaseNames, type ImageState } from "../../formats/image-state.ts";
+import { databaseName } from "../../log/format/database-name.ts";
+import { trackedObjectsOf } from "../../log/format/image.ts";
+import { databaseNames, type ImageState } from "../../log/format/image-state.ts";
 import { undosAfter, type Undo } from "../../log/undos.ts";
 import { replayFrom, type RestoreDeps } from "../restore/restore.ts";
 import { findReplayStart, type RestoreTarget } from "../restore/restore-target.ts";

@@ -1,5 +1,5 @@
 import type { Clock } from "../../base/clock.ts";
-import type { Position, ReadEntry } from "../../formats/entry.ts";
+import type { Position, ReadEntry } from "../../log/format/entry.ts";
 import { EntryStream } from "../../log/entry-stream.ts";
 import type { LogReader } from "../../log/log-types.ts";
 import { undoIn, type Undo } from "../../log/undos.ts";

@@ -9,7 +9,7 @@ import {
   TABLE_PREFIX,
   logKey,
   snapshotKey,
-} from "../../formats/entry.ts";
+} from "../../log/format/entry.ts";
 import { encodeCluster } from "../../log/cluster-identity.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { differences, rowCount, World, type Member, eventually } from "../testing/replica-world.ts";

@@ -14,9 +14,9 @@ import {
   logKey,
   snapshotKey,
   type ImagePath,
-} from "../../formats/entry.ts";
-import { oldestSlotNeeded, trackedObjectsOf } from "../../formats/image.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+} from "../../log/format/entry.ts";
+import { oldestSlotNeeded, trackedObjectsOf } from "../../log/format/image.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import { restoreIdentity } from "../../log/cluster-identity.ts";
 import { isClusterGone } from "../../log/deletion-check.ts";
 import { findObjectsAhead, listObjects } from "../../log/list-objects.ts";

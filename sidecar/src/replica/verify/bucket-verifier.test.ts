@@ -1,7 +1,7 @@
 import { sha256Hex } from "../../base/sha256.ts";
 import type { ListedObject } from "../../bucket/bucket.ts";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { TABLE_PREFIX } from "../../formats/entry.ts";
+import { TABLE_PREFIX } from "../../log/format/entry.ts";
 import { World, deadline } from "../testing/replica-world.ts";
 import { BucketVerifier, type NeededObject } from "./bucket-verifier.ts";
 

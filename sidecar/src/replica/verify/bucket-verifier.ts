@@ -5,7 +5,7 @@ import type { ListedObject } from "../../bucket/bucket.ts";
 import type { Random } from "../../base/random.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
-import { type Digest, MIB, LOG_PREFIX } from "../../formats/entry.ts";
+import { type Digest, MIB, LOG_PREFIX } from "../../log/format/entry.ts";
 
 /** An object that a restore reads. */
 export interface NeededObject {

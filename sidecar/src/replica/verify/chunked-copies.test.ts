@@ -2,8 +2,8 @@ import { randomBytes } from "node:crypto";
 import { open, rename, stat, truncate, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
-import { MIB } from "../../formats/entry.ts";
-import { objectsOf } from "../../formats/image.ts";
+import { MIB } from "../../log/format/entry.ts";
+import { objectsOf } from "../../log/format/image.ts";
 import { differences, eventually, World, type Member } from "../testing/replica-world.ts";
 import { BucketRepair } from "./bucket-repair.ts";
 

@@ -2,7 +2,7 @@ import { faultOf } from "../disk/file-fault.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
-import { MIB, type ImagePath } from "../../formats/entry.ts";
+import { MIB, type ImagePath } from "../../log/format/entry.ts";
 import type { VerifiedDisk } from "../disk/verified-disk.ts";
 
 export interface DiskVerifierConfig {

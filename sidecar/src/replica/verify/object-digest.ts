@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import { freeMemory } from "../../base/system/free-memory.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
-import type { Digest } from "../../formats/entry.ts";
+import type { Digest } from "../../log/format/entry.ts";
 
 /**
  * The sha256 of an object, read in ranges one after another. Undefined if it is missing or shorter.

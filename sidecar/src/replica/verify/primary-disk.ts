@@ -1,8 +1,8 @@
 import { faultOf, MISSING } from "../disk/file-fault.ts";
 import type { VerifiedDisk } from "../disk/verified-disk.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
-import type { ImagePath } from "../../formats/entry.ts";
-import type { ImageState } from "../../formats/image-state.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 
 /** The primary's shipper. */
 interface Shipping {

@@ -1,4 +1,4 @@
-import { databaseName } from "../../formats/database-name.ts";
+import { databaseName } from "../../log/format/database-name.ts";
 import { below } from "../disk/files/layout.ts";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
@@ -11,16 +11,16 @@ import {
   type Digest,
   type Position,
   type ReadEntry,
-} from "../../formats/entry.ts";
+} from "../../log/format/entry.ts";
 import {
   differentFiles,
   Image,
   objectsIn,
   objectsOf,
   oldestSlotNeeded,
-} from "../../formats/image.ts";
-import { EMPTY_IMAGE, databaseNames, type ImageState } from "../../formats/image-state.ts";
-import type { Snapshot } from "../../formats/snapshot.ts";
+} from "../../log/format/image.ts";
+import { EMPTY_IMAGE, databaseNames, type ImageState } from "../../log/format/image-state.ts";
+import type { Snapshot } from "../../log/format/snapshot.ts";
 import { digestOfObject } from "./object-digest.ts";
 import { replayFrom } from "../restore/restore.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";

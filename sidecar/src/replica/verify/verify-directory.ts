@@ -2,7 +2,7 @@ import { sizeOf } from "../disk/database/consistency.ts";
 import { MISSING } from "../disk/file-fault.ts";
 import { isKind, hasCode } from "../../base/errors.ts";
 import { isDeepStrictEqual } from "node:util";
-import type { ImageState, ImageFile } from "../../formats/image-state.ts";
+import type { ImageState, ImageFile } from "../../log/format/image-state.ts";
 import { MAY_BE_FLUSHED, findDamage } from "../disk/damage.ts";
 import { findPosition } from "../../log/log-positions.ts";
 import { replayFrom } from "../restore/restore.ts";

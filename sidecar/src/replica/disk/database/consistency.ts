@@ -1,10 +1,10 @@
 import { eachParallel } from "../../../base/concurrency/each-parallel.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
-import type { ImagePath } from "../../../formats/entry.ts";
-import type { ImageFile, ImageState } from "../../../formats/image-state.ts";
-import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
-import { databaseOf } from "../../../formats/database-name.ts";
+import type { ImagePath } from "../../../log/format/entry.ts";
+import type { ImageFile, ImageState } from "../../../log/format/image-state.ts";
+import { parseFileName } from "../../../rocksdb/file-names.ts";
+import { databaseOf } from "../../../log/format/database-name.ts";
 import { directoriesOf, type DatabaseLocation } from "../files/layout.ts";
 import { databaseFileKind, type ImageLayout } from "../files/image-layout.ts";
 import {
@@ -13,7 +13,7 @@ import {
   readLocalDatabase,
   type LocalDatabase,
 } from "./local-database.ts";
-import { readWalTail } from "./wal-tail.ts";
+import { readWalEnd } from "./wal-end.ts";
 
 const PARALLEL_STATS = 16;
 
@@ -140,15 +140,15 @@ async function checkWals(
     const local = layout.toLocal(path);
     const handle = await fs.open(local, "read");
     try {
-      const tail = await readWalTail(handle, local, parsed.number, file.size);
-      if (tail.state.kind !== "clean" || tail.wholeEnd !== file.size) {
-        const why = tail.state.kind === "clean" ? "" : ` (${tail.state.reason})`;
+      const end = await readWalEnd(handle, local, parsed.number, file.size);
+      if (end.state.kind !== "clean" || end.wholeEnd !== file.size) {
+        const why = end.state.kind === "clean" ? "" : ` (${end.state.reason})`;
         throw databaseIncomplete(
           database.location,
-          `${path} ends at ${file.size}, in the middle of a record that begins at ${tail.wholeEnd}${why}`,
+          `${path} ends at ${file.size}, in the middle of a record that begins at ${end.wholeEnd}${why}`,
           {
             file: path,
-            offset: tail.wholeEnd,
+            offset: end.wholeEnd,
           },
         );
       }

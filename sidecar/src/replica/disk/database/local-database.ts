@@ -7,9 +7,9 @@ import {
   parseCurrent,
   parseFileName,
   tableFileName,
-} from "../../../formats/rocksdb/file-names.ts";
-import { ManifestCursor } from "../../../formats/rocksdb/manifest-cursor.ts";
-import { ManifestState } from "../../../formats/rocksdb/manifest-state.ts";
+} from "../../../rocksdb/file-names.ts";
+import { ManifestCursor } from "../../../rocksdb/manifest-cursor.ts";
+import { ManifestState } from "../../../rocksdb/manifest-state.ts";
 import type { DatabaseLocation } from "../files/layout.ts";
 
 /** Parsing this much takes about 10 ms, in which the primary sends no ping. */

@@ -3,8 +3,8 @@ import {
   OPTIONS_BYTES_MAX,
   allowsTwoPhaseCommit,
   usesOnlyBlockBasedTables,
-} from "../../../formats/rocksdb/options-file.ts";
-import { newestOptions } from "../../../formats/rocksdb/file-names.ts";
+} from "../../../rocksdb/options-file.ts";
+import { newestOptions } from "../../../rocksdb/file-names.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 
 /** The newest OPTIONS file in a database's directory, or undefined if there is none. */

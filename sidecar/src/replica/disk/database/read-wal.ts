@@ -1,6 +1,6 @@
 import type { FileSystem } from "../../../base/file-system.ts";
-import type { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
-import type { WalRecords } from "../../../formats/rocksdb/wal-records.ts";
+import type { WalCursor } from "../../../rocksdb/wal-cursor.ts";
+import type { WalRecords } from "../../../rocksdb/wal-records.ts";
 
 const STEP_BYTES = 1024 * 1024;
 

@@ -1,7 +1,7 @@
 import type { FileStat } from "../../../base/file-system.ts";
 import { sameOwner } from "./file-access.ts";
 
-export { EXTRA_FILES } from "../../../formats/database-name.ts";
+export { EXTRA_FILES } from "../../../log/format/database-name.ts";
 
 /** A replicated file or directory that is not a database's file. */
 export interface ExtraFile {

@@ -1,7 +1,7 @@
 import { hasCode, messageOf } from "../../../base/errors.ts";
 import type { FileStat, FileSystem, Owner } from "../../../base/file-system.ts";
 import type { Logger } from "../../../base/logger.ts";
-import type { Access } from "../../../formats/entry.ts";
+import type { Access } from "../../../log/format/entry.ts";
 
 /** New files have these permissions until their content and their owner are right. */
 export const PRIVATE_FILE = 0o600;

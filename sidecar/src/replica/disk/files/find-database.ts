@@ -1,7 +1,7 @@
 import type { DirectoryEntry, FileSystem } from "../../../base/file-system.ts";
 import { hasCode } from "../../../base/errors.ts";
-import { newestOptions, parseFileName } from "../../../formats/rocksdb/file-names.ts";
-import { OPTIONS_BYTES_MAX, walDirectoryOf } from "../../../formats/rocksdb/options-file.ts";
+import { newestOptions, parseFileName } from "../../../rocksdb/file-names.ts";
+import { OPTIONS_BYTES_MAX, walDirectoryOf } from "../../../rocksdb/options-file.ts";
 import { below } from "./layout.ts";
 
 export interface FindDatabaseDeps {

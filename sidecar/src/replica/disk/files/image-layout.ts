@@ -1,11 +1,11 @@
 import { dirname } from "node:path";
 import { MetaMasterError } from "../../../base/errors.ts";
 import { excludedBy } from "../../../base/glob.ts";
-import { EXTRA_FILES, parseRoot, walRoot } from "../../../formats/database-name.ts";
-import type { ImagePath, Operation } from "../../../formats/entry.ts";
-import { imagePathFault } from "../../../formats/image-path.ts";
-import type { ImageFile } from "../../../formats/image-state.ts";
-import { parseFileName, type FileName } from "../../../formats/rocksdb/file-names.ts";
+import { EXTRA_FILES, parseRoot, walRoot } from "../../../log/format/database-name.ts";
+import type { ImagePath, Operation } from "../../../log/format/entry.ts";
+import { imagePathFault } from "../../../log/format/image-path.ts";
+import type { ImageFile } from "../../../log/format/image-state.ts";
+import { parseFileName, type FileName } from "../../../rocksdb/file-names.ts";
 import { below, directoriesOf, relativeTo, type DatabaseLocation, type Layout } from "./layout.ts";
 import { LocalFolders } from "./local-folders.ts";
 

@@ -1,4 +1,4 @@
-import { databaseName } from "../../../formats/database-name.ts";
+import { databaseName } from "../../../log/format/database-name.ts";
 
 /** A database on this member's disk. */
 export interface DatabaseLocation {

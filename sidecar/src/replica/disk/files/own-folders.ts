@@ -1,7 +1,7 @@
 import { basename } from "node:path";
 import { hasCode } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
-import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
+import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { LocalFolders } from "./local-folders.ts";
 
 // A person may put anything into `.metamaster/`, so its folders are emptied by name

@@ -1,5 +1,5 @@
 import { untilAborted } from "../../../base/concurrency/scope.ts";
-import { withChecksum } from "../../../formats/image.ts";
+import { withChecksum } from "../../../log/format/image.ts";
 import type { Appended, Draft, LogWriter, SentPiece } from "../../../log/log-types.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
 

@@ -3,8 +3,8 @@ import {
   type EntryKind,
   type Operation,
   type SequenceRange,
-} from "../../../formats/entry.ts";
-import { patchBytes } from "../../../formats/chunks.ts";
+} from "../../../log/format/entry.ts";
+import { patchBytes } from "../../../log/format/chunks.ts";
 import { MetaMasterError, messageOf } from "../../../base/errors.ts";
 import type { AppendQueue } from "./append-queue.ts";
 

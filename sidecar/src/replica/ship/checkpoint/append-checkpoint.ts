@@ -1,9 +1,9 @@
 import { SecondRead } from "../source/second-read.ts";
 import type { BufferPool } from "../../../base/buffer-pool.ts";
 import type { FileHandle, FileStat } from "../../../base/file-system.ts";
-import type { ImagePath, Operation, SequenceRange } from "../../../formats/entry.ts";
-import { objectsIn } from "../../../formats/image.ts";
-import { walNumberOf } from "../../../formats/database-name.ts";
+import type { ImagePath, Operation, SequenceRange } from "../../../log/format/entry.ts";
+import { objectsIn } from "../../../log/format/image.ts";
+import { walNumberOf } from "../../../log/format/database-name.ts";
 import { appendGroup, EntryBatcher } from "../append/entry-batcher.ts";
 import { addChunk, type ShipWalDeps } from "../append/ship-wal.ts";
 import { CutOutdated, type Cut } from "../source/cut.ts";

@@ -3,7 +3,7 @@ import type { FileSystem } from "../../../base/file-system.ts";
 import type { Logger } from "../../../base/logger.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Bucket } from "../../../bucket/bucket.ts";
-import type { ImageState } from "../../../formats/image-state.ts";
+import type { ImageState } from "../../../log/format/image-state.ts";
 import type { LogWriter } from "../../../log/log-types.ts";
 import type { Progress } from "../../disk/progress.ts";
 

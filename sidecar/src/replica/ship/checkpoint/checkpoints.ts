@@ -9,7 +9,7 @@ import {
 } from "../../../base/concurrency/shared-flush.ts";
 import { messageWithHint } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/logger.ts";
-import type { Position } from "../../../formats/entry.ts";
+import type { Position } from "../../../log/format/entry.ts";
 import type { LogWriter } from "../../../log/log-types.ts";
 import { CutOutdated, type Cut } from "../source/cut.ts";
 import type { DependentChanges } from "../source/master-files.ts";

@@ -8,9 +8,9 @@ import {
   NO_BLOCKS,
   patchBytes,
   type BlockDigests,
-} from "../../../formats/chunks.ts";
-import type { ChunkChange, Patch } from "../../../formats/entry.ts";
-import type { ChunkedFile } from "../../../formats/image-state.ts";
+} from "../../../log/format/chunks.ts";
+import type { ChunkChange, Patch } from "../../../log/format/entry.ts";
+import type { ChunkedFile } from "../../../log/format/image-state.ts";
 import { CutOutdated } from "../source/cut.ts";
 import type { FileChanges } from "../source/extra-file-changes.ts";
 import type { Uploader } from "./uploader.ts";

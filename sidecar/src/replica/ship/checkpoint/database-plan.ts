@@ -6,13 +6,9 @@ import { basename } from "node:path";
 import { sha256Hex } from "../../../base/sha256.ts";
 import { MetaMasterError, hasCode } from "../../../base/errors.ts";
 import type { FileHandle, FileStat, FileSystem } from "../../../base/file-system.ts";
-import { WRITE_BYTES_MAX, type ImagePath, type Operation } from "../../../formats/entry.ts";
-import {
-  newestOptions,
-  oldTableFileName,
-  parseFileName,
-} from "../../../formats/rocksdb/file-names.ts";
-import { OPTIONS_BYTES_MAX, checkOptions } from "../../../formats/rocksdb/options-file.ts";
+import { WRITE_BYTES_MAX, type ImagePath, type Operation } from "../../../log/format/entry.ts";
+import { newestOptions, oldTableFileName, parseFileName } from "../../../rocksdb/file-names.ts";
+import { OPTIONS_BYTES_MAX, checkOptions } from "../../../rocksdb/options-file.ts";
 import { CutOutdated, type DatabaseCut, type ManifestStat } from "../source/cut.ts";
 import type { ShippedDatabase } from "../source/shipped-database.ts";
 import type { Listings } from "../../disk/files/listing.ts";

@@ -1,15 +1,15 @@
 import { basename } from "node:path";
 import { hasCode } from "../../../base/errors.ts";
 import type { FileHandle, FileSystem } from "../../../base/file-system.ts";
-import { patchBytes } from "../../../formats/chunks.ts";
+import { patchBytes } from "../../../log/format/chunks.ts";
 import {
   MIB,
   SMALL_FILE_BYTES_MAX,
   type ChunkChange,
   type ImagePath,
   type Operation,
-} from "../../../formats/entry.ts";
-import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
+} from "../../../log/format/entry.ts";
+import { parseFileName } from "../../../rocksdb/file-names.ts";
 import {
   EXTRA_FILES,
   sameFile,

@@ -1,6 +1,6 @@
 import { createHmac } from "node:crypto";
 import type { Random } from "../../../base/random.ts";
-import { TABLE_PREFIX, type Digest } from "../../../formats/entry.ts";
+import { TABLE_PREFIX, type Digest } from "../../../log/format/entry.ts";
 
 /** The folder of extra files in keys. */
 const EXTRA_FOLDER = "_extra";

@@ -7,7 +7,7 @@ import type { FileStat } from "../../../base/file-system.ts";
 import { sha256Hex } from "../../../base/sha256.ts";
 import { bytesSource } from "../../../bucket/byte-source.ts";
 import { putFile } from "../../../bucket/put-file.ts";
-import type { Digest, ImagePath, Operation } from "../../../formats/entry.ts";
+import type { Digest, ImagePath, Operation } from "../../../log/format/entry.ts";
 import { identityOf, type FileDigests } from "../../disk/file-digests.ts";
 import type { TransferDeps } from "./checkpoint-types.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";

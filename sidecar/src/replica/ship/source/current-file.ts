@@ -1,6 +1,6 @@
 import { MetaMasterError, hasCode } from "../../../base/errors.ts";
 import type { FileStat, FileSystem } from "../../../base/file-system.ts";
-import { CURRENT_BYTES_MAX, parseCurrent } from "../../../formats/rocksdb/file-names.ts";
+import { CURRENT_BYTES_MAX, parseCurrent } from "../../../rocksdb/file-names.ts";
 import type { ManifestStat } from "./cut.ts";
 
 const TRIES_MAX = 20;

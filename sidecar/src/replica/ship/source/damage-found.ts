@@ -1,4 +1,4 @@
-import type { ImagePath } from "../../../formats/entry.ts";
+import type { ImagePath } from "../../../log/format/entry.ts";
 import type { Damage } from "../../disk/known-damage.ts";
 import { MetaMasterError, isKind } from "../../../base/errors.ts";
 

@@ -1,6 +1,6 @@
 import { MetaMasterError } from "../../../base/errors.ts";
-import { databaseName } from "../../../formats/database-name.ts";
-import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
+import { databaseName } from "../../../log/format/database-name.ts";
+import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { ImageLayout } from "../../disk/files/image-layout.ts";
 import { below, type DatabaseLocation, type Layout } from "../../disk/files/layout.ts";
 import type { Cut } from "./cut.ts";

@@ -1,5 +1,5 @@
-import type { BlockDigests } from "../../../formats/chunks.ts";
-import type { Digest } from "../../../formats/entry.ts";
+import type { BlockDigests } from "../../../log/format/chunks.ts";
+import type { Digest } from "../../../log/format/entry.ts";
 
 /** A barrier compares a file of up to this many chunks whole. */
 const COMPARED_CHUNKS_MAX = 128;

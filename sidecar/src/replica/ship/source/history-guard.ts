@@ -1,14 +1,14 @@
-import { updatesInPlace } from "../../../formats/rocksdb/options-file.ts";
+import { updatesInPlace } from "../../../rocksdb/options-file.ts";
 import { readNewestOptions } from "../../disk/database/newest-options.ts";
 import type { Damage } from "../../disk/known-damage.ts";
 import type { ManifestStat } from "./cut.ts";
 import { MISSING } from "../../disk/file-fault.ts";
 import { DamageFound } from "./damage-found.ts";
 import type { MetaMasterError } from "../../../base/errors.ts";
-import { WalRecords } from "../../../formats/rocksdb/wal-records.ts";
-import { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
-import { readWalTail } from "../../disk/database/wal-tail.ts";
-import { walFileName, type FileName, parseFileName } from "../../../formats/rocksdb/file-names.ts";
+import { WalRecords } from "../../../rocksdb/wal-records.ts";
+import { WalCursor } from "../../../rocksdb/wal-cursor.ts";
+import { readWalEnd } from "../../disk/database/wal-end.ts";
+import { walFileName, type FileName, parseFileName } from "../../../rocksdb/file-names.ts";
 import { SequenceFloor } from "./sequence-floor.ts";
 import { ShippedImage } from "./shipped-image.ts";
 import type { Logger } from "../../../base/logger.ts";
@@ -77,7 +77,7 @@ export class HistoryGuard {
       const path = `${wals.directory}/${walFileName(number)}`;
       const file = await this.#deps.fs.open(path, "read");
       try {
-        const { last } = await readWalTail(file, path, number, (await file.stat()).size);
+        const { last } = await readWalEnd(file, path, number, (await file.stat()).size);
         if (last !== undefined) return this.#floor.restart(last);
       } finally {
         await file.close();

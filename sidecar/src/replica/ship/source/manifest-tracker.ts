@@ -1,10 +1,10 @@
-import { unreadableTail } from "../../../formats/rocksdb/record-reader.ts";
+import { unreadableEnd } from "../../../rocksdb/record-reader.ts";
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
 import type { FileHandle, FileSystem } from "../../../base/file-system.ts";
-import { classify } from "../../../formats/rocksdb/classify-edit.ts";
-import { blobFileName, tableFileName } from "../../../formats/rocksdb/file-names.ts";
-import { ManifestCursor, type ManifestUnit } from "../../../formats/rocksdb/manifest-cursor.ts";
-import { ManifestState } from "../../../formats/rocksdb/manifest-state.ts";
+import { classify } from "../../../rocksdb/classify-edit.ts";
+import { blobFileName, tableFileName } from "../../../rocksdb/file-names.ts";
+import { ManifestCursor, type ManifestUnit } from "../../../rocksdb/manifest-cursor.ts";
+import { ManifestState } from "../../../rocksdb/manifest-state.ts";
 import { CutOutdated, type ManifestStat } from "./cut.ts";
 
 /** Parsing this much takes about 10 ms, in which the primary sends no ping. */
@@ -92,8 +92,8 @@ export class ManifestTracker {
   }
 
   /** Why the last edit can't be read although it has its full length. */
-  get unreadableTail(): string | undefined {
-    return unreadableTail(this.#cursor.state);
+  get unreadableEnd(): string | undefined {
+    return unreadableEnd(this.#cursor.state);
   }
 
   /** After the last whole edit or atomic group. */

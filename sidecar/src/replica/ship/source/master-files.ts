@@ -1,8 +1,8 @@
 import { MetaMasterError } from "../../../base/errors.ts";
-import { databaseName, databaseOf } from "../../../formats/database-name.ts";
-import type { ImagePath, Operation } from "../../../formats/entry.ts";
-import type { ImageState } from "../../../formats/image-state.ts";
-import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
+import { databaseName, databaseOf } from "../../../log/format/database-name.ts";
+import type { ImagePath, Operation } from "../../../log/format/entry.ts";
+import type { ImageState } from "../../../log/format/image-state.ts";
+import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { DataDirectory, type DataListing } from "../../disk/files/data-directory.ts";
 import { sameListing, type ExtraFileListing } from "../../disk/files/extra-files.ts";
 import { directoriesOf, type Layout } from "../../disk/files/layout.ts";

@@ -1,9 +1,9 @@
 import { hasTwoPhaseCommit } from "../../disk/database/newest-options.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import type { Logger } from "../../../base/logger.ts";
-import { parseFileName } from "../../../formats/rocksdb/file-names.ts";
-import type { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
-import { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
+import { parseFileName } from "../../../rocksdb/file-names.ts";
+import type { SequenceCounter } from "../../../rocksdb/sequence-counter.ts";
+import { WalCursor } from "../../../rocksdb/wal-cursor.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
 import { readWal } from "../../disk/database/read-wal.ts";
 

@@ -1,7 +1,7 @@
 import { DamageFound } from "./damage-found.ts";
-import type { WalCursorSnapshot } from "../../../formats/rocksdb/wal-cursor.ts";
-import { RecordReader } from "../../../formats/rocksdb/record-reader.ts";
-import type { ImagePath } from "../../../formats/entry.ts";
+import type { WalCursorSnapshot } from "../../../rocksdb/wal-cursor.ts";
+import { RecordReader } from "../../../rocksdb/record-reader.ts";
+import type { ImagePath } from "../../../log/format/entry.ts";
 
 /** Reads records a second time, which is long after their first check. */
 export class SecondRead {

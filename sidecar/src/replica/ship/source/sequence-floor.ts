@@ -1,5 +1,5 @@
-import { WalCursor, type LastBatch } from "../../../formats/rocksdb/wal-cursor.ts";
-import { ManifestState } from "../../../formats/rocksdb/manifest-state.ts";
+import { WalCursor, type LastBatch } from "../../../rocksdb/wal-cursor.ts";
+import { ManifestState } from "../../../rocksdb/manifest-state.ts";
 
 /**
  * Notices that the master has opened a database with less than the log has, whatever the cause. It

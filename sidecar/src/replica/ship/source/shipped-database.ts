@@ -1,17 +1,13 @@
 import { hasTwoPhaseCommit } from "../../disk/database/newest-options.ts";
-import { databaseOf } from "../../../formats/database-name.ts";
+import { databaseOf } from "../../../log/format/database-name.ts";
 import { rootsOf, type ImageRoot } from "../../disk/files/image-layout.ts";
 import type { CutDatabase } from "./take-cut.ts";
 import type { DirectoryEntry } from "../../../base/file-system.ts";
 import { asDamage, DamageFound, damagedBy } from "./damage-found.ts";
 import { type HistoryGuardDeps, HistoryGuard } from "./history-guard.ts";
 import { MetaMasterError, isKind } from "../../../base/errors.ts";
-import type { ImagePath } from "../../../formats/entry.ts";
-import {
-  newestOptions,
-  parseFileName,
-  tableFileName,
-} from "../../../formats/rocksdb/file-names.ts";
+import type { ImagePath } from "../../../log/format/entry.ts";
+import { newestOptions, parseFileName, tableFileName } from "../../../rocksdb/file-names.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
 import { CurrentFile } from "./current-file.ts";
 import {
@@ -441,11 +437,11 @@ export class ShippedDatabase implements CutDatabase {
     const file = this.wals.files.find(({ problem }) => problem !== undefined);
     if (file !== undefined) return asDamage(file.file, file.problem);
     if (hasMasterEnded) return undefined;
-    const { name, unreadableTail: tail } = this.manifest;
+    const { name, unreadableEnd: end } = this.manifest;
     const damage =
-      tail === undefined
-        ? this.wals.unreadableTail()
-        : { path: this.imagePath(name), fault: `is damaged at ${tail}` };
+      end === undefined
+        ? this.wals.unreadableEnd()
+        : { path: this.imagePath(name), fault: `is damaged at ${end}` };
     return damage && new DamageFound(damage, false);
   }
 

@@ -1,6 +1,6 @@
 import type { Clock } from "../../../base/clock.ts";
 import type { FileStat, FileSystem } from "../../../base/file-system.ts";
-import type { ImagePath } from "../../../formats/entry.ts";
+import type { ImagePath } from "../../../log/format/entry.ts";
 import {
   EXTRA_FILES,
   mayHaveGrown,

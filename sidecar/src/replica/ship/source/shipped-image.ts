@@ -1,10 +1,16 @@
-import { databaseOf } from "../../../formats/database-name.ts";
+import { databaseOf } from "../../../log/format/database-name.ts";
 import { sha256Hex } from "../../../base/sha256.ts";
 import type { Owner } from "../../../base/file-system.ts";
-import type { Access, Digest, ImagePath, Operation, StoredPart } from "../../../formats/entry.ts";
-import { patchedChunks } from "../../../formats/chunks.ts";
-import { accessOf } from "../../../formats/image.ts";
-import type { ChunkedFile, ImageState } from "../../../formats/image-state.ts";
+import type {
+  Access,
+  Digest,
+  ImagePath,
+  Operation,
+  StoredPart,
+} from "../../../log/format/entry.ts";
+import { patchedChunks } from "../../../log/format/chunks.ts";
+import { accessOf } from "../../../log/format/image.ts";
+import type { ChunkedFile, ImageState } from "../../../log/format/image-state.ts";
 import { sameOwner } from "../../disk/files/file-access.ts";
 
 export type ShippedFile = { readonly access: Access } & (

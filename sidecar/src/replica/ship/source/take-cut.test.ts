@@ -1,7 +1,7 @@
 import { describe, expect, test } from "@jest/globals";
 import type { FileStat } from "../../../base/file-system.ts";
 import { JumpingClock } from "../../../base/testing/test-clock.ts";
-import { Seeded } from "../../../formats/rocksdb/testing/seeded.ts";
+import { Seeded } from "../../../rocksdb/testing/seeded.ts";
 import type { Cut, ManifestStat } from "./cut.ts";
 import { CutTaker } from "./take-cut.ts";
 

@@ -4,9 +4,9 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../../base/errors.ts";
 import { NodeFileSystem } from "../../../base/system/node-file-system.ts";
-import { recordType } from "../../../formats/rocksdb/record-framing.ts";
-import { buildBatch } from "../../../formats/rocksdb/testing/batch-builder.ts";
-import { WalWriter } from "../../../formats/rocksdb/testing/wal-writer.ts";
+import { recordType } from "../../../rocksdb/record-framing.ts";
+import { buildBatch } from "../../../rocksdb/testing/batch-builder.ts";
+import { WalWriter } from "../../../rocksdb/testing/wal-writer.ts";
 import { WalCopy } from "./wal-copy.ts";
 
 let directory: string;

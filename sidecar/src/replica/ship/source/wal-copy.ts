@@ -1,12 +1,8 @@
 import type { MetaMasterError } from "../../../base/errors.ts";
 import type { FileHandle, FileSystem } from "../../../base/file-system.ts";
-import {
-  HEADER_BYTES,
-  isRecyclableType,
-  recordType,
-} from "../../../formats/rocksdb/record-framing.ts";
+import { HEADER_BYTES, isRecyclableType, recordType } from "../../../rocksdb/record-framing.ts";
 import { PRIVATE_FILE } from "../../disk/files/file-access.ts";
-import { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
+import { WalCursor } from "../../../rocksdb/wal-cursor.ts";
 
 /** Reaches the type of the first record behind a compression record (7 + 4 bytes). */
 const PROBE_BYTES = 18;

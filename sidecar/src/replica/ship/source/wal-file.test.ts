@@ -6,9 +6,9 @@ import { BufferPool } from "../../../base/buffer-pool.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import { NodeFileSystem } from "../../../base/system/node-file-system.ts";
-import { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
-import { buildBatch } from "../../../formats/rocksdb/testing/batch-builder.ts";
-import { WalWriter } from "../../../formats/rocksdb/testing/wal-writer.ts";
+import { SequenceCounter } from "../../../rocksdb/sequence-counter.ts";
+import { buildBatch } from "../../../rocksdb/testing/batch-builder.ts";
+import { WalWriter } from "../../../rocksdb/testing/wal-writer.ts";
 import { WalFile, type WalChunk } from "./wal-file.ts";
 
 const PART_BYTES = 64 * 1024;

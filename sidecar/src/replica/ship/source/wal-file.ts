@@ -2,9 +2,9 @@ import { SecondRead } from "./second-read.ts";
 import type { BufferPool, PooledBuffer } from "../../../base/buffer-pool.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
-import type { Access, ImagePath } from "../../../formats/entry.ts";
-import type { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
-import { WalCursor, type WalFeed } from "../../../formats/rocksdb/wal-cursor.ts";
+import type { Access, ImagePath } from "../../../log/format/entry.ts";
+import type { SequenceCounter } from "../../../rocksdb/sequence-counter.ts";
+import { WalCursor, type WalFeed } from "../../../rocksdb/wal-cursor.ts";
 import { WalHandle } from "./wal-handle.ts";
 
 /** Read and checked in one step: two to five milliseconds of the event loop. */

@@ -1,12 +1,12 @@
-import { unreadableTail } from "../../../formats/rocksdb/record-reader.ts";
+import { unreadableEnd } from "../../../rocksdb/record-reader.ts";
 import type { Damage } from "../../disk/known-damage.ts";
 import { type MetaMasterError, hasCode, messageOf } from "../../../base/errors.ts";
 import { BufferPool } from "../../../base/buffer-pool.ts";
 import { Mutex } from "../../../base/concurrency/mutex.ts";
 import type { DirectoryEntry, FileSystem } from "../../../base/file-system.ts";
 import type { Logger } from "../../../base/logger.ts";
-import type { ImagePath } from "../../../formats/entry.ts";
-import { parseFileName, walFileName } from "../../../formats/rocksdb/file-names.ts";
+import type { ImagePath } from "../../../log/format/entry.ts";
+import { parseFileName, walFileName } from "../../../rocksdb/file-names.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
 import type { Listings } from "../../disk/files/listing.ts";
 import type { ChangingFile, WalSizes } from "./cut.ts";
@@ -210,10 +210,10 @@ export class WalSet {
   }
 
   /** No barrier can cover a record that can't be read yet. */
-  unreadableTail(): Damage | undefined {
+  unreadableEnd(): Damage | undefined {
     for (const { file, cursor, final } of this.files) {
-      const tail = final ? undefined : unreadableTail(cursor.state);
-      if (tail !== undefined) return { path: file, fault: `is damaged at ${tail}` };
+      const end = final ? undefined : unreadableEnd(cursor.state);
+      if (end !== undefined) return { path: file, fault: `is damaged at ${end}` };
     }
     return undefined;
   }

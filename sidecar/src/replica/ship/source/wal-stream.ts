@@ -1,7 +1,7 @@
-import { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
-import { SequenceCoverage } from "../../../formats/rocksdb/sequence-coverage.ts";
-import type { WalFeed } from "../../../formats/rocksdb/wal-cursor.ts";
-import type { WalRecords } from "../../../formats/rocksdb/wal-records.ts";
+import { SequenceCounter } from "../../../rocksdb/sequence-counter.ts";
+import { SequenceCoverage } from "../../../rocksdb/sequence-coverage.ts";
+import type { WalFeed } from "../../../rocksdb/wal-cursor.ts";
+import type { WalRecords } from "../../../rocksdb/wal-records.ts";
 import type { WalSizes } from "./cut.ts";
 import type { WalChunk, WalFile } from "./wal-file.ts";
 

@@ -5,11 +5,11 @@ import {
   optionsFileName,
   tableFileName,
   walFileName,
-} from "../../../formats/rocksdb/file-names.ts";
-import { buildBatch, prepared } from "../../../formats/rocksdb/testing/batch-builder.ts";
-import { ByteWriter } from "../../../formats/rocksdb/testing/bytes.ts";
-import { RecordWriter } from "../../../formats/rocksdb/testing/record-writer.ts";
-import { WalWriter, type WalWriterOptions } from "../../../formats/rocksdb/testing/wal-writer.ts";
+} from "../../../rocksdb/file-names.ts";
+import { buildBatch, prepared } from "../../../rocksdb/testing/batch-builder.ts";
+import { ByteWriter } from "../../../rocksdb/testing/bytes.ts";
+import { RecordWriter } from "../../../rocksdb/testing/record-writer.ts";
+import { WalWriter, type WalWriterOptions } from "../../../rocksdb/testing/wal-writer.ts";
 
 interface Table {
   readonly number: number;

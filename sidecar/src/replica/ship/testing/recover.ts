@@ -1,11 +1,11 @@
 import { sha256Hex } from "../../../base/sha256.ts";
 import type { Bucket } from "../../../bucket/bucket.ts";
-import type { Operation, ReadEntry } from "../../../formats/entry.ts";
-import { GroupAssembler } from "../../../formats/image.ts";
-import { parseCurrent, parseFileName, tableFileName } from "../../../formats/rocksdb/file-names.ts";
-import { RecordReader } from "../../../formats/rocksdb/record-reader.ts";
-import { SequenceCounter } from "../../../formats/rocksdb/sequence-counter.ts";
-import { WalCursor } from "../../../formats/rocksdb/wal-cursor.ts";
+import type { Operation, ReadEntry } from "../../../log/format/entry.ts";
+import { GroupAssembler } from "../../../log/format/image.ts";
+import { parseCurrent, parseFileName, tableFileName } from "../../../rocksdb/file-names.ts";
+import { RecordReader } from "../../../rocksdb/record-reader.ts";
+import { SequenceCounter } from "../../../rocksdb/sequence-counter.ts";
+import { WalCursor } from "../../../rocksdb/wal-cursor.ts";
 
 export type Files = Map<string, Uint8Array>;
 

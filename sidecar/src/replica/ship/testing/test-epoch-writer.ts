@@ -1,5 +1,5 @@
 import { MetaMasterError } from "../../../base/errors.ts";
-import type { Position, ReadEntry, WriterId } from "../../../formats/entry.ts";
+import type { Position, ReadEntry, WriterId } from "../../../log/format/entry.ts";
 import type { Appended, Draft, LogWriter } from "../../../log/log-types.ts";
 
 /**

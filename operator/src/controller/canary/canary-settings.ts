@@ -1,0 +1,118 @@
+import type { V1Probe, V1ServiceSpec } from "@kubernetes/client-node";
+import * as z from "zod";
+import type { Spec } from "../../../../crds/src/index.ts";
+import { secondsOf } from "../../base/duration.ts";
+import { CANARY_ANNOTATION } from "../../base/labels.ts";
+import { canTakeOver, primaryOf, type Member } from "../../members/member.ts";
+import { servedPorts } from "../../objects/served-ports.ts";
+import { isTcp, masterContainerOf } from "../../objects/user-pod.ts";
+import { isOnGoodNode } from "../switchover.ts";
+import { targetPorts } from "./service-ports.ts";
+
+/** With a switchover before it and one after it, this keeps a mistake below 10 s. */
+const TIMEOUT_S = 4;
+/** The default of `health.startupTimeout`, which also applies without a health check. */
+const STARTUP_TIMEOUT = "2m";
+
+const terms = z.object({
+  fallback: z.string(),
+  timeoutSeconds: z.number(),
+  ports: z.array(z.number()),
+  databases: z.array(z.string()).optional(),
+});
+
+/** What the canary's sidecar enforces (sidecar/src/runtime/pod/serving-check.ts). */
+export type CanarySettings = z.output<typeof terms>;
+
+/** The terms on the member's pod. */
+export function termsOf({ pod }: Member): CanarySettings | undefined {
+  const text = pod.metadata?.annotations?.[CANARY_ANNOTATION];
+  try {
+    return text === undefined ? undefined : terms.parse(JSON.parse(text));
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * The terms that the canary should have now. `proven`: the revision of the good members. `startMs`:
+ * how long their master took until it served. Undefined: there is no member to go back to.
+ */
+export function canarySettings(
+  spec: Spec,
+  canary: Member,
+  members: readonly Member[],
+  { proven, startMs }: { readonly proven: string; readonly startMs: number | undefined },
+): CanarySettings | undefined {
+  const present = termsOf(canary);
+  const good = members.filter(({ revision }) => revision === proven);
+  // The container of the old primary must first restart, so a standby takes over sooner.
+  const ready = good.filter((each) => canTakeOver(each) && isOnGoodNode(each) && !each.hasError);
+  const primary = good.find((each) => each === primaryOf(members));
+  const best = ready.find(({ name }) => name === present?.fallback) ?? ready[0] ?? primary;
+  const fallback = best?.name ?? present?.fallback ?? good[0]?.name;
+  if (fallback === undefined) return undefined;
+  const ports =
+    (primary === undefined ? present?.ports : undefined) ?? requiredPorts(spec, canary, primary);
+  const { databases: open, startMs: servedMs } = primary?.report?.serving ?? {};
+  // A master that starts or stops has only some of them open.
+  const isComplete = servedMs !== undefined && open?.length !== 0;
+  const databases = (isComplete ? open : undefined) ?? present?.databases;
+  return { fallback, timeoutSeconds: timeoutSeconds(spec, startMs), ports, databases };
+}
+
+/** Without `startMs` the old master has not served, so there is no hurry. */
+function timeoutSeconds(spec: Spec, startMs: number | undefined): number {
+  const { update, health, gate } = spec;
+  if (update.startTimeout !== undefined) return secondsOf(update.startTimeout);
+  if (startMs === undefined) return secondsOf(health?.startupTimeout ?? STARTUP_TIMEOUT);
+  // Only the kubelet runs these probes, and the old master may have been ready just before one.
+  const { startupProbe, readinessProbe } = masterContainerOf(spec) ?? {};
+  const probes = gate === "HoldProcess" ? [] : [startupProbe, readinessProbe];
+  const periods = probes.reduce((sum, probe) => sum + (probe ? (probe.periodSeconds ?? 10) : 0), 0);
+  return TIMEOUT_S + Math.round((2 * startMs) / 1000) + periods;
+}
+
+function listedBy({ pod }: Member): number[] {
+  return (servedPorts(pod).master ?? []).filter(isTcp).map(({ containerPort }) => containerPort);
+}
+
+/** The ports of the Service, except those that the old master doesn't open either. */
+function requiredPorts(spec: Spec, canary: Member, primary: Member | undefined): number[] {
+  const { ports }: V1ServiceSpec = spec.primaryService.spec;
+  const wanted = ports === undefined ? listedBy(canary) : targetPorts(ports, canary.pod);
+  const open = primary?.report?.serving?.ports;
+  if (primary === undefined || open === undefined) return [];
+  const isNew = (port: number): boolean =>
+    listedBy(canary).includes(port) && !listedBy(primary).includes(port);
+  return wanted.filter((port) => open.includes(port) || isNew(port));
+}
+
+/**
+ * How long the canary must serve. The sidecar runs the probes that it can. For the others, the
+ * proof lasts until the kubelet would have acted on their failure.
+ */
+export function proofSeconds(spec: Spec): number {
+  const { startupProbe, livenessProbe, readinessProbe } = masterContainerOf(spec) ?? {};
+  const isHeld = spec.gate === "HoldProcess";
+  const unseen = (probe: V1Probe | undefined): number =>
+    !isHeld || probe?.exec ? secondsToFail(probe) : 0;
+  // See `MasterProbes`: a liveness probe that has never succeeded is ignored for this long.
+  const ignored = Math.max(
+    secondsOf(spec.health?.startupTimeout ?? STARTUP_TIMEOUT),
+    ...[startupProbe, livenessProbe, readinessProbe].map(secondsToFail),
+  );
+  const liveness = unseen(livenessProbe) + (isHeld && livenessProbe?.exec ? ignored : 0);
+  return Math.max(secondsOf(spec.update.minReady), unseen(readinessProbe), liveness);
+}
+
+function secondsToFail(probe: V1Probe | undefined): number {
+  if (!probe) return 0;
+  const { initialDelaySeconds, failureThreshold, periodSeconds, timeoutSeconds: timeout } = probe;
+  const period = Math.max(periodSeconds ?? 10, timeout ?? 1);
+  return (initialDelaySeconds ?? 0) + ((failureThreshold ?? 3) + 1) * period;
+}
+
+export function isPodReady({ pod }: Member): boolean {
+  return pod.status?.conditions?.find(({ type }) => type === "Ready")?.status !== "False";
+}

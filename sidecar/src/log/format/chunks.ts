@@ -1,0 +1,130 @@
+import { createHash } from "node:crypto";
+import { sha256Hex } from "../../base/sha256.ts";
+import { MIB, type Chunk, type Digest, type Patch, type PatchOperation } from "./entry.ts";
+import type { ChunkedFile } from "./image-state.ts";
+
+/** A chunk has this many blocks. A block is the unit in which changes are found. */
+export const CHUNK_BLOCKS = 64;
+const CHUNK_BYTES_MAX = 4 * MIB;
+const DIGEST_BYTES = 32;
+/** Adjacent patches are joined up to this size, so that a growing file doesn't have thousands. */
+const JOINED_BYTES_MAX = 16 * 1024;
+
+const ZEROS = new Uint8Array(CHUNK_BYTES_MAX / CHUNK_BLOCKS);
+
+/** The digests of the blocks of one chunk. At first all blocks are zeros. */
+export class BlockDigests {
+  readonly #digests = Buffer.alloc(CHUNK_BLOCKS * DIGEST_BYTES);
+
+  /**
+   * These digests, with those of the blocks from `from` up to `to` computed from `chunk`. That is a
+   * whole chunk, with zeros beyond the end of its file.
+   */
+  with(chunk: Uint8Array, from = 0, to = CHUNK_BLOCKS): BlockDigests {
+    const result = new BlockDigests();
+    result.#digests.set(this.#digests);
+    const blockBytes = chunk.length / CHUNK_BLOCKS;
+    for (let block = from; block < to; block++) {
+      const bytes = chunk.subarray(block * blockBytes, (block + 1) * blockBytes);
+      const digest = result.#of(block);
+      if (isZeros(bytes)) digest.fill(0);
+      else digest.set(createHash("sha256").update(bytes).digest());
+    }
+    return result;
+  }
+
+  differs(other: BlockDigests, block: number): boolean {
+    return !this.#of(block).equals(other.#of(block));
+  }
+
+  /** The digest of the chunk. */
+  get digest(): Digest {
+    return sha256Hex(this.#digests);
+  }
+
+  #of(block: number): Buffer {
+    return this.#digests.subarray(block * DIGEST_BYTES, (block + 1) * DIGEST_BYTES);
+  }
+}
+
+export const NO_BLOCKS = new BlockDigests();
+/** A chunk of zeros. A file doesn't list it. */
+export const HOLE: Chunk = { digest: NO_BLOCKS.digest, patches: [] };
+
+export function isZeros(bytes: Uint8Array): boolean {
+  for (let at = 0; at < bytes.length; at += ZEROS.length) {
+    const part = bytes.subarray(at, at + ZEROS.length);
+    if (Buffer.compare(part, ZEROS.subarray(0, part.length)) !== 0) return false;
+  }
+  return true;
+}
+
+type Extent = Pick<ChunkedFile, "size" | "chunkBytes">;
+
+export function chunkCount({ size, chunkBytes }: Extent): number {
+  return Math.ceil(size / chunkBytes);
+}
+
+/** How many bytes of the file are in this chunk. */
+export function chunkLength({ size, chunkBytes }: Extent, index: number): number {
+  return Math.max(0, Math.min(chunkBytes, size - index * chunkBytes));
+}
+
+export function patchBytes({ patches }: Pick<Chunk, "patches">): number {
+  return patches.reduce((sum, { bytes }) => sum + bytes.length, 0);
+}
+
+/** Says what is wrong with these chunks of a file, or returns undefined. */
+export function chunksFault(
+  file: Extent,
+  chunks: Iterable<readonly [number, Chunk]>,
+): string | undefined {
+  const { chunkBytes } = file;
+  if (chunkBytes <= 0 || chunkBytes > CHUNK_BYTES_MAX || chunkBytes % CHUNK_BLOCKS !== 0)
+    return `has chunks of ${chunkBytes} bytes`;
+  for (const [index, { object, patches }] of chunks) {
+    const length = chunkLength(file, index);
+    const isBeyond = ({ offset, bytes }: Patch): boolean => offset + bytes.length > length;
+    if (length === 0 || (object?.size ?? 0) > length || patches.some(isBeyond))
+      return `has bytes beyond the end of chunk ${index}`;
+  }
+  return undefined;
+}
+
+/** The chunks of a file after the operation. They share no memory with the operation. */
+export function patchedChunks(
+  known: Pick<ChunkedFile, "size" | "chunks"> | undefined,
+  operation: PatchOperation,
+): Map<number, Chunk> {
+  const chunks = new Map(operation.creates ? [] : known?.chunks);
+  if (operation.size < (known?.size ?? 0))
+    for (const index of chunks.keys()) if (index >= chunkCount(operation)) chunks.delete(index);
+  for (const change of operation.changes) {
+    const { index, digest, replaces } = change;
+    const { object, patches: before } = replaces
+      ? { object: change.object, patches: [] }
+      : (chunks.get(index) ?? HOLE);
+    const patches = change.patches.reduce<readonly Patch[]>(withPatch, before);
+    if (object !== undefined) chunks.set(index, { digest, object, patches });
+    else if (patches.length > 0) chunks.set(index, { digest, patches });
+    else chunks.delete(index);
+  }
+  return chunks;
+}
+
+/** Drops the patches that the new one covers. */
+function withPatch(patches: readonly Patch[], { offset, bytes }: Patch): readonly Patch[] {
+  const end = offset + bytes.length;
+  const kept = patches.filter((each) => each.offset < offset || endOf(each) > end);
+  const last = kept.at(-1);
+  return last !== undefined && endOf(last) === offset && end - last.offset <= JOINED_BYTES_MAX
+    ? kept.with(kept.length - 1, {
+        offset: last.offset,
+        bytes: new Uint8Array(Buffer.concat([last.bytes, bytes])),
+      })
+    : [...kept, { offset, bytes: new Uint8Array(bytes) }];
+}
+
+function endOf({ offset, bytes }: Patch): number {
+  return offset + bytes.length;
+}

@@ -1,0 +1,315 @@
+import type { Owner } from "../../base/file-system.ts";
+import type { PeerEndpoint } from "../../base/peer-network.ts";
+
+/**
+ * A file of an image: `<database>/<name>` in a database's directory, `<database>@wal:<path>/<name>`
+ * in a separate WAL directory, or `@extra/<path relative to the data directory>` for an extra file.
+ * It has no empty, '.' or '..' segments. Without a name it is the database's directory itself.
+ */
+export type ImagePath = string;
+
+/** A sha256 in hex. */
+export type Digest = string;
+
+export interface Position {
+  /** The slot of the last entry, or -1 before the first. */
+  readonly slot: number;
+  /** The sha256 of that entry's object, or "" at slot -1. */
+  readonly chain: Digest;
+}
+
+export interface WriterId {
+  /** The member's configured name. */
+  readonly member: string;
+  /** 16 random bytes in hex, new for every start of the process. */
+  readonly nonce: string;
+}
+
+/** A namespace of Kubernetes. */
+export interface Namespace {
+  readonly name: string;
+  /** The API server assigns it, so no copy of the namespace has the same one. */
+  readonly uid: string;
+}
+
+/** The settings of a primary that the other members must know (docs/decisions/0027). */
+export interface PrimarySettings {
+  /** `election.type`. */
+  readonly election: string;
+  readonly leaseMs: number;
+  readonly durability: string;
+  /** Where standbys offer themselves as its successor. Undefined: it names none. */
+  readonly peer?: PeerEndpoint | undefined;
+  /** Of the Lease that has elected it (docs/decisions/0050). */
+  readonly namespace?: Namespace | undefined;
+  /** Only while it is without that Lease: the `renewTime` of its last renewal, in ms since 1970. */
+  readonly leaseRenewedWallMs?: number | undefined;
+}
+
+/** The standby that may release this epoch once the primary is silent (docs/decisions/0047). */
+export interface Successor {
+  readonly member: string;
+  /** The ID of its connection to the primary. The right ends with any other connection. */
+  readonly connection: string;
+  readonly detectionMs: number;
+  /** Acknowledged writes may be only in these tails, so no claim may follow before a release. */
+  readonly tails?: NamedTails | undefined;
+}
+
+interface NamedTails {
+  /** The IDs of the tails. */
+  readonly primary: string;
+  readonly successor: string;
+  /** The log has all pieces up to this number, with this entry. */
+  readonly logged: number;
+  /** Both tails had synced the pieces up to this number. A tail with fewer has lost some. */
+  readonly synced: number;
+}
+
+/** A person has given up the named tails. Empty if the entry that may name them was damaged. */
+export interface AcceptedLoss {
+  readonly connection?: string | undefined;
+  /** The log has the pieces up to this number. */
+  readonly logged?: number | undefined;
+}
+
+export type EntryKind =
+  /** Starts an epoch, in which only `writer` writes. Has no operations and is never deleted. */
+  | "claim"
+  /** WAL data, and the MANIFEST edits that it depends on. */
+  | "wal"
+  /** The MANIFEST edits, new tables and removed files of a checkpoint, and the WAL data with them. */
+  | "checkpoint"
+  /** Only renews the writer's leadership. */
+  | "heartbeat"
+  /** Only changes `successor`. */
+  | "successor"
+  /** The writer is about to release: followers poll more often for a while. */
+  | "handover"
+  /**
+   * The writer has stopped its master. It has shipped everything that it could. The named member,
+   * or any member, may claim at once.
+   */
+  | "release"
+  /** After a switchover: the master of the new primary has passed its health check. */
+  | "healthy"
+  /** After a switchover, without a health check: the process of the master has kept running. */
+  | "running"
+  /** Schedules slots and objects for deletion after a grace period. */
+  | "trim";
+
+export interface EntryHeader {
+  readonly version: 1;
+  /** The uid in `cluster.json`. */
+  readonly cluster: string;
+  readonly slot: number;
+  readonly epoch: number;
+  readonly kind: EntryKind;
+  /** The sha256 of the previous entry, or "" in slot 0. */
+  readonly previous: Digest;
+  /** The run that has claimed the epoch. */
+  readonly writer: WriterId;
+  /** The run that wrote the entry in place of `writer`, whose master has ended by then. */
+  readonly by?: WriterId | undefined;
+  readonly wallTimeMs: number;
+  /**
+   * True if the group continues in a later entry. A group takes effect as a whole with its last
+   * entry, the first with `more: false`. If a claim comes first, it never does.
+   *
+   * Only `wal` and `checkpoint` entries form groups. The other kinds may stand between them and
+   * always have `more: false`, but don't end the group.
+   */
+  readonly more: boolean;
+  /** The sequence numbers of the WAL records, per database, as decimal strings (uint64). */
+  readonly sequences: readonly SequenceRange[];
+  /** In every entry of a member, so that the last one is enough to decide on a takeover. */
+  readonly settings?: PrimarySettings | undefined;
+  /** In every entry for as long as there is one, for the same reason. */
+  readonly successor?: Successor | undefined;
+  /** In the release that gives up the tails, and in the next claim, which is never deleted. */
+  readonly acceptedLoss?: AcceptedLoss | undefined;
+}
+
+export interface SequenceRange {
+  readonly database: string;
+  readonly first: string;
+  readonly last: string;
+}
+
+/** The smallest range that covers both. */
+export function widened(known: SequenceRange | undefined, range: SequenceRange): SequenceRange {
+  if (known === undefined) return range;
+  return {
+    database: range.database,
+    first: BigInt(range.first) < BigInt(known.first) ? range.first : known.first,
+    last: BigInt(range.last) > BigInt(known.last) ? range.last : known.last,
+  };
+}
+
+/** Who may use a file. What is undefined stays as it is, or as a new file has it. */
+export interface Access {
+  /** Permission bits, e.g. 0o644. */
+  readonly permissions?: number | undefined;
+  readonly owner?: Owner | undefined;
+}
+
+/** An object in the bucket with a part of a file. */
+export interface StoredPart {
+  readonly key: string;
+  readonly size: number;
+  readonly sha256: Digest;
+}
+
+export interface Patch {
+  /** From the start of the chunk. */
+  readonly offset: number;
+  readonly bytes: Uint8Array;
+}
+
+/** A part of an extra file: zeros, overwritten by `object` and then by each patch. */
+export interface Chunk {
+  /** Of the content, see `BlockDigests`. So a disk is compared without reading the object. */
+  readonly digest: Digest;
+  readonly object?: StoredPart | undefined;
+  readonly patches: readonly Patch[];
+}
+
+/** With `replaces` it is the new chunk. Otherwise it has no object, and its patches are added. */
+export interface ChunkChange extends Chunk {
+  readonly index: number;
+  readonly replaces: boolean;
+}
+
+/** Sets the size and the access of an extra file, and changes some of its chunks. */
+export interface PatchOperation {
+  readonly type: "patch";
+  readonly file: ImagePath;
+  readonly permissions: number;
+  readonly owner?: Owner | undefined;
+  /** Starts with a new file of zeros. */
+  readonly creates: boolean;
+  readonly size: number;
+  readonly chunkBytes: number;
+  readonly changes: readonly ChunkChange[];
+}
+
+export type Operation =
+  | PatchOperation
+  /** Appends to a WAL or MANIFEST. `offset` is its current size; 0 creates the file. */
+  | {
+      readonly type: "append";
+      readonly file: ImagePath;
+      readonly permissions?: number | undefined;
+      readonly owner?: Owner | undefined;
+      readonly offset: number;
+      readonly bytes: Uint8Array;
+      /** The CRC32C of `bytes`, if they are released before an image gets them. It isn't stored. */
+      readonly crc32c?: number;
+    }
+  /** Replaces a small file atomically (CURRENT, OPTIONS, IDENTITY, a small extra file). */
+  | {
+      readonly type: "write";
+      readonly file: ImagePath;
+      readonly permissions: number;
+      readonly owner?: Owner | undefined;
+      readonly bytes: Uint8Array;
+    }
+  /** Adds an immutable file with the content of the object `key`, such as a table or blob file. */
+  | {
+      readonly type: "table";
+      readonly file: ImagePath;
+      readonly permissions: number;
+      readonly owner?: Owner | undefined;
+      readonly size: number;
+      readonly sha256: Digest;
+      readonly key: string;
+    }
+  /** Creates a directory of a database or of the extra files, or changes who may use it. */
+  | {
+      readonly type: "directory";
+      readonly file: ImagePath;
+      readonly permissions: number;
+      readonly owner?: Owner | undefined;
+    }
+  /** Removes a file or an empty directory. */
+  | { readonly type: "remove"; readonly file: ImagePath }
+  /**
+   * In `handover` and `release` entries. `to` is the member that should take over, or "" for any.
+   * For `untilMs` milliseconds after reading it, followers poll more often, and the others leave
+   * the claim to `to`. Standbys answer a `handover` entry unless `to` is "". With "*" the primary
+   * chooses one of those that answer.
+   */
+  | { readonly type: "handover"; readonly to: string; readonly untilMs: number }
+  /**
+   * In the `release` of a term whose master failed: a member on which it failed, how many terms in
+   * a row, and why. There is one for each such member since a master last ran well, oldest first.
+   */
+  | {
+      readonly type: "failure";
+      readonly member: string;
+      readonly terms: number;
+      readonly reason: string;
+    }
+  /**
+   * Ends the group of a restore in place, and changes no file. The image now has the files that it
+   * had at `slot`. Those that the group has removed are the image at the slot `replaced`.
+   */
+  | { readonly type: "undo"; readonly slot: number; readonly replaced: number }
+  /**
+   * In `trim` entries. Schedules for deletion: the slots from `fromSlot` to `throughSlot` except
+   * claims (none if `throughSlot` is fromSlot - 1), and the objects `keys`, which are tables and
+   * snapshots. The deletions of `trim` entries up to slot `executedThrough` are done (-1: none).
+   */
+  | {
+      readonly type: "trim";
+      readonly fromSlot: number;
+      readonly throughSlot: number;
+      readonly keys: readonly string[];
+      readonly executedThrough: number;
+    };
+
+export interface Entry {
+  readonly header: EntryHeader;
+  readonly operations: readonly Operation[];
+}
+
+/** A verified entry from the bucket. */
+export interface ReadEntry extends Entry {
+  readonly position: Position;
+  /** The size of the object in bytes. */
+  readonly size: number;
+}
+
+export const MIB = 1024 * 1024;
+/** The largest uncompressed body of an entry. */
+export const ENTRY_BODY_BYTES_MAX = 8 * MIB;
+/** The most content of a `write` operation. Enough for the OPTIONS of 900 column families. */
+export const WRITE_BYTES_MAX = 4 * MIB;
+/** Larger extra files are stored in chunks. */
+export const SMALL_FILE_BYTES_MAX = 256 * 1024;
+export const IMAGE_PATH_BYTES_MAX = 1024;
+
+export const CLUSTER_KEY = "cluster.json";
+export const END_HINT_KEY = "end-hint";
+export const LOG_PREFIX = "log/";
+export const SNAPSHOT_PREFIX = "snapshots/";
+export const TABLE_PREFIX = "tables/";
+export const STANDBY_PREFIX = "standbys/";
+
+export function logKey(slot: number): string {
+  return `${LOG_PREFIX}${slotText(slot)}`;
+}
+
+export function snapshotKey(slot: number): string {
+  return `${SNAPSHOT_PREFIX}${slotText(slot)}.json`;
+}
+
+/** The folder of the answers to the handover in `slot`. */
+export function standbyFolder(slot: number): string {
+  return `${STANDBY_PREFIX}${slotText(slot)}/`;
+}
+
+/** Padded, so that keys sort by slot. */
+function slotText(slot: number): string {
+  return String(slot).padStart(20, "0");
+}

@@ -1,0 +1,344 @@
+import { inSlices } from "../../base/concurrency/slices.ts";
+import { decodeUtf8 } from "../../base/utf8.ts";
+import type { MetaMasterError } from "../../base/errors.ts";
+import { chunksFault } from "./chunks.ts";
+import {
+  WRITE_BYTES_MAX,
+  type Access,
+  type Chunk,
+  type ImagePath,
+  type StoredPart,
+} from "./entry.ts";
+import { imagePathFault } from "./image-path.ts";
+import type { Base, ImageFile, ImageState, PendingTrim } from "./image-state.ts";
+
+type Fail = (reason: string) => MetaMasterError;
+type Raw = Readonly<Record<string, unknown>>;
+
+const DIGEST = /^[0-9a-f]{64}$/;
+const SEQUENCE = /^(0|[1-9][0-9]{0,19})$/;
+const KEY = /^[\x21-\x7e]{1,1024}$/;
+const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
+const PERMISSIONS_MAX = 0o7777;
+const ID_MAX = 0xffff_fffe;
+const CLAIMS_MAX = 10_000_000;
+
+const isObject = (value: unknown): value is Raw =>
+  typeof value === "object" && value !== null && !Array.isArray(value);
+
+const byName = ([a]: readonly [string, unknown], [b]: readonly [string, unknown]): number =>
+  a < b ? -1 : 1;
+
+/**
+ * The JSON of snapshots and of the member's state file. It is sorted, so equal images are equal
+ * text.
+ */
+export function imageToJson(image: ImageState): object {
+  const files = [...image.files].toSorted(byName);
+  return {
+    position: { slot: image.position.slot, chain: image.position.chain },
+    epoch: image.epoch,
+    claims: image.claims,
+    trimmedThrough: image.trimmedThrough,
+    trims: image.trims.map(({ slot, throughSlot, keys }) => ({ slot, throughSlot, keys })),
+    sequences: [...image.sequences].toSorted(byName),
+    garbage: [...image.garbage].toSorted(byName),
+    files: files.map(([path, file]) => fileToJson(path, file)),
+  };
+}
+
+/** The text of `imageToJson`. A large image takes several turns of the event loop. */
+export async function encodeImage(image: ImageState): Promise<Buffer> {
+  const end = "]}";
+  const start = JSON.stringify(imageToJson({ ...image, files: new Map() })).slice(0, -end.length);
+  const files = await joinInSlices([...image.files].toSorted(byName), ([path, file]) =>
+    JSON.stringify(fileToJson(path, file)),
+  );
+  return Buffer.concat([Buffer.from(start), ...files, Buffer.from(end)]);
+}
+
+/** The texts of all items, with commas between them. */
+export async function joinInSlices<T>(
+  items: readonly T[],
+  toText: (item: T) => string,
+): Promise<Buffer[]> {
+  const parts: Buffer[] = [];
+  await inSlices(items, (slice) => {
+    parts.push(Buffer.from(`${parts.length === 0 ? "" : ","}${slice.map(toText).join(",")}`));
+  });
+  return parts;
+}
+
+function fileToJson(path: ImagePath, file: ImageFile): object {
+  const { owner } = file;
+  const owned = owner === undefined ? {} : { uid: owner.uid, gid: owner.gid };
+  if (file.kind === "append") {
+    const { kind, size, crc32c, firstSlot, base, permissions } = file;
+    const access = permissions === undefined ? owned : { permissions, ...owned };
+    if (base === undefined) return { path, kind, size, crc32c, firstSlot, ...access };
+    return {
+      path,
+      kind,
+      size,
+      crc32c,
+      firstSlot,
+      ...access,
+      base: base.parts.map(partToJson),
+    };
+  }
+  if (file.kind === "table") {
+    const { kind, size, sha256, key, permissions } = file;
+    return { path, kind, size, sha256, key, permissions, ...owned };
+  }
+  if (file.kind === "chunked") {
+    const { kind, size, chunkBytes, permissions } = file;
+    const chunks = [...file.chunks].toSorted(([a], [b]) => a - b).map(chunkToJson);
+    return { path, kind, size, chunkBytes, permissions, ...owned, chunks };
+  }
+  if (file.kind === "small") {
+    const { kind, permissions, bytes } = file;
+    return { path, kind, permissions, ...owned, bytes: Buffer.from(bytes).toString("base64") };
+  }
+  return { path, kind: file.kind, permissions: file.permissions, ...owned };
+}
+
+function chunkToJson([index, { digest, object, patches }]: readonly [number, Chunk]): object {
+  return {
+    index,
+    digest,
+    object: object && partToJson(object),
+    patches: patches.map(({ offset, bytes }) => ({
+      offset,
+      bytes: Buffer.from(bytes).toString("base64"),
+    })),
+  };
+}
+
+function partToJson({ key, size, sha256 }: StoredPart): object {
+  return { key, size, sha256 };
+}
+
+/** Checks every field strictly, but ignores unknown ones. `fail` creates the error. */
+export async function imageFromJson(value: unknown, fail: Fail): Promise<ImageState> {
+  const check = new Check(fail);
+  const raw = check.object(value, "the image");
+  const position = check.object(raw["position"], "position");
+  const slot = check.count(position["slot"], "position.slot", -1);
+  const files = new Map<ImagePath, ImageFile>();
+  await inSlices(check.list(raw["files"], "files"), (slice) => {
+    for (const item of slice) {
+      const file = check.object(item, "files[]");
+      const path = check.path(file["path"]);
+      if (files.has(path)) throw fail(`it lists ${path} twice`);
+      files.set(path, fileFromJson(file, path, check, slot));
+    }
+  });
+  return {
+    position: {
+      slot,
+      chain: check.text(position["chain"], "position.chain", slot < 0 ? /^$/ : DIGEST),
+    },
+    epoch: check.count(raw["epoch"], "epoch"),
+    files,
+    sequences: pairs(raw["sequences"], "sequences", check, (item, what) =>
+      check.text(item, what, SEQUENCE),
+    ),
+    garbage: pairs(raw["garbage"], "garbage", check, (item, what) =>
+      check.count(item, what, 0, slot),
+    ),
+    claims: claimsFromJson(raw["claims"], check, slot),
+    trimmedThrough: check.count(raw["trimmedThrough"], "trimmedThrough", -1, slot),
+    trims: check.list(raw["trims"], "trims").map((item) => trimFromJson(item, check, slot)),
+  };
+}
+
+function pairs<V>(
+  value: unknown,
+  what: string,
+  check: Check,
+  parse: (item: unknown, what: string) => V,
+): Map<string, V> {
+  const result = new Map<string, V>();
+  for (const item of check.list(value, what)) {
+    const [name, second, ...rest] = check.list(item, `${what}[]`);
+    if (rest.length > 0) throw check.fail(`${what}[] has more than two items`);
+    const key = check.text(name, `${what}[]`, KEY);
+    if (result.has(key)) throw check.fail(`${what} has ${key} twice`);
+    result.set(key, parse(second, `${what} of ${key}`));
+  }
+  return result;
+}
+
+function claimsFromJson(value: unknown, check: Check, slot: number): number[] {
+  const claims = check.list(value, "claims");
+  if (claims.length > CLAIMS_MAX) throw check.fail("there are too many claims");
+  let before = -1;
+  return claims.map((item) => {
+    before = check.count(item, "claims[]", before + 1, slot);
+    return before;
+  });
+}
+
+function trimFromJson(value: unknown, check: Check, last: number): PendingTrim {
+  const raw = check.object(value, "trims[]");
+  return {
+    slot: check.count(raw["slot"], "trims[].slot", 0, last),
+    throughSlot: check.count(raw["throughSlot"], "trims[].throughSlot", -1, last),
+    keys: check
+      .list(raw["keys"], "trims[].keys")
+      .map((key) => check.text(key, "trims[].keys", KEY)),
+  };
+}
+
+function fileFromJson(raw: Raw, path: string, check: Check, last: number): ImageFile {
+  const count = (name: string, most?: number): number =>
+    check.count(raw[name], `${path}: ${name}`, 0, most);
+  const permissions = (): number => count("permissions", PERMISSIONS_MAX);
+  const owned: Access =
+    raw["uid"] === undefined
+      ? {}
+      : { owner: { uid: count("uid", ID_MAX), gid: count("gid", ID_MAX) } };
+  switch (raw["kind"]) {
+    case "append": {
+      // If the base was made at the position, the first slot is the next one.
+      const file = {
+        kind: "append" as const,
+        ...(raw["permissions"] === undefined ? {} : { permissions: permissions() }),
+        ...owned,
+        size: count("size"),
+        crc32c: count("crc32c", 0xffff_ffff),
+        firstSlot: count("firstSlot", last + 1),
+      };
+      if (raw["base"] === undefined) return file;
+      return { ...file, base: baseFromJson(raw["base"], path, check, file.size) };
+    }
+    case "table":
+      return {
+        kind: "table",
+        size: count("size"),
+        sha256: check.text(raw["sha256"], `${path}: sha256`, DIGEST),
+        key: check.text(raw["key"], `${path}: key`, KEY),
+        ...owned,
+        permissions: permissions(),
+      };
+    case "chunked": {
+      const chunks = check.list(raw["chunks"], `${path}: chunks`);
+      const file = {
+        kind: "chunked" as const,
+        ...owned,
+        permissions: permissions(),
+        size: count("size"),
+        chunkBytes: count("chunkBytes"),
+        chunks: new Map(chunks.map((item) => chunkFromJson(item, `${path}: chunks[]`, check))),
+      };
+      const fault = chunksFault(file, file.chunks);
+      if (fault !== undefined) throw check.fail(`${path} ${fault}`);
+      return file;
+    }
+    case "small": {
+      const bytes = check.bytes(raw["bytes"], `${path}: bytes`);
+      if (bytes.length > WRITE_BYTES_MAX) throw check.fail(`${path} has ${bytes.length} bytes`);
+      return { kind: "small", ...owned, permissions: permissions(), bytes };
+    }
+    case "directory":
+      return { kind: "directory", ...owned, permissions: permissions() };
+    default:
+      throw check.fail(`${path} has an unknown kind`);
+  }
+}
+
+function chunkFromJson(value: unknown, what: string, check: Check): [number, Chunk] {
+  const raw = check.object(value, what);
+  const digest = check.text(raw["digest"], `${what}.digest`, DIGEST);
+  const patches = check.list(raw["patches"], `${what}.patches`).map((item) => {
+    const patch = check.object(item, `${what}.patches[]`);
+    return {
+      offset: check.count(patch["offset"], `${what}.patches[].offset`),
+      bytes: new Uint8Array(check.bytes(patch["bytes"], `${what}.patches[].bytes`)),
+    };
+  });
+  const object =
+    raw["object"] === undefined
+      ? {}
+      : { object: partFromJson(raw["object"], `${what}.object`, check) };
+  return [check.count(raw["index"], `${what}.index`), { digest, ...object, patches }];
+}
+
+function partFromJson(value: unknown, what: string, check: Check, sizeMax?: number): StoredPart {
+  const raw = check.object(value, what);
+  return {
+    key: check.text(raw["key"], `${what}.key`, KEY),
+    size: check.count(raw["size"], `${what}.size`, 0, sizeMax),
+    sha256: check.text(raw["sha256"], `${what}.sha256`, DIGEST),
+  };
+}
+
+function baseFromJson(value: unknown, path: string, check: Check, sizeMax: number): Base {
+  let size = 0;
+  const parts = check.list(value, `${path}: base`).map((item) => {
+    const part = partFromJson(item, `${path}: base[]`, check, sizeMax - size);
+    size += part.size;
+    return part;
+  });
+  if (parts.length === 0) throw check.fail(`${path} has a base of 0 parts`);
+  return { size, parts };
+}
+
+/** Checks values from `JSON.parse`. */
+export class Check {
+  readonly fail: Fail;
+
+  constructor(fail: Fail) {
+    this.fail = fail;
+  }
+
+  object(value: unknown, what: string): Raw {
+    if (!isObject(value)) throw this.fail(`${what} is not an object`);
+    return value;
+  }
+
+  list(value: unknown, what: string): readonly unknown[] {
+    if (!Array.isArray(value)) throw this.fail(`${what} is not a list`);
+    return value;
+  }
+
+  text(value: unknown, what: string, pattern: RegExp): string {
+    if (typeof value !== "string" || !pattern.test(value)) throw this.fail(`${what} is not valid`);
+    return value;
+  }
+
+  bytes(value: unknown, what: string): Uint8Array {
+    const text = this.text(value, what, BASE64);
+    const bytes = Buffer.from(text, "base64");
+    if (bytes.toString("base64") !== text) throw this.fail(`${what} is not base64`);
+    return bytes;
+  }
+
+  count(value: unknown, what: string, least = 0, most = Number.MAX_SAFE_INTEGER): number {
+    if (
+      typeof value !== "number" ||
+      !Number.isSafeInteger(value) ||
+      value < least ||
+      value > most
+    ) {
+      throw this.fail(`${what} is not a whole number from ${least} to ${most}`);
+    }
+    return value;
+  }
+
+  path(value: unknown): string {
+    if (typeof value !== "string") throw this.fail("files[].path is not valid");
+    const fault = imagePathFault(value);
+    if (fault !== undefined)
+      throw this.fail(`the file name ${JSON.stringify(value.slice(0, 200))} ${fault}`);
+    return value;
+  }
+}
+
+export function parseJson(bytes: Uint8Array, what: string, fail: Fail): unknown {
+  try {
+    return JSON.parse(decodeUtf8(bytes));
+  } catch {
+    throw fail(`${what} is not JSON`);
+  }
+}

@@ -1,0 +1,114 @@
+import { databaseOf } from "./database-name.ts";
+import type { Owner } from "../../base/file-system.ts";
+import type { Chunk, Digest, ImagePath, Position, StoredPart } from "./entry.ts";
+
+/** The first bytes of a file: the objects `parts`, one after the other. */
+export interface Base {
+  /** Of all parts. */
+  readonly size: number;
+  readonly parts: readonly StoredPart[];
+}
+
+/** A file of an image, which is the state of all databases at a position of the log. */
+export type ImageFile =
+  /**
+   * A WAL or a MANIFEST. Its content is `base`, if there is one, followed by the append operations
+   * from slot `firstSlot` on.
+   */
+  | {
+      readonly kind: "append";
+      readonly permissions?: number | undefined;
+      readonly owner?: Owner | undefined;
+      readonly size: number;
+      /** Of all `size` bytes. So a disk is compared with the log without reading the log. */
+      readonly crc32c: number;
+      readonly firstSlot: number;
+      readonly base?: Base;
+    }
+  | {
+      readonly kind: "table";
+      readonly size: number;
+      readonly sha256: Digest;
+      readonly key: string;
+      readonly permissions: number;
+      readonly owner?: Owner | undefined;
+    }
+  | {
+      readonly kind: "chunked";
+      readonly permissions: number;
+      readonly owner?: Owner | undefined;
+      readonly size: number;
+      readonly chunkBytes: number;
+      /** By index. The others are zeros. */
+      readonly chunks: ReadonlyMap<number, Chunk>;
+    }
+  | {
+      readonly kind: "small";
+      readonly permissions: number;
+      readonly owner?: Owner | undefined;
+      readonly bytes: Uint8Array;
+    }
+  | {
+      readonly kind: "directory";
+      readonly permissions: number;
+      readonly owner?: Owner | undefined;
+    };
+
+/** An immutable file, which is an object of its own in the bucket. */
+export type TableFile = Extract<ImageFile, { kind: "table" }>;
+
+/** An extra file that is large, or that the master changes in place. */
+export type ChunkedFile = Extract<ImageFile, { kind: "chunked" }>;
+
+/** A WAL or a MANIFEST. */
+export type AppendFile = Extract<ImageFile, { kind: "append" }>;
+
+export interface ImageState {
+  readonly position: Position;
+  readonly epoch: number;
+  readonly files: ReadonlyMap<ImagePath, ImageFile>;
+  /** The last WAL sequence number in the log, per database, as a decimal string. */
+  readonly sequences: ReadonlyMap<string, string>;
+  /**
+   * Objects that no file uses any more, with the slot of the entry that removed the last use. A
+   * `trim` removes them from this list.
+   */
+  readonly garbage: ReadonlyMap<string, number>;
+  /** The slots of all claims, ascending. Claims are never deleted. */
+  readonly claims: readonly number[];
+  /** All slots up to this one, except claims, are deleted or scheduled for deletion; -1: none. */
+  readonly trimmedThrough: number;
+  /**
+   * Trims whose deletions may not be done yet, ascending by slot. Their objects are never used
+   * again.
+   */
+  readonly trims: readonly PendingTrim[];
+}
+
+export interface PendingTrim {
+  /** The slot of the `trim` entry. */
+  readonly slot: number;
+  readonly throughSlot: number;
+  readonly keys: readonly string[];
+}
+
+export const EMPTY_IMAGE: ImageState = {
+  position: { slot: -1, chain: "" },
+  epoch: 0,
+  files: new Map(),
+  sequences: new Map(),
+  garbage: new Map(),
+  claims: [],
+  trimmedThrough: -1,
+  trims: [],
+};
+
+/** The name of the database that an image has if it has this file; undefined for other files. */
+export function databaseWith(file: ImagePath): string | undefined {
+  const database = databaseOf(file);
+  return file === `${database}/CURRENT` ? database : undefined;
+}
+
+export function databaseNames({ files }: Pick<ImageState, "files">): string[] {
+  return [...files.keys()].flatMap((file) => databaseWith(file) ?? []).toSorted();
+}

@@ -1,0 +1,391 @@
+import type { MetaMasterError } from "../../base/errors.ts";
+import { decodeUtf8 } from "../../base/utf8.ts";
+import type { Owner } from "../../base/file-system.ts";
+import {
+  WRITE_BYTES_MAX,
+  SNAPSHOT_PREFIX,
+  TABLE_PREFIX,
+  type Access,
+  type ChunkChange,
+  type EntryKind,
+  type Operation,
+  type Patch,
+  type StoredPart,
+} from "./entry.ts";
+import { imagePathFault } from "./image-path.ts";
+
+/** Tags of the wire format. See docs/reference/formats.md. */
+const TAG = {
+  append: 1,
+  write: 2,
+  table: 3,
+  directory: 4,
+  remove: 5,
+  handover: 6,
+  trim: 7,
+  failure: 8,
+  patch: 9,
+  undo: 10,
+} as const;
+const STRING_BYTES_MAX = 0xffff;
+/** In one `trim` operation. */
+export const TRIM_KEYS_MAX = 10_000;
+/**
+ * Operations, chunks, patches and trimmed keys of one entry. The shipper counts 256 bytes for each,
+ * so it writes at most half as many.
+ */
+const ITEMS_MAX = 65_536;
+/** What a change of a chunk starts from. */
+const START = { kept: 0, zeros: 1, object: 2 } as const;
+const PERMISSIONS_MAX = 0o7777;
+/** As in chown(2): not given. */
+const NO_PERMISSIONS = 0xffff;
+const NO_ID = 0xffff_ffff;
+
+type Fail = (reason: string) => MetaMasterError;
+
+/** Up to this size bytes are copied into a part that they share with others. */
+const COPIED_BYTES_MAX = 4 * 1024;
+const PART_BYTES_MIN = 256;
+const PART_BYTES_MAX = 64 * 1024;
+
+class Writer {
+  readonly #parts: Uint8Array[] = [];
+  #shared = Buffer.allocUnsafe(PART_BYTES_MIN);
+  #sharedBytes = PART_BYTES_MIN;
+  #used = 0;
+
+  number(value: number, size: 1 | 2 | 4): this {
+    const at = this.#room(size);
+    this.#shared.writeUIntLE(value, at, size);
+    return this;
+  }
+
+  /** Writes a u64. */
+  count(value: number): this {
+    const at = this.#room(8);
+    this.#shared.writeBigUInt64LE(BigInt(value), at);
+    return this;
+  }
+
+  text(value: string): this {
+    const bytes = Buffer.from(value);
+    if (bytes.length > STRING_BYTES_MAX) throw new RangeError(`a string of ${bytes.length} bytes`);
+    return this.number(bytes.length, 2).raw(bytes);
+  }
+
+  raw(bytes: Uint8Array): this {
+    if (bytes.length <= COPIED_BYTES_MAX) {
+      const at = this.#room(bytes.length);
+      this.#shared.set(bytes, at);
+    } else {
+      this.#endPart();
+      this.#parts.push(bytes);
+    }
+    return this;
+  }
+
+  access({ permissions, owner }: Access): this {
+    return this.number(permissions ?? NO_PERMISSIONS, 2)
+      .number(owner?.uid ?? NO_ID, 4)
+      .number(owner?.gid ?? NO_ID, 4);
+  }
+
+  object({ size, sha256, key }: StoredPart): this {
+    return this.count(size).raw(Buffer.from(sha256, "hex")).text(key);
+  }
+
+  finish(): readonly Uint8Array[] {
+    this.#endPart();
+    return this.#parts;
+  }
+
+  #room(size: number): number {
+    if (this.#used + size > this.#shared.length) {
+      this.#endPart();
+      this.#sharedBytes = Math.min(PART_BYTES_MAX, 4 * this.#sharedBytes);
+      this.#shared = Buffer.allocUnsafe(Math.max(this.#sharedBytes, size));
+    }
+    const at = this.#used;
+    this.#used += size;
+    return at;
+  }
+
+  #endPart(): void {
+    if (this.#used > 0) this.#parts.push(this.#shared.subarray(0, this.#used));
+    this.#shared = this.#shared.subarray(this.#used);
+    this.#used = 0;
+  }
+}
+
+function encodeOne(writer: Writer, operation: Operation): void {
+  writer.number(TAG[operation.type], 1);
+  switch (operation.type) {
+    case "append":
+      writer
+        .text(operation.file)
+        .access(operation)
+        .count(operation.offset)
+        .number(operation.bytes.length, 4)
+        .raw(operation.bytes);
+      break;
+    case "write":
+      writer
+        .text(operation.file)
+        .access(operation)
+        .number(operation.bytes.length, 4)
+        .raw(operation.bytes);
+      break;
+    case "table":
+      writer.text(operation.file).access(operation).object(operation);
+      break;
+    case "patch":
+      writer
+        .text(operation.file)
+        .access(operation)
+        .number(Number(operation.creates), 1)
+        .count(operation.size)
+        .number(operation.chunkBytes, 4)
+        .number(operation.changes.length, 2);
+      for (const change of operation.changes) encodeChange(writer, change);
+      break;
+    case "directory":
+      writer.text(operation.file).access(operation);
+      break;
+    case "remove":
+      writer.text(operation.file);
+      break;
+    case "handover":
+      writer.text(operation.to).count(operation.untilMs);
+      break;
+    case "failure":
+      writer.text(operation.member).count(operation.terms).text(operation.reason);
+      break;
+    case "undo":
+      writer.count(operation.slot).count(operation.replaced);
+      break;
+    case "trim":
+      // Stored plus one, because -1 means none.
+      writer
+        .count(operation.fromSlot)
+        .count(operation.throughSlot + 1)
+        .count(operation.executedThrough + 1)
+        .number(operation.keys.length, 4);
+      for (const key of operation.keys) writer.text(key);
+      break;
+  }
+}
+
+function encodeChange(writer: Writer, change: ChunkChange): void {
+  const { index, digest, replaces, object, patches } = change;
+  writer.number(index, 4).raw(Buffer.from(digest, "hex"));
+  if (object === undefined) writer.number(replaces ? START.zeros : START.kept, 1);
+  else writer.number(START.object, 1).object(object);
+  writer.number(patches.length, 1);
+  for (const { offset, bytes } of patches)
+    writer.number(offset, 4).number(bytes.length, 4).raw(bytes);
+}
+
+/** The parts of an entry's body. Larger ones are the operations' own bytes. */
+export function encodeOperations(operations: readonly Operation[]): readonly Uint8Array[] {
+  const writer = new Writer();
+  for (const operation of operations) encodeOne(writer, operation);
+  return writer.finish();
+}
+
+class Reader {
+  readonly #bytes: Buffer;
+  readonly #fail: Fail;
+  #at = 0;
+  #items = 0;
+
+  constructor(bytes: Uint8Array, fail: Fail) {
+    this.#bytes = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+    this.#fail = fail;
+  }
+
+  get done(): boolean {
+    return this.#at === this.#bytes.length;
+  }
+
+  fail(reason: string): MetaMasterError {
+    return this.#fail(`${reason} (byte ${this.#at} of its body)`);
+  }
+
+  number(size: 1 | 2 | 4): number {
+    return this.#bytes.readUIntLE(this.#take(size), size);
+  }
+
+  count(): number {
+    const value = Number(this.#bytes.readBigUInt64LE(this.#take(8)));
+    if (!Number.isSafeInteger(value)) throw this.fail("a number is too large");
+    return value;
+  }
+
+  text(): string {
+    const bytes = this.raw(this.number(2));
+    try {
+      return decodeUtf8(bytes);
+    } catch {
+      throw this.fail("a name is not UTF-8");
+    }
+  }
+
+  file(): string {
+    const path = this.text();
+    const fault = imagePathFault(path);
+    if (fault !== undefined) throw this.fail(`a file name ${fault}`);
+    return path;
+  }
+
+  access(): Access {
+    const [permissions, uid, gid] = [this.number(2), this.number(4), this.number(4)];
+    const owner: Owner | undefined = uid === NO_ID || gid === NO_ID ? undefined : { uid, gid };
+    const owned = owner === undefined ? {} : { owner };
+    if (permissions === NO_PERMISSIONS) return owned;
+    if (permissions > PERMISSIONS_MAX) throw this.fail("permissions are not valid");
+    return { permissions, ...owned };
+  }
+
+  /** For files that always have permissions. */
+  fullAccess(): Access & { readonly permissions: number } {
+    const { permissions, ...rest } = this.access();
+    if (permissions === undefined) throw this.fail("permissions are missing");
+    return { permissions, ...rest };
+  }
+
+  digest(): string {
+    return Buffer.from(this.raw(32)).toString("hex");
+  }
+
+  object(): StoredPart {
+    return { size: this.count(), sha256: this.digest(), key: this.text() };
+  }
+
+  /** Counts what takes far more memory than bytes in the body. */
+  items(count: number): number {
+    this.#items += count;
+    if (this.#items > ITEMS_MAX) throw this.fail(`more than ${ITEMS_MAX} operations`);
+    return count;
+  }
+
+  raw(length: number): Uint8Array {
+    const at = this.#take(length);
+    return this.#bytes.subarray(at, at + length);
+  }
+
+  #take(length: number): number {
+    if (length > this.#bytes.length - this.#at) throw this.fail("an operation is cut off");
+    const at = this.#at;
+    this.#at += length;
+    return at;
+  }
+}
+
+function decodeTrim(reader: Reader): Operation {
+  const [fromSlot, through, executed, count] = [
+    reader.count(),
+    reader.count(),
+    reader.count(),
+    reader.number(4),
+  ];
+  if (count > TRIM_KEYS_MAX) throw reader.fail(`a trim of ${count} keys`);
+  if (fromSlot > through) throw reader.fail("a trim with a negative range");
+  const keys: string[] = [];
+  for (let i = 0; i < count; i++) {
+    const key = reader.text();
+    // A member deletes these objects, so log entries and `cluster.json` must never be among them.
+    if (!key.startsWith(TABLE_PREFIX) && !key.startsWith(SNAPSHOT_PREFIX))
+      throw reader.fail("a trim of an object that is not a table or snapshot");
+    keys.push(key);
+  }
+  return { type: "trim", fromSlot, throughSlot: through - 1, keys, executedThrough: executed - 1 };
+}
+
+function decodeChange(reader: Reader): ChunkChange {
+  const [index, digest, start] = [reader.number(4), reader.digest(), reader.number(1)];
+  if (start > START.object) throw reader.fail(`a chunk that starts from ${start}`);
+  const object = start === START.object ? { object: reader.object() } : {};
+  const patches = Array.from({ length: reader.items(reader.number(1)) }, (): Patch => ({
+    offset: reader.number(4),
+    bytes: reader.raw(reader.number(4)),
+  }));
+  return { index, digest, replaces: start !== START.kept, ...object, patches };
+}
+
+function decodeOne(reader: Reader): Operation {
+  const tag = reader.number(1);
+  switch (tag) {
+    case TAG.append:
+      return {
+        type: "append",
+        file: reader.file(),
+        ...reader.access(),
+        offset: reader.count(),
+        bytes: reader.raw(reader.number(4)),
+      };
+    case TAG.write: {
+      const [file, access, length] = [reader.file(), reader.fullAccess(), reader.number(4)];
+      if (length > WRITE_BYTES_MAX) throw reader.fail(`a small file of ${length} bytes`);
+      return { type: "write", file, ...access, bytes: reader.raw(length) };
+    }
+    case TAG.table:
+      return { type: "table", file: reader.file(), ...reader.fullAccess(), ...reader.object() };
+    case TAG.patch:
+      return {
+        type: "patch",
+        file: reader.file(),
+        ...reader.fullAccess(),
+        creates: reader.number(1) !== 0,
+        size: reader.count(),
+        chunkBytes: reader.number(4),
+        changes: Array.from({ length: reader.items(reader.number(2)) }, () => decodeChange(reader)),
+      };
+    case TAG.directory:
+      return { type: "directory", file: reader.file(), ...reader.fullAccess() };
+    case TAG.remove:
+      return { type: "remove", file: reader.file() };
+    case TAG.handover:
+      return { type: "handover", to: reader.text(), untilMs: reader.count() };
+    case TAG.failure:
+      return {
+        type: "failure",
+        member: reader.text(),
+        terms: reader.count(),
+        reason: reader.text(),
+      };
+    case TAG.undo:
+      return { type: "undo", slot: reader.count(), replaced: reader.count() };
+    case TAG.trim:
+      return decodeTrim(reader);
+    default:
+      throw reader.fail(`operation ${tag} is unknown`);
+  }
+}
+
+const ALLOWED: Readonly<Record<EntryKind, ReadonlySet<Operation["type"]>>> = {
+  claim: new Set(),
+  heartbeat: new Set(),
+  successor: new Set(),
+  healthy: new Set(),
+  running: new Set(),
+  wal: new Set(["append", "write", "table", "patch", "directory", "remove"]),
+  checkpoint: new Set(["append", "write", "table", "patch", "directory", "remove", "undo"]),
+  handover: new Set(["handover"]),
+  release: new Set(["handover", "failure"]),
+  trim: new Set(["trim"]),
+};
+
+/** Rejects trailing bytes, and operations that don't belong in an entry of this kind. */
+export function decodeOperations(kind: EntryKind, body: Uint8Array, fail: Fail): Operation[] {
+  const reader = new Reader(body, fail);
+  const operations: Operation[] = [];
+  while (!reader.done) {
+    const operation = decodeOne(reader);
+    reader.items(operation.type === "trim" ? 1 + operation.keys.length : 1);
+    if (!ALLOWED[kind].has(operation.type))
+      throw reader.fail(`an entry of kind ${kind} with ${operation.type}`);
+    operations.push(operation);
+  }
+  return operations;
+}

@@ -1,0 +1,142 @@
+import { sha256Hex } from "../../base/sha256.ts";
+import type { Compression } from "../../base/compression.ts";
+import { MetaMasterError, isKind } from "../../base/errors.ts";
+import { Check, encodeImage, imageFromJson, parseJson } from "./image-json.ts";
+import type { ImageState } from "./image-state.ts";
+
+const SNAPSHOT_VERSION = 1;
+/** The limit of the object and of its JSON: about a million tables. */
+export const SNAPSHOT_BYTES_MAX = 256 * 1024 * 1024;
+/** Smaller snapshots stay readable JSON, larger ones are compressed. */
+const PLAIN_BYTES_MAX = 64 * 1024;
+/**
+ * Limits for what a small object can make a reader allocate. The JSON of real snapshots is about
+ * six times as large as the object. One that would exceed a limit is not compressed.
+ */
+const EXPANSION = { bytes: 16, values: 1, freeBytes: 64 * 1024 };
+/** A parsed value takes up to 100 bytes, and `{},` only 3. A table has 7 values. */
+const VALUES_MAX = 8_000_000;
+const HEAD_BYTES_MAX = 1024;
+/** "\n", 64 hex digits, "\n". */
+const TAIL_BYTES = 66;
+const PRINTABLE = /^[\x21-\x7e]{1,253}$/;
+
+export interface Snapshot extends ImageState {
+  readonly cluster: string;
+  readonly wallTimeMs: number;
+  /** Only for a named backup, so that an object under another name is noticed. */
+  readonly name?: string;
+}
+
+/**
+ * The object has a first line with the version, then the JSON, plain or as a zstd frame, and a last
+ * line with the sha256 of everything before it.
+ */
+export async function encodeSnapshot(
+  snapshot: Snapshot,
+  compression: Compression,
+): Promise<Uint8Array> {
+  const { cluster, wallTimeMs, name } = snapshot;
+  const fields = `${JSON.stringify({ cluster, wallTimeMs, name }).slice(0, -1)},`;
+  const json = Buffer.concat([Buffer.from(fields), (await encodeImage(snapshot)).subarray(1)]);
+  const values = countValues(json);
+  const packed = json.length <= PLAIN_BYTES_MAX ? undefined : await compression.compress(json);
+  const isPacked =
+    packed !== undefined &&
+    json.length <= mostOf("bytes", packed) &&
+    values <= mostOf("values", packed);
+  const [encoding, body] = isPacked ? ["zstd", packed] : ["json", json];
+  const head = { metamaster: "snapshot", version: SNAPSHOT_VERSION, encoding, bytes: json.length };
+  const all = Buffer.concat([Buffer.from(`${JSON.stringify(head)}\n`), body]);
+  if (Math.max(json.length, all.length + TAIL_BYTES) > SNAPSHOT_BYTES_MAX || values > VALUES_MAX) {
+    throw new MetaMasterError(
+      "SnapshotTooLarge",
+      `A snapshot of ${snapshot.files.size} files would have ${json.length} bytes and ${values} values, and ${SNAPSHOT_BYTES_MAX} and ${VALUES_MAX} are allowed.`,
+    );
+  }
+  return Buffer.concat([all, Buffer.from(`\n${sha256Hex(all)}\n`)]);
+}
+
+/** Verifies the whole object first. */
+export async function decodeSnapshot(
+  bytes: Uint8Array,
+  key: string,
+  compression: Compression,
+): Promise<Snapshot> {
+  const fail = (reason: string, cause?: unknown): MetaMasterError =>
+    new MetaMasterError("SnapshotCorrupt", `${key} is damaged: ${reason}. It was not used.`, {
+      cause,
+      details: { key },
+    });
+  const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  if (buffer.length > SNAPSHOT_BYTES_MAX) throw fail(`it has ${buffer.length} bytes`);
+  const lineEnd = buffer.subarray(0, HEAD_BYTES_MAX).indexOf(10);
+  const bodyEnd = buffer.length - TAIL_BYTES;
+  if (lineEnd < 0 || bodyEnd <= lineEnd) throw fail("it does not look like a snapshot");
+  const all = buffer.subarray(0, bodyEnd);
+  // Check the digest first: a damaged version must not look like a newer release.
+  if (buffer.subarray(bodyEnd).toString("latin1") !== `\n${sha256Hex(all)}\n`)
+    throw fail("its sha256 doesn't match");
+  const check = new Check(fail);
+  const head = check.object(
+    parseJson(all.subarray(0, lineEnd), "its first line", fail),
+    "its first line",
+  );
+  if (head["metamaster"] !== "snapshot") throw fail("it does not look like a snapshot");
+  const version = check.count(head["version"], "version", 1);
+  if (version > SNAPSHOT_VERSION) throw tooNew(key, version);
+  const length = check.count(head["bytes"], "bytes", 0, SNAPSHOT_BYTES_MAX);
+  const encoding = check.text(head["encoding"], "encoding", /^(json|zstd)$/);
+  const body = all.subarray(lineEnd + 1);
+  if (length > mostOf("bytes", body)) throw fail(`${body.length} bytes would expand to ${length}`);
+  const json = encoding === "json" ? body : await unpack(body, length, compression, fail);
+  if (json.length !== length)
+    throw fail(`it has ${json.length} bytes of JSON instead of ${length}`);
+  const values = countValues(json);
+  if (values > Math.min(VALUES_MAX, mostOf("values", body)))
+    throw fail(`${body.length} bytes would expand to ${values} values`);
+  const value = parseJson(json, "it", fail);
+  const raw = check.object(value, "the snapshot");
+  return {
+    ...(await imageFromJson(value, fail)),
+    cluster: check.text(raw["cluster"], "cluster", PRINTABLE),
+    wallTimeMs: check.count(raw["wallTimeMs"], "wallTimeMs"),
+    ...(raw["name"] !== undefined && { name: check.text(raw["name"], "name", PRINTABLE) }),
+  };
+}
+
+function mostOf(what: "bytes" | "values", body: Uint8Array): number {
+  return EXPANSION[what] * (body.length + EXPANSION.freeBytes);
+}
+
+/** No fewer than the JSON has: each value but the first follows a comma or an opening bracket. */
+function countValues(json: Uint8Array): number {
+  let count = 1;
+  for (let at = 0; at < json.length; at++) {
+    const byte = json[at];
+    if (byte === 0x2c || byte === 0x5b || byte === 0x7b) count++;
+  }
+  return count;
+}
+
+async function unpack(
+  body: Uint8Array,
+  length: number,
+  compression: Compression,
+  fail: (reason: string, cause?: unknown) => MetaMasterError,
+): Promise<Uint8Array> {
+  try {
+    return await compression.decompress(body, length);
+  } catch (error) {
+    if (!isKind(error, "corrupt")) throw error;
+    throw fail(error.message, error);
+  }
+}
+
+function tooNew(key: string, version: number): MetaMasterError {
+  return new MetaMasterError(
+    "FormatTooNew",
+    `${key} has format ${version}, and this release knows formats up to ${SNAPSHOT_VERSION}.`,
+    { details: { key, version } },
+  );
+}

@@ -1,0 +1,201 @@
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { MetaMasterError } from "../../base/errors.ts";
+import { codeOf } from "../../base/testing/error-code.ts";
+import type { EntryKind } from "../../log/format/entry.ts";
+import { defaultMemberConfig } from "../member-config.ts";
+import type { MemberDeps, Replication } from "../member-deps.ts";
+import { noTail, World, type Machine } from "../testing/member-world.ts";
+import { memoryClaim, memoryReader, MemoryWriter } from "../testing/memory-log.ts";
+
+const PRIMARY = { member: "a", nonce: "a#1" };
+const tails = { primary: "tail-a", successor: "tail-b", logged: 7, synced: 7 };
+const NAMED = { member: "b", connection: "connection", detectionMs: 1500, tails };
+const LOSS = { connection: "connection", logged: 7 };
+const { signal } = new AbortController();
+
+let world: World;
+/** What each check of the tail has found for epoch 1. */
+let found: unknown[];
+
+beforeEach(() => {
+  world = new World();
+  found = [];
+  world.log.write("claim", PRIMARY, 1);
+  writeNamed("successor");
+});
+afterEach(() => world.close());
+
+function writeNamed(kind: EntryKind): void {
+  const header = { ...world.log.header(kind, PRIMARY, 1, false), successor: NAMED };
+  world.log.put(header.slot, { header, operations: [] });
+}
+
+function start(name: string, override: Partial<MemberDeps & Replication> = {}): Machine {
+  const machine = world.machine(name);
+  const { successor } = defaultMemberConfig(PRIMARY, world.leaseMs);
+  const detectionMs = override.peers === undefined ? 0 : NAMED.detectionMs;
+  return machine.start(
+    { successor: { ...successor, detectionMs, waitFor: "Standby" } },
+    {
+      recoveryWriter: async ({ writer, epoch }, position) =>
+        new MemoryWriter(world.log, writer, machine.clock, { epoch, position, sentMs: 0 }),
+      quarantineTail: async (claimAfter) => {
+        const claim = await claimAfter(1);
+        if (claim !== undefined) found.push([name, claim.acceptedLoss]);
+        return undefined;
+      },
+      ...override,
+    },
+  );
+}
+
+function withDamaged(damaged: number, name: string): Partial<Replication> {
+  const reader = memoryReader(world.log, name, world.log.clock);
+  const read: typeof reader.read = (slot, inner) =>
+    slot === damaged
+      ? Promise.reject(new MetaMasterError("EntryCorrupt", "damaged"))
+      : reader.read(slot, inner);
+  return { reader: { ...reader, read } };
+}
+
+async function waiting(machine: Machine): Promise<Machine> {
+  await world.until(() => machine.member.status.successor?.waitsFor !== undefined);
+  return machine;
+}
+
+test("the release and the claim record the loss, and each member checks its tail", async () => {
+  const [c, d] = [await waiting(start("c")), await waiting(start("d"))];
+  expect(c.member.planLoss()).toMatchObject({ slot: 1, epoch: 1, waitsFor: ["a", "b"] });
+  await world.pass(10_000);
+  expect(world.log.entries).toHaveLength(2);
+  expect(await world.settle(c.member.acceptLoss(1, signal))).toEqual({ at: 2 });
+  await world.until(() => c.role === "Primary" && found.length === 2);
+  const headers = world.log.entries.slice(2, 4).map(({ header }) => header);
+  expect(headers).toMatchObject([
+    { kind: "release", acceptedLoss: LOSS },
+    { kind: "claim", acceptedLoss: LOSS },
+  ]);
+  expect(Object.fromEntries(found as [string, unknown][])).toEqual({ c: LOSS, d: LOSS });
+  expect(() => c.member.planLoss()).toThrow("This member is the primary.");
+  c.crash();
+  await world.until(() => d.role === "Primary");
+  expect(world.log.entries.slice(4).filter(({ header }) => header.acceptedLoss)).toEqual([]);
+});
+
+test("a loss is refused for a lease, for another slot, and twice at once", async () => {
+  const c = start("c");
+  expect(() => c.member.planLoss()).toThrow("This member is Syncing");
+  await world.pass(1000);
+  expect(() => c.member.planLoss()).toThrow("a is alive");
+  await waiting(c);
+  await expect(c.member.acceptLoss(0, signal)).rejects.toThrow("ends at slot 1, not at slot 0");
+  await world.pass(10_000);
+  expect(world.log.entries).toHaveLength(2);
+  void c.member.acceptLoss(1, signal);
+  await expect(c.member.acceptLoss(1, signal)).rejects.toThrow("Another such request");
+});
+
+test("a volume with an owner's tail under another name says so", async () => {
+  const c = await waiting(start("c", { tail: { ...noTail, id: async () => "tail-b" } }));
+  await world.until(() => c.lines.some((line) => line.includes("Start it with `member: b`")));
+  expect(c.member.planLoss().tailOf).toBe("b");
+});
+
+test("a release that the bucket refuses is in the status", async () => {
+  const recoveryWriter: Replication["recoveryWriter"] = async ({ writer, epoch }, position) =>
+    Object.assign(
+      new MemoryWriter(world.log, writer, world.log.clock, { epoch, position, sentMs: 0 }),
+      { lastError: new Error("read-only"), append: () => new Promise(() => undefined) },
+    );
+  const c = await waiting(start("c", { recoveryWriter }));
+  void c.member.acceptLoss(1, signal).catch(() => undefined);
+  await world.until(() => c.member.status.lastError === "Slot 2 is not durable yet: read-only");
+});
+
+test("a claim that the bucket refuses is in the status until it succeeds", async () => {
+  const claim: Replication["claim"] = async (end, epoch, inner, options) => {
+    options?.onError?.(new Error("read-only"));
+    await c.clock.sleep(1000, inner);
+    return await memoryClaim(world.log, c.self, c.clock)(end, epoch, inner, options);
+  };
+  const c: Machine = await waiting(start("c", { claim }));
+  await world.settle(c.member.acceptLoss(1, signal));
+  const error = "The claim of slot 3 is not durable yet: read-only";
+  await world.until(() => c.member.status.lastError === error);
+  await world.until(() => c.member.status.primary?.member === "c");
+  expect(c.member.status.lastError).toBeUndefined();
+});
+
+test("a standby that can't read the log doesn't call the primary alive", async () => {
+  const c = start("c");
+  await world.pass(1000);
+  c.follower!.poll = () => Promise.reject(new MetaMasterError("DiskFull", "No space is left."));
+  await world.pass(10_000);
+  expect(() => c.member.planLoss()).toThrow("can't follow the log: No space is left.");
+});
+
+test("a new primary checks its tail for lost writes before it uses it", async () => {
+  const calls: string[] = [];
+  const c: Machine = await waiting(
+    start("c", {
+      peers: {
+        endpoint: { address: "c:1", fingerprint: "" },
+        accept: () => undefined,
+        connect: () => new Promise(() => undefined),
+      },
+      tail: { ...noTail, prepare: async () => `${calls.push("prepare")}` },
+      quarantineTail: async () => {
+        if (c.role !== "Promoting") return undefined;
+        await c.clock.sleep(100, signal);
+        return void calls.push("quarantine");
+      },
+    }),
+  );
+  await world.settle(c.member.acceptLoss(1, signal));
+  await world.until(() => c.role === "Primary");
+  expect(calls).toEqual(["quarantine", "prepare"]);
+});
+
+test("a primary that returns first voids the acceptance", async () => {
+  const c = await waiting(start("c"));
+  const accepted = c.member.acceptLoss(1, signal);
+  writeNamed("heartbeat");
+  await expect(world.settle(accepted)).rejects.toThrow("a is back");
+  await world.pass(10_000);
+  expect(world.log.entries).toHaveLength(3);
+  expect(c.member.planLoss().slot).toBe(2);
+});
+
+test("a caller that gives up withdraws the acceptance", async () => {
+  const c = await waiting(start("c"));
+  world.log.cutOff.add("c");
+  await world.pass(1000);
+  const caller = new AbortController();
+  const accepted = codeOf(c.member.acceptLoss(1, caller.signal));
+  await world.pass(1000);
+  caller.abort(new Error("gone"));
+  expect(await world.settle(accepted)).toBe("Error: gone");
+  world.log.cutOff.clear();
+  await world.pass(10_000);
+  expect(world.log.entries).toHaveLength(2);
+});
+
+test("after a damaged last entry, the claim records a loss of unknown size", async () => {
+  await waiting(start("c"));
+  const c = world.machine("c");
+  c.crash();
+  await waiting(start("c", withDamaged(1, "c")));
+  expect(c.member.planLoss()).toEqual({ slot: 1, epoch: 1, waitsFor: [] });
+  expect(await world.settle(c.member.acceptLoss(1, signal))).toEqual({ at: 2 });
+  await world.until(() => c.role === "Primary");
+  expect(found).toEqual([["c", {}]]);
+});
+
+test("a damaged claim counts as a loss of unknown size", async () => {
+  const c = await waiting(start("c"));
+  await world.settle(c.member.acceptLoss(1, signal));
+  await world.until(() => c.role === "Primary");
+  start("a", withDamaged(3, "a"));
+  await world.until(() => found.length === 2);
+  expect(found[1]).toEqual(["a", {}]);
+});

@@ -1,0 +1,196 @@
+import { setImmediate } from "node:timers/promises";
+import { expect, test } from "@jest/globals";
+import { ManualClock } from "../../base/testing/test-clock.ts";
+import type { Operation, Successor } from "../../log/format/entry.ts";
+import type { Appended, Draft } from "../../log/log-types.ts";
+import { PieceQueue } from "./piece-queue.ts";
+
+const successor: Successor = {
+  member: "b",
+  connection: "c".repeat(32),
+  detectionMs: 1500,
+  tails: { primary: "a".repeat(32), successor: "b".repeat(32), logged: 0, synced: 0 },
+};
+const empty = { operations: [], sequences: [], more: false };
+
+function wal(offset: number, text = "x", database = "meta"): Draft {
+  const bytes = Buffer.from(text);
+  const sequences = [{ database, first: String(offset + 9), last: String(offset + 9) }];
+  const operations = [{ type: "append" as const, file: `${database}/000004.log`, offset, bytes }];
+  return { kind: "wal", operations, sequences, more: false };
+}
+
+function world(bodyBytesMax = 1 << 20) {
+  const clock = new ManualClock();
+  const puts: { draft: Draft; result: PromiseWithResolvers<Appended> }[] = [];
+  const sent: { logged: number; confirm: () => void }[] = [];
+  const queue = new PieceQueue(
+    { bodyBytesMax, maxDelayMs: 500 },
+    {
+      clock,
+      append: (draft) => {
+        const result = Promise.withResolvers<Appended>();
+        puts.push({ draft, result });
+        return result.promise;
+      },
+    },
+  );
+  queue.follow({ kind: "successor", ...empty, successor });
+  const begin = (): void =>
+    queue.begin((_piece, logged) => new Promise((confirm) => sent.push({ logged, confirm })));
+  const confirmed = async (draft: Draft): Promise<void> => {
+    const piece = queue.offer(draft);
+    expect(piece).toBeDefined();
+    sent.at(-1)?.confirm();
+    await piece?.synced;
+  };
+  const store = async (index: number): Promise<void> => {
+    puts[index]?.result.resolve({} as Appended);
+    await setImmediate();
+  };
+  /** Begins, and makes piece 1 durable. Only later puts and pieces are listed. */
+  const witnessed = async (): Promise<void> => {
+    begin();
+    queue.offer(wal(0));
+    sent.pop()?.confirm();
+    await setImmediate();
+    await store(0);
+    puts.length = 0;
+  };
+  return { clock, puts, sent, queue, begin, witnessed, confirmed, store };
+}
+
+test("pieces are sent only from when the naming is durable until the drop is decided", () => {
+  const { queue, begin } = world();
+  expect(queue.offer(wal(0))).toBeUndefined();
+  begin();
+  expect(queue.offer(wal(0))).toBeDefined();
+  expect(queue.follow({ kind: "successor", ...empty }).successor).toBeUndefined();
+  begin();
+  expect(queue.offer(wal(1))).toBeUndefined();
+});
+
+test("no piece counts until the log says that both tails have synced one", async () => {
+  const { clock, puts, sent, queue, begin, store } = world();
+  const counted: number[] = [];
+  const offer = (offset: number): unknown =>
+    queue.offer(wal(offset))?.synced.then(() => counted.push(offset));
+  begin();
+  offer(0);
+  clock.advance(20);
+  offer(1);
+  for (const { confirm } of sent) confirm();
+  await store(0);
+  expect(counted).toEqual([]);
+  offer(2);
+  sent.at(-1)?.confirm();
+  await store(1);
+  expect(puts.slice(0, 2).map(({ draft }) => draft.successor?.tails?.synced)).toEqual([0, 2]);
+  expect(counted).toEqual([0, 1, 2]);
+});
+
+test("confirmed pieces become one entry after wal.maxDelay", async () => {
+  const { clock, puts, sent, witnessed, confirmed, store } = world();
+  await witnessed();
+  for (const [offset, text] of ["a", "b", "c"].entries()) await confirmed(wal(offset, text));
+  clock.advance(499);
+  expect(puts).toEqual([]);
+  clock.advance(1);
+  expect(puts.map(({ draft }) => draft)).toMatchObject([
+    {
+      operations: [{ offset: 0, bytes: Buffer.from("abc") }],
+      sequences: [{ first: "9", last: "11" }],
+      successor: { tails: { logged: 4, synced: 4 } },
+    },
+  ]);
+  await confirmed(wal(3));
+  await store(0);
+  await confirmed(wal(4));
+  expect(sent.map(({ logged }) => logged)).toEqual([1, 1, 1, 1, 4]);
+});
+
+test("an unconfirmed piece is put after 20 ms, and later ones gather behind that put", async () => {
+  const { clock, puts, queue, begin, store } = world();
+  begin();
+  for (let offset = 0; offset < 4; offset++) {
+    queue.offer(wal(offset));
+    clock.advance(20);
+  }
+  await store(0);
+  expect(puts.map(({ draft }) => draft.successor?.tails)).toMatchObject([
+    { logged: 1, synced: 0 },
+    { logged: 4, synced: 0 },
+  ]);
+});
+
+test.each(["heartbeat", "checkpoint", "successor", "release", "trim"] as const)(
+  "an entry of kind %s doesn't overtake a piece",
+  async (kind) => {
+    const { puts, queue, witnessed, confirmed } = world();
+    await witnessed();
+    await confirmed(wal(0));
+    const following = queue.follow({ kind, ...empty });
+    expect(puts).toHaveLength(1);
+    const endsNaming = kind === "successor" || kind === "release";
+    expect(following.successor?.tails?.logged).toBe(endsNaming ? undefined : 2);
+  },
+);
+
+test("no piece overtakes an entry with data, or is a part of a group", () => {
+  const { queue, begin } = world();
+  begin();
+  const [first, last] = [{ ...wal(0), more: true }, wal(1)];
+  expect(queue.offer(first)).toBeUndefined();
+  queue.followed(queue.follow(first));
+  expect(queue.offer(last)).toBeUndefined();
+  queue.follow(last);
+  expect(queue.offer(wal(2))).toBeUndefined();
+  queue.followed(last);
+  expect(queue.offer(wal(2))).toBeDefined();
+});
+
+const object = { key: "tables/1", size: 1, sha256: "0".repeat(64) };
+const patch = { file: "@extra/a", permissions: 0o644, creates: true, size: 1, chunkBytes: 4096 };
+const change = { index: 0, digest: object.sha256, replaces: true, patches: [] };
+
+test.each<[string, Operation, boolean]>([
+  ["a table", { type: "table", file: "meta/000009.sst", permissions: 0o644, ...object }, false],
+  ["a removal", { type: "remove", file: "meta/000004.log" }, false],
+  ["a chunk's object", { type: "patch", ...patch, changes: [{ ...change, object }] }, false],
+  ["a patch", { type: "patch", ...patch, changes: [change] }, true],
+  ["a MiB", { type: "append", file: "meta/1.log", offset: 0, bytes: Buffer.alloc(1 << 20) }, false],
+])("a draft with %s is a piece only if a tail is enough for it", (_name, operation, isPiece) => {
+  const { queue, begin } = world(8 << 20);
+  begin();
+  expect(queue.accepts({ kind: "wal", ...empty, operations: [operation] })).toBe(isPiece);
+});
+
+test("the pieces outside the log fit into one entry, and none is older than 10 s", async () => {
+  const small = world(4096);
+  await small.witnessed();
+  await small.confirmed(wal(0, "x".repeat(2000)));
+  expect(small.queue.accepts(wal(2000, "x".repeat(2000)))).toBe(false);
+
+  const wide = world();
+  await wide.witnessed();
+  for (let count = 0; count < 128; count++) await wide.confirmed(wal(0, "x", `shard${count}`));
+  expect(wide.queue.accepts(wal(0))).toBe(false);
+
+  const { clock, queue, witnessed, confirmed, store } = world();
+  await witnessed();
+  await confirmed(wal(0));
+  clock.advance(10_000);
+  expect(queue.accepts(wal(1))).toBe(false);
+  await store(0);
+  expect(queue.accepts(wal(1))).toBe(true);
+});
+
+test("no piece follows an entry that has failed", async () => {
+  const { puts, queue, begin } = world();
+  begin();
+  const piece = queue.offer(wal(0));
+  queue.flush();
+  puts[0]?.result.reject(new Error("fenced"));
+  await expect(piece?.entry).rejects.toThrow("fenced");
+  expect(queue.offer(wal(1))).toBeUndefined();
+});

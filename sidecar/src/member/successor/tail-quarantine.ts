@@ -1,0 +1,85 @@
+import { dirname } from "node:path";
+import { hasCode, messageOf } from "../../base/errors.ts";
+import type { FileSystem } from "../../base/file-system.ts";
+import type { Logger } from "../../base/logger.ts";
+import type { EntryHeader } from "../../log/format/entry.ts";
+import { decodePiece, mergePieces, type PieceContent } from "./piece.ts";
+import type { Head } from "./tail-ring.ts";
+import type { Tail } from "./tail.ts";
+
+export interface TailPaths {
+  readonly tail: string;
+  readonly quarantine: string;
+}
+
+/** The claim that has ended this epoch. Undefined: there is none. */
+export type ClaimAfter = (
+  epoch: number,
+) => Promise<Pick<EntryHeader, "slot" | "wallTimeMs" | "acceptedLoss"> | undefined>;
+
+export interface LostPieces extends PieceContent {
+  readonly epoch: number;
+  readonly claim: { readonly slot: number; readonly wallTimeMs: number };
+  /** With `damage` there may be more. */
+  readonly count: number;
+  /** Why the content is empty. */
+  readonly damage?: string;
+}
+
+/** After a release by the other owner, pieces beyond the log were never acknowledged. */
+export async function lostPieces(
+  tail: Pick<Tail, "read">,
+  head: Head,
+  claimAfter: ClaimAfter,
+): Promise<LostPieces | undefined> {
+  const { epoch } = head;
+  const claim = head.last === 0 ? undefined : await claimAfter(epoch);
+  if (claim?.acceptedLoss === undefined) return undefined;
+  const { connection = head.connection, logged = head.logged } = claim.acceptedLoss;
+  if (connection !== head.connection) return undefined;
+  try {
+    // Also if `head` has no later piece, because a newer head may be damaged.
+    const { pieces } = await tail.read(connection, logged);
+    if (pieces.length === 0) return undefined;
+    const { operations, sequences } = mergePieces(pieces.map(({ bytes }) => decodePiece(bytes)));
+    return { epoch, claim, count: pieces.length, operations, sequences };
+  } catch (error) {
+    if (!hasCode(error, "TailDamaged")) throw error;
+    const count = Math.max(0, head.last - logged);
+    return { epoch, claim, count, operations: [], sequences: [], damage: messageOf(error) };
+  }
+}
+
+/** The tail moves last, so a crash repeats everything in the same directory. */
+export async function moveToQuarantine(
+  { epoch, claim, count, operations, sequences, damage }: LostPieces,
+  paths: TailPaths,
+  { fs, logger }: { readonly fs: FileSystem; readonly logger: Logger },
+): Promise<string> {
+  const stamp = new Date(claim.wallTimeMs).toISOString().replaceAll(/[-:]|\.\d+/g, "");
+  const directory = `${paths.quarantine}/${stamp}-epoch${epoch}-tail`;
+  await fs.makeDirectory(directory);
+  const changes = [];
+  for (const [index, operation] of operations.entries()) {
+    if (!("file" in operation)) continue;
+    const { type, file } = operation;
+    const name = "bytes" in operation ? `${index}.bin` : undefined;
+    if ("bytes" in operation)
+      await fs.writeFileAtomic(`${directory}/${name}`, operation.bytes, 0o600);
+    const offset = "offset" in operation ? operation.offset : undefined;
+    changes.push({ type, file, offset, bytes: name });
+  }
+  const report = { directory, epoch, claim: claim.slot, pieces: count, sequences, damage, changes };
+  const text = `${JSON.stringify(report, undefined, 2)}\n`;
+  await fs.writeFileAtomic(`${directory}/report.json`, Buffer.from(text));
+  await fs.syncDirectory(paths.quarantine);
+  await fs.syncDirectory(dirname(paths.quarantine));
+  logger.error(
+    { directory, epoch, pieces: count, sequences },
+    `This member's tail has writes of epoch ${epoch} that \`release --accept-loss\` may have given up. They may have been acknowledged, and are now in ${directory}. See its report.json`,
+  );
+  await fs.rename(paths.tail, `${directory}/tail`);
+  await fs.syncDirectory(directory);
+  await fs.syncDirectory(dirname(paths.tail));
+  return directory;
+}

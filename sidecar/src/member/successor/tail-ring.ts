@@ -1,0 +1,226 @@
+import { MetaMasterError } from "../../base/errors.ts";
+import type { FileHandle } from "../../base/file-system.ts";
+import { sha256Hex } from "../../base/sha256.ts";
+import { CHUNK_SECTORS, MirroredSectors, PAYLOAD_BYTES, type Sector } from "./tail-sectors.ts";
+import type { Piece, TailContent } from "./tail.ts";
+
+/** The kernel writes whole pages, so a write shares no page with what an earlier one has synced. */
+const PAGE_SECTORS = 8;
+const PAGE_PAYLOAD_BYTES = PAGE_SECTORS * PAYLOAD_BYTES;
+/** A head and an incomplete page. */
+const SLOT_SECTORS = 2 * PAGE_SECTORS;
+const RING_AT = 2 * SLOT_SECTORS;
+const LENGTH_BYTES = 4;
+/** The key of a head's sector: "MMTAIL01". */
+const FORMAT = 0x31_30_4c_49_41_54_4d_4dn;
+
+/** The state after one write. Offsets count the bytes of the connection's stream. */
+export interface Head {
+  readonly id: string;
+  /** Counts the writes. Its lowest bit is the slot. */
+  readonly generation: number;
+  /** Empty: there was none yet. */
+  readonly connection: string;
+  readonly epoch: number;
+  /** The log had the pieces up to this number. */
+  readonly logged: number;
+  readonly last: number;
+  readonly end: number;
+  /** The stream was synced up to here before this write. */
+  readonly syncedEnd: number;
+}
+
+/** A head with the bytes of the stream's incomplete last page. */
+export interface RingEnd {
+  readonly head: Head;
+  readonly rest: Uint8Array;
+}
+
+/** A part of the newest write is missing in both copies, so its sync never finished. */
+class TornWrite extends Error {}
+
+/**
+ * The format of the tail file (docs/reference/data-directory.md). The pieces of a connection form a
+ * stream, each followed by its length. Full pages go into a ring. The incomplete last page goes
+ * with the head into one of two alternating slots, so no write replaces anything that is still
+ * needed.
+ */
+export class TailRing {
+  readonly sectors: MirroredSectors;
+  readonly #path: string;
+  readonly #ringSectors: number;
+
+  constructor(handle: FileHandle, path: string, bytesMax: number) {
+    this.#path = path;
+    this.#ringSectors = (Math.ceil(bytesMax / PAGE_PAYLOAD_BYTES) + 1) * PAGE_SECTORS;
+    this.sectors = new MirroredSectors(handle, RING_AT + this.#ringSectors);
+  }
+
+  /** Doesn't sync. */
+  async format(id: string): Promise<void> {
+    await this.sectors.fill();
+    for (const generation of [0, 1]) {
+      const head = {
+        id,
+        generation,
+        connection: "",
+        epoch: 0,
+        logged: 0,
+        last: 0,
+        end: 0,
+        syncedEnd: 0,
+      };
+      await this.sectors.write(slotOf(head), [headSector(head)]);
+    }
+  }
+
+  /** The heads that can be read, newest first. An undamaged file has two. */
+  async heads(): Promise<Head[]> {
+    const sectors = await this.sectors.read(0, SLOT_SECTORS + 1);
+    return [sectors[0] ?? [], sectors[SLOT_SECTORS] ?? []]
+      .flatMap(
+        (copies) => copies.filter(({ key }) => key === FORMAT).toSorted(newestFirst)[0] ?? [],
+      )
+      .toSorted(newestFirst)
+      .map(({ payload }): Head => JSON.parse(Buffer.from(payload).toString()));
+  }
+
+  /** Doesn't sync. `before` is synced, or it is of another connection. */
+  async append(
+    before: RingEnd,
+    { connection, epoch, logged }: Pick<Head, "connection" | "epoch" | "logged">,
+    pieces: readonly Piece[],
+  ): Promise<RingEnd> {
+    const continues = before.head.connection === connection;
+    const syncedEnd = continues ? before.head.end : 0;
+    const bytes = Buffer.concat([
+      ...(continues ? [before.rest] : []),
+      ...pieces.flatMap((piece) => [piece.bytes, lengthOf(piece)]),
+    ]);
+    const first = fullSectors(syncedEnd);
+    const head: Head = {
+      id: before.head.id,
+      generation: before.head.generation + 1,
+      connection,
+      epoch,
+      logged,
+      last: pieces.at(-1)?.number ?? 0,
+      end: first * PAYLOAD_BYTES + bytes.length,
+      syncedEnd,
+    };
+    const key = keyOf(head);
+    const sectorsOf = (from: number, to: number): Sector[] =>
+      Array.from({ length: to - from }, (_, index) => {
+        const at = (from + index - first) * PAYLOAD_BYTES;
+        const { stamp } = this.#locate(head, from + index);
+        return { key, stamp, payload: bytes.subarray(at, at + PAYLOAD_BYTES) };
+      });
+    const full = fullSectors(head.end);
+    for (let from = first; from < full;) {
+      const place = from % this.#ringSectors;
+      const to = Math.min(full, from + CHUNK_SECTORS, from + this.#ringSectors - place);
+      await this.sectors.write(RING_AT + place, sectorsOf(from, to));
+      from = to;
+    }
+    const incomplete = sectorsOf(full, Math.ceil(head.end / PAYLOAD_BYTES));
+    await this.sectors.write(slotOf(head), [headSector(head), ...incomplete]);
+    return { head, rest: Buffer.from(bytes.subarray((full - first) * PAYLOAD_BYTES)) };
+  }
+
+  /** As `Tail.read`. */
+  async read(connection: string, after: number): Promise<TailContent> {
+    const [newest, older] = await this.heads();
+    if (newest === undefined || older === undefined) throw this.#damaged("a head is unreadable");
+    if (newest.connection !== connection) return { last: 0, pieces: [] };
+    try {
+      return await this.#readBack(newest, after);
+    } catch (error) {
+      if (!(error instanceof TornWrite)) throw error;
+    }
+    if (newest.syncedEnd === 0) return { last: 0, pieces: [] };
+    if (older.generation !== newest.generation - 1) throw this.#damaged("a head is outdated");
+    return this.#readBack({ ...older, syncedEnd: Infinity }, after);
+  }
+
+  /** From the end, because a torn write may have replaced the pieces that the log has. */
+  async #readBack(head: Head, after: number): Promise<TailContent> {
+    const key = keyOf(head);
+    let chunk = { first: 0, sectors: [] as Sector[][] };
+    const payloadOf = async (index: number, number: number): Promise<Uint8Array> => {
+      const { place, stamp, isInRing } = this.#locate(head, index);
+      if (chunk.sectors[place - chunk.first] === undefined) {
+        const first = Math.max(0, place + 1 - CHUNK_SECTORS);
+        chunk = { first, sectors: await this.sectors.read(first, place + 1 - first) };
+      }
+      const copies = chunk.sectors[place - chunk.first] ?? [];
+      const own = copies.filter((copy) => copy.key === key);
+      const found = own.find((copy) => copy.stamp === stamp);
+      if (found !== undefined) return found.payload;
+      if (isInRing && own.some((copy) => copy.stamp > stamp))
+        throw this.#damaged(
+          `piece ${number} was dropped, so the bucket may have lost the entry with it`,
+        );
+      if (copies.length > 0 && index >= fullSectors(head.syncedEnd)) throw new TornWrite();
+      throw this.#damaged(`both copies of piece ${number} are unreadable`);
+    };
+    let { end } = head;
+    const take = async (length: number, number: number): Promise<Buffer> => {
+      const [bytes, start] = [Buffer.alloc(length), end - length];
+      while (end > start) {
+        const index = Math.floor((end - 1) / PAYLOAD_BYTES);
+        const at = index * PAYLOAD_BYTES;
+        const from = Math.max(start, at);
+        bytes.set((await payloadOf(index, number)).subarray(from - at, end - at), from - start);
+        end = from;
+      }
+      return bytes;
+    };
+    const pieces: Piece[] = [];
+    for (let number = head.last; number > after; number--) {
+      const length = (await take(LENGTH_BYTES, number)).readUInt32LE();
+      pieces.push({ number, bytes: await take(length, number) });
+    }
+    return { last: head.last, pieces: pieces.toReversed() };
+  }
+
+  /** Where sector `index` of the stream is, and which stamp it has there. */
+  #locate(head: Head, index: number): { place: number; stamp: number; isInRing: boolean } {
+    return index < fullSectors(head.end)
+      ? { place: RING_AT + (index % this.#ringSectors), stamp: index, isInRing: true }
+      : { place: slotOf(head) + 1 + (index % PAGE_SECTORS), stamp: head.end, isInRing: false };
+  }
+
+  #damaged(reason: string): MetaMasterError {
+    return new MetaMasterError("TailDamaged", `The tail ${this.#path} is damaged: ${reason}.`, {
+      details: { path: this.#path },
+    });
+  }
+}
+
+/** The sectors in the full pages of a stream of `bytes`. */
+function fullSectors(bytes: number): number {
+  return Math.floor(bytes / PAGE_PAYLOAD_BYTES) * PAGE_SECTORS;
+}
+
+function newestFirst(one: Sector, other: Sector): number {
+  return other.stamp - one.stamp;
+}
+
+function slotOf({ generation }: Head): number {
+  return (generation % 2) * SLOT_SECTORS;
+}
+
+function keyOf({ id, connection }: Head): bigint {
+  return BigInt(`0x${sha256Hex(id + connection).slice(0, 16)}`);
+}
+
+function headSector(head: Head): Sector {
+  const payload = Buffer.from(JSON.stringify(head).padEnd(PAYLOAD_BYTES));
+  return { key: FORMAT, stamp: head.generation, payload };
+}
+
+function lengthOf({ bytes }: Piece): Buffer {
+  const length = Buffer.alloc(LENGTH_BYTES);
+  length.writeUInt32LE(bytes.length);
+  return length;
+}

@@ -1,0 +1,247 @@
+import { MetaMasterError } from "../base/errors.ts";
+import { blobFileName, tableFileName } from "./file-names.ts";
+import type { ManifestUnit } from "./manifest-cursor.ts";
+import type { AddedTable, VersionEdit } from "./version-edit.ts";
+
+export interface LiveTable extends AddedTable {
+  readonly columnFamily: number;
+}
+
+/** The header and the footer around the blobs (db/blob/blob_file_meta.cc, GetBlobFileSize). */
+const BLOB_FRAME_BYTES = 30 + 32;
+
+interface LiveBlob {
+  /** Of the file, in bytes. */
+  readonly size: number;
+  readonly blobs: bigint;
+  garbage: bigint;
+}
+
+export interface ColumnFamilyState {
+  readonly id: number;
+  readonly name: string;
+  readonly comparator: string | undefined;
+  /** The column family does not need WALs with smaller numbers. */
+  readonly logNumber: number;
+  readonly tables: ReadonlyMap<number, LiveTable>;
+}
+
+interface MutableColumnFamily extends ColumnFamilyState {
+  comparator: string | undefined;
+  logNumber: number;
+  readonly tables: Map<number, LiveTable>;
+  readonly blobs: Map<number, LiveBlob>;
+}
+
+function sameKeys(
+  left: ReadonlyMap<number, unknown>,
+  right: ReadonlyMap<number, unknown>,
+): boolean {
+  return left.size === right.size && [...left.keys()].every((key) => right.has(key));
+}
+
+const COLUMN_FAMILIES_MAX = 1_000_000;
+
+function newColumnFamily(id: number, name: string): MutableColumnFamily {
+  return { id, name, comparator: undefined, logNumber: 0, tables: new Map(), blobs: new Map() };
+}
+
+/**
+ * The state of a database after some edits of its MANIFEST (db/version_edit_handler.cc,
+ * db/version_builder.cc).
+ */
+export class ManifestState {
+  readonly #file: string;
+  readonly #columnFamilies = new Map<number, MutableColumnFamily>([
+    [0, newColumnFamily(0, "default")],
+  ]);
+  #databaseId: string | undefined;
+  #minLogNumberToKeep = 0;
+  #previousLogNumber = 0;
+  #nextFileNumber = 0;
+  #lastSequence = 0n;
+  #largestColumnFamily = 0;
+
+  constructor(file: string) {
+    this.#file = file;
+  }
+
+  get databaseId(): string | undefined {
+    return this.#databaseId;
+  }
+
+  get minLogNumberToKeep(): number {
+    return this.#minLogNumberToKeep;
+  }
+
+  get previousLogNumber(): number {
+    return this.#previousLogNumber;
+  }
+
+  get nextFileNumber(): number {
+    return this.#nextFileNumber;
+  }
+
+  get lastSequence(): bigint {
+    return this.#lastSequence;
+  }
+
+  /** The largest number that a column family has or had. */
+  get largestColumnFamily(): number {
+    return this.#largestColumnFamily;
+  }
+
+  get columnFamilies(): ReadonlyMap<number, ColumnFamilyState> {
+    return this.#columnFamilies;
+  }
+
+  /**
+   * The first WAL that a copy of the database needs: the one that RocksDB keeps
+   * (db/db_impl/db_impl_files.cc, FindObsoleteFiles). RocksDB records it with the first flush.
+   * Until then it deletes no WAL with two-phase commit, because prepared transactions may exist
+   * only in old ones. So everything from the oldest of the `present` WALs is needed.
+   */
+  oldestWalToKeep(present: Iterable<number> = []): number {
+    if (this.#minLogNumberToKeep > 0) return this.#minLogNumberToKeep;
+    return Math.min(this.#oldestUnflushedWal(), ...present);
+  }
+
+  /**
+   * The first WAL that recovery reads (db/db_impl/db_impl_open.cc). Without two-phase commit it
+   * skips WALs that every column family has flushed.
+   */
+  oldestWalToReplay(twoPhaseCommit: boolean): number {
+    return twoPhaseCommit
+      ? this.oldestWalToKeep()
+      : Math.max(this.#minLogNumberToKeep, this.#oldestUnflushedWal());
+  }
+
+  /** Do both have the same column families with the same files? */
+  hasSameContents(other: ManifestState): boolean {
+    const [ours, theirs] = [this.#columnFamilies, other.#columnFamilies];
+    return (
+      ours.size === theirs.size &&
+      [...ours.values()].every((family) => {
+        const known = theirs.get(family.id);
+        return (
+          known?.name === family.name &&
+          known.comparator === family.comparator &&
+          known.logNumber === family.logNumber &&
+          sameKeys(known.tables, family.tables) &&
+          sameKeys(known.blobs, family.blobs)
+        );
+      })
+    );
+  }
+
+  #oldestUnflushedWal(): number {
+    let floor = Number.POSITIVE_INFINITY;
+    for (const family of this.#columnFamilies.values()) floor = Math.min(floor, family.logNumber);
+    return Number.isFinite(floor) ? floor : 0;
+  }
+
+  *tables(): IterableIterator<LiveTable> {
+    for (const family of this.#columnFamilies.values()) yield* family.tables.values();
+  }
+
+  /**
+   * The live blob files (db/version_builder.cc, SaveBlobFilesTo). A file is live if it is not older
+   * than all that tables refer to, and if a table refers to it or some of it is not garbage.
+   */
+  *blobFiles(): IterableIterator<{ readonly number: number; readonly size: number }> {
+    for (const family of this.#columnFamilies.values()) {
+      const linked = new Set<number>();
+      for (const table of family.tables.values())
+        if (table.oldestBlobFile !== undefined) linked.add(table.oldestBlobFile);
+      let oldest = Number.POSITIVE_INFINITY;
+      for (const number of linked) if (family.blobs.has(number)) oldest = Math.min(oldest, number);
+      for (const [number, blob] of family.blobs) {
+        if (number >= oldest && (linked.has(number) || blob.garbage < blob.blobs))
+          yield { number, size: blob.size };
+      }
+    }
+  }
+
+  /**
+   * The names of all live table and blob files. Throws `FilesElsewhere` if one is in another
+   * directory (db_paths, cf_paths).
+   */
+  liveFiles(): string[] {
+    const names: string[] = [];
+    for (const table of this.tables()) {
+      if (table.pathId !== 0) {
+        throw new MetaMasterError(
+          "FilesElsewhere",
+          `${this.#file} has table ${table.number} in path ${table.pathId} of db_paths or cf_paths`,
+        );
+      }
+      names.push(tableFileName(table.number));
+    }
+    for (const { number } of this.blobFiles()) names.push(blobFileName(number));
+    return names;
+  }
+
+  /** Throws `ManifestCorrupt` for an edit that RocksDB would reject. */
+  apply(unit: ManifestUnit): void {
+    for (const edit of unit.edits) this.#applyEdit(edit, unit.end);
+  }
+
+  #applyEdit(edit: VersionEdit, end: number): void {
+    if (edit.addedColumnFamily !== undefined)
+      this.#addColumnFamily(edit.columnFamily, edit.addedColumnFamily, end);
+    const family = this.#columnFamilies.get(edit.columnFamily);
+    if (family === undefined)
+      this.#corrupt(`an edit of the unknown column family ${edit.columnFamily}`, end);
+    if (edit.droppedColumnFamily) {
+      if (family.id === 0) this.#corrupt("the default column family is dropped", end);
+      this.#columnFamilies.delete(family.id);
+    } else {
+      this.#applyToColumnFamily(family, edit, end);
+    }
+    if (edit.databaseId !== undefined) this.#databaseId = edit.databaseId;
+    if (edit.previousLogNumber !== undefined) this.#previousLogNumber = edit.previousLogNumber;
+    this.#minLogNumberToKeep = Math.max(this.#minLogNumberToKeep, edit.minLogNumberToKeep ?? 0);
+    const largest = Math.max(edit.columnFamily, edit.maxColumnFamily ?? 0);
+    this.#largestColumnFamily = Math.max(this.#largestColumnFamily, largest);
+    if (edit.nextFileNumber !== undefined) this.#nextFileNumber = edit.nextFileNumber;
+    if (edit.lastSequence !== undefined) this.#lastSequence = edit.lastSequence;
+  }
+
+  #addColumnFamily(id: number, name: string, end: number): void {
+    if (this.#columnFamilies.has(id) && id !== 0)
+      this.#corrupt(`column family ${id} is added twice`, end);
+    if (this.#columnFamilies.size >= COLUMN_FAMILIES_MAX)
+      this.#corrupt("too many column families", end);
+    if (id !== 0) this.#columnFamilies.set(id, newColumnFamily(id, name));
+  }
+
+  #applyToColumnFamily(family: MutableColumnFamily, edit: VersionEdit, end: number): void {
+    if (edit.comparator !== undefined) family.comparator = edit.comparator;
+    if (edit.logNumber !== undefined) family.logNumber = Math.max(family.logNumber, edit.logNumber);
+    for (const { number } of edit.deletedTables) family.tables.delete(number);
+    for (const table of edit.addedTables) {
+      if (family.tables.has(table.number))
+        this.#corrupt(`table ${table.number} is added twice`, end);
+      family.tables.set(table.number, { ...table, columnFamily: family.id });
+    }
+    for (const { number, blobs, bytes } of edit.addedBlobs) {
+      if (family.blobs.has(number)) this.#corrupt(`blob file ${number} is added twice`, end);
+      family.blobs.set(number, { size: Number(bytes) + BLOB_FRAME_BYTES, blobs, garbage: 0n });
+    }
+    for (const { number, blobs } of edit.blobGarbage) {
+      const blob = family.blobs.get(number);
+      if (blob === undefined) this.#corrupt(`garbage in the unknown blob file ${number}`, end);
+      blob.garbage += blobs;
+    }
+  }
+
+  #corrupt(what: string, end: number): never {
+    throw new MetaMasterError(
+      "ManifestCorrupt",
+      `${this.#file}, edit that ends at offset ${end}: ${what}`,
+      {
+        details: { file: this.#file, offset: end },
+      },
+    );
+  }
+}

@@ -1,0 +1,130 @@
+import { MetaMasterError } from "../base/errors.ts";
+
+/** An OPTIONS file with ten thousand column families has about 60 MB. */
+export const OPTIONS_BYTES_MAX = 64 * 1024 * 1024;
+
+/** Options that name directories, with the values that mean the database's own directory. */
+const directoryOptions: ReadonlyMap<string, string> = new Map([
+  ["wal_dir", ""],
+  ["db_paths", "{}"],
+  ["cf_paths", "{}"],
+  ["db_log_dir", ""],
+]);
+
+interface OptionsChange {
+  /** 1-based. */
+  readonly line: number;
+  readonly option: string;
+  readonly was: string;
+}
+
+export interface RewrittenOptions {
+  readonly bytes: Uint8Array;
+  readonly changes: readonly OptionsChange[];
+}
+
+/**
+ * Removes all directories from an OPTIONS file: with the original's `wal_dir`, a copy of the
+ * database would read and delete the original's WALs. `walDirectory` is the copy's separate WAL
+ * directory, if it has one. Returns the same bytes if nothing changes.
+ */
+export function rewriteOptions(bytes: Uint8Array, walDirectory: string = ""): RewrittenOptions {
+  const changes: OptionsChange[] = [];
+  // latin1 keeps every byte unchanged.
+  const lines = Buffer.from(bytes).toString("latin1").split("\n");
+  const rewritten = lines.map((line, index) => {
+    const match = /^(\s*)([A-Za-z_]+)(\s*=\s*)(.*?)(\s*)$/.exec(line);
+    const option = match?.[2];
+    const ownDirectory = option === undefined ? undefined : directoryOptions.get(option);
+    if (match === null || option === undefined || ownDirectory === undefined) return line;
+    const wanted = option === "wal_dir" ? escapeValue(walDirectory) : ownDirectory;
+    const was = match[4]!;
+    if (was === wanted || isDefault(was, ownDirectory, wanted)) return line;
+    changes.push({ line: index + 1, option, was });
+    return `${match[1]}${option}${match[3]}${wanted}${match[5]}`;
+  });
+  return {
+    bytes: changes.length === 0 ? bytes : Buffer.from(rewritten.join("\n"), "latin1"),
+    changes,
+  };
+}
+
+function isDefault(was: string, ownDirectory: string, wanted: string): boolean {
+  return wanted === ownDirectory && (was === "" || was === "{}");
+}
+
+/** See options/options_helper.cc, EscapeOptionString. Returns UTF-8 bytes in a latin1 string. */
+function escapeValue(value: string): string {
+  const escaped = value
+    .replaceAll(/[\\:;#]/g, (character) => `\\${character}`)
+    .replaceAll("\n", "\\n")
+    .replaceAll("\r", "\\r");
+  return Buffer.from(escaped, "utf8").toString("latin1");
+}
+
+/**
+ * Throws if the options prevent replication. With blob direct write (RocksDB 11.2), a WAL refers to
+ * blob files that are not in the MANIFEST yet. These references may be inside wide-column values,
+ * where a reader of the WAL can't see them.
+ */
+export function checkOptions(bytes: Uint8Array, path: string): void {
+  if (!isOn(bytes, "enable_blob_direct_write")) return;
+  throw new MetaMasterError(
+    "BlobReferencesInWal",
+    `${path} sets enable_blob_direct_write, which MetaMaster can't replicate: the WAL would refer to blob files that are not in the MANIFEST.`,
+    { details: { path } },
+  );
+}
+
+/** `wal_dir` as the master has set it; "" if the WALs are in the database's directory. */
+export function walDirectoryOf(bytes: Uint8Array): string {
+  const value = /^[ \t]*wal_dir[ \t]*=[ \t]*(.*?)[ \t\r]*$/m.exec(textOf(bytes))?.[1] ?? "";
+  return Buffer.from(value.replaceAll(/\\(.)/g, "$1"), "latin1").toString();
+}
+
+/** RocksDB writes new WAL to the file only when the master asks for it (`FlushWAL`). */
+export function flushesWalManually(bytes: Uint8Array): boolean {
+  return isOn(bytes, "manual_wal_flush");
+}
+
+/** The names of the column families that have a compaction filter and a merge operator. */
+export function filteredMergeFamilies(bytes: Uint8Array): string[] {
+  return textOf(bytes)
+    .split(/^[ \t]*\[/m)
+    .flatMap((section) => {
+      const [, name] = /^CFOptions "(.*)"\]/.exec(section) ?? [];
+      const isSet = (option: string): boolean =>
+        new RegExp(`^[ \\t]*${option}[ \\t]*=[ \\t]*(?!nullptr\\s*$)\\S`, "m").test(section);
+      const isBoth = isSet("compaction_filter(_factory)?") && isSet("merge_operator");
+      return name !== undefined && isBoth ? [name] : [];
+    });
+}
+
+/** `TransactionDB` sets this option. */
+export function allowsTwoPhaseCommit(bytes: Uint8Array): boolean {
+  return isOn(bytes, "allow_2pc");
+}
+
+/** Since RocksDB 9.11. */
+export function verifiesWals(bytes: Uint8Array): boolean {
+  return isOn(bytes, "track_and_verify_wals");
+}
+
+/** A `Put` may overwrite a row in the memtable, which then keeps its sequence number. */
+export function updatesInPlace(bytes: Uint8Array): boolean {
+  return isOn(bytes, "inplace_update_support");
+}
+
+/** True if the options name at least one table factory, and none other than BlockBasedTable. */
+export function usesOnlyBlockBasedTables(bytes: Uint8Array): boolean {
+  const factories = [...textOf(bytes).matchAll(/^[ \t]*table_factory[ \t]*=(.*)$/gm)];
+  return factories.length > 0 && factories.every(([, name]) => name!.trim() === "BlockBasedTable");
+}
+
+function isOn(bytes: Uint8Array, option: string): boolean {
+  return new RegExp(`^[ \\t]*${option}[ \\t]*=[ \\t]*true[ \\t\\r]*$`, "m").test(textOf(bytes));
+}
+
+function textOf(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
+}

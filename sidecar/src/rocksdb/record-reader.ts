@@ -1,0 +1,353 @@
+import { crc32c, maskCrc } from "./crc32c.ts";
+import { readUint32 } from "./byte-reader.ts";
+import {
+  BLOCK_BYTES,
+  HEADER_BYTES,
+  IGNORABLE_TYPE_BIT,
+  RECYCLABLE_HEADER_BYTES,
+  headerBytes,
+  isDataType,
+  isRecyclableType,
+  recordType,
+  type RecordState,
+  type Rejection,
+  type TornCause,
+} from "./record-framing.ts";
+
+/** Receives the records. `bytes` are only valid during the call. */
+export interface RecordSink {
+  /** A fragment of a logical record with a valid checksum. It ends at file offset `endOffset`. */
+  data(
+    bytes: Uint8Array,
+    start: number,
+    end: number,
+    first: boolean,
+    last: boolean,
+    endOffset: number,
+  ): Rejection | undefined;
+  /** A record of another kind (types 9 and up), at file offset `offset`. */
+  special(
+    type: number,
+    bytes: Uint8Array,
+    start: number,
+    end: number,
+    offset: number,
+  ): Rejection | undefined;
+}
+
+export interface RecordReaderStart {
+  /** The end of a logical record, or 0. */
+  readonly offset: number;
+  readonly recycled: boolean;
+  /** The file has a data record in the legacy format. */
+  readonly legacy: boolean;
+}
+
+const CLEAN: RecordState = { kind: "clean" };
+const NEEDS_MORE = 0;
+const STOPPED = -1;
+
+/**
+ * Reads the records of a growing WAL or MANIFEST, and checks the CRC and order of every fragment.
+ * It keeps at most one incomplete fragment (32 KiB).
+ *
+ * Call `feed` with the file's bytes from `nextOffset` on, in pieces of any size. If they are not a
+ * valid record (yet), `nextOffset` goes back to the start of the fragment.
+ */
+export class RecordReader {
+  readonly #sink: RecordSink;
+  /** The low 32 bits of the WAL's number. Undefined for a MANIFEST, which is never recycled. */
+  readonly #logNumber: number | undefined;
+  /** The incomplete fragment. */
+  readonly #held: Uint8Array = new Uint8Array(BLOCK_BYTES);
+  #heldBytes = 0;
+  /** The file offset of the next, or of the incomplete, fragment. */
+  #offset: number;
+  #wholeEnd: number;
+  #recycled: boolean;
+  #legacy: boolean;
+  #inRecord = false;
+  #recordStart = 0;
+  #recordBytes = 0;
+  #state: RecordState = CLEAN;
+  /** The current chunk and its file offset, to look ahead. */
+  #chunk: Uint8Array = new Uint8Array(0);
+  #chunkOffset = 0;
+
+  constructor(sink: RecordSink, logNumber: number | undefined, start?: RecordReaderStart) {
+    this.#sink = sink;
+    this.#logNumber = logNumber === undefined ? undefined : logNumber % 2 ** 32;
+    this.#offset = start?.offset ?? 0;
+    this.#wholeEnd = this.#offset;
+    this.#recycled = start?.recycled ?? false;
+    this.#legacy = start?.legacy ?? false;
+  }
+
+  get nextOffset(): number {
+    return this.#offset + this.#heldBytes;
+  }
+
+  get wholeEnd(): number {
+    return this.#wholeEnd;
+  }
+
+  get state(): RecordState {
+    return this.#state;
+  }
+
+  /** True after a recyclable record type: RocksDB may overwrite the file in place. */
+  get recycled(): boolean {
+    return this.#recycled;
+  }
+
+  get legacy(): boolean {
+    return this.#legacy;
+  }
+
+  /**
+   * Drops an incomplete fragment, so that the next `feed` starts with it. At the end of a recycled
+   * file it may be old content that the writer will overwrite.
+   */
+  rewind(): void {
+    this.#heldBytes = 0;
+  }
+
+  feed(chunk: Uint8Array): void {
+    if (this.#isFinal()) return;
+    this.#state = CLEAN;
+    this.#chunk = chunk;
+    this.#chunkOffset = this.nextOffset;
+    this.#consume(chunk);
+    if (this.#state === CLEAN && (this.#heldBytes > 0 || this.#inRecord)) {
+      const offset = this.#inRecord ? this.#recordStart : this.#offset;
+      this.#state = {
+        kind: "torn",
+        cause: "partial",
+        offset,
+        reason: "the record is not complete",
+      };
+    }
+    this.#chunk = new Uint8Array(0);
+  }
+
+  #isFinal(): boolean {
+    return (
+      this.#state.kind === "unsupported" || (this.#state.kind === "corrupt" && this.#state.final)
+    );
+  }
+
+  #consume(chunk: Uint8Array): void {
+    let at = 0;
+    while (at < chunk.length) {
+      const blockLeft = BLOCK_BYTES - (this.#offset % BLOCK_BYTES);
+      if (blockLeft < HEADER_BYTES) {
+        const skipped = Math.min(blockLeft, chunk.length - at);
+        this.#offset += skipped;
+        at += skipped;
+        continue;
+      }
+      if (this.#heldBytes > 0) {
+        at += this.#topUp(chunk, at);
+        if (this.#heldBytes < this.#wanted(this.#held, 0, this.#heldBytes)) continue;
+        const consumed = this.#attempt(this.#held, 0, this.#heldBytes);
+        this.#heldBytes = 0;
+        if (consumed === STOPPED) return;
+        this.#offset += consumed;
+        continue;
+      }
+      const consumed = this.#attempt(chunk, at, chunk.length - at);
+      if (consumed === STOPPED) return;
+      if (consumed === NEEDS_MORE) {
+        this.#held.set(chunk.subarray(at));
+        this.#heldBytes = chunk.length - at;
+        return;
+      }
+      this.#offset += consumed;
+      at += consumed;
+    }
+  }
+
+  /** Completes the kept fragment. Returns the number of bytes taken from the chunk. */
+  #topUp(chunk: Uint8Array, at: number): number {
+    const missing = this.#wanted(this.#held, 0, this.#heldBytes) - this.#heldBytes;
+    const moved = Math.max(0, Math.min(missing, chunk.length - at));
+    this.#held.set(chunk.subarray(at, at + moved), this.#heldBytes);
+    this.#heldBytes += moved;
+    return moved;
+  }
+
+  /** How many bytes of the fragment at #offset the next step needs. */
+  #wanted(bytes: Uint8Array, start: number, have: number): number {
+    if (have < HEADER_BYTES) return HEADER_BYTES;
+    const length = bytes[start + 4]! | (bytes[start + 5]! << 8);
+    const type = bytes[start + 6]!;
+    const blockLeft = BLOCK_BYTES - (this.#offset % BLOCK_BYTES);
+    if (type === recordType.zero && length === 0)
+      return blockLeft < RECYCLABLE_HEADER_BYTES ? blockLeft : HEADER_BYTES;
+    const total = headerBytes(type) + length;
+    return total > blockLeft ? HEADER_BYTES : total;
+  }
+
+  /** Handles the fragment at #offset. Returns its length, NEEDS_MORE, or STOPPED and a new state. */
+  #attempt(bytes: Uint8Array, start: number, have: number): number {
+    if (have < this.#wanted(bytes, start, have)) return NEEDS_MORE;
+    const blockLeft = BLOCK_BYTES - (this.#offset % BLOCK_BYTES);
+    const length = bytes[start + 4]! | (bytes[start + 5]! << 8);
+    const type = bytes[start + 6]!;
+    if (type === recordType.zero && length === 0) return this.#zeros(bytes, start, blockLeft);
+    const header = headerBytes(type);
+    const total = header + length;
+    if (total > blockLeft) return this.#stop("length", "a record that is longer than its block", 0);
+    if (header === RECYCLABLE_HEADER_BYTES) {
+      const stopped = this.#checkLogNumber(bytes, start, total);
+      if (stopped !== undefined) return stopped;
+    }
+    if (maskCrc(crc32c(bytes, start + 6, start + total)) !== readUint32(bytes, start)) {
+      return this.#stop("checksum", "a record with a wrong checksum", total);
+    }
+    if (header === HEADER_BYTES && this.#recycled && isDataType(type)) {
+      return this.#stop("type", "a record without a log number in a recycled WAL", total);
+    }
+    return this.#deliver(type, bytes, start + header, start + total) ? total : STOPPED;
+  }
+
+  #checkLogNumber(bytes: Uint8Array, start: number, total: number): number | undefined {
+    if (this.#logNumber === undefined || this.#legacy) {
+      return this.#stop("type", "a record of a recycled WAL in another file", total);
+    }
+    this.#recycled = true;
+    if (readUint32(bytes, start + HEADER_BYTES) === this.#logNumber) return undefined;
+    return this.#stop("type", "a record of the WAL that the file was before", total);
+  }
+
+  /**
+   * Recycled WALs pad the last 7 to 10 bytes of a block with zeros. Other zeros are unwritten
+   * space.
+   */
+  #zeros(bytes: Uint8Array, start: number, blockLeft: number): number {
+    if (this.#recycled && blockLeft < RECYCLABLE_HEADER_BYTES) {
+      if (bytes.subarray(start, start + blockLeft).every((byte) => byte === 0)) return blockLeft;
+    }
+    return this.#stop("zeros", "zeros instead of a record", 0);
+  }
+
+  #deliver(type: number, bytes: Uint8Array, start: number, end: number): boolean {
+    const fragmentEnd = this.#offset + headerBytes(type) + (end - start);
+    const rejection = isDataType(type)
+      ? this.#deliverData(type, bytes, start, end, fragmentEnd)
+      : this.#deliverSpecial(type, bytes, start, end, fragmentEnd);
+    if (rejection === undefined) return true;
+    const offset = this.#inRecord ? this.#recordStart : this.#offset;
+    this.#state =
+      rejection.kind === "unsupported"
+        ? { kind: "unsupported", offset, reason: rejection.reason, feature: rejection.feature }
+        : { kind: "corrupt", offset, reason: rejection.reason, final: true };
+    return false;
+  }
+
+  #deliverData(
+    type: number,
+    bytes: Uint8Array,
+    start: number,
+    end: number,
+    fragmentEnd: number,
+  ): Rejection | undefined {
+    const position = type >= recordType.recyclableFull ? type - 4 : type;
+    const first = position === recordType.full || position === recordType.first;
+    const last = position === recordType.full || position === recordType.last;
+    // Old writers may leave an empty First fragment at the end of a block (db/log_reader.cc,
+    // ReadRecord).
+    if (first && this.#inRecord && this.#recordBytes > 0)
+      return corrupt("a record that starts inside another");
+    if (!first && !this.#inRecord) return corrupt("a record without a start");
+    if (type < recordType.recyclableFull) this.#legacy = true;
+    if (first) {
+      this.#inRecord = true;
+      this.#recordStart = this.#offset;
+      this.#recordBytes = 0;
+    }
+    this.#recordBytes += end - start;
+    const rejection = this.#sink.data(bytes, start, end, first, last, fragmentEnd);
+    if (rejection === undefined && last) {
+      this.#inRecord = false;
+      this.#wholeEnd = fragmentEnd;
+    }
+    return rejection;
+  }
+
+  #deliverSpecial(
+    type: number,
+    bytes: Uint8Array,
+    start: number,
+    end: number,
+    fragmentEnd: number,
+  ): Rejection | undefined {
+    if (this.#inRecord) return corrupt(`a record of type ${type} inside another record`);
+    const rejection = this.#sink.special(type, bytes, start, end, this.#offset);
+    if (rejection === undefined) this.#wholeEnd = fragmentEnd;
+    return rejection;
+  }
+
+  /** `total` is the length of the invalid fragment, or 0 if its length is invalid, too. */
+  #stop(cause: TornCause, reason: string, total: number): number {
+    const offset = this.#offset;
+    if (this.#validRecordFollows(offset, total)) {
+      this.#state = {
+        kind: "corrupt",
+        offset,
+        reason: `${reason}, with valid records after it`,
+        final: false,
+      };
+    } else if (this.#recycled) {
+      this.#state = { kind: "recycled", offset, reason };
+    } else {
+      this.#state = { kind: "torn", cause, offset, reason };
+    }
+    return STOPPED;
+  }
+
+  /** Checks right after the invalid fragment and at the start of each later block, like RocksDB. */
+  #validRecordFollows(offset: number, total: number): boolean {
+    const nextBlock = (Math.floor(offset / BLOCK_BYTES) + 1) * BLOCK_BYTES;
+    if (total > 0 && offset + total + HEADER_BYTES <= nextBlock && this.#validAt(offset + total))
+      return true;
+    const chunkEnd = this.#chunkOffset + this.#chunk.length;
+    for (let block = nextBlock; block < chunkEnd; block += BLOCK_BYTES)
+      if (this.#validAt(block)) return true;
+    return false;
+  }
+
+  #validAt(offset: number): boolean {
+    const start = offset - this.#chunkOffset;
+    const have = this.#chunk.length - start;
+    if (start < 0 || have < HEADER_BYTES) return false;
+    const type = this.#chunk[start + 6]!;
+    const length = this.#chunk[start + 4]! | (this.#chunk[start + 5]! << 8);
+    const total = headerBytes(type) + length;
+    if (!isDataType(type) || total > have || total > BLOCK_BYTES - (offset % BLOCK_BYTES))
+      return false;
+    if (isRecyclableType(type) ? this.#legacy : this.#recycled) return false;
+    if (isRecyclableType(type) && readUint32(this.#chunk, start + HEADER_BYTES) !== this.#logNumber)
+      return false;
+    return (
+      maskCrc(crc32c(this.#chunk, start + 6, start + total)) === readUint32(this.#chunk, start)
+    );
+  }
+}
+
+function corrupt(reason: string): Rejection {
+  return { kind: "corrupt", reason };
+}
+
+/** Rejects an unknown record type unless readers may skip it. */
+export function unknownType(type: number): Rejection | undefined {
+  if ((type & IGNORABLE_TYPE_BIT) !== 0) return undefined;
+  return { kind: "unsupported", reason: `a record of the unknown type ${type}` };
+}
+
+/** Says where a record has its full length but fails its checksum. It may still be written. */
+export function unreadableEnd(state: RecordState): string | undefined {
+  if (state.kind !== "torn" || state.cause === "partial" || state.cause === "zeros")
+    return undefined;
+  return `offset ${state.offset}: ${state.reason}`;
+}

@@ -1,0 +1,407 @@
+import type { MetaMasterError } from "../base/errors.ts";
+import { BATCH_HEADER_BYTES } from "./batch-layouts.ts";
+import { BatchScanner, type BatchFault } from "./batch-scanner.ts";
+import { ByteReader, readUint32 } from "./byte-reader.ts";
+import { recordType, type RecordState, type Rejection } from "./record-framing.ts";
+import { RecordReader, unknownType } from "./record-reader.ts";
+import { SequenceCounter } from "./sequence-counter.ts";
+import { walProblem } from "./wal-problem.ts";
+import { WalRecords } from "./wal-records.ts";
+import { WHOLE_FRAME_BYTES_MAX, startOfRecord } from "./zstd-record.ts";
+
+/** kMaxSequenceNumber is 2^56 - 1 (db/dbformat.h). */
+const SEQUENCE_HIGH_MAX = 0x00ffffff;
+const COLUMN_FAMILIES_WITH_TIMESTAMPS_MAX = 100_000;
+
+export type WalCompression = "none" | "zstd";
+/** See include/rocksdb/compression_type.h. RocksDB supports only zstd for WALs. */
+const compressionTypes: ReadonlyMap<number, WalCompression> = new Map([
+  [0, "none"],
+  [7, "zstd"],
+]);
+
+export interface WalCursorOptions {
+  /** Every record of a recycled WAL contains the low 32 bits of it. */
+  readonly fileNumber: number;
+  /** The path, for errors. */
+  readonly file: string;
+  /** Shared by the cursors of one database, because a transaction may span several WALs. */
+  readonly sequenceCounter?: SequenceCounter;
+}
+
+export interface PredecessorWal {
+  readonly number: bigint;
+  readonly size: bigint;
+  readonly lastSequence: bigint;
+}
+
+/** The state of a cursor, to continue at `wholeEnd`. Can be stored as JSON. */
+export interface WalCursorSnapshot {
+  readonly fileNumber: number;
+  readonly file: string;
+  readonly wholeEnd: number;
+  readonly compression: WalCompression;
+  readonly compressionRecordSeen: boolean;
+  readonly recycled: boolean;
+  readonly legacy: boolean;
+  /** The timestamp sizes of column families, from the WAL. */
+  readonly timestampSizes: readonly (readonly [columnFamily: number, size: number])[];
+  readonly batches: number;
+  /** The sequence number of the last record, as a decimal string. */
+  readonly lastSequence: string | undefined;
+}
+
+/** The last batch of a WAL that uses sequence numbers, or may do so. */
+export interface LastBatch {
+  readonly wal: number;
+  /** Its first sequence number. */
+  readonly sequence: bigint;
+  /** False if it is unknown how many numbers it uses. */
+  readonly isCounted: boolean;
+  /** See `BatchScanner.lastingFamily`. For a commit, that of the prepared operations. */
+  readonly lastingFamily: number | undefined;
+}
+
+export interface WalFeed {
+  readonly records: WalRecords;
+  /**
+   * The first record with a smaller sequence number than the one before it. A normal WAL has none,
+   * so the caller should take a checkpoint.
+   */
+  readonly wentBackAt: number | undefined;
+}
+
+/** Reads a growing WAL. See RecordReader for offsets and states. */
+export class WalCursor {
+  readonly fileNumber: number;
+  readonly file: string;
+  readonly #reader: RecordReader;
+  readonly #timestampSizes = new Map<number, number>();
+  readonly #batchHeader = new Uint8Array(BATCH_HEADER_BYTES);
+  #headerBytes = 0;
+  /** The payload size of the current logical record. */
+  #payloadBytes = 0;
+  readonly #scan = new BatchScanner();
+  readonly #sequenceCounter: SequenceCounter;
+  /** False if only the beginning of the current record was scanned. */
+  #isScanned = true;
+  /** The start of the current compressed record, at most WHOLE_FRAME_BYTES_MAX. */
+  #frame: Uint8Array[] = [];
+  #frameBytes = 0;
+  #compression: WalCompression = "none";
+  #compressionRecordSeen = false;
+  #predecessor: PredecessorWal | undefined;
+  #batches = 0;
+  #lastLow = 0;
+  #lastHigh = 0;
+  /** The sequence numbers that the last batch uses, as far as they are known. */
+  #lastUsed = 0;
+  /** The fields of `lastBatch`. An object for each record would be too slow. */
+  readonly #numbered = {
+    low: 0,
+    high: -1,
+    isCounted: false,
+    family: undefined as number | undefined,
+  };
+  #records = new WalRecords();
+  #wentBackAt: number | undefined;
+
+  constructor(options: WalCursorOptions, from?: WalCursorSnapshot) {
+    this.fileNumber = options.fileNumber;
+    this.file = options.file;
+    this.#sequenceCounter = options.sequenceCounter ?? new SequenceCounter();
+    const start =
+      from === undefined
+        ? undefined
+        : { offset: from.wholeEnd, recycled: from.recycled, legacy: from.legacy };
+    this.#reader = new RecordReader(
+      {
+        data: (bytes, at, end, first, last, endOffset) =>
+          this.#data(bytes, at, end, first, last, endOffset),
+        special: (type, bytes, at, end, offset) => this.#special(type, bytes, at, end, offset),
+      },
+      options.fileNumber,
+      start,
+    );
+    if (from === undefined) return;
+    this.#compression = from.compression;
+    this.#compressionRecordSeen = from.compressionRecordSeen;
+    this.#batches = from.batches;
+    for (const [columnFamily, size] of from.timestampSizes)
+      this.#timestampSizes.set(columnFamily, size);
+    const last = BigInt(from.lastSequence ?? 0);
+    this.#lastLow = Number(last & 0xffffffffn);
+    this.#lastHigh = Number(last >> 32n);
+  }
+
+  /** Continues at the snapshot's `wholeEnd`. */
+  static resume(snapshot: WalCursorSnapshot): WalCursor {
+    return new WalCursor(snapshot, snapshot);
+  }
+
+  /**
+   * The file offset of the next bytes to feed. It goes back after bytes that are not a valid
+   * record.
+   */
+  get nextOffset(): number {
+    return this.#reader.nextOffset;
+  }
+
+  /** The file offset after the last complete logical record. */
+  get wholeEnd(): number {
+    return this.#reader.wholeEnd;
+  }
+
+  get state(): RecordState {
+    return this.#reader.state;
+  }
+
+  /** True if RocksDB may overwrite the file in place for a later WAL: copy it, don't link it. */
+  get recycled(): boolean {
+    return this.#reader.recycled;
+  }
+
+  get compression(): WalCompression {
+    return this.#compression;
+  }
+
+  /** The number of batches since the start of the file. */
+  get batches(): number {
+    return this.#batches;
+  }
+
+  /** The sequence number of the last complete record. */
+  get lastSequence(): bigint | undefined {
+    return this.#batches === 0
+      ? undefined
+      : (BigInt(this.#lastHigh) << 32n) | BigInt(this.#lastLow);
+  }
+
+  get lastBatch(): LastBatch | undefined {
+    const { low, high, isCounted, family: lastingFamily } = this.#numbered;
+    if (high < 0) return undefined;
+    const sequence = (BigInt(high) << 32n) | BigInt(low);
+    return { wal: this.fileNumber, sequence, isCounted, lastingFamily };
+  }
+
+  /** The previous WAL, if this one names it (since RocksDB 9.11, with track_and_verify_wals). */
+  get predecessor(): PredecessorWal | undefined {
+    return this.#predecessor;
+  }
+
+  feed(bytes: Uint8Array): WalFeed {
+    this.#records = new WalRecords();
+    this.#wentBackAt = undefined;
+    this.#reader.feed(bytes);
+    return { records: this.#records, wentBackAt: this.#wentBackAt };
+  }
+
+  /** Call it at the end of the file (see RecordReader.rewind). */
+  rewind(): void {
+    this.#reader.rewind();
+  }
+
+  snapshot(): WalCursorSnapshot {
+    return {
+      fileNumber: this.fileNumber,
+      file: this.file,
+      wholeEnd: this.wholeEnd,
+      compression: this.#compression,
+      compressionRecordSeen: this.#compressionRecordSeen,
+      recycled: this.recycled,
+      legacy: this.#reader.legacy,
+      timestampSizes: [...this.#timestampSizes],
+      batches: this.#batches,
+      lastSequence: this.lastSequence?.toString(),
+    };
+  }
+
+  /** The error of a corrupt or unsupported WAL, or undefined. */
+  problem(): MetaMasterError | undefined {
+    return walProblem(this.file, this.state);
+  }
+
+  #data(
+    bytes: Uint8Array,
+    start: number,
+    end: number,
+    first: boolean,
+    last: boolean,
+    endOffset: number,
+  ): Rejection | undefined {
+    if (first) {
+      this.#headerBytes = 0;
+      this.#payloadBytes = 0;
+      this.#frame = [];
+      this.#frameBytes = 0;
+    }
+    this.#payloadBytes += end - start;
+    if (this.#compression === "zstd") {
+      const rejection = this.#keepFrame(bytes, start, end, last);
+      if (rejection !== undefined) return rejection;
+    } else {
+      if (first) this.#scan.begin();
+      this.#keepHeader(bytes, start, end);
+      const fault = this.#scan.feed(bytes, start, end) ?? (last ? this.#scan.end() : undefined);
+      if (fault !== undefined && this.#headerBytes === BATCH_HEADER_BYTES)
+        return this.#reject(fault);
+    }
+    return last ? this.#finish(endOffset) : undefined;
+  }
+
+  #keepHeader(bytes: Uint8Array, start: number, end: number): void {
+    for (let at = start; at < end && this.#headerBytes < BATCH_HEADER_BYTES; at++) {
+      this.#batchHeader[this.#headerBytes++] = bytes[at]!;
+    }
+  }
+
+  #keepFrame(bytes: Uint8Array, start: number, end: number, last: boolean): Rejection | undefined {
+    const kept = bytes.subarray(
+      start,
+      Math.min(end, start + WHOLE_FRAME_BYTES_MAX - this.#frameBytes),
+    );
+    this.#frameBytes += kept.length;
+    // The bytes are only valid during this call, so we copy what we keep.
+    this.#frame.push(last ? kept : kept.slice());
+    if (!last) return undefined;
+    const frame = this.#frame.length === 1 ? kept : Buffer.concat(this.#frame);
+    this.#frame = [];
+    const record = startOfRecord(frame, this.#frameBytes === this.#payloadBytes);
+    if (record === undefined) return undefined;
+    this.#keepHeader(record.bytes, 0, record.bytes.length);
+    if (this.#headerBytes < BATCH_HEADER_BYTES) return undefined;
+    this.#scan.begin();
+    this.#isScanned = record.whole;
+    const fault =
+      this.#scan.feed(record.bytes, 0, record.bytes.length) ??
+      (record.whole ? this.#scan.end() : undefined);
+    return fault === undefined ? undefined : this.#reject(fault);
+  }
+
+  #reject(fault: BatchFault): Rejection {
+    switch (fault) {
+      case "blobReference":
+        return {
+          kind: "unsupported",
+          feature: "blobReference",
+          reason: "a batch that refers to a blob file",
+        };
+      case "unknownTag":
+        return {
+          kind: "unsupported",
+          feature: "batchTag",
+          reason: `a batch with an operation of the unknown tag ${this.#scan.unknownTag}`,
+        };
+      case "malformed":
+      default:
+        return { kind: "corrupt", reason: "a batch that ends inside an operation" };
+    }
+  }
+
+  #finish(endOffset: number): Rejection | undefined {
+    if (this.#headerBytes < BATCH_HEADER_BYTES) {
+      const what =
+        this.#compression === "zstd"
+          ? "a compressed record without a readable batch header"
+          : "a record that is too short for a batch";
+      return { kind: "corrupt", reason: what };
+    }
+    const low = readUint32(this.#batchHeader, 0);
+    const high = readUint32(this.#batchHeader, 4);
+    const count = readUint32(this.#batchHeader, 8);
+    if (high > SEQUENCE_HIGH_MAX)
+      return { kind: "corrupt", reason: "a batch with a sequence number above 2^56" };
+    const back = high < this.#lastHigh || (high === this.#lastHigh && low < this.#lastLow);
+    if (back) this.#wentBackAt ??= this.#records.length;
+    const step = (high - this.#lastHigh) * 2 ** 32 + low - this.#lastLow;
+    if (!back && step < this.#lastUsed) this.#sequenceCounter.distrust();
+    this.#lastLow = low;
+    this.#lastHigh = high;
+    this.#batches++;
+    const used = this.#isScanned
+      ? this.#sequenceCounter.used(count, this.#scan.markers)
+      : this.#sequenceCounter.usedByUnsearched(count, this.#scan.markers);
+    // After a gap, a commit may be counted with an older transaction of the same name.
+    this.#lastUsed = this.#scan.markers.length > 0 ? 0 : (used ?? 0);
+    if (used !== 0) this.#noteNumbered(used !== undefined);
+    this.#records.push(endOffset, low, high, count, used, this.#payloadBytes);
+    return undefined;
+  }
+
+  #noteNumbered(isCounted: boolean): void {
+    const numbered = this.#numbered;
+    numbered.low = this.#lastLow;
+    numbered.high = this.#lastHigh;
+    numbered.isCounted = isCounted;
+    if (!this.#isScanned) numbered.family = undefined;
+    else if (this.#scan.markers.length === 0) numbered.family = this.#scan.lastingFamily;
+    else numbered.family = isCounted ? this.#sequenceCounter.committedFamily : undefined;
+  }
+
+  #special(
+    type: number,
+    bytes: Uint8Array,
+    start: number,
+    end: number,
+    offset: number,
+  ): Rejection | undefined {
+    const body = new ByteReader(bytes, start, end);
+    switch (type) {
+      case recordType.setCompression:
+        return this.#setCompression(body, offset);
+      case recordType.timestampSizes:
+      case recordType.recyclableTimestampSizes:
+        return this.#setTimestampSizes(body);
+      case recordType.predecessorWal:
+      case recordType.recyclablePredecessorWal: {
+        const [number, size, lastSequence] = [body.fixed64(), body.fixed64(), body.fixed64()];
+        if (number === undefined || size === undefined || lastSequence === undefined) {
+          return { kind: "corrupt", reason: "a predecessor record that is too short" };
+        }
+        this.#predecessor = { number, size, lastSequence };
+        return undefined;
+      }
+      default:
+        return unknownType(type);
+    }
+  }
+
+  #setCompression(body: ByteReader, offset: number): Rejection | undefined {
+    if (this.#compressionRecordSeen)
+      return { kind: "corrupt", reason: "a second compression record" };
+    if (offset !== 0)
+      return { kind: "corrupt", reason: "a compression record that is not the first" };
+    const type = body.fixed32();
+    if (type === undefined)
+      return { kind: "corrupt", reason: "a compression record that is too short" };
+    const compression = compressionTypes.get(type);
+    if (compression === undefined)
+      return { kind: "unsupported", reason: `WAL compression of type ${type}` };
+    this.#compression = compression;
+    this.#compressionRecordSeen = true;
+    return undefined;
+  }
+
+  #setTimestampSizes(body: ByteReader): Rejection | undefined {
+    if (body.remaining % 6 !== 0)
+      return { kind: "corrupt", reason: "a timestamp size record with a wrong length" };
+    while (body.remaining > 0) {
+      const columnFamily = body.fixed32()!;
+      const size = body.byte()! | (body.byte()! << 8);
+      if (size === 0 || this.#timestampSizes.has(columnFamily)) {
+        return {
+          kind: "corrupt",
+          reason: `an invalid or second timestamp size, ${size}, for column family ${columnFamily}`,
+        };
+      }
+      this.#timestampSizes.set(columnFamily, size);
+      if (this.#timestampSizes.size > COLUMN_FAMILIES_WITH_TIMESTAMPS_MAX) {
+        return {
+          kind: "unsupported",
+          reason: `more than ${COLUMN_FAMILIES_WITH_TIMESTAMPS_MAX} column families with timestamps`,
+        };
+      }
+    }
+    return undefined;
+  }
+}

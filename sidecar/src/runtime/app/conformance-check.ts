@@ -1,0 +1,72 @@
+import type { Clock } from "../../base/clock.ts";
+import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
+import { exponentialBackoff } from "../../base/concurrency/backoff.ts";
+import { retry } from "../../base/concurrency/retry.ts";
+import { hasCode, messageWithHint } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import type { Random } from "../../base/random.ts";
+import type { BucketConformance } from "../../member/conformance.ts";
+
+/** The check takes as much CPU as a small restore, which should finish first. */
+const HEAD_START_MS = 10_000;
+const RETRY = { minMs: 1000, maxMs: 10_000 };
+
+export interface ConformanceCheckDeps {
+  /** Rejects if the bucket is unsafe or does not answer. */
+  readonly probe: (signal: AbortSignal) => Promise<void>;
+  readonly isRetryable: (error: unknown) => boolean;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+}
+
+/** Checks once, in the background, that the bucket behaves as the log needs it. */
+export class ConformanceCheck implements BucketConformance {
+  readonly #deps: ConformanceCheckDeps;
+  readonly #requested = new Notify();
+  readonly #done = new Notify();
+  #passed = false;
+  /** Why the check could not be made yet. */
+  lastError: string | undefined;
+
+  constructor(deps: ConformanceCheckDeps) {
+    this.#deps = deps;
+  }
+
+  async within(ms: number, signal: AbortSignal): Promise<boolean> {
+    const since = this.#done.count;
+    this.#requested.notify();
+    if (!this.#passed)
+      await sleepOrNotified(this.#deps.clock, ms, { notify: this.#done, since }, signal);
+    signal.throwIfAborted();
+    return this.#passed;
+  }
+
+  /** Checks now, unless a check has passed before. Throws what `probe` throws. */
+  async attempt(signal: AbortSignal): Promise<void> {
+    if (this.#passed) return;
+    await this.#deps.probe(signal);
+    this.#passed = true;
+    this.lastError = undefined;
+    this.#done.notify();
+  }
+
+  /**
+   * Resolves when the check has passed; rejects if the bucket is unsafe, and with the signal's
+   * reason. The check begins when `within` is called, or after a while.
+   */
+  async run(signal: AbortSignal): Promise<void> {
+    const { clock, random, logger, isRetryable } = this.#deps;
+    if (!this.#passed)
+      await sleepOrNotified(clock, HEAD_START_MS, { notify: this.#requested, since: 0 }, signal);
+    const onError = (error: unknown): void => {
+      // The log was read from it before, so a bucket that is missing now is only unreachable.
+      if (!isRetryable(error) && !hasCode(error, "BucketNotFound")) throw error;
+      this.lastError = messageWithHint(error);
+      logger.warn({ err: error }, `can't reach the bucket, retrying: ${this.lastError}`);
+    };
+    await retry({ clock, signal, pauseMs: exponentialBackoff(RETRY, random), onError }, () =>
+      this.attempt(signal),
+    );
+  }
+}

@@ -1,0 +1,46 @@
+import type { FileSystem } from "../../base/file-system.ts";
+import { approximateSize } from "../config/units.ts";
+import { databasePath } from "../../log/format/database-name.ts";
+import { parseFileName } from "../../rocksdb/file-names.ts";
+import { WalCursor } from "../../rocksdb/wal-cursor.ts";
+import { directoriesOf, type DatabaseLocation } from "../../replica/disk/files/layout.ts";
+import { readLocalDatabase } from "../../replica/disk/database/local-database.ts";
+import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { listDataDirectory } from "../../replica/disk/local-files.ts";
+import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
+import { readWal } from "../../replica/disk/database/read-wal.ts";
+
+/** A sentence with the size and the last sequence number of each database. Never rejects. */
+export async function describeData(
+  replica: Pick<ReplicaDeps, "fs" | "clock" | "layout">,
+): Promise<string> {
+  const { fs } = replica;
+  const listing = await listDataDirectory(replica, EMPTY_IMAGE).catch(() => undefined);
+  const databases = listing?.databases ?? [];
+  if (databases.length === 0) return "No database was found on this disk.";
+  const parts: string[] = [];
+  for (const location of databases) {
+    const figures = await measure(fs, location).catch(() => "of unknown size");
+    parts.push(`${databasePath(location.name) || location.path} (${figures})`);
+  }
+  return `This disk has ${parts.join(", ")}.`;
+}
+
+async function measure(fs: FileSystem, location: DatabaseLocation): Promise<string> {
+  let bytes = 0;
+  let last = (await readLocalDatabase(fs, location))?.state.lastSequence ?? 0n;
+  for (const directory of directoriesOf([location])) {
+    if ((await fs.stat(directory)) === undefined) continue;
+    for (const { name, kind } of await fs.list(directory)) {
+      if (kind !== "file") continue;
+      const [file, parsed] = [`${directory}/${name}`, parseFileName(name)];
+      bytes += (await fs.stat(file))?.size ?? 0;
+      if (parsed?.type !== "wal") continue;
+      for await (const records of readWal(fs, new WalCursor({ fileNumber: parsed.number, file }))) {
+        const sequence = records.length === 0 ? 0n : records.lastSequence(records.length - 1);
+        if (sequence > last) last = sequence;
+      }
+    }
+  }
+  return `${approximateSize(bytes)}, writes up to sequence number ${last}`;
+}

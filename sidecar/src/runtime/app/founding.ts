@@ -1,0 +1,124 @@
+import { messageWithHint, MetaMasterError } from "../../base/errors.ts";
+import type { FileSystem } from "../../base/file-system.ts";
+import type { Logger } from "../../base/logger.ts";
+import { probeBucket } from "../../bucket/probe.ts";
+import type { LoadedConfig } from "../config/load-config.ts";
+import { createCluster, readCluster } from "../../log/cluster-identity.ts";
+import type { ClusterIdentity } from "../../log/log-types.ts";
+import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
+import { StateStore } from "../../replica/disk/local-state.ts";
+import { locationOf } from "./layer-config.ts";
+import { openStore } from "./store.ts";
+import type { System } from "./system.ts";
+import type { Wiring } from "./wiring.ts";
+
+// An empty prefix may also be a mistyped one, or a share that is not mounted. So a cluster is
+// founded only on request (docs/decisions/0033).
+
+const UID_BYTES_MAX = 256;
+
+/**
+ * Founds a cluster whose history will begin with the contents of this data directory, and of no
+ * other. It can be repeated for the same directory. Throws `ClusterExists` (invalid) if the prefix
+ * holds another cluster, and `ClusterMissing` (invalid) if the directory belongs to one.
+ */
+export async function foundCluster(
+  config: LoadedConfig["config"],
+  system: System,
+  logger: Logger,
+  signal: AbortSignal,
+): Promise<ClusterIdentity> {
+  const { fs } = system;
+  const folders = new LocalFolders(config.dataDirectory);
+  await fs.makeDirectory(folders.root);
+  const local = await new StateStore(fs, folders).read();
+  const { once, retrying: bucket, onRetry } = await openStore(config, system, logger);
+  try {
+    const found = await readCluster(bucket, signal);
+    if (found?.name === config.cluster && (await isFounder(fs, folders, found))) return found;
+    if (found !== undefined) throw clusterExists(bucket.url, found);
+    const beforeCreation = async (): Promise<void> =>
+      void (await probeBucket(once, { ...system, onRetry }, signal));
+    const uid = local.found === "state" ? local.state.cluster : undefined;
+    const saveFounder = (founded: string): Promise<void> =>
+      fs.writeFileAtomic(folders.founder, Buffer.from(founded));
+    const { cluster, isNew } = await createCluster(
+      { ...system, bucket, beforeCreation, saveFounder },
+      { name: config.cluster, uid, location: locationOf(config) },
+      signal,
+    );
+    if (!isNew) throw clusterExists(bucket.url, cluster);
+    return cluster;
+  } finally {
+    await once.close();
+  }
+}
+
+/** Throws what `foundCluster` would throw because of the bucket, and founds nothing. */
+export async function checkFoundable(
+  config: LoadedConfig["config"],
+  system: System,
+  logger: Logger,
+  signal: AbortSignal,
+): Promise<void> {
+  const { once, retrying: bucket, onRetry } = await openStore(config, system, logger);
+  try {
+    const found = await readCluster(bucket, signal);
+    if (found !== undefined) throw clusterExists(bucket.url, found);
+    await probeBucket(once, { ...system, onRetry }, signal);
+  } finally {
+    await once.close();
+  }
+}
+
+/** Whether `foundCluster` has founded this cluster for this data directory. */
+export async function isFounder(
+  fs: FileSystem,
+  { founder }: LocalFolders,
+  { uid }: ClusterIdentity,
+): Promise<boolean> {
+  if ((await fs.stat(founder))?.size !== uid.length) return false;
+  return Buffer.from(await fs.readFile(founder, UID_BYTES_MAX)).toString() === uid;
+}
+
+/**
+ * Throws `ClusterNotFounded` (transient) unless a member may found a cluster in the empty prefix
+ * `url`. A resource keeps its `bootstrap` forever. Its Lease shows that it has had a cluster,
+ * because members create it only after they have joined one, and it is deleted with the resource.
+ */
+export async function checkMayFound(
+  { config, lease }: Pick<Wiring, "config" | "lease">,
+  url: string,
+  signal: AbortSignal,
+): Promise<void> {
+  if (config.member.bootstrap === undefined) {
+    throw new MetaMasterError(
+      "ClusterNotFounded",
+      `${url} holds no cluster, and this member only joins one.`,
+    );
+  }
+  // A pod can start before its permissions are in force.
+  const found = await lease?.store.read(signal).catch((error: unknown) => {
+    signal.throwIfAborted();
+    throw new MetaMasterError(
+      "ClusterNotFounded",
+      `${url} holds no cluster, and this member must read the Lease before it founds one: ${messageWithHint(error)}`,
+      { cause: error, hint: "The member tries again." },
+    );
+  });
+  if (found === undefined) return;
+  throw new MetaMasterError(
+    "ClusterNotFounded",
+    `${url} holds no cluster, but the Lease ${config.cluster} shows that this resource has had one.`,
+    {
+      hint: "Check the bucket's endpoint and credentials, or restore its objects. To start again without the data, delete the resource and create it again.",
+    },
+  );
+}
+
+function clusterExists(url: string, { name, createdAt }: ClusterIdentity): MetaMasterError {
+  return new MetaMasterError(
+    "ClusterExists",
+    `${url} already holds the cluster ${name}, founded at ${createdAt}.`,
+  );
+}

@@ -1,0 +1,66 @@
+import type { Clock } from "../../base/clock.ts";
+import { LibraryServer } from "../durability/library-server.ts";
+import type { LoadedConfig } from "../config/load-config.ts";
+import { healthProbe } from "../master/health-probes.ts";
+import type { RoleBoard } from "../../member/role-board.ts";
+import type { Gate } from "../pod/gate.ts";
+import { MasterProbes, probeTypes } from "../pod/master-probes.ts";
+import type { ProcessHold } from "../pod/process-hold.ts";
+import type { Logger } from "../../base/logger.ts";
+import { readSockets } from "../pod/pod-sockets.ts";
+import { ServingCheck, type ServingCheckDeps } from "../pod/serving-check.ts";
+import type { RunningMember } from "./running-member.ts";
+
+/** The probes of the master's container. */
+export function makeProbes(
+  { probes, health }: LoadedConfig["config"],
+  { board, gate, clock }: { readonly board: RoleBoard; readonly gate: Gate; readonly clock: Clock },
+): MasterProbes {
+  return new MasterProbes({
+    clock,
+    probes,
+    // While the master restarts in place, the role stays `Primary` and only the gate closes.
+    isServing: () => board.state.role === "Primary" && gate.isOpen,
+    startupTimeoutMs: health.startupTimeout,
+    probeOf: (check) => healthProbe(check, { env: process.env, cwd: process.cwd() }),
+  });
+}
+
+interface ServingDeps extends Pick<
+  ServingCheckDeps,
+  "pod" | "watch" | "gate" | "openDatabases" | "waitedMs" | "clock" | "logger"
+> {
+  readonly served: Pick<RunningMember, "member" | "probes">;
+}
+
+export function makeServingCheck(
+  { proxy }: LoadedConfig["config"],
+  { served, ...deps }: ServingDeps,
+): ServingCheck {
+  const proxied = proxy.map(({ master }) => master.port);
+  return new ServingCheck({
+    ...deps,
+    member: served.member,
+    sockets: () => readSockets(proxied),
+    probeFailure: async (host, signal) => await served.probes?.failure(host, signal),
+  });
+}
+
+/** Answers the master's process and exec probes, which ask before they start (native/). */
+export function makeHoldServer(
+  hold: ProcessHold,
+  probes: MasterProbes,
+  { directory, logger }: { readonly directory: string; readonly logger: Logger },
+): LibraryServer {
+  return new LibraryServer(`${directory}/hold.sock`, {
+    logger,
+    // Each answer reads the table of processes.
+    connectionsMax: 64,
+    answer: async (question, signal) => {
+      const probe = probeTypes.find((type) => type === question);
+      if (probe !== undefined) return probes.mayFail(probe) ? "Continue" : "ExitWithSuccess";
+      await hold.wait(Number(question), signal);
+      return "Continue";
+    },
+  });
+}

@@ -1,0 +1,66 @@
+import { lockDirectoriesOf } from "./layer-config.ts";
+import { MetaMasterError } from "../../base/errors.ts";
+import { inClusterAccess } from "../kube/kube-access.ts";
+import { KubeClient } from "../kube/kube-client.ts";
+import { KubeLeaseStore } from "../kube/kube-lease-store.ts";
+import { CLUSTER_LABEL, ClusterPods } from "../pod/cluster-pods.ts";
+import { OwnPod } from "../pod/own-pod.ts";
+import { PodEvidence } from "../pod/pod-evidence.ts";
+import type { HolderCheck } from "../../member/election/lease-candidate.ts";
+import { lockHolders } from "../master/lock-holders.ts";
+import type { LoadedConfig } from "../config/load-config.ts";
+import { productVersion, type System } from "./system.ts";
+
+const CALL_MS = 5000;
+
+/** The parts of the Kubernetes API that a member in a pod uses. */
+export interface Kubernetes {
+  readonly client: KubeClient;
+  readonly pod: OwnPod;
+  readonly pods: ClusterPods;
+  readonly leases: KubeLeaseStore;
+  readonly holderCheck: HolderCheck;
+  readonly podUid: string;
+  /** Why the token or the CA is an earlier one. */
+  readonly warning: () => string | undefined;
+}
+
+/** Throws `KubeNotInCluster`. Sends no request yet. */
+export async function openKubernetes(
+  config: LoadedConfig["config"],
+  { clock }: System,
+): Promise<Kubernetes> {
+  const { election, cluster, member } = config;
+  const access = await inClusterAccess(process.env, election.serviceAccount, clock);
+  const { podUid } = election;
+  if (podUid === undefined) {
+    throw new MetaMasterError(
+      "KubeNotInCluster",
+      "`election.podUid` is not set, so the member can't find its own pod.",
+      {
+        hint: "Set METAMASTER_ELECTION_POD_UID in the pod's template from the downward API (fieldPath: metadata.uid).",
+      },
+    );
+  }
+  const client = new KubeClient(
+    access,
+    { userAgent: `metamaster/${productVersion()}`, callMs: CALL_MS },
+    clock,
+  );
+  const pods = new ClusterPods(client, cluster);
+  const evidence = new PodEvidence(client, pods);
+  const directories = lockDirectoriesOf(config);
+  return {
+    client,
+    pod: new OwnPod(client, pods, { name: member, uid: podUid }),
+    pods,
+    podUid,
+    warning: () => access.warning?.(),
+    leases: new KubeLeaseStore(client, cluster, { [CLUSTER_LABEL]: cluster }),
+    holderCheck: {
+      // A master that was a child is dead by then; one in a container of its own may still run.
+      ownMasterEnded: async () => lockHolders(directories()).length === 0,
+      hasEnded: ({ uid }, signal) => evidence.hasEnded(uid, signal),
+    },
+  };
+}

@@ -1,0 +1,195 @@
+import { hostname } from "node:os";
+import type { PodPlacement } from "../pod/pod-topology.ts";
+import type { BucketConfig } from "../../bucket/open.ts";
+import type { LoadedConfig } from "../config/load-config.ts";
+import { sourceBucketOf } from "../config/source-bucket.ts";
+import type { ClusterLocation } from "../../log/cluster-location.ts";
+import { collectorDefaults, type CollectorConfig } from "../../log/collector.ts";
+import type { HealthCheck } from "../../member/health.ts";
+import { defaultMemberConfig, type MemberConfig } from "../../member/member-config.ts";
+import { lockDirectories } from "../master/lock-directories.ts";
+import { below, type Layout } from "../../replica/disk/files/layout.ts";
+import { putDefaults, type PutConfig } from "../../log/slot-put.ts";
+import { fetchDefaults, type FetchConfig } from "../../replica/disk/table-fetch.ts";
+import type { CloneSource } from "../../replica/restore/clone.ts";
+import {
+  diskVerifierDefaults,
+  type DiskVerifierConfig,
+} from "../../replica/verify/disk-verifier.ts";
+import { shipDefaults, type ShipConfig } from "../../replica/ship/ship-config.ts";
+
+const MIN_ROUND_MS = 5000;
+
+type Config = LoadedConfig["config"];
+
+/** The configuration of each layer of a member. */
+export interface LayerConfig {
+  /** The cluster's name. */
+  readonly cluster: string;
+  readonly member: MemberConfig;
+  readonly onBucketLoss: Config["election"]["onBucketLoss"];
+  /** Only for an encrypted cluster. */
+  readonly location: ClusterLocation | undefined;
+  readonly bootstrapFrom: CloneSource | undefined;
+  readonly ship: ShipConfig;
+  readonly put: PutConfig;
+  readonly fetch: FetchConfig;
+  readonly collector: CollectorConfig;
+  readonly verifier: DiskVerifierConfig;
+}
+
+/** `config` changes with the settings file. */
+type Live = { readonly config: Config };
+
+/**
+ * `nonce` identifies this run of the process. The settings that can change are getters, so a layer
+ * must read them each time.
+ */
+export function layerConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): LayerConfig {
+  const { config } = live;
+  return {
+    cluster: config.cluster,
+    member: memberConfigOf(live, nonce, pod),
+    onBucketLoss: config.election.onBucketLoss,
+    location: locationOf(config),
+    bootstrapFrom: cloneSourceOf(config),
+    ship: shipConfigOf(live),
+    put: putDefaults,
+    fetch: fetchDefaults,
+    collector: collectorConfigOf(live),
+    verifier: diskVerifierDefaults,
+  };
+}
+
+function cloneSourceOf(config: Config): CloneSource | undefined {
+  const source = config.bootstrapFrom;
+  if (source === undefined) return undefined;
+  const bucket = sourceBucketOf(config.bucket, source);
+  return { ...source, location: locationOf({ ...config, bucket }) };
+}
+
+export function bucketConfigOf({ bucket }: Config): BucketConfig {
+  return { ...bucket, authenticateCustomEndpoint: takesCredentials(bucket) };
+}
+
+/**
+ * GCS: credentials are not sent to a custom endpoint, usually an emulator, unless the user
+ * configured them for it or it is one of Google's own (Private Service Connect).
+ */
+function takesCredentials({ endpoint, credentialsDirectory }: Config["bucket"]): boolean {
+  return (
+    credentialsDirectory !== undefined ||
+    (endpoint !== undefined && new URL(endpoint).hostname.endsWith(".googleapis.com"))
+  );
+}
+
+export function locationOf({ bucket }: Config): ClusterLocation | undefined {
+  const { url, originalUrl, encryptionKeysDirectory } = bucket;
+  return encryptionKeysDirectory === undefined ? undefined : { url, originalUrl };
+}
+
+/** Finds the absolute directories in which the master may hold a `LOCK`. */
+export function lockDirectoriesOf({ dataDirectory, exclude }: Layout): () => string[] {
+  const find = lockDirectories(dataDirectory, exclude);
+  return () => find().map((path) => below(dataDirectory, path));
+}
+
+export function layoutOf({ dataDirectory, databases, exclude }: Config): Layout {
+  return { dataDirectory, databases, exclude };
+}
+
+function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): MemberConfig {
+  const { config } = live;
+  const { member, election, health, stop } = config;
+  const host = hostname();
+  return {
+    ...defaultMemberConfig({ member, nonce }, election.lease),
+    bootstrap: bootstrapOf(config),
+    gate: config.gate,
+    settings: { election: election.type, leaseMs: election.lease, durability: config.durability },
+    successor: {
+      detectionMs: Math.round(config.failover.detection),
+      waitFor: config.barrier.waitFor,
+      get topology() {
+        const { node = host, zone = pod?.().zone } = live.config.peer;
+        return { node, zone };
+      },
+      get isLeaving() {
+        return pod?.().isLeaving;
+      },
+      pieces: {
+        bodyBytesMax: shipDefaults.entryBodyBytesMax,
+        get maxDelayMs() {
+          return live.config.wal.maxDelay;
+        },
+      },
+    },
+    health: {
+      intervalMs: health.interval,
+      timeoutMs: health.timeout,
+      failureThreshold: health.failureThreshold,
+      hasNoCheck: healthCheck(config).type === "None",
+    },
+    failover: {
+      get restartGraceMs() {
+        return live.config.failover.restartGrace;
+      },
+      openTimeoutMs: health.startupTimeout,
+      triesAfterRestart: election.type !== "Lease",
+    },
+    stop: { graceMs: stop.grace, shipTimeoutMs: stop.shipTimeout },
+  };
+}
+
+function shipConfigOf(live: Live): ShipConfig {
+  return {
+    ...shipDefaults,
+    layout: layoutOf(live.config),
+    wal: {
+      get maxDelayMs() {
+        return live.config.wal.maxDelay;
+      },
+      get maxRetainedBytes() {
+        return live.config.wal.maxRetained;
+      },
+    },
+    checkpoint: {
+      get intervalMs() {
+        return live.config.checkpoint.interval;
+      },
+      get walBytes() {
+        return live.config.checkpoint.walBytes;
+      },
+    },
+  };
+}
+
+/**
+ * A copy of another cluster is adopted like databases that were on the disk before, so that no
+ * member without it can start the cluster.
+ */
+function bootstrapOf({ bootstrap, bootstrapFrom }: Config): Config["bootstrap"] {
+  return bootstrapFrom === undefined ? bootstrap : "Adopt";
+}
+
+function collectorConfigOf(live: Live): CollectorConfig {
+  return {
+    ...collectorDefaults,
+    // Tests and demonstrations set a short grace period and want to see its effect.
+    get intervalMs() {
+      const { gracePeriod } = live.config.retention;
+      return Math.min(collectorDefaults.intervalMs, Math.max(MIN_ROUND_MS, gracePeriod));
+    },
+    get retention() {
+      const { snapshots, window, gracePeriod } = live.config.retention;
+      return { snapshots, windowMs: window, gracePeriodMs: gracePeriod };
+    },
+  };
+}
+
+export function healthCheck({ health }: Config): HealthCheck {
+  const [command, ...args] = health.exec ?? [];
+  if (command !== undefined) return { type: "Exec", command: [command, ...args] };
+  if (health.http !== undefined) return { type: "Http", url: health.http };
+  return health.tcp === undefined ? { type: "None" } : { type: "Tcp", ...health.tcp };
+}

@@ -1,0 +1,75 @@
+import { pause } from "../../base/concurrency/scope.ts";
+import { MetaMasterError } from "../../base/errors.ts";
+import { InstanceLock, untilUnlocked } from "../../base/system/instance-lock.ts";
+import type { Logger } from "../../base/logger.ts";
+import type { LocalFolders } from "../../replica/disk/files/local-folders.ts";
+import type { System } from "./system.ts";
+
+const TRIES = 3;
+const PAUSE_MS = 100;
+const CHECK_MS = 1000;
+
+export interface LockDirectoryDeps {
+  readonly system: System;
+  readonly logger: Logger;
+  readonly folders: LocalFolders;
+  /**
+   * Wait for another process to end instead of failing: a pod that was deleted by force may still
+   * run while its successor starts with the same volume.
+   */
+  readonly waitsForOthers: boolean;
+}
+
+/** Makes this the only process on the data directory. Rejects with the signal's reason. */
+export async function lockDirectory(
+  { system, logger, folders, waitsForOthers }: LockDirectoryDeps,
+  signal: AbortSignal,
+): Promise<InstanceLock> {
+  await system.fs.makeDirectory(folders.root);
+  await system.fs.makeDirectory(folders.alive);
+  for (let tries = 1; ; tries++) {
+    const unique = Buffer.from(system.random.bytes(16)).toString("hex");
+    const lock = await InstanceLock.acquire(folders.alive, `${process.pid}-${unique}`);
+    if (lock !== "taken") return lock;
+    if (tries > TRIES) {
+      const inUse = await inUseError(system, folders);
+      if (!waitsForOthers) throw inUse;
+      logger.warn({}, `${inUse.message} It may belong to a deleted pod; waiting for it to end.`);
+      await untilUnlocked(folders.alive, signal);
+    }
+    // Two processes that start at the same moment refuse each other, so each waits a random time.
+    await system.clock.sleep(PAUSE_MS * system.random.float(), signal);
+  }
+}
+
+/**
+ * Reports if the folder of the lock is removed. The token and the retained WALs are usually gone
+ * too. Never rejects.
+ */
+export async function watchLock(
+  { system, logger, folders }: Omit<LockDirectoryDeps, "waitsForOthers">,
+  signal: AbortSignal,
+  onRemoved: (error: MetaMasterError) => void,
+): Promise<void> {
+  while (await pause(system.clock, CHECK_MS, signal)) {
+    // Other code reports a disk that can't be read.
+    if ((await system.fs.stat(folders.alive).catch(() => "unreadable")) !== undefined) continue;
+    const error = new MetaMasterError(
+      "DirectoryRemoved",
+      `${folders.alive} was removed while this member ran, so the member stops.`,
+    );
+    logger.error({ err: error }, error.message);
+    return onRemoved(error);
+  }
+}
+
+/** The name of a socket starts with the pid that its process has in its own container. */
+async function inUseError({ fs }: System, folders: LocalFolders): Promise<MetaMasterError> {
+  const pids = (await fs.list(folders.alive)).flatMap(
+    ({ name }) => /^(\d+)-[0-9a-f]+$/.exec(name)?.[1] ?? [],
+  );
+  const who = pids.length === 0 ? "another process" : `process ${pids.join(" or ")}`;
+  return new MetaMasterError("DirectoryInUse", `${folders.root} is used by ${who}.`, {
+    details: { path: folders.alive },
+  });
+}

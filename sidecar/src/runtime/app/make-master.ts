@@ -1,0 +1,192 @@
+import { copyFileSync, renameSync } from "node:fs";
+import { basename } from "node:path";
+import { MetaMasterError } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import {
+  checkSyncLibrary,
+  HOLD_PROGRAM,
+  SYNC_LIBRARY,
+  withSyncLibrary,
+} from "../durability/preload.ts";
+import type { LoadedConfig } from "../config/load-config.ts";
+import { ChildMaster } from "../master/child-master.ts";
+import { healthProbe } from "../master/health-probes.ts";
+import type { Master } from "../../member/master.ts";
+import { ContainerMaster } from "../pod/container-master.ts";
+import { NOT_IN_POD_HINT, notInPodReason } from "../pod/pod-check.ts";
+import { LinuxProcessTable } from "../pod/process-table.ts";
+import { ProcessorWaits } from "../master/processor-waits.ts";
+import { masterProcesses } from "../pod/container-kill.ts";
+import { DatabaseLockout } from "../pod/database-lockout.ts";
+import { Gate } from "../pod/gate.ts";
+import { ProcessHold } from "../pod/process-hold.ts";
+import { WatchdogClient } from "../pod/watchdog-client.ts";
+import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
+import { healthCheck, lockDirectoriesOf } from "./layer-config.ts";
+import type { System } from "./system.ts";
+
+export interface MakeMasterDeps {
+  readonly config: LoadedConfig["config"];
+  readonly system: System;
+  readonly logger: Logger;
+}
+
+export interface MasterMaker {
+  /** `url`: where this member's HTTP API answers, by the time that the master starts. */
+  make(url: () => string): Master;
+  /** Only for a master in a container of its own, which can run before the sidecar does. */
+  readonly container?: {
+    /** Open while the master may run. */
+    readonly gate: Gate;
+    /**
+     * Open once the kubelet may start the master's container. With `gate: HoldStart` this is the
+     * same object as `gate`. Otherwise it opens when the databases are locked.
+     */
+    readonly containerGate: Gate;
+    /** Only with `gate: HoldProcess`. */
+    readonly hold: ProcessHold | undefined;
+    /** Resolves once the sidecar and the watchdog know each other, or if there is no watchdog. */
+    readonly watchdogReady: () => Promise<void>;
+    /** Whether a process has one of the databases open. */
+    readonly isDatabaseOpen: () => boolean;
+    /** Those that a process has open, relative to the data directory. Throws if the disk fails. */
+    readonly openDatabases: () => readonly string[];
+    /** For the master's processes, see `ProcessorWaits.sampleMs`. Throws if the disk fails. */
+    readonly waitedMs: () => number;
+    /** See `ContainerMaster.guard`. */
+    readonly guard: (signal: AbortSignal) => Promise<void>;
+  };
+}
+
+/** `metamaster run -- COMMAND` */
+export function childMaster(
+  { config, system, logger }: MakeMasterDeps,
+  [command, ...args]: readonly [string, ...string[]],
+): MasterMaker {
+  const environment = { env: process.env, cwd: process.cwd() };
+  const isOnSync = config.durability === "OnSync";
+  if (isOnSync) checkSyncLibrary(SYNC_LIBRARY);
+  const env = isOnSync
+    ? withSyncLibrary(process.env, { library: SYNC_LIBRARY, socket: syncSocketOf(config) })
+    : process.env;
+  const { member, cluster, dataDirectory } = config;
+  const lockDirectories = lockDirectoriesOf(config);
+  const probe = healthProbe(healthCheck(config), environment);
+  return {
+    make: (url) =>
+      new ChildMaster(
+        {
+          command,
+          args,
+          ...environment,
+          env,
+          url,
+          member,
+          cluster,
+          dataDirectory,
+          lockDirectories,
+        },
+        { clock: system.clock, logger, probe },
+      ),
+  };
+}
+
+/** The socket at which the sidecar answers the master's syncs. */
+export function syncSocketOf({
+  dataDirectory,
+  syncDirectory,
+}: Pick<MakeMasterDeps["config"], "dataDirectory" | "syncDirectory">): string {
+  return syncDirectory === undefined
+    ? new LocalFolders(dataDirectory).syncSocket
+    : `${syncDirectory}/sync.sock`;
+}
+
+/**
+ * The master's container has another image, so it gets our files through a shared directory.
+ * `setting`: the one that needs the files, for errors.
+ */
+function shareWithMaster(
+  directory: string | undefined,
+  files: readonly string[],
+  setting: string,
+): void {
+  if (directory === undefined) {
+    const message = `\`${setting}\` with \`metamaster sidecar\` needs \`syncDirectory\`.`;
+    const hint = "Share a volume with the master's container, and set syncDirectory to its path.";
+    throw new MetaMasterError("UsageInvalid", message, { hint });
+  }
+  for (const file of files) {
+    checkSyncLibrary(file, setting);
+    // A running master may have the old file mapped, so it is replaced and not overwritten.
+    const target = `${directory}/${basename(file)}`;
+    copyFileSync(file, `${target}.new`);
+    renameSync(`${target}.new`, target);
+  }
+}
+
+/** `metamaster sidecar` */
+export function containerMaster({ config, system, logger }: MakeMasterDeps): MasterMaker {
+  const notInPod = notInPodReason(process.env);
+  if (notInPod !== undefined) {
+    const message = `\`metamaster sidecar\` runs only in a pod: ${notInPod}.`;
+    throw new MetaMasterError("UsageInvalid", message, { hint: NOT_IN_POD_HINT });
+  }
+  const { syncDirectory, watchdogSocket } = config;
+  if (watchdogSocket === undefined) {
+    const message = "`metamaster sidecar` needs `watchdogSocket`.";
+    const hint =
+      "Run `metamaster watchdog` in a container of its own, and set watchdogSocket to its --socket. The operator does both.";
+    throw new MetaMasterError("UsageInvalid", message, { hint });
+  }
+  if (config.durability === "OnSync")
+    shareWithMaster(syncDirectory, [SYNC_LIBRARY, HOLD_PROGRAM], "durability: OnSync");
+  if (config.gate === "HoldProcess")
+    shareWithMaster(syncDirectory, [SYNC_LIBRARY, HOLD_PROGRAM], "gate: HoldProcess");
+  const { clock } = system;
+  const gate = new Gate();
+  const lockout = new DatabaseLockout(config.dataDirectory, config.exclude);
+  const table = new LinuxProcessTable();
+  const waits = new ProcessorWaits();
+  const hold =
+    config.gate === "HoldProcess"
+      ? new ProcessHold(gate, table, `${syncDirectory}/released`)
+      : undefined;
+  const watchdog = new WatchdogClient(watchdogSocket, clock, logger, (pid) => (table.peer = pid));
+  const probe = healthProbe(healthCheck(config), { env: process.env, cwd: process.cwd() });
+  const master = new ContainerMaster({
+    clock,
+    logger,
+    probe,
+    gate,
+    hold,
+    lockout,
+    table,
+    watchdog,
+  });
+  return {
+    make: () => {
+      watchdog.connect();
+      return master;
+    },
+    container: {
+      gate,
+      containerGate: config.gate === "HoldStart" ? gate : new Gate(),
+      hold,
+      watchdogReady: () => watchdog.handshake(),
+      isDatabaseOpen: () => isAnyOpen(lockout),
+      openDatabases: () => lockout.open(),
+      waitedMs: () =>
+        waits.sampleMs(masterProcesses(hold?.released ?? [], lockout, table).map(({ pid }) => pid)),
+      guard: (signal) => master.guard(signal),
+    },
+  };
+}
+
+/** If the disk can't be read, a process may have them open. */
+function isAnyOpen(lockout: DatabaseLockout): boolean {
+  try {
+    return lockout.holders().length > 0;
+  } catch {
+    return true;
+  }
+}

@@ -1,0 +1,85 @@
+import { ImageLayout } from "../../replica/disk/files/image-layout.ts";
+import { Scope } from "../../base/concurrency/scope.ts";
+import type { Election } from "../../member/election/election.ts";
+import { LeaseElection } from "../../member/election/lease-election.ts";
+import { LogElection } from "../../member/election/log-election.ts";
+import { FileRecords } from "../../member/file-records.ts";
+import type { MemberEnd } from "../../member/member-context.ts";
+import { Member } from "../../member/member.ts";
+import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
+import { KnownDamage } from "../../replica/disk/known-damage.ts";
+import { FileTail } from "../../member/successor/file-tail.ts";
+import { connectBucket } from "./connect-bucket.ts";
+import { describeData } from "./describe-data.ts";
+import { WiredReplica } from "./wired-replica.ts";
+import { wrapped, type Wiring } from "./wiring.ts";
+
+export interface MadeMember {
+  readonly member: Member;
+  /** Undefined until the member has connected to the bucket. */
+  replica(): WiredReplica | undefined;
+  /** `Member.run` with the checks of disk and bucket. Also rejects if the bucket is unsafe. */
+  run(signal: AbortSignal): Promise<MemberEnd>;
+}
+
+/** The only wiring of a member: the sidecar and the simulator both run it. It does no I/O. */
+export function makeMember(wiring: Wiring): MadeMember {
+  const { config, system, logger } = wiring;
+  const { layout } = config.ship;
+  const folders = new LocalFolders(layout.dataDirectory);
+  const damage = wrapped(wiring, "damage", new KnownDamage(logger));
+  const connect = wrapped(wiring, "connect", (signal) => connectBucket(wiring, signal));
+  const { bodyBytesMax } = config.member.successor.pieces;
+  const tail = new FileTail(folders, bodyBytesMax, { ...system, logger });
+  const ended = new AbortController();
+  const unsafe = new AbortController();
+  let replica: WiredReplica | undefined;
+  let checks: Promise<unknown> | undefined;
+  const member = new Member(config.member, {
+    ...system,
+    logger,
+    records: new FileRecords(system.fs, folders.root, logger),
+    election: wrapped(wiring, "election", makeElection(wiring)),
+    master: wiring.master,
+    peers: wiring.peers,
+    tail: wrapped(wiring, "tail", tail),
+    quarantineTail: (claimAfter) => tail.quarantine(claimAfter),
+    connect: async (signal) => {
+      replica = new WiredReplica(wiring, await connect(signal), damage);
+      checks = Promise.all([
+        replica.verifier.run(ended.signal),
+        replica.bucket.conformance.run(ended.signal).catch((error: unknown) => {
+          if (!ended.signal.aborted) unsafe.abort(error);
+        }),
+      ]);
+      return replica.replication;
+    },
+    isRetryable: wiring.isRetryable,
+    damage,
+    describeData: () => describeData({ ...system, layout: new ImageLayout(layout) }),
+    hooks: wiring.hooks,
+  });
+  const run = async (signal: AbortSignal): Promise<MemberEnd> => {
+    const scope = new Scope(signal, unsafe.signal);
+    try {
+      const end = await member.run(scope.signal);
+      unsafe.signal.throwIfAborted();
+      return end;
+    } finally {
+      scope.close();
+      ended.abort(new Error("the member has ended"));
+      await checks;
+      await tail.close();
+    }
+  };
+  return { member, replica: () => replica, run };
+}
+
+function makeElection({ config, system, logger, lease }: Wiring): Election {
+  const { member, nonce, leaseMs } = config.member;
+  const deps = { ...system, logger };
+  if (lease === undefined)
+    return new LogElection({ member, leaseMs, onBucketLoss: config.onBucketLoss }, deps);
+  const self = { uid: lease.podUid, nonce };
+  return new LeaseElection({ member, leaseMs, self }, { ...deps, ...lease });
+}

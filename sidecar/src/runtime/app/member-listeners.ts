@@ -1,0 +1,84 @@
+import { rm, writeFile } from "node:fs/promises";
+import type { Clock } from "../../base/clock.ts";
+import type { Logger } from "../../base/logger.ts";
+import { fileError } from "../../base/system/node-file-errors.ts";
+import type { Random } from "../../base/random.ts";
+import { formatAddress } from "../config/address.ts";
+import type { Config } from "../config/config-schema.ts";
+import { directoryId, httpFile } from "../http/member-client.ts";
+import type { ServedMember } from "../http/served-member.ts";
+import { CertificateFiles } from "../http/certificate-files.ts";
+import { RemoteListener } from "../http/remote-listener.ts";
+import { MemberHttp } from "../http/server.ts";
+
+const TOKEN_BYTES = 32;
+
+export interface ListenersDeps {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly member: ServedMember;
+}
+
+/**
+ * Serves the HTTP API: on a loopback address for the master and the command line, and on another
+ * one for other machines if it is configured.
+ */
+export class MemberListeners {
+  readonly #config: Config;
+  readonly #deps: ListenersDeps;
+  readonly #token: string;
+  readonly #local: MemberHttp;
+  readonly #remote: RemoteListener | undefined;
+  /** With `http.tlsDirectory`. */
+  readonly certificate: CertificateFiles | undefined;
+
+  constructor(config: Config, deps: ListenersDeps) {
+    this.#config = config;
+    this.#deps = deps;
+    this.#token = Buffer.from(deps.random.bytes(TOKEN_BYTES)).toString("hex");
+    const { address, remoteAddress, tlsDirectory } = config.http;
+    this.certificate =
+      tlsDirectory === undefined ? undefined : new CertificateFiles(tlsDirectory, deps);
+    const access = { from: "SameMachine", token: this.#token } as const;
+    this.#local = new MemberHttp({ address, access }, deps);
+    this.#remote =
+      remoteAddress &&
+      new RemoteListener(remoteAddress, { ...deps, certificate: this.certificate });
+  }
+
+  /** Resolves with the URL for this machine, which is also in a file for the command line. */
+  async listen(): Promise<string> {
+    const { cluster, member } = this.#config;
+    const url = `http://${formatAddress(await this.#local.listen())}`;
+    const remote = await this.#remote?.listen();
+    await this.#writeFile(url);
+    const scheme = this.certificate === undefined ? "http" : "https";
+    const also =
+      remote === undefined ? "" : ` and, read-only, on ${scheme}://${formatAddress(remote)}`;
+    this.#deps.logger.info(
+      { url, cluster },
+      `member ${member} of cluster ${cluster} listens on ${url}${also}`,
+    );
+    return url;
+  }
+
+  async #writeFile(url: string): Promise<void> {
+    const { dataDirectory, member } = this.#config;
+    const path = httpFile(dataDirectory);
+    try {
+      const directory = await directoryId(dataDirectory);
+      const content = { url, token: this.#token, pid: process.pid, member, directory };
+      // A file that a killed member left behind would keep its mode and owner.
+      await rm(path, { force: true });
+      await writeFile(path, `${JSON.stringify(content)}\n`, { mode: 0o600 });
+    } catch (error) {
+      throw fileError(error, "write to", path);
+    }
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([this.#local.close(), this.#remote?.close()]);
+    await rm(httpFile(this.#config.dataDirectory), { force: true });
+  }
+}

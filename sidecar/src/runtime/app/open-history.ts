@@ -1,0 +1,109 @@
+import { KnownDamage } from "../../replica/disk/known-damage.ts";
+import { MetaMasterError } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import { readCluster } from "../../log/cluster-identity.ts";
+import { checkLocation } from "../../log/cluster-location.ts";
+import { HistoryCheck } from "../../log/history-check.ts";
+import { BucketLogReader } from "../../log/log-reader.ts";
+import type { ClusterIdentity, LogReader } from "../../log/log-types.ts";
+import { OwnObjects } from "../../log/own-objects.ts";
+import { Snapshots } from "../../log/snapshots.ts";
+import { Strays } from "../../log/strays.ts";
+import type { Layout } from "../../replica/disk/files/layout.ts";
+import { ImageLayout } from "../../replica/disk/files/image-layout.ts";
+import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
+import type { Progress } from "../../replica/disk/progress.ts";
+import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
+import { fetchDefaults } from "../../replica/disk/table-fetch.ts";
+import type { LoadedConfig } from "../config/load-config.ts";
+import { locationOf } from "./layer-config.ts";
+import { openStore, type Store } from "./store.ts";
+import type { System } from "./system.ts";
+
+/** A cluster in a bucket, for reading. */
+export interface History {
+  readonly store: Store;
+  readonly cluster: ClusterIdentity;
+  readonly reader: LogReader;
+  readonly snapshots: Snapshots;
+  readonly strays: Strays;
+}
+
+/** Opens the configured cluster without joining it; throws `HistoryMissing` if there is none. */
+export async function openHistory(
+  config: LoadedConfig["config"],
+  system: System,
+  logger: Logger,
+  signal: AbortSignal,
+): Promise<History> {
+  const store = await openStore(config, system, logger);
+  try {
+    const cluster = await expectCluster(store, signal);
+    checkLocation(cluster, locationOf(config));
+    const history = historyOf(store, cluster, system, logger);
+    const deps = { reader: history.reader, bucket: store.retrying, clock: system.clock };
+    return { ...history, reader: new HistoryCheck(deps) };
+  } catch (error) {
+    await store.once.close();
+    throw error;
+  }
+}
+
+async function expectCluster({ retrying }: Store, signal: AbortSignal): Promise<ClusterIdentity> {
+  const cluster = await readCluster(retrying, signal);
+  if (cluster === undefined) {
+    throw new MetaMasterError("HistoryMissing", `${retrying.url} holds no cluster.`, {
+      hint: "Check `bucket.url`. `metamaster init` founds a cluster.",
+    });
+  }
+  return cluster;
+}
+
+export function historyOf(
+  opened: Store,
+  cluster: ClusterIdentity,
+  system: System,
+  logger: Logger,
+): History {
+  const { compression, clock } = system;
+  const strays = new Strays((key, why) =>
+    logger.warn(
+      { key },
+      `Ignoring ${key} in ${opened.retrying.url}. ${why} Move it to another prefix.`,
+    ),
+  );
+  const bucket = new OwnObjects(opened.retrying, strays);
+  const store = { ...opened, retrying: bucket };
+  const onCorrupt = (error: MetaMasterError): void =>
+    logger.warn({ err: error }, `${error.message} Fetching it again.`);
+  return {
+    store,
+    cluster,
+    reader: new BucketLogReader({ cluster, bucket, compression, onCorrupt, strays }),
+    snapshots: new Snapshots({ cluster: cluster.uid, bucket, clock, compression, strays }),
+    strays,
+  };
+}
+
+export function replicaDeps(
+  history: History,
+  layout: Layout,
+  more: {
+    readonly system: System;
+    readonly logger: Logger;
+    readonly progress: Progress;
+  },
+): ReplicaDeps {
+  return {
+    fs: more.system.fs,
+    clock: more.system.clock,
+    bucket: history.store.retrying,
+    reader: history.reader,
+    logger: more.logger,
+    progress: more.progress,
+    layout: new ImageLayout(layout),
+    folders: new LocalFolders(layout.dataDirectory),
+    fetch: fetchDefaults,
+    damage: new KnownDamage(more.logger),
+  };
+}

@@ -1,0 +1,104 @@
+import { pino, type Logger as PinoLogger, type DestinationStream } from "pino";
+import { MetaMasterError } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import { standardError } from "../../base/output.ts";
+import { redact, withoutSecrets } from "../../bucket/store-errors.ts";
+import { plainDetails } from "../http/problem.ts";
+
+export interface LoggerConfig {
+  readonly level: "Debug" | "Info" | "Warn" | "Error";
+  readonly format: "Auto" | "Json" | "Pretty";
+  readonly member: string;
+}
+
+export interface LevelLogger extends Logger {
+  setLevel(level: LoggerConfig["level"]): void;
+}
+
+/** Logs to standard error without blocking: readable text on a terminal, JSON elsewhere. */
+export async function createLogger(
+  config: LoggerConfig,
+  isTerminal: boolean,
+): Promise<LevelLogger> {
+  const output = { write: (line: string): void => standardError.write(line) };
+  const readable = config.format === "Pretty" || (config.format === "Auto" && isTerminal);
+  return adapt(pinoLogger(config, readable ? await prettyStream(output, isTerminal) : output));
+}
+
+export function pinoLogger(config: LoggerConfig, output: DestinationStream): PinoLogger {
+  return pino(
+    {
+      level: config.level.toLowerCase(),
+      base: { member: config.member },
+      timestamp: pino.stdTimeFunctions.isoTime,
+      formatters: { level: (label) => ({ level: label }), log: plainFields },
+      // pino's own serializer prints every property of an error, including secrets.
+      serializers: { err: (value: unknown) => value },
+    },
+    output,
+  );
+}
+
+/** Loaded on demand, because pods log JSON. */
+export async function prettyStream(
+  destination: DestinationStream,
+  colorize: boolean,
+): Promise<DestinationStream> {
+  const { default: pretty } = await import("pino-pretty");
+  const format = pretty.prettyFactory({
+    colorize,
+    translateTime: "SYS:HH:MM:ss.l",
+    ignore: "pid,hostname,member,version",
+    singleLine: true,
+  });
+  return { write: (line) => destination.write(format(JSON.parse(line, rounded))) };
+}
+
+function rounded(_key: string, value: unknown): unknown {
+  return typeof value === "number" && !Number.isInteger(value) ? Number(value.toFixed(3)) : value;
+}
+
+/** Longer than other lines, because an error ends with what to do. */
+const ERROR_MAX = 2000;
+
+export function adapt(logger: PinoLogger): LevelLogger {
+  return {
+    setLevel: (level) => void (logger.level = level.toLowerCase()),
+    debug: (fields, message) => logger.debug(fields, redact(message)),
+    info: (fields, message) => logger.info(fields, redact(message)),
+    warn: (fields, message) => logger.warn(fields, redact(message)),
+    error: (fields, message) => logger.error(fields, withoutSecrets(message).slice(0, ERROR_MAX)),
+  };
+}
+
+function plainFields(fields: Record<string, unknown>): Record<string, unknown> {
+  const plain: Record<string, unknown> = {};
+  for (const [name, value] of Object.entries(fields)) plain[name] = plainValue(value);
+  return plain;
+}
+
+function plainValue(value: unknown): unknown {
+  if (typeof value === "string") return redact(value);
+  if (typeof value === "bigint") return value.toString();
+  return value instanceof Error ? plainError(value) : value;
+}
+
+/** Only known fields: the errors of HTTP clients contain requests with signatures and tokens. */
+function plainError(error: Error): object {
+  const stack =
+    error.stack === undefined
+      ? {}
+      : { stack: redact(error.stack.split("\n").slice(1, 8).join("\n")) };
+  const cause = error.cause instanceof Error ? { cause: redact(error.cause.message) } : {};
+  if (!(error instanceof MetaMasterError))
+    return { message: redact(error.message), ...stack, ...cause };
+  const { code, kind, hint } = error;
+  return {
+    code,
+    kind,
+    message: redact(error.message),
+    hint,
+    details: plainDetails(error),
+    ...cause,
+  };
+}

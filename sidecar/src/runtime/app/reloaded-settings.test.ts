@@ -1,0 +1,93 @@
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { loadConfig, reloadSettings, type LoadedConfig } from "../config/load-config.ts";
+import { RELOADED_SETTINGS } from "../config/settings-file.ts";
+import { podTopology } from "../pod/pod-topology.ts";
+import { layerConfigOf } from "./layer-config.ts";
+
+const DAY_MS = 86_400_000;
+const GOOD = {
+  "wal.maxDelay": "7ms",
+  "wal.maxRetained": "17MiB",
+  "checkpoint.interval": "7s",
+  "checkpoint.walBytes": "7MiB",
+  "retention.snapshots": 7,
+  "retention.window": "168h",
+  "retention.gracePeriod": "8s",
+  "failover.restartGrace": "9s",
+  "logging.level": "Warn",
+};
+let folder: string;
+
+beforeEach(() => {
+  folder = mkdtempSync(join(tmpdir(), "metamaster-settings-"));
+  const text =
+    "cluster: c\ndataDirectory: data\nbucket: {url: s3://bucket/c}\nsettingsFile: settings";
+  writeFileSync(join(folder, "config"), text);
+});
+afterEach(() => rmSync(folder, { recursive: true }));
+
+function write(settings: object | string): void {
+  const text = typeof settings === "string" ? settings : JSON.stringify(settings);
+  writeFileSync(join(folder, "settings"), text);
+}
+
+async function start(): Promise<LoadedConfig> {
+  return await loadConfig({ file: join(folder, "config"), assignments: [], environment: {} });
+}
+
+test("the layers of a running member see new settings", async () => {
+  const loaded = await start();
+  const live = { config: loaded.config };
+  const { ship, collector, member } = layerConfigOf(live, "nonce");
+  const held = [ship.wal, ship.checkpoint, member.failover, collector];
+  write(GOOD);
+  live.config = (await reloadSettings(loaded)).config;
+  expect(held).toMatchObject([
+    { maxDelayMs: 7, maxRetainedBytes: 17 << 20 },
+    { intervalMs: 7000, walBytes: 7 << 20 },
+    { restartGraceMs: 9000 },
+    { intervalMs: 8000, retention: { snapshots: 7, windowMs: 7 * DAY_MS, gracePeriodMs: 8000 } },
+  ]);
+  expect(live.config.logging.level).toBe("Warn");
+});
+
+const WRONG = ["soon", -1, null, {}, undefined];
+
+test.each(RELOADED_SETTINGS.flatMap((name) => WRONG.map((value) => [name, value] as const)))(
+  "%s = %j is reported, and neither stops a member nor keeps it from starting",
+  async (name, value) => {
+    write(GOOD);
+    const running = await start();
+    write({ ...GOOD, [name]: value });
+    const reloaded = await reloadSettings(running);
+    expect(reloaded.config).toEqual(running.config);
+    expect(reloaded.settings).toEqual({ values: GOOD, problem: expect.stringContaining(name) });
+    const { config, settings } = await start();
+    expect(settings?.values).toEqual({ ...GOOD, [name]: undefined });
+    expect(config.retention.window).toBe((name.startsWith("retention") ? 3650 : 7) * DAY_MS);
+  },
+);
+
+test.each(["", "{", "null", "[]"])("with the file %j a member deletes nothing", async (text) => {
+  write(text);
+  const loaded = await start();
+  expect(loaded.settings?.problem).toMatch(/deletes nothing in the bucket/);
+  expect(loaded.config.retention.window).toBe(3650 * DAY_MS);
+  expect(await reloadSettings(loaded)).toBe(loaded);
+  write(GOOD);
+  expect((await reloadSettings(loaded)).settings).toEqual({ values: GOOD, problem: undefined });
+});
+
+test("the layers of a running member see the zone of its pod, and that the pod is leaving", async () => {
+  const view = { labels: {}, annotations: {}, isTerminating: false };
+  const { successor } = layerConfigOf(await start(), "nonce", () => podTopology(view)).member;
+  expect([successor.topology.zone, successor.isLeaving]).toEqual([undefined, false]);
+  view.labels = { "topology.kubernetes.io/zone": "east" };
+  view.annotations = { "metamaster.io/new-volume": "true" };
+  expect([successor.topology.zone, successor.isLeaving]).toEqual(["east", true]);
+  Object.assign(view, { annotations: {}, isTerminating: true });
+  expect(successor.isLeaving).toBe(true);
+});

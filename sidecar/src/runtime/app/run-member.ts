@@ -1,0 +1,376 @@
+import { basename } from "node:path";
+import { Scope } from "../../base/concurrency/scope.ts";
+import { MetaMasterError } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import { readProcFile } from "../../base/system/proc-file.ts";
+import { MasterInspector, type MasterInspectorDeps } from "../durability/master-inspector.ts";
+import { checkReplyProgram, REPLY_PROGRAM } from "../durability/native-replies.ts";
+import { ReplyProxy } from "../durability/reply-proxy.ts";
+import { SyncServer } from "../durability/sync-server.ts";
+import { parseFileName } from "../../rocksdb/file-names.ts";
+import type { LiveConfig } from "../config/live-config.ts";
+import type { LoadedConfig } from "../config/load-config.ts";
+import type { Master } from "../../member/master.ts";
+import type { MemberEnd } from "../../member/member-context.ts";
+import type { Member } from "../../member/member.ts";
+import type { MemberConfig } from "../../member/member-config.ts";
+import { MemberMetrics } from "../metrics/member-metrics.ts";
+import { TlsNetwork } from "../peer/tls-network.ts";
+import { fenceOtherPods } from "../pod/label-fence.ts";
+import type { OwnPod } from "../pod/own-pod.ts";
+import { maintainPod } from "../pod/pod-maintenance.ts";
+import { podTopology } from "../pod/pod-topology.ts";
+import { PodWatch } from "../pod/pod-watch.ts";
+import { keepRoleLabel } from "../pod/role-label.ts";
+import { stopLeftMaster } from "../pod/stop-left-master.ts";
+import { excludedBy } from "../../base/glob.ts";
+import type { Layout } from "../../replica/disk/files/layout.ts";
+import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
+import type { Progress } from "../../replica/disk/progress.ts";
+import type { CachedBarrier } from "../../member/cached-barrier.ts";
+import { CurrentFile } from "../../replica/ship/source/current-file.ts";
+import { lockDirectory, watchLock } from "./lock-directory.ts";
+import { reportFilesWarning } from "./files-warning.ts";
+import { openKubernetes, type Kubernetes } from "./kubernetes.ts";
+import { syncSocketOf, type MasterMaker } from "./make-master.ts";
+import { makeHoldServer, makeProbes, makeServingCheck } from "./hold-server.ts";
+import { makeMember, type MadeMember } from "./make-member.ts";
+import { MemberListeners } from "./member-listeners.ts";
+import { makePreStop } from "./pre-stop.ts";
+import { ProtectionLogger } from "./protection-logger.ts";
+import { RunningMember } from "./running-member.ts";
+import { sourceBucketOf } from "../config/source-bucket.ts";
+import { holdersOf } from "../master/lock-holders.ts";
+import { layerConfigOf } from "./layer-config.ts";
+import { isRetryable, openStore } from "./store.ts";
+import { removeUndoFiles } from "../../replica/disk/files/own-folders.ts";
+import { watchQuarantines } from "./watch-quarantines.ts";
+import type { Wiring } from "./wiring.ts";
+import { productVersion, type System } from "./system.ts";
+import { lockDirectoriesOf } from "./layer-config.ts";
+
+export interface RunMemberDeps {
+  /** As it was at the start. */
+  readonly config: LoadedConfig["config"];
+  readonly live: LiveConfig;
+  readonly master: MasterMaker;
+  readonly system: System;
+  readonly logger: Logger;
+  readonly progress: Progress;
+  /** Called before the member can start the master, so that the caller can kill it on a defect. */
+  readonly onMade: (member: Member, master: Master) => void;
+}
+
+const stoppedEarly: MemberEnd = { reason: "Stopped", masterExit: undefined, unshipped: false };
+
+/** Runs one member until `signal` aborts, which stops it gracefully, or until it can't continue. */
+export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promise<MemberEnd> {
+  const { config, system, logger, master } = deps;
+  const kubernetes =
+    config.election.type === "Lease" ? await openKubernetes(config, system) : undefined;
+  const folders = new LocalFolders(config.dataDirectory);
+  const waitsForOthers = master.container !== undefined;
+  const lock = await unlessAborted(signal, () =>
+    lockDirectory({ system, logger, folders, waitsForOthers }, signal),
+  );
+  if (lock === undefined) return stoppedEarly;
+  const scope = new Scope(signal);
+  const watch = new Scope(scope.signal);
+  let removed: MetaMasterError | undefined;
+  // Not awaited, because a check can hang with the disk.
+  void watchLock({ system, logger, folders }, watch.signal, (error) => {
+    removed = error;
+    scope.abort(new MetaMasterError("MemberStopped", `${folders.alive} was removed`));
+  });
+  let peers: TlsNetwork | undefined;
+  try {
+    // An undo that was killed has left its downloads.
+    await removeUndoFiles(system.fs, folders);
+    if (config.peer.address !== undefined && config.failover.detection > 0)
+      peers = await TlsNetwork.listen(config.peer.address, { ...system, logger });
+    const end = await runServed({ ...deps, kubernetes, peers, scope });
+    if (removed !== undefined && end.reason !== "MasterWillNotDie") throw removed;
+    return end;
+  } finally {
+    watch.abort(new Error("the member has ended"));
+    scope.close();
+    await peers?.close();
+    await lock.release();
+  }
+}
+
+interface RunDeps extends RunMemberDeps {
+  readonly kubernetes: Kubernetes | undefined;
+  readonly peers: Wiring["peers"];
+  /** Aborting it stops the member gracefully. */
+  readonly scope: Scope;
+}
+
+interface ServedRun extends RunDeps {
+  readonly made: MadeMember;
+  readonly pod: ReturnType<typeof watchPod> | undefined;
+  readonly metrics: MemberMetrics;
+  readonly served: RunningMember;
+  /** Runs until the member has ended. */
+  readonly inBackground: (task: (signal: AbortSignal) => Promise<void>) => void;
+}
+
+/** The HTTP API comes first and goes last, so that status and metrics are always there. */
+async function runServed(deps: RunDeps): Promise<MemberEnd> {
+  const { config, system, logger, kubernetes } = deps;
+  const metrics = new MemberMetrics(productVersion());
+  const facts = {
+    cluster: config.cluster,
+    bucket: config.bucket.url,
+    version: productVersion(),
+    pid: process.pid,
+    startedWallMs: system.clock.wallMs() - process.uptime() * 1000,
+  };
+  let url = "";
+  const master = deps.master.make(() => url);
+  const pod = kubernetes && watchPod(deps, kubernetes.pod);
+  const made = makeMember({
+    ...environmentOf(deps, metrics, pod?.watch),
+    master,
+    hooks: {
+      failover: (record) => metrics.becamePrimary(record),
+      acknowledged: (waitedMs) => metrics.barrierServed(waitedMs),
+      grantAged: (ageMs) => metrics.grantAged(ageMs, system.clock.wallMs()),
+      successorDropped: () => metrics.successorDropped(),
+      quarantined: () => metrics.quarantined(),
+      masterStarting: (isShipped) => {
+        served.syncServer?.masterStarting(isShipped);
+        served.inspector?.masterStarting();
+      },
+      masterStopping: async () => {
+        await Promise.all(served.proxies.map((proxy) => proxy.quiesce()));
+      },
+    },
+  });
+  const served: RunningMember = new RunningMember(made, facts, metrics, {
+    clock: system.clock,
+    gate: deps.master.container?.containerGate,
+    live: deps.live,
+  });
+  const listeners = new MemberListeners(config, { ...system, logger, member: served });
+  served.certificate = listeners.certificate;
+  const ended = new AbortController();
+  const tasks: Promise<void>[] = [];
+  const inBackground: ServedRun["inBackground"] = (task) => void tasks.push(task(ended.signal));
+  try {
+    url = await listeners.listen();
+    inBackground((signal) => deps.live.run(signal));
+    // Not awaited, because a listing can hang with the disk.
+    const { quarantine } = new LocalFolders(config.dataDirectory);
+    void watchQuarantines(quarantine, { ...system, logger, served }, ended.signal);
+    return await runMaster({ ...deps, made, pod, metrics, served, inBackground }, master);
+  } finally {
+    ended.abort(new Error("the member has ended"));
+    await Promise.all(tasks);
+    kubernetes?.client.close();
+    await listeners.close();
+  }
+}
+
+function environmentOf(
+  { config, live, system, logger, progress, kubernetes, peers }: RunDeps,
+  metrics: MemberMetrics,
+  watch: PodWatch | undefined,
+): Omit<Wiring, "master" | "hooks"> {
+  const nonce = Buffer.from(system.random.bytes(16)).toString("hex");
+  return {
+    config: layerConfigOf(live, nonce, () => podTopology(watch?.view)),
+    system,
+    logger,
+    progress,
+    metrics,
+    peers,
+    bootId: readProcFile("/proc/sys/kernel/random/boot_id").trim(),
+    openStore: (url) => {
+      const { bucket, bootstrapFrom } = config;
+      if (url === undefined || bootstrapFrom === undefined)
+        return openStore(config, system, logger, metrics);
+      return openStore(
+        { ...config, bucket: sourceBucketOf(bucket, bootstrapFrom) },
+        system,
+        logger,
+      );
+    },
+    isRetryable: (error) => isRetryable(error, config.bucket),
+    isLocked: (path) => holdersOf([path]).length > 0,
+    lease: kubernetes && { ...kubernetes, store: kubernetes.leases },
+  };
+}
+
+async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
+  const { system, logger, kubernetes, scope, inBackground, made, served } = run;
+  const proxies = makeProxies(run);
+  for (const proxy of proxies) await proxy.checkAddress();
+  served.proxies = proxies;
+  const syncServer = makeSyncServer(run);
+  await syncServer?.listen();
+  served.syncServer = syncServer;
+  if (syncServer !== undefined) inBackground((signal) => syncServer.run(signal));
+  inspectMaster(run);
+  await holdProcesses(run);
+  const isReady = await unlessAborted(scope.signal, () => preparePod(run, master));
+  if (isReady === undefined) return stoppedEarly;
+  run.onMade(made.member, master);
+  for (const proxy of proxies) inBackground((signal) => proxy.run(served.board, signal));
+  if (run.master.container !== undefined) inBackground(run.master.container.guard);
+  const warning = (): string | undefined =>
+    made.replica()?.bucket.history.store.warning?.() ??
+    kubernetes?.warning() ??
+    run.live.settings?.problem;
+  inBackground((signal) => reportFilesWarning({ ...system, logger, served, warning }, signal));
+  return await made.run(scope.signal);
+}
+
+function makeProxies({ config, system, logger, served }: ServedRun): readonly ReplyProxy[] {
+  if (config.proxy.length === 0) return [];
+  checkReplyProgram(REPLY_PROGRAM);
+  const barrier = async (signal: AbortSignal): Promise<CachedBarrier> => {
+    const { member } = served;
+    await member.barrier(signal);
+    return member.cachedBarrier();
+  };
+  const isAdopting = (): boolean => served.member.adoption === "Uploading";
+  return config.proxy.map(
+    (each) =>
+      new ReplyProxy(each, { ...system, logger, barrier, isAdopting, program: REPLY_PROGRAM }),
+  );
+}
+
+function makeSyncServer(run: ServedRun): SyncServer | undefined {
+  const { config, system, served } = run;
+  if (config.durability !== "OnSync") return undefined;
+  return new SyncServer(syncSocketOf(config), {
+    ...masterFilesOf(run),
+    barrier: (signal) => served.member.barrier(signal, "Existing"),
+    onFileSynced: (inode, isMapping) => served.member.fileSynced(inode, isMapping),
+    manifestOf: (directory) => new CurrentFile(system.fs, directory).mark(),
+    adoption: () => served.member.adoption,
+    isStandby: () => served.board.state.role === "Standby",
+  });
+}
+
+function inspectMaster(run: ServedRun): void {
+  const { logger, served, inBackground } = run;
+  const inspector = new MasterInspector(masterFilesOf(run));
+  const protection = new ProtectionLogger(logger);
+  served.inspector = inspector;
+  inBackground((signal) => inspector.run(() => protection.log(served.acknowledgedWrites), signal));
+}
+
+function masterFilesOf({ config, system, logger, served }: ServedRun): MasterInspectorDeps {
+  return {
+    ...system,
+    logger,
+    directories: lockDirectoriesOf(config),
+    dataDirectory: config.dataDirectory,
+    isReplicated: replicatedPaths(config),
+    isServing: () => served.board.state.role === "Primary",
+  };
+}
+
+function replicatedPaths({ exclude }: Layout): (path: string, isDirectory: boolean) => boolean {
+  const isExcluded = excludedBy(exclude);
+  // A glob such as `**/*.log` doesn't take the WALs from a database.
+  return (path, isDirectory) =>
+    !isExcluded(
+      !isDirectory && parseFileName(basename(path)) ? path.replace(/\/?[^/]*$/, "") : path,
+    );
+}
+
+/** `gate: HoldProcess` */
+async function holdProcesses(run: ServedRun): Promise<void> {
+  const { config, system, logger, served, inBackground } = run;
+  const { hold, gate } = run.master.container ?? {};
+  const { syncDirectory: directory } = config;
+  if (hold === undefined || gate === undefined || directory === undefined) return;
+  const probes = makeProbes(config, { ...system, board: served.board, gate });
+  const server = makeHoldServer(hold, probes, { directory, logger });
+  served.probes = probes;
+  await server.listen();
+  inBackground((signal) => server.run(signal));
+}
+
+/** Starts the tasks of a pod, and stops a master that an earlier run has left. */
+async function preparePod(run: ServedRun, master: Master): Promise<true> {
+  const { system, logger, kubernetes, pod, served, scope, inBackground } = run;
+  const { container } = run.master;
+  const { cluster } = run.config;
+  const term = { cluster, roles: served.board, checkLeads: () => served.member.checkLeads() };
+  if (pod !== undefined) {
+    inBackground((signal) => pod.watch.run(signal));
+    const { proxies } = served;
+    if (proxies.length > 0) served.preStop = makePreStop({ ...run, ...pod, proxies });
+    inBackground((signal) => keepRoleLabel({ ...system, logger, ...term, ...pod }, signal));
+  }
+  if (kubernetes !== undefined) {
+    const fence = { member: run.config.member, ...term, pods: kubernetes.pods };
+    inBackground((signal) => fenceOtherPods({ ...system, logger, ...fence }, signal));
+  }
+  // The master's container may have been running since before this process was restarted.
+  await container?.watchdogReady();
+  const masterWasRunning = container?.isDatabaseOpen() ?? false;
+  if (container !== undefined) {
+    const onError = (message: string | undefined): void => void (served.lastError = message);
+    const { durability, stop } = run.config;
+    // The syncs of the old master can't return any more, so it could not stop gracefully.
+    const graceMs = durability === "OnSync" ? 0 : stop.grace;
+    await stopLeftMaster(
+      { ...system, logger, master, isRunning: masterWasRunning, graceMs, onError },
+      scope.signal,
+    );
+    if (run.config.gate !== "HoldStart") container.containerGate.open();
+  }
+  const { member } = served;
+  if (pod !== undefined && container !== undefined) {
+    const { gate, isDatabaseOpen, openDatabases, waitedMs } = container;
+    const checked = { served, gate, openDatabases, waitedMs, ...pod };
+    const servingCheck = makeServingCheck(run.config, { ...system, logger, ...checked });
+    served.servingCheck = servingCheck;
+    inBackground((signal) => servingCheck.run(signal));
+    inBackground((signal) =>
+      maintainPod(
+        { ...system, logger, member, gate, isDatabaseOpen, masterWasRunning, ...pod },
+        signal,
+      ),
+    );
+  }
+  return true;
+}
+
+/** Undefined: `signal` aborted before `work` was done. */
+async function unlessAborted<T>(
+  signal: AbortSignal,
+  work: () => Promise<T>,
+): Promise<T | undefined> {
+  try {
+    return await work();
+  } catch (error) {
+    if (signal.aborted) return undefined;
+    throw error;
+  }
+}
+
+/**
+ * A pod that is gone from Kubernetes is replaced by another one, and no Service leads to it any
+ * more. Its member stops gracefully, so that the tail is shipped and the lease released.
+ */
+function watchPod(
+  { config, system, logger, scope }: RunDeps,
+  pod: OwnPod,
+): { readonly pod: OwnPod; readonly watch: PodWatch; readonly gateType: MemberConfig["gate"] } {
+  const onGone = (): void => {
+    const why = "this pod was deleted from Kubernetes, but its containers still run";
+    logger.warn({}, `${why}: stopping`);
+    scope.abort(new MetaMasterError("MemberStopped", why));
+  };
+  return {
+    pod,
+    watch: new PodWatch({ pod, clock: system.clock, logger, onGone }),
+    gateType: config.gate,
+  };
+}

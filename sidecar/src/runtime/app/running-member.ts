@@ -1,0 +1,174 @@
+import type { Clock } from "../../base/clock.ts";
+import { sharedCall } from "../../base/concurrency/shared-call.ts";
+import type { LiveConfig } from "../config/live-config.ts";
+import type { MasterInspector } from "../durability/master-inspector.ts";
+import { protectionOf, type Verdict } from "../durability/protection.ts";
+import type { ReplyProxy } from "../durability/reply-proxy.ts";
+import type { SyncServer } from "../durability/sync-server.ts";
+import type { ServedMember } from "../http/served-member.ts";
+import type { CertificateFiles } from "../http/certificate-files.ts";
+import {
+  statusDocument,
+  type AcknowledgedWrites,
+  type ProcessFacts,
+  type Quarantines,
+  type StatusDocument,
+} from "../http/status-document.ts";
+import type { MemberStatus } from "../../member/status/member-status.ts";
+import type { Member } from "../../member/member.ts";
+import type { RoleBoard } from "../../member/role-board.ts";
+import type { MemberMetrics } from "../metrics/member-metrics.ts";
+import type { Gate } from "../pod/gate.ts";
+import type { MasterProbes } from "../pod/master-probes.ts";
+import type { ServingCheck } from "../pod/serving-check.ts";
+import type { MadeMember } from "./make-member.ts";
+
+/** Collecting the metrics takes a few milliseconds. */
+const METRICS_EVERY_MS = 200;
+
+interface RunningMemberDeps {
+  readonly clock: Clock;
+  readonly gate: Gate | undefined;
+  readonly live: Pick<LiveConfig, "config" | "settings">;
+}
+
+/** The member as HTTP and the metrics show it, with what the process around it knows. */
+export class RunningMember implements ServedMember {
+  readonly name: string;
+  readonly member: Member;
+  readonly board: RoleBoard;
+  readonly gate: Gate | undefined;
+  readonly #metrics: MemberMetrics;
+  readonly #metricsText: () => Promise<string>;
+  readonly #facts: ProcessFacts;
+  readonly #live: RunningMemberDeps["live"];
+  readonly #replica: MadeMember["replica"];
+  /** Set before the member starts. */
+  inspector: Pick<MasterInspector, "latest" | "masterStarting"> | undefined;
+  /** Set before the member starts. */
+  proxies: readonly Pick<ReplyProxy, "isListening" | "hasReplied" | "lastError" | "quiesce">[] = [];
+  /** Set before the member starts, with `durability: OnSync`. */
+  syncServer: Pick<SyncServer, "verdict" | "masterStarting"> | undefined;
+  /** Set before the member starts, with `durability: OnReply` in a pod. */
+  preStop: ServedMember["preStop"];
+  /** Set before the member starts, with `gate: HoldProcess`. */
+  probes: MasterProbes | undefined;
+  /** Set before the member starts, in a pod. */
+  servingCheck: Pick<ServingCheck, "serving"> | undefined;
+  /** Set before the member starts, with `http.tlsDirectory`. */
+  certificate: Pick<CertificateFiles, "lastError"> | undefined;
+  /** Why earlier credentials, keys or an earlier CA are in use. */
+  filesWarning: string | undefined;
+  quarantines: Quarantines | undefined;
+  /** What the process waits for before the member can start. */
+  lastError: string | undefined;
+
+  constructor(
+    made: MadeMember,
+    facts: ProcessFacts,
+    metrics: MemberMetrics,
+    deps: RunningMemberDeps,
+  ) {
+    const { clock, gate } = deps;
+    const { peer, failover, barrier } = deps.live.config;
+    this.member = made.member;
+    this.name = made.member.status.member;
+    this.board = made.member.roles;
+    this.gate = gate;
+    this.#facts = facts;
+    this.#live = deps.live;
+    this.#replica = () => made.replica();
+    this.#metrics = metrics;
+    this.#metricsText = sharedCall(clock, METRICS_EVERY_MS, () => metrics.registry.metrics());
+    metrics.watch({
+      status: () => this.memberStatus,
+      followedWalBytes: () => made.replica()?.followedWalBytes,
+      verification: () => made.replica()?.verification,
+      protectsWrites: () => {
+        const { reason = "Async", durable } = this.acknowledgedWrites ?? {};
+        if (this.syncServer === undefined && this.proxies.length === 0) return undefined;
+        // An idle master gives no proof, which is no reason for an alert.
+        return ["Async", "NoSyncYet", "NoReplyYet"].includes(reason) ? undefined : durable;
+      },
+      wallMs: () => clock.wallMs(),
+      detectionMs: peer.address === undefined ? 0 : failover.detection,
+      wantsTails: barrier.waitFor === "Standby",
+    });
+  }
+
+  suspect(files: readonly string[]): void {
+    for (const file of files) this.#replica()?.verifier.suspect(file);
+  }
+
+  get control(): Member {
+    return this.member;
+  }
+
+  get primary(): MemberStatus["primary"] {
+    return this.member.status.primary;
+  }
+
+  get generation(): string | undefined {
+    return this.member.generation;
+  }
+
+  get memberStatus(): MemberStatus {
+    const { status } = this.member;
+    const lastError =
+      this.lastError ??
+      status.lastError ??
+      this.#proxyError ??
+      this.#replica()?.bucketError ??
+      this.#damageError ??
+      this.certificate?.lastError;
+    return { ...status, lastError };
+  }
+
+  get #damageError(): string | undefined {
+    const [object] = this.#replica()?.verification.damagedObjects ?? [];
+    return object && `The object ${object} in the bucket is damaged or archived.`;
+  }
+
+  get #proxyError(): string | undefined {
+    return this.proxies.find(({ lastError }) => lastError !== undefined)?.lastError;
+  }
+
+  status(): StatusDocument {
+    const { memberStatus } = this;
+    const replica = this.#replica();
+    return statusDocument(memberStatus, this.#facts, {
+      clusterUid: replica?.bucket.history.cluster.uid,
+      bucketError: memberStatus.writeError ?? replica?.bucketError,
+      excludedFiles: replica?.excludedFiles,
+      oldestSnapshotWallMs: replica?.oldestSnapshotWallMs,
+      warning: this.filesWarning,
+      settings: this.#live.settings?.values,
+      verification: replica?.verification,
+      acknowledgedWrites: this.acknowledgedWrites,
+      serving: this.servingCheck?.serving,
+      quarantines: this.quarantines,
+    });
+  }
+
+  get #replyVerdict(): Verdict {
+    const { proxies } = this;
+    if (proxies.length === 0) return { reason: "Async" };
+    if (!proxies.every(({ isListening }) => isListening)) return { reason: "MasterStarting" };
+    if (this.member.adoption !== undefined) return { reason: "Adopting" };
+    return { reason: proxies.some(({ hasReplied }) => hasReplied) ? "OnReply" : "NoReplyYet" };
+  }
+
+  /** Undefined unless this member is primary. */
+  get acknowledgedWrites(): AcknowledgedWrites | undefined {
+    if (this.board.state.role !== "Primary") return undefined;
+    const mechanism = this.syncServer?.verdict ?? this.#replyVerdict;
+    const files = this.member.status.ship?.unprotectedFiles;
+    const { waitFor } = this.#live.config.barrier;
+    const protection = protectionOf(mechanism, this.inspector?.latest, files, waitFor);
+    return { durable: protection.state === "Protected", ...protection };
+  }
+
+  async metrics(): Promise<{ readonly contentType: string; readonly text: string }> {
+    return { contentType: this.#metrics.registry.contentType, text: await this.#metricsText() };
+  }
+}

@@ -1,0 +1,129 @@
+import { hasCode, isKind, messageWithHint } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import type { Bucket } from "../../bucket/bucket.ts";
+import { hedged } from "../../bucket/hedged-bucket.ts";
+import { observed, type BucketObserver } from "../../bucket/observed-bucket.ts";
+import { openBucket, type OpenDeps } from "../../bucket/open.ts";
+import { retrying, type Retry, type RetryPolicy } from "../../bucket/retrying-bucket.ts";
+import type { CallInfo } from "../../bucket/wrapped-bucket.ts";
+import type { LoadedConfig } from "../config/load-config.ts";
+import { repeatAfterMs } from "../../member/election/lease-times.ts";
+import { bucketConfigOf } from "./layer-config.ts";
+import type { System } from "./system.ts";
+
+export interface Store {
+  /** Makes one attempt per call, for callers that decide themselves what to retry. */
+  readonly once: Bucket;
+  /** Like `single`, but a slow small request is sent again while the first one still runs. */
+  readonly hedged: Bucket;
+  /** Like `hedged`, with retries. */
+  readonly retrying: Bucket;
+  readonly onRetry: (retry: Retry) => void;
+  /** Why calls are being retried; undefined after one has succeeded. */
+  readonly lastError: () => string | undefined;
+  /** Why earlier credentials, keys or an earlier CA are in use. */
+  readonly warning?: () => string | undefined;
+}
+
+/** A few failed attempts are normal and only logged as debug. */
+const QUIET_ATTEMPTS = 2;
+const successes: ReadonlySet<string> = new Set(["ok", "exists", "absent"]);
+
+export interface StoreWatcher extends BucketObserver {
+  retried(operation: string, code: string): void;
+  repeated(operation: string): void;
+}
+
+export async function openStore(
+  config: LoadedConfig["config"],
+  system: System,
+  logger: Logger,
+  watcher?: StoreWatcher,
+): Promise<Store> {
+  const onRejected = (key: string): void =>
+    logger.warn(
+      { key },
+      `Ignoring the content of ${key} in ${config.bucket.url}, because it was not encrypted with this cluster's keys or was changed since. Restore the object from the bucket's versions.`,
+    );
+  const sources: { readonly warning: string | undefined }[] = [];
+  const onFiles: OpenDeps["onFiles"] = (files) => void sources.push(files);
+  // A folder has one connection. Each call that hangs there blocks a thread of this process.
+  const isFolder = config.bucket.url.startsWith("file:");
+  const store = await storeOf(
+    { repeatMsMax: isFolder ? undefined : repeatAfterMs(config.election.lease) },
+    { system, logger, watcher },
+    (onRetry) => openBucket(bucketConfigOf(config), { ...system, onRetry, onRejected, onFiles }),
+  );
+  const warning = (): string | undefined => sources.find((each) => each.warning)?.warning;
+  return { ...store, warning };
+}
+
+interface StoreConfig {
+  /** A request without an answer is sent again after at most this time. Undefined: never. */
+  readonly repeatMsMax: number | undefined;
+  readonly policy?: RetryPolicy | undefined;
+}
+
+interface StoreDeps {
+  readonly system: System;
+  readonly logger: Logger;
+  readonly watcher?: StoreWatcher | undefined;
+}
+
+/** Adds metrics, repeated requests and retries to the bucket that `open` returns. */
+export async function storeOf(
+  { repeatMsMax, policy }: StoreConfig,
+  { system, logger, watcher }: StoreDeps,
+  open: (onRetry: Store["onRetry"]) => Promise<Bucket>,
+): Promise<Store> {
+  const { clock, random } = system;
+  let lastError: string | undefined;
+  const onRetry = ({ operation, key, attempt, pauseMs, error }: Retry): void => {
+    watcher?.retried(operation, error.code);
+    const level = attempt <= QUIET_ATTEMPTS ? "debug" : "warn";
+    if (attempt > QUIET_ATTEMPTS) lastError = messageWithHint(error);
+    logger[level](
+      { operation, key, attempt, pauseMs: Math.round(pauseMs), code: error.code },
+      `${error.message} Retrying.`,
+    );
+  };
+  const opened = await open(onRetry);
+  const observer: BucketObserver = {
+    onCall: (call) => {
+      if (successes.has(call.outcome)) lastError = undefined;
+      watcher?.onCall(call);
+    },
+  };
+  const once = observed(opened, { clock, observer });
+  const onRepeat = ({ operation, key }: CallInfo): void => {
+    watcher?.repeated(operation);
+    logger.debug({ operation, key }, "The store has not answered yet, sending the request again.");
+  };
+  const prompt = repeatMsMax === undefined ? once : hedged(once, { clock, repeatMsMax, onRepeat });
+  return {
+    once,
+    hedged: prompt,
+    retrying: retrying(prompt, { clock, random, onRetry, policy }),
+    onRetry,
+    lastError: () => lastError,
+  };
+}
+
+/** Settings that name files which are read again when they change. */
+export type RereadFiles = Pick<
+  LoadedConfig["config"]["bucket"],
+  "caFile" | "credentialsDirectory" | "encryptionKeysDirectory"
+>;
+
+/** Whether the store may work later without a restart of this process. */
+export function isRetryable(
+  error: unknown,
+  { caFile, credentialsDirectory, encryptionKeysDirectory }: RereadFiles,
+): boolean {
+  if (isKind(error, "transient")) return true;
+  if (caFile !== undefined && hasCode(error, "BucketTlsInvalid")) return true;
+  const needsKey =
+    hasCode(error, "BucketEncryptionKeyMissing") || hasCode(error, "BucketEncryptionKeyInvalid");
+  if (encryptionKeysDirectory !== undefined && needsKey) return true;
+  return credentialsDirectory !== undefined && hasCode(error, "BucketAccessDenied");
+}

@@ -1,0 +1,45 @@
+import { readFileSync } from "node:fs";
+import type { Clock } from "../../base/clock.ts";
+import type { Compression } from "../../base/compression.ts";
+import type { FileSystem } from "../../base/file-system.ts";
+import type { Random } from "../../base/random.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
+import { SystemClock } from "../../base/system/system-clock.ts";
+import { SystemRandom } from "../../base/system/system-random.ts";
+import { ZstdCompression } from "../../base/system/zstd-compression.ts";
+
+/** What the simulator replaces. */
+export interface System {
+  readonly fs: FileSystem;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly compression: Compression;
+}
+
+export function openSystem(): System {
+  return {
+    fs: new NodeFileSystem(),
+    clock: new SystemClock(),
+    random: new SystemRandom(),
+    compression: new ZstdCompression(),
+  };
+}
+
+/** From package.json, which has another relative path in the sources than in the bundle. */
+export function productVersion(): string {
+  for (const up of ["../../../package.json", "../../../sidecar/package.json"]) {
+    try {
+      const value: unknown = JSON.parse(readFileSync(new URL(up, import.meta.url), "utf8"));
+      if (
+        typeof value === "object" &&
+        value !== null &&
+        "version" in value &&
+        typeof value.version === "string"
+      )
+        return value.version;
+    } catch {
+      // Try the next path.
+    }
+  }
+  return "unknown";
+}

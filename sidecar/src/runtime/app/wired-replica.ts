@@ -1,0 +1,201 @@
+import type { Logger } from "../../base/logger.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
+import { makeClaim, makeRecoveryWriter } from "../../log/claim.ts";
+import { Collector } from "../../log/collector.ts";
+import { checkNotDeleted } from "../../log/cluster-identity.ts";
+import { DeletionCheck } from "../../log/deletion-check.ts";
+import { keepEndHint } from "../../log/end-hint.ts";
+import type { PutFailure } from "../../log/slot-put.ts";
+import { BucketStandbyAnswers } from "../../log/standby-answers.ts";
+import { untilConformant } from "../../member/conformance.ts";
+import type { Replication, ShipperInput, Shipping } from "../../member/member-deps.ts";
+import { checkDirectories } from "../../replica/disk/files/check-directories.ts";
+import type { KnownDamage } from "../../replica/disk/known-damage.ts";
+import { StateStore } from "../../replica/disk/local-state.ts";
+import { PrimaryState } from "../../replica/disk/primary-state.ts";
+import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
+import type { Follower } from "../../replica/follow/follower.ts";
+import { LocalReplica } from "../../replica/reconcile/local-replica.ts";
+import { PrimaryShipper } from "../../replica/ship/shipper.ts";
+import { prepareUndo } from "../../replica/undo/prepared-undo.ts";
+import { BucketRepair, type Verification } from "../../replica/verify/bucket-repair.ts";
+import { DiskVerifier } from "../../replica/verify/disk-verifier.ts";
+import { primaryDisk } from "../../replica/verify/primary-disk.ts";
+import { replicaDeps } from "./open-history.ts";
+import { wrapped, type ConnectedBucket, type Wiring } from "./wiring.ts";
+
+/** Connects this member's disk with its cluster in the bucket. */
+export class WiredReplica {
+  readonly bucket: ConnectedBucket;
+  readonly replication: Replication;
+  /** Must run as long as the member. */
+  readonly verifier: DiskVerifier;
+  readonly #wiring: Wiring;
+  readonly #replica: ReplicaDeps;
+  readonly #bucketRepair: BucketRepair;
+  readonly #onDiffers = (path: ImagePath): void => this.verifier.suspect(path);
+  #follower: Follower | undefined;
+  #collector: Collector | undefined;
+
+  constructor(wiring: Wiring, bucket: ConnectedBucket, damage: KnownDamage) {
+    const { config, system } = wiring;
+    const { history } = bucket;
+    const replica = {
+      ...replicaDeps(history, config.ship.layout, wiring),
+      fetch: config.fetch,
+      damage,
+    };
+    this.bucket = bucket;
+    this.#wiring = wiring;
+    this.#replica = replica;
+    this.verifier = new DiskVerifier(config.verifier, replica);
+    this.#bucketRepair = new BucketRepair(config.ship.checkpoint, {
+      replica,
+      snapshots: history.snapshots,
+      random: system.random,
+      onDiffers: this.#onDiffers,
+    });
+    this.replication = wrapped(wiring, "replication", this.#makeReplication());
+  }
+
+  get verification(): Verification {
+    const { damagedObjects, lostObjects, lastLoss } = this.#bucketRepair;
+    return { ...this.verifier.status, damagedObjects, lostObjects, lastLoss };
+  }
+
+  /** Why calls to the bucket fail at the moment. */
+  get bucketError(): string | undefined {
+    return this.bucket.conformance.lastError ?? this.bucket.history.store.lastError();
+  }
+
+  /** The primary: where the history that can be restored begins. */
+  get oldestSnapshotWallMs(): number | undefined {
+    return this.#collector?.oldestKeptWallMs;
+  }
+
+  /** The first files that this standby would remove from the log as primary. */
+  get excludedFiles(): readonly string[] | undefined {
+    const files = this.#follower?.image.files;
+    return files && this.#replica.layout.excludedOf(files).slice(0, 20);
+  }
+
+  /** Size of the WAL that a takeover would replay; undefined unless this is a standby. */
+  get followedWalBytes(): number | undefined {
+    if (this.#follower === undefined) return undefined;
+    let bytes = 0;
+    for (const [path, file] of this.#follower.image.files)
+      if (file.kind === "append" && path.endsWith(".log")) bytes += file.size;
+    return bytes;
+  }
+
+  #makeReplication(): Replication {
+    const { config, bootId } = this.#wiring;
+    const { history, conformance, isFounder } = this.bucket;
+    const { member, nonce, bootstrap } = config.member;
+    const replica = this.#replica;
+    const deps = {
+      replica,
+      snapshots: history.snapshots,
+      store: new StateStore(replica.fs, replica.folders),
+      run: { member, nonce, bootId },
+      bodyBytesMax: config.ship.entryBodyBytesMax,
+    };
+    const local = new LocalReplica(
+      { ...deps, untilConformant: (signal) => untilConformant(conformance, signal) },
+      { bootstrap: isFounder ? "Adopt" : bootstrap },
+    );
+    return {
+      reader: history.reader,
+      ...this.#makeWriters(),
+      isFounder,
+      conformance,
+      standbyAnswers: new BucketStandbyAnswers(history.store.retrying),
+      reconcile: async (signal) => {
+        this.#follow(undefined);
+        await checkDirectories(replica.fs, config.ship.layout);
+        return await local.reconcile(signal);
+      },
+      makeFollower: (image) => this.#follow(local.makeFollower(image)),
+      findEnd: (...given) => local.findEnd(...given),
+      checkNotDeleted: (signal) => checkNotDeleted(replica.bucket, history.cluster, signal),
+      prepareAhead: (...given) => local.prepareAhead(...given),
+      checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
+      makeShipper: (input) => this.#makeShipper(input),
+      prepareUndo: (slot, current, signal) => prepareUndo(deps, { slot, current }, signal),
+    };
+  }
+
+  #follow<T extends ReturnType<LocalReplica["makeFollower"]> | undefined>(follower: T): T {
+    this.#follower = follower;
+    this.#collector = undefined;
+    this.verifier.use(follower);
+    return follower;
+  }
+
+  #makeWriters(): Pick<Replication, "claim" | "recoveryWriter"> {
+    const { config, system, logger, peers } = this.#wiring;
+    const { member, nonce, settings, successor } = config.member;
+    const { cluster, store } = this.bucket.history;
+    const deps = wrapped(this.#wiring, "writerDeps", {
+      ...system,
+      bucket: store.hedged,
+      onError: (lastError) => reportError(logger, lastError),
+      deletionCheck: new DeletionCheck({ bucket: store.hedged, clock: system.clock, cluster }),
+    });
+    const peer = successor.detectionMs === 0 ? undefined : peers?.endpoint;
+    const self = {
+      cluster: cluster.uid,
+      writer: { member, nonce },
+      settings: { ...settings, ...(peer && { peer }) },
+    };
+    return {
+      claim: makeClaim(self, deps, config.put),
+      recoveryWriter: makeRecoveryWriter(self, deps, config.put),
+    };
+  }
+
+  async #makeShipper({ writer, image, ahead, signal }: ShipperInput): Promise<Shipping> {
+    const { config, system, metrics, isLocked } = this.#wiring;
+    const replica = this.#replica;
+    const { fs, bucket, clock, logger, progress, damage } = replica;
+    const shared = { bucket, clock, logger, snapshots: this.bucket.history.snapshots, writer };
+    const shipper = new PrimaryShipper(config.ship, {
+      ...shared,
+      fs,
+      random: system.random,
+      progress,
+      metrics,
+      image,
+      state: new PrimaryState(replica, new StateStore(fs, replica.folders)),
+      damage,
+      onDiffers: this.#onDiffers,
+      isLocked,
+    });
+    this.#follower = undefined;
+    this.verifier.use(primaryDisk(replica, shipper));
+    const collectorDeps = wrapped(this.#wiring, "collectorDeps", {
+      ...shared,
+      // A trim that was given up could still become durable, and the image would lack it.
+      writer: { append: (draft) => writer.append(draft, signal) },
+      image: () => shipper.image,
+      pinnedKeys: () => shipper.pinnedKeys(),
+      abandonedKeys: () => shipper.abandonedKeys(),
+    });
+    if (!ahead) await shipper.diskEqualsImage();
+    this.#collector = new Collector(config.collector, collectorDeps);
+    const endHint = {
+      run: (ended: AbortSignal) => keepEndHint(config.member.leaseMs, shared, ended),
+    };
+    const tasks = [this.#collector, this.#bucketRepair.of(shipper), endHint];
+    return { shipper, tasks };
+  }
+}
+
+function reportError(logger: Logger, lastError: PutFailure | undefined): void {
+  if (lastError === undefined) return;
+  const { slot, error, tries, pauseMs } = lastError;
+  logger[tries < 3 ? "debug" : "warn"](
+    { slot, tries, pauseMs: Math.round(pauseMs), code: error.code },
+    `slot ${slot} is not durable yet: ${error.message}`,
+  );
+}

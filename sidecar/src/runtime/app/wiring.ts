@@ -1,0 +1,72 @@
+import type { Logger } from "../../base/logger.ts";
+import type { PeerNetwork } from "../../base/peer-network.ts";
+import type { Tail } from "../../member/successor/tail.ts";
+import type { Election } from "../../member/election/election.ts";
+import type { LeaseElectionDeps } from "../../member/election/lease-election.ts";
+import type { CollectorDeps } from "../../log/collector.ts";
+import type { LogWriterDeps } from "../../log/log-writer.ts";
+import type { Master } from "../../member/master.ts";
+import type { MemberHooks, Replication } from "../../member/member-deps.ts";
+import type { KnownDamage } from "../../replica/disk/known-damage.ts";
+import type { Progress } from "../../replica/disk/progress.ts";
+import type { clone } from "../../replica/restore/clone.ts";
+import type { ShipMetrics } from "../../replica/ship/ship-config.ts";
+import type { ConformanceCheck, ConformanceCheckDeps } from "./conformance-check.ts";
+import type { LayerConfig } from "./layer-config.ts";
+import type { History } from "./open-history.ts";
+import type { Store } from "./store.ts";
+import type { System } from "./system.ts";
+
+/** Everything outside of a member. `runMember` passes real things, the simulator its own. */
+export interface Wiring {
+  readonly config: LayerConfig;
+  readonly system: System;
+  readonly logger: Logger;
+  readonly progress: Progress;
+  readonly metrics: ShipMetrics;
+  readonly hooks: MemberHooks;
+  readonly master: Master;
+  /** Undefined without `peer.address`. */
+  readonly peers?: PeerNetwork | undefined;
+  /** Changes with each start of the machine. */
+  readonly bootId: string;
+  /** `url`: that of `bootstrapFrom`, to open its store instead of this cluster's. */
+  readonly openStore: (url?: string) => Promise<Store>;
+  /** Whether the store may work later without a restart of this process. */
+  readonly isRetryable: (error: unknown) => boolean;
+  /** Does a process hold RocksDB's lock on this file? */
+  readonly isLocked: (path: string) => boolean;
+  /** Only with `election.type: Lease`. */
+  readonly lease:
+    | (Pick<LeaseElectionDeps, "store" | "holderCheck"> & { readonly podUid: string })
+    | undefined;
+  /** The simulator watches parts through it, and plants bugs. */
+  readonly wrap?: { readonly [Name in keyof Parts]?: (part: Parts[Name]) => Parts[Name] };
+}
+
+export interface ConnectedBucket {
+  readonly history: History;
+  readonly conformance: ConformanceCheck;
+  /** `foundCluster` has founded the cluster for this data directory. */
+  readonly isFounder: boolean;
+}
+
+interface Parts {
+  readonly damage: KnownDamage;
+  readonly election: Election;
+  readonly tail: Tail;
+  readonly probe: ConformanceCheckDeps["probe"];
+  readonly clone: typeof clone;
+  readonly connect: (signal: AbortSignal) => Promise<ConnectedBucket>;
+  readonly writerDeps: LogWriterDeps;
+  readonly collectorDeps: CollectorDeps;
+  readonly replication: Replication;
+}
+
+export function wrapped<Name extends keyof Parts>(
+  { wrap }: Wiring,
+  name: Name,
+  part: Parts[Name],
+): Parts[Name] {
+  return wrap?.[name]?.(part) ?? part;
+}

@@ -1,0 +1,279 @@
+import { dirname, relative, resolve } from "node:path";
+import { fileURLToPath } from "node:url";
+import { excludedBy, globFault } from "../../base/glob.ts";
+import { bucketUrlFault, redactedUrl } from "../../bucket/bucket-url.ts";
+import { EVERYWHERE, isLoopback, type Address } from "./address.ts";
+import type { Config } from "./config-schema.ts";
+import type { PlainIssue } from "./problems.ts";
+import { realPath } from "./real-path.ts";
+import { sourceBucketOf } from "./source-bucket.ts";
+import { formatDuration } from "./units.ts";
+
+/** An answer to a ping may take a fifth of it, and a garbage collection can take 50 ms. */
+const DETECTION_MS_MIN = 300;
+/** What `release --accept-loss` can lose. `PieceQueue` shortens a value of `settingsFile` to it. */
+const TAILS_DELAY_MS_MAX = 10_000;
+
+/**
+ * Finds mistakes that involve more than one setting. Relative paths start from the directory of the
+ * configuration's `file`.
+ */
+export function crossCheck(config: Config, file: string): PlainIssue[] {
+  const base = dirname(file);
+  return [
+    ...fileIssues(config, file),
+    ...healthIssues(config),
+    ...storeIssues(config, base),
+    ...bootstrapIssues(config),
+    ...electionIssues(config),
+    ...durabilityIssues(config),
+    ...httpIssues(config),
+    ...peerIssues(config),
+    ...waitForIssues(config),
+  ];
+}
+
+/** Valid settings with a consequence that the user may not expect. */
+export function configWarnings({ health }: Config): string[] {
+  const warnings: string[] = [];
+  if (health.exec === undefined && health.http === undefined && health.tcp === undefined) {
+    warnings.push(
+      "No health check is configured: a master that hangs is not noticed while its process runs.",
+    );
+  }
+  return warnings;
+}
+
+function httpIssues({ http }: Config): PlainIssue[] {
+  const issues: PlainIssue[] = [];
+  if (!isLoopback(http.address.host)) {
+    const message =
+      "must be a loopback address, because it accepts changes; set http.remoteAddress to let other machines read status and metrics";
+    issues.push({ path: ["http", "address"], message });
+  }
+  if (http.tlsDirectory !== undefined && http.remoteAddress === undefined)
+    issues.push({
+      path: ["http", "tlsDirectory"],
+      message: "has no effect without http.remoteAddress; set the address, or leave it out",
+    });
+  return issues;
+}
+
+function peerIssues({
+  peer: { address },
+  failover: { detection },
+  http,
+  proxy,
+}: Config): PlainIssue[] {
+  const issues: PlainIssue[] = [];
+  if (detection > 0 && detection < DETECTION_MS_MIN) {
+    const message = `expected 0s or at least ${formatDuration(DETECTION_MS_MIN)}, found ${formatDuration(detection)}; with less, every short pause causes a failover`;
+    issues.push({ path: ["failover", "detection"], message });
+  }
+  if (address === undefined) return issues;
+  const path = ["peer", "address"];
+  if (/^[0.:]+$/.test(address.host)) {
+    const message = `other members can't connect to ${address.host}; use the address or name under which they reach this machine`;
+    issues.push({ path, message });
+  }
+  const others = [
+    ["http.address", http.address],
+    ["http.remoteAddress", http.remoteAddress],
+    ...proxy.flatMap(({ listen, master }, index) => [
+      [`proxy[${index}].listen`, listen] as const,
+      [`proxy[${index}].master`, master] as const,
+    ]),
+  ] as const;
+  // Whatever the hosts are, because the member may listen on all addresses.
+  const [name] = others.find(([, other]) => address.port > 0 && other?.port === address.port) ?? [];
+  if (name !== undefined)
+    issues.push({ path, message: `has the same port as ${name}; use another one, such as 8399` });
+  return issues;
+}
+
+function waitForIssues({ barrier, peer, failover, wal }: Config): PlainIssue[] {
+  if (barrier.waitFor === "Bucket") return [];
+  const needs = [
+    peer.address === undefined && "needs a successor; set peer.address on every member",
+    failover.detection === 0 && "needs a successor; set failover.detection above 0s",
+    wal.maxDelay > TAILS_DELAY_MS_MAX &&
+      `keeps writes out of the bucket for at most ${formatDuration(TAILS_DELAY_MS_MAX)}; lower wal.maxDelay`,
+  ];
+  return needs
+    .filter((each) => each !== false)
+    .map((each) => ({ path: ["barrier", "waitFor"], message: `\`Standby\` ${each}` }));
+}
+
+function fileIssues(config: Config, file: string): PlainIssue[] {
+  const { exclude, databases, bucket, bootstrapFrom, backup, http } = config;
+  const invalid = exclude.flatMap((pattern, index) => {
+    const fault = globFault(pattern);
+    return fault === undefined
+      ? []
+      : [{ path: ["exclude", index], message: `"${pattern}": ${fault}` }];
+  });
+  if (invalid.length > 0) return invalid;
+  const isExcluded = excludedBy(exclude);
+  const issues: PlainIssue[] = databases.flatMap((path, index) => {
+    const message = path.split("/").some((name) => ["", ".", ".."].includes(name))
+      ? `expected a plain path below dataDirectory, like "store/db", found "${path}"`
+      : isExcluded(path)
+        ? `"${path}" is excluded`
+        : databases.indexOf(path) < index && `"${path}" is listed twice`;
+    return message === false ? [] : [{ path: ["databases", index], message }];
+  });
+  // Another member's copy would replace these, and keys don't belong in the bucket.
+  const data = realPath(resolve(dirname(file), config.dataDirectory));
+  const own = [
+    file,
+    ...[bucket, bootstrapFrom, backup?.bucket].flatMap((store) => [
+      store?.credentialsDirectory,
+      store?.encryptionKeysDirectory,
+    ]),
+    http.tlsDirectory,
+  ];
+  for (const path of own.flatMap((each) => each ?? [])) {
+    const local = realPath(resolve(dirname(file), path));
+    if (!isWithin(data, local) || isExcluded(relative(data, local))) continue;
+    const message = `contains ${local}, which must not be replicated; move it, or add it to exclude`;
+    issues.push({ path: ["dataDirectory"], message });
+  }
+  return issues;
+}
+
+function durabilityIssues({ durability, proxy }: Config): PlainIssue[] {
+  if (durability === "OnReply" && proxy.length === 0) {
+    const message =
+      "`OnReply` needs proxy[0].listen for the clients and proxy[0].master for the master (or --listen and --master-port)";
+    return [{ path: ["durability"], message }];
+  }
+  if (durability !== "OnReply" && proxy.length > 0)
+    return [{ path: ["proxy"], message: "has no effect without `durability: OnReply`" }];
+  // The proxy would pass each client on to itself.
+  const loop = proxy.find(({ listen, master }) => isReachedAt(listen, master));
+  if (loop === undefined) return [];
+  const message = `clients connect to port ${loop.listen.port}, so the master needs another port`;
+  return [{ path: ["proxy"], message }];
+}
+
+function isReachedAt(listen: Address, { host, port }: Address): boolean {
+  const coversLoopback = [EVERYWHERE, "0.0.0.0", "::", "localhost"].includes(listen.host);
+  return listen.port === port && (listen.host === host || (coversLoopback && isLoopback(host)));
+}
+
+function healthIssues({ health }: Config): PlainIssue[] {
+  const given = (["exec", "http", "tcp"] as const).filter((kind) => health[kind] !== undefined);
+  return given.slice(1).map((kind) => ({
+    path: ["health", kind],
+    message: `can't be combined with health.${given[0]}; leave one of them out`,
+  }));
+}
+
+function electionIssues({ cluster, election: { type, lease } }: Config): PlainIssue[] {
+  if (type === "Log") return [];
+  const issues: PlainIssue[] = [];
+  // Kubernetes stores a Lease's duration in seconds.
+  if (lease % 1000 !== 0) {
+    const message = `expected whole seconds with election.type Lease, found ${formatDuration(lease)}`;
+    issues.push({ path: ["election", "lease"], message });
+  }
+  if (!isKubernetesName(cluster)) {
+    const message = `expected lower-case letters, digits, '-' or '.' with election.type Lease, found "${cluster}"`;
+    issues.push({ path: ["cluster"], message });
+  }
+  return issues;
+}
+
+/** A DNS subdomain. */
+function isKubernetesName(value: string): boolean {
+  return /^[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$/.test(value);
+}
+
+function storeIssues(config: Config, base: string): PlainIssue[] {
+  const { bucket, bootstrapFrom, backup } = config;
+  // A restore empties the data directory.
+  const data = resolve(base, config.dataDirectory);
+  const issues = bucketIssues(["bucket"], bucket, data);
+  if (issues.length > 0) return issues;
+  const check = (path: string[], other: Config["bucket"], advice: string): void => {
+    const own = bucketIssues(path, other, data);
+    issues.push(...own);
+    if (own.length === 0 && overlap(placeOf(bucket), placeOf(other)))
+      issues.push({ path: [...path, "url"], message: `overlaps with bucket.url; ${advice}` });
+  };
+  if (bootstrapFrom !== undefined) {
+    const source = sourceBucketOf(bucket, bootstrapFrom);
+    check(["bootstrapFrom"], source, "use the prefix of another cluster");
+    if (source.encryptionKeysDirectory && !bucket.encryptionKeysDirectory) {
+      const message = "is required, because bootstrapFrom is encrypted; it may have the same keys";
+      issues.push({ path: ["bucket", "encryptionKeysDirectory"], message });
+    }
+  }
+  if (backup === undefined) return issues;
+  check(["backup", "bucket"], backup.bucket, "use another bucket");
+  if (bucket.encryptionKeysDirectory && !backup.bucket.encryptionKeysDirectory) {
+    const message = "is required, because the cluster is encrypted; it may have the same keys";
+    issues.push({ path: ["backup", "bucket", "encryptionKeysDirectory"], message });
+  }
+  return issues;
+}
+
+/** Two stores can have buckets of the same name. */
+function placeOf({ url, endpoint }: Config["bucket"]): string {
+  if (isFolder(url)) return realPath(resolve(fileURLToPath(url)));
+  const store = endpoint === undefined ? "" : new URL(endpoint).origin;
+  return `${store} ${decodeURIComponent(url)}`.replaceAll(/\/+/g, "/").replace(/\/$/, "");
+}
+
+function bucketIssues(path: string[], bucket: Config["bucket"], data: string): PlainIssue[] {
+  const issues = urlIssues([...path, "url"], bucket.url, data);
+  if (issues.length > 0) return issues;
+  const fault = bucket.originalUrl === undefined ? undefined : bucketUrlFault(bucket.originalUrl);
+  if (fault !== undefined)
+    return [{ path: [...path, "originalUrl"], message: `can't be used: ${fault}` }];
+  if (isFolder(bucket.url) && bucket.credentialsDirectory !== undefined) {
+    const message = "a file:// bucket takes no credentials; leave it out";
+    return [{ path: [...path, "credentialsDirectory"], message }];
+  }
+  return [];
+}
+
+function isFolder(url: string): boolean {
+  return new URL(url).protocol === "file:";
+}
+
+function urlIssues(path: string[], url: string, data: string): PlainIssue[] {
+  const fault = bucketUrlFault(url);
+  if (fault !== undefined)
+    return [{ path, message: `${JSON.stringify(redactedUrl(url))} can't be used: ${fault}` }];
+  if (!isFolder(url)) return [];
+  const folder = fileURLToPath(url);
+  if (!overlap(data, folder)) return [];
+  const message = `${folder} overlaps with dataDirectory (${data}); use a directory outside of it`;
+  return [{ path, message }];
+}
+
+function bootstrapIssues({ bootstrap, bootstrapFrom }: Config): PlainIssue[] {
+  if (bootstrapFrom === undefined) return [];
+  const given = (["slot", "time", "backup"] as const).filter(
+    (key) => bootstrapFrom[key] !== undefined,
+  );
+  const issues = given.slice(1).map((key) => ({
+    path: ["bootstrapFrom", key],
+    message: `can't be combined with bootstrapFrom.${given[0]}; leave one of them out`,
+  }));
+  if (bootstrap === "Adopt")
+    issues.push({
+      path: ["bootstrapFrom", "url"],
+      message: "can't be combined with bootstrap: Adopt",
+    });
+  return issues;
+}
+
+function overlap(a: string, b: string): boolean {
+  return isWithin(a, b) || isWithin(b, a);
+}
+
+function isWithin(parent: string, child: string): boolean {
+  return `${child}/`.startsWith(parent.endsWith("/") ? parent : `${parent}/`);
+}

@@ -1,0 +1,158 @@
+import { readFile, stat } from "node:fs/promises";
+import { hostname } from "node:os";
+import { dirname, resolve } from "node:path";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { configWarnings, crossCheck } from "./checks.ts";
+import { ConfigDocument } from "./document.ts";
+import { applyOverrides, fromEnvironment, fromFlags, type Override } from "./overrides.ts";
+import { explainIssue, problemText, type PlainIssue, type Problem } from "./problems.ts";
+import { configSchema, type Config } from "./config-schema.ts";
+import { realPath } from "./real-path.ts";
+import { pathText } from "./schema-walk.ts";
+import { overridesOf, readSettings, type Settings } from "./settings-file.ts";
+
+export const DEFAULT_CONFIG_FILE = "metamaster.yaml";
+const FILE_BYTES_MAX = 1024 * 1024;
+
+export interface ConfigSource {
+  /** Absolute, or relative to the working directory. */
+  readonly file: string;
+  /** `path=value`, as given to --set. */
+  readonly assignments: readonly string[];
+  readonly environment: Readonly<Record<string, string | undefined>>;
+}
+
+export interface LoadedConfig {
+  /** With the member's name and absolute paths. */
+  readonly config: Config & { readonly member: string };
+  readonly file: string;
+  readonly document: ConfigDocument;
+  readonly overrides: readonly Override[];
+  /** The settings as they were written, with overrides applied. */
+  readonly input: Readonly<Record<string, unknown>>;
+  readonly warnings: readonly string[];
+  /** From `settingsFile`. */
+  readonly settings?: Settings;
+}
+
+/** Lists every problem at once. */
+export class ConfigInvalid extends MetaMasterError {
+  readonly problems: readonly Problem[];
+
+  constructor(file: string, problems: readonly Problem[]) {
+    const lines = problems.map((problem) => `  ${problemText(problem, file)}`);
+    const count = problems.length === 1 ? "1 problem" : `${problems.length} problems`;
+    super("ConfigInvalid", `The configuration has ${count}:\n${lines.join("\n")}`, {
+      details: { file, problems: problems.length },
+    });
+    this.problems = problems;
+  }
+}
+
+/** Throws `ConfigMissing`, or `ConfigInvalid` with every problem at once. */
+export async function loadConfig(source: ConfigSource): Promise<LoadedConfig> {
+  return await reloadSettings(parseConfig(await readConfigFile(source.file), source));
+}
+
+/** Reads `settingsFile`, which overrides everything else. Returns `loaded` if nothing has changed. */
+export async function reloadSettings(loaded: LoadedConfig): Promise<LoadedConfig> {
+  const { settingsFile } = loaded.config;
+  if (settingsFile === undefined) return loaded;
+  const settings = await readSettings(settingsFile, loaded.settings);
+  if (JSON.stringify(settings) === JSON.stringify(loaded.settings)) return loaded;
+  const overrides = [
+    ...loaded.overrides.filter(({ source }) => source !== settingsFile),
+    ...overridesOf(settings, settingsFile),
+  ];
+  const input = applyOverrides(loaded.document.value, overrides);
+  const { wal, checkpoint, retention, failover, logging } = configSchema.parse(input);
+  const config = { ...loaded.config, wal, checkpoint, retention, failover, logging };
+  return { ...loaded, config, overrides, input, settings };
+}
+
+async function readConfigFile(file: string): Promise<string> {
+  try {
+    const { size } = await stat(file);
+    if (size > FILE_BYTES_MAX)
+      throw new Error(`it has ${size} bytes, more than the limit of ${FILE_BYTES_MAX}`);
+    return await readFile(file, "utf8");
+  } catch (error) {
+    throw new MetaMasterError(
+      "ConfigMissing",
+      `Can't read the configuration ${resolve(file)}: ${messageOf(error)}.`,
+      { details: { file } },
+    );
+  }
+}
+
+/** Like `loadConfig`, from the text of the file. */
+export function parseConfig(text: string, source: ConfigSource): LoadedConfig {
+  const { file, assignments, environment } = source;
+  const document = new ConfigDocument(file, text);
+  const sources = [fromEnvironment(environment), fromFlags(assignments)];
+  const overrides = sources.flatMap((each) => each.overrides);
+  const problems: Problem[] = [...document.problems, ...sources.flatMap((each) => each.problems)];
+  // Without a readable file every required setting would be reported as missing.
+  if (document.problems.length > 0) throw new ConfigInvalid(file, problems);
+  const input = applyOverrides(document.value, overrides);
+  const locate = (issues: readonly PlainIssue[]): Problem[] =>
+    issues.map((issue) => locateIssue(issue, document, overrides));
+  const result = configSchema.safeParse(input);
+  if (!result.success) {
+    problems.push(...locate(result.error.issues.flatMap((issue) => explainIssue(issue, input))));
+    throw new ConfigInvalid(file, inOrder(problems));
+  }
+  const base = dirname(resolve(file));
+  problems.push(...locate(crossCheck(result.data, resolve(file))));
+  if (problems.length > 0) throw new ConfigInvalid(file, inOrder(problems));
+  const config = withAbsolutePaths(result.data, base);
+  const warnings = configWarnings(config);
+  return { config, file, document, overrides, input, warnings };
+}
+
+function inOrder(problems: readonly Problem[]): Problem[] {
+  return problems.toSorted((a, b) => (a.line ?? 0) - (b.line ?? 0));
+}
+
+function locateIssue(
+  { path, message }: PlainIssue,
+  document: ConfigDocument,
+  overrides: readonly Override[],
+): Problem {
+  const text = pathText(path);
+  const override = overrides.findLast((each) => pathText(each.path) === text);
+  return {
+    path: text,
+    message,
+    line: document.lineOf(path),
+    ...(override === undefined ? {} : { source: override.source }),
+  };
+}
+
+/**
+ * Relative paths start from the file's directory. The path of the data has no symbolic links.
+ */
+function withAbsolutePaths(config: Config, base: string): Config & { readonly member: string } {
+  const absolute = (path: string | undefined): string | undefined =>
+    path === undefined ? undefined : resolve(base, path);
+  const { bucket, bootstrapFrom, backup, election, http } = config;
+  const store = <T extends Config["bucket"]>(settings: T): T => ({
+    ...settings,
+    caFile: absolute(settings.caFile),
+    credentialsDirectory: absolute(settings.credentialsDirectory),
+    encryptionKeysDirectory: absolute(settings.encryptionKeysDirectory),
+  });
+  const dataDirectory = resolve(base, config.dataDirectory);
+  return {
+    ...config,
+    member: config.member ?? hostname().slice(0, 63),
+    dataDirectory: realPath(dataDirectory),
+    watchdogSocket: absolute(config.watchdogSocket),
+    settingsFile: absolute(config.settingsFile),
+    election: { ...election, serviceAccount: resolve(base, election.serviceAccount) },
+    bucket: store(bucket),
+    bootstrapFrom: bootstrapFrom && store(bootstrapFrom),
+    backup: backup && { ...backup, bucket: store(backup.bucket) },
+    http: { ...http, tlsDirectory: absolute(http.tlsDirectory) },
+  };
+}

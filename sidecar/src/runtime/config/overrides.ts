@@ -1,0 +1,169 @@
+import { parse as parseYaml } from "yaml";
+import { messageOf } from "../../base/errors.ts";
+import { isPlainObject } from "./document.ts";
+import { unknownKey, type Problem } from "./problems.ts";
+import { nodeAt, pathText, settingsBelow, type SchemaNode } from "./schema-walk.ts";
+import { nearest } from "./suggest.ts";
+
+/** A value from an environment variable or a flag. */
+export interface Override {
+  readonly path: readonly (string | number)[];
+  readonly value: unknown;
+  /** `METAMASTER_WAL_MAX_DELAY` or `--set wal.maxDelay`. */
+  readonly source: string;
+}
+
+export interface Overrides {
+  readonly overrides: readonly Override[];
+  readonly problems: readonly Problem[];
+}
+
+const PREFIX = "METAMASTER_";
+
+/** `wal.maxDelay` -> `METAMASTER_WAL_MAX_DELAY`. */
+function environmentName(path: string): string {
+  return PREFIX + path.replaceAll(/[A-Z]/g, "_$&").replaceAll(".", "_").toUpperCase();
+}
+
+/**
+ * Settings from METAMASTER_ variables. Unknown ones are ignored, because Kubernetes sets some for
+ * each Service, unless they differ from a setting's by one letter.
+ */
+export function fromEnvironment(
+  environment: Readonly<Record<string, string | undefined>>,
+): Overrides {
+  const known = new Map(settingsBelow().map((node) => [environmentName(node.path), node]));
+  const overrides: Override[] = [];
+  const problems: Problem[] = [];
+  for (const [name, text] of Object.entries(environment)) {
+    if (!name.startsWith(PREFIX) || text === undefined) continue;
+    const node = known.get(name);
+    if (node !== undefined) {
+      overrides.push({
+        path: node.path.split("."),
+        value: fromText(text, node),
+        source: name,
+      });
+      continue;
+    }
+    const near = nearest(
+      name.slice(PREFIX.length),
+      [...known.keys()].map((each) => each.slice(PREFIX.length)),
+    );
+    if (
+      near !== undefined &&
+      Math.abs(near.length - name.length + PREFIX.length) <= 1 &&
+      !isOwn(name)
+    ) {
+      problems.push({
+        path: "",
+        line: undefined,
+        source: name,
+        message: `unknown variable; did you mean ${PREFIX}${near}?`,
+      });
+    }
+  }
+  return { overrides, problems };
+}
+
+/** Variables that `run` sets for the master and that the command line reads. */
+function isOwn(name: string): boolean {
+  return ["METAMASTER_URL", "METAMASTER_EPOCH", "METAMASTER_CONFIG", "METAMASTER_SYNC"].includes(
+    name,
+  );
+}
+
+/** Each assignment: `path=value`, as given to --set. */
+export function fromFlags(assignments: readonly string[]): Overrides {
+  const overrides: Override[] = [];
+  const problems: Problem[] = [];
+  for (const assignment of assignments) {
+    const equals = assignment.indexOf("=");
+    const name = equals < 0 ? assignment : assignment.slice(0, equals);
+    const source = `--set ${name}`;
+    const path = parsePath(name);
+    if (equals < 0 || path === undefined) {
+      problems.push({
+        path: "",
+        line: undefined,
+        source,
+        message: "expected --set path=value, like --set wal.maxDelay=200ms",
+      });
+      continue;
+    }
+    const node = nodeAt(path);
+    if (node === undefined) {
+      // Only the unknown part is compared: as a whole, bucket.log is close to bucket.url.
+      const at = path.findIndex((_, index) => nodeAt(path.slice(0, index + 1)) === undefined);
+      problems.push({
+        path: "",
+        line: undefined,
+        source,
+        message: unknownKey(path.slice(0, at), String(path[at])),
+      });
+      continue;
+    }
+    try {
+      overrides.push({
+        path,
+        value: fromText(assignment.slice(equals + 1), node),
+        source,
+      });
+    } catch (error) {
+      problems.push({
+        path: pathText(path),
+        line: undefined,
+        source,
+        message: `the value is not valid YAML: ${messageOf(error)}`,
+      });
+    }
+  }
+  return { overrides, problems };
+}
+
+/** `proxy[0].listen` -> ["proxy", 0, "listen"]. */
+function parsePath(text: string): (string | number)[] | undefined {
+  if (!/^[A-Za-z]+(\[\d{1,3}\])?(\.[A-Za-z]+(\[\d{1,3}\])?)*$/.test(text)) return undefined;
+  return text
+    .replaceAll(/\[(\d+)\]/g, ".$1")
+    .split(".")
+    .map((part) => (/^\d+$/.test(part) ? Number(part) : part));
+}
+
+/** Text is taken as it is, so that `member=007` stays text; everything else is YAML. */
+function fromText(text: string, { type }: SchemaNode): unknown {
+  return type === "string" ? text : parseYaml(text);
+}
+
+/** Later overrides win. */
+export function applyOverrides(
+  value: Record<string, unknown>,
+  overrides: readonly Override[],
+): Record<string, unknown> {
+  const result = structuredClone(value);
+  for (const { path, value: overriding } of overrides) setAt(result, path, overriding);
+  return result;
+}
+
+function setAt(
+  root: Record<string, unknown>,
+  path: readonly (string | number)[],
+  value: unknown,
+): void {
+  let holder: Record<string | number, unknown> | unknown[] = root;
+  path.forEach((part, index) => {
+    if (index === path.length - 1) {
+      Reflect.set(holder, part, value);
+      return;
+    }
+    const inner: unknown = Reflect.get(holder, part);
+    const next: Record<string | number, unknown> | unknown[] =
+      isPlainObject(inner) || Array.isArray(inner)
+        ? inner
+        : typeof path[index + 1] === "number"
+          ? []
+          : {};
+    if (next !== inner) Reflect.set(holder, part, next);
+    holder = next;
+  });
+}

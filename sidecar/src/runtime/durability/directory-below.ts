@@ -1,0 +1,18 @@
+import type { FileSystem } from "../../base/file-system.ts";
+
+/**
+ * Whether `names` lead from `root` to a directory, without a link. Any local user can choose them,
+ * and links could lead to a mount that hangs.
+ */
+export async function isDirectoryBelow(
+  fs: Pick<FileSystem, "stat">,
+  root: string,
+  names: readonly string[],
+): Promise<boolean> {
+  let path = root;
+  for (const name of names) {
+    path += `/${name}`;
+    if (name === "." || (await fs.stat(path))?.kind !== "directory") return false;
+  }
+  return true;
+}

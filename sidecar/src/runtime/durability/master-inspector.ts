@@ -1,0 +1,148 @@
+import { posix } from "node:path";
+import type { Clock } from "../../base/clock.ts";
+import { pause } from "../../base/concurrency/scope.ts";
+import { messageOf } from "../../base/errors.ts";
+import type { FileSystem } from "../../base/file-system.ts";
+import type { Logger } from "../../base/logger.ts";
+import { newestOptions } from "../../rocksdb/file-names.ts";
+import {
+  filteredMergeFamilies,
+  flushesWalManually,
+  OPTIONS_BYTES_MAX,
+} from "../../rocksdb/options-file.ts";
+import { lockHolders } from "../master/lock-holders.ts";
+import { isStillOpen, mappedFilesOf, openFilesOf } from "./open-files.ts";
+import { isWalOrManifest, SyncedFiles, type SyncedFilesDeps } from "./synced-files.ts";
+
+const TICK_MS = 1000;
+/** A master can open files and change its options at any time. */
+const TICKS_BETWEEN_CHECKS = 10;
+
+/** Paths are relative to the data directory, unless they are outside. */
+export interface Inspection {
+  /** This run of the master was seen with a database open in the data directory. */
+  readonly hasDatabase: boolean;
+  /** Databases whose WAL reaches the disk only when the master flushes it. */
+  readonly manualWalFlush: readonly string[];
+  /** Column families with a compaction filter and a merge operator, as `FAMILY in DATABASE`. */
+  readonly filteredMerges: readonly string[];
+  /** Files outside the data directory that the master has open for writing. */
+  readonly outside: readonly string[];
+  /** The directories of the WALs and MANIFESTs among them. */
+  readonly outsideDatabases: readonly string[];
+  /** Replicated files that are open with `O_SYNC` or `O_DSYNC`. */
+  readonly syncEachWrite: readonly string[];
+  /** Replicated files that the master can write to through a mapping. */
+  readonly mapped: readonly string[];
+  readonly hasIoUring: boolean;
+}
+
+type OptionFindings = Pick<Inspection, "hasDatabase" | "manualWalFlush" | "filteredMerges">;
+
+export interface MasterInspectorDeps extends SyncedFilesDeps {
+  readonly fs: Pick<FileSystem, "list" | "stat" | "readFile">;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** The directories of the databases, absolute. */
+  readonly directories: () => readonly string[];
+  readonly isServing: () => boolean;
+}
+
+/** Reads the options of the master's databases, and the files that it has open. */
+export class MasterInspector {
+  readonly #deps: MasterInspectorDeps;
+  readonly #files: SyncedFiles;
+  /** By path. RocksDB never changes an OPTIONS file. */
+  #options = new Map<string, { readonly isManual: boolean; readonly families: string[] }>();
+  #run = 0;
+  /** Undefined until this run of the master was inspected. */
+  latest: Inspection | undefined;
+
+  constructor(deps: MasterInspectorDeps) {
+    this.#deps = deps;
+    this.#files = new SyncedFiles(deps);
+  }
+
+  masterStarting(): void {
+    this.#run++;
+    this.latest = undefined;
+    this.#options = new Map();
+  }
+
+  /** Calls `onTick` once per second, until `signal` aborts. */
+  async run(onTick: () => void, signal: AbortSignal): Promise<void> {
+    const { clock, logger, isServing } = this.#deps;
+    for (let tick = 0; await pause(clock, TICK_MS, signal); tick++) {
+      const isDue = this.latest?.hasDatabase !== true || tick % TICKS_BETWEEN_CHECKS === 0;
+      const run = this.#run;
+      try {
+        const found = isServing() && isDue ? await this.inspect() : this.latest;
+        if (run === this.#run) this.latest = found;
+      } catch (error) {
+        // RocksDB removes old OPTIONS files, and the shipper reports lasting errors.
+        logger.debug({ err: error }, `Can't inspect the master: ${messageOf(error)}`);
+      }
+      onTick();
+    }
+  }
+
+  async inspect(): Promise<Inspection> {
+    const directories = this.#deps.directories();
+    const holders = lockHolders(directories);
+    const outside = new Set<string>();
+    const syncEachWrite = new Set<string>();
+    const mapped = new Set<string>();
+    let hasIoUring = false;
+    for (const pid of new Set(holders.map((each) => each.pid))) {
+      const open = await openFilesOf(pid);
+      hasIoUring ||= open.hasIoUring;
+      for (const written of open.written) {
+        const file = await this.#files.identify(written);
+        if (file.place === "Outside" && (await isStillOpen(written))) outside.add(file.path);
+        if (file.place === "Replicated" && written.syncsEachWrite) syncEachWrite.add(file.path);
+      }
+      for (const mapping of await mappedFilesOf(pid)) {
+        const file = await this.#files.identify(mapping);
+        if (file.place === "Replicated") mapped.add(file.path);
+      }
+    }
+    const logs = [...outside].filter((path) => isWalOrManifest(path));
+    const options = await this.#readOptions(directories);
+    const wasOpened = holders.length > 0 || this.latest?.hasDatabase === true;
+    return {
+      ...options,
+      hasDatabase: options.hasDatabase && wasOpened,
+      outside: [...outside],
+      outsideDatabases: [...new Set(logs.map((path) => posix.dirname(path)))],
+      syncEachWrite: [...syncEachWrite],
+      mapped: [...mapped],
+      hasIoUring,
+    };
+  }
+
+  async #readOptions(directories: readonly string[]): Promise<OptionFindings> {
+    const { fs, dataDirectory } = this.#deps;
+    const known = this.#options;
+    this.#options = new Map();
+    const manualWalFlush: string[] = [];
+    const filteredMerges: string[] = [];
+    let hasDatabase = false;
+    for (const directory of directories) {
+      if ((await fs.stat(`${directory}/CURRENT`)) === undefined) continue;
+      hasDatabase = true;
+      const name = newestOptions(await fs.list(directory));
+      if (name === undefined) continue;
+      const path = `${directory}/${name}`;
+      let options = known.get(path);
+      if (options === undefined) {
+        const bytes = await fs.readFile(path, OPTIONS_BYTES_MAX);
+        options = { isManual: flushesWalManually(bytes), families: filteredMergeFamilies(bytes) };
+      }
+      this.#options.set(path, options);
+      const database = posix.relative(dataDirectory, directory) || ".";
+      if (options.isManual) manualWalFlush.push(database);
+      filteredMerges.push(...options.families.map((family) => `${family} in ${database}`));
+    }
+    return { hasDatabase, manualWalFlush, filteredMerges };
+  }
+}

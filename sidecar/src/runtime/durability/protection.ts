@@ -1,0 +1,195 @@
+import type { MemberStatus } from "../../member/status/member-status.ts";
+import type { Inspection } from "./master-inspector.ts";
+
+const FILES_SHOWN_MAX = 5;
+const PATH_SHOWN_MAX = 200;
+
+type UnprotectedFiles = NonNullable<MemberStatus["ship"]>["unprotectedFiles"];
+type State = "Protected" | "Unknown" | "Unprotected" | "Async";
+
+/** By the setting, not by the present successor: writes from before its drop may be in the tails. */
+const WHERE = {
+  Bucket: "in the bucket",
+  Standby: "in the bucket, or on the disks of both primary and successor",
+} as const;
+
+/** What each reason means, and what to do. `FILES`, `{WHERE}` and `{OR_REPLY}` are replaced. */
+const REASONS = {
+  // A master that calls the barrier is safe with `Async`, which this process can't know.
+  Async: ["Async", "Only writes with a barrier are safe."],
+  OnSync: [
+    "Protected",
+    "Synced writes are {WHERE}. This assumes that the master syncs before it answers.",
+  ],
+  OnReply: [
+    "Protected",
+    "Acknowledged writes are {WHERE}. This assumes that the master writes to its files before it answers.",
+  ],
+  MasterStarting: [
+    "Unknown",
+    "The master is starting, or has opened no database in the data directory.",
+  ],
+  NoSyncYet: ["Unknown", "No synced write was seen yet. Send the master a write."],
+  NoReplyYet: [
+    "Unknown",
+    "No reply has passed the sidecar yet. Send the master a request, and check that clients don't connect to its own port.",
+  ],
+  LibraryNotLoaded: [
+    "Unprotected",
+    "No sync of the master has reached the sidecar. If the master is statically linked, use `durability: OnReply`. Otherwise start it directly, or keep LD_PRELOAD in its script. If it has file capabilities, list the library in /etc/ld.so.preload.",
+  ],
+  NeverSyncs: [
+    "Unprotected",
+    "The master changes FILES without a sync that reaches the sidecar. Turn syncing on in the master{OR_REPLY}. If a failover doesn't need a file, such as a text log, add it to `exclude`.",
+  ],
+  WritesOutside: [
+    "Unprotected",
+    "The master keeps data in FILES, outside the data directory. Move it into the data directory. If a failover doesn't need it, also add it to `exclude`.",
+  ],
+  ManualWalFlush: [
+    "Unprotected",
+    "With manual_wal_flush, the master may answer before it writes to the WAL of FILES. Use `durability: OnSync`. A statically linked master needs a dynamic build for that, or must call the barrier.",
+  ],
+  MappedFile: [
+    "Unprotected",
+    "The master writes to FILES through a mapping, where a held reply may miss a change. Use `durability: OnSync`. If a failover doesn't need a file, add it to `exclude`.",
+  ],
+  FileTooLarge: [
+    "Unprotected",
+    "The master writes to FILES, too large to compare at each barrier. Appended bytes and changes right after the previous ones are durable at once, others only after minutes. Configure files of at most 128 MiB. If a failover doesn't need a file, add it to `exclude`.",
+  ],
+  FileNameUnsupported: [
+    "Unprotected",
+    "The name of FILES is too long, not UTF-8, or has a control character, so the file is not replicated. Rename it. If a failover doesn't need it, add it to `exclude`.",
+  ],
+  Adopting: [
+    "Unprotected",
+    "Existing databases, or writes made during their first upload, are not in the bucket yet. Wait for the upload.",
+  ],
+} as const satisfies Readonly<Record<string, readonly [State, string]>>;
+
+export interface Verdict {
+  readonly reason: keyof typeof REASONS;
+  readonly files?: readonly string[];
+}
+
+/** Whether the writes that this primary's master acknowledges are durable. */
+export interface Protection {
+  /** Only `Protected` has proof. With `Async` the user has asked for none. */
+  readonly state: State;
+  readonly reason: Verdict["reason"];
+  /** What was observed, in which files, and what to do. */
+  readonly message: string;
+  /** What a failover may lose or change, although it may be harmless. */
+  readonly cautions: readonly string[];
+}
+
+/**
+ * The only place that calls writes protected. `mechanism`: what the syncs or the replies show.
+ * `inspection`: undefined until this run of the master was inspected.
+ */
+export function protectionOf(
+  mechanism: Verdict,
+  inspection: Inspection | undefined,
+  unprotected: UnprotectedFiles = [],
+  waitFor: keyof typeof WHERE = "Bucket",
+): Protection {
+  const named = (why: string): string[] =>
+    unprotected.filter((file) => file.reason === why).map(({ path }) => path);
+  const { reason, files = [] } = verdictOf(mechanism, inspection, named("TooLarge"), named("Name"));
+  const [state, text] = REASONS[reason];
+  const message =
+    reason === "NoSyncYet" && files.length > 0
+      ? `No synced write was seen since the master changed ${listOf(files)} without protection. If it does that repeatedly, the status will say what to do.`
+      : text
+          .replace("{WHERE}", WHERE[waitFor])
+          .replace("{OR_REPLY}", replyAdvice(inspection))
+          .replace("FILES", () => listOf(files));
+  const causes = reason === "NeverSyncs" && inspection ? unheldSyncs(inspection) : [];
+  const cautions = inspection === undefined ? [] : cautionsOf(inspection);
+  for (const [why, caution] of Object.entries(cautionsFor(reason))) {
+    if (caution !== false && named(why).length > 0)
+      cautions.push(caution.replace("FILES", () => listOf(named(why))));
+  }
+  return { state, reason, message: [message, ...causes].join(" "), cautions };
+}
+
+/** False if `reason` says it already, or makes it harmless. */
+function cautionsFor(
+  reason: Verdict["reason"],
+): Record<UnprotectedFiles[number]["reason"], string | false> {
+  // With held syncs, a power failure can leave the same state.
+  const isHeld = reason === "OnSync";
+  return {
+    TooLarge: reason !== "FileTooLarge" && REASONS.FileTooLarge[1],
+    Name: reason !== "FileNameUnsupported" && REASONS.FileNameUnsupported[1],
+    Restless:
+      "Files come and go in FILES faster than the sidecar can list them. After a failover, one that was created or renamed in the last milliseconds can be missing. If they are temporary, add them to `exclude`.",
+    Link: "FILES is a symbolic link, which is not replicated. If the master needs it after a failover, create it on every member. Then add it to `exclude`.",
+    ChangesWhileRead:
+      !isHeld &&
+      "The master changes FILES while the sidecar reads. After a failover, some blocks can be newer than the other files. If the master doesn't tolerate that, use `durability: OnSync`.",
+    Unordered:
+      !isHeld &&
+      "FILES change too fast to be measured at one instant. After a failover, one can have a write of the last milliseconds and another lack an earlier one. If the master doesn't tolerate that, list its order in `databases`, or use `durability: OnSync`.",
+  };
+}
+
+function verdictOf(
+  mechanism: Verdict,
+  inspection: Inspection | undefined,
+  tooLarge: readonly string[],
+  misnamed: readonly string[],
+): Verdict {
+  const { reason } = mechanism;
+  const [state] = REASONS[reason];
+  if (state === "Async" && inspection?.hasDatabase === false) return { reason: "MasterStarting" };
+  if (state === "Async" || state === "Unprotected") return mechanism;
+  if (tooLarge.length > 0) return { reason: "FileTooLarge", files: tooLarge };
+  if (misnamed.length > 0) return { reason: "FileNameUnsupported", files: misnamed };
+  if (inspection === undefined) return { reason: "MasterStarting" };
+  const { outsideDatabases, manualWalFlush, mapped, hasDatabase } = inspection;
+  if (outsideDatabases.length > 0) return { reason: "WritesOutside", files: outsideDatabases };
+  if (reason === "OnReply" || reason === "NoReplyYet") {
+    if (manualWalFlush.length > 0) return { reason: "ManualWalFlush", files: manualWalFlush };
+    if (mapped.length > 0) return { reason: "MappedFile", files: mapped };
+  }
+  // `NoSyncYet` is as unknown, and raises no alert for an idle master that opens nothing yet.
+  return hasDatabase || reason === "NoSyncYet" ? mechanism : { reason: "MasterStarting" };
+}
+
+/** `OnReply` is advised only if it can protect this master. */
+function replyAdvice(inspection: Inspection | undefined): string {
+  const canHelp = inspection?.manualWalFlush.length === 0 && inspection.mapped.length === 0;
+  return canHelp ? ", or use `durability: OnReply`" : "";
+}
+
+function unheldSyncs({ syncEachWrite, hasIoUring }: Inspection): string[] {
+  const causes = [];
+  if (syncEachWrite.length > 0)
+    causes.push(`It opens ${listOf(syncEachWrite)} with O_SYNC or O_DSYNC, which can't be held.`);
+  if (hasIoUring) causes.push("It uses io_uring, whose syncs can't be held.");
+  return causes;
+}
+
+function cautionsOf({ outside, filteredMerges }: Inspection): string[] {
+  const cautions = [];
+  if (outside.length > 0)
+    cautions.push(
+      `The master writes ${listOf(outside)} outside the data directory. If a failover needs such a file, move it there.`,
+    );
+  if (filteredMerges.length > 0)
+    cautions.push(
+      `A compaction filter and a merge operator share the column family ${listOf(filteredMerges)}. After a failover, values that the filter has removed can come back and be merged with newer ones. Check that the master tolerates that.`,
+    );
+  return cautions;
+}
+
+/** Names come from the master and from any local user, and end up on terminals. */
+function listOf(names: readonly string[]): string {
+  const shown = names
+    .slice(0, FILES_SHOWN_MAX)
+    .map((name) => name.slice(0, PATH_SHOWN_MAX).replaceAll(/\p{C}/gu, "?"));
+  const more = names.length - shown.length;
+  return `${shown.join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
+}

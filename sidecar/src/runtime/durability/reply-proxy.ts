@@ -1,0 +1,196 @@
+import { createServer, type Server } from "node:net";
+import type { Clock } from "../../base/clock.ts";
+import { pause, Scope } from "../../base/concurrency/scope.ts";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import type { Address } from "../config/address.ts";
+import { listen } from "../config/listen.ts";
+import type { RoleBoard } from "../../member/role-board.ts";
+import type { CachedBarrier } from "../../member/cached-barrier.ts";
+import { BarrierRetry } from "./barrier-retry.ts";
+import { MasterRefusals } from "./master-refusals.ts";
+import { NativeReplies } from "./native-replies.ts";
+
+/** Two sockets each. */
+const CONNECTIONS_MAX = 4096;
+const LISTEN_RETRY_MS = 1000;
+/**
+ * After this time, an idle client gets a TCP keepalive probe. The master only sees the sidecar's
+ * connection, so it can't find out that a client's machine is lost.
+ */
+const KEEP_ALIVE_MS = 60_000;
+/** How long a master may take to write to its files what it has answered already. */
+const SETTLE_MS = 50;
+
+const LISTEN_HINT =
+  "Set `proxy[0].listen` (--listen) to a free port of this machine. The master needs another one, `proxy[0].master` (--master-port). Further ports are `proxy[1]` and so on.";
+const listenTexts = {
+  inUse: LISTEN_HINT,
+  code: "ProxyAddressInvalid",
+  invalid: LISTEN_HINT,
+} as const;
+const UNKNOWN: CachedBarrier = { files: [], leadershipMs: 0 };
+
+export interface ReplyProxyConfig {
+  /** Where clients connect. */
+  readonly listen: Address;
+  /** Where the master listens. */
+  readonly master: Address;
+}
+
+export interface ReplyProxyDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Resolves when everything that the master wrote before the call is durable. */
+  readonly barrier: (signal: AbortSignal) => Promise<CachedBarrier>;
+  /** Databases from before the cluster are being uploaded for the first time. */
+  readonly isAdopting: () => boolean;
+  /** The path of `hold-replies`. */
+  readonly program: string;
+  readonly connectionsMax?: number;
+}
+
+/**
+ * Stands between the clients and a master that does not call the barrier, while this member is
+ * primary. A reply is held back until everything that the master had written when it sent the reply
+ * is durable, so no client ever learns of a write that could still be lost (external synchrony:
+ * Nightingale et al., OSDI 2006).
+ */
+export class ReplyProxy {
+  readonly #config: ReplyProxyConfig;
+  readonly #deps: ReplyProxyDeps;
+  readonly #retry: BarrierRetry;
+  readonly #replies: NativeReplies;
+  /** Set while the proxy serves. */
+  #refusals: MasterRefusals | undefined;
+  #isListening = false;
+  /** The master is being stopped, so no client is served again in this term. */
+  #isQuiet = false;
+  #lastError: string | undefined;
+  #hasReplied = false;
+
+  constructor(config: ReplyProxyConfig, deps: ReplyProxyDeps) {
+    this.#config = config;
+    this.#deps = deps;
+    this.#retry = new BarrierRetry(deps, {
+      waits: "The master's replies are held back",
+      continues: "The master's replies are delivered again",
+    });
+    this.#replies = new NativeReplies(deps.program, {
+      clock: deps.clock,
+      logger: deps.logger,
+      master: config.master,
+      connectionsMax: deps.connectionsMax ?? CONNECTIONS_MAX,
+      onRefused: (reason) => this.#refusals?.refused(reason),
+      durable: (signal) => this.#durable(signal),
+    });
+  }
+
+  /** Clients can connect. */
+  get isListening(): boolean {
+    return this.#isListening;
+  }
+
+  /** A reply of the master has passed since the proxy began to listen. */
+  get hasReplied(): boolean {
+    return this.#hasReplied;
+  }
+
+  /** Why clients can't connect, although this member is primary. */
+  get lastError(): string | undefined {
+    return this.#lastError ?? this.#refusals?.lastError;
+  }
+
+  /** Throws `AddressInUse` or `ProxyAddressInvalid`, so that a mistake shows before a failover. */
+  async checkAddress(): Promise<void> {
+    const server = await this.#listen();
+    await new Promise((resolve) => server.close(resolve));
+  }
+
+  /**
+   * Call it before a planned stop of the master: no more requests are passed on, and the master
+   * gets a moment to write. Some masters answer first, and don't write the rest when they are
+   * stopped.
+   */
+  async quiesce(): Promise<void> {
+    this.#isQuiet = true;
+    if (!this.#isListening) return;
+    await this.#replies.stopRequests();
+    await this.#deps.clock.sleep(SETTLE_MS);
+  }
+
+  /**
+   * Listens while this member is primary, so that clients and load balancers find the primary by
+   * connecting. Returns when `signal` aborts.
+   */
+  async run(roles: RoleBoard, signal: AbortSignal): Promise<void> {
+    const stopWatching = roles.onRole(({ writable }) => {
+      if (!writable) this.#isQuiet = false;
+    });
+    while (!signal.aborted) {
+      const { writable, version } = roles.state;
+      if (writable && !this.#isQuiet) await this.#serve(roles, signal);
+      else await roles.after(version, signal).catch(() => undefined);
+    }
+    stopWatching();
+  }
+
+  async #serve(roles: RoleBoard, signal: AbortSignal): Promise<void> {
+    const scope = new Scope(signal);
+    const stopWatching = roles.onRole(({ writable, reason }) => {
+      if (!writable) scope.abort(new MetaMasterError("NotPrimary", reason));
+    });
+    this.#refusals = new MasterRefusals(this.#config.master, this.#deps, scope.signal);
+    try {
+      if (!roles.state.writable) return;
+      await this.#replies.serve(async () => {
+        const server = await this.#listen();
+        if (this.#isQuiet) {
+          server.close();
+          throw new Error("the master is being stopped");
+        }
+        this.#isListening = true;
+        this.#hasReplied = false;
+        this.#lastError = undefined;
+        return server;
+      }, scope.signal);
+    } catch (error) {
+      const { clock, logger } = this.#deps;
+      this.#isListening = false;
+      this.#lastError = `Clients can't reach the master: ${messageOf(error)}`;
+      logger.error({ err: error }, this.#lastError);
+      // The term has ended.
+      if (!(await pause(clock, LISTEN_RETRY_MS, scope.signal))) this.#lastError = undefined;
+    } finally {
+      this.#isListening = false;
+      this.#refusals = undefined;
+      stopWatching();
+      // No client waits for its barriers any more.
+      scope.abort(new Error("serving has ended"));
+    }
+  }
+
+  async #listen(): Promise<Server> {
+    const server = createServer({
+      keepAlive: true,
+      keepAliveInitialDelay: KEEP_ALIVE_MS,
+      allowHalfOpen: true,
+      noDelay: true,
+    });
+    await listen(server, this.#config.listen, listenTexts);
+    server.on("error", (error) =>
+      this.#deps.logger.error({ err: error }, `Clients can't connect: ${error.message}`),
+    );
+    return server;
+  }
+
+  /** During the first upload of existing databases no reply waits, because that may take hours. */
+  async #durable(signal: AbortSignal): Promise<CachedBarrier> {
+    const { barrier, isAdopting } = this.#deps;
+    let cachedBarrier = UNKNOWN;
+    if (isAdopting()) return cachedBarrier;
+    await this.#retry.until(async () => (cachedBarrier = await barrier(signal)), signal);
+    this.#hasReplied = true;
+    return cachedBarrier;
+  }
+}

@@ -1,0 +1,111 @@
+import { X509Certificate } from "node:crypto";
+import { createSecureContext } from "node:tls";
+import type { Clock } from "../../base/clock.ts";
+import { messageOf } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import { LastGood } from "../../base/last-good.ts";
+import { checkCertificates } from "../../base/pem.ts";
+import {
+  CredentialsDirectory,
+  type CredentialFiles,
+} from "../../bucket/credentials/credentials-directory.ts";
+
+/** The keys of a Secret of the type `kubernetes.io/tls`, as cert-manager writes it. */
+const NAMES = ["tls.crt", "tls.key", "ca.crt"];
+
+/** PEM texts. */
+export interface TlsIdentity {
+  readonly cert: string;
+  readonly key: string;
+  /** Signs the certificates of the other side. */
+  readonly ca: string;
+}
+
+export interface CertificateFilesDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/**
+ * A certificate, its key and the CA of the other side, in the files of a directory. They are
+ * reloaded when they change. Files that can't be used never replace usable ones.
+ */
+export class CertificateFiles {
+  readonly #path: string;
+  readonly #directory: CredentialsDirectory;
+  readonly #read: LastGood<CredentialFiles>;
+  readonly #deps: CertificateFilesDeps;
+  #files: CredentialFiles | undefined;
+  #identity: TlsIdentity | undefined;
+  #expiresWallMs = -Infinity;
+  #lastError: string | undefined;
+
+  constructor(path: string, deps: CertificateFilesDeps) {
+    this.#path = path;
+    this.#directory = new CredentialsDirectory(path, NAMES);
+    const read = (): Promise<CredentialFiles> => this.#directory.read();
+    const what = `The certificate in ${path}`;
+    this.#read = new LastGood({ clock: deps.clock, maxAgeMs: 1000, what, read });
+    this.#deps = deps;
+  }
+
+  /** Why the files can't be used, or why the other side rejects the certificate. */
+  get lastError(): string | undefined {
+    return this.#lastError;
+  }
+
+  /**
+   * Returns the same object until the files change. Undefined: they could never be used. Reads the
+   * files at most once a second.
+   */
+  async current(): Promise<TlsIdentity | undefined> {
+    const error = await this.#reload();
+    if (error !== this.#lastError) {
+      this.#lastError = error;
+      const { logger } = this.#deps;
+      if (error === undefined) logger.info({}, `The certificate in ${this.#path} is valid`);
+      else logger.error({}, error);
+    }
+    return this.#identity;
+  }
+
+  /** Returns what is wrong with the files. */
+  async #reload(): Promise<string | undefined> {
+    const nowMs = this.#deps.clock.wallMs();
+    const isValid = nowMs < this.#expiresWallMs;
+    try {
+      const files = await this.#read.current();
+      if (files !== this.#files) {
+        const { identity, fromWallMs, untilWallMs } = this.#parse(files);
+        if (isValid && nowMs < fromWallMs) throw new Error("it is not valid yet");
+        if (isValid && nowMs >= untilWallMs) throw new Error("it has expired");
+        this.#files = files;
+        this.#identity = identity;
+        this.#expiresWallMs = untilWallMs;
+      }
+    } catch (error) {
+      const effect = isValid ? " The previous one stays in use." : "";
+      const reason = messageOf(error).replace(/\.$/, "");
+      const remedy = "Correct the files; MetaMaster reloads them when they change.";
+      return `The certificate in ${this.#path} can't be used: ${reason}.${effect} ${remedy}`;
+    }
+    if (nowMs < this.#expiresWallMs) return this.#read.warning;
+    return `The certificate in ${this.#path} has expired. Renew it; MetaMaster reloads the files when they change.`;
+  }
+
+  /** Throws if a file is missing or invalid, or if the key is that of another certificate. */
+  #parse(files: CredentialFiles): {
+    readonly identity: TlsIdentity;
+    readonly fromWallMs: number;
+    readonly untilWallMs: number;
+  } {
+    const [cert = "", key = "", ca = ""] = NAMES.map((name) =>
+      this.#directory.required(files, name),
+    );
+    const { validFromDate, validToDate } = new X509Certificate(cert);
+    checkCertificates(ca, "ca.crt");
+    const identity = { cert, key, ca };
+    createSecureContext(identity);
+    return { identity, fromWallMs: validFromDate.getTime(), untilWallMs: validToDate.getTime() };
+  }
+}

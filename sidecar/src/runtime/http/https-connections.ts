@@ -1,0 +1,76 @@
+import { constants } from "node:crypto";
+import type { ServerOptions } from "node:http";
+import { createServer, type Server } from "node:https";
+import type { Socket } from "node:net";
+import type { SecureContextOptions } from "node:tls";
+import { isDeepStrictEqual } from "node:util";
+import type { Clock } from "../../base/clock.ts";
+import { pause } from "../../base/concurrency/scope.ts";
+import type { CertificateFiles, TlsIdentity } from "./certificate-files.ts";
+import { selfSigned } from "../../base/self-signed.ts";
+
+const HANDSHAKE_MS_MAX = 10_000;
+const RELOAD_EVERY_MS = 10_000;
+
+/**
+ * An HTTPS server that asks for client certificates, and whose own certificate can change. Without
+ * a usable one it serves with a self-signed certificate: the kubelet's probes must succeed, or no
+ * member could become primary.
+ */
+export class HttpsConnections {
+  readonly server: Server;
+  readonly #files: Pick<CertificateFiles, "current">;
+  #identity = untrusted();
+  /** Connections that were accepted with the current certificate and CA. */
+  #current = new WeakSet<Socket>();
+
+  constructor(files: Pick<CertificateFiles, "current">, options: ServerOptions) {
+    this.#files = files;
+    this.server = createServer({
+      ...options,
+      ...this.#context(),
+      handshakeTimeout: HANDSHAKE_MS_MAX,
+      requestCert: true,
+      // The kubelet has no certificate. `checkRequest` refuses other calls without one.
+      rejectUnauthorized: false,
+    });
+    this.server.on("secureConnection", (socket) => this.#current.add(socket));
+  }
+
+  /** Loads the files, and reloads them until `signal` aborts. */
+  async start(clock: Clock, signal: AbortSignal): Promise<void> {
+    await this.#reload();
+    void this.#watch(clock, signal);
+  }
+
+  /** The connection should close after its next answer: its client may have lost access. */
+  isOutdated(socket: Socket): boolean {
+    return !this.#current.has(socket);
+  }
+
+  async #watch(clock: Clock, signal: AbortSignal): Promise<void> {
+    while (await pause(clock, RELOAD_EVERY_MS, signal)) await this.#reload();
+  }
+
+  async #reload(): Promise<void> {
+    const identity = await this.#files.current();
+    if (identity === undefined || isDeepStrictEqual(identity, this.#identity)) return;
+    this.#identity = identity;
+    this.server.setSecureContext(this.#context());
+    this.#current = new WeakSet();
+  }
+
+  /** Without tickets each connection proves its certificate again. */
+  #context(): SecureContextOptions {
+    return { ...this.#identity, secureOptions: constants.SSL_OP_NO_TICKET };
+  }
+}
+
+/**
+ * Rejects all client certificates, because only this process has the CA's key. Without `ca`,
+ * Node.js would trust the public CAs.
+ */
+function untrusted(): TlsIdentity {
+  const own = selfSigned();
+  return { ...own, ca: own.cert };
+}

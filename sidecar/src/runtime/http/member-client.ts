@@ -1,0 +1,132 @@
+import { readFile, stat } from "node:fs/promises";
+import type { IncomingMessage, RequestOptions } from "node:http";
+import { join } from "node:path";
+import { text as readText } from "node:stream/consumers";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { http } from "../../base/system/node-http.ts";
+import { isErrorCode } from "../../base/error-codes.ts";
+import { formatAddress, type Address } from "../config/address.ts";
+import { isPlainObject } from "../config/document.ts";
+
+/** An undo first downloads its target, which may be large. */
+export const UNDO_SECONDS_MAX = 86_400;
+
+/** How to call the member on this machine. */
+export interface MemberEndpoint {
+  readonly url: string;
+  /** Undefined: unknown, so the member refuses calls that change something. */
+  readonly token?: string | undefined;
+}
+
+/** The file in which a running member stores its endpoint. */
+export function httpFile(dataDirectory: string): string {
+  return join(dataDirectory, ".metamaster", "http.json");
+}
+
+/** Differs between a data directory and its copy, but not between two paths to one directory. */
+export async function directoryId(dataDirectory: string): Promise<string> {
+  const { dev, ino } = await stat(dataDirectory, { bigint: true });
+  return `${dev}:${ino}`;
+}
+
+/**
+ * Without the member's file, which only its user can read: the configured address. A copy of the
+ * file doesn't count, because a command in a copy of the directory would change the original.
+ */
+export async function memberEndpoint(
+  dataDirectory: string,
+  configured: Address,
+): Promise<MemberEndpoint> {
+  try {
+    const value: unknown = JSON.parse(await readFile(httpFile(dataDirectory), "utf8"));
+    const { url, token, directory } = isPlainObject(value) ? value : {};
+    const isOwn = directory === (await directoryId(dataDirectory));
+    if (isOwn && typeof url === "string" && URL.canParse(url))
+      return { url, token: typeof token === "string" ? token : undefined };
+  } catch {
+    // The member is not running, or has another data directory. It may still use the address.
+  }
+  if (configured.port !== 0) return { url: `http://${formatAddress(configured)}` };
+  throw new MetaMasterError("MemberUnreachable", `No member runs on ${dataDirectory}.`, {
+    details: { path: httpFile(dataDirectory) },
+  });
+}
+
+/** Calls the HTTP API of the member on this machine. */
+export class MemberClient {
+  readonly #url: string;
+  readonly #headers: Readonly<Record<string, string>>;
+
+  constructor({ url, token }: MemberEndpoint) {
+    this.#url = url;
+    this.#headers = token === undefined ? {} : { authorization: `Bearer ${token}` };
+  }
+
+  async get(path: string, seconds: number): Promise<Record<string, unknown>> {
+    return await this.#call(path, { method: "GET" }, seconds);
+  }
+
+  async post(path: string, body: object, seconds: number): Promise<Record<string, unknown>> {
+    const init = {
+      method: "POST",
+      headers: { ...this.#headers, "content-type": "application/json" },
+      body: JSON.stringify(body),
+    };
+    return await this.#call(path, init, seconds);
+  }
+
+  async #call(
+    path: string,
+    { body, ...init }: RequestOptions & { readonly body?: string },
+    seconds: number,
+  ): Promise<Record<string, unknown>> {
+    let status: number;
+    let text: string;
+    try {
+      // Not `fetch`, which waits at most five minutes for an answer.
+      const options = { ...init, agent: false, signal: AbortSignal.timeout(seconds * 1000) };
+      const answer = await new Promise<IncomingMessage>((resolve, reject) => {
+        http.request(new URL(path, this.#url), options, resolve).on("error", reject).end(body);
+      });
+      status = answer.statusCode ?? 0;
+      text = await readText(answer);
+    } catch (error) {
+      throw this.#unreachable(error);
+    }
+    const value = parse(text);
+    if (value === undefined)
+      throw this.#unreachable(new Error(`the answer (HTTP ${status}) is not from a member`));
+    if (status < 200 || status > 299) throw fromProblem(value, status);
+    return value;
+  }
+
+  #unreachable(error: unknown): MetaMasterError {
+    // After a time-out the error only says that it was aborted; the cause says why.
+    const cause =
+      typeof error === "object" && error !== null && "cause" in error ? error.cause : error;
+    return new MetaMasterError(
+      "MemberUnreachable",
+      `The member at ${this.#url} does not answer: ${messageOf(cause)}.`,
+      { cause: error, details: { url: this.#url } },
+    );
+  }
+}
+
+function parse(text: string): Record<string, unknown> | undefined {
+  try {
+    const value: unknown = JSON.parse(text);
+    return isPlainObject(value) ? value : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** The error that the member returned. */
+function fromProblem(body: Record<string, unknown>, status: number): MetaMasterError {
+  const { code, message, hint } = body;
+  return new MetaMasterError(
+    isErrorCode(code) ? code : "Unexpected",
+    typeof message === "string" ? message : `the member answered with HTTP ${status}`,
+    typeof hint === "string" ? { hint } : {},
+  );
+}

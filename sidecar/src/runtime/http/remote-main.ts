@@ -1,0 +1,49 @@
+import { parentPort, workerData } from "node:worker_threads";
+import { MetaMasterError } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import { SystemClock } from "../../base/system/system-clock.ts";
+import { MemberView } from "./member-view.ts";
+import { MemberHttp } from "./server.ts";
+import type { ThreadConfig, ToMember, ToThread } from "./thread-messages.ts";
+
+// The thread of `http.remoteAddress`, which remote-listener.ts starts. It imports as little as
+// possible, because its memory adds to the member's.
+
+const LOG_EVERY_MS = 1000;
+
+const config: ThreadConfig = workerData;
+const clock = new SystemClock();
+const send = (message: ToMember): void => parentPort?.postMessage(message, []);
+
+let loggedMs = -Infinity;
+
+/** A client may be able to cause the same error again and again. */
+function log(level: keyof Logger): Logger[keyof Logger] {
+  return (_fields, message) => {
+    if (clock.monotonicMs() - loggedMs < LOG_EVERY_MS) return;
+    loggedMs = clock.monotonicMs();
+    send({ type: "log", level, message });
+  };
+}
+
+const logger = { debug: log("debug"), info: log("info"), warn: log("warn"), error: log("error") };
+const member = new MemberView(config, { clock, send });
+const certificate = config.hasCertificate
+  ? { current: async () => (await member.ask({ ask: "certificate" })).certificate }
+  : undefined;
+const server = new MemberHttp(
+  { address: config.address, access: { from: "Anywhere" }, certificate },
+  { clock, logger, member },
+);
+
+parentPort?.on("message", (message: ToThread) => {
+  if (message.type === "answer") member.answered(message.id, message.answer, message.state);
+  else void server.close().then(() => parentPort?.close());
+});
+
+try {
+  send({ type: "listening", address: await server.listen() });
+} catch (error) {
+  if (!(error instanceof MetaMasterError)) throw error;
+  send({ type: "failed", code: error.code, message: error.message, hint: error.hint });
+}

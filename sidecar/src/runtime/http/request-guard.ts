@@ -1,0 +1,84 @@
+import { timingSafeEqual } from "node:crypto";
+import type { IncomingMessage } from "node:http";
+import { TLSSocket } from "node:tls";
+import { MetaMasterError } from "../../base/errors.ts";
+import { isLoopback } from "../config/address.ts";
+
+/** `Token` includes `SameMachine`. */
+export type Need = "SameMachine" | "Token";
+
+/** Who can connect to a listener. Calls from anywhere can only read. */
+export type Access =
+  | { readonly from: "Anywhere" }
+  /** Only the member's user can read the token, from `http.json` in the data directory. */
+  | { readonly from: "SameMachine"; readonly token: string };
+
+/**
+ * Refuses calls that lack what they need, and calls that a web page makes through a browser on this
+ * machine. A page can send a POST to loopback, but then the browser adds `Origin`. It can also
+ * resolve its own host name to 127.0.0.1 (DNS rebinding), but then `Host` has that name.
+ */
+export function checkRequest(
+  request: IncomingMessage,
+  { needs, isProbe }: { readonly needs?: Need; readonly isProbe?: true },
+  access: Access,
+): void {
+  if (access.from === "Anywhere") {
+    if (needs !== undefined)
+      throw forbidden(
+        "this address is read-only",
+        "Call the member at `http.address`, from its own machine or pod.",
+      );
+    if (isProbe !== true && !isCertified(request)) throw uncertified(request);
+    return;
+  }
+  const { headers } = request;
+  const { host = "", origin, authorization = "" } = headers;
+  if (!isLoopback(hostName(host)))
+    throw forbidden(`the Host header must be a loopback address, not ${JSON.stringify(host)}`);
+  if (needs !== undefined && origin !== undefined)
+    throw forbidden("this call is not accepted from web pages (it has an Origin header)");
+  if (needs === "Token" && !isEqual(authorization, `Bearer ${access.token}`))
+    throw forbidden(
+      "this call needs the member's token",
+      "Use the command line as the member's user or as root, with the member's own data directory and not a copy. It sends the token from `<dataDirectory>/.metamaster/http.json`.",
+    );
+}
+
+/**
+ * With HTTPS: the caller has a certificate of the configured CA. A resumed session can count as
+ * authorized without one in some versions of Node.js, so the certificate itself must be there.
+ */
+export function isCertified({ socket }: IncomingMessage): boolean {
+  if (!(socket instanceof TLSSocket)) return true;
+  return socket.authorized && socket.getPeerX509Certificate() !== undefined;
+}
+
+function uncertified({ socket }: IncomingMessage): MetaMasterError {
+  const isGiven = socket instanceof TLSSocket && socket.getPeerX509Certificate() !== undefined;
+  return forbidden(
+    isGiven
+      ? `the client certificate is not valid here (${String(socket.authorizationError)})`
+      : "this call needs a client certificate",
+    "Use a certificate for client authentication that the CA in the member's `ca.crt` has signed.",
+  );
+}
+
+/** Takes the same time wherever the texts differ, so that the token can't be guessed byte by byte. */
+function isEqual(given: string, expected: string): boolean {
+  const [a, b] = [Buffer.from(given), Buffer.from(expected)];
+  return a.length === b.length && timingSafeEqual(a, b);
+}
+
+/** `[::1]:8401` -> `::1`, `localhost:8401` -> `localhost`. */
+function hostName(host: string): string {
+  const [, bracketed, plain] = /^(?:\[([^\]]*)\]|([^:]*))(?::\d{1,5})?$/.exec(host) ?? [];
+  return (bracketed ?? plain ?? "").toLowerCase();
+}
+
+function forbidden(
+  message: string,
+  hint = "Call it from this machine by its loopback address.",
+): MetaMasterError {
+  return new MetaMasterError("HttpForbidden", `Refused: ${message}.`, { hint });
+}

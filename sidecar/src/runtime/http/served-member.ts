@@ -1,0 +1,34 @@
+import type { Member } from "../../member/member.ts";
+import type { RoleBoard } from "../../member/role-board.ts";
+import type { Gate } from "../pod/gate.ts";
+import type { MasterProbes } from "../pod/master-probes.ts";
+import type { StatusDocument } from "./status-document.ts";
+
+/** What the HTTP server shows and calls. */
+export interface ServedMember {
+  readonly name: string;
+  readonly board: Pick<RoleBoard, "state" | "after">;
+  /** The writer of the newest claim that this member has seen. */
+  readonly primary: { readonly member: string; readonly epoch: number } | undefined;
+  readonly generation: Member["generation"];
+  /** Only for a master in a container of its own. */
+  readonly gate: Pick<Gate, "isOpen" | "opened"> | undefined;
+  /** Only with `gate: HoldProcess`. */
+  readonly probes: Pick<MasterProbes, "check"> | undefined;
+  /**
+   * Resolves when the master can be stopped. Only with `durability: OnReply`, for a master in a
+   * container of its own.
+   */
+  readonly preStop: ((signal: AbortSignal) => Promise<void>) | undefined;
+  /** Only in another thread than the member's. Updates the fields above. */
+  readonly refresh?: (signal: AbortSignal) => Promise<void>;
+  readonly control: Pick<
+    Member,
+    "barrier" | "checkpoint" | "switchover" | "undo" | "resume" | "planLoss" | "acceptLoss"
+  >;
+  /** Only in the member's thread. Compares these files with the log before all others. */
+  readonly suspect?: (files: readonly string[]) => void;
+  status(): StatusDocument | Promise<StatusDocument>;
+  /** In Prometheus' text format. */
+  metrics(): Promise<{ readonly contentType: string; readonly text: string }>;
+}

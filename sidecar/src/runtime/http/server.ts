@@ -1,0 +1,178 @@
+import type { IncomingMessage, Server, ServerResponse } from "node:http";
+import type { Clock } from "../../base/clock.ts";
+import { Scope } from "../../base/concurrency/scope.ts";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import { http } from "../../base/system/node-http.ts";
+import type { Address } from "../config/address.ts";
+import { listen, type ListenTexts } from "../config/listen.ts";
+import { guardConnections, SERVER_OPTIONS } from "../../base/serving/guarded-connections.ts";
+import { HttpsConnections } from "./https-connections.ts";
+import { requestInvalid, toProblem } from "./problem.ts";
+import { checkRequest, isCertified, type Access } from "./request-guard.ts";
+import { checkQuery, json, routes, type Answer, type RouteCall } from "./routes.ts";
+import type { ServedMember } from "./served-member.ts";
+import type { CertificateFiles } from "./certificate-files.ts";
+
+export interface HttpConfig {
+  /** Port 0: a free one. */
+  readonly address: Address;
+  readonly access: Access;
+  /** Serves HTTPS with it; undefined: HTTP. */
+  readonly certificate?: Pick<CertificateFiles, "current"> | undefined;
+}
+
+const LOCAL_LIMITS = { total: 2048, servesMaster: true };
+const REMOTE_LIMITS = { total: 512, perAddress: 64, servesMaster: false };
+/** The kubelet disconnects earlier, after the time-out of its probe. */
+const REFRESH_SECONDS = 600;
+/** For the answers to calls that were waiting when the server closed. */
+const CLOSE_MS = 20;
+
+export interface HttpDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly member: ServedMember;
+}
+
+/** The member's HTTP API (docs/reference/http.md). */
+export class MemberHttp {
+  readonly #config: HttpConfig;
+  readonly #deps: HttpDeps;
+  readonly #server: Server;
+  readonly #https: HttpsConnections | undefined;
+  readonly #closing = new AbortController();
+  readonly #connections: ReturnType<typeof guardConnections>;
+
+  constructor(config: HttpConfig, deps: HttpDeps) {
+    this.#config = config;
+    this.#deps = deps;
+    const serve = (request: IncomingMessage, response: ServerResponse): void =>
+      void this.#serve(request, response);
+    this.#https = config.certificate && new HttpsConnections(config.certificate, SERVER_OPTIONS);
+    this.#server = this.#https?.server ?? http.createServer(SERVER_OPTIONS);
+    const limits = config.access.from === "Anywhere" ? REMOTE_LIMITS : LOCAL_LIMITS;
+    this.#connections = guardConnections(this.#server, limits, { clock: deps.clock, serve });
+  }
+
+  /** Resolves with the address it listens on; throws `AddressInUse` or `HttpAddressInvalid`. */
+  async listen(): Promise<Address> {
+    const { address, access } = this.#config;
+    const { host, port } = address;
+    await this.#https?.start(this.#deps.clock, this.#closing.signal);
+    await listen(this.#server, address, listenTexts(access));
+    this.#server.on("error", (error) =>
+      this.#deps.logger.error({ err: error }, `HTTP: ${error.message}`),
+    );
+    const bound = this.#server.address();
+    return { host, port: typeof bound === "object" && bound !== null ? bound.port : port };
+  }
+
+  /** Answers waiting calls with an error and closes every connection. */
+  async close(): Promise<void> {
+    this.#closing.abort(new MetaMasterError("MemberStopped", "the member is stopping"));
+    const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()));
+    this.#server.closeIdleConnections();
+    await this.#deps.clock.sleep(CLOSE_MS);
+    this.#connections.closeAll();
+    await closed;
+  }
+
+  async #serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    let answer: Answer;
+    try {
+      answer = await this.#route(request, response);
+    } catch (error) {
+      if (!(error instanceof MetaMasterError))
+        this.#deps.logger.error(
+          { err: error },
+          `${request.method} ${request.url}: ${messageOf(error)}`,
+        );
+      const { status, body } = toProblem(error);
+      answer = json(status, body);
+    }
+    // Without a certificate, callers learn only what the kubelet needs.
+    if (!isCertified(request) && (answer.status < 400 || answer.status >= 500))
+      answer = json(answer.status, { ok: answer.status < 400 });
+    if (response.destroyed || response.headersSent) return;
+    // The rest of an unread body would be parsed as the next request.
+    const unread =
+      !request.complete &&
+      Number(
+        request.headers["content-length"] ??
+          (request.headers["transfer-encoding"] === undefined ? 0 : 1),
+      ) > 0;
+    response.writeHead(answer.status, {
+      "content-type": answer.contentType,
+      "content-length": Buffer.byteLength(answer.text),
+      "cache-control": "no-store",
+      ...(unread || this.#https?.isOutdated(request.socket) === true
+        ? { connection: "close" }
+        : {}),
+    });
+    response.end(request.method === "HEAD" ? undefined : answer.text);
+  }
+
+  async #route(request: IncomingMessage, response: ServerResponse): Promise<Answer> {
+    const target = request.url ?? "/";
+    const mark = target.indexOf("?");
+    const path = mark < 0 ? target : target.slice(0, mark);
+    const route = Object.hasOwn(routes, path) ? routes[path] : undefined;
+    if (route === undefined) {
+      throw new MetaMasterError(
+        "HttpNotFound",
+        `Unknown path ${JSON.stringify(path.slice(0, 100))}.`,
+        {
+          hint: `Known paths: ${Object.keys(routes).join(", ")}.`,
+        },
+      );
+    }
+    const method = request.method === "HEAD" ? "GET" : request.method;
+    if (method !== route.method) {
+      response.setHeader("allow", route.method);
+      const error = requestInvalid(`${path} needs ${route.method}, not ${request.method}.`);
+      return json(405, toProblem(error).body);
+    }
+    checkRequest(request, route, this.#config.access);
+    const query = new URLSearchParams(mark < 0 ? "" : target.slice(mark + 1));
+    checkQuery(route, query);
+    const { member } = this.#deps;
+    const within: RouteCall["within"] = (seconds, work) => this.#within(response, seconds, work);
+    if (member.refresh !== undefined) await within(REFRESH_SECONDS, member.refresh);
+    return await route.handle({ member, request, query, within });
+  }
+
+  async #within<T>(
+    response: ServerResponse,
+    seconds: number,
+    work: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    const scope = new Scope(this.#closing.signal);
+    const onClose = (): void =>
+      scope.abort(new MetaMasterError("DeadlineExceeded", "the caller disconnected"));
+    response.once("close", onClose);
+    if (response.destroyed) onClose();
+    scope.abortAfter(this.#deps.clock, seconds * 1000, () => timedOut(seconds));
+    try {
+      return await work(scope.signal);
+    } finally {
+      scope.close();
+      response.off("close", onClose);
+    }
+  }
+}
+
+function listenTexts({ from }: Access): ListenTexts {
+  const setting = from === "Anywhere" ? "http.remoteAddress" : "http.address";
+  return {
+    inUse: `Stop that process, or choose another port with \`${setting}\` (0 picks a free one). Each member on a machine needs its own \`member\`, \`dataDirectory\` and \`${setting}\`.`,
+    code: "HttpAddressInvalid",
+    invalid: `Set \`${setting}\` to an address of this machine and to a port that this user may use.`,
+  };
+}
+
+function timedOut(seconds: number): MetaMasterError {
+  return new MetaMasterError("DeadlineExceeded", `Not done within ${seconds} s.`, {
+    hint: "It may still complete. `metamaster status` shows the last error; try again, or allow more time.",
+  });
+}

@@ -1,0 +1,234 @@
+import type { IncomingMessage } from "node:http";
+import type { Clock } from "../../base/clock.ts";
+import { withDeadline, type Deadline } from "../../base/concurrency/deadline.ts";
+import { Scope } from "../../base/concurrency/scope.ts";
+import { HttpTransport, type HttpRequest } from "../../base/http-transport.ts";
+import type { KubeAccess } from "./kube-access.ts";
+import {
+  responseError,
+  connectionError,
+  unexpectedResponse,
+  timeoutError,
+  type KubeCall,
+} from "./kube-errors.ts";
+import { isObject } from "./json.ts";
+import { pathOf, type KubeResource } from "./kube-resource.ts";
+import { watchEvents, type WatchEvent } from "./watch-events.ts";
+
+export type KubeObject = Readonly<Record<string, unknown>>;
+
+export interface KubeClientConfig {
+  readonly userAgent: string;
+  /** The deadline of a call, except for a watch. */
+  readonly callMs: number;
+}
+
+const answerBytesMax = 4 << 20;
+const maxSockets = 8;
+
+/**
+ * The few calls of the Kubernetes API that a sidecar needs. Each makes one attempt, with a
+ * deadline.
+ */
+export class KubeClient {
+  readonly #access: KubeAccess;
+  readonly #clock: Clock;
+  readonly #config: KubeClientConfig;
+  #transport: { readonly ca: string; readonly http: HttpTransport } | undefined;
+
+  constructor(access: KubeAccess, config: KubeClientConfig, clock: Clock) {
+    this.#access = access;
+    this.#config = config;
+    this.#clock = clock;
+  }
+
+  /** The pod's own. */
+  get namespace(): string {
+    return this.#access.namespace;
+  }
+
+  get(resource: KubeResource, signal: AbortSignal): Promise<KubeObject> {
+    return this.#object(
+      { verb: "get", resource },
+      { method: "GET", url: this.#url(resource) },
+      signal,
+    );
+  }
+
+  /**
+   * Sends a PUT, because RBAC can limit only that to a name. So it works only for kinds that an
+   * update creates, like Leases. No object has the version 1, so an existing one is a conflict.
+   */
+  create(resource: KubeResource, object: KubeObject, signal: AbortSignal): Promise<KubeObject> {
+    const { metadata } = object;
+    const body = {
+      ...object,
+      metadata: { ...(isObject(metadata) ? metadata : {}), resourceVersion: "1" },
+    };
+    const url = this.#url(resource);
+    return this.#object({ verb: "create", resource }, { method: "PUT", url, body }, signal);
+  }
+
+  /** Conditional if `body` has a `metadata.resourceVersion`. */
+  update(resource: KubeResource, body: KubeObject, signal: AbortSignal): Promise<KubeObject> {
+    return this.#object(
+      { verb: "update", resource },
+      { method: "PUT", url: this.#url(resource), body },
+      signal,
+    );
+  }
+
+  /** A merge patch (RFC 7386). */
+  patch(resource: KubeResource, body: KubeObject, signal: AbortSignal): Promise<KubeObject> {
+    const type = "application/merge-patch+json";
+    return this.#object(
+      { verb: "patch", resource },
+      { method: "PATCH", url: this.#url(resource), body, type },
+      signal,
+    );
+  }
+
+  /** `options` are fields of DeleteOptions, e.g. preconditions. */
+  remove(resource: KubeResource, options: KubeObject, signal: AbortSignal): Promise<KubeObject> {
+    const body = { kind: "DeleteOptions", apiVersion: "v1", ...options };
+    return this.#object(
+      { verb: "delete", resource },
+      { method: "DELETE", url: this.#url(resource), body },
+      signal,
+    );
+  }
+
+  /**
+   * The changes of one object after `resourceVersion`. The server ends a watch after `forMs`, or
+   * earlier. Throws `KubeWatchExpired` if the version is too old: get the object again, and watch
+   * from there.
+   */
+  async *watch(
+    resource: KubeResource & { readonly name: string },
+    { resourceVersion, forMs }: { readonly resourceVersion: string; readonly forMs: number },
+    signal: AbortSignal,
+  ): AsyncGenerator<WatchEvent> {
+    const { name, ...collection } = resource;
+    const url = this.#url(collection);
+    url.searchParams.set("watch", "true");
+    url.searchParams.set("allowWatchBookmarks", "true");
+    url.searchParams.set("fieldSelector", `metadata.name=${name}`);
+    url.searchParams.set("resourceVersion", resourceVersion);
+    url.searchParams.set("timeoutSeconds", String(Math.max(1, Math.round(forMs / 1000))));
+    const call: KubeCall = { verb: "watch", resource };
+    signal.throwIfAborted();
+    const scope = new Scope(signal);
+    try {
+      const { callMs } = this.#config;
+      const answer = await withDeadline(this.#deadline(call, signal), async (opening) => {
+        const cut = (): void => scope.abort(opening.reason);
+        opening.addEventListener("abort", cut, { once: true });
+        const opened = await this.#send(call, { method: "GET", url }, scope.signal);
+        opening.removeEventListener("abort", cut);
+        return opened;
+      });
+      scope.signal.addEventListener("abort", () => void answer.destroy(), { once: true });
+      yield* watchEvents(call, answer, { clock: this.#clock, silentMs: forMs + callMs, signal });
+    } catch (error) {
+      signal.throwIfAborted();
+      throw connectionError(call, error);
+    } finally {
+      scope.abort(new Error("the watch has ended"));
+    }
+  }
+
+  close(): void {
+    this.#transport?.http.close();
+    this.#transport = undefined;
+  }
+
+  #url(resource: KubeResource): URL {
+    return new URL(pathOf(resource), this.#access.url);
+  }
+
+  async #object(call: KubeCall, request: Request, signal: AbortSignal): Promise<KubeObject> {
+    try {
+      return await withDeadline(this.#deadline(call, signal), async (inner) => {
+        const answer = await this.#send(call, request, inner);
+        const body = parse(await readAll(call, answer, inner));
+        if (!isObject(body)) throw unexpectedResponse(call, "is not a JSON object");
+        return body;
+      });
+    } catch (error) {
+      signal.throwIfAborted();
+      throw connectionError(call, error);
+    }
+  }
+
+  #deadline(call: KubeCall, signal: AbortSignal): Deadline {
+    const { callMs } = this.#config;
+    const error = (): Error => timeoutError(call, callMs);
+    return { clock: this.#clock, signal, ms: callMs, timeoutError: error };
+  }
+
+  /** Throws unless the status is 2xx. */
+  async #send(call: KubeCall, request: Request, signal: AbortSignal): Promise<IncomingMessage> {
+    const { method, url, body, type = "application/json" } = request;
+    const [http, token] = await Promise.all([this.#http(), this.#access.token()]);
+    const headers = {
+      accept: "application/json",
+      authorization: `Bearer ${token}`,
+      "user-agent": this.#config.userAgent,
+      ...(body === undefined ? {} : { "content-type": type }),
+    };
+    const bytes = body === undefined ? {} : { body: [Buffer.from(JSON.stringify(body))] };
+    const answer = await http.send({ method, url, headers, signal, ...bytes });
+    const status = answer.statusCode ?? 0;
+    if (status >= 200 && status < 300) return answer;
+    const text = await readAll(call, answer, signal);
+    throw responseError(call, status, parse(text), answer.headers["retry-after"]);
+  }
+
+  /** Opens new connections when the CA changes. */
+  async #http(): Promise<HttpTransport> {
+    const ca = await this.#access.ca();
+    if (this.#transport?.ca !== ca) {
+      this.#transport?.http.close();
+      this.#transport = { ca, http: new HttpTransport({ ca, maxSockets }) };
+    }
+    return this.#transport.http;
+  }
+}
+
+interface Request {
+  readonly method: HttpRequest["method"];
+  readonly url: URL;
+  readonly body?: KubeObject;
+  readonly type?: string;
+}
+
+function parse(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined;
+  }
+}
+
+async function readAll(
+  call: KubeCall,
+  answer: IncomingMessage,
+  signal: AbortSignal,
+): Promise<string> {
+  const onAbort = (): void => void answer.destroy();
+  signal.addEventListener("abort", onAbort, { once: true });
+  try {
+    const chunks: Buffer[] = [];
+    let size = 0;
+    const source: AsyncIterable<Buffer> = answer;
+    for await (const chunk of source) {
+      size += chunk.length;
+      if (size > answerBytesMax)
+        throw unexpectedResponse(call, `has more than ${answerBytesMax} bytes`);
+      chunks.push(chunk);
+    }
+    return Buffer.concat(chunks).toString();
+  } finally {
+    signal.removeEventListener("abort", onAbort);
+  }
+}

@@ -1,0 +1,72 @@
+import type { IncomingMessage } from "node:http";
+import type { Clock } from "../../base/clock.ts";
+import { Scope } from "../../base/concurrency/scope.ts";
+import { responseError, unexpectedResponse, timeoutError, type KubeCall } from "./kube-errors.ts";
+import { field, isObject } from "./json.ts";
+
+export interface WatchEvent {
+  /** A `BOOKMARK` only updates the version. */
+  readonly type: "ADDED" | "MODIFIED" | "DELETED" | "BOOKMARK";
+  readonly object: Readonly<Record<string, unknown>>;
+}
+
+const lineBytesMax = 4 << 20;
+const newline = 10;
+
+/**
+ * The events in the response to a watch: one JSON object per line. Throws `KubeTimeout` if the
+ * server sends nothing for `silentMs`.
+ */
+export async function* watchEvents(
+  call: KubeCall,
+  answer: IncomingMessage,
+  {
+    clock,
+    silentMs,
+    signal,
+  }: { readonly clock: Clock; readonly silentMs: number; readonly signal: AbortSignal },
+): AsyncGenerator<WatchEvent> {
+  let rest: Buffer = Buffer.alloc(0);
+  const silence = new Scope();
+  silence.signal.addEventListener("abort", () => answer.destroy(silence.signal.reason));
+  const listen = (): void =>
+    silence.abortAfter(clock, silentMs, () => timeoutError(call, silentMs));
+  listen();
+  try {
+    const source: AsyncIterable<Buffer> = answer;
+    for await (const chunk of source) {
+      listen();
+      rest = rest.length === 0 ? chunk : Buffer.concat([rest, chunk]);
+      for (let end = rest.indexOf(newline); end >= 0; end = rest.indexOf(newline)) {
+        const line = rest.subarray(0, end).toString();
+        rest = rest.subarray(end + 1);
+        signal.throwIfAborted();
+        yield eventOf(call, line);
+      }
+      if (rest.length > lineBytesMax)
+        throw unexpectedResponse(call, `has a line of more than ${lineBytesMax} bytes`);
+    }
+  } finally {
+    silence.close();
+    answer.destroy();
+  }
+}
+
+function eventOf(call: KubeCall, line: string): WatchEvent {
+  let event: unknown;
+  try {
+    event = JSON.parse(line);
+  } catch {
+    throw unexpectedResponse(call, "is not valid JSON");
+  }
+  const type = field(event, "type");
+  const object = field(event, "object");
+  if (type === "ERROR") {
+    const code = field(object, "code");
+    throw responseError(call, typeof code === "number" ? code : 500, object, undefined);
+  }
+  const known =
+    type === "ADDED" || type === "MODIFIED" || type === "DELETED" || type === "BOOKMARK";
+  if (!known || !isObject(object)) throw unexpectedResponse(call, "is not a watch event");
+  return { type, object };
+}

@@ -1,0 +1,52 @@
+import { existsSync, readdirSync, readlinkSync, statSync } from "node:fs";
+import { dirname } from "node:path";
+import { readProcFile } from "../../base/system/proc-file.ts";
+import { lockHolders, parseLocks } from "./lock-holders.ts";
+import type { Placement } from "../../member/master.ts";
+
+export interface PlacementConfig {
+  /** Without symbolic links. */
+  readonly dataDirectory: string;
+  readonly lockDirectories: () => readonly string[];
+}
+
+/** Where the processes for which `isMasters` is true have databases open at the moment. */
+export function databaseLocation(
+  { dataDirectory, lockDirectories }: PlacementConfig,
+  isMasters: (pid: number) => boolean,
+): Placement {
+  const locks = parseLocks(readProcFile("/proc/locks")).filter(({ pid }) => isMasters(pid));
+  const inodes = new Set(locks.map(({ inode }) => inode));
+  const outside = [...new Set(locks.map(({ pid }) => pid))]
+    .flatMap((pid) => databasesOf(pid, inodes))
+    .find((path) => !`${path}/`.startsWith(`${dataDirectory}/`));
+  // By inode, because the master may reach the data directory through another mount.
+  if (lockHolders(lockDirectories()).length > 0) return { place: "Inside" };
+  if (outside === undefined) return { place: "Unknown" };
+  return {
+    place: "Outside",
+    reason: `it has opened the database ${outside}, and none in the data directory ${dataDirectory}, so its writes are not replicated. Correct the master's command or \`dataDirectory\`, and use no symbolic link below it`,
+  };
+}
+
+/** Finds nothing if the process has ended or belongs to another user. */
+function databasesOf(pid: number, lockedInodes: ReadonlySet<bigint>): string[] {
+  const descriptors = orUndefined(() => readdirSync(`/proc/${pid}/fd`)) ?? [];
+  return descriptors.flatMap((name) => {
+    const link = `/proc/${pid}/fd/${name}`;
+    const path = orUndefined(() => readlinkSync(link));
+    if (path?.endsWith("/LOCK") !== true) return [];
+    const inode = orUndefined(() => statSync(link, { bigint: true }).ino);
+    // Other programs also name a file LOCK.
+    const isDatabase = existsSync(`/proc/${pid}/root${dirname(path)}/CURRENT`);
+    return isDatabase && inode !== undefined && lockedInodes.has(inode) ? [dirname(path)] : [];
+  });
+}
+
+function orUndefined<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch {
+    return undefined;
+  }
+}

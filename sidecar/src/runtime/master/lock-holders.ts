@@ -1,0 +1,97 @@
+import { closeSync, openSync, statSync } from "node:fs";
+import { join } from "node:path";
+import { readProcFile } from "../../base/system/proc-file.ts";
+import { isSystemError } from "./process-group.ts";
+
+/** A process of this PID namespace that holds RocksDB's `LOCK` (docs/decisions/0008). */
+export interface LockHolder {
+  readonly path: string;
+  readonly pid: number;
+  /**
+   * A lock of fcntl(2), which RocksDB takes, ends with its process. One of flock(2) is inherited,
+   * and keeps the PID of a process that may have ended long ago.
+   */
+  readonly isPidCertain: boolean;
+}
+
+interface FileLock extends Omit<LockHolder, "path"> {
+  readonly device: string;
+  readonly inode: bigint;
+}
+
+/** `major:minor` in hexadecimal as the kernel prints it, from a 64-bit st_dev (makedev(3)). */
+export function deviceText(device: bigint): string {
+  const major = ((device >> 8n) & 0xfffn) | ((device >> 32n) & ~0xfffn);
+  const minor = (device & 0xffn) | ((device >> 12n) & ~0xffn);
+  return lockDevice(Number(major), Number(minor));
+}
+
+function lockDevice(major: number, minor: number): string {
+  return `${major.toString(16).padStart(2, "0")}:${minor.toString(16).padStart(2, "0")}`;
+}
+
+/**
+ * Lines such as `3: POSIX ADVISORY WRITE 1234 08:01:131075 0 EOF`; waiting ones (`->`) hold
+ * nothing.
+ */
+export function parseLocks(text: string): FileLock[] {
+  const locks = [];
+  for (const line of text.split("\n")) {
+    const match =
+      /^\d+: (POSIX|OFDLCK|FLOCK) +\S+ +(?:READ|WRITE) +(-?\d+) ([0-9a-f]+:[0-9a-f]+):(\d+) /.exec(
+        line,
+      );
+    const [, kind, pid, device, inode] = match ?? [];
+    if (pid !== undefined && device !== undefined && inode !== undefined) {
+      locks.push({
+        pid: Number(pid),
+        isPidCertain: kind === "POSIX",
+        device,
+        inode: BigInt(inode),
+      });
+    }
+  }
+  return locks;
+}
+
+/** Holders of the `LOCK` files in these directories. */
+export function lockHolders(directories: readonly string[]): LockHolder[] {
+  return holdersOf(directories.map((directory) => join(directory, "LOCK")));
+}
+
+/** Processes that hold a lock on one of the files; a missing file has no holder. */
+export function holdersOf(paths: readonly string[]): LockHolder[] {
+  const locks = parseLocks(readProcFile("/proc/locks"));
+  if (locks.length === 0) return [];
+  return paths.flatMap((path) => {
+    try {
+      const { dev, ino } = statSync(path, { bigint: true });
+      // On btrfs and overlayfs stat(2) returns another device than /proc/locks, which prints the
+      // file system's.
+      const isDevice = (device: string): boolean =>
+        device === deviceText(dev) || device === mountDevice(path);
+      return locks
+        .filter(({ device, inode }) => inode === ino && isDevice(device))
+        .map(({ pid, isPidCertain }) => ({ path, pid, isPidCertain }));
+    } catch (error) {
+      if (isSystemError(error, "ENOENT")) return [];
+      throw error;
+    }
+  });
+}
+
+function mountDevice(path: string): string | undefined {
+  const descriptor = openSync(path, "r");
+  try {
+    const mount = /^mnt_id:\s*(\d+)$/m.exec(readProcFile(`/proc/self/fdinfo/${descriptor}`))?.[1];
+    if (mount === undefined) return undefined;
+    const line = readProcFile("/proc/self/mountinfo")
+      .split("\n")
+      .find((each) => each.startsWith(`${mount} `));
+    const [major, minor] = line?.split(" ")[2]?.split(":").map(Number) ?? [];
+    return major === undefined || minor === undefined ? undefined : lockDevice(major, minor);
+  } finally {
+    // close(2) drops this process's locks on the file; it has none.
+    closeSync(descriptor);
+  }
+}

@@ -1,0 +1,87 @@
+import type { Clock } from "../../base/clock.ts";
+import { Backoff } from "../../base/concurrency/backoff.ts";
+import { pause } from "../../base/concurrency/scope.ts";
+import { messageWithHint } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import type { RoleBoard, RoleState } from "../../member/role-board.ts";
+import type { ClusterPods } from "./cluster-pods.ts";
+import { podView, type PodView } from "./own-pod.ts";
+import { LABEL_BACKOFF, levelOf, ROLE_LABEL, SERVING_LABEL } from "./role-label.ts";
+
+/** On the other pods: the member and the epoch of the last claim. */
+export const FENCED_ANNOTATION = "metamaster.io/fenced-by";
+
+interface LabelFenceDeps {
+  readonly member: string;
+  readonly roles: RoleBoard;
+  /** `Member.checkLeads` */
+  readonly checkLeads: () => void;
+  readonly pods: Pick<ClusterPods, "all" | "patch">;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/**
+ * After each claim, removes a primary's labels from the other pods: a dead sidecar can't. Every
+ * other pod gets a write, also one without these labels. That changes its version, so a delayed
+ * patch of an old primary fails. Runs until `signal` aborts, never rejects.
+ */
+export async function fenceOtherPods(deps: LabelFenceDeps, signal: AbortSignal): Promise<void> {
+  const { roles, clock, logger } = deps;
+  const backoff = new Backoff(LABEL_BACKOFF);
+  let fenced: number | undefined;
+  while (!signal.aborted) {
+    const { state } = roles;
+    const epoch = ledEpoch(state);
+    try {
+      if (epoch !== undefined && epoch !== fenced) await fence(deps, epoch, signal);
+      fenced = epoch;
+      backoff.reset();
+      await roles.after(state.version, signal);
+    } catch (error) {
+      if (signal.aborted) return;
+      logger[levelOf(error)](
+        { err: error, epoch },
+        `Can't take the other pods out of the primary's Service, retrying: ${messageWithHint(error)}`,
+      );
+      await pause(clock, backoff.nextMs(), signal);
+    }
+  }
+}
+
+function ledEpoch({ role, epoch }: RoleState): number | undefined {
+  return role === "Promoting" || role === "Primary" ? epoch : undefined;
+}
+
+/** A pod that can't be written doesn't keep the next one from being fenced. */
+async function fence(deps: LabelFenceDeps, epoch: number, signal: AbortSignal): Promise<void> {
+  const { member, roles, pods } = deps;
+  const errors: unknown[] = [];
+  for await (const pod of pods.all(signal)) {
+    // Checked after the read: a successor that has labeled its pod by then has ended this term.
+    if (ledEpoch(roles.state) !== epoch) return;
+    deps.checkLeads();
+    const view = podView(pod);
+    if (view.name === member) continue;
+    await fenceOne(deps, view, epoch, signal).catch((error: unknown) => errors.push(error));
+  }
+  if (errors.length > 0) throw errors[0];
+}
+
+async function fenceOne(
+  { member, pods, logger }: LabelFenceDeps,
+  { name, resourceVersion, labels, annotations }: PodView,
+  epoch: number,
+  signal: AbortSignal,
+): Promise<void> {
+  const by = `${member} in epoch ${epoch}`;
+  const wasPrimary = labels[ROLE_LABEL] === "primary";
+  if (annotations[FENCED_ANNOTATION] === by && !wasPrimary && !(SERVING_LABEL in labels)) return;
+  const patch = {
+    resourceVersion,
+    labels: { [SERVING_LABEL]: null, ...(wasPrimary ? { [ROLE_LABEL]: null } : {}) },
+    annotations: { [FENCED_ANNOTATION]: by },
+  };
+  await pods.patch(name, patch, signal);
+  if (wasPrimary) logger.info({ pod: name }, `Removed the primary's labels from the pod ${name}`);
+}

@@ -1,0 +1,81 @@
+import { beforeEach, expect, test } from "@jest/globals";
+import { SystemClock } from "../../base/system/system-clock.ts";
+import type { HealthCheck } from "../../member/health.ts";
+import { MasterProbes, type MasterProbe, type ProbeType } from "./master-probes.ts";
+
+const { signal } = new AbortController();
+const probes: readonly MasterProbe[] = [
+  { type: "startup", grace: 90_000, scheme: "HTTP", headers: [] },
+  { type: "liveness", grace: 0, port: 80, scheme: "HTTP", headers: [] },
+  {
+    type: "readiness",
+    grace: 0,
+    port: 81,
+    path: "/ready",
+    scheme: "HTTPS",
+    headers: ["Host: a: b"],
+  },
+];
+
+let nowMs: number;
+let isServing: boolean;
+let isHealthy: boolean;
+let asked: HealthCheck[];
+let master: MasterProbes;
+beforeEach(() => {
+  nowMs = 0;
+  isServing = false;
+  isHealthy = false;
+  asked = [];
+  master = new MasterProbes({
+    clock: Object.assign(new SystemClock(), { monotonicMs: () => nowMs }),
+    probes,
+    isServing: () => isServing,
+    startupTimeoutMs: 60_000,
+    probeOf: (check) => async () => {
+      asked.push(check);
+      return { ok: isHealthy, reason: "asked" };
+    },
+  });
+});
+
+async function succeeds(type: ProbeType): Promise<boolean | undefined> {
+  return (await master.check(type, "fd00::1", signal))?.ok;
+}
+
+test("probes succeed until the master serves, and then ask it at the pod's address", async () => {
+  expect(await succeeds("startup")).toBeUndefined();
+  expect([await succeeds("liveness"), await succeeds("readiness")]).toEqual([true, true]);
+  expect(asked).toEqual([]);
+  isServing = true;
+  expect(await succeeds("readiness")).toBe(false);
+  await master.check("liveness", "10.0.0.1", signal);
+  expect(asked).toEqual([
+    {
+      type: "Http",
+      url: "https://[fd00::1]:81/ready",
+      headers: { Host: "a: b" },
+      acceptsAnyCertificate: true,
+    },
+    { type: "Tcp", host: "10.0.0.1", port: 80 },
+  ]);
+});
+
+test("a master that starts slowly isn't killed by its liveness probe", async () => {
+  isServing = true;
+  expect(await succeeds("liveness")).toBe(true);
+  expect(master.mayFail("liveness")).toBe(false);
+  isHealthy = true;
+  await succeeds("liveness");
+  isHealthy = false;
+  expect(await succeeds("liveness")).toBe(false);
+  // The next term.
+  isServing = false;
+  await succeeds("liveness");
+  isServing = true;
+  expect(await succeeds("liveness")).toBe(true);
+  nowMs += 60_000;
+  expect(await succeeds("liveness")).toBe(true);
+  nowMs += 30_000;
+  expect(await succeeds("liveness")).toBe(false);
+});

@@ -1,0 +1,101 @@
+import type { Clock } from "../../base/clock.ts";
+import type { Health, HealthCheck, HealthProbe } from "../../member/health.ts";
+
+export const probeTypes = ["startup", "liveness", "readiness"] as const;
+export type ProbeType = (typeof probeTypes)[number];
+
+/** As in a container's spec: HTTP with a path, TCP without one, and a command without a port. */
+export interface MasterProbe {
+  readonly type: ProbeType;
+  /** Milliseconds from the container's start until the probe may fail. */
+  readonly grace: number;
+  readonly port?: number | undefined;
+  readonly path?: string | undefined;
+  readonly scheme: "HTTP" | "HTTPS";
+  /** Like `Host: example`. */
+  readonly headers: readonly string[];
+}
+
+interface MasterProbesDeps {
+  readonly clock: Clock;
+  readonly probes: readonly MasterProbe[];
+  /** The master's health check has succeeded. */
+  readonly isServing: () => boolean;
+  /** The least time that a master gets before its startup and liveness probes may fail. */
+  readonly startupTimeoutMs: number;
+  readonly probeOf: (check: HealthCheck) => HealthProbe;
+}
+
+const starting: Health = { ok: true, reason: "the master is not running or still starting" };
+
+/**
+ * `gate: HoldProcess`: the probes of the master's container. All of them succeed until the master
+ * serves. When it starts, the kubelet has long finished the startup probe and
+ * `initialDelaySeconds`. So startup and liveness probes can fail only after one has succeeded, or
+ * after the time that they give a new container.
+ */
+export class MasterProbes {
+  readonly #deps: MasterProbesDeps;
+  /** Monotonic ms: when a probe first found the master serving; undefined: it isn't. */
+  #servingSinceMs: number | undefined;
+  #hasStarted = false;
+
+  constructor(deps: MasterProbesDeps) {
+    this.#deps = deps;
+  }
+
+  /** `host`: the pod's address. Undefined: the container has no such probe for the sidecar. */
+  async check(type: ProbeType, host: string, signal: AbortSignal): Promise<Health | undefined> {
+    const { probes, probeOf } = this.#deps;
+    const probe = probes.find((each) => each.type === type);
+    if (probe?.port === undefined) return undefined;
+    const mayFail = this.mayFail(type);
+    if (this.#servingSinceMs === undefined) return starting;
+    const health = await probeOf(checkOf({ ...probe, port: probe.port }, host))(signal);
+    if (health.ok && type !== "readiness") this.#hasStarted = true;
+    return health.ok || mayFail ? health : starting;
+  }
+
+  /** Why a probe with a port fails now, whether or not the kubelet would act on it yet. */
+  async failure(host: string, signal: AbortSignal): Promise<string | undefined> {
+    for (const probe of this.#deps.probes) {
+      // The kubelet has finished the startup probe while the master waited.
+      if (probe.type === "startup" || probe.port === undefined) continue;
+      const health = await this.#deps.probeOf(checkOf({ ...probe, port: probe.port }, host))(
+        signal,
+      );
+      if (!health.ok) return `its ${probe.type} probe fails: ${health.reason}`;
+    }
+    return undefined;
+  }
+
+  /** False: a failure of the probe means nothing yet. */
+  mayFail(type: ProbeType): boolean {
+    const { clock, isServing, startupTimeoutMs, probes } = this.#deps;
+    if (!isServing()) {
+      this.#servingSinceMs = undefined;
+      this.#hasStarted = false;
+      return false;
+    }
+    const nowMs = clock.monotonicMs();
+    this.#servingSinceMs ??= nowMs;
+    const graceMs = Math.max(startupTimeoutMs, ...probes.map(({ grace }) => grace));
+    this.#hasStarted ||= nowMs - this.#servingSinceMs >= graceMs;
+    return type === "readiness" || this.#hasStarted;
+  }
+}
+
+function checkOf(
+  { port, path, scheme, headers }: MasterProbe & { readonly port: number },
+  host: string,
+): HealthCheck {
+  if (path === undefined) return { type: "Tcp", host, port };
+  const authority = host.includes(":") ? `[${host}]` : host;
+  return {
+    type: "Http",
+    url: `${scheme.toLowerCase()}://${authority}:${port}${path}`,
+    headers: Object.fromEntries(headers.map((line) => line.split(/: (.*)/s, 2))),
+    // Like the kubelet: the certificate is for the master's name, not for the pod's address.
+    acceptsAnyCertificate: true,
+  };
+}

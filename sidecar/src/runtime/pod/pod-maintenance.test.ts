@@ -1,0 +1,72 @@
+import { setImmediate } from "node:timers/promises";
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { silent } from "../../base/testing/silent-logger.ts";
+import { ManualClock } from "../../base/testing/test-clock.ts";
+import { RoleBoard } from "../../member/role-board.ts";
+import { Gate } from "./gate.ts";
+import { maintainPod } from "./pod-maintenance.ts";
+
+let clock: ManualClock;
+let roles: RoleBoard;
+let over: AbortController;
+let maintaining: Promise<void>;
+let deletions: number;
+let isCordoned: boolean;
+
+beforeEach(() => {
+  clock = new ManualClock();
+  roles = new RoleBoard(clock);
+  over = new AbortController();
+  deletions = 0;
+  isCordoned = true;
+  const gate = new Gate();
+  gate.open();
+  const deps = {
+    member: { roles, status: { ineligibleReason: "MasterNotHeld" } },
+    gate,
+    isDatabaseOpen: () => false,
+    pod: { delete: async () => void deletions++, isOnCordonedNode: async () => isCordoned },
+    watch: { view: { backOff: "exit code 137" }, views: () => [] },
+    gateType: "HoldProcess",
+    clock,
+    logger: silent,
+  };
+  maintaining = maintainPod(deps as never, over.signal);
+});
+
+afterEach(async () => {
+  over.abort(new Error("over"));
+  await maintaining;
+});
+
+async function pass(ms: number): Promise<void> {
+  for (let left = ms; left > 0; left -= 100) {
+    clock.advance(100);
+    for (let turns = 0; turns < 5; turns++) await setImmediate();
+  }
+}
+
+test("a member that leads again replaces its pod if the kubelet delays the master's restart", async () => {
+  roles.enter("Primary", "serving");
+  roles.enter("Fencing", "the lease could not be renewed in time");
+  await pass(2000);
+  expect(deletions).toBe(0);
+  roles.enter("Promoting", "claiming its own epoch");
+  await pass(2000);
+  expect(deletions).toBe(1);
+});
+
+test("a master that was never healthy doesn't cause a new pod, or there would be no end", async () => {
+  roles.enter("Promoting", "claiming an epoch");
+  await pass(5000);
+  expect(deletions).toBe(0);
+});
+
+test("a standby in back-off keeps its pod while its node is cordoned", async () => {
+  roles.enter("Standby", "handed over");
+  await pass(15_000);
+  expect(deletions).toBe(0);
+  isCordoned = false;
+  await pass(11_000);
+  expect(deletions).toBe(1);
+});

@@ -1,0 +1,169 @@
+import { setImmediate } from "node:timers/promises";
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { ManualClock } from "../../base/testing/test-clock.ts";
+import { CLUSTER_LABEL, type MetadataPatch } from "./cluster-pods.ts";
+import { podView, type PodView } from "./own-pod.ts";
+import { Notify } from "../../base/concurrency/notify.ts";
+import { RoleBoard } from "../../member/role-board.ts";
+import { silent } from "../../base/testing/silent-logger.ts";
+import { keepRoleLabel, ROLE_LABEL, SERVING_LABEL } from "./role-label.ts";
+
+class SeenPod {
+  readonly changed = new Notify();
+  view: PodView | undefined;
+  readonly patched: unknown[] = [];
+
+  isReady = false;
+
+  async get(): Promise<PodView | undefined> {
+    return this.view;
+  }
+
+  /** A patch is seen as it is made. */
+  async patch({ labels = {} }: MetadataPatch): Promise<void> {
+    this.patched.push(labels[ROLE_LABEL]);
+    this.show(labels[ROLE_LABEL] ?? null, labels[SERVING_LABEL]);
+  }
+
+  show(role: string | null, serving: string | null = null): void {
+    const labels = { [ROLE_LABEL]: role, [SERVING_LABEL]: serving, [CLUSTER_LABEL]: "meta" };
+    this.view = { ...podView({}), labels, masterReady: this.isReady };
+    this.changed.notify();
+  }
+}
+
+let clock: ManualClock;
+let pod: SeenPod;
+let roles: RoleBoard;
+let over: AbortController;
+let keeping: Promise<void>;
+let hasReleased: boolean;
+
+function checkLeads(): void {
+  if (hasReleased || roles.state.role !== "Primary") throw new Error("not the primary");
+}
+
+beforeEach(async () => {
+  clock = new ManualClock();
+  pod = new SeenPod();
+  roles = new RoleBoard(clock);
+  over = new AbortController();
+  hasReleased = false;
+  keeping = keepRoleLabel(
+    { cluster: "meta", roles, checkLeads, pod, watch: pod, clock, logger: silent },
+    over.signal,
+  );
+  await settle();
+});
+
+afterEach(async () => {
+  over.abort(new Error("over"));
+  await keeping;
+});
+
+async function settle(): Promise<void> {
+  for (let turns = 0; turns < 5; turns++) await setImmediate();
+}
+
+async function pass(ms: number): Promise<void> {
+  for (let left = ms; left > 0; left -= 100) {
+    clock.advance(Math.min(100, left));
+    await settle();
+  }
+}
+
+test("a primary whose release has no answer yet doesn't undo its successor's fence", async () => {
+  roles.enter("Primary", "test");
+  await settle();
+  hasReleased = true;
+  pod.show(null);
+  await pass(5000);
+  expect(pod.patched).toEqual([null, "primary"]);
+});
+
+test("a late patch that had timed out is corrected", async () => {
+  roles.enter("Primary", "test");
+  await settle();
+  roles.enter("Fencing", "test");
+  await settle();
+  expect(pod.patched).toEqual([null, "primary", null]);
+  pod.show("primary");
+  await pass(1000);
+  expect(pod.patched).toEqual([null, "primary", null, null]);
+});
+
+test("an old state that the watch shows late causes no new patch", async () => {
+  roles.enter("Standby", "test");
+  await settle();
+  pod.show(null);
+  await pass(500);
+  pod.show("standby");
+  await pass(120_000);
+  expect(pod.patched).toEqual([null, "standby"]);
+});
+
+test("a watch without news causes no new patch", async () => {
+  const { view } = pod;
+  pod.patch = async ({ labels = {} }) => void pod.patched.push(labels[ROLE_LABEL]);
+  roles.enter("Standby", "test");
+  await pass(120_000);
+  expect(pod.view).toBe(view);
+  expect(pod.patched).toEqual([null, "standby"]);
+});
+
+test("while another client keeps changing the label, it is set less and less often", async () => {
+  pod.patch = async ({ labels = {} }) => {
+    pod.patched.push(labels[ROLE_LABEL]);
+    pod.show("mine");
+  };
+  roles.enter("Standby", "test");
+  await pass(600_000);
+  expect(pod.patched.length).toBeGreaterThan(10);
+  expect(pod.patched.length).toBeLessThan(20);
+  roles.enter("Primary", "test");
+  await settle();
+  expect(pod.patched.at(-1)).toBe("primary");
+});
+
+const all = ["Syncing", "Standby", "Promoting", "Primary", "Fencing", "Halted"] as const;
+
+test.each(all)("in the role %s, only a ready primary is in the Service", async (role) => {
+  roles.enter(role, "test");
+  await settle();
+  for (const isReady of [true, false, true]) {
+    const { labels = {} } = pod.view ?? {};
+    pod.isReady = isReady;
+    pod.show(labels[ROLE_LABEL] as string | null, labels[SERVING_LABEL] as string | null);
+    await settle();
+    expect(pod.view?.labels[SERVING_LABEL]).toBe(isReady && role === "Primary" ? "true" : null);
+  }
+});
+
+test("a primary joins the Service although its watch misses that the master is ready", async () => {
+  roles.enter("Primary", "test");
+  await settle();
+  const ready = { ...podView({}), labels: { [ROLE_LABEL]: "primary" }, masterReady: true };
+  const patches: unknown[] = [];
+  pod.get = async () => ready;
+  pod.patch = async ({ labels }) => void patches.push(labels);
+  await pass(10_000);
+  expect(patches).toMatchObject([{ [ROLE_LABEL]: "primary", [SERVING_LABEL]: "true" }]);
+});
+
+test("a term that ends while the pod is read sets no primary's label", async () => {
+  pod.get = async () => {
+    roles.enter("Fencing", "test");
+    return pod.view;
+  };
+  roles.enter("Primary", "test");
+  await settle();
+  expect(pod.patched).not.toContain("primary");
+});
+
+test("the label is removed at the end", async () => {
+  roles.enter("Standby", "test");
+  await settle();
+  over.abort(new Error("over"));
+  await keeping;
+  expect(pod.patched).toEqual([null, "standby", null]);
+});

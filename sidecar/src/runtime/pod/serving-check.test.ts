@@ -1,0 +1,236 @@
+import { afterEach, expect, test } from "@jest/globals";
+import { silent } from "../../base/testing/silent-logger.ts";
+import { World, type Machine } from "../../member/testing/member-world.ts";
+import { podView } from "./own-pod.ts";
+import { ServingCheck } from "./serving-check.ts";
+
+// The rule: however and whenever a canary fails, its fallback serves again within 10 s, and reports
+// why. No operator takes part.
+
+const never = new AbortController().signal;
+const canary = JSON.stringify({
+  fallback: "spare",
+  timeoutSeconds: 5,
+  ports: [8080],
+  databases: ["meta", "index"],
+});
+let world: World;
+let over: AbortController;
+
+afterEach(() => {
+  over.abort();
+  world.close();
+});
+
+/** What the sidecar finds in the canary's pod. */
+interface Pod {
+  annotation: string | undefined;
+  ports: number[];
+  databases: string[];
+  unaccepted?: () => [string, number][];
+  probeFailure: string | undefined;
+  ready: boolean;
+  /** The share of the time in which the master waits for a processor. */
+  waitRatio?: number;
+  /** What a request finds, if the watch is dead. */
+  fresh?: Partial<Pod> | "NoAnswer";
+  terminated: object | undefined;
+  deletionTimestamp: string | undefined;
+}
+
+function viewOf({ annotation, ready, terminated, deletionTimestamp }: Pod): object {
+  const annotations = {
+    "kubectl.kubernetes.io/default-container": "master",
+    "metamaster.io/canary": annotation,
+  };
+  return {
+    metadata: { annotations, deletionTimestamp },
+    spec: { containers: [{ name: "master", ports: [{ containerPort: 8080 }] }] },
+    status: { containerStatuses: [{ name: "master", ready, state: { terminated } }] },
+  };
+}
+
+async function start(): Promise<
+  Record<"old" | "next" | "spare", Machine> & { pod: Pod; check: ServingCheck }
+> {
+  world = new World(15_000);
+  over = new AbortController();
+  const config = { failover: { restartGraceMs: 30_000, openTimeoutMs: 120_000 } };
+  const old = world.machine("old").start(config);
+  await world.until(() => old.role === "Primary");
+  const [next, spare] = [world.machine("next").start(config), world.machine("spare").start(config)];
+  await world.until(() => next.member.status.canTakeOver && spare.member.status.canTakeOver);
+  const pod: Pod = {
+    annotation: canary,
+    ports: [8080],
+    databases: ["index", "meta"],
+    probeFailure: undefined,
+    ready: true,
+    terminated: undefined,
+    deletionTimestamp: undefined,
+  };
+  const check = new ServingCheck({
+    member: next.member,
+    pod: {
+      get: async () => {
+        if (pod.fresh === "NoAnswer") throw new Error("the API server is away");
+        return podView(viewOf({ ...pod, ...pod.fresh }));
+      },
+    },
+    watch: {
+      get view() {
+        return podView(viewOf(pod));
+      },
+    },
+    gate: {
+      get isOpen() {
+        return next.master.running;
+      },
+    },
+    openDatabases: () => pod.databases,
+    sockets: () => ({ ports: pod.ports, unaccepted: new Map(pod.unaccepted?.()) }),
+    waitedMs: () => next.clock.monotonicMs() * (pod.waitRatio ?? 0),
+    probeFailure: async () => pod.probeFailure,
+    clock: next.clock,
+    logger: silent,
+  });
+  void check.run(over.signal);
+  return { old, next, spare, pod, check };
+}
+
+const faults: Readonly<Record<string, (pod: Pod, machine: Machine) => void>> = {
+  "it exited with code 1": (_pod, { master }) => master.crash({ code: 1, signal: undefined }),
+  "it exited with code 2": (pod, { clock }) => {
+    pod.terminated = { exitCode: 2, finishedAt: new Date(clock.wallMs()).toISOString() };
+  },
+  "nothing listens on port 8080": (pod) => void (pod.ports = [8081]),
+  "opened the database mta, but not meta": (pod) => void (pod.databases = ["index", "mta"]),
+  "its readiness probe fails": (pod) => void (pod.probeFailure = "its readiness probe fails: 404"),
+  "its container is not ready": (pod) => void (pod.ready = false),
+  "its files can't be shipped": (_pod, { shipper }) => {
+    if (shipper !== undefined) shipper.lastError = "Can't read a file";
+  },
+};
+
+test.each(
+  Object.entries(faults).flatMap(([reason, inject]) =>
+    [0, 1000, 25_000, 600_000].map((afterMs) => [reason, afterMs, inject] as const),
+  ),
+)("a canary hands over if %s, %d ms after its start", async (reason, afterMs, inject) => {
+  const { old, next, spare, pod } = await start();
+  old.member.switchover({ to: "next" }, never).catch(() => undefined);
+  await world.until(() => next.master.running);
+  await world.pass(afterMs);
+  inject(pod, next);
+  const sinceMs = spare.clock.monotonicMs();
+  await world.until(() => spare.role === "Primary");
+  expect(spare.clock.monotonicMs() - sinceMs).toBeLessThan(10_000);
+  expect(spare.member.status.failedCanary).toEqual({
+    member: "next",
+    epoch: 2,
+    reason: expect.stringContaining(reason),
+  });
+});
+
+test.each([{ ready: true }, "NoAnswer"] as const)(
+  "a canary stays if only a stale watch calls it unready, and a request finds %j",
+  async (fresh) => {
+    const { old, next, pod } = await start();
+    Object.assign(pod, { ready: false, fresh });
+    await world.settle(old.member.switchover({ to: "next" }, never));
+    await world.pass(60_000);
+    expect([next.role, next.master.epochs]).toEqual(["Primary", [2]]);
+  },
+);
+
+// The limit is 5 s.
+test.each(
+  [0, 60_000].flatMap((afterMs) =>
+    (
+      [
+        [0, 7000, "spare"],
+        [0.5, 8000, "next"],
+        [0.5, 12_000, "spare"],
+        [1, 18_000, "next"],
+        [1, 22_000, "spare"],
+      ] as const
+    ).map((cell) => [afterMs, ...cell] as const),
+  ),
+)(
+  "if a canary waits for a processor %d ms after its start, for %d of %d ms without serving, %s is primary",
+  async (afterMs, waitRatio, forMs, primary) => {
+    const members = await start();
+    const { old, next, pod } = members;
+    const busy = { probeFailure: "its readiness probe fails: no answer" };
+    pod.waitRatio = waitRatio;
+    if (afterMs === 0) Object.assign(pod, busy);
+    old.member.switchover({ to: "next" }, never).catch(() => undefined);
+    await world.until(() => next.master.running);
+    await world.pass(afterMs);
+    Object.assign(pod, busy);
+    await world.pass(forMs);
+    pod.probeFailure = undefined;
+    await world.pass(30_000);
+    expect(members[primary].role).toBe("Primary");
+  },
+);
+
+test("a canary that wins an unplanned failover hands over in the same way", async () => {
+  const { old, next, spare, pod } = await start();
+  pod.ports = [];
+  world.log.cutOff.add("spare");
+  old.crash();
+  await world.until(() => next.master.running);
+  world.log.cutOff.delete("spare");
+  await world.until(() => spare.role === "Primary");
+  expect(spare.member.status.failedCanary?.member).toBe("next");
+});
+
+test.each<[string, Partial<Pod>]>([
+  ["that is no canary", { annotation: undefined }],
+  ["whose annotation is damaged", { annotation: "{" }],
+  ["that is being deleted", { deletionTimestamp: "2026-01-01T00:00:00Z" }],
+])("a pod %s measures a slow start, and restarts its master in place", async (_what, change) => {
+  const { old, next, pod, check } = await start();
+  Object.assign(pod, change, { ports: [] });
+  await world.settle(old.member.switchover({ to: "next" }, never));
+  await world.pass(60_000);
+  pod.ports = [8080];
+  await world.pass(2000);
+  expect(check.serving?.startMs).toBeGreaterThan(60_000);
+  next.master.crash({ code: 1, signal: undefined });
+  await world.pass(5000);
+  expect([next.role, next.master.epochs]).toEqual(["Primary", [2, 2]]);
+});
+
+test("a port hangs while the same connection waits, and not while the master is only busy", async () => {
+  const { old, next, pod, check } = await start();
+  pod.annotation = undefined;
+  let connection = 0;
+  pod.unaccepted = () => [[`client:${connection++}`, 8080]];
+  old.member.switchover({ to: "next" }, never).catch(() => undefined);
+  await world.until(() => next.role === "Primary");
+  const hungAfter = async (ms: number) => {
+    await world.pass(ms);
+    return check.serving?.hungPorts;
+  };
+  expect(await hungAfter(20_000)).toEqual([]);
+  pod.unaccepted = () => [["client:stuck", 8080]];
+  expect(await hungAfter(7000)).toEqual([8080]);
+  pod.unaccepted = () => [];
+  expect(await hungAfter(4000)).toEqual([]);
+});
+
+test.each([
+  [["index", "meta", "new"], true],
+  [["meta"], true],
+  [["mta"], false],
+  [["indx", "meta"], false],
+])("a canary that opens %j gets clients: %s", async (databases, isPrimary) => {
+  const { old, next, pod } = await start();
+  pod.databases = databases;
+  old.member.switchover({ to: "next" }, never).catch(() => undefined);
+  await world.pass(30_000);
+  expect(next.member.roles.history.some(({ role }) => role === "Primary")).toBe(isPrimary);
+  expect(next.role === "Primary").toBe(isPrimary);
+});

@@ -1,0 +1,285 @@
+import * as z from "zod";
+import type { Clock } from "../../base/clock.ts";
+import { withDeadline } from "../../base/concurrency/deadline.ts";
+import { pause } from "../../base/concurrency/scope.ts";
+import { isCheckpointError, messageOf } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import type { Member } from "../../member/member.ts";
+import type { Gate } from "./gate.ts";
+import type { MasterView, OwnPod } from "./own-pod.ts";
+import type { Sockets } from "./pod-sockets.ts";
+import type { PodWatch } from "./pod-watch.ts";
+
+/** The operator sets it on a pod whose template has not served yet. */
+const CANARY_ANNOTATION = "metamaster.io/canary";
+const CHECK_MS = 200;
+/** After `SLOW_AFTER_MS`, or once a master that is no canary has served. */
+const SLOW_CHECK_MS = 1000;
+const SLOW_AFTER_MS = 20_000;
+/** On other pods than a canary only the time of the start is measured, for at most this long. */
+const MEASURE_MS_MAX = 3_600_000;
+const PROBE_MS_MAX = 2000;
+/** A master hangs if the same connection waits to be accepted in two samples this far apart. */
+const SAMPLE_MS = 3000;
+const HELD_SECONDS = 2;
+/**
+ * Waits for a processor stretch a canary's time by at most this factor. The template may be their
+ * cause, with too low a limit or with threads that spin.
+ */
+const STRETCH_MAX = 4;
+/** The operator passes the names on in an annotation. */
+const DATABASE_CHARS_MAX = 4000;
+
+const NOT_READY = "the kubelet reports that its container is not ready";
+
+const canarySchema = z.object({
+  /** The member that takes over if the canary fails. */
+  fallback: z.string(),
+  /** The canary fails when the master has not served for this long, without waits for a processor. */
+  timeoutSeconds: z.number(),
+  /** The master must listen on all of these. */
+  ports: z.array(z.number()),
+  /** The previous master had these open. */
+  databases: z.array(z.string()).optional(),
+});
+type Canary = z.output<typeof canarySchema>;
+
+/** What a client would find in the pod of a primary. */
+export interface Serving {
+  /** The TCP ports on which other pods can reach this pod. */
+  readonly ports: readonly number[] | undefined;
+  /** Ports on which a connection has waited for 3 s without being accepted. */
+  readonly hungPorts: readonly number[];
+  /** The open databases, relative to the data directory. Undefined: too many to report. */
+  readonly databases: readonly string[] | undefined;
+  /** From the master's start until it served. Undefined: it has not served yet. */
+  readonly startMs: number | undefined;
+  /** Why it doesn't serve. After the start, this is checked only on a canary. */
+  readonly problem: string | undefined;
+}
+
+export interface ServingCheckDeps {
+  readonly member: Pick<Member, "roles" | "status" | "setCanary" | "failCanary">;
+  readonly pod: Pick<OwnPod, "get">;
+  readonly watch: Pick<PodWatch, "view">;
+  readonly gate: Pick<Gate, "isOpen">;
+  readonly openDatabases: () => readonly string[];
+  readonly sockets: () => Sockets | undefined;
+  /** For the master's processes, see `ProcessorWaits.sampleMs`. */
+  readonly waitedMs: () => number;
+  /** See `MasterProbes.failure`. */
+  readonly probeFailure: (host: string, signal: AbortSignal) => Promise<string | undefined>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+interface Failing {
+  readonly sinceMs: number;
+  /** The value of `waitedMs` at the first check that failed on a canary. */
+  waitedBeforeMs?: number;
+}
+
+/** One run of the master as primary. Times are monotonic, unless their name says otherwise. */
+interface Run {
+  readonly epoch: number | undefined;
+  readonly sinceMs: number;
+  readonly sinceWallMs: number;
+  /** Undefined: the last check succeeded. */
+  failing: Failing | undefined;
+  startMs: number | undefined;
+  problem: string | undefined;
+  sample: { readonly unaccepted: Sockets["unaccepted"]; readonly atMs: number } | undefined;
+  databases: Serving["databases"];
+  ports: Serving["ports"];
+  hungPorts: Serving["hungPorts"];
+}
+
+/**
+ * Measures how long the master takes until it serves clients, and watches its ports. While the pod
+ * is a canary, it hands over when the master ends or doesn't serve in time. That needs no operator
+ * (docs/decisions/0035).
+ */
+export class ServingCheck {
+  readonly #deps: ServingCheckDeps;
+  #run: Run | undefined;
+
+  constructor(deps: ServingCheckDeps) {
+    this.#deps = deps;
+    deps.member.setCanary(
+      () => this.#canary?.fallback,
+      () => this.#wrongDatabase(),
+    );
+  }
+
+  /** Undefined unless the master runs as primary. */
+  get serving(): Serving | undefined {
+    if (this.#run === undefined) return undefined;
+    const { ports, hungPorts, databases, startMs, problem } = this.#run;
+    return { ports, hungPorts, databases, startMs, problem };
+  }
+
+  /** Runs until `signal` aborts, never rejects. */
+  async run(signal: AbortSignal): Promise<void> {
+    const { clock, logger } = this.#deps;
+    do {
+      await this.#check(signal).catch((error: unknown) => {
+        logger.debug({ err: error }, `Can't check whether the master serves: ${messageOf(error)}`);
+      });
+    } while (await pause(clock, this.#intervalMs, signal));
+  }
+
+  get #intervalMs(): number {
+    const run = this.#run;
+    if (run === undefined) return CHECK_MS;
+    const isSlow = this.#deps.clock.monotonicMs() - run.sinceMs > SLOW_AFTER_MS;
+    const isServing = run.failing === undefined && this.#canary === undefined;
+    return isSlow || isServing ? SLOW_CHECK_MS : CHECK_MS;
+  }
+
+  get #canary(): Canary | undefined {
+    const { view } = this.#deps.watch;
+    const text = view?.annotations[CANARY_ANNOTATION];
+    // The kubelet stops the master of a deleted pod, which says nothing about its template.
+    if (typeof text !== "string" || view?.isTerminating === true) return undefined;
+    try {
+      return canarySchema.parse(JSON.parse(text));
+    } catch {
+      return undefined;
+    }
+  }
+
+  async #check(signal: AbortSignal): Promise<void> {
+    const { member, watch, clock } = this.#deps;
+    const run = this.#currentRun();
+    const master = watch.view?.master;
+    if (run === undefined) return;
+    const canary = this.#canary;
+    const isMeasured =
+      run.startMs !== undefined || clock.monotonicMs() - run.sinceMs > MEASURE_MS_MAX;
+    const isSettled = canary === undefined && isMeasured;
+    this.#sample(run, isSettled);
+    if (master === undefined) return;
+    if (isSettled) {
+      run.problem = undefined;
+      run.failing = undefined;
+      return;
+    }
+    // The sidecar itself notices only the end of a master that has opened a database.
+    if (
+      canary !== undefined &&
+      master.exit !== undefined &&
+      master.exit.wallMs >= run.sinceWallMs
+    ) {
+      member.failCanary(`it exited with code ${master.exit.code}`);
+      return;
+    }
+    const wrong = this.#wrongDatabase();
+    // Clients that know the pod's address could write to it.
+    if (wrong !== undefined && canary?.ports.some((port) => run.ports?.includes(port)) === true) {
+      member.failCanary(wrong);
+      return;
+    }
+    const beforeMs = clock.monotonicMs();
+    const waitedMs = canary === undefined ? 0 : this.#deps.waitedMs();
+    run.problem = wrong ?? (await this.#problem(master, run, canary, signal));
+    const nowMs = clock.monotonicMs();
+    if (run.problem === undefined) {
+      run.startMs ??= Math.round(nowMs - run.sinceMs);
+      run.failing = undefined;
+      return;
+    }
+    const failing = (run.failing ??= { sinceMs: beforeMs });
+    if (canary === undefined) return;
+    failing.waitedBeforeMs ??= waitedMs;
+    const [failingMs, limitMs] = [nowMs - failing.sinceMs, canary.timeoutSeconds * 1000];
+    if (failingMs < limitMs) return;
+    // No template is to blame for a busy node.
+    const ownMs = failingMs - (this.#deps.waitedMs() - failing.waitedBeforeMs);
+    if (ownMs < limitMs && failingMs < STRETCH_MAX * limitMs) return;
+    // The watch may be dead. Without the API server this throws, and no member could take over.
+    const fresh = await this.#deps.pod.get(signal);
+    if (run.problem === NOT_READY && fresh?.master?.isReady === true)
+      run.failing = { sinceMs: nowMs };
+    else if (this.#currentRun() === run)
+      member.failCanary(`it did not serve for ${Math.floor(failingMs / 1000)} s: ${run.problem}`);
+  }
+
+  /** With a mistyped path, a master creates an empty database next to the right one, and serves. */
+  #wrongDatabase(): string | undefined {
+    const before = this.#canary?.databases;
+    if (before === undefined) return undefined;
+    const open = this.#deps.openDatabases();
+    const added = open.find((path) => !before.includes(path));
+    const missing = before.find((path) => !open.includes(path));
+    if (added === undefined || missing === undefined) return undefined;
+    return `it has opened the database ${added}, but not ${missing} like the master before it. Check its paths. If that is intended, use update.policy OnDelete`;
+  }
+
+  #currentRun(): Run | undefined {
+    const { member, gate, clock } = this.#deps;
+    const { epoch } = member.roles.state;
+    if (!gate.isOpen) this.#run = undefined;
+    else if (this.#run === undefined || this.#run.epoch !== epoch) {
+      const sinceMs = clock.monotonicMs();
+      this.#run = {
+        epoch,
+        sinceMs,
+        sinceWallMs: Math.floor((clock.wallMs() - CHECK_MS) / 1000) * 1000,
+        failing: { sinceMs },
+        startMs: undefined,
+        problem: "it is starting",
+        sample: undefined,
+        databases: undefined,
+        ports: undefined,
+        hungPorts: [],
+      };
+    }
+    return this.#run;
+  }
+
+  async #problem(
+    master: MasterView,
+    { ports: listening, hungPorts }: Run,
+    canary: Canary | undefined,
+    signal: AbortSignal,
+  ): Promise<string | undefined> {
+    const { member, clock, probeFailure } = this.#deps;
+    if (member.roles.state.role !== "Primary")
+      return "it has opened no database in the data directory, or fails spec.health";
+    const { ship, writeError } = member.status;
+    const unshipped = ship?.lastError;
+    // No template is to blame for a bucket that is away.
+    if (unshipped !== undefined && !isCheckpointError(unshipped) && writeError === undefined)
+      return `its files can't be shipped: ${unshipped}`;
+    const isClosed = (port: number): boolean => listening?.includes(port) === false;
+    // A container may list a port that its master never opens.
+    const closed =
+      canary?.ports.find(isClosed) ?? (master.ports.every(isClosed) ? master.ports[0] : undefined);
+    if (closed !== undefined) return `nothing listens on port ${closed} of the pod's address`;
+    const hung = canary?.ports.find((port) => hungPorts.includes(port));
+    if (hung !== undefined) return `it accepts no connection on port ${hung}`;
+    // The kubelet has found the waiting container ready, and needs several periods to change that.
+    const failure = await withDeadline(
+      { clock, ms: PROBE_MS_MAX, signal, what: "a probe of its container" },
+      (inner) => probeFailure(master.host, inner),
+    ).catch(messageOf);
+    if (failure !== undefined) return failure;
+    return master.isReady ? undefined : NOT_READY;
+  }
+
+  #sample(run: Run, isSettled: boolean): void {
+    const atMs = this.#deps.clock.monotonicMs();
+    const isDue = atMs - (run.sample?.atMs ?? -Infinity) >= SAMPLE_MS;
+    if (isSettled && !isDue) return;
+    const open = this.#deps.openDatabases();
+    run.databases = open.join("").length <= DATABASE_CHARS_MAX ? open : undefined;
+    const { ports, unaccepted = new Map<string, number>() } = this.#deps.sockets() ?? {};
+    run.ports = ports;
+    if (!isDue) return;
+    // A master whose sync waits for the bucket may accept nothing, through no fault of its own.
+    const isHeld = (this.#deps.member.status.ship?.durableLagSeconds ?? 0) >= HELD_SECONDS;
+    const hung = [...unaccepted].filter(([key]) => !isHeld && run.sample?.unaccepted.has(key));
+    run.hungPorts = [...new Set(hung.map(([, port]) => port))];
+    run.sample = { unaccepted, atMs };
+  }
+}

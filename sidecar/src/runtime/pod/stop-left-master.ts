@@ -1,0 +1,49 @@
+import type { Clock } from "../../base/clock.ts";
+import { retry } from "../../base/concurrency/retry.ts";
+import { hasCode, messageWithHint } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import type { Master } from "../../member/master.ts";
+
+const KILL_MS = 10_000;
+const PAUSE_MS = 1000;
+
+interface LeftMasterDeps {
+  readonly master: Pick<Master, "stop">;
+  /** A process has a database open. */
+  readonly isRunning: boolean;
+  readonly graceMs: number;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** For the status; undefined once the master has ended. */
+  readonly onError: (message: string | undefined) => void;
+}
+
+/**
+ * Stops a master that an earlier run of the sidecar has left, and locks the databases. Its last
+ * writes are shipped once this member is primary again. Tries at least once. Retries until `signal`
+ * aborts, then rejects with its reason.
+ */
+export async function stopLeftMaster(
+  { master, isRunning, graceMs, clock, logger, onError }: LeftMasterDeps,
+  signal: AbortSignal,
+): Promise<void> {
+  const locked = "The databases are locked until this member is primary";
+  logger.info({}, isRunning ? `${locked}, stopping the running master` : locked);
+  const onRetry = (error: unknown): void => {
+    if (!hasCode(error, "MasterWillNotDie")) throw error;
+    const message = messageWithHint(error);
+    onError(message);
+    logger.warn({ err: error }, `Can't stop the running master, retrying: ${message}`);
+  };
+  const stop = (): Promise<unknown> => master.stop({ graceMs, killWithinMs: KILL_MS });
+  try {
+    // Also if `signal` aborted before: the master must not outlive this process.
+    await stop();
+  } catch (error) {
+    signal.throwIfAborted();
+    onRetry(error);
+    await clock.sleep(PAUSE_MS, signal);
+    await retry({ clock, signal, pauseMs: () => PAUSE_MS, onError: onRetry }, stop);
+  }
+  onError(undefined);
+}

@@ -1,0 +1,90 @@
+import type { Clock } from "../../base/clock.ts";
+import { withDeadline } from "../../base/concurrency/deadline.ts";
+import { hasCode, messageOf, messageWithHint } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import type { Member } from "../../member/member.ts";
+import type { OwnPod, PodView } from "./own-pod.ts";
+import { ROLE_LABEL } from "./role-label.ts";
+
+/** On the primary's pod: the pod name of the member that should become primary. */
+const SWITCHOVER_TO = "metamaster.io/switchover-to";
+/** The sidecar replaces the request with this one if it refuses: the reason. */
+const SWITCHOVER_REFUSED = "metamaster.io/switchover-refused";
+
+const SWITCHOVER_MS_MAX = 300_000;
+const REASON_LENGTH_MAX = 500;
+
+interface SwitchoverDeps {
+  readonly member: Member;
+  readonly pod: OwnPod;
+  /** The pod is deleted after a switchover, and its annotations with it. */
+  readonly isPodReplaced: boolean;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/** The member that the annotation names; undefined: there is no request. */
+export function requestedPrimary({ annotations }: PodView): string | undefined {
+  const to = annotations[SWITCHOVER_TO];
+  return typeof to === "string" ? to : undefined;
+}
+
+/** Switches over to `to` and answers in the pod's annotations. False: refused. */
+export async function obeyAnnotation(
+  deps: SwitchoverDeps,
+  to: string,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const { pod, logger, isPodReplaced } = deps;
+  const notStandby = await whyNotStandby(pod, to, signal);
+  if (notStandby !== undefined)
+    logger.warn({ to }, `Refused to switch over to ${to}: ${notStandby}`);
+  const refused = notStandby ?? (await switchOver(deps, to, signal));
+  if (refused === undefined) {
+    if (!isPodReplaced) await pod.patch({ annotations: { [SWITCHOVER_TO]: null } }, signal);
+    return true;
+  }
+  const reason = refused.slice(0, REASON_LENGTH_MAX);
+  await pod.patch({ annotations: { [SWITCHOVER_TO]: null, [SWITCHOVER_REFUSED]: reason } }, signal);
+  return false;
+}
+
+/** Checked before the switchover, because that stops the master first. Undefined: a standby. */
+async function whyNotStandby(
+  pod: OwnPod,
+  to: string,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  const pods = await pod.clusterPods(signal);
+  const standbys = pods.filter(
+    ({ labels, isTerminating }) => labels[ROLE_LABEL] === "standby" && !isTerminating,
+  );
+  if (standbys.some(({ name }) => name === to)) return undefined;
+  const target = pods.find(({ name }) => name === to);
+  const names = standbys.map(({ name }) => name).join(", ");
+  const rest = names === "" ? "There is no standby now." : `Standbys: ${names}.`;
+  if (target === undefined) return `There is no pod ${to} in this cluster. ${rest}`;
+  if (target.isTerminating) return `The pod ${to} is terminating. ${rest}`;
+  return `The pod ${to} is not a standby: it lacks the label ${ROLE_LABEL}=standby. ${rest}`;
+}
+
+/** Undefined: done, or this member has stopped; otherwise why it failed. */
+async function switchOver(
+  { member, clock, logger }: SwitchoverDeps,
+  to: string,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  try {
+    logger.info({ to }, `Switching over to ${to}, as this pod's annotation requests`);
+    await withDeadline({ clock, ms: SWITCHOVER_MS_MAX, signal, what: "the switchover" }, (inner) =>
+      member.switchover({ to, maxLagBytes: undefined }, inner),
+    );
+    return undefined;
+  } catch (error) {
+    signal.throwIfAborted();
+    // With `HoldStart` this pod ends before the new master serves. The operator sees the result.
+    if (hasCode(error, "MemberStopped")) return undefined;
+    logger.warn({ err: error, to }, `The switchover to ${to} failed: ${messageOf(error)}`);
+    return messageWithHint(error);
+  }
+}

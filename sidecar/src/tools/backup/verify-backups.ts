@@ -1,0 +1,109 @@
+import { eachParallel } from "../../base/concurrency/each-parallel.ts";
+import type { Bucket } from "../../bucket/bucket.ts";
+import type { StoredPart } from "../../log/format/entry.ts";
+import { isUnusableObject } from "../../log/strays.ts";
+import type { Progress } from "../../replica/disk/progress.ts";
+import { fetchDefaults } from "../../replica/disk/table-fetch.ts";
+import { digestOfObject } from "../../replica/verify/object-digest.ts";
+import {
+  backupMissing,
+  isReadable,
+  listedFault,
+  partsIn,
+} from "../../replica/restore/backup-store.ts";
+import type { BackupStore, ListedBackup } from "../../replica/restore/backup-store.ts";
+
+export interface BackupsReport {
+  readonly backups: readonly VerifiedBackup[];
+  readonly problems: readonly BackupProblem[];
+  /** Of the objects that were read. */
+  readonly bytes: number;
+}
+
+interface VerifiedBackup {
+  /** Undefined for a name that can't be read. */
+  readonly slot: number | undefined;
+  readonly names: string[];
+  isIntact: boolean;
+}
+
+interface BackupProblem {
+  readonly key: string;
+  readonly message: string;
+  /** The backups that need the object. */
+  readonly slots: number[];
+}
+
+/** Reads every object of one backup or of all, each once. Throws `BackupMissing` if there is none. */
+export async function verifyBackups(
+  { store, progress }: { readonly store: BackupStore; readonly progress: Progress },
+  selector: string | undefined,
+  signal: AbortSignal,
+): Promise<BackupsReport> {
+  const listed =
+    selector === undefined ? await store.list(signal) : [await store.select(selector, signal)];
+  const objects = await store.listObjects(signal);
+  const faults = new Map<string, string | undefined>();
+  const report = new Report();
+  let [bytes, totalBytes] = [0, 0];
+  const onBytes = (more: number): void => progress.report("objects", (bytes += more), totalBytes);
+  for (const backup of listed) {
+    const snapshot = await store.read(backup.key, signal);
+    if (!isReadable(snapshot)) {
+      if (snapshot !== undefined) report.add(backup, backup.slot, [[backup.key, snapshot.message]]);
+      continue;
+    }
+    const parts = partsIn(snapshot);
+    const unread = parts.filter(({ key }) => !faults.has(key));
+    totalBytes += unread.reduce((sum, { size }) => sum + size, 0);
+    await eachParallel(unread, fetchDefaults.parallelFiles, signal, async (part, inner) => {
+      const fault = listedFault(part, objects.get(part.key));
+      faults.set(part.key, fault ?? (await contentFault(store.bucket, part, inner, onBytes)));
+    });
+    const found = parts.flatMap(({ key }): [string, string][] => {
+      const fault = faults.get(key);
+      return fault === undefined ? [] : [[key, `The object ${key} ${fault}.`]];
+    });
+    // It may have expired in the meantime.
+    if (found.length === 0 || (await store.bucket.head(backup.key, { signal })) !== undefined)
+      report.add(backup, snapshot.position.slot, found);
+  }
+  if (report.backups.length === 0) throw backupMissing(store.bucket, "");
+  return { backups: report.backups, problems: [...report.problems.values()], bytes };
+}
+
+class Report {
+  readonly backups: VerifiedBackup[] = [];
+  readonly problems = new Map<string, BackupProblem>();
+
+  add({ name }: ListedBackup, slot: number | undefined, found: readonly [string, string][]): void {
+    let backup = this.backups.find((each) => slot !== undefined && each.slot === slot);
+    if (backup === undefined) this.backups.push((backup = { slot, names: [], isIntact: true }));
+    if (name !== undefined) backup.names.push(name);
+    for (const [key, message] of found) {
+      backup.isIntact = false;
+      const problem = this.problems.get(key) ?? { key, message, slots: [] };
+      if (slot !== undefined && !problem.slots.includes(slot)) problem.slots.push(slot);
+      this.problems.set(key, problem);
+    }
+  }
+}
+
+/** Reads an object, twice if it differs. Completes "the object ...". */
+export async function contentFault(
+  bucket: Bucket,
+  { key, size, sha256 }: StoredPart,
+  signal: AbortSignal,
+  onBytes: (bytes: number) => void = () => undefined,
+): Promise<string | undefined> {
+  const isRight = async (count: typeof onBytes): Promise<boolean> =>
+    (await digestOfObject(bucket, key, size, fetchDefaults.rangeBytes, signal, count)) === sha256;
+  try {
+    return (await isRight(onBytes)) || (await isRight(() => undefined))
+      ? undefined
+      : "has the wrong sha256";
+  } catch (error) {
+    if (!isUnusableObject(error)) throw error;
+    return `can't be read (${error.code})`;
+  }
+}

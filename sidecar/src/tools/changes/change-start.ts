@@ -1,0 +1,112 @@
+import type { Clock } from "../../base/clock.ts";
+import { isKind, messageOf, type MetaMasterError } from "../../base/errors.ts";
+import type { Bucket } from "../../bucket/bucket.ts";
+import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import type { SnapshotReader } from "../../log/log-types.ts";
+import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
+import { findReplayStart, type ReplayStart } from "../../replica/restore/restore-target.ts";
+import { slotOfCursor } from "./change-cursor.ts";
+import type { ChangeFilter } from "./change-filter.ts";
+import { ImageChanges } from "./image-changes.ts";
+import { ImageLoader } from "./load-image.ts";
+
+/** The stream only reads the bucket, and uses no disk. */
+export interface ChangesDeps {
+  readonly replica: Pick<ReplicaDeps, "reader" | "layout" | "logger" | "progress"> & {
+    readonly bucket: Pick<Bucket, "get">;
+    readonly clock: Pick<Clock, "monotonicMs" | "sleep">;
+  };
+  readonly snapshots: SnapshotReader;
+}
+
+/**
+ * The stream has the changes after this point, which are those that a restore to it lacks. A cursor
+ * or a slot must still be restorable. For an older time the stream begins with a `trimmed` gap.
+ */
+export type ChangeStart =
+  | { readonly kind: "cursor"; readonly cursor: string }
+  | { readonly kind: "slot"; readonly slot: number }
+  | { readonly kind: "time"; readonly wallMs: number }
+  /** As far back as the bucket has the log. */
+  | { readonly kind: "oldest" };
+
+export interface OpenedStart extends ReplayStart {
+  /** It has read the files of `image`. */
+  readonly changes: ImageChanges;
+  /** The bucket has lost the changes between the start and `image`. */
+  readonly isLate: boolean;
+  /** Of the newest snapshot, or -1. */
+  readonly newestSlot: number;
+}
+
+/** The last slot that is not shown, if the start names one. Throws `CursorInvalid`. */
+export function slotOfStart(start: ChangeStart): number | undefined {
+  if (start.kind === "cursor") return slotOfCursor(start.cursor);
+  return start.kind === "slot" ? start.slot : undefined;
+}
+
+/** Loads the newest snapshot before the start that can be read. */
+export async function openStart(
+  deps: ChangesDeps,
+  start: ChangeStart,
+  filter: ChangeFilter,
+  signal: AbortSignal,
+): Promise<OpenedStart> {
+  const unusable = new Set<number>();
+  let damage: MetaMasterError | undefined;
+  let slots = await deps.snapshots.list(signal);
+  const snapshots: SnapshotReader = {
+    list: async () => slots.filter((slot) => !unusable.has(slot)),
+    read: (slot, inner) => deps.snapshots.read(slot, inner),
+  };
+  for (;;) {
+    const found = await findStart({ ...deps, snapshots }, start, signal);
+    const changes = new ImageChanges(filter, found.image);
+    try {
+      await new ImageLoader(deps.replica, changes, found.image).run(signal);
+      const errorIfTrimmed = damage ?? found.errorIfTrimmed;
+      return { ...found, changes, errorIfTrimmed, newestSlot: slots.at(-1) ?? -1 };
+    } catch (error) {
+      if (!isKind(error, "corrupt")) throw error;
+      const { slot } = found.image.position;
+      unusable.add(slot);
+      // A trim deletes a snapshot together with what it needs.
+      slots = await deps.snapshots.list(signal);
+      if (!slots.includes(slot)) continue;
+      damage ??= error;
+      deps.replica.logger.warn({ err: error }, `${messageOf(error)} Using another snapshot.`);
+    }
+  }
+}
+
+async function findStart(
+  deps: ChangesDeps,
+  start: ChangeStart,
+  signal: AbortSignal,
+): Promise<ReplayStart & { readonly isLate: boolean }> {
+  const { replica, snapshots } = deps;
+  const upTo = (slot: number): Promise<ReplayStart> =>
+    findReplayStart(replica, snapshots, { kind: "slot", slot }, signal);
+  const slot = slotOfStart(start);
+  if (slot !== undefined) return { ...(await upTo(slot)), isLate: false };
+  if (start.kind === "time") {
+    const found = await findReplayStart(replica, snapshots, start, signal);
+    if (found.image !== EMPTY_IMAGE) return { ...found, isLate: false };
+  }
+  if (await isTrimmed(deps, signal)) {
+    for (const oldest of await snapshots.list(signal)) {
+      const found = await upTo(oldest);
+      if (found.image !== EMPTY_IMAGE) return { ...found, isLate: true };
+    }
+  }
+  return { image: EMPTY_IMAGE, errorIfTrimmed: undefined, isLate: false };
+}
+
+/** A trim deletes the oldest entries first, except claims. */
+async function isTrimmed({ replica }: ChangesDeps, signal: AbortSignal): Promise<boolean> {
+  for (let slot = 0; ; slot++) {
+    const entry = await replica.reader.read(slot, signal);
+    if (entry === undefined) return (await replica.reader.findGap(slot, signal)) === "trimmed";
+    if (entry.header.kind !== "claim") return false;
+  }
+}

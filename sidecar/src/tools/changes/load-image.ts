@@ -1,0 +1,132 @@
+import { MetaMasterError } from "../../base/errors.ts";
+import type { Bucket } from "../../bucket/bucket.ts";
+import { databaseOf, walNumberOf } from "../../log/format/database-name.ts";
+import { MIB, type ImagePath, type ReadEntry } from "../../log/format/entry.ts";
+import { oldestSlotNeeded } from "../../log/format/image.ts";
+import type { AppendFile, ImageState } from "../../log/format/image-state.ts";
+import { extendCrc } from "../../rocksdb/crc32c.ts";
+import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
+import type { ImageChanges } from "./image-changes.ts";
+
+type LoadDeps = Pick<ReplicaDeps, "reader" | "progress"> & { readonly bucket: Pick<Bucket, "get"> };
+
+const RANGE_BYTES = 8 * MIB;
+/** Of an open group, only this many entries are kept. The others are read again. */
+const KEPT_ENTRIES_MAX = 2;
+
+interface Loading {
+  readonly path: ImagePath;
+  readonly file: AppendFile;
+  /** Undefined for a MANIFEST. */
+  readonly wal: number | undefined;
+  size: number;
+  crc32c: number;
+}
+
+/**
+ * Passes the WALs and MANIFESTs of a snapshot to `changes`, in one pass over the log. Unlike
+ * `LogReplay` it passes each byte once, in order, and none of a discarded group.
+ */
+export class ImageLoader {
+  readonly #deps: LoadDeps;
+  readonly #changes: ImageChanges;
+  readonly #image: ImageState;
+  /** WALs ascend. */
+  readonly #files: ReadonlyMap<ImagePath, Loading>;
+
+  constructor(deps: LoadDeps, changes: ImageChanges, image: ImageState) {
+    this.#deps = deps;
+    this.#changes = changes;
+    this.#image = image;
+    const files = [...image.files].flatMap(([path, file]) =>
+      file.kind === "append" && changes.needs(path)
+        ? [{ path, file, wal: walNumberOf(path), size: 0, crc32c: 0 }]
+        : [],
+    );
+    const sorted = files.toSorted((left, right) => (left.wal ?? -1) - (right.wal ?? -1));
+    this.#files = new Map(sorted.map((each) => [each.path, each]));
+  }
+
+  /** Throws errors of the kind `corrupt` if an object is missing or damaged. */
+  async run(signal: AbortSignal): Promise<void> {
+    const { position } = this.#image;
+    const files = new Map([...this.#files].map(([path, { file }]) => [path, file]));
+    const oldest = oldestSlotNeeded({ position, files });
+    let group: (ReadEntry | number)[] = [];
+    for (let slot = oldest; slot <= position.slot; slot++) {
+      const entry = await this.#read(slot, signal);
+      const { kind, more } = entry.header;
+      this.#deps.progress.report("log", slot - oldest + 1, position.slot - oldest + 1);
+      if (kind === "claim") group = [];
+      if (kind !== "wal" && kind !== "checkpoint") continue;
+      group.push(more && group.length >= KEPT_ENTRIES_MAX ? slot : entry);
+      if (more) continue;
+      for (const each of group)
+        await this.#loadEntry(
+          typeof each === "number" ? await this.#read(each, signal) : each,
+          signal,
+        );
+      group = [];
+    }
+    for (const loading of this.#files.values()) {
+      await this.#loadBase(loading, signal);
+      if (loading.size !== loading.file.size || loading.crc32c !== loading.file.crc32c)
+        throw this.#incomplete(`other bytes of ${loading.path}`);
+    }
+  }
+
+  async #read(slot: number, signal: AbortSignal): Promise<ReadEntry> {
+    const entry = await this.#deps.reader.read(slot, signal);
+    if (entry === undefined) throw this.#incomplete(`the entry in slot ${slot}`);
+    return entry;
+  }
+
+  async #loadEntry({ operations, position }: ReadEntry, signal: AbortSignal): Promise<void> {
+    for (const operation of operations) {
+      if (operation.type !== "append") continue;
+      const loading = this.#files.get(operation.file);
+      if (loading === undefined || position.slot < loading.file.firstSlot) continue;
+      const { offset, bytes } = operation;
+      const baseSize = loading.file.base?.size ?? 0;
+      if (offset + bytes.length <= baseSize) continue;
+      if (loading.size === 0) await this.#loadBasesUpTo(loading, signal);
+      if (offset > loading.size) throw this.#incomplete(`more bytes of ${loading.path}`);
+      await this.#load(loading, bytes.subarray(loading.size - offset));
+    }
+  }
+
+  /** A commit needs the prepare record before it, which may be in the base of an older WAL. */
+  async #loadBasesUpTo(last: Loading, signal: AbortSignal): Promise<void> {
+    for (const loading of this.#files.values()) {
+      if (databaseOf(loading.path) === databaseOf(last.path)) await this.#loadBase(loading, signal);
+      if (loading === last) return;
+    }
+  }
+
+  async #loadBase(loading: Loading, signal: AbortSignal): Promise<void> {
+    if (loading.size > 0) return;
+    for (const { key, size } of loading.file.base?.parts ?? []) {
+      for (let offset = 0; offset < size; offset += RANGE_BYTES) {
+        const range = { offset, length: Math.min(RANGE_BYTES, size - offset) };
+        const bytes = await this.#deps.bucket.get(key, { signal, range, maxBytes: range.length });
+        if (bytes?.length !== range.length) throw this.#incomplete(`the object ${key}`);
+        await this.#load(loading, bytes);
+      }
+    }
+  }
+
+  async #load(loading: Loading, bytes: Uint8Array): Promise<void> {
+    loading.size += bytes.length;
+    loading.crc32c = extendCrc(loading.crc32c, bytes);
+    await this.#changes.load(loading.path, bytes);
+  }
+
+  #incomplete(what: string): MetaMasterError {
+    const { slot } = this.#image.position;
+    return new MetaMasterError(
+      "ImageIncomplete",
+      `The snapshot at slot ${slot} needs ${what}, which the bucket lacks.`,
+      { hint: "Run `metamaster verify --deep`.", details: { slot } },
+    );
+  }
+}

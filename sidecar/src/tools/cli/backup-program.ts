@@ -1,0 +1,70 @@
+import { InvalidArgumentError, type Command } from "commander";
+import { isBackupName, isBackupSelector } from "../../bucket/backup-name.ts";
+import type { CommandContext, CommonOptions } from "./command-context.ts";
+import type { BackupCreateOptions } from "./commands/backup-command.ts";
+import { wholeNumber } from "./option-parsers.ts";
+
+type Invoke = (
+  options: CommonOptions,
+  work: (context: CommandContext) => Promise<number>,
+) => Promise<void>;
+
+const commands = () => import("./commands/backup-command.ts");
+
+export function addBackup(program: Command, invoke: Invoke): void {
+  const backup = program
+    .command("backup")
+    .summary("keep copies in a second bucket")
+    .description(
+      "Manages the backups in `backup.bucket`. Only `create` needs the cluster's bucket. `metamaster restore --backup` restores a backup, and `metamaster rehearse --backup` starts the master on it.",
+    );
+  backup
+    .command("create")
+    .summary("back up the newest state")
+    .description(
+      "Copies the state at one slot from the cluster's bucket, then deletes the backups that `backup.keep` no longer keeps. It uploads only what the newest backup lacks, and reads each object that it reuses once a week. It contacts no member. Several runs at once are safe, but without --name another run may expire the backup of an old --slot at once.",
+    )
+    .option("--name <name>", "keep the backup under this name until it is deleted", backupName)
+    .option("--slot <slot>", "back up this slot of the log instead of the newest", wholeNumber)
+    .option("--verify", "read all objects that it reuses, and repair the damaged ones")
+    .action((options: CommonOptions & BackupCreateOptions) =>
+      invoke(options, async (context) => (await commands()).backupCreateCommand(context, options)),
+    );
+  backup
+    .command("list")
+    .summary("list the backups")
+    .description("Lists the backups, oldest first. The time is that of the slot.")
+    .action((options: CommonOptions) =>
+      invoke(options, async (context) => (await commands()).backupListCommand(context)),
+    );
+  backup
+    .command("delete")
+    .summary("delete a backup")
+    .description(
+      "Deletes a name, so that only `backup.keep` keeps its slot. With a slot it deletes a backup without a name, unless it was the newest one during the last day. The next `backup create` deletes the objects.",
+    )
+    .argument("<backup>", "a name or a slot", backupSelector)
+    .action((selector: string, options: CommonOptions) =>
+      invoke(options, async (context) => (await commands()).backupDeleteCommand(context, selector)),
+    );
+  backup
+    .command("verify")
+    .summary("read the backups and compare their digests")
+    .description("Reads every object of all backups, or of one. It changes nothing.")
+    .argument("[backup]", "a name, a slot or latest", backupSelector)
+    .action((selector: string | undefined, options: CommonOptions) =>
+      invoke(options, async (context) => (await commands()).backupVerifyCommand(context, selector)),
+    );
+}
+
+function backupName(text: string): string {
+  if (isBackupName(text)) return text;
+  throw new InvalidArgumentError(
+    "It must have up to 63 lower-case letters, digits, '.' or '-', begin with a letter, end with a letter or digit, and not be latest.",
+  );
+}
+
+export function backupSelector(text: string): string {
+  if (isBackupSelector(text)) return text;
+  throw new InvalidArgumentError("It must be a backup's name, its slot, or latest.");
+}

@@ -1,0 +1,183 @@
+import { backupSettings, openBackupPrefix } from "../../../runtime/app/open-backups.ts";
+import { openHistory, replicaDeps } from "../../../runtime/app/open-history.ts";
+import { hasCode, MetaMasterError } from "../../../base/errors.ts";
+import { approximateDuration, approximateSize } from "../../../runtime/config/units.ts";
+import { openBackups, type BackupPrefix } from "../../../replica/restore/backup-prefix.ts";
+import { deleteBackup } from "../../backup/backup-retention.ts";
+import { backupMissing, type BackupStore } from "../../../replica/restore/backup-store.ts";
+import { createBackup, type CreatedBackup } from "../../backup/create-backup.ts";
+import { verifyBackups, type BackupsReport } from "../../backup/verify-backups.ts";
+import type { CommandContext } from "../command-context.ts";
+import { table } from "../console.ts";
+import { exitCodes } from "../exit-codes.ts";
+import { newerWritesText } from "../newer-writes.ts";
+
+export interface BackupCreateOptions {
+  readonly name?: string;
+  readonly slot?: number;
+  readonly verify?: boolean;
+}
+
+export async function backupCreateCommand(
+  context: CommandContext,
+  { name, slot, verify }: BackupCreateOptions,
+): Promise<number> {
+  const { config } = await context.config();
+  const { system, logger, signal } = context;
+  const { dataDirectory, databases } = config;
+  const startMs = system.clock.monotonicMs();
+  return await withPrefix(context, async (prefix) => {
+    const history = await openHistory(config, system, logger, signal).catch(
+      async (error: unknown) => {
+        throw await withRecovery(prefix, error, signal);
+      },
+    );
+    const progress = context.progress();
+    try {
+      // A backup has all that the log has.
+      const layout = { dataDirectory, databases, exclude: [] };
+      const replica = replicaDeps(history, layout, { system, logger, progress });
+      const created = await createBackup(
+        { replica, snapshots: history.snapshots, prefix, random: system.random },
+        { name, slot, verify, keep: backupSettings(config).keep },
+        signal,
+      );
+      progress.end();
+      const seconds = (system.clock.monotonicMs() - startMs) / 1000;
+      const { url } = prefix.bucket;
+      context.console.result({ url, ...created, seconds }, () =>
+        createdText(url, created, seconds),
+      );
+      const newer =
+        slot === undefined
+          ? await newerWritesText(replica.reader, created.slot, signal)
+          : undefined;
+      if (newer !== undefined) logger.warn({}, newer);
+      return exitCodes.ok.code;
+    } finally {
+      progress.end();
+      await history.store.once.close();
+    }
+  });
+}
+
+/** The usual advice is for a first start. With backups, the cluster has existed before. */
+async function withRecovery(
+  prefix: BackupPrefix,
+  error: unknown,
+  signal: AbortSignal,
+): Promise<unknown> {
+  if (!hasCode(error, "BucketNotFound", "HistoryMissing")) return error;
+  if ((await openBackups(prefix, signal).catch(() => undefined)) === undefined) return error;
+  return new MetaMasterError(error.code, error.message, {
+    details: error.details,
+    hint: `Check \`bucket.url\`, and that a folder's file system is mounted. If the bucket is lost, recover the cluster from a backup in ${prefix.bucket.url}: see docs/operations/backups.md.`,
+  });
+}
+
+function createdText(url: string, created: CreatedBackup, seconds: number): string {
+  const { slot, time, names, uploadedBytes, reusedBytes, repaired, expired } = created;
+  return [
+    `backed up slot ${slot} (${[time, ...names].join(", ")}) to ${url} in ${approximateDuration(seconds)}: uploaded ${approximateSize(uploadedBytes)}, reused ${approximateSize(reusedBytes)}`,
+    ...repaired.map((key) => `  repaired ${key}`),
+    ...expired.map((each) => `  deleted the expired backup of slot ${each}`),
+  ].join("\n");
+}
+
+export function backupListCommand(context: CommandContext): Promise<number> {
+  return withPrefix(context, async (prefix) => {
+    const { url } = prefix.bucket;
+    const store = await openBackups(prefix, context.signal);
+    const backups = (await store?.summaries(context.signal)) ?? [];
+    const rows = backups.map(({ slot, time, bytes, names }) => [
+      String(slot ?? "?"),
+      time ?? "UNREADABLE",
+      bytes === undefined ? "?" : approximateSize(bytes),
+      names.join(", "),
+    ]);
+    context.console.result({ url, backups }, () =>
+      rows.length === 0
+        ? `${url} has no backup.`
+        : table([["SLOT", "TIME", "SIZE", "NAMES"], ...rows]),
+    );
+    for (const { error } of backups) if (error !== undefined) context.logger.warn({}, error);
+    return exitCodes.ok.code;
+  });
+}
+
+export async function backupDeleteCommand(
+  context: CommandContext,
+  selector: string,
+): Promise<number> {
+  if (selector === "latest") {
+    throw new MetaMasterError("UsageInvalid", "`backup delete` takes a name or a slot.", {
+      hint: "`metamaster backup list` shows them.",
+    });
+  }
+  return await withBackups(context, async (store) => {
+    const slot = await deleteBackup({ ...context.system, store }, selector, context.signal);
+    const name = /^\d+$/.test(selector) ? undefined : selector;
+    context.console.result({ name, slot }, () =>
+      name === undefined
+        ? `deleted the backup of slot ${slot}`
+        : `deleted the name ${name}; the backup of slot ${slot ?? "?"} now expires like any other`,
+    );
+    return exitCodes.ok.code;
+  });
+}
+
+export function backupVerifyCommand(
+  context: CommandContext,
+  selector: string | undefined,
+): Promise<number> {
+  return withBackups(context, async (store) => {
+    const progress = context.progress();
+    const report = await verifyBackups({ store, progress }, selector, context.signal).finally(() =>
+      progress.end(),
+    );
+    const { url } = store.bucket;
+    context.console.result({ url, ...report }, () => reportText(url, report));
+    const damaged = report.backups.filter(({ isIntact }) => !isIntact).length;
+    if (damaged === 0) return exitCodes.ok.code;
+    throw new MetaMasterError(
+      "BackupDamaged",
+      `${damaged} of ${report.backups.length} backups can't be restored.`,
+    );
+  });
+}
+
+function reportText(url: string, { backups, problems, bytes }: BackupsReport): string {
+  const rows = backups.map(({ slot, isIntact, names }) => [
+    String(slot ?? "?"),
+    isIntact ? "intact" : "DAMAGED",
+    names.join(", "),
+  ]);
+  return [
+    `${url}: read and compared ${approximateSize(bytes)}`,
+    table([["SLOT", "STATE", "NAMES"], ...rows]),
+    ...problems.map(({ message }) => `PROBLEM ${message}`),
+  ].join("\n");
+}
+
+async function withPrefix(
+  context: CommandContext,
+  work: (prefix: BackupPrefix) => Promise<number>,
+): Promise<number> {
+  const { store, prefix } = await openBackupPrefix((await context.config()).config, context);
+  try {
+    return await work(prefix);
+  } finally {
+    await store.once.close();
+  }
+}
+
+function withBackups(
+  context: CommandContext,
+  work: (store: BackupStore) => Promise<number>,
+): Promise<number> {
+  return withPrefix(context, async (prefix) => {
+    const store = await openBackups(prefix, context.signal);
+    if (store === undefined) throw backupMissing(prefix.bucket, "");
+    return await work(store);
+  });
+}

@@ -1,0 +1,20 @@
+import { explainConfig, explainText } from "../../../runtime/config/explain.ts";
+import type { CommandContext } from "../command-context.ts";
+import { exitCodes } from "../exit-codes.ts";
+
+export async function explainCommand(context: CommandContext): Promise<number> {
+  const loaded = await context.config();
+  const settings = explainConfig(loaded);
+  context.console.result({ file: loaded.file, settings, warnings: loaded.warnings }, () =>
+    explainText(settings),
+  );
+  for (const warning of loaded.warnings) context.console.note(`warning: ${warning}`);
+  return exitCodes.ok.code;
+}
+
+export async function validateCommand(context: CommandContext): Promise<number> {
+  const { file, warnings } = await context.config();
+  context.console.result({ file, valid: true, warnings }, () => `${file} is valid`);
+  for (const warning of warnings) context.console.note(`warning: ${warning}`);
+  return exitCodes.ok.code;
+}

@@ -1,0 +1,250 @@
+import { accessSync, constants, existsSync, lstatSync, rmSync, writeFileSync } from "node:fs";
+import { dirname, isAbsolute, join, relative, resolve } from "node:path";
+import { checkFoundable, foundCluster } from "../../../runtime/app/founding.ts";
+import { lockDirectory } from "../../../runtime/app/lock-directory.ts";
+import { Scope } from "../../../base/concurrency/scope.ts";
+import { messageOf, MetaMasterError } from "../../../base/errors.ts";
+import { fileError } from "../../../base/system/node-file-errors.ts";
+import {
+  ConfigInvalid,
+  parseConfig,
+  type LoadedConfig,
+} from "../../../runtime/config/load-config.ts";
+import { applyOverrides, fromFlags } from "../../../runtime/config/overrides.ts";
+import { checkSyncLibrary, SYNC_LIBRARY } from "../../../runtime/durability/preload.ts";
+import { lockHolders } from "../../../runtime/master/lock-holders.ts";
+import { LocalFolders } from "../../../replica/disk/files/local-folders.ts";
+import { ephemeralPorts, takenPorts } from "../../trial/listeners.ts";
+import { configText, resourceText, type Proposal } from "../../trial/proposal.ts";
+import { proxiesFor, recommend } from "../../trial/recommendation.ts";
+import { databasesIn, survey } from "../../trial/survey.ts";
+import { watchMaster, type EndOfWatch, type Observation } from "../../trial/watch.ts";
+import type { CommandContext } from "../command-context.ts";
+import { exitCodes } from "../exit-codes.ts";
+import { masterCommand, nextStepsText, observationText } from "../trial-text.ts";
+import type { RunSignals } from "./run-command.ts";
+import { removeOwn } from "../../../replica/disk/files/own-folders.ts";
+
+type Config = LoadedConfig["config"];
+type Command = readonly [string, ...string[]];
+
+export interface InitOptions {
+  readonly data: string;
+  readonly bucket: string;
+  /** In milliseconds. */
+  readonly duration?: number;
+  readonly set?: readonly string[];
+  readonly printsResource: boolean;
+}
+
+/** Whatever can be checked is checked before the master starts. */
+export async function initCommand(
+  context: CommandContext,
+  words: readonly string[],
+  options: InitOptions,
+  signals: RunSignals,
+): Promise<number> {
+  const command = masterCommand(words, "metamaster init --data ./data --bucket URL");
+  const { system, logger, signal } = context;
+  const { given, config } = givenSettings(context, options);
+  checkSyncLibrary(SYNC_LIBRARY, "metamaster init");
+  if (options.printsResource && config.bucket.url.startsWith("file:")) {
+    throw new MetaMasterError("UsageInvalid", "A MetaMasterCluster can't use a file:// bucket.", {
+      hint: "Give --bucket the URL of an object store, or leave out `-o yaml`.",
+    });
+  }
+  if (!options.printsResource) {
+    checkNewFile(context.configSource.file);
+    await checkFoundable(config, system, logger, signal);
+    context.console.note(`${config.bucket.url} is safe to use, and holds no cluster yet.`);
+  }
+  const end = endOfWatch(context, options, signals);
+  const observation = await watchUnused(context, config, command, end);
+  const proposal = propose(context, config, given, observation);
+  if (options.printsResource) {
+    const container = { command, workingDir: process.cwd(), dataDirectory: config.dataDirectory };
+    context.console.note(observationText(observation, proposal.recommendation));
+    context.console.result(undefined, () => resourceText(proposal, container).trimEnd());
+    return exitCodes.ok.code;
+  }
+  const { file } = context.configSource;
+  await writeAndFound(context, configText(proposal), end.signal);
+  const { recommendation, proxies } = proposal;
+  context.console.result({ file, observation, recommendation, proxies }, () =>
+    [
+      observationText(observation, recommendation),
+      nextStepsText({ file, command, bucket: config.bucket.url, proxies }),
+    ].join("\n\n"),
+  );
+  return exitCodes.ok.code;
+}
+
+/** `given` goes into the file. `config` is the same as a configuration, to run the master with. */
+function givenSettings(
+  { configSource }: CommandContext,
+  { data, bucket, set = [] }: InitOptions,
+): { readonly given: Proposal["given"]; readonly config: Config } {
+  // In the file a path starts from the file's directory.
+  const below = relative(dirname(resolve(configSource.file)), resolve(data));
+  const dataDirectory = isAbsolute(data) ? data : below.startsWith("..") ? below : `./${below}`;
+  const base = { cluster: nameOf(bucket), dataDirectory, bucket: { url: bucket } };
+  const given = applyOverrides(base, fromFlags(set).overrides);
+  if ("bootstrap" in given || "bootstrapFrom" in given) {
+    throw new MetaMasterError("UsageInvalid", "`metamaster init` takes no `bootstrap` setting.", {
+      hint: "Leave it out. The cluster begins with the contents of --data.",
+    });
+  }
+  // The ports are not known yet.
+  const lacksProxy = given["durability"] === "OnReply" && !("proxy" in given);
+  const assignments = lacksProxy ? [...set, "durability=Async"] : set;
+  try {
+    const { config } = parseConfig(JSON.stringify(base), { ...configSource, assignments });
+    return { given, config: lacksProxy ? { ...config, durability: "OnReply" } : config };
+  } catch (error) {
+    throw error instanceof ConfigInvalid ? citingOptions(error, configSource.file) : error;
+  }
+}
+
+/** The file doesn't exist yet, so each problem comes from an option. */
+function citingOptions({ problems }: ConfigInvalid, file: string): ConfigInvalid {
+  const options: Record<string, string> = { dataDirectory: "--data", "bucket.url": "--bucket" };
+  const cited = problems.map((problem) => ({
+    ...problem,
+    source: problem.source ?? options[problem.path] ?? "--set",
+  }));
+  return new ConfigInvalid(file, cited);
+}
+
+/** The last part of the URL, as a name that Kubernetes accepts, too. */
+function nameOf(url: string): string {
+  const last = url.split("/").findLast((part) => part !== "") ?? "";
+  const name = last.toLowerCase().replaceAll(/[^a-z0-9]+/g, "-");
+  return /[a-z](.{0,30}[a-z0-9])?/.exec(name)?.[0] ?? "meta";
+}
+
+function checkNewFile(file: string): void {
+  try {
+    accessSync(dirname(resolve(file)), constants.W_OK);
+  } catch (error) {
+    throw fileError(error, "create", resolve(file));
+  }
+  if (lstatSync(file, { throwIfNoEntry: false }) === undefined) return;
+  throw new MetaMasterError("UsageInvalid", `${resolve(file)} exists already.`, {
+    hint: "To use it, run `metamaster run -- COMMAND`. To write another one, name it with --config.",
+  });
+}
+
+/** The first Ctrl-C only ends the watch, as Enter does. */
+function endOfWatch(
+  context: CommandContext,
+  { duration }: InitOptions,
+  signals: RunSignals,
+): EndOfWatch {
+  const { system, console } = context;
+  const [done, scope] = [new Scope(), new Scope(context.signal)];
+  signals.onStop((name) => {
+    if (name === "SIGINT" && !done.signal.aborted) done.abort(name);
+    else
+      scope.abort(
+        new MetaMasterError("Interrupted", `Interrupted by ${name}.`, {
+          hint: "Run the same command again.",
+        }),
+      );
+  });
+  if (duration === undefined) console.onEnter(() => done.abort("Enter"));
+  else done.abortAfter(system.clock, duration, () => "--duration");
+  console.note(
+    `Starting the master. Send it typical writes for a few seconds${duration === undefined ? ", then press Enter" : ""}. Nothing is replicated until \`metamaster run\`.`,
+  );
+  return { done: done.signal, signal: scope.signal };
+}
+
+/** Watches the master on a data directory that no member and no other master uses. */
+async function watchUnused(
+  context: CommandContext,
+  { dataDirectory, member, cluster, exclude, stop }: Config,
+  command: Command,
+  end: EndOfWatch,
+): Promise<Observation> {
+  const { system, logger, console } = context;
+  const folders = new LocalFolders(dataDirectory);
+  checkUnused(dataDirectory, folders);
+  const hadFolder = existsSync(folders.root);
+  const deps = { system, logger, folders, waitsForOthers: false };
+  const lock = await lockDirectory(deps, end.signal);
+  try {
+    return await watchMaster(
+      { command, member, cluster, dataDirectory, exclude, stopGraceMs: stop.grace },
+      { ...system, logger, note: (text) => console.note(text) },
+      end,
+    );
+  } finally {
+    await lock.release();
+    if (!hadFolder) await removeOwn(system.fs, folders.root, () => false);
+  }
+}
+
+function checkUnused(dataDirectory: string, folders: LocalFolders): void {
+  if (existsSync(folders.state)) {
+    throw new MetaMasterError("UsageInvalid", `${dataDirectory} belongs to a cluster already.`, {
+      hint: "Start its member with `metamaster run`, or give --data a directory from `metamaster restore`.",
+    });
+  }
+  const databases = databasesIn(survey(dataDirectory));
+  const [holder] = lockHolders(databases.map((path) => join(dataDirectory, path)));
+  if (holder === undefined) return;
+  throw new MetaMasterError("DirectoryInUse", `Process ${holder.pid} holds ${holder.path}.`, {
+    hint: "Stop the master first. `metamaster init` starts it.",
+  });
+}
+
+/** Prints the observation if nothing follows from it. */
+function propose(
+  { console }: CommandContext,
+  config: Config,
+  given: Proposal["given"],
+  observation: Observation,
+): Proposal {
+  const chosen = "durability" in given ? config.durability : undefined;
+  const recommendation = recommend(observation, chosen);
+  if (observation.databases.length === 0 || recommendation === undefined) {
+    console.note(observationText(observation));
+    if (observation.databases.length === 0) {
+      const message = `The master has opened no RocksDB database in ${config.dataDirectory}.`;
+      const hint = "Give --data the directory with all of the master's state, and send it writes.";
+      throw new MetaMasterError("NothingObserved", message, { hint });
+    }
+    const message = "Too few writes of clients were seen to choose `durability`.";
+    throw new MetaMasterError("NothingObserved", message);
+  }
+  const [taken, { min, max }] = [takenPorts(), ephemeralPorts()];
+  const isFree = (port: number): boolean =>
+    !taken.includes(port) && port !== config.http.address.port && (port < min || port > max);
+  const needsProxy = recommendation.durability === "OnReply" && !("proxy" in given);
+  const proxies = needsProxy ? proxiesFor(observation.ports, isFree) : [];
+  return { given, observation, recommendation, proxies };
+}
+
+/** The file comes first, so that no cluster is without one. */
+async function writeAndFound(
+  context: CommandContext,
+  text: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const { configSource, system, logger } = context;
+  const { config } = parseConfig(text, { ...configSource, assignments: [] });
+  const file = resolve(configSource.file);
+  try {
+    writeFileSync(file, text, { flag: "wx", flush: true });
+  } catch (error) {
+    throw fileError(error, "create", file);
+  }
+  try {
+    await foundCluster(config, system, logger, signal);
+  } catch (error) {
+    // With the file, `run` could join a cluster that another user has founded in the meantime.
+    rmSync(file);
+    context.console.note(`Removed ${file}, because founding has failed: ${messageOf(error)}`);
+    throw error;
+  }
+}

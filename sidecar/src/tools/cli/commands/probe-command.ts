@@ -1,0 +1,34 @@
+import { BucketUnsafe, probeBucket, type ProbeReport } from "../../../bucket/probe.ts";
+import { openStore } from "../../../runtime/app/store.ts";
+import type { CommandContext } from "../command-context.ts";
+import { exitCodes } from "../exit-codes.ts";
+
+export async function probeCommand(context: CommandContext): Promise<number> {
+  const { config } = await context.config();
+  const store = await openStore(config, context.system, context.logger);
+  try {
+    const report = await probeBucket(
+      store.once,
+      { ...context.system, onRetry: store.onRetry },
+      context.signal,
+    );
+    context.console.result(report, () => reportText(report));
+    return exitCodes.ok.code;
+  } catch (error) {
+    if (error instanceof BucketUnsafe) {
+      const { report } = error;
+      context.console.result(report, () => reportText(report));
+    }
+    throw error;
+  } finally {
+    await store.once.close();
+  }
+}
+
+function reportText({ url, safe, steps }: ProbeReport): string {
+  const lines = steps.map(
+    ({ name, ok, saw, durationMs }) =>
+      `${ok ? "ok  " : "FAIL"} ${name}: ${saw} (${Math.round(durationMs)} ms)`,
+  );
+  return [...lines, safe ? `${url} is safe to use` : `${url} is NOT safe to use`].join("\n");
+}

@@ -1,0 +1,189 @@
+import { mkdirSync, mkdtempSync, rmSync, statfsSync } from "node:fs";
+import { join, relative } from "node:path";
+import { healthCheck, layoutOf } from "../../../runtime/app/layer-config.ts";
+import { openRestoreSource } from "../../../runtime/app/open-backups.ts";
+import { replicaDeps } from "../../../runtime/app/open-history.ts";
+import { messageOf, MetaMasterError } from "../../../base/errors.ts";
+import { fileError } from "../../../base/system/node-file-errors.ts";
+import type { LoadedConfig } from "../../../runtime/config/load-config.ts";
+import { realPath } from "../../../runtime/config/real-path.ts";
+import { approximateDuration, approximateSize } from "../../../runtime/config/units.ts";
+import { memberEndpoint, MemberClient } from "../../../runtime/http/member-client.ts";
+import { StateStore } from "../../../replica/disk/local-state.ts";
+import { restoreForMaster } from "../../../replica/restore/restore.ts";
+import { missingFiles, type MissingFile } from "../../trial/missing-files.ts";
+import { rehearse, type RehearsalResult } from "../../trial/rehearsal.ts";
+import { isWithin, survey, type Survey } from "../../trial/survey.ts";
+import type { CommandContext } from "../command-context.ts";
+import { labelled, masterCommand } from "../trial-text.ts";
+import { exitCodes } from "../exit-codes.ts";
+
+type Config = LoadedConfig["config"];
+
+const STATUS_SECONDS = 10;
+/** The primary may write to the same disk. */
+const FREE_SHARE_MAX = 0.8;
+
+export interface RehearseOptions {
+  readonly scratch: string;
+  readonly backup?: string;
+  readonly check?: string;
+}
+
+interface Report extends RehearsalResult {
+  readonly slot: number;
+  readonly databases: readonly string[];
+  /** Undefined for a backup, or if the primary doesn't run on this machine. */
+  readonly missing: readonly MissingFile[] | undefined;
+}
+
+export async function rehearseCommand(
+  context: CommandContext,
+  words: readonly string[],
+  options: RehearseOptions,
+): Promise<number> {
+  const command = masterCommand(words, "metamaster rehearse");
+  if (options.check?.trim() === "")
+    throw new MetaMasterError("UsageInvalid", "--check is empty, so it would always succeed.");
+  const { config } = await context.config();
+  const { dataDirectory, member, cluster, exclude, health } = config;
+  const before = survey(dataDirectory);
+  const scratch = makeScratch(realPath(options.scratch), dataDirectory, before);
+  try {
+    const [copy, stage] = [join(scratch, "copy"), join(scratch, "stage")];
+    mkdirSync(stage);
+    const { slot, databases } = await restoreCopy(context, config, options.backup, copy);
+    const restored = survey(copy);
+    const missing =
+      options.backup === undefined && (await isPrimaryHere(config))
+        ? missingFiles({ before, after: survey(dataDirectory), copy: restored, exclude })
+        : undefined;
+    if (databases.length === 0) {
+      throw new MetaMasterError("HistoryMissing", `${config.bucket.url} has no database yet.`, {
+        hint: "Start the master with `metamaster run`, and wait for a checkpoint in `metamaster status`.",
+      });
+    }
+    context.console.note(
+      `Starting the master on the copy. It has ${approximateDuration(health.startupTimeout / 1000)} to serve from it.`,
+    );
+    const result = await rehearse(
+      {
+        command,
+        member,
+        cluster,
+        dataDirectory,
+        copy,
+        stage,
+        databases,
+        health: healthCheck(config),
+        check: options.check,
+        healthTimeoutMs: health.timeout,
+        startupTimeoutMs: health.startupTimeout,
+      },
+      context.signal,
+    );
+    const report: Report = { slot, databases, missing, ...result };
+    context.console.result(report, () =>
+      reportText(report, options, healthCheck(config).type !== "None"),
+    );
+    throwIfFailed(result);
+    return exitCodes.ok.code;
+  } catch (error) {
+    if (!context.signal.aborted) throw error;
+    throw new MetaMasterError("Interrupted", messageOf(context.signal.reason), {
+      hint: "The copy was removed. Run the same command to start again.",
+    });
+  } finally {
+    rmSync(scratch, { recursive: true, force: true });
+  }
+}
+
+function throwIfFailed({ failure, checkFailure }: RehearsalResult): void {
+  if (failure !== undefined) {
+    const message = `The master does not serve from the copy: ${failure}`;
+    throw new MetaMasterError("RehearsalFailed", message);
+  }
+  if (checkFailure === undefined) return;
+  const message = `The master serves from the copy, but the check ${checkFailure}.`;
+  throw new MetaMasterError("RehearsalFailed", message, {
+    hint: "Read the check's output. It runs in /bin/sh and can reach only this master. If it is right, run it against the primary too.",
+  });
+}
+
+async function restoreCopy(
+  context: CommandContext,
+  config: Config,
+  selector: string | undefined,
+  directory: string,
+): Promise<Pick<Report, "slot" | "databases">> {
+  const { system, logger, signal } = context;
+  const progress = context.progress();
+  const wanted = { selector, target: { kind: "end" } } as const;
+  const { history, target } = await openRestoreSource(config, wanted, context, signal);
+  try {
+    const layout = { ...layoutOf(config), dataDirectory: directory };
+    const replica = replicaDeps(history, layout, { system, logger, progress });
+    const store = new StateStore(system.fs, replica.folders);
+    const run = { member: config.member, nonce: "restore", bootId: "restore" };
+    const deps = { replica, snapshots: history.snapshots, store, run };
+    const { image } = await restoreForMaster(deps, target, signal);
+    const found = replica.layout.databasesOf(image.files);
+    const databases = found.map(({ path }) => relative(directory, path) || ".");
+    return { slot: image.position.slot, databases };
+  } finally {
+    progress.end();
+    await history.store.once.close();
+  }
+}
+
+function makeScratch(parent: string, dataDirectory: string, data: Survey): string {
+  const refuse = (why: string): MetaMasterError =>
+    new MetaMasterError("UsageInvalid", `Can't restore below ${parent}: ${why}.`, {
+      hint: "Choose another directory with --scratch.",
+    });
+  if (isWithin(dataDirectory, parent)) throw refuse("it is in the data directory");
+  const needed = [...data.values()].reduce((sum, { allocatedBytes }) => sum + allocatedBytes, 0);
+  try {
+    const { bavail, bsize } = statfsSync(parent);
+    if (needed <= bavail * bsize * FREE_SHARE_MAX)
+      return mkdtempSync(join(parent, "metamaster-rehearsal-"));
+  } catch (error) {
+    throw fileError(error, "create a directory in", parent);
+  }
+  throw refuse(`a copy of ${approximateSize(needed)} would leave too little free space`);
+}
+
+/** Only a member that has left its address in the data directory counts. */
+async function isPrimaryHere({ dataDirectory, http }: Config): Promise<boolean> {
+  try {
+    const endpoint = await memberEndpoint(dataDirectory, { ...http.address, port: 0 });
+    const status = await new MemberClient(endpoint).get("/v1/status", STATUS_SECONDS);
+    return status["role"] === "Primary";
+  } catch {
+    return false;
+  }
+}
+
+function reportText(
+  report: Report,
+  { backup, check }: RehearseOptions,
+  hasHealthCheck: boolean,
+): string {
+  const { slot, databases, missing, opened, failure, checkFailure, seconds } = report;
+  const lacks = missing?.map(({ path, reason }) => `${path}: ${reason}`) ?? [
+    "not compared, because the primary doesn't run on this machine",
+  ];
+  const compared = lacks.length === 0 ? ["no file that the primary has"] : lacks;
+  const start = `opened ${opened.length} of ${databases.length} databases in ${approximateDuration(seconds)}`;
+  const checked = checkFailure === undefined ? "exited with code 0" : `FAILED: ${checkFailure}`;
+  return labelled([
+    ["restored", [`${backup === undefined ? "" : "the backup of "}slot ${slot}`]],
+    ["copy lacks", backup === undefined ? compared : []],
+    ["master", [failure === undefined ? start : "FAILED"]],
+    ["not opened", databases.filter((path) => !opened.includes(path))],
+    ["health", [(hasHealthCheck && report.health) || "not checked"]],
+    ["check", check !== undefined && failure === undefined ? [checked] : []],
+    ["outside", report.writtenOutside.map((path) => `${path}: written, but not replicated`)],
+    ["not visible", failure === undefined ? [] : report.hidden],
+  ]);
+}

@@ -1,0 +1,62 @@
+import { hasCode, messageOf, MetaMasterError } from "../../../base/errors.ts";
+import { MemberClient, memberEndpoint } from "../../../runtime/http/member-client.ts";
+import type { LossPlan } from "../../../member/standby/accept-loss.ts";
+import type { CommandContext } from "../command-context.ts";
+import { exitCodes } from "../exit-codes.ts";
+import { dryRunText, lossText, releasedText, type ReleaseOptions } from "../release-plan.ts";
+
+/** The member answers first. */
+const GRACE_SECONDS = 10;
+const POLL_MS = 100;
+
+export async function releaseCommand(
+  context: CommandContext,
+  { slot, yes, timeout }: ReleaseOptions,
+): Promise<number> {
+  const { console, system } = context;
+  const { config } = await context.config();
+  const client = new MemberClient(await memberEndpoint(config.dataDirectory, config.http.address));
+  const plan = planOf(await client.post("/v1/release", {}, GRACE_SECONDS));
+  if (yes !== true) {
+    console.result(plan, () => dryRunText("metamaster release --accept-loss", plan));
+    return exitCodes.ok.code;
+  }
+  if (console.format === "text") console.note(lossText(plan));
+  const untilMs = system.clock.monotonicMs() + timeout * 1000;
+  const request = { acceptLossAfter: slot ?? plan.slot };
+  const { at } = await client
+    .post(`/v1/release?timeoutSeconds=${timeout}`, request, timeout + GRACE_SECONDS)
+    .catch((error: unknown) => {
+      if (!hasCode(error, "DeadlineExceeded", "MemberUnreachable", "MemberStopped")) throw error;
+      const message = `It is not known whether the loss was accepted: ${messageOf(error)}`;
+      throw new MetaMasterError("ReleaseUnconfirmed", message, { cause: error });
+    });
+  const done = { ...plan, at: Number(at), primary: await next(context, client, plan, untilMs) };
+  console.result(done, () => releasedText(done));
+  return done.primary === undefined ? exitCodes.notWorking.code : exitCodes.ok.code;
+}
+
+function planOf({ slot, epoch, time, waitsFor, tailOf }: Record<string, unknown>): LossPlan {
+  return {
+    slot: Number(slot),
+    epoch: Number(epoch),
+    time: typeof time === "string" ? time : undefined,
+    waitsFor: Array.isArray(waitsFor) ? waitsFor.map(String) : [],
+    tailOf: typeof tailOf === "string" ? tailOf : undefined,
+  };
+}
+
+/** Never rejects, because no error may hide that the writes are given up. */
+async function next(
+  { system: { clock }, signal }: CommandContext,
+  client: MemberClient,
+  plan: LossPlan,
+  untilMs: number,
+): Promise<string | undefined> {
+  for (;;) {
+    const role = await client.get("/v1/role", GRACE_SECONDS).catch(() => undefined);
+    if (Number(role?.["epoch"]) > plan.epoch) return String(role?.["primary"]);
+    if (clock.monotonicMs() >= untilMs || signal.aborted) return undefined;
+    await clock.sleep(POLL_MS);
+  }
+}

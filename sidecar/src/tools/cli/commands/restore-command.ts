@@ -1,0 +1,206 @@
+import { resolve } from "node:path";
+import { MetaMasterError } from "../../../base/errors.ts";
+import { databaseName, databasePath } from "../../../log/format/database-name.ts";
+import { databaseNames } from "../../../log/format/image-state.ts";
+import { cursorOf } from "../../changes/change-cursor.ts";
+import { LocalFolders } from "../../../replica/disk/files/local-folders.ts";
+import { replayFrom, restoreForMaster } from "../../../replica/restore/restore.ts";
+import { findReplayStart, type RestoreTarget } from "../../../replica/restore/restore-target.ts";
+import { withUndos } from "../../../replica/undo/sequence-target.ts";
+import { StateStore } from "../../../replica/disk/local-state.ts";
+import { openRestoreSource } from "../../../runtime/app/open-backups.ts";
+import { replicaDeps } from "../../../runtime/app/open-history.ts";
+import type { ReplicaDeps } from "../../../replica/disk/replica-deps.ts";
+import { wallTimeOf } from "../../../log/log-positions.ts";
+import type { SnapshotReader } from "../../../log/log-types.ts";
+import type { System } from "../../../runtime/app/system.ts";
+import { approximateDuration, approximateSize } from "../../../runtime/config/units.ts";
+import type { CommandContext } from "../command-context.ts";
+import { exitCodes } from "../exit-codes.ts";
+import { newerWritesText } from "../newer-writes.ts";
+import { wallMsOf, type Moment } from "../option-parsers.ts";
+import { removeRestoreFiles } from "../../../replica/disk/files/own-folders.ts";
+
+/** File systems create these. */
+const OF_FRESH_VOLUMES: ReadonlySet<string> = new Set(["lost+found", ".snapshot"]);
+
+/** In the state, it shows that this command has made the directory, and no member. */
+const RESTORE_RUN = "restore";
+
+export interface RestoreOptions {
+  readonly to: string;
+  readonly slot?: number;
+  readonly sequence?: { readonly database: string; readonly sequence: bigint };
+  readonly time?: Moment;
+  readonly backup?: string;
+}
+
+export async function restoreCommand(
+  context: CommandContext,
+  options: RestoreOptions,
+): Promise<number> {
+  const wanted = {
+    selector: options.backup,
+    target: targetOf(options, context.system.clock.wallMs()),
+  };
+  const { config } = await context.config();
+  const { system, logger, signal } = context;
+  const directory = resolve(options.to);
+  // A person who restores wants all that the log has.
+  const layout = { dataDirectory: directory, exclude: [], databases: [] };
+  const folders = new LocalFolders(directory);
+  const store = new StateStore(system.fs, folders);
+  await checkTarget(directory, config.dataDirectory, store, system);
+  const progress = context.progress();
+  const startMs = system.clock.monotonicMs();
+  const { history, target } = await openRestoreSource(config, wanted, context, signal);
+  try {
+    const replica = replicaDeps(history, layout, { system, logger, progress });
+    await checkDatabase(target, replica, history.snapshots, signal);
+    const run = { member: config.member, nonce: RESTORE_RUN, bootId: "restore" };
+    const { image, fetchedBytes, reusedBytes, logBytes } = await restoreForMaster(
+      { replica, snapshots: history.snapshots, store, run },
+      await withUndos({ replica, snapshots: history.snapshots }, target, signal),
+      signal,
+    );
+    const time =
+      target.kind === "backup"
+        ? new Date(target.snapshot.wallTimeMs).toISOString()
+        : await timeOf(image.position.slot, replica, history.snapshots, signal);
+    // Without this state, a member that is started on the directory checks it against the log.
+    await removeRestoreFiles(system.fs, folders);
+    const seconds = (system.clock.monotonicMs() - startMs) / 1000;
+    const databases = replica.layout
+      .databasesOf(image.files)
+      .map(({ name, path }) => ({ name, path, sequence: image.sequences.get(name) }));
+    const result = {
+      directory,
+      position: image.position,
+      cursor: cursorOf(image.position),
+      epoch: image.epoch,
+      time,
+      fetchedBytes,
+      reusedBytes,
+      logBytes,
+      seconds,
+      databases,
+    };
+    context.console.result(result, () =>
+      [
+        `restored to slot ${image.position.slot} (epoch ${image.epoch}${time === undefined ? "" : `, ${time}`}) in ${approximateDuration(seconds)}: downloaded ${approximateSize(fetchedBytes + logBytes)}, reused ${approximateSize(reusedBytes)}`,
+        ...databases.map(({ path, sequence }) => `  ${path}, up to sequence ${sequence ?? "-"}`),
+        ...(databases.length === 0 ? ["  The log has no database at this slot."] : []),
+        `For later changes: metamaster changes --after ${result.cursor}`,
+      ].join("\n"),
+    );
+    if (target.kind === "end") {
+      const newer = await newerWritesText(replica.reader, image.position.slot, signal);
+      if (newer !== undefined) logger.warn({}, newer);
+    }
+    const missing = config.databases.filter(
+      (path) => !databases.some(({ name }) => name === databaseName(path)),
+    );
+    // An earlier target may be before the master created a database.
+    if (target.kind === "end" && (databases.length === 0 || missing.length > 0))
+      throw notInLog(missing);
+    return exitCodes.ok.code;
+  } finally {
+    progress.end();
+    await history.store.once.close();
+  }
+}
+
+/** When the slot was written, ISO 8601. */
+export async function timeOf(
+  slot: number,
+  { reader }: ReplicaDeps,
+  snapshots: SnapshotReader,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  if (slot < 0) return undefined;
+  const wallTimeMs = await wallTimeOf(reader, snapshots, slot, signal);
+  return wallTimeMs === undefined ? undefined : new Date(wallTimeMs).toISOString();
+}
+
+function notInLog(paths: readonly string[]): MetaMasterError {
+  const which = paths.length === 0 ? "" : ` ${paths.join(" or ")}`;
+  return new MetaMasterError("HistoryMissing", `The log has no database${which}.`, {
+    hint: "Check that the master writes to the paths in `dataDirectory` and `databases`. All other files were restored.",
+  });
+}
+
+export function targetOf(
+  { slot, sequence, time, backup }: Omit<RestoreOptions, "to">,
+  nowMs: number,
+): RestoreTarget {
+  const given = [slot, sequence, time, backup].filter((each) => each !== undefined);
+  if (given.length > 1) {
+    throw new MetaMasterError(
+      "UsageInvalid",
+      "--slot, --sequence, --time and --backup can't be combined.",
+      {
+        hint: "Choose one of them, or none to restore the newest state.",
+      },
+    );
+  }
+  const wallMs = time && wallMsOf(time, nowMs);
+  if (wallMs !== undefined && wallMs > nowMs) {
+    const now = new Date(nowMs).toISOString();
+    throw new MetaMasterError("UsageInvalid", `--time is in the future: it is ${now} now.`, {
+      hint: "Check its time zone, or leave it out to restore the newest state.",
+    });
+  }
+  if (slot !== undefined) return { kind: "slot", slot };
+  if (sequence !== undefined) return { kind: "sequence", ...sequence };
+  return wallMs === undefined ? { kind: "end" } : { kind: "time", wallMs };
+}
+
+/** With an unknown database no entry would be beyond the target, and everything would be restored. */
+async function checkDatabase(
+  target: RestoreTarget,
+  replica: ReplicaDeps,
+  snapshots: SnapshotReader,
+  signal: AbortSignal,
+): Promise<void> {
+  if (target.kind !== "sequence") return;
+  const end = { kind: "end" } as const;
+  const start = await findReplayStart(replica, snapshots, end, signal, { imageOnly: true });
+  if (databaseNames(start.image).includes(target.database)) return;
+  const names = databaseNames(await replayFrom(replica, undefined, start, end, signal));
+  if (names.includes(target.database)) return;
+  const message = `--sequence: unknown database ${databasePath(target.database) ?? target.database}.`;
+  throw new MetaMasterError("UsageInvalid", message, {
+    hint: `The log has ${names.map((name) => databasePath(name) || ".").join(", ") || "none"}. For a database that was removed, use --time or --slot.`,
+  });
+}
+
+/** The directory must be new, empty, or left by an interrupted restore. */
+async function checkTarget(
+  directory: string,
+  dataDirectory: string,
+  store: StateStore,
+  { fs }: System,
+): Promise<void> {
+  const inData =
+    `${directory}/`.startsWith(`${dataDirectory}/`) ||
+    `${dataDirectory}/`.startsWith(`${directory}/`);
+  if (inData) throw notEmpty(directory, "it overlaps with the member's data directory");
+  const stat = await fs.stat(directory);
+  if (stat === undefined) return;
+  if (stat.kind !== "directory") throw notEmpty(directory, "it is not a directory");
+  const entries = (await fs.list(directory)).filter(({ name }) => !OF_FRESH_VOLUMES.has(name));
+  if (entries.length === 0) return;
+  if ((await fs.stat(new LocalFolders(directory).tail)) !== undefined)
+    throw notEmpty(directory, "it has a member's tail, which may hold acknowledged writes");
+  const found = await store.read();
+  const state = found.found === "state" ? found.state : undefined;
+  // A member's directory is in the state `restoring` too, while that member restores.
+  if (state?.role === "restoring" && state.runs.includes(RESTORE_RUN)) return;
+  throw notEmpty(directory, `it already contains ${entries[0]?.name ?? "files"}`);
+}
+
+function notEmpty(directory: string, why: string): MetaMasterError {
+  return new MetaMasterError("TargetNotEmpty", `Can't restore to ${directory}: ${why}.`, {
+    details: { path: directory },
+  });
+}

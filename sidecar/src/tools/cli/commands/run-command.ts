@@ -1,0 +1,158 @@
+import { messageOf, MetaMasterError } from "../../../base/errors.ts";
+import type { Logger } from "../../../base/logger.ts";
+import { standardError, standardOutput } from "../../../base/output.ts";
+import type { MemberEnd } from "../../../member/member-context.ts";
+import type { Master } from "../../../member/master.ts";
+import type { Member } from "../../../member/member.ts";
+import {
+  childMaster,
+  containerMaster,
+  type MasterMaker,
+  type MakeMasterDeps,
+} from "../../../runtime/app/make-master.ts";
+import { runMember } from "../../../runtime/app/run-member.ts";
+import { createLogger } from "../../../runtime/app/pino-logger.ts";
+import { LiveConfig } from "../../../runtime/config/live-config.ts";
+import type { CommandContext } from "../command-context.ts";
+import { exitCodes } from "../exit-codes.ts";
+import { ProgressView } from "../progress-view.ts";
+
+const KILL_MS = 5000;
+const HANGUP_IGNORED =
+  "Ignoring SIGHUP. To apply a new configuration, restart this member; to stop it, send SIGTERM";
+
+/** The first signal stops the member gracefully, the second one at once. */
+export interface RunSignals {
+  onStop(listener: (name: string) => void): void;
+  /** The listener gets errors that were thrown and not caught. */
+  onDefect(listener: (error: unknown) => void): void;
+  /** Ends the process at once. */
+  exit(code: number): void;
+}
+
+/** `metamaster run` */
+export async function runCommand(
+  context: CommandContext,
+  command: readonly string[],
+  signals: RunSignals,
+): Promise<number> {
+  const [program, ...args] = command;
+  if (program === undefined) {
+    throw new MetaMasterError("UsageInvalid", "The master's command is missing.", {
+      hint: "Add it after two dashes: metamaster run --config metamaster.yaml -- ./my-master --db ./data/meta",
+    });
+  }
+  return await runUntilStopped(context, signals, (deps) => childMaster(deps, [program, ...args]));
+}
+
+/** `metamaster sidecar` */
+export async function sidecarCommand(
+  context: CommandContext,
+  signals: RunSignals,
+): Promise<number> {
+  // The master may run as another user, and writes to files that are created here: both are in the
+  // pod's fsGroup.
+  if (process.getuid?.() === 0) process.umask(0o002);
+  return await runUntilStopped(context, signals, containerMaster);
+}
+
+async function runUntilStopped(
+  context: CommandContext,
+  signals: RunSignals,
+  masterOf: (deps: MakeMasterDeps) => MasterMaker,
+): Promise<number> {
+  const loaded = await context.config();
+  const { config, warnings } = loaded;
+  const { isTerminal } = context.console;
+  const logger = await createLogger({ ...config.logging, member: config.member }, isTerminal);
+  for (const warning of warnings) logger.warn({}, warning);
+  // The signal may have come while this code was being loaded.
+  context.signal.throwIfAborted();
+  const stop = new AbortController();
+  let running: { readonly member: Member; readonly master: Master } | undefined;
+  let isHungUp = false;
+  signals.onStop((name) => {
+    const again = stop.signal.aborted;
+    if (name === "SIGHUP") {
+      // To a service this signal means "reload". A terminal that is closed may send it twice.
+      if (!isTerminal) logger.warn({ signal: name }, HANGUP_IGNORED);
+      if (!isTerminal || again) return;
+      isHungUp = true;
+    }
+    logger.info(
+      { signal: name },
+      again ? `received ${name} again: stopping at once` : `received ${name}: stopping`,
+    );
+    if (again) running?.member.forceStop();
+    else stop.abort(new MetaMasterError("MemberStopped", `stopped by ${name}`));
+  });
+  signals.onDefect((error) => void dieOf(error, logger, running?.master, signals));
+  const line = (text: string, fields: object): void => logger.info(fields, text);
+  const progress = new ProgressView(context.system.clock, isTerminal ? { line, draw } : { line });
+  const live = new LiveConfig(loaded, {
+    clock: context.system.clock,
+    logger,
+    onChange: ({ logging }) => logger.setLevel(logging.level),
+  });
+  try {
+    const end = await runMember(
+      {
+        config,
+        live,
+        master: masterOf({ config, system: context.system, logger }),
+        system: context.system,
+        logger,
+        progress,
+        onMade: (member, master) => (running = { member, master }),
+      },
+      stop.signal,
+    );
+    const code = exitCodeOfEnd(end, logger);
+    return isHungUp && code === exitCodes.ok.code ? exitCodes.hungUp.code : code;
+  } finally {
+    await flushOutput();
+  }
+}
+
+function draw(text: string): void {
+  standardError.write(text);
+}
+
+async function flushOutput(): Promise<void> {
+  await Promise.all([standardOutput.flush(), standardError.flush()]);
+}
+
+/** After an unexpected error nothing may continue, least of all the master. */
+async function dieOf(
+  error: unknown,
+  logger: Logger,
+  master: Master | undefined,
+  signals: RunSignals,
+): Promise<void> {
+  logger.error({ err: error }, `unexpected error, killing the master: ${messageOf(error)}`);
+  try {
+    await master?.kill(KILL_MS);
+  } catch (killError) {
+    // The watchdog kills it once this process is gone.
+    logger.error({ err: killError }, `can't kill the master: ${messageOf(killError)}`);
+  }
+  await flushOutput();
+  signals.exit(exitCodes.defect.code);
+}
+
+/** The master's exit code, unless something went wrong while stopping. */
+function exitCodeOfEnd(end: MemberEnd, logger: Logger): number {
+  if (end.reason === "MasterWillNotDie") {
+    logger.error({}, "stopped, but the master could not be killed and may still be writing");
+    return exitCodes.masterAlive.code;
+  }
+  if (end.unshipped) {
+    logger.error(
+      {},
+      "stopped before all WAL was uploaded: the rest is on this disk and is uploaded after the next start",
+    );
+    return exitCodes.unshipped.code;
+  }
+  logger.info({ masterExit: end.masterExit }, "stopped");
+  return end.masterExit?.code ?? exitCodes.ok.code;
+}

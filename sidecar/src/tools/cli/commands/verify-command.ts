@@ -1,0 +1,130 @@
+import { MetaMasterError } from "../../../base/errors.ts";
+import {
+  strayFinding,
+  verifyBucket,
+  type Finding,
+  type VerifyReport,
+} from "../../../replica/verify/verify-bucket.ts";
+import { openHistory, replicaDeps } from "../../../runtime/app/open-history.ts";
+import { layoutOf } from "../../../runtime/app/layer-config.ts";
+import { verifyLocal } from "../../../runtime/app/verify-local.ts";
+import type { System } from "../../../runtime/app/system.ts";
+import { memberEndpoint, MemberClient } from "../../../runtime/http/member-client.ts";
+import { approximateSize } from "../../../runtime/config/units.ts";
+import type { CommandContext } from "../command-context.ts";
+import { exitCodes } from "../exit-codes.ts";
+import { newerWritesText } from "../newer-writes.ts";
+
+/** One damaged file starts a repair, which compares all files. */
+const REPORTED_FILES_MAX = 8;
+const REPORT_SECONDS = 5;
+
+export interface VerifyOptions {
+  readonly deep?: boolean;
+  readonly local?: boolean;
+}
+
+export async function verifyCommand(
+  context: CommandContext,
+  { deep = false, local = false }: VerifyOptions,
+): Promise<number> {
+  const { config } = await context.config();
+  const { system, logger, signal } = context;
+  if (local) await checkExists(config.dataDirectory, system);
+  const progress = context.progress();
+  const history = await openHistory(config, system, logger, signal);
+  try {
+    const replica = replicaDeps(history, layoutOf(config), { system, logger, progress });
+    const checked = local
+      ? await verifyLocal(history, replica, system, logger, signal)
+      : await verifyBucket(replica, history.snapshots, { digests: deep }, signal);
+    progress.end();
+    const strays = [...history.strays.reported].map(([key, why]) => strayFinding(key, why));
+    const report = { ...checked, findings: [...checked.findings, ...strays] };
+    const subject = local ? config.dataDirectory : history.store.retrying.url;
+    const problems = report.findings.filter(({ severity }) => severity === "error");
+    const isReported = local && (await reportToMember(context, report.findings));
+    context.console.result({ subject, deep, ...report, problems: problems.length }, () =>
+      reportText(subject, report, problems.length, { deep, local, isReported }),
+    );
+    const newer = local
+      ? undefined
+      : await newerWritesText(replica.reader, report.end.slot, signal);
+    if (newer !== undefined) logger.warn({}, newer);
+    return problems.length === 0 ? exitCodes.ok.code : exitCodes.corrupt.code;
+  } finally {
+    progress.end();
+    await history.store.once.close();
+  }
+}
+
+/** False if there is no damaged file, or if no member takes the report. */
+async function reportToMember(
+  context: CommandContext,
+  findings: readonly Finding[],
+): Promise<boolean> {
+  const damaged = findings.filter(isDamagedFile).slice(0, REPORTED_FILES_MAX);
+  const files = damaged.flatMap(({ file }) => file ?? []);
+  if (files.length === 0) return false;
+  const { config } = await context.config();
+  try {
+    const client = new MemberClient(
+      await memberEndpoint(config.dataDirectory, config.http.address),
+    );
+    await client.post("/v1/verify", { files }, REPORT_SECONDS);
+    return true;
+  } catch (error) {
+    context.logger.debug({ err: error }, "Can't report the damaged files to a running member");
+    return false;
+  }
+}
+
+/** Opening a directory that doesn't exist would create it. */
+async function checkExists(directory: string, { fs }: System): Promise<void> {
+  if ((await fs.stat(directory))?.kind === "directory") return;
+  throw new MetaMasterError("UsageInvalid", `The data directory ${directory} does not exist.`, {
+    hint: "Check `dataDirectory`; `metamaster config explain` shows where its value came from.",
+    details: { path: directory },
+  });
+}
+
+function counted(count: number, what: string): string {
+  return `${count} ${what}${count === 1 ? "" : "s"}`;
+}
+
+const REPAIR_ADVICE =
+  "Let the member run. Its next pass over the files restores them from the bucket; a primary steps down first. `metamaster status` shows the repair.";
+
+const REPORTED_ADVICE =
+  "The running member checks these files now, and restores them from the bucket; a primary steps down first. `metamaster status` shows the repair.";
+
+function isDamagedFile({ severity, code }: Finding): boolean {
+  return severity === "error" && (code === "FileDiffers" || code === "FileMissing");
+}
+
+function reportText(
+  subject: string,
+  report: VerifyReport,
+  problems: number,
+  { deep, local, isReported }: VerifyOptions & { readonly isReported: boolean },
+): string {
+  const { entries, snapshots, objects, bytes, end, findings } = report;
+  const how = deep ? "read and compared" : "with the right size; --deep also reads them";
+  const noProblems = local
+    ? "no problems: the directory matches the log"
+    : "no problems: the bucket has everything a restore needs";
+  return [
+    local
+      ? `${subject}: ${counted(objects, "file")} (${approximateSize(bytes)}) compared with the log up to slot ${end.slot}`
+      : `${subject}: ${entries === 1 ? "1 entry" : `${entries} entries`} up to slot ${end.slot}, ${counted(snapshots, "snapshot")}`,
+    ...(local ? [] : [`${counted(objects, "object")} (${approximateSize(bytes)}), ${how}`]),
+    ...findings.map(
+      ({ severity, subject: where, code, message }) =>
+        `${severity === "error" ? "PROBLEM" : "note"} ${where}: ${message} (${code})`,
+    ),
+    problems === 0 ? noProblems : counted(problems, "problem"),
+    ...(findings.some(isDamagedFile)
+      ? [`what to do: ${isReported ? REPORTED_ADVICE : REPAIR_ADVICE}`]
+      : []),
+  ].join("\n");
+}

@@ -1,0 +1,71 @@
+import { MetaMasterError, type ErrorCode } from "../../base/errors.ts";
+
+interface ExitCode {
+  readonly code: number;
+  readonly meaning: string;
+}
+
+/** Exit codes of the command line (docs/reference/cli.md). Released numbers never change. */
+export const exitCodes = {
+  ok: { code: 0, meaning: "Success." },
+  failure: { code: 1, meaning: "Any failure without a code of its own." },
+  usage: { code: 2, meaning: "The command line or the configuration is invalid." },
+  halted: { code: 3, meaning: "The member is halted and waits for `metamaster resume`." },
+  bucket: { code: 4, meaning: "The bucket is unreachable, denies access, or is not safe to use." },
+  corrupt: { code: 5, meaning: "Data in the bucket or on this disk is corrupt." },
+  notPrimary: { code: 6, meaning: "This member is not the primary." },
+  unreachable: { code: 7, meaning: "No member answers on this machine." },
+  unshipped: {
+    code: 8,
+    meaning:
+      "`run` stopped before all WAL was uploaded; the rest is uploaded after the next start.",
+  },
+  masterAlive: {
+    code: 9,
+    meaning: "`run` stopped, but the master could not be killed and may still be writing.",
+  },
+  inUse: {
+    code: 10,
+    meaning: "The data directory or an address is in use by another process.",
+  },
+  unprotected: {
+    code: 11,
+    meaning:
+      "`status`: writes are not proven to be protected, or the master has opened no database yet.",
+  },
+  notWorking: {
+    code: 12,
+    meaning:
+      "`status`: the member shows an error, waits for tails, or is neither a serving primary nor a standby with data. `restore --in-place`: restored, but no master serves. `release`: released, but no member takes over.",
+  },
+  defect: { code: 70, meaning: "An unexpected error: please report it with the log." },
+  hungUp: { code: 129, meaning: "`run` stopped, because its terminal was closed (SIGHUP)." },
+  interrupted: {
+    code: 130,
+    meaning: "Interrupted by SIGINT, SIGTERM or SIGHUP.",
+  },
+} as const satisfies Readonly<Record<string, ExitCode>>;
+
+const byCode: Readonly<Partial<Record<ErrorCode, ExitCode>>> = {
+  AddressInUse: exitCodes.inUse,
+  BucketUrlInvalid: exitCodes.usage,
+  ConfigInvalid: exitCodes.usage,
+  ConfigMissing: exitCodes.usage,
+  DirectoryInUse: exitCodes.inUse,
+  Interrupted: exitCodes.interrupted,
+  HttpAddressInvalid: exitCodes.usage,
+  LeadershipLost: exitCodes.notPrimary,
+  MasterWillNotDie: exitCodes.masterAlive,
+  MemberUnreachable: exitCodes.unreachable,
+  NotPrimary: exitCodes.notPrimary,
+  TermEnded: exitCodes.notPrimary,
+  UsageInvalid: exitCodes.usage,
+};
+
+export function exitCodeOf(error: unknown): number {
+  if (!(error instanceof MetaMasterError)) return exitCodes.defect.code;
+  const own = byCode[error.code];
+  if (own !== undefined) return own.code;
+  if (error.code.startsWith("Bucket")) return exitCodes.bucket.code;
+  return error.kind === "corrupt" ? exitCodes.corrupt.code : exitCodes.failure.code;
+}

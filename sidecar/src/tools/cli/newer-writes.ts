@@ -1,0 +1,15 @@
+import { readUnlessDamaged } from "../../log/log-positions.ts";
+import type { LogReader } from "../../log/log-types.ts";
+import { tailOwners } from "../../member/successor/named-tails.ts";
+
+/** For a command that has read the log to its end. Undefined: it has all durable writes. */
+export async function newerWritesText(
+  reader: LogReader,
+  endSlot: number,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  const last = endSlot < 0 ? undefined : await readUnlessDamaged(reader, endSlot, signal);
+  const owners = last === undefined || last === "damaged" ? [] : tailOwners(last.header);
+  if (owners.length === 0) return undefined;
+  return `Acknowledged writes after slot ${endSlot} may be only in the tails of ${owners.join(" and ")}. They reach the bucket while one of them runs.`;
+}

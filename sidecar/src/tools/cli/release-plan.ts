@@ -1,0 +1,64 @@
+import { Option, type Command } from "commander";
+import type { LossAccepted, LossPlan } from "../../member/standby/accept-loss.ts";
+import { waitSeconds, wholeNumber } from "./option-parsers.ts";
+
+// The options and texts of `release`, which the kubectl plugin has too.
+
+export interface ReleaseOptions {
+  readonly slot?: number;
+  readonly yes?: boolean;
+  /** Seconds. */
+  readonly timeout: number;
+}
+
+export interface Released extends LossPlan, LossAccepted {
+  /** The member that has claimed the next epoch. */
+  readonly primary?: string | undefined;
+}
+
+export function addRelease(program: Command, note: string): Command {
+  return program
+    .command("release")
+    .summary("continue without a primary and a successor that are lost")
+    .description(
+      `With \`barrier.waitFor: Standby\`, a cluster waits while its primary and its successor are both gone. This lets another member take over without their last acknowledged writes. It shows what may be lost, and changes nothing without --yes.\n\n${note}`,
+    )
+    .requiredOption("--accept-loss", "give up the writes that the log lacks")
+    .option("--slot <slot>", "refuse unless the log ends at this slot", wholeNumber)
+    .option("--yes", "carry out the plan")
+    .addOption(
+      new Option("--timeout <seconds>", "how long to wait").argParser(waitSeconds).default(120),
+    );
+}
+
+export function lossText({ slot, time, waitsFor, tailOf }: LossPlan): string {
+  const lost = "That is usually less than a second of writes, and at most 10 s of them.";
+  if (time === undefined) {
+    return [
+      `The cluster waits, because slot ${slot}, the last entry of the log, is damaged.`,
+      `  May be lost: acknowledged writes that only the last primary and its successor have. ${lost}`,
+      "  To lose nothing, restore that entry from the bucket's versions, and restart the members.",
+    ].join("\n");
+  }
+  return [
+    `The cluster waits for ${waitsFor.join(" or ")}. The log ends at slot ${slot}.`,
+    `  May be lost: writes that were acknowledged from about ${time} on. ${lost}`,
+    tailOf === undefined
+      ? `  To lose nothing, start ${waitsFor.join(" or ")} with its volume instead.`
+      : `  This volume has the tail of ${tailOf}. To lose nothing, start it with \`member: ${tailOf}\` instead.`,
+    "  If such a volume returns later, these writes go to its quarantine.",
+  ].join("\n");
+}
+
+/** `command`: up to and including `--accept-loss`. */
+export function dryRunText(command: string, plan: LossPlan): string {
+  return `${lossText(plan)}\nNothing was changed. To accept the loss: ${command} --slot ${plan.slot} --yes`;
+}
+
+export function releasedText({ slot, primary }: Released): string {
+  const next =
+    primary === undefined
+      ? "No member has taken over yet. Check the status."
+      : `${primary} takes over. The status shows when its master serves.`;
+  return `Gave up the writes after slot ${slot}. ${next}`;
+}

@@ -1,0 +1,72 @@
+import { expect, test } from "@jest/globals";
+import { MetaMasterError } from "../../base/errors.ts";
+import { haltAdvice, haltFor, haltReasons } from "../../member/failures/halt-reasons.ts";
+import { problem } from "../../member/successor/successor-status.ts";
+import { statusExitCode, statusText } from "./status-text.ts";
+
+test.each([
+  [{ acknowledgedWrites: { reason: "Async", message: "Only" } }, /^durability Async: Only/m],
+  [{ acknowledgedWrites: { state: "Unknown", reason: "NoSyncYet" } }, /^UNPROVEN +NoSyncYet/m],
+  [{ acknowledgedWrites: { reason: "NeverSyncs" } }, /^NOT PROTECTED NeverSyncs/m],
+  [{ acknowledgedWrites: { durable: true, cautions: ["Look."] } }, /^caution +Look.$/m],
+  [{ ship: { durableLagBytes: 0 } }, /^lag +none$/m],
+  [{ ship: { durableLagBytes: 0 }, bucketError: "403" }, /^lag .*the bucket fails$/m],
+  [{ role: "Primary", lastFailover: { epoch: 1 } }, /^promotion +epoch 1/m],
+  [{ role: "Standby", lastFailover: { epoch: 1 } }, /last became primary, in epoch 1/],
+  [{ ineligibleReason: "AdoptionPending" }, /^waiting .*`metamaster init`/m],
+  [{ verification: { repaired: 1 } }, /damaged files repaired: 1$/m],
+  [{ quarantines: { count: 1, newest: "/q/a" } }, /^quarantine data .* in \/q\/a$/m],
+  [{ quarantines: { count: 3, newest: "/q/c" } }, /in \/q\/c and 2 more$/m],
+  [{ successor: { hasTails: false } }, /^successor +none$/m],
+  [{ successor: { member: "b" } }, /^successor +b$/m],
+  [{ successor: { member: "b", hasTails: true } }, /^successor +b, whose disk/m],
+  [{ successor: { problem: problem("NoPeerAddress") } }, /^successor +none. NoPeerAddress: `peer/m],
+  [{ successor: { member: "b", problem: problem("SameNode") } }, /b\nwarning +SameNode: /],
+  [
+    { successor: { member: "b", waitsFor: ["a", "b"], problem: problem("WaitingForTails") } },
+    /^WAITING +for a or b\n.*--accept-loss/m,
+  ],
+  [{ successor: { waitsFor: [] } }, /^WAITING +for a member with a tail$/m],
+])("%j is shown as %s", (status, expected) => {
+  expect(statusText(status)).toMatch(expected);
+});
+
+const primary = { role: "Primary", masterRunning: true };
+const standby = { role: "Standby", position: { slot: 0 } };
+
+test.each([
+  [primary, 0],
+  [standby, 0],
+  [{ ...standby, quarantines: { count: 1, newest: "/q/a" } }, 0],
+  [{ ...primary, warning: "An earlier CA is in use." }, 0],
+  [{ ...primary, successor: { problem: problem("NoStandbyConnected") } }, 0],
+  [{ ...standby, successor: { problem: problem("PrimaryUnreachable") } }, 0],
+  [{ ...primary, successor: { problem: problem("TailFailed") } }, 12],
+  [{ ...standby, successor: { waitsFor: ["a"], problem: problem("WaitingForTails") } }, 12],
+  [{ ...standby, successor: { waitsFor: [], problem: problem("TailDamaged") } }, 12],
+  [{ role: "Halted", lastError: "It broke." }, 3],
+  [{ ...primary, acknowledgedWrites: { reason: "MasterStarting" } }, 11],
+  [{ ...primary, lastError: "There is no database." }, 12],
+  [{ ...primary, masterRunning: false }, 12],
+  [{ ...standby, lastError: "The bucket fails." }, 12],
+  [{ ...standby, verification: { damaged: ["db/000009.sst"] } }, 12],
+  [{ ...standby, position: { slot: -1 } }, 12],
+  [{ ...standby, ineligibleReason: "AdoptionPending" }, 12],
+  [{ ...standby, role: "Syncing" }, 12],
+  [{ ...primary, role: "Promoting" }, 12],
+])("%j exits with %i", (status, code) => {
+  expect(statusExitCode(status)).toBe(code);
+});
+
+test.each([
+  ["DuplicateIdentity", "DuplicateIdentity", {}, haltReasons.DuplicateIdentity.remedy],
+  ["LocalUnusable", "ForeignFiles", { hint: "Move /a." }, "Move /a. Then restart this member."],
+  ["CorruptHistory", "HistoryMismatch", { hint: "Restore it." }, "Restore it. Then resume."],
+] as const)("the halt %s has one message and one remedy", (reason, code, options, advice) => {
+  const halt = haltFor(new MetaMasterError(code, "It broke.", options), reason, 0);
+  const text = statusText({
+    reason: `${reason}: It broke.`,
+    halt: { ...halt, ...haltReasons[reason], advice: haltAdvice(halt) },
+  });
+  expect(text.split("It broke.").slice(1)).toEqual([`\n           what to do: ${advice}`]);
+});

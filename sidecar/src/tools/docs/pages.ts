@@ -1,0 +1,205 @@
+import { Command, type Option } from "commander";
+import { errorCodesByPart } from "../../base/error-codes.ts";
+import { haltCodes, haltReasons } from "../../member/failures/halt-reasons.ts";
+import { buildProgram, addCommonOptions } from "../cli/program.ts";
+import { exitCodes } from "../cli/exit-codes.ts";
+import { schemaRoot, type SchemaNode } from "../../runtime/config/schema-walk.ts";
+import { MemberMetrics } from "../../runtime/metrics/member-metrics.ts";
+
+/** The generated pages of docs/reference by file name. */
+export async function referencePages(): Promise<Readonly<Record<string, string>>> {
+  return {
+    "cli.md": cliPage(),
+    "config.md": configPage(),
+    "errors.md": errorsPage(),
+    "metrics.md": await metricsPage(),
+  };
+}
+
+function page(title: string, intro: string, sections: readonly string[]): string {
+  const note = "<!-- Made by `make docs`; edit the sources instead. -->";
+  return `# ${title}\n\n${note}\n\n${intro}\n\n${sections.join("\n\n")}\n`;
+}
+
+function markdownTable(head: readonly string[], rows: readonly (readonly string[])[]): string {
+  return [tableLine(head), tableLine(head.map(() => "---")), ...rows.map(tableLine)].join("\n");
+}
+
+function tableLine(cells: readonly string[]): string {
+  return `| ${cells.map((cell) => cell.replaceAll("|", String.raw`\|`)).join(" | ")} |`;
+}
+
+function errorsPage(): string {
+  const sections = Object.entries(errorCodesByPart).map(([part, codes]) => {
+    const rows = Object.entries(codes).map(([code, { kind, meaning, remedy }]) => [
+      `\`${code}\``,
+      kind,
+      meaning,
+      remedy,
+    ]);
+    return `## ${part}\n\n${markdownTable(["code", "kind", "meaning", "what to do"], rows)}`;
+  });
+  return page(
+    "Errors",
+    [
+      "Every error has a stable code and one of these kinds:",
+      [
+        "`transient`: MetaMaster retries.",
+        "`conflict`: another process or person was first.",
+        "`fenced`: another member is primary in a later epoch.",
+        "`corrupt`: data failed its check and was not used.",
+        "`invalid`: the input, the configuration or the environment is wrong, so retrying does not help.",
+      ]
+        .map((line) => `- ${line}`)
+        .join("\n"),
+    ].join("\n\n"),
+    [...sections, haltsSection()],
+  );
+}
+
+function haltsSection(): string {
+  const reasons = Object.entries(haltReasons).map(([reason, { meaning, remedy }]) => {
+    const codes = Object.entries(haltCodes).filter(([, code]) => code.reason === reason);
+    const named = codes.map(
+      ([code, { clearedByRestart }]) => `\`${code}\`${clearedByRestart ? " *" : ""}`,
+    );
+    return [`\`${reason}\``, meaning, remedy, named.join(", ")];
+  });
+  const intro = [
+    "A halted member has stopped its master and waits for you, because retrying could do harm. `metamaster status`, `/healthz`, `/readyz` and the metric `metamaster_halted` show the reason. Fix its cause, then run `metamaster resume --reason REASON`.",
+    "A restart does not end a halt, except for the codes with a `*`: their cause is checked again at every start. A wrong or missing cluster in the bucket is also checked again at every start. `CorruptHistory` covers every other error of the kind `corrupt` that remains after the disk was compared with the bucket again.",
+  ].join("\n\n");
+  return `## Halts\n\n${intro}\n\n${markdownTable(["reason", "meaning", "what to do", "error codes"], reasons)}`;
+}
+
+function configPage(): string {
+  const settings = settingsWithElements(schemaRoot);
+  return page(
+    "Configuration",
+    "The configuration is one YAML file. An environment variable overrides the file, and `--set path=value` overrides both: `wal.maxDelay` is `METAMASTER_WAL_MAX_DELAY` or `--set wal.maxDelay=1s`. Unknown settings are errors. `metamaster config explain` prints every value and where it came from.\n\nRelative paths start from the file's directory. Durations are written like `500ms`, `15s`, `5m`, `1h` or `7d`, sizes like `64KiB`, `8MiB` or `2GiB`. Credentials for the bucket are never in the file: see [storage](storage.md#credentials).",
+    [
+      settingsTable(settings.filter(({ advanced }) => !advanced)),
+      `## Advanced\n\nThe defaults fit most clusters. In a pod, \`metamaster config explain\` shows a few more settings, which only the operator sets.\n\n${settingsTable(settings.filter(({ advanced }) => advanced))}`,
+    ],
+  );
+}
+
+/** The settings for users, including those of the elements of a list. */
+function settingsWithElements(node: SchemaNode): SchemaNode[] {
+  if (node.operatorOnly) return [];
+  const children = node.element?.children ?? node.children;
+  return children.length === 0 ? [node] : children.flatMap(settingsWithElements);
+}
+
+function settingsTable(settings: readonly SchemaNode[]): string {
+  const rows = settings.map(({ path, description, expected = "", ...setting }) => [
+    `\`${path}\``,
+    description,
+    expected,
+    setting.defaultValue === undefined
+      ? setting.required && !setting.advanced
+        ? "required"
+        : "-"
+      : `\`${textOf(setting.defaultValue)}\``,
+  ]);
+  return markdownTable(["setting", "meaning", "value", "default"], rows);
+}
+
+function textOf(value: unknown): string {
+  return typeof value === "string" ? value : JSON.stringify(value);
+}
+
+function cliPage(): string {
+  const noSignals = { onStop: () => undefined, onDefect: () => undefined, exit: () => undefined };
+  const program = buildProgram(() => Promise.resolve(), noSignals);
+  const leaves = leafCommands(program, []);
+  const overview = markdownTable(
+    ["command", "what it does"],
+    leaves.map(({ name, command }) => [`\`${name}\``, command.summary()]),
+  );
+  const codes = markdownTable(
+    ["code", "meaning"],
+    Object.values(exitCodes).map(({ code, meaning }) => [String(code), meaning]),
+  );
+  return page(
+    "Command line",
+    "Results go to standard output, everything else to standard error. An error says what happened and what to do, and has a code that [errors](errors.md) explains.\n\nIn a pod, run commands in the sidecar's container: `kubectl exec POD -c metamaster -- metamaster status`.",
+    [
+      overview,
+      `## Options of every command\n\n${optionsTable(addCommonOptions(new Command()).options)}`,
+      `## Exit codes\n\n${codes}`,
+      ...leaves.map(({ name, command }) => commandSection(name, command)),
+    ],
+  );
+}
+
+function leafCommands(
+  command: Command,
+  parents: readonly string[],
+): { name: string; command: Command }[] {
+  const path = [...parents, command.name()];
+  if (command.commands.length === 0) return [{ name: path.join(" "), command }];
+  return command.commands.flatMap((each) => leafCommands(each, path));
+}
+
+function commandSection(name: string, command: Command): string {
+  const common = new Set(addCommonOptions(new Command()).options.map(({ flags }) => flags));
+  const own = command.options.filter(({ flags, hidden }) => !hidden && !common.has(flags));
+  const words = command.registeredArguments.map(
+    (argument) => `\`${argument.name()}\`: ${argument.description}`,
+  );
+  return [
+    `## ${name}`,
+    `\`${name} ${command.usage()}\``,
+    command.description(),
+    ...words,
+    ...(own.length === 0 ? [] : [optionsTable(own)]),
+  ].join("\n\n");
+}
+
+function optionsTable(options: readonly Option[]): string {
+  const rows = options.map(
+    ({ flags, description, defaultValue, argChoices, mandatory, ...option }) => [
+      `\`${flags}\``,
+      description + (argChoices === undefined ? "" : ` (${argChoices.join(", ")})`),
+      mandatory
+        ? "required"
+        : defaultValue === undefined
+          ? "-"
+          : `\`${option.defaultValueDescription ?? String(defaultValue)}\``,
+    ],
+  );
+  return markdownTable(["option", "meaning", "default"], rows);
+}
+
+async function metricsPage(): Promise<string> {
+  const metrics = new MemberMetrics("0");
+  metrics.watch(
+    {
+      status: () => {
+        throw new Error("the reference reads no values");
+      },
+      followedWalBytes: () => undefined,
+      protectsWrites: () => undefined,
+      verification: () => undefined,
+      wallMs: () => 0,
+      detectionMs: 0,
+      wantsTails: false,
+    },
+    { process: false },
+  );
+  const rows = metrics
+    .describe()
+    .toSorted((a, b) => (a.name < b.name ? -1 : 1))
+    .map(({ name, type, labels, help }) => [
+      `\`${name}\``,
+      type,
+      labels.length === 0 ? "-" : labels.join(", "),
+      help,
+    ]);
+  return page(
+    "Metrics",
+    "`GET /metrics` of the member's HTTP API returns these metrics in Prometheus' text format, and those of the process (`process_*`, `nodejs_*`).",
+    [markdownTable(["metric", "type", "labels", "meaning"], rows)],
+  );
+}

@@ -1,0 +1,70 @@
+import { existsSync } from "node:fs";
+import { readProcFile } from "../../base/system/proc-file.ts";
+import { parseTcpSockets, parseUnixSockets, type TcpSocket } from "./sockets.ts";
+
+export interface Port {
+  readonly host: string;
+  readonly port: number;
+  /** A process other than the master has connected. */
+  readonly hasClients: boolean;
+}
+
+/** Follows where the master listens, and whether clients connect. */
+export class Listeners {
+  /** By port. Of several hosts, an IPv4 one. */
+  readonly #hosts = new Map<number, string>();
+  readonly #used = new Set<number>();
+  /** Connections from before the start, and those of the master to itself. */
+  readonly #ignored = new Set(tcpSockets().map(keyOf));
+  /** Paths of Unix sockets with a client. */
+  readonly unixClients = new Set<string>();
+
+  get ports(): Port[] {
+    const ports = [...this.#hosts].toSorted(([a], [b]) => a - b);
+    return ports.map(([port, host]) => ({ host, port, hasClients: this.#used.has(port) }));
+  }
+
+  get hasClients(): boolean {
+    return this.#used.size > 0 || this.unixClients.size > 0;
+  }
+
+  /** `inodes`: the sockets that the master has open. */
+  sample(inodes: ReadonlySet<string>): void {
+    const all = tcpSockets();
+    const own = all.filter(({ inode }) => inodes.has(inode));
+    for (const { host, port, isListening } of own)
+      if (isListening && !this.#hosts.get(port)?.includes(".")) this.#hosts.set(port, host);
+    for (const socket of own) if (!this.#hosts.has(socket.port)) this.#ignored.add(keyOf(socket));
+    for (const socket of all) {
+      if (socket.isListening || this.#ignored.has(keyOf(socket))) continue;
+      if (this.#hosts.has(socket.port)) this.#used.add(socket.port);
+      // Only the end that has closed first stays in the table.
+      if (socket.isLocal && socket.inode === "0" && this.#hosts.has(socket.remotePort))
+        this.#used.add(socket.remotePort);
+    }
+    for (const { path, isListening, inode } of parseUnixSockets(readProcFile("/proc/net/unix")))
+      if (!isListening && path.startsWith("/") && inodes.has(inode)) this.unixClients.add(path);
+  }
+}
+
+/** The same for both ends of a connection. */
+function keyOf({ port, remotePort }: TcpSocket): string {
+  return `${Math.min(port, remotePort)} ${Math.max(port, remotePort)}`;
+}
+
+function tcpSockets(): TcpSocket[] {
+  const tables = ["/proc/net/tcp", "/proc/net/tcp6"].filter((path) => existsSync(path));
+  return tables.flatMap((path) => parseTcpSockets(readProcFile(path)));
+}
+
+/** The ports on which a process of this machine listens. */
+export function takenPorts(): number[] {
+  return tcpSockets().flatMap(({ port, isListening }) => (isListening ? [port] : []));
+}
+
+/** The kernel picks from these for a program that asks for any port. */
+export function ephemeralPorts(): { readonly min: number; readonly max: number } {
+  const range = readProcFile("/proc/sys/net/ipv4/ip_local_port_range");
+  const [min = 0, max = 0] = range.trim().split(/\s+/).map(Number);
+  return { min, max };
+}

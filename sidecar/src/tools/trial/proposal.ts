@@ -1,0 +1,128 @@
+import { Document, isMap, isScalar, isSeq } from "yaml";
+import { isLoopback } from "../../runtime/config/address.ts";
+import { isPlainObject } from "../../runtime/config/document.ts";
+import { isOfThisMachine, type ProxiedPort, type Recommendation } from "./recommendation.ts";
+import type { Observation } from "./watch.ts";
+
+/** The texts that `metamaster init` writes: a configuration, or a MetaMasterCluster. */
+
+type Settings = Readonly<Record<string, unknown>>;
+
+const COMMENT_COLUMNS = 94;
+/** Settings that have the same name and form in a resource. */
+const IN_SPEC = ["durability", "exclude", "health"];
+const PEER_HINT =
+  "For a failover in about 2 s instead of 15 s, give each member the address at which the others reach it:";
+const PEER_EXAMPLE = " peer:\n   address: 10.0.0.5:8399";
+
+export interface Proposal {
+  /** What the user has given. It wins over what was observed. */
+  readonly given: Settings;
+  readonly observation: Observation;
+  readonly recommendation: Recommendation;
+  readonly proxies: readonly ProxiedPort[];
+}
+
+function settingsOf({ given, observation, recommendation, proxies }: Proposal): Settings {
+  const { health, exclude } = given;
+  const hasCheck = isPlainObject(health) && ["exec", "http", "tcp"].some((key) => key in health);
+  const excluded: unknown[] = [
+    ...(Array.isArray(exclude) ? exclude : []),
+    ...observation.exclusions.map(({ glob }) => glob),
+  ];
+  const checks = { ...(!hasCheck && observation.health), ...(isPlainObject(health) && health) };
+  return {
+    ...given,
+    durability: recommendation.durability,
+    ...(proxies.length > 0 && { proxy: proxies }),
+    ...(excluded.length > 0 && { exclude: excluded }),
+    ...(Object.keys(checks).length > 0 && { health: checks }),
+  };
+}
+
+function commentsOf({ recommendation: { reason, risks } }: Proposal): Record<string, string[]> {
+  return {
+    member: ["Each member needs a name of its own. Without this line it is the host name."],
+    peer: ["Change `address` on each machine, to the one under which the others reach it."],
+    dataDirectory: ["Everything in it is replicated, unless it is in `exclude`."],
+    durability: [reason, ...risks.map((risk) => `NOT PROTECTED: ${risk}`)],
+    proxy: ["Clients must connect to `listen`. Those that connect to `master` are not protected."],
+    exclude: ["Not replicated. Remove a line if the master needs that file after a failover."],
+    health: ["If this check fails, the master is restarted, or another member takes over."],
+  };
+}
+
+export function configText(proposal: Proposal): string {
+  const document = new Document(settingsOf(proposal));
+  document.commentBefore = comment([
+    "Written by `metamaster init`. Copy it to each machine, and run `metamaster run -- COMMAND`.",
+    "`metamaster config explain` shows all other settings.",
+  ]);
+  if (!("peer" in proposal.given)) document.comment = `${comment([PEER_HINT])}\n${PEER_EXAMPLE}`;
+  annotate(document.contents, commentsOf(proposal), proposal);
+  return document.toString({ lineWidth: 0 });
+}
+
+export interface Container {
+  readonly command: readonly string[];
+  readonly workingDir: string;
+  /** Absolute. */
+  readonly dataDirectory: string;
+}
+
+/** The container has the paths of this machine, because its command may name them. */
+export function resourceText(proposal: Proposal, container: Container): string {
+  const settings = settingsOf(proposal);
+  const { command, workingDir, dataDirectory } = container;
+  const { url, region, endpoint } = isPlainObject(settings["bucket"]) ? settings["bucket"] : {};
+  const used = proposal.observation.ports.filter(({ hasClients }) => hasClients);
+  const ports = used.map(({ port }) => ({ name: `tcp-${port}`, containerPort: port }));
+  const master = { name: "master", image: "YOUR-IMAGE", command, workingDir, ports };
+  const spec = {
+    replicas: 3,
+    bucket: { url, region, endpoint },
+    dataDirectory,
+    ...Object.fromEntries(IN_SPEC.map((key) => [key, settings[key]])),
+    template: { spec: { containers: [master] } },
+    volumeClaimTemplate: { spec: { resources: { requests: { storage: "10Gi" } } } },
+  };
+  const document = new Document({
+    apiVersion: "metamaster.io/v1alpha1",
+    kind: "MetaMasterCluster",
+    metadata: { name: settings["cluster"] },
+    spec,
+  });
+  const local = used.filter((port) => isLoopback(port.host) || isOfThisMachine(port));
+  const comments = {
+    ...commentsOf(proposal),
+    bucket: ["Add `credentials`, unless the pods have a workload identity."],
+    template: [
+      "Set the image, and adapt the paths to it. Clients connect to the Service <name>-primary.",
+      ...local.map(({ host, port }) => `Let the master listen on 0.0.0.0:${port}, not on ${host}.`),
+    ],
+  };
+  annotate(document.get("spec"), comments, proposal);
+  return document.toString({ lineWidth: 0 });
+}
+
+function annotate(map: unknown, comments: Record<string, string[]>, proposal: Proposal): void {
+  const reasons = new Map(proposal.observation.exclusions.map((each) => [each.glob, each.reason]));
+  for (const { key, value } of isMap(map) ? map.items : []) {
+    if (!isScalar(key)) continue;
+    const lines = comments[String(key.value)];
+    if (lines !== undefined) key.commentBefore = comment(lines);
+    if (key.value !== "exclude" || !isSeq(value)) continue;
+    for (const item of value.items.filter(isScalar)) {
+      const reason = reasons.get(String(item.value));
+      if (reason !== undefined) item.comment = ` ${reason}`;
+    }
+  }
+}
+
+function comment(paragraphs: readonly string[]): string {
+  const line = new RegExp(`\\S.{0,${COMMENT_COLUMNS}}(?=\\s|$)|\\S+`, "g");
+  return paragraphs
+    .flatMap((text) => text.match(line) ?? [])
+    .map((text) => ` ${text}`)
+    .join("\n");
+}

@@ -1,0 +1,103 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { join, relative, dirname } from "node:path";
+import { withDeadline } from "../../base/concurrency/deadline.ts";
+import { messageOf } from "../../base/errors.ts";
+import type { Logger } from "../../base/logger.ts";
+import { standardError } from "../../base/output.ts";
+import { SystemClock } from "../../base/system/system-clock.ts";
+import type { Health } from "../../member/health.ts";
+import { lockHolders } from "../../runtime/master/lock-holders.ts";
+import type { Master } from "../../member/master.ts";
+import { addToLoopback, PrivateRoot } from "./private-root.ts";
+import type { RehearsalAnswer, RehearsalRequest, RehearsalResult } from "./rehearsal.ts";
+import { exitText, TrialMaster } from "./trial-master.ts";
+
+/** Process 1 in the namespaces of rehearsal.ts. When it exits, the kernel ends all others. */
+
+const CHECK_MS = 250;
+/** A master may open its port first, and fail on its data a moment later. */
+const STEADY_MS = 2000;
+
+const clock = new SystemClock();
+const report = (_fields: object, message: string): void => standardError.write(`${message}\n`);
+const logger: Logger = { debug: () => undefined, info: report, warn: report, error: report };
+
+type Outcome = Pick<RehearsalResult, "failure" | "checkFailure" | "opened" | "health" | "seconds">;
+
+async function untilServing(master: Master, request: RehearsalRequest): Promise<Outcome> {
+  const { dataDirectory, databases, healthTimeoutMs, startupTimeoutMs } = request;
+  const startMs = clock.monotonicMs();
+  let servingMs: number | undefined;
+  for (;;) {
+    const { ok, reason, isFinal } = await withDeadline(
+      { clock, ms: healthTimeoutMs, what: "the health check" },
+      (signal) => master.healthy(signal),
+    ).catch((error: unknown): Health => ({ ok: false, reason: messageOf(error) }));
+    // /proc/locks has only the locks of this PID namespace.
+    const holders = lockHolders(databases.map((path) => join(dataDirectory, path)));
+    const paths = holders.map(({ path }) => relative(dataDirectory, dirname(path)) || ".");
+    const opened = [...new Set(paths)];
+    const nowMs = clock.monotonicMs();
+    servingMs = ok && opened.length > 0 ? (servingMs ?? nowMs) : undefined;
+    const seen = { opened, health: reason, seconds: ((servingMs ?? nowMs) - startMs) / 1000 };
+    if (!master.running) return { ...seen, failure: `it ${exitText(await master.exited())}` };
+    if (isFinal === true) return { ...seen, failure: reason };
+    if (servingMs !== undefined && nowMs - servingMs >= STEADY_MS) return seen;
+    if (servingMs === undefined && nowMs - startMs >= startupTimeoutMs) {
+      const failure =
+        opened.length === 0
+          ? `it has opened no database in ${dataDirectory}`
+          : `its health check fails: ${reason}`;
+      return { ...seen, failure: `after \`health.startupTimeout\` ${failure}` };
+    }
+    await clock.sleep(CHECK_MS);
+  }
+}
+
+async function runCheck(
+  master: Master,
+  { check }: RehearsalRequest,
+  serving: Outcome,
+): Promise<Outcome> {
+  if (check === undefined || serving.failure !== undefined) return serving;
+  // Standard output is for the report.
+  const child = spawn("/bin/sh", ["-c", check], { stdio: ["ignore", 2, 2] });
+  const failure = await Promise.race([
+    once(child, "exit").then(([code, signal]) => {
+      const how = code === null ? `was ended by ${signal}` : `exited with code ${code}`;
+      return code === 0 ? {} : { checkFailure: how };
+    }),
+    master.exited().then((end) => ({ failure: `during the check it ${exitText(end)}` })),
+  ]);
+  return { ...serving, ...failure };
+}
+
+async function answer(request: RehearsalRequest): Promise<RehearsalAnswer> {
+  if (process.pid !== 1) return { refusal: "it has no PID namespace of its own" };
+  const root = new PrivateRoot(request.stage);
+  try {
+    root.enter(request.copy, request.dataDirectory);
+  } catch (error) {
+    return { refusal: messageOf(error) };
+  }
+  addToLoopback(request.addresses);
+  const { command, member, cluster, dataDirectory, health } = request;
+  const config = { command, member, cluster, dataDirectory, health, env: process.env };
+  const trial = new TrialMaster(config, { clock, logger });
+  const outcome = await trial
+    .start()
+    .then(() => untilServing(trial.master, request))
+    .then((serving) => runCheck(trial.master, request, serving))
+    .catch((error: unknown) => ({ failure: messageOf(error), opened: [], health: "", seconds: 0 }));
+  await trial.stop(0, AbortSignal.abort());
+  return { result: { ...outcome, writtenOutside: root.written(), hidden: root.hidden } };
+}
+
+// oxlint-disable-next-line no-restricted-properties -- this is main
+const exit = (): never => process.exit(0);
+process.on("disconnect", exit);
+process.on("message", (message) => message === "stop" && exit());
+// oxlint-disable-next-line typescript/no-unsafe-type-assertion -- rehearsal.ts sends it
+const [request] = (await once(process, "message")) as [RehearsalRequest];
+process.send?.(await answer(request), undefined, undefined, exit);

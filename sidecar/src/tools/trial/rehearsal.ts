@@ -1,0 +1,90 @@
+import { spawn } from "node:child_process";
+import { extname, join } from "node:path";
+import { MetaMasterError } from "../../base/errors.ts";
+import type { HealthCheck } from "../../member/health.ts";
+import { machineAddresses } from "./private-root.ts";
+
+const PROGRAM = join(import.meta.dirname, `rehearsal-main${extname(import.meta.filename)}`);
+
+export interface RehearsalConfig {
+  readonly command: readonly [string, ...string[]];
+  readonly member: string;
+  readonly cluster: string;
+  /** The master finds `copy` at this path. */
+  readonly dataDirectory: string;
+  readonly copy: string;
+  /** An empty directory. */
+  readonly stage: string;
+  /** Relative to the data directory. */
+  readonly databases: readonly string[];
+  readonly health: HealthCheck;
+  /** A shell command that runs once the master is healthy. */
+  readonly check?: string | undefined;
+  readonly healthTimeoutMs: number;
+  readonly startupTimeoutMs: number;
+}
+
+export interface RehearsalRequest extends RehearsalConfig {
+  readonly addresses: readonly string[];
+}
+
+export interface RehearsalResult {
+  /** Undefined: the master had a database of the copy open while its health check succeeded. */
+  readonly failure?: string | undefined;
+  /** How the user's check has failed while the master was serving. */
+  readonly checkFailure?: string | undefined;
+  /** The databases whose `LOCK` the master held. */
+  readonly opened: readonly string[];
+  /** The last answer of the health check. */
+  readonly health: string;
+  readonly seconds: number;
+  readonly writtenOutside: readonly string[];
+  /** Files and directories of the machine that the master could not see. */
+  readonly hidden: readonly string[];
+}
+
+export type RehearsalAnswer = { readonly result: RehearsalResult } | { readonly refusal: string };
+
+/**
+ * Runs the master on the copy, in namespaces where the real data directory, ports and processes
+ * don't exist. Throws `IsolationUnavailable` instead of running it without them. All its processes
+ * have ended when this settles.
+ */
+export async function rehearse(
+  config: RehearsalConfig,
+  signal: AbortSignal,
+): Promise<RehearsalResult> {
+  signal.throwIfAborted();
+  const user = process.getuid?.() === 0 ? [] : ["--map-current-user", "--keep-caps"];
+  const namespaces = [
+    "--mount",
+    "--net",
+    "--ipc",
+    "--uts",
+    "--pid",
+    "--kill-child",
+    "--mount-proc",
+  ];
+  const child = spawn("unshare", [...user, ...namespaces, process.execPath, PROGRAM], {
+    detached: true,
+    stdio: ["ignore", "inherit", "inherit", "ipc"],
+  });
+  let answer: RehearsalAnswer | undefined;
+  // oxlint-disable-next-line typescript/no-unsafe-type-assertion -- rehearsal-main.ts sends it
+  child.on("message", (message) => (answer = message as RehearsalAnswer));
+  const request: RehearsalRequest = { ...config, addresses: machineAddresses() };
+  const stop = (): void => void (child.connected && child.send("stop", () => undefined));
+  child.once("spawn", () => child.send(request, () => undefined));
+  signal.addEventListener("abort", stop, { once: true });
+  const end = await new Promise<string>((resolve) => {
+    child.once("error", (error) => resolve(error.message));
+    child.once("close", (code) => resolve(`unshare exited with code ${code}`));
+  });
+  signal.removeEventListener("abort", stop);
+  signal.throwIfAborted();
+  if (answer !== undefined && "result" in answer) return answer.result;
+  throw new MetaMasterError(
+    "IsolationUnavailable",
+    `Can't isolate the master from this machine: ${answer?.refusal ?? end}.`,
+  );
+}

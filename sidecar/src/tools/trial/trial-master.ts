@@ -1,0 +1,74 @@
+import { once } from "node:events";
+import type { Server } from "node:http";
+import { join } from "node:path";
+import type { Clock } from "../../base/clock.ts";
+import type { Logger } from "../../base/logger.ts";
+import { standardError } from "../../base/output.ts";
+import { http } from "../../base/system/node-http.ts";
+import { ChildMaster } from "../../runtime/master/child-master.ts";
+import { healthProbe } from "../../runtime/master/health-probes.ts";
+import type { HealthCheck } from "../../member/health.ts";
+import { lockDirectories as findLockDirectories } from "../../runtime/master/lock-directories.ts";
+import type { MasterExit } from "../../member/master.ts";
+
+const KILL_MS = 10_000;
+
+export interface TrialConfig {
+  readonly command: readonly [string, ...string[]];
+  readonly env: NodeJS.ProcessEnv;
+  readonly member: string;
+  readonly cluster: string;
+  readonly dataDirectory: string;
+  readonly health: HealthCheck;
+}
+
+/**
+ * A master that runs as under `metamaster run`, but is not replicated. Its barriers succeed at
+ * once. All its output goes to standard error.
+ */
+export class TrialMaster {
+  readonly master: ChildMaster;
+  barriers = 0;
+  readonly #server: Server;
+
+  constructor({ command: [command, ...args], health, ...config }: TrialConfig, deps: TrialDeps) {
+    this.#server = http.createServer((request, response) => {
+      const isBarrier = request.method === "POST" && request.url?.split("?")[0] === "/v1/barrier";
+      if (isBarrier) this.barriers++;
+      request.resume();
+      response.writeHead(isBarrier ? 200 : 404, { "content-type": "application/json" }).end("{}");
+    });
+    const url = (): string => {
+      const address = this.#server.address();
+      return `http://127.0.0.1:${typeof address === "object" ? address?.port : address}`;
+    };
+    const cwd = process.cwd();
+    const find = findLockDirectories(config.dataDirectory, []);
+    const lockDirectories = (): string[] => find().map((path) => join(config.dataDirectory, path));
+    this.master = new ChildMaster(
+      { ...config, command, args, cwd, url, lockDirectories, output: standardError },
+      { ...deps, probe: healthProbe(health, { env: process.env, cwd }) },
+    );
+  }
+
+  async start(): Promise<void> {
+    await once(this.#server.listen(0, "127.0.0.1").unref(), "listening");
+    await this.master.start(1, Infinity);
+  }
+
+  async stop(graceMs: number, forceStop: AbortSignal): Promise<void> {
+    await this.master.stop({ graceMs, killWithinMs: KILL_MS, forceStop });
+    this.#server.close().closeAllConnections();
+    await standardError.flush();
+  }
+}
+
+export interface TrialDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+export function exitText({ code, signal, output }: MasterExit): string {
+  const how = signal === undefined ? `exited with code ${code}` : `was ended by ${signal}`;
+  return output === undefined ? how : `${how}: ${output}`;
+}

@@ -1,0 +1,202 @@
+import type { Clock } from "../../base/clock.ts";
+import type { ReadEntry } from "../../log/format/entry.ts";
+import { undoIn } from "../../log/undos.ts";
+import type { Change, Resolved } from "../changes/change.ts";
+import { escapeBytes, gapTexts } from "../changes/change-lines.ts";
+import type { ChangesDeps, ChangeStart } from "../changes/change-start.ts";
+import { readChanges, type ChangesRequest } from "../changes/read-changes.ts";
+import type { Progress } from "../../replica/disk/progress.ts";
+import { RestorableWindow } from "./restorable-window.ts";
+import { appendSpan } from "./timeline.ts";
+import {
+  KEYS_MAX,
+  type DeletedKey,
+  type Feed,
+  type FeedMessage,
+  type FeedRequest,
+  type Point,
+  type Span,
+  type TimelineEvent,
+} from "./ui-types.ts";
+
+const MESSAGE_MS = 500;
+const KEY_BYTES_MAX = 256;
+/** After this many keys in one request, a span has only its first key. */
+const REQUEST_KEYS_MAX = 20_000;
+const MESSAGE_EVENTS_MAX = 1000;
+
+export interface FeedDeps {
+  readonly clock: Clock;
+  /** Called for each request. */
+  readonly open: (progress: Progress) => ChangesDeps;
+  /** Why requests to the store are being retried. */
+  readonly storeError: () => string | undefined;
+}
+
+/** Counts the change stream. Values never leave this process. */
+export function logFeed(deps: FeedDeps): Feed {
+  return async (request, onMessage, signal) => {
+    const { clock } = deps;
+    const counter = new Counter(deps, request, onMessage, signal);
+    let timer = clock.after(MESSAGE_MS, function report() {
+      timer = clock.after(MESSAGE_MS, report);
+      counter.send();
+    });
+    try {
+      for await (const batch of readChanges(counter.changesDeps, counter.request, signal))
+        for (const change of batch) counter.count(change);
+    } finally {
+      timer.cancel();
+    }
+    counter.send();
+  };
+}
+
+class Counter {
+  readonly changesDeps: ChangesDeps;
+  readonly request: ChangesRequest;
+  readonly #deps: FeedDeps;
+  readonly #onMessage: (message: FeedMessage) => void;
+  readonly #window: RestorableWindow;
+  readonly #hasKeys: boolean;
+  #spans: Span[] = [];
+  #events: TimelineEvent[] = [];
+  #endSeenMs: number | undefined;
+  #entries = 0;
+  #keysLeft = REQUEST_KEYS_MAX;
+  /** Undefined before the start. */
+  #point: Point | undefined;
+  #previous: Pick<ReadEntry, "header"> | undefined;
+  #hasMasterFailed = false;
+  /** What was counted since `#point`. */
+  #open = nothing();
+
+  constructor(
+    deps: FeedDeps,
+    request: FeedRequest,
+    onMessage: (message: FeedMessage) => void,
+    signal: AbortSignal,
+  ) {
+    const { clock } = deps;
+    this.#deps = deps;
+    this.#onMessage = onMessage;
+    this.changesDeps = deps.open({ report: () => void this.#entries++ });
+    this.#window = new RestorableWindow(deps.open({ report: () => undefined }));
+    this.#hasKeys = "throughSlot" in request;
+    const start = startOf(request, clock.wallMs());
+    this.request = {
+      start,
+      ...("throughSlot" in request
+        ? { until: { kind: "slot", slot: request.throughSlot } }
+        : { follow: true }),
+      observer: {
+        started: (at) => this.#start(pointOf(at), start),
+        read: (entry, at) => this.#read(entry, pointOf(at)),
+        caughtUp: () => {
+          this.#endSeenMs = clock.wallMs();
+          this.#window.refresh(signal);
+        },
+      },
+    };
+  }
+
+  /** The first span is empty. It tells where the timeline begins, also if no entry follows. */
+  #start(point: Point, start: ChangeStart): void {
+    this.#point = point;
+    if (start.kind !== "time" || point.slot < 0) return;
+    const fromMs = Math.max(start.wallMs, point.timeMs);
+    this.#spans.push({ before: point, last: point, fromMs, ...nothing().counts });
+  }
+
+  count(change: Change): void {
+    const { counts, keys, gaps } = this.#open;
+    const { op } = change;
+    if (op === "put" || op === "merge") counts.puts++;
+    else if (op === "gap") {
+      // The timeline begins after a trim.
+      if (change.reason === "trimmed") return;
+      counts.gaps++;
+      gaps.add(`${change.database}: ${gapTexts[change.reason]}`);
+    } else if (op !== "logData" && op !== "resolved") {
+      counts[op === "delete" ? "deletes" : "ranges"]++;
+      if (!this.#hasKeys || keys.length >= (this.#keysLeft > 0 ? KEYS_MAX : 1)) return;
+      this.#keysLeft--;
+      const { database, columnFamily } = change;
+      const bounds = "key" in change ? [change.key, ...(change.end ? [change.end] : [])] : [];
+      const text = bounds.map(keyText).join(" to ") || "(all rows)";
+      keys.push({ op, database, columnFamily: columnFamily.slice(0, KEY_BYTES_MAX), text });
+    }
+  }
+
+  #read(entry: ReadEntry, last: Point): void {
+    this.#window.add(entry);
+    const before = this.#point;
+    const event = this.#eventOf(entry);
+    this.#previous = { header: entry.header };
+    this.#hasMasterFailed = entry.operations.some(({ type }) => type === "failure");
+    if (before === undefined || last.slot === before.slot) return;
+    if (event !== undefined) this.#events.push({ ...event, slot: last.slot, timeMs: last.timeMs });
+    const { counts, keys } = this.#open;
+    const span = { before, last, fromMs: last.timeMs, ...counts };
+    if (this.#hasKeys) this.#spans.push({ ...span, keys });
+    else appendSpan(this.#spans, span);
+    this.#point = last;
+    this.#open = nothing();
+    if (this.#events.length >= MESSAGE_EVENTS_MAX) this.send();
+  }
+
+  #eventOf(entry: ReadEntry): Omit<TimelineEvent, "slot" | "timeMs"> | undefined {
+    const undo = undoIn(entry);
+    if (undo !== undefined)
+      return {
+        kind: "Undo",
+        text: `Back to slot ${undo.slot}. Slot ${undo.replaced} takes it back.`,
+      };
+    if (this.#open.gaps.size > 0)
+      return { kind: "Gap", text: [...this.#open.gaps].slice(0, 3).join("; ") };
+    const { kind, writer, epoch } = entry.header;
+    if (kind !== "claim") return undefined;
+    const { member } = writer;
+    const previous = this.#previous?.header;
+    if (previous === undefined || previous.writer.member === member)
+      return { kind: "Start", member, text: `${member} begins epoch ${epoch}` };
+    const isPlanned = previous.kind === "release" && !previous.by && !this.#hasMasterFailed;
+    const text = `${previous.writer.member} to ${member}, epoch ${epoch}`;
+    return { kind: isPlanned ? "Switchover" : "Failover", member, text };
+  }
+
+  send(): void {
+    const message = {
+      spans: this.#spans,
+      events: this.#events,
+      entries: this.#entries,
+      endSeenMs: this.#endSeenMs,
+      oldest: this.#window.oldest,
+      error: this.#deps.storeError(),
+    };
+    [this.#spans, this.#events, this.#endSeenMs] = [[], [], undefined];
+    this.#onMessage(message);
+  }
+}
+
+function nothing() {
+  const keys: DeletedKey[] = [];
+  return { counts: { puts: 0, deletes: 0, ranges: 0, gaps: 0 }, keys, gaps: new Set<string>() };
+}
+
+function startOf(request: FeedRequest, nowMs: number): ChangeStart {
+  if ("sinceMs" in request) return { kind: "time", wallMs: nowMs - request.sinceMs };
+  const { slot, cursor } = request.after;
+  return slot < 0 ? { kind: "oldest" } : { kind: "cursor", cursor };
+}
+
+function pointOf({ slot, cursor, wallTimeMs }: Resolved): Point {
+  return { slot, cursor, timeMs: wallTimeMs };
+}
+
+/** As `metamaster changes` writes it, so that no key can hide or reorder text. */
+function keyText(key: Buffer): string {
+  if (key.length === 0) return "(empty key)";
+  const text = escapeBytes(key.subarray(0, KEY_BYTES_MAX));
+  return key.length > KEY_BYTES_MAX ? `${text}… (${key.length} bytes)` : text;
+}
