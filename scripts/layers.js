@@ -232,7 +232,7 @@ export const publicFiles = {
     "undo/undo-plan",
     "undo/undo-watch",
     "verify/bucket-repair",
-    "verify/object-digest",
+    "verify/object-fault",
     "verify/verify-bucket",
   ],
   member: [

@@ -317,7 +317,7 @@ test("`verify` names damaged objects and exits with 5", async () => {
   expect(await alpha.cli("verify")).toMatchObject({ code: 0 });
   expect(await alpha.cli("verify", "--deep")).toMatchObject({
     code: 5,
-    out: expect.stringMatching(/PROBLEM tables\/.*its sha256 differs/),
+    out: expect.stringMatching(/PROBLEM tables\/.*it has the wrong sha256/),
   });
   rmSync(table);
   expect(await alpha.cli("verify")).toMatchObject({

@@ -218,13 +218,6 @@ export function partsIn({ files }: Pick<ImageState, "files">): StoredPart[] {
   return [...new Map(parts.map((part) => [part.key, part])).values()];
 }
 
-/** What a listing shows to be wrong with an object. Completes "the object ...". */
-export function listedFault(part: StoredPart, found: ListedObject | undefined): string | undefined {
-  if (found === undefined) return "is missing";
-  if (found.size !== part.size) return `has ${found.size} bytes instead of ${part.size}`;
-  return found.isArchived === true ? "was archived by a lifecycle rule" : undefined;
-}
-
 export function backupMissing({ url }: Bucket, which: string): MetaMasterError {
   return new MetaMasterError("BackupMissing", `${url} has no backup${which}.`);
 }

@@ -1,5 +1,5 @@
 import { hasCode, isKind } from "../../base/errors.ts";
-import { digestOfObject } from "./object-digest.ts";
+import { contentFault } from "./object-fault.ts";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import type { ListedObject } from "../../bucket/bucket.ts";
 import type { Random } from "../../base/random.ts";
@@ -137,12 +137,9 @@ export class BucketVerifier {
         await (key.startsWith(LOG_PREFIX) ? reader : this.#snapshots).read(slot, signal);
         return undefined;
       }
-      // A bit may also flip on its way here.
-      for (let attempt = 1; attempt <= 2; attempt++) {
-        const found = await digestOfObject(bucket, key, size, fetch.rangeBytes, signal, () => {});
-        if (found === undefined || found === sha256) return undefined;
-      }
-      return "Damaged";
+      const fault = await contentFault(bucket, { key, size, sha256 }, signal, fetch);
+      if (fault?.code === "ObjectUnreadable") throw fault.error;
+      return fault?.code === "ObjectCorrupt" ? "Damaged" : undefined;
     } catch (error) {
       if (hasCode(error, "ObjectArchived")) return "Archived";
       if (isKind(error, "corrupt")) return "Damaged";

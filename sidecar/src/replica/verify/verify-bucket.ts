@@ -2,15 +2,16 @@ import { databaseName } from "../../log/format/database-name.ts";
 import { below } from "../disk/files/layout.ts";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
+import type { ListedObject } from "../../bucket/bucket.ts";
 import { pagesOf } from "../../bucket/list-pages.ts";
 import {
   LOG_PREFIX,
   TABLE_PREFIX,
   logKey,
   snapshotKey,
-  type Digest,
   type Position,
   type ReadEntry,
+  type StoredPart,
 } from "../../log/format/entry.ts";
 import {
   differentFiles,
@@ -21,7 +22,7 @@ import {
 } from "../../log/format/image.ts";
 import { EMPTY_IMAGE, databaseNames, type ImageState } from "../../log/format/image-state.ts";
 import type { Snapshot } from "../../log/format/snapshot.ts";
-import { digestOfObject } from "./object-digest.ts";
+import { contentFault, listedFault, type ObjectFault } from "./object-fault.ts";
 import { replayFrom } from "../restore/restore.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
@@ -57,9 +58,7 @@ export interface VerifyConfig {
   readonly digests: boolean;
 }
 
-interface Needed {
-  readonly size: number;
-  readonly sha256: Digest;
+interface Needed extends StoredPart {
   /** What refers to the object. Shown in messages. */
   readonly by: string;
 }
@@ -223,38 +222,20 @@ class BucketCheck {
 
   async objects({ digests }: VerifyConfig, signal: AbortSignal): Promise<void> {
     const { bucket, fetch, progress } = this.#replica;
-    const sizes = new Map<string, number>();
-    const archived = new Set<string>();
-    for await (const page of pagesOf(bucket, TABLE_PREFIX, signal)) {
-      for (const { key, size, isArchived } of page) {
-        sizes.set(key, size);
-        if (isArchived === true) archived.add(key);
-      }
-    }
-    const whole: (readonly [string, Needed])[] = [];
+    const listed = new Map<string, ListedObject>();
+    for await (const page of pagesOf(bucket, TABLE_PREFIX, signal))
+      for (const object of page) listed.set(object.key, object);
+    const whole: Needed[] = [];
     for (const [key, needed] of this.#needed) {
       if (this.#trimmed.has(key)) continue;
-      const size = sizes.get(key);
       this.#objects++;
-      this.#bytes += size ?? 0;
-      if (size === undefined)
-        this.#error("ObjectMissing", key, `it is missing, but ${needed.by} needs it`);
-      else if (size !== needed.size)
-        this.#error(
-          "ObjectSize",
-          key,
-          `it has ${size} bytes, but ${needed.by} needs ${needed.size}`,
-        );
-      else if (archived.has(key))
-        this.#error(
-          "ObjectArchived",
-          key,
-          `a lifecycle rule has archived it, but ${needed.by} needs it`,
-        );
-      else whole.push([key, needed]);
+      this.#bytes += listed.get(key)?.size ?? 0;
+      const fault = listedFault(needed, listed.get(key));
+      if (fault === undefined) whole.push(needed);
+      else this.#reportFault(needed, fault);
     }
     const known = [this.#needed, this.#trimmed, this.#garbage];
-    const orphans = [...sizes.keys()].filter((key) => !known.some((keys) => keys.has(key)));
+    const orphans = [...listed.keys()].filter((key) => !known.some((keys) => keys.has(key)));
     if (orphans.length > 0) {
       const message = `no entry refers to ${orphans.length} objects under ${TABLE_PREFIX} (unfinished uploads)`;
       this.#findings.push({
@@ -265,23 +246,19 @@ class BucketCheck {
       });
     }
     if (!digests) return;
-    const total = whole.reduce((sum, [, { size }]) => sum + size, 0);
+    const total = whole.reduce((sum, { size }) => sum + size, 0);
     let done = 0;
     const onBytes = (bytes: number): void => progress.report("objects", (done += bytes), total);
-    await eachParallel(whole, fetch.parallelFiles, signal, async ([key, needed], inner) => {
-      await this.#try(key, async () => {
-        const found = await digestOfObject(
-          bucket,
-          key,
-          needed.size,
-          fetch.rangeBytes,
-          inner,
-          onBytes,
-        );
-        if (found !== needed.sha256)
-          this.#error("ObjectCorrupt", key, `its sha256 differs from the one in ${needed.by}`);
-      });
+    const options = { rangeBytes: fetch.rangeBytes, onBytes };
+    await eachParallel(whole, fetch.parallelFiles, signal, async (needed, inner) => {
+      const fault = await contentFault(bucket, needed, inner, options);
+      if (fault !== undefined) this.#reportFault(needed, fault);
     });
+  }
+
+  #reportFault({ key, by }: Needed, fault: ObjectFault): void {
+    if (fault.code === "ObjectUnreadable") this.#report(key, fault.error);
+    else this.#error(fault.code, key, `it ${fault.text}, but ${by} needs it`);
   }
 
   /**
@@ -299,7 +276,7 @@ class BucketCheck {
     try {
       for (const { operations } of image.push(entry)) {
         for (const { key, size, sha256 } of operations.flatMap(objectsIn))
-          this.#needed.set(key, { size, sha256, by: `the entry in slot ${slot}` });
+          this.#needed.set(key, { key, size, sha256, by: `the entry in slot ${slot}` });
       }
     } catch (error) {
       this.#report(`log/${slot}`, error);
@@ -354,7 +331,7 @@ class BucketCheck {
   #addNeeded(image: ImageState, by: string): void {
     for (const file of image.files.values()) {
       for (const { key, size, sha256 } of objectsOf(file))
-        this.#needed.set(key, { size, sha256, by });
+        this.#needed.set(key, { key, size, sha256, by });
     }
   }
 

@@ -4,8 +4,8 @@ import type { Bucket, ListedObject } from "../../bucket/bucket.ts";
 import { bytesSource } from "../../bucket/byte-source.ts";
 import { TABLE_PREFIX, type Digest, type StoredPart } from "../../log/format/entry.ts";
 import { isUnusableObject } from "../../log/strays.ts";
-import { listedFault, partsIn, type BackupStore } from "../../replica/restore/backup-store.ts";
-import { contentFault } from "./verify-backups.ts";
+import { partsIn, type BackupStore } from "../../replica/restore/backup-store.ts";
+import { contentFault, listedFault, type ObjectFault } from "../../replica/verify/object-fault.ts";
 import type { Snapshot } from "../../log/format/snapshot.ts";
 
 /** Has the time up to which the reused objects were read. */
@@ -100,14 +100,17 @@ export class BackupObjects {
     const key = old?.key ?? `${TABLE_PREFIX}${this.#run.startMs}/backup/file-${id}`;
     await upload(key);
     this.uploadedBytes += content.size;
-    if (old !== undefined) {
+    if (fault !== undefined) {
       this.repaired.push(key);
-      logger.warn({ key }, `The object ${key} in ${store.bucket.url} ${fault}. Stored it again.`);
+      logger.warn(
+        { key },
+        `The object ${key} in ${store.bucket.url} ${fault.text}. Stored it again.`,
+      );
     }
     return { ...content, key };
   }
 
-  async #faultOf(part: StoredPart, signal: AbortSignal): Promise<string | undefined> {
+  async #faultOf(part: StoredPart, signal: AbortSignal): Promise<ObjectFault | undefined> {
     const listed = this.#listed.get(part.key);
     const fault = listedFault(part, listed);
     if (listed === undefined || fault !== undefined || !this.#isDue(part, listed)) return fault;

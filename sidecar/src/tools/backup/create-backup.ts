@@ -21,17 +21,11 @@ import {
 } from "../../replica/restore/backup-prefix.ts";
 import { expireBackups, mayBeReused, RUN_MS_MAX } from "./backup-retention.ts";
 import type { KeepConfig, RetentionDeps } from "./backup-retention.ts";
-import {
-  isReadable,
-  listedFault,
-  NAME_PREFIX,
-  partsIn,
-  summaryOf,
-} from "../../replica/restore/backup-store.ts";
+import { isReadable, NAME_PREFIX, partsIn, summaryOf } from "../../replica/restore/backup-store.ts";
 import type { BackupStore, BackupSummary } from "../../replica/restore/backup-store.ts";
 import { copyImage } from "./copy-image.ts";
 import { freeingReader } from "./freeing-reader.ts";
-import { contentFault } from "./verify-backups.ts";
+import { contentFault, listedFault } from "../../replica/verify/object-fault.ts";
 
 /** The collector may delete what a long run needs. The next attempt keeps what was copied. */
 const ATTEMPTS_MAX = 4;
@@ -232,7 +226,7 @@ async function isIntact(
 function faultIn(image: ImageState, listed: ReadonlyMap<string, ListedObject>): string | undefined {
   for (const part of partsIn(image)) {
     const fault = listedFault(part, listed.get(part.key));
-    if (fault !== undefined) return `the object ${part.key} ${fault}`;
+    if (fault !== undefined) return `the object ${part.key} ${fault.text}`;
   }
   return undefined;
 }

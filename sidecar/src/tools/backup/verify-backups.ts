@@ -1,16 +1,8 @@
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
-import type { Bucket } from "../../bucket/bucket.ts";
-import type { StoredPart } from "../../log/format/entry.ts";
-import { isUnusableObject } from "../../log/strays.ts";
 import type { Progress } from "../../replica/disk/progress.ts";
 import { fetchDefaults } from "../../replica/disk/table-fetch.ts";
-import { digestOfObject } from "../../replica/verify/object-digest.ts";
-import {
-  backupMissing,
-  isReadable,
-  listedFault,
-  partsIn,
-} from "../../replica/restore/backup-store.ts";
+import { contentFault, listedFault, type ObjectFault } from "../../replica/verify/object-fault.ts";
+import { backupMissing, isReadable, partsIn } from "../../replica/restore/backup-store.ts";
 import type { BackupStore, ListedBackup } from "../../replica/restore/backup-store.ts";
 
 export interface BackupsReport {
@@ -43,7 +35,7 @@ export async function verifyBackups(
   const listed =
     selector === undefined ? await store.list(signal) : [await store.select(selector, signal)];
   const objects = await store.listObjects(signal);
-  const faults = new Map<string, string | undefined>();
+  const faults = new Map<string, ObjectFault | undefined>();
   const report = new Report();
   let [bytes, totalBytes] = [0, 0];
   const onBytes = (more: number): void => progress.report("objects", (bytes += more), totalBytes);
@@ -58,11 +50,11 @@ export async function verifyBackups(
     totalBytes += unread.reduce((sum, { size }) => sum + size, 0);
     await eachParallel(unread, fetchDefaults.parallelFiles, signal, async (part, inner) => {
       const fault = listedFault(part, objects.get(part.key));
-      faults.set(part.key, fault ?? (await contentFault(store.bucket, part, inner, onBytes)));
+      faults.set(part.key, fault ?? (await contentFault(store.bucket, part, inner, { onBytes })));
     });
     const found = parts.flatMap(({ key }): [string, string][] => {
       const fault = faults.get(key);
-      return fault === undefined ? [] : [[key, `The object ${key} ${fault}.`]];
+      return fault === undefined ? [] : [[key, `The object ${key} ${fault.text}.`]];
     });
     // It may have expired in the meantime.
     if (found.length === 0 || (await store.bucket.head(backup.key, { signal })) !== undefined)
@@ -86,24 +78,5 @@ class Report {
       if (slot !== undefined && !problem.slots.includes(slot)) problem.slots.push(slot);
       this.problems.set(key, problem);
     }
-  }
-}
-
-/** Reads an object, twice if it differs. Completes "the object ...". */
-export async function contentFault(
-  bucket: Bucket,
-  { key, size, sha256 }: StoredPart,
-  signal: AbortSignal,
-  onBytes: (bytes: number) => void = () => undefined,
-): Promise<string | undefined> {
-  const isRight = async (count: typeof onBytes): Promise<boolean> =>
-    (await digestOfObject(bucket, key, size, fetchDefaults.rangeBytes, signal, count)) === sha256;
-  try {
-    return (await isRight(onBytes)) || (await isRight(() => undefined))
-      ? undefined
-      : "has the wrong sha256";
-  } catch (error) {
-    if (!isUnusableObject(error)) throw error;
-    return `can't be read (${error.code})`;
   }
 }
