@@ -220,6 +220,7 @@ export const publicFiles = {
     "reconcile/reconciled",
     "restore/backup-prefix",
     "restore/backup-store",
+    "restore/image-at",
     "restore/log-replay",
     "restore/restore",
     "restore/restore-target",

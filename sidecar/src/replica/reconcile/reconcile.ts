@@ -26,8 +26,8 @@ import {
 import { checkExcluded, findData, isCopyOf, type LocalFile } from "../disk/local-files.ts";
 import { Quarantine, type Diverged } from "./quarantine.ts";
 import type { Reconciled } from "./reconciled.ts";
-import { replayFrom, restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
-import { findReplayStart, type ReplayStart } from "../restore/restore-target.ts";
+import { imageAt } from "../restore/image-at.ts";
+import { restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
 import { findSequenceGap } from "./sequence-gap.ts";
 import { RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-state.ts";
 
@@ -52,7 +52,6 @@ export interface ReconcileResult {
 type Primary = LocalState & { readonly claim: Position };
 
 const END = { kind: "end" } as const;
-const IMAGE_ONLY = { imageOnly: true };
 
 /**
  * Compares this member's disk with the log and makes them match. docs/reference/data-directory.md
@@ -169,7 +168,7 @@ export class Reconciler {
   async #reconcileLost(state: LocalState, signal: AbortSignal): Promise<ReconcileResult> {
     const { replica, untilConformant } = this.#deps;
     const { slot } = state.image.position;
-    const image = await this.#imageAtEnd(signal);
+    const image = await imageAt(this.#deps, END, signal);
     if (image.epoch <= state.image.epoch)
       throw historyMismatch(slot, `the log ends at slot ${image.position.slot}`);
     await this.#checkSameDatabase(image);
@@ -263,7 +262,7 @@ export class Reconciler {
     const shared = isAtClaim ? newer : await this.#imageAt(forkedAt.slot, state, signal);
     // The log has none of the adopted files, so the disk is compared with the other member's.
     if (shared?.files.size === 0 && this.#config.bootstrap !== "New") {
-      const end = await this.#imageAtEnd(signal);
+      const end = await imageAt(this.#deps, END, signal);
       if (end.files.size === 0)
         throw notInHistory(
           this.#deps.replica,
@@ -288,45 +287,22 @@ export class Reconciler {
     state: Primary,
     signal: AbortSignal,
   ): Promise<ImageState | undefined> {
-    const { replica, snapshots } = this.#deps;
-    const target = { kind: "slot", slot } as const;
     try {
-      const newest = await findReplayStart(replica, snapshots, target, signal, IMAGE_ONLY);
-      const from = await this.#newerOf(newest, state, signal);
-      return await replayFrom(replica, undefined, from, target, signal);
+      return await imageAt(this.#deps, { kind: "slot", slot }, signal, { saved: state.image });
     } catch (error) {
       if (!isOutOfReach(error)) throw error;
       return undefined;
     }
   }
 
-  async #imageAtEnd(signal: AbortSignal): Promise<ImageState> {
-    const { replica, snapshots } = this.#deps;
-    const newest = await findReplayStart(replica, snapshots, END, signal, IMAGE_ONLY);
-    return await replayFrom(replica, undefined, newest, END, signal);
-  }
-
   /** An image after the first claim of another member, or else the one at the end of the log. */
   async #imageAtTakeover(state: Primary, signal: AbortSignal): Promise<ImageState> {
-    const { replica, snapshots } = this.#deps;
-    const newest = await findReplayStart(replica, snapshots, END, signal, IMAGE_ONLY);
-    if ((await findFork(replica.reader, newest.image.claims, state, signal)) !== undefined)
-      return newest.image;
-    const from = await this.#newerOf(newest, state, signal);
+    const { reader } = this.#deps.replica;
     const target = { kind: "takeover", slot: state.claim.slot, runs: state.runs } as const;
-    return await replayFrom(replica, undefined, from, target, signal);
-  }
-
-  /** The saved image of a primary is usually newer than the newest snapshot. */
-  async #newerOf(
-    found: ReplayStart,
-    { image }: Primary,
-    signal: AbortSignal,
-  ): Promise<ReplayStart> {
-    const isNewer =
-      image.position.slot >= found.image.position.slot &&
-      (await comparePosition(this.#deps.replica.reader, image.position, signal)) === "in";
-    return isNewer ? { image, errorIfTrimmed: undefined } : found;
+    return await imageAt(this.#deps, target, signal, {
+      saved: state.image,
+      isEnough: async ({ claims }) => (await findFork(reader, claims, state, signal)) !== undefined,
+    });
   }
 
   /**
@@ -363,7 +339,7 @@ export class Reconciler {
     signal: AbortSignal,
   ): Promise<ReconcileResult> {
     const { replica } = this.#deps;
-    const image = await this.#imageAtEnd(signal);
+    const image = await imageAt(this.#deps, END, signal);
     if (image.files.size === 0) return await this.#reconcileUnshipped(image, signal);
     // The repair would move all files away, and the path may be that of another directory.
     if (!isCopyOf(replica.layout, data, image)) throw foreignFiles(data);

@@ -9,7 +9,7 @@ import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, differences, rowCount, World, type Member } from "../testing/replica-world.ts";
 import { prepareUndo, type PreparedUndo } from "./prepared-undo.ts";
 import { withUndos } from "./sequence-target.ts";
-import { imageAt } from "./undo-plan.ts";
+import { imageAt } from "../restore/image-at.ts";
 
 // The simulator's scenario Undo has the crashes and the faults of the network.
 

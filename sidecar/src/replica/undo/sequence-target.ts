@@ -1,8 +1,8 @@
 import { hasCode, isKind } from "../../base/errors.ts";
 import { undosAfter } from "../../log/undos.ts";
-import { replayFrom, type RestoreDeps } from "../restore/restore.ts";
-import { findReplayStart, type RestoreTarget } from "../restore/restore-target.ts";
-import { imageAt } from "./undo-plan.ts";
+import { imageAt } from "../restore/image-at.ts";
+import type { RestoreDeps } from "../restore/restore.ts";
+import type { RestoreTarget } from "../restore/restore-target.ts";
 
 /**
  * Sequence numbers repeat after an undo. A number then means the last time that the database had
@@ -14,16 +14,13 @@ export async function withUndos(
   signal: AbortSignal,
 ): Promise<RestoreTarget> {
   if (target.kind !== "sequence") return target;
-  const { replica, snapshots } = deps;
+  const { replica } = deps;
   const end = { kind: "end" } as const;
-  const start = await findReplayStart(replica, snapshots, end, signal, { imageOnly: true });
-  const newest = await replayFrom(replica, undefined, start, end, signal).catch(
-    (error: unknown) => {
-      // Damage behind the target may be the reason for the restore.
-      if (isKind(error, "corrupt")) return start.image;
-      throw error;
-    },
-  );
+  const newest = await imageAt(deps, end, signal).catch((error: unknown) => {
+    if (!isKind(error, "corrupt")) throw error;
+    // Damage behind the target may be the reason for the restore. The newest snapshot must do.
+    return imageAt(deps, end, signal, { isEnough: () => true });
+  });
   try {
     for await (const { at } of undosAfter(replica.reader, newest, newest.trimmedThrough, signal)) {
       const { sequences } = await imageAt(deps, { kind: "slot", slot: at }, signal);

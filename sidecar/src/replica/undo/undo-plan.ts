@@ -3,21 +3,13 @@ import { databaseName } from "../../log/format/database-name.ts";
 import { trackedObjectsOf } from "../../log/format/image.ts";
 import { databaseNames, type ImageState } from "../../log/format/image-state.ts";
 import { undosAfter, type Undo } from "../../log/undos.ts";
-import { replayFrom, type RestoreDeps } from "../restore/restore.ts";
-import { findReplayStart, type RestoreTarget } from "../restore/restore-target.ts";
+import { imageAt } from "../restore/image-at.ts";
+import type { RestoreDeps } from "../restore/restore.ts";
+import type { RestoreTarget } from "../restore/restore-target.ts";
 
 export type UndoTarget = Extract<RestoreTarget, { kind: "slot" | "time" }>;
 
 type PlanDeps = Pick<RestoreDeps, "replica" | "snapshots">;
-
-export async function imageAt(
-  { replica, snapshots }: PlanDeps,
-  target: RestoreTarget,
-  signal: AbortSignal,
-): Promise<ImageState> {
-  const start = await findReplayStart(replica, snapshots, target, signal, { imageOnly: true });
-  return await replayFrom(replica, undefined, start, target, signal);
-}
 
 /**
  * The image to which an undo returns the cluster. The command and the member both ask here. Throws

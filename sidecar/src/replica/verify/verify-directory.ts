@@ -5,8 +5,9 @@ import { isDeepStrictEqual } from "node:util";
 import type { ImageState, ImageFile } from "../../log/format/image-state.ts";
 import { MAY_BE_FLUSHED, findDamage } from "../disk/damage.ts";
 import { findPosition } from "../../log/log-positions.ts";
+import { imageAt } from "../restore/image-at.ts";
 import { replayFrom } from "../restore/restore.ts";
-import { findReplayStart, type RestoreTarget } from "../restore/restore-target.ts";
+import type { RestoreTarget } from "../restore/restore-target.ts";
 import type { LocalState, StateStore } from "../disk/local-state.ts";
 import { listLocalFiles } from "../disk/local-files.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
@@ -105,8 +106,7 @@ async function imageOf(
   } catch (thrown) {
     if (!hasCode(thrown, "TrimmedAway")) throw thrown;
     if (!isRunning) return image;
-    const newest = await findReplayStart(replica, snapshots, target, signal, { imageOnly: true });
-    return await replayFrom(replica, undefined, newest, target, signal);
+    return await imageAt({ replica, snapshots }, target, signal);
   }
 }
 

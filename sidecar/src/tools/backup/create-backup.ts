@@ -11,8 +11,8 @@ import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import { comparePosition, wallTimeOf } from "../../log/log-positions.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
-import { replayFrom } from "../../replica/restore/restore.ts";
-import { findReplayStart, type RestoreTarget } from "../../replica/restore/restore-target.ts";
+import { imageAt } from "../../replica/restore/image-at.ts";
+import type { RestoreTarget } from "../../replica/restore/restore-target.ts";
 import { BackupObjects } from "./backup-objects.ts";
 import {
   claimBackups,
@@ -86,7 +86,7 @@ async function create(
   const { name, slot, verify = false, keep, partBytes = PART_BYTES } = request;
   const target: RestoreTarget = slot === undefined ? { kind: "end" } : { kind: "slot", slot };
   // Before anything is written, so that a bad slot changes nothing.
-  let image = await imageAt(deps, target, signal);
+  let image = await imageToCopy(deps, target, signal);
   const store = await claimBackups(prefix, reader.cluster, signal);
   const { bucket } = store;
   if (name !== undefined && (await bucket.head(NAME_PREFIX + name, { signal })) !== undefined)
@@ -104,7 +104,7 @@ async function create(
       const mayBeTrimmed = isKind(error, "corrupt") || hasCode(error, "TrimmedAway");
       if (!mayBeTrimmed || attempt === ATTEMPTS_MAX) throw error;
       logger.warn({ err: error }, `${messageOf(error)} Reading the log again.`);
-      image = await imageAt(deps, target, signal);
+      image = await imageToCopy(deps, target, signal);
     }
   }
   // A log that is being deleted may seem to end early.
@@ -122,14 +122,15 @@ async function create(
   return { ...summary, slot: image.position.slot, uploadedBytes, reusedBytes, repaired, expired };
 }
 
-async function imageAt(
+async function imageToCopy(
   { replica, snapshots }: BackupDeps,
   target: RestoreTarget,
   signal: AbortSignal,
 ): Promise<ImageState> {
-  const start = await findReplayStart(replica, snapshots, target, signal);
-  const reader = freeingReader(replica.reader);
-  const image = await replayFrom({ ...replica, reader }, undefined, start, target, signal);
+  const freeing = { ...replica, reader: freeingReader(replica.reader) };
+  const image = await imageAt({ replica: freeing, snapshots }, target, signal, {
+    needsEntries: true,
+  });
   const names = databaseNames(image);
   const required = target.kind === "end" ? replica.layout.layout.databases : [];
   const missing = required.filter((path) => !names.includes(databaseName(path)));

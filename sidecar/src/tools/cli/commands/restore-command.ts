@@ -4,8 +4,9 @@ import { databaseName, databasePath } from "../../../log/format/database-name.ts
 import { databaseNames } from "../../../log/format/image-state.ts";
 import { cursorOf } from "../../changes/change-cursor.ts";
 import { LocalFolders } from "../../../replica/disk/files/local-folders.ts";
-import { replayFrom, restoreForMaster } from "../../../replica/restore/restore.ts";
-import { findReplayStart, type RestoreTarget } from "../../../replica/restore/restore-target.ts";
+import { imageAt } from "../../../replica/restore/image-at.ts";
+import { restoreForMaster } from "../../../replica/restore/restore.ts";
+import type { RestoreTarget } from "../../../replica/restore/restore-target.ts";
 import { withUndos } from "../../../replica/undo/sequence-target.ts";
 import { StateStore } from "../../../replica/disk/local-state.ts";
 import { openRestoreSource } from "../../../runtime/app/open-backups.ts";
@@ -163,10 +164,10 @@ async function checkDatabase(
   signal: AbortSignal,
 ): Promise<void> {
   if (target.kind !== "sequence") return;
-  const end = { kind: "end" } as const;
-  const start = await findReplayStart(replica, snapshots, end, signal, { imageOnly: true });
-  if (databaseNames(start.image).includes(target.database)) return;
-  const names = databaseNames(await replayFrom(replica, undefined, start, end, signal));
+  const image = await imageAt({ replica, snapshots }, { kind: "end" }, signal, {
+    isEnough: (snapshot) => databaseNames(snapshot).includes(target.database),
+  });
+  const names = databaseNames(image);
   if (names.includes(target.database)) return;
   const message = `--sequence: unknown database ${databasePath(target.database) ?? target.database}.`;
   throw new MetaMasterError("UsageInvalid", message, {

@@ -12,8 +12,9 @@ import {
 } from "../../../runtime/http/member-client.ts";
 import { readUnlessDamaged } from "../../../log/log-positions.ts";
 import type { Undo } from "../../../log/undos.ts";
+import { imageAt } from "../../../replica/restore/image-at.ts";
 import type { RestoreDeps } from "../../../replica/restore/restore.ts";
-import { imageAt, planUndo, roleAwareRefusal } from "../../../replica/undo/undo-plan.ts";
+import { planUndo, roleAwareRefusal } from "../../../replica/undo/undo-plan.ts";
 import type { UndoTarget } from "../../../replica/undo/undo-plan.ts";
 import { UndoWatch, type NextMaster } from "../../../replica/undo/undo-watch.ts";
 import type { CommandContext } from "../command-context.ts";
