@@ -209,6 +209,7 @@ export const publicFiles = {
     "disk/files/listing",
     "disk/files/local-folders",
     "disk/files/own-folders",
+    "disk/files/quarantine-folder",
     "disk/image-builder",
     "disk/known-damage",
     "disk/local-state",

@@ -3,6 +3,7 @@ import { hasCode, messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
+import { QuarantineFolder } from "../../replica/disk/files/quarantine-folder.ts";
 import { decodePiece, mergePieces, type PieceContent } from "./piece.ts";
 import type { Head } from "./tail-ring.ts";
 import type { Tail } from "./tail.ts";
@@ -56,9 +57,9 @@ export async function moveToQuarantine(
   paths: TailPaths,
   { fs, logger }: { readonly fs: FileSystem; readonly logger: Logger },
 ): Promise<string> {
-  const stamp = new Date(claim.wallTimeMs).toISOString().replaceAll(/[-:]|\.\d+/g, "");
-  const directory = `${paths.quarantine}/${stamp}-epoch${epoch}-tail`;
-  await fs.makeDirectory(directory);
+  const folder = new QuarantineFolder(fs, paths.quarantine);
+  const directory = folder.pathOf(`epoch${epoch}-tail`, claim.wallTimeMs);
+  await folder.create(directory);
   const changes = [];
   for (const [index, operation] of operations.entries()) {
     if (!("file" in operation)) continue;
@@ -72,8 +73,6 @@ export async function moveToQuarantine(
   const report = { directory, epoch, claim: claim.slot, pieces: count, sequences, damage, changes };
   const text = `${JSON.stringify(report, undefined, 2)}\n`;
   await fs.writeFileAtomic(`${directory}/report.json`, Buffer.from(text));
-  await fs.syncDirectory(paths.quarantine);
-  await fs.syncDirectory(dirname(paths.quarantine));
   logger.error(
     { directory, epoch, pieces: count, sequences },
     `This member's tail has writes of epoch ${epoch} that \`release --accept-loss\` may have given up. They may have been acknowledged, and are now in ${directory}. See its report.json`,

@@ -5,6 +5,7 @@ import { parseFileName } from "../../rocksdb/file-names.ts";
 import { Directories } from "./files/directories.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE } from "./files/file-access.ts";
 import { below, relativeTo } from "./files/layout.ts";
+import { QuarantineFolder } from "./files/quarantine-folder.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 type Deps = Pick<ReplicaDeps, "fs" | "clock" | "logger" | "layout" | "folders">;
@@ -127,12 +128,13 @@ export class OwnFiles {
   /** Moves files by renaming them, so their size doesn't matter. */
   async quarantine(locals: readonly string[]): Promise<void> {
     if (locals.length === 0) return;
-    const { fs, folders, logger } = this.#replica;
-    const directory = await newQuarantinePath(this.#replica, "found");
+    const { fs, clock, folders, logger } = this.#replica;
+    const folder = new QuarantineFolder(fs, folders.quarantine);
+    const directory = await folder.unusedPath("found", clock.wallMs());
     const directories = new Directories(fs, [folders.root]);
     await directories.ensure(folders.quarantine);
     // The files may come from directories that only their owner can enter.
-    await fs.makeDirectory(directory, PRIVATE_DIRECTORY);
+    await folder.create(directory, PRIVATE_DIRECTORY);
     const target = (local: string): string => `${directory}/files/${this.#relative(local)}`;
     for (const local of locals) await directories.ensure(dirname(target(local)));
     await directories.sync();
@@ -224,18 +226,6 @@ function decodeLine(line: string): string[] {
   } catch {
     // The write of this line was not completed, so its file was never created.
     return [];
-  }
-}
-
-/** An unused path for a new quarantine. Its name begins with the time. */
-export async function newQuarantinePath(
-  { fs, clock, folders }: Pick<Deps, "fs" | "clock" | "folders">,
-  kind: string,
-): Promise<string> {
-  const stamp = new Date(clock.wallMs()).toISOString().replaceAll(/[-:]|\.\d+/g, "");
-  for (let number = 1; ; number++) {
-    const path = `${folders.quarantine}/${stamp}${number === 1 ? "" : number}-${kind}`;
-    if ((await fs.stat(path)) === undefined) return path;
   }
 }
 

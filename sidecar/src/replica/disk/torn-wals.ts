@@ -6,7 +6,7 @@ import { readWalHead } from "./database/wal-end.ts";
 import { copyFile } from "./files/copy-file.ts";
 import { PRIVATE_DIRECTORY } from "./files/file-access.ts";
 import type { DatabaseLocation } from "./files/layout.ts";
-import { newQuarantinePath } from "./own-files.ts";
+import { QuarantineFolder } from "./files/quarantine-folder.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 export interface TornWal {
@@ -73,12 +73,12 @@ export async function truncateTornWals(
   }
 }
 
-async function keepCopy(replica: ReplicaDeps, path: string): Promise<string> {
-  const { fs, folders } = replica;
-  const directory = await newQuarantinePath(replica, "wal");
-  await fs.makeDirectory(directory, PRIVATE_DIRECTORY);
+async function keepCopy({ fs, clock, folders }: ReplicaDeps, path: string): Promise<string> {
+  const folder = new QuarantineFolder(fs, folders.quarantine);
+  const directory = await folder.unusedPath("wal", clock.wallMs());
+  await folder.create(directory, PRIVATE_DIRECTORY);
   const copy = `${directory}/${basename(path)}`;
   await copyFile(fs, path, copy);
-  for (const each of [directory, folders.quarantine, folders.root]) await fs.syncDirectory(each);
+  await fs.syncDirectory(directory);
   return copy;
 }

@@ -1,7 +1,9 @@
 import { existsSync } from "node:fs";
 import { chmod, mkdir, readdir, readFile, writeFile } from "node:fs/promises";
+import { dirname } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { logKey, SNAPSHOT_PREFIX } from "../../log/format/entry.ts";
+import { QuarantineFolder } from "../disk/files/quarantine-folder.ts";
 import { deadline, rowCount, World } from "../testing/replica-world.ts";
 
 let world: World;
@@ -178,6 +180,32 @@ describe("a primary's disk", () => {
     await again.reconcile();
     expect(again.logged.has("error", "11 quarantines")).toBe(true);
     expect(await readdir(root)).toHaveLength(11);
+  });
+
+  test("that diverged is repaired although a person has put files into the quarantine", async () => {
+    const { member, database } = await world.primary();
+    const { fs, folders } = member.replica;
+    const root = folders.quarantine;
+    const mine = ["notes.txt", "file-epoch1", "copy-epoch1/report.json", "29990101T-mine/rows.txt"];
+    for (const name of mine) {
+      await mkdir(dirname(`${root}/${name}`), { recursive: true });
+      await writeFile(`${root}/${name}`, "mine");
+    }
+    const standby = world.member("b");
+    await standby.follow();
+    await member.die();
+    await database.put(7);
+    await standby.lead();
+    await member.restart();
+    expect(await member.reconcile()).toMatchObject({
+      state: "Following",
+      quarantine: { databases: [{ records: 7 }] },
+    });
+    for (const name of mine) expect(await readFile(`${root}/${name}`, "utf8")).toBe("mine");
+    const folder = new QuarantineFolder(fs, root);
+    const found = await folder.find("epoch1");
+    expect(found).toEqual([expect.stringMatching(/Z-epoch1$/)]);
+    expect(await folder.summary()).toEqual({ count: 5, newest: found[0] });
   });
 
   test.each([

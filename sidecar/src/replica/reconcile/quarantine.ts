@@ -1,7 +1,6 @@
 import { copyFile } from "../disk/files/copy-file.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
 import { dirname } from "node:path";
-import { hasCode } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import { MIB, type ImagePath, type Position } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
@@ -18,7 +17,8 @@ import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { readWal } from "../disk/database/read-wal.ts";
 import { relativeTo } from "../disk/files/layout.ts";
 import { FileAccess } from "../disk/files/file-access.ts";
-import { newQuarantinePath, OwnFiles } from "../disk/own-files.ts";
+import { QuarantineFolder } from "../disk/files/quarantine-folder.ts";
+import { OwnFiles } from "../disk/own-files.ts";
 import { Staging } from "../disk/staging.ts";
 
 /** Above either limit, each new quarantine logs an error. Only a person removes one. */
@@ -54,9 +54,11 @@ const REPORT_BYTES_MAX = 16 * MIB;
  */
 export class Quarantine {
   readonly #replica: ReplicaDeps;
+  readonly #folder: QuarantineFolder;
 
   constructor(replica: ReplicaDeps) {
     this.#replica = replica;
+    this.#folder = new QuarantineFolder(replica.fs, replica.folders.quarantine);
   }
 
   /**
@@ -79,7 +81,7 @@ export class Quarantine {
     kept: readonly UnshippedFile[],
     signal: AbortSignal,
   ): Promise<QuarantineReport> {
-    const { fs, folders, layout, logger } = this.#replica;
+    const { fs, clock, folders, layout, logger } = this.#replica;
     const staged = await new Staging(fs, folders, new FileAccess(fs, logger)).name();
     for (const file of kept) {
       signal.throwIfAborted();
@@ -87,7 +89,7 @@ export class Quarantine {
       await this.#copy(file, `${staged}/files/${path}`);
     }
     await this.#syncAll(staged);
-    const directory = await newQuarantinePath(this.#replica, `epoch${diverged.epoch}`);
+    const directory = await this.#folder.unusedPath(`epoch${diverged.epoch}`, clock.wallMs());
     const report: QuarantineReport = {
       directory,
       epoch: diverged.epoch,
@@ -100,12 +102,7 @@ export class Quarantine {
       `${staged}/${REPORT}`,
       Buffer.from(`${JSON.stringify({ ...report, run, files }, undefined, 2)}\n`),
     );
-    await fs.makeDirectory(folders.quarantine);
-    await fs.syncDirectory(folders.root);
-    // A power failure must not bring back the name in `staging/` beside the new one.
-    await fs.syncDirectory(folders.staging);
-    await fs.rename(staged, directory);
-    await fs.syncDirectory(folders.quarantine);
+    await this.#folder.moveIn(staged, directory);
     logger.warn(
       { ...report, files: kept.length },
       `saved data that is not in the log to ${directory}`,
@@ -115,10 +112,10 @@ export class Quarantine {
   }
 
   async #checkLimits(): Promise<void> {
-    const { fs, folders, logger } = this.#replica;
+    const { folders, logger } = this.#replica;
     const directory = folders.quarantine;
-    const count = (await fs.list(directory)).length;
-    const bytes = await treeBytes(fs, directory);
+    const { count } = await this.#folder.summary();
+    const bytes = await this.#folder.bytes();
     if (count <= COUNT_MAX && bytes <= BYTES_MAX) return;
     logger.error(
       { directory, count, bytes },
@@ -174,12 +171,8 @@ export class Quarantine {
     diverged: Diverged,
     kept: readonly UnshippedFile[],
   ): Promise<QuarantineReport | undefined> {
-    const { fs, folders } = this.#replica;
-    if ((await fs.stat(folders.quarantine)) === undefined) return undefined;
-    for (const { name, kind } of await fs.list(folders.quarantine)) {
-      if (kind !== "directory" || !name.endsWith(`-epoch${diverged.epoch}`)) continue;
-      const directory = `${folders.quarantine}/${name}`;
-      const stored = await readReport(fs, `${directory}/${REPORT}`);
+    for (const directory of await this.#folder.find(`epoch${diverged.epoch}`)) {
+      const stored = await readReport(this.#replica.fs, `${directory}/${REPORT}`);
       if (stored === undefined) continue;
       const { run, epoch, forkedAt, databases, files } = stored;
       const same =
@@ -188,7 +181,7 @@ export class Quarantine {
         JSON.stringify(files) === JSON.stringify(summaryOf(kept));
       if (!same) continue;
       // The process may have died before the name was durable.
-      await fs.syncDirectory(folders.quarantine);
+      await this.#folder.sync();
       return { directory, epoch, forkedAt, databases };
     }
     return undefined;
@@ -304,18 +297,4 @@ async function readReport(fs: FileSystem, path: string): Promise<StoredReport | 
   } catch {
     return undefined;
   }
-}
-
-/** Hard links count in full, because their other names may be deleted. */
-async function treeBytes(fs: FileSystem, path: string): Promise<number> {
-  const stat = await fs.stat(path);
-  if (stat?.kind !== "directory") return stat?.size ?? 0;
-  let bytes = 0;
-  try {
-    for (const { name } of await fs.list(path)) bytes += await treeBytes(fs, `${path}/${name}`);
-  } catch (error) {
-    // A person's folder.
-    if (!hasCode(error, "FileDenied") && !hasCode(error, "FileNotFound")) throw error;
-  }
-  return bytes;
 }

@@ -1,10 +1,11 @@
 import type { Clock } from "../../base/clock.ts";
 import { pause } from "../../base/concurrency/scope.ts";
-import { hasCode, messageOf } from "../../base/errors.ts";
+import { messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Quarantines } from "../http/status-document.ts";
 import type { RoleState } from "../../member/role-board.ts";
+import { QuarantineFolder } from "../../replica/disk/files/quarantine-folder.ts";
 
 const CHECK_MS = 2000;
 
@@ -27,27 +28,20 @@ export async function watchQuarantines(
   { clock, fs, logger, served }: QuarantineWatchDeps,
   signal: AbortSignal,
 ): Promise<void> {
+  const folder = new QuarantineFolder(fs, directory);
   let hasFailed = false;
   do {
     // Before the listing, because a member adds to the quarantine before it becomes a standby.
     const { role, isAhead = false } = served.memberStatus;
     const isComplete = role.role === "Standby" && !isAhead;
     try {
-      const names = (await fs.list(directory)).map(({ name }) => name);
-      // Each of our names begins with its time. A person's files are listed too.
-      const newest = names.findLast((name) => /^\d{8}T/.test(name)) ?? names.at(-1);
-      served.quarantines = {
-        count: names.length,
-        newest: newest && `${directory}/${newest}`,
-        isComplete,
-      };
+      served.quarantines = { ...(await folder.summary()), isComplete };
       hasFailed = false;
     } catch (error) {
-      const isAbsent = hasCode(error, "FileNotFound");
-      served.quarantines = isAbsent ? { count: 0, isComplete } : undefined;
-      if (!isAbsent && !hasFailed)
+      served.quarantines = undefined;
+      if (!hasFailed)
         logger.warn({ err: error }, `Can't list the quarantines: ${messageOf(error)}`);
-      hasFailed = !isAbsent;
+      hasFailed = true;
     }
   } while (await pause(clock, CHECK_MS, signal));
 }
