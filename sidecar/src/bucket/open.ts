@@ -4,6 +4,7 @@ import { MetaMasterError } from "../base/errors.ts";
 import type { HttpTransport } from "../base/http-transport.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "./bucket.ts";
+import type { CloudStore } from "./cloud/cloud-store.ts";
 import { CaFile } from "./credentials/ca-file.ts";
 import { CredentialsDirectory, type CredentialFiles } from "./credentials/credentials-directory.ts";
 import {
@@ -103,9 +104,9 @@ async function openFile(config: BucketConfig, url: URL, deps: OpenDeps): Promise
 async function openS3(config: BucketConfig, url: URL, deps: OpenDeps): Promise<Bucket> {
   const { bucket, prefix } = storePlace(config, url);
   const endpoint = checkedEndpoint(config);
-  const [{ openS3Sdk }, { S3Bucket }, { withFolders }] = await Promise.all([
+  const [{ openS3Sdk }, { multipartStore }, { withFolders }] = await Promise.all([
     import("./s3/s3-sdk.ts"),
-    import("./s3/s3-bucket.ts"),
+    import("./cloud/multipart-store.ts"),
     import("./s3/s3-folders.ts"),
   ]);
   const credentials = credentialsOf(config, S3_CREDENTIAL_FILES, s3CredentialsOf, deps);
@@ -123,17 +124,17 @@ async function openS3(config: BucketConfig, url: URL, deps: OpenDeps): Promise<B
     credentials: credentials instanceof FileCredentials ? () => credentials.get() : credentials,
   });
   const api = isDirectoryBucket(bucket) ? withFolders(sdk) : sdk;
-  const settings = { url: `s3://${bucket}/${prefix}`, prefix, ...transferDefaults, ...parts };
-  return guarded(new S3Bucket(settings, deps, api), ca, credentials);
+  const place = { url: `s3://${bucket}/${prefix}`, prefix };
+  return guarded(await cloudBucket(place, deps, multipartStore(api)), ca, credentials);
 }
 
 async function openGcs(config: BucketConfig, url: URL, deps: OpenDeps): Promise<Bucket> {
   const { bucket, prefix } = storePlace(config, url);
   const endpoint = checkedEndpoint(config);
-  const [{ openGcsAuth }, { GcsApi }, { GcsBucket }] = await Promise.all([
+  const [{ openGcsAuth }, { GcsApi }, { gcsStore }] = await Promise.all([
     import("./gcs/gcs-auth.ts"),
     import("./gcs/gcs-api.ts"),
-    import("./gcs/gcs-bucket.ts"),
+    import("./gcs/gcs-store.ts"),
   ]);
   const credentials = credentialsOf(config, GCS_CREDENTIAL_FILES, gcsCredentialsOf, deps);
   const { authenticateCustomEndpoint = false } = config;
@@ -145,12 +146,9 @@ async function openGcs(config: BucketConfig, url: URL, deps: OpenDeps): Promise<
   });
   const ca = await caOf(config, deps);
   const transport = await transportOf(config, ca);
-  const settings = { url: `gs://${bucket}/${prefix}`, prefix, ...transferDefaults, ...parts };
-  return guarded(
-    new GcsBucket(settings, deps, new GcsApi(bucket, auth, transport)),
-    ca,
-    credentials,
-  );
+  const place = { url: `gs://${bucket}/${prefix}`, prefix };
+  const store = gcsStore(new GcsApi(bucket, auth, transport));
+  return guarded(await cloudBucket(place, deps, store), ca, credentials);
 }
 
 async function openAzure(config: BucketConfig, url: URL, deps: OpenDeps): Promise<Bucket> {
@@ -160,10 +158,10 @@ async function openAzure(config: BucketConfig, url: URL, deps: OpenDeps): Promis
   const endpoint = checkedEndpoint(config);
   const isPathStyle = endpoint !== undefined && config.forcePathStyle !== false;
   const accountUrl = isPathStyle ? `${endpoint}/${account}` : (endpoint ?? `https://${host}`);
-  const [{ azureAuth }, { AzureApi }, { S3Bucket }] = await Promise.all([
+  const [{ azureAuth }, { AzureApi }, { multipartStore }] = await Promise.all([
     import("./azure/azure-auth.ts"),
     import("./azure/azure-api.ts"),
-    import("./s3/s3-bucket.ts"),
+    import("./cloud/multipart-store.ts"),
   ]);
   const credentials = credentialsOf(config, AZURE_CREDENTIAL_FILES, azureSecretOf, deps);
   const ca = await caOf(config, deps);
@@ -176,8 +174,17 @@ async function openAzure(config: BucketConfig, url: URL, deps: OpenDeps): Promis
     },
   );
   const prefix = path.slice(container.length + 1);
-  const settings = { url: `az://${host}/${path}`, prefix, ...transferDefaults, ...parts };
-  return guarded(new S3Bucket(settings, deps, api), ca, credentials);
+  const place = { url: `az://${host}/${path}`, prefix };
+  return guarded(await cloudBucket(place, deps, multipartStore(api)), ca, credentials);
+}
+
+async function cloudBucket(
+  place: { readonly url: string; readonly prefix: string },
+  deps: OpenDeps,
+  store: CloudStore,
+): Promise<Bucket> {
+  const { CloudBucket } = await import("./cloud/cloud-bucket.ts");
+  return new CloudBucket({ ...place, ...transferDefaults, ...parts }, deps, store);
 }
 
 async function transportOf(config: BucketConfig, ca: CaFile | undefined): Promise<HttpTransport> {

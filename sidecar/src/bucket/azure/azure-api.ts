@@ -4,7 +4,8 @@ import { ContainerClient, StorageSharedKeyCredential, type BlobItem } from "@azu
 import { messageOf } from "../../base/errors.ts";
 import type { HttpTransport } from "../../base/http-transport.ts";
 import type { ListedObject, ListPage } from "../bucket.ts";
-import type { ObjectApi, S3Upload } from "../s3/s3-api.ts";
+import type { ObjectApi } from "../cloud/cloud-store.ts";
+import type { MultipartApi, MultipartUpload } from "../cloud/multipart-store.ts";
 import { StoreRejection, UnexpectedResponse } from "../store-errors.ts";
 import type { AzureCredentials } from "./azure-auth.ts";
 import { azureHttpClient } from "./azure-http.ts";
@@ -25,7 +26,7 @@ type Request<Name extends keyof ObjectApi> = Parameters<ObjectApi[Name]>[0];
 const PAGE_MAX = 1000;
 
 /** Azure Blob Storage with its official SDK. Objects are block blobs, and parts are their blocks. */
-export class AzureApi implements ObjectApi {
+export class AzureApi implements MultipartApi {
   readonly #config: AzureApiConfig;
   readonly #deps: AzureApiDeps;
   #client: { readonly secret: string; readonly container: ContainerClient } | undefined;
@@ -120,7 +121,7 @@ export class AzureApi implements ObjectApi {
 
   /** Returns the ID of the block. All IDs in a blob must have the same length. */
   async uploadPart(
-    { key, id }: S3Upload,
+    { key, id }: MultipartUpload,
     part: number,
     body: Uint8Array,
     signal: AbortSignal,
@@ -135,7 +136,7 @@ export class AzureApi implements ObjectApi {
   }
 
   async completeUpload(
-    { key }: S3Upload,
+    { key }: MultipartUpload,
     blocks: readonly string[],
     signal: AbortSignal,
   ): Promise<void> {

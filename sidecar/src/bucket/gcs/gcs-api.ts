@@ -1,10 +1,12 @@
 import { createHash, randomUUID } from "node:crypto";
 import type { IncomingMessage } from "node:http";
 import type { ListPage } from "../bucket.ts";
-import type { Download } from "../download.ts";
+import type { ObjectApi } from "../cloud/cloud-store.ts";
 import type { GcsAuth } from "./gcs-auth.ts";
 import type { HttpRequest, HttpTransport } from "../../base/http-transport.ts";
 import { StoreRejection, UnexpectedResponse, type StoreFailure } from "../store-errors.ts";
+
+type Request<Name extends keyof ObjectApi> = Parameters<ObjectApi[Name]>[0];
 
 const answerBytesMax = 4 << 20;
 const errorBytesMax = 64 << 10;
@@ -13,7 +15,7 @@ const errorBytesMax = 64 << 10;
  * The calls of the GCS JSON API that MetaMaster needs (cloud.google.com/storage/docs/json_api/v1).
  * Makes one attempt per call. Keys include the prefix.
  */
-export class GcsApi {
+export class GcsApi implements ObjectApi {
   readonly #bucket: string;
   readonly #auth: GcsAuth;
   readonly #transport: HttpTransport;
@@ -25,13 +27,13 @@ export class GcsApi {
   }
 
   /** Uploads in one request. The store checks the md5 before the object appears. */
-  async insert(
-    key: string,
-    body: Uint8Array,
-    ifAbsent: boolean,
-    signal: AbortSignal,
-    onProgress?: () => void,
-  ): Promise<void> {
+  async putObject({
+    key,
+    body,
+    ifAbsent,
+    signal,
+    onProgress,
+  }: Request<"putObject">): Promise<void> {
     const url = this.#uploadUrl("multipart", key, ifAbsent);
     const boundary = randomUUID();
     const md5Hash = createHash("md5").update(body).digest("base64");
@@ -107,11 +109,11 @@ export class GcsApi {
     answer.resume();
   }
 
-  async get(
-    key: string,
-    range: string | undefined,
-    signal: AbortSignal,
-  ): Promise<Download & { ranged: boolean }> {
+  async getObject({
+    key,
+    range,
+    signal,
+  }: Request<"getObject">): ReturnType<ObjectApi["getObject"]> {
     const url = this.#objectUrl(key);
     url.searchParams.set("alt", "media");
     const answer = await this.#send({
@@ -128,7 +130,7 @@ export class GcsApi {
     };
   }
 
-  async size(key: string, signal: AbortSignal): Promise<number> {
+  async headObject(key: string, signal: AbortSignal): Promise<number> {
     const url = this.#objectUrl(key);
     url.searchParams.set("fields", "size");
     const size = Number(at(await this.#json({ method: "GET", url, headers: {}, signal }), "size"));
@@ -137,18 +139,15 @@ export class GcsApi {
     return size;
   }
 
-  /** `startOffset` is inclusive. */
-  async list(
-    prefix: string,
-    startOffset: string | undefined,
-    limit: number,
-    signal: AbortSignal,
-  ): Promise<ListPage> {
+  async listObjects(request: Request<"listObjects">): Promise<ListPage> {
+    const { prefix, startAfter, limit, signal } = request;
     const url = new URL(`${this.#auth.endpoint}/storage/v1/b/${this.#bucket}/o`);
     url.searchParams.set("prefix", prefix);
     url.searchParams.set("maxResults", String(limit));
     url.searchParams.set("fields", "kind,items(name,size,timeCreated),nextPageToken");
-    if (startOffset !== undefined) url.searchParams.set("startOffset", startOffset);
+    // GCS includes the offset itself. "!" is the smallest character in a key, so no key is between
+    // `a` and `a!`.
+    if (startAfter !== undefined) url.searchParams.set("startOffset", `${startAfter}!`);
     const answer = await this.#json({ method: "GET", url, headers: {}, signal });
     if (at(answer, "kind") !== "storage#objects") throw new UnexpectedResponse("is not a listing");
     const items: unknown = at(answer, "items") ?? [];
@@ -162,7 +161,7 @@ export class GcsApi {
     return { objects, more: typeof at(answer, "nextPageToken") === "string" };
   }
 
-  async delete(key: string, signal: AbortSignal): Promise<void> {
+  async deleteObject(key: string, signal: AbortSignal): Promise<void> {
     const answer = await this.#send({
       method: "DELETE",
       url: this.#objectUrl(key),
@@ -273,13 +272,12 @@ function failureFrom(
   }
   const errors = at(error, "errors");
   const reason = at(Array.isArray(errors) ? errors[0] : undefined, "reason");
-  const message = at(error, "message");
-  return {
-    status,
-    code: typeof reason === "string" ? reason : "HttpError",
-    message: typeof message === "string" ? message : text.slice(0, 200),
-    ...requestId,
-  };
+  const given = at(error, "message");
+  const message = typeof given === "string" ? given : text.slice(0, 200);
+  // A missing bucket has the same reason as a missing object. `CloudBucket` knows the code of S3.
+  if (status === 404 && /no such object/i.test(message))
+    return { status, code: "NoSuchKey", message, ...requestId };
+  return { status, code: typeof reason === "string" ? reason : "HttpError", message, ...requestId };
 }
 
 function at(object: unknown, key: string): unknown {

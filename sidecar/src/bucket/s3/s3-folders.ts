@@ -19,7 +19,7 @@ export function withFolders(api: S3Api): S3Api {
     listObjects: (request) => listSorted(api, request),
     listFolder: (request) => api.listFolder(request),
     createUpload: (key, signal) => api.createUpload(key, signal),
-    uploadPart: (upload, part, body, signal) => api.uploadPart(upload, part, body, signal),
+    uploadPart: (...request) => api.uploadPart(...request),
     completeUpload: (upload, etags, signal) => api.completeUpload(upload, etags, signal),
     abortUpload: (upload, signal) => api.abortUpload(upload, signal),
     close: () => api.close(),

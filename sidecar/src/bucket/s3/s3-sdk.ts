@@ -4,11 +4,12 @@ import { connectionOptions, SecureAgent } from "../../base/http-transport.ts";
 import { http } from "../../base/system/node-http.ts";
 import { SLICE_BYTES, slicedBody } from "../../base/sliced-body.ts";
 import type { ListedObject } from "../bucket.ts";
+import type { MultipartUpload } from "../cloud/multipart-store.ts";
 import type { CaFile } from "../credentials/ca-file.ts";
 import type { S3Credentials } from "../credentials/credential-files.ts";
 import { RenewingCredentials } from "../credentials/renewing-credentials.ts";
 import { useProxy } from "../http-proxy.ts";
-import type { S3Api, S3Upload } from "./s3-api.ts";
+import type { S3Api } from "./s3-api.ts";
 import { isHttpRequest, setPayloadHash } from "./s3-request.ts";
 import { confirmPut, isHttpResponse } from "./s3-response.ts";
 import { UnexpectedResponse } from "../store-errors.ts";
@@ -296,7 +297,7 @@ class S3SdkApi implements S3Api {
   }
 
   async uploadPart(
-    { key, id }: S3Upload,
+    { key, id }: MultipartUpload,
     part: number,
     body: Uint8Array,
     signal: AbortSignal,
@@ -318,7 +319,7 @@ class S3SdkApi implements S3Api {
   }
 
   async completeUpload(
-    { key, id }: S3Upload,
+    { key, id }: MultipartUpload,
     etags: readonly string[],
     signal: AbortSignal,
   ): Promise<void> {
@@ -333,7 +334,7 @@ class S3SdkApi implements S3Api {
     if (etag === undefined) throw new UnexpectedResponse("has no ETag");
   }
 
-  async abortUpload({ key, id }: S3Upload, signal: AbortSignal): Promise<void> {
+  async abortUpload({ key, id }: MultipartUpload, signal: AbortSignal): Promise<void> {
     const command = new this.#sdk.AbortMultipartUploadCommand({
       Bucket: this.#bucket,
       Key: key,

@@ -5,8 +5,8 @@ import { SystemClock } from "../../base/system/system-clock.ts";
 import { SystemRandom } from "../../base/system/system-random.ts";
 import type { Bucket } from "../bucket.ts";
 import { openBucket } from "../open.ts";
-import type { S3Api } from "./s3-api.ts";
-import { S3Bucket } from "./s3-bucket.ts";
+import { CloudBucket } from "./cloud-bucket.ts";
+import { multipartStore, type MultipartApi } from "./multipart-store.ts";
 import { transferDefaults } from "../transfer.ts";
 
 let server: Server;
@@ -59,7 +59,7 @@ test("a missing object costs one request", async () => {
 // V8 would free them late, and the sidecar would need 40 MB more.
 test("parts of an upload are freed at once, except those that a failed request may still read", async () => {
   const sent: (readonly [part: number, first: number | undefined])[] = [];
-  const api: Partial<S3Api> = {
+  const api: Partial<MultipartApi> = {
     createUpload: async () => "upload",
     uploadPart: async (_upload, part, body) => {
       sent.push([part, body[0]]);
@@ -71,10 +71,10 @@ test("parts of an upload are freed at once, except those that a failed request m
     close: () => undefined,
   };
   const partBytes = 100_000;
-  const inParts = new S3Bucket(
+  const inParts = new CloudBucket(
     { ...transferDefaults, url: "s3://bucket/", prefix: "", partBytes, parallelParts: 1 },
     { clock: new SystemClock(), random: new SystemRandom(), onRetry: () => undefined },
-    api as S3Api,
+    multipartStore(api as MultipartApi),
   );
   const buffers: Uint8Array[] = [];
   const read = async (offset: number, length: number, buffer?: Uint8Array): Promise<Uint8Array> => {

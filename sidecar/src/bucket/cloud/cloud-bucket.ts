@@ -10,7 +10,7 @@ import type {
   ListPage,
   PutOptions,
 } from "../bucket.ts";
-import { readPart, type Part } from "../byte-source.ts";
+import { readPart } from "../byte-source.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { SLICE_BYTES } from "../../base/sliced-body.ts";
 import { download } from "../download.ts";
@@ -19,43 +19,39 @@ import { checkKeyPrefix, fullKey } from "../keys.ts";
 import { checkGet, listLimit } from "../limits.ts";
 import { ProgressWatch, type Transfer } from "../progress-watch.ts";
 import { retryCall, type RetryDeps } from "../retrying-bucket.ts";
-import type { ObjectApi, S3Upload } from "./s3-api.ts";
+import type { CloudStore, LargePut, ObjectApi, PartRequest } from "./cloud-store.ts";
 import { Semaphore } from "../../base/concurrency/semaphore.ts";
 import { failureOf, isUploadLost, storeError, type StoreFailure } from "../store-errors.ts";
 import { storeWorkMs, transferMs, type TransferConfig } from "../transfer.ts";
 
-export interface S3BucketConfig extends TransferConfig {
-  /** `s3://bucket/prefix` */
+export interface CloudBucketConfig extends TransferConfig {
+  /** Such as `s3://bucket/prefix`. */
   readonly url: string;
   /** "" or ending in a slash. */
   readonly prefix: string;
-  /** Larger objects are uploaded in parts of this size; at least 5 MiB. */
+  /** Larger objects are uploaded in parts of this size. */
   readonly partBytes: number;
   /** Parts in flight, and in memory, of all puts together. */
   readonly parallelParts: number;
 }
 
-export interface S3BucketDeps {
+export interface CloudBucketDeps {
   readonly clock: Clock;
   readonly random: Random;
   /** Called when a part is retried. A failed part must not restart an upload of 256 MiB. */
   readonly onRetry: RetryDeps["onRetry"];
 }
 
-/** S3 allows 10,000. */
-const partsMax = 9_000;
 const partTriesMs = 60_000;
 const abortUploadMs = 10_000;
 const COMPLETION_MS = 60_000;
 
-/**
- * Implements the rules of S3 on top of ObjectApi, without knowing the SDK. Azure has the same
- * rules.
- */
-export class S3Bucket implements Bucket {
+/** A bucket in S3, Azure Blob Storage or Google Cloud Storage. `CloudStore` has the differences. */
+export class CloudBucket implements Bucket {
   readonly url: string;
-  readonly #config: S3BucketConfig;
-  readonly #deps: S3BucketDeps;
+  readonly #config: CloudBucketConfig;
+  readonly #deps: CloudBucketDeps;
+  readonly #store: CloudStore;
   readonly #api: ObjectApi;
   readonly #parts: Semaphore;
   readonly #watch: ProgressWatch;
@@ -68,11 +64,12 @@ export class S3Bucket implements Bucket {
   #everAnswered = false;
   #closed = false;
 
-  constructor(config: S3BucketConfig, deps: S3BucketDeps, api: ObjectApi) {
+  constructor(config: CloudBucketConfig, deps: CloudBucketDeps, store: CloudStore) {
     this.url = config.url;
     this.#config = config;
     this.#deps = deps;
-    this.#api = api;
+    this.#store = store;
+    this.#api = store.api;
     this.#watch = new ProgressWatch(deps.clock);
     this.#parts = new Semaphore(config.parallelParts);
   }
@@ -102,14 +99,9 @@ export class S3Bucket implements Bucket {
         return "created";
       } catch (error) {
         if (statusOf(error) === 412) return "exists";
-        // Some stores close the connection while a large body is still sent, and their 412 is lost.
         const isBroken = hasCode(error, "BucketUnavailable") && statusOf(error) === undefined;
-        if (
-          isBroken &&
-          body.length > SLICE_BYTES &&
-          (await this.head(key, { signal })) !== undefined
-        )
-          return "exists";
+        const mayExist = isBroken && this.#store.mayLoseRefusal && body.length > SLICE_BYTES;
+        if (mayExist && (await this.head(key, { signal })) !== undefined) return "exists";
         throw error;
       }
     });
@@ -120,7 +112,7 @@ export class S3Bucket implements Bucket {
     const context: ErrorContext = { url: this.url, operation: "put", key };
     await this.#run(context, call, transferMs(this.#config, source.size), async (signal) => {
       if (source.size > this.#config.partBytes)
-        return this.#putInParts(context, full, source, signal);
+        return this.#store.putLarge(this.#largePut(context, full, source, signal));
       return this.#parts.use(signal, async () => {
         const { bytes: body, free } = await readPart(source, 0, source.size);
         await this.#transfer({ context, signal }, (inner, onProgress) =>
@@ -170,11 +162,13 @@ export class S3Bucket implements Bucket {
       try {
         return await this.#request(context, () => this.#api.headObject(full, signal));
       } catch (error) {
-        if (statusOf(error) !== 404 && statusOf(error) !== 400) throw error;
+        // Without a body, a missing key looks like a missing bucket, and an expired token like an
+        // invalid request. A GET shows the difference.
+        if (this.#store.hasBareHeadErrors && (statusOf(error) === 404 || statusOf(error) === 400))
+          return await this.#sizeByGet(context, full, signal);
+        if (await this.#isAbsent(error, context, signal)) return undefined;
+        throw error;
       }
-      // The response to a HEAD has no body, so a missing key looks like a missing bucket, and an
-      // expired token like an invalid request. A GET shows the difference.
-      return this.#sizeByGet(context, full, signal);
     });
   }
 
@@ -252,7 +246,8 @@ export class S3Bucket implements Bucket {
     } catch (error) {
       if (error instanceof MetaMasterError) throw error;
       const failure = failureOf(error);
-      throw storeError(this.#everAnswered ? laterFailure(failure) : failure, context);
+      const isLater = this.#everAnswered && this.#store.mayLoseCredentials;
+      throw storeError(isLater ? laterFailure(failure) : failure, context);
     }
   }
 
@@ -289,100 +284,65 @@ export class S3Bucket implements Bucket {
     return true;
   }
 
-  async #putInParts(
+  #largePut(
     context: ErrorContext,
     full: string,
     source: ByteSource,
     signal: AbortSignal,
-  ): Promise<void> {
-    const { callMs } = this.#config;
-    const id = await this.#run(context, { signal }, callMs, (limited) =>
-      this.#transfer({ context, part: "start", signal: limited }, (inner) =>
-        this.#api.createUpload(full, inner),
-      ),
-    );
-    const upload: S3Upload = { key: full, id };
-    try {
-      const etags = await this.#sendParts(context, upload, source, signal);
-      const workMs = storeWorkMs(source.size);
-      await this.#run(context, { signal }, COMPLETION_MS + workMs, (limited) =>
-        this.#transfer({ context, part: "end", signal: limited, workMs }, (inner) =>
-          this.#api.completeUpload(upload, etags, inner),
+  ): LargePut {
+    const { callMs, partBytes, parallelParts } = this.#config;
+    const workMs = storeWorkMs(source.size);
+    return {
+      context,
+      key: full,
+      size: source.size,
+      signal,
+      partBytes,
+      parallelParts,
+      start: (send) =>
+        this.#run(context, { signal }, callMs, (limited) =>
+          this.#transfer({ context, part: "start", signal: limited }, send),
         ),
-      );
-    } catch (error) {
-      this.#abandon(context, upload);
-      throw error;
-    }
+      sendPart: (part, inner) =>
+        this.#parts.use(inner, () => this.#sendPart(context, source, part, inner)),
+      complete: (send) =>
+        this.#run(context, { signal }, COMPLETION_MS + workMs, (limited) =>
+          this.#transfer({ context, part: "end", signal: limited, workMs }, send),
+        ),
+      abandon: (send) => this.#abandon(context, send),
+    };
   }
 
-  async #sendParts(
+  async #sendPart<T>(
     context: ErrorContext,
-    upload: S3Upload,
     source: ByteSource,
+    { name, offset, length, send, isPartial }: PartRequest<T>,
     signal: AbortSignal,
-  ): Promise<string[]> {
-    const size = Math.max(this.#config.partBytes, Math.ceil(source.size / partsMax));
-    const count = Math.ceil(source.size / size);
-    // Aborts the other parts when one fails for good.
-    const stop = new AbortController();
-    const either = AbortSignal.any([signal, stop.signal]);
-    const etags: string[] = [];
-    let next = 0;
-    const worker = async (): Promise<void> => {
-      while (next < count) {
-        const index = next++;
-        const offset = index * size;
-        etags[index] = await this.#parts.use(either, async () => {
-          const part = await readPart(source, offset, Math.min(size, source.size - offset));
-          return this.#sendPart(context, upload, index + 1, part, either);
-        });
-      }
-    };
-    const workers = Array.from({ length: Math.min(count, this.#config.parallelParts) }, worker);
-    try {
-      await Promise.all(workers);
-      return etags;
-    } catch (error) {
-      stop.abort(error);
-      await Promise.allSettled(workers);
-      throw error;
-    }
-  }
-
-  async #sendPart(
-    context: ErrorContext,
-    upload: S3Upload,
-    number: number,
-    { bytes: body, free }: Part,
-    signal: AbortSignal,
-  ): Promise<string> {
-    const info = {
-      operation: "put" as const,
-      key: `${context.key ?? ""} (part ${number})`,
-      bytes: body.length,
-      url: this.url,
-    };
-    const attemptMs = transferMs(this.#config, body.length);
+  ): Promise<T> {
+    const { bytes: body, free } = await readPart(source, offset, length);
+    const key = `${context.key ?? ""} (${name})`;
+    const info = { operation: "put" as const, key, bytes: length, url: this.url };
+    const attemptMs = transferMs(this.#config, length);
     const limits = { signal, attemptMs, totalMs: attemptMs + partTriesMs, isFinal: isUploadLost };
     return retryCall(info, limits, this.#deps, async (ms, attempt) => {
-      const etag = await this.#run(context, { signal, deadlineMs: ms }, ms, (limited) =>
-        this.#transfer({ context, part: number, signal: limited }, (inner, onProgress) =>
-          this.#api.uploadPart(upload, number, body, inner, onProgress),
+      const isRetry = attempt > 1;
+      const result = await this.#run(context, { signal }, ms, (limited) =>
+        this.#transfer({ context, part: name, signal: limited }, (inner, onProgress) =>
+          send({ body, isRetry, signal: inner, onProgress }),
         ),
       );
-      // An earlier attempt may still be reading the bytes.
-      if (attempt === 1) free();
-      return etag;
+      // Otherwise a request may still be reading the bytes.
+      if (!isRetry && isPartial?.(result) !== true) free();
+      return result;
     });
   }
 
-  /** Runs in the background. The parts of an unfinished upload cost money until it is aborted. */
-  #abandon(context: ErrorContext, upload: S3Upload): void {
+  #abandon(context: ErrorContext, send: (signal: AbortSignal) => Promise<void>): void {
     const cleanup: Promise<void> = this.#run(context, {}, abortUploadMs, (signal) =>
-      this.#request(context, () => this.#api.abortUpload(upload, signal)),
+      this.#request(context, () => send(signal)),
     )
-      // A lifecycle rule of the bucket removes the rest (docs: AbortIncompleteMultipartUpload).
+      // In S3 a lifecycle rule removes the rest (docs: AbortIncompleteMultipartUpload). The other
+      // stores do so after a week.
       .catch(() => undefined)
       .finally(() => this.#cleanups.delete(cleanup));
     this.#cleanups.add(cleanup);

@@ -1,0 +1,92 @@
+import type { CloudStore, LargePut, ObjectApi } from "./cloud-store.ts";
+
+/** S3's multipart upload. Azure Blob Storage has the same calls under other names. */
+export interface MultipartApi extends ObjectApi {
+  /** Returns the id of the upload. */
+  createUpload(key: string, signal: AbortSignal): Promise<string>;
+  /** Returns the etag of the part. */
+  uploadPart(
+    upload: MultipartUpload,
+    part: number,
+    body: Uint8Array,
+    signal: AbortSignal,
+    onProgress?: () => void,
+  ): Promise<string>;
+  /** `etags` in the order of the parts, from part 1. */
+  completeUpload(
+    upload: MultipartUpload,
+    etags: readonly string[],
+    signal: AbortSignal,
+  ): Promise<void>;
+  abortUpload(upload: MultipartUpload, signal: AbortSignal): Promise<void>;
+}
+
+export interface MultipartUpload {
+  readonly key: string;
+  readonly id: string;
+}
+
+/** S3 allows 10,000. */
+const PARTS_MAX = 9_000;
+
+/** S3 or Azure Blob Storage. */
+export function multipartStore(api: MultipartApi): CloudStore {
+  return {
+    api,
+    putLarge: (put) => putInParts(api, put),
+    mayLoseRefusal: true,
+    hasBareHeadErrors: true,
+    mayLoseCredentials: true,
+  };
+}
+
+async function putInParts(api: MultipartApi, put: LargePut): Promise<void> {
+  const { key } = put;
+  const upload = { key, id: await put.start((signal) => api.createUpload(key, signal)) };
+  try {
+    const etags = await sendParts(api, put, upload);
+    await put.complete((signal) => api.completeUpload(upload, etags, signal));
+  } catch (error) {
+    put.abandon((signal) => api.abortUpload(upload, signal));
+    throw error;
+  }
+}
+
+async function sendParts(
+  api: MultipartApi,
+  put: LargePut,
+  upload: MultipartUpload,
+): Promise<string[]> {
+  const size = Math.max(put.partBytes, Math.ceil(put.size / PARTS_MAX));
+  const count = Math.ceil(put.size / size);
+  // Aborts the other parts when one fails for good.
+  const stop = new AbortController();
+  const either = AbortSignal.any([put.signal, stop.signal]);
+  const etags: string[] = [];
+  let next = 0;
+  const worker = async (): Promise<void> => {
+    while (next < count) {
+      const index = next++;
+      const offset = index * size;
+      etags[index] = await put.sendPart(
+        {
+          name: `part ${index + 1}`,
+          offset,
+          length: Math.min(size, put.size - offset),
+          send: ({ body, signal, onProgress }) =>
+            api.uploadPart(upload, index + 1, body, signal, onProgress),
+        },
+        either,
+      );
+    }
+  };
+  const workers = Array.from({ length: Math.min(count, put.parallelParts) }, worker);
+  try {
+    await Promise.all(workers);
+    return etags;
+  } catch (error) {
+    stop.abort(error);
+    await Promise.allSettled(workers);
+    throw error;
+  }
+}
