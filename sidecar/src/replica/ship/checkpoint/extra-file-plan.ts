@@ -274,10 +274,9 @@ async function planFile(
     }
     const name = `${stat.inode}`;
     const link = await deps.links.acquire("@extra", name, local);
-    let linked = await deps.fs.stat(link);
-    // An outdated plan may have left another file under this name, and inodes come back.
-    if (linked?.inode !== stat.inode)
-      linked = await deps.fs.stat(await deps.links.acquire("@extra", name, local, true));
+    const linked = await deps.fs.stat(link);
+    // The link must not stay for the next plan: a later file may get this inode, and so this name.
+    if (linked?.inode !== stat.inode) await deps.links.drop("@extra", name);
     if (linked?.inode !== stat.inode || linked.modifiedNs !== stat.modifiedNs)
       throw new CutOutdated(`${local} changed`);
     into.tables.push({

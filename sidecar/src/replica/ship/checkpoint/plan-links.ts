@@ -24,6 +24,11 @@ export class PlanLinks {
     return path;
   }
 
+  /** Removes a link to the wrong file at once. The next `acquire` makes a new one. */
+  async drop(folder: string, file: string): Promise<void> {
+    await this.#links.drop(folder, file);
+  }
+
   async release(): Promise<void> {
     for (const { folder, file } of this.#held.splice(0)) await this.#links.release(folder, file);
   }

@@ -108,7 +108,8 @@ export class Links {
     return this.#mutex.runExclusive(async () => {
       const path = this.pathOf(folder, file);
       const users = this.#users.get(path) ?? 0;
-      if (users === 0 || mayDiffer) await this.make(folder, file, original);
+      if (users === 0 || mayDiffer || !this.#paths.has(path))
+        await this.make(folder, file, original);
       this.#users.set(path, users + 1);
       return path;
     });
