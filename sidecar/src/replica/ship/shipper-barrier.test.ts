@@ -1,39 +1,21 @@
 import { appendFileSync } from "node:fs";
 import { setImmediate } from "node:timers/promises";
-import { afterEach, describe, expect, test } from "@jest/globals";
+import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
-import { Bench, type BenchOptions } from "./testing/harness.ts";
+import { afterBarrier, bench, openDatabase, startShipping } from "./testing/bench-fixture.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
-
-let bench: Bench;
-
-async function open(options: BenchOptions = {}): Promise<Bench> {
-  bench = await Bench.open(options);
-  return bench;
-}
-
-afterEach(async () => {
-  await bench.close();
-});
 
 describe("a barrier", () => {
   test("resolves without an entry if nothing is new", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await database.put(1);
-    await bench.barrier();
+    const database = await afterBarrier(1);
     const slot = bench.writer.position.slot;
     await bench.barrier();
     expect(bench.writer.position.slot).toBe(slot);
   });
 
   test("many callers share few entries", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier();
     const before = bench.writer.entries.length;
     bench.writer.away();
     const calls: Promise<void>[] = [];
@@ -48,10 +30,7 @@ describe("a barrier", () => {
   });
 
   test("waits while the bucket is unavailable, even with nothing new, until earlier writes are durable", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier();
     bench.writer.away();
     await database.put(1);
     const first = bench.barrier();
@@ -73,10 +52,7 @@ describe("a barrier", () => {
   });
 
   test("is aborted by its own caller only", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier();
     bench.writer.away();
     await database.put(1);
     const impatient = new AbortController();
@@ -90,10 +66,7 @@ describe("a barrier", () => {
   });
 
   test("rejects on a fenced primary, even with nothing new, and shipping ends", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier();
     bench.writer.away();
     await database.put(1);
     const waiting = bench.barrier();
@@ -106,19 +79,14 @@ describe("a barrier", () => {
   });
 
   test("rejects with nothing new once the primary is found to be fenced", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await database.put(1);
-    await bench.barrier();
+    const database = await afterBarrier(1);
     bench.writer.fence();
     await expect(bench.barrier()).rejects.toMatchObject({ kind: "fenced" });
     expect(await bench.ended()).toMatchObject({ kind: "fenced" });
   });
 
   test("reports why a required checkpoint fails", async () => {
-    await open();
-    const database = await bench.create();
+    const database = await openDatabase();
     await database.put(1);
     await database.flush();
     const { unlink } = await import("node:fs/promises");
@@ -132,9 +100,7 @@ describe("a barrier", () => {
   });
 
   test("rejects behind damage in a WAL, unless the master flushes right then", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
+    const database = await startShipping();
     bench.shipper.masterStarting();
     await database.put(1);
     await bench.barrier();
@@ -154,10 +120,7 @@ describe("a barrier", () => {
 });
 
 test("a checkpoint that is required while a group is appended comes before the barrier's answer", async () => {
-  await open();
-  const database = await bench.create();
-  bench.start();
-  await bench.barrier();
+  const database = await afterBarrier();
   const { writer } = bench;
   const append = writer.append.bind(writer);
   writer.append = (draft, signal) => {
@@ -174,11 +137,7 @@ test("a checkpoint that is required while a group is appended comes before the b
 });
 
 test("WALs after a damaged one are not shipped", async () => {
-  await open();
-  const database = await bench.create();
-  bench.start();
-  await database.put(1);
-  await bench.barrier();
+  const database = await afterBarrier(1);
   const bad = Buffer.from(database.batch(1, 100));
   bad[20] = (bad[20] ?? 0) ^ 0xff;
   await database.appendRaw(bad);
@@ -193,11 +152,7 @@ test.each(["a dependent edit", "a required checkpoint"])(
   "a group with %s waits for WAL that can't be read",
   async (kind) => {
     const fs = new HookedFileSystem(new NodeFileSystem());
-    await open({ fs });
-    const database = await bench.create();
-    bench.start();
-    await database.put(1);
-    await bench.barrier();
+    const database = await afterBarrier(1, { fs });
     fs.before = (call, path) => {
       if (call === "open" && path.includes("/links/") && path.endsWith(".log"))
         throw new MetaMasterError("FileSystemFailure", "too many open files");
@@ -217,10 +172,7 @@ test.each(["a dependent edit", "a required checkpoint"])(
 
 describe("finishing", () => {
   test("ships the tail of an ended master and a last checkpoint, then accepts no more checkpoints", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier();
     await database.put(5);
     await database.flush();
     await database.put(5);
@@ -236,10 +188,7 @@ describe("finishing", () => {
   });
 
   test("answers every barrier, because all that the ended master wrote is durable", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier();
     await database.put(5);
     const finishing = bench.shipper.finish(AbortSignal.timeout(10_000));
     const isOver = finishing.then(() => true);
@@ -251,9 +200,7 @@ describe("finishing", () => {
   });
 
   test("appends nothing if nothing changed since the last checkpoint", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
+    const database = await startShipping();
     await database.put(5);
     await bench.checkpoint();
     const slot = bench.writer.position.slot;
@@ -262,10 +209,7 @@ describe("finishing", () => {
   });
 
   test("is aborted by its caller while the bucket is unavailable", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier();
     bench.writer.away();
     await database.put(5);
     const patience = new AbortController();
@@ -276,10 +220,7 @@ describe("finishing", () => {
   });
 
   test("all callers get the reason when shipping is aborted", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier();
     bench.writer.away();
     await database.put(1);
     const waiting = bench.barrier();

@@ -1,22 +1,17 @@
 import { appendFile, link, mkdir, readdir, rm, stat } from "node:fs/promises";
-import { afterEach, describe, expect, test } from "@jest/globals";
+import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { ByteSource, CallOptions } from "../../bucket/bucket.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
-import { Bench, type BenchOptions } from "./testing/harness.ts";
+import {
+  afterBarrier,
+  bench,
+  openBench,
+  openDatabase,
+  startShipping,
+} from "./testing/bench-fixture.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
-
-let bench: Bench;
-
-async function open(options: BenchOptions = {}): Promise<Bench> {
-  bench = await Bench.open(options);
-  return bench;
-}
-
-afterEach(async () => {
-  await bench.close();
-});
 
 /** Records the puts, and fails on request. */
 class CountingBucket extends MemoryBucket {
@@ -36,8 +31,7 @@ class CountingBucket extends MemoryBucket {
 describe("tables", () => {
   test("are uploaded once each, even after failed attempts", async () => {
     const bucket = new CountingBucket();
-    await open({ bucket, config: { transfer: { parallel: 2 } } });
-    const database = await bench.create();
+    const database = await openDatabase({ bucket, config: { transfer: { parallel: 2 } } });
     for (let table = 0; table < 6; table++) {
       await database.put(3);
       await database.flush();
@@ -56,8 +50,7 @@ describe("tables", () => {
 
   test("with the same content share one object", async () => {
     const bucket = new CountingBucket();
-    await open({ bucket });
-    const database = await bench.create();
+    const database = await openDatabase({ bucket });
     await database.put(10, 10);
     for (let batch = 0; batch < 40; batch++) await database.put(2_000);
     await database.flush();
@@ -73,8 +66,7 @@ describe("tables", () => {
 
   test("with the options of hundreds of column families are part of the entry", async () => {
     const bucket = new CountingBucket();
-    await open({ bucket });
-    const database = await bench.create();
+    const database = await openDatabase({ bucket });
     const name = (await readdir(database.path)).find((each) => each.startsWith("OPTIONS"));
     await appendFile(`${database.path}/${name!}`, "\n[CFOptions]\n  option=1".repeat(60_000));
     bench.start();
@@ -86,8 +78,7 @@ describe("tables", () => {
   test("that can't be uploaded fail the barrier with the reason", async () => {
     const bucket = new CountingBucket();
     bucket.fail = () => new MetaMasterError("BucketAccessDenied", "no right to write");
-    await open({ bucket });
-    const database = await bench.create();
+    const database = await openDatabase({ bucket });
     await database.put(1);
     await database.flush();
     bench.start();
@@ -100,8 +91,7 @@ describe("tables", () => {
 
   test("that are compacted away during linking lead to a new cut", async () => {
     const fs = new HookedFileSystem(new NodeFileSystem());
-    await open({ fs });
-    const database = await bench.create();
+    const database = await openDatabase({ fs });
     for (let table = 0; table < 3; table++) {
       await database.put(3);
       await database.flush();
@@ -126,10 +116,7 @@ describe("tables", () => {
 
   test("are uploaded while WAL is shipped", async () => {
     const bucket = new CountingBucket();
-    await open({ bucket });
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier(0, { bucket });
     await database.put(3);
     await database.flush();
     const { promise, resolve } = Promise.withResolvers<void>();
@@ -149,10 +136,7 @@ describe("tables", () => {
 
   test("are retained by links if they are compacted away before their upload", async () => {
     const bucket = new CountingBucket();
-    await open({ bucket, config: { transfer: { parallel: 1 } } });
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier(0, { bucket, config: { transfer: { parallel: 1 } } });
     for (let table = 0; table < 3; table++) {
       await database.put(3);
       // Otherwise the WAL may be deleted before it is read, and a checkpoint begins too early.
@@ -177,10 +161,7 @@ describe("tables", () => {
 
   test("a dependent edit makes a checkpoint in progress out of date, and another one follows", async () => {
     const bucket = new CountingBucket();
-    await open({ bucket });
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier(0, { bucket });
     await database.put(3);
     await database.flush();
     const { promise, resolve } = Promise.withResolvers<void>();
@@ -200,10 +181,7 @@ describe("tables", () => {
   });
 
   test("a checkpoint larger than an entry takes effect as a whole", async () => {
-    await open({ config: { entryBodyBytesMax: 8 * 1024 } });
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier(0, { config: { entryBodyBytesMax: 8 * 1024 } });
     for (let round = 0; round < 3; round++) {
       for (let table = 0; table < 20; table++) {
         await database.put(20);
@@ -220,10 +198,7 @@ describe("tables", () => {
 
   test("a reopen makes a checkpoint in progress out of date, and another one follows", async () => {
     const bucket = new CountingBucket();
-    await open({ bucket });
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier(0, { bucket });
     await database.put(3);
     await database.flush();
     const { promise, resolve } = Promise.withResolvers<void>();
@@ -240,10 +215,7 @@ describe("tables", () => {
 
   test("no barrier fails when the master replaces its MANIFEST while it is read", async () => {
     const fs = new HookedFileSystem(new NodeFileSystem());
-    await open({ fs });
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier(0, { fs });
     let rolls = 3;
     fs.before = async (call, path) => {
       if (call === "open" && path.includes("/MANIFEST-") && rolls-- > 0)
@@ -257,9 +229,7 @@ describe("tables", () => {
   });
 
   test("a MANIFEST that rolls over is replaced", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
+    const database = await startShipping();
     for (let round = 0; round < 4; round++) {
       await database.put(3);
       await database.rollManifest();
@@ -275,10 +245,9 @@ describe("tables", () => {
   });
 
   test("a checkpoint is due after an interval", async () => {
-    await open({ config: { checkpoint: { intervalMs: 50, walBytes: 1e9 } } });
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier(0, {
+      config: { checkpoint: { intervalMs: 50, walBytes: 1e9 } },
+    });
     const first = bench.shipper.status.lastCheckpointSlot ?? 0;
     await database.put(3);
     await bench.until(() => (bench.shipper.status.lastCheckpointSlot ?? 0) > first);
@@ -286,10 +255,9 @@ describe("tables", () => {
   });
 
   test("a checkpoint is due after enough WAL", async () => {
-    await open({ config: { checkpoint: { intervalMs: 1e9, walBytes: 2_000 } } });
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier(0, {
+      config: { checkpoint: { intervalMs: 1e9, walBytes: 2_000 } },
+    });
     const first = bench.shipper.status.lastCheckpointSlot ?? 0;
     await database.put(3);
     await bench.barrier();
@@ -299,9 +267,7 @@ describe("tables", () => {
   });
 
   test("a WAL that lives long gets a base, so that the log before it can be trimmed", async () => {
-    await open({ config: { baseAfterSlots: 3 } });
-    const database = await bench.create();
-    bench.start();
+    const database = await startShipping({ config: { baseAfterSlots: 3 } });
     for (let round = 0; round < 6; round++) {
       await database.put(1);
       await bench.barrier();
@@ -330,8 +296,7 @@ describe("tables", () => {
 describe("an unusual data directory", () => {
   test("a database on another file system is rejected", async () => {
     const fs = new HookedFileSystem(new NodeFileSystem());
-    await open({ fs });
-    const database = await bench.create();
+    const database = await openDatabase({ fs });
     await database.put(1);
     const inner = fs.stat.bind(fs);
     fs.stat = async (path) => {
@@ -348,8 +313,7 @@ describe("an unusual data directory", () => {
   });
 
   test("a database that was destroyed and created again replaces the image", async () => {
-    await open();
-    const old = await bench.create();
+    const old = await openDatabase();
     for (let table = 0; table < 3; table++) {
       await old.put(100);
       await old.flush();
@@ -370,8 +334,7 @@ describe("an unusual data directory", () => {
   });
 
   test("an older copy in a database's place replaces the image, though its file numbers and sizes repeat", async () => {
-    await open();
-    const database = await bench.create();
+    const database = await openDatabase();
     await database.put(10);
     await database.flush();
     const { cp } = await import("node:fs/promises");
@@ -401,7 +364,7 @@ describe("an unusual data directory", () => {
   });
 
   test("a database that doesn't exist yet is reported to barriers, because its path may be wrong", async () => {
-    await open();
+    await openBench();
     bench.start();
     const { absent } = await bench.shipper.barrier(AbortSignal.timeout(20_000));
     expect(absent).toMatchObject({ code: "DatabaseMissing" });

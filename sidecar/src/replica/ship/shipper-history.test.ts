@@ -1,22 +1,15 @@
 import { open as openFile, readFile, writeFile } from "node:fs/promises";
-import { afterEach, describe, expect, test } from "@jest/globals";
+import { describe, expect, test } from "@jest/globals";
 import { GroupAssembler } from "../../log/format/image.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import { SequenceCounter } from "../../rocksdb/sequence-counter.ts";
-import { Bench } from "./testing/harness.ts";
+import { bench, openDatabase } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
 
-let bench: Bench;
-
-afterEach(async () => {
-  await bench.close();
-});
-
 /** The shipper works only for barriers, so that everything between two of them is in one cut. */
-async function open(): Promise<ModelDatabase> {
+async function shipFirstRow(): Promise<ModelDatabase> {
   const wal = { maxDelayMs: 60_000, maxRetainedBytes: 1e9 };
-  bench = await Bench.open({ config: { wal }, model: { namesMinimum: true } });
-  const database = await bench.create();
+  const database = await openDatabase({ config: { wal }, model: { namesMinimum: true } });
   await database.put();
   bench.start();
   await bench.barrier();
@@ -67,7 +60,7 @@ describe.each(Object.entries(events))("after flushes and %s in one cut", (_, eve
   }
 
   test.each([1, 3])("the log has each row once, in order (%i WALs)", async (flushes) => {
-    const database = await open();
+    const database = await shipFirstRow();
     for (let round = 0; round < 3; round++) {
       await write(database, flushes);
       await bench.barrier();
@@ -84,7 +77,7 @@ describe.each(Object.entries(events))("after flushes and %s in one cut", (_, eve
   test.each([true, false])(
     "the next epoch ships what the last one has left (the image has a WAL: %s)",
     async (hasWal) => {
-      const database = await open();
+      const database = await shipFirstRow();
       if (!hasWal) {
         await database.flush({ walFirst: true });
         await bench.checkpoint();
@@ -104,7 +97,7 @@ describe.each(Object.entries(events))("after flushes and %s in one cut", (_, eve
   test.each([true, false])(
     "the next epoch ships no WAL again that a checkpoint has removed (empty WAL: %s)",
     async (isEmpty) => {
-      const database = await open();
+      const database = await shipFirstRow();
       await write(database, 2);
       if (isEmpty) await database.flush({ keepWals: true, walFirst: true });
       await bench.barrier();
@@ -122,7 +115,7 @@ describe.each(Object.entries(events))("after flushes and %s in one cut", (_, eve
 test.each(["a new column family", "a new MANIFEST", "a reopen"])(
   "a damaged WAL that is obsolete is left out for good, with a reported gap: %s",
   async (name) => {
-    const database = await open();
+    const database = await shipFirstRow();
     await database.flush({ keepWals: true, walFirst: true });
     const damaged = database.walFile;
     await database.put();
@@ -145,7 +138,7 @@ test.each(["a new column family", "a new MANIFEST", "a reopen"])(
 test.each([0, 1])(
   "rows that the master drops when it opens the database never reach the log (%i new rows)",
   async (rows) => {
-    const database = await open();
+    const database = await shipFirstRow();
     await database.flush({ keepWals: true, walFirst: true });
     await database.put();
     await database.put();
@@ -157,7 +150,7 @@ test.each([0, 1])(
 );
 
 test("the WALs after a torn one are shipped without a gap, and leave the image at once", async () => {
-  const database = await open();
+  const database = await shipFirstRow();
   await database.put();
   await database.appendRaw(database.batch().subarray(0, 12));
   await database.reopen(1, { keepWals: true });
@@ -170,8 +163,7 @@ test("the WALs after a torn one are shipped without a gap, and leave the image a
 });
 
 test("a removed WAL that a power failure brings back is not shipped again", async () => {
-  bench = await Bench.open();
-  const database = await bench.create();
+  const database = await openDatabase();
   await database.put();
   bench.start();
   await bench.barrier();

@@ -1,25 +1,18 @@
 import { statSync } from "node:fs";
 import { appendFile, mkdir, rename, rm, utimes, writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
-import { afterEach, expect, test } from "@jest/globals";
+import { expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
-import { Bench } from "./testing/harness.ts";
+import { bench, openDatabase } from "./testing/bench-fixture.ts";
 import { HookedFileSystem, type FileCall } from "./testing/hooked-file-system.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
-
-let bench: Bench;
-
-afterEach(async () => {
-  await bench.close();
-});
 
 /** After this time the listing of a directory is cached. */
 const SETTLED_MS = 150;
 
 /** A primary that has nothing to ship. */
 async function idle(fs = new HookedFileSystem(new NodeFileSystem())): Promise<ModelDatabase> {
-  bench = await Bench.open({ fs });
-  const database = await bench.create();
+  const database = await openDatabase({ fs });
   await mkdir(`${bench.directory}/notes`);
   await writeFile(`${bench.directory}/notes/a`, "a");
   bench.start();

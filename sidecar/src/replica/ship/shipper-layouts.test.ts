@@ -1,9 +1,9 @@
-import { afterEach, describe, expect, test } from "@jest/globals";
+import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { databaseName } from "../../log/format/database-name.ts";
 import { below } from "../disk/files/layout.ts";
-import { Bench } from "./testing/harness.ts";
+import { bench, openBench } from "./testing/bench-fixture.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 import { ModelDatabase } from "./testing/model-database.ts";
 
@@ -19,9 +19,7 @@ const layouts: Readonly<Record<string, readonly [path: string, walPath: string, 
   "db, next to db2": ["db", "db", "db2"],
 };
 
-let bench: Bench;
 let fs: HookedFileSystem;
-afterEach(() => bench.close());
 
 /** Both databases have one acknowledged row. */
 async function start(
@@ -34,7 +32,7 @@ async function start(
     if (!links && call === "link" && file.endsWith(".log"))
       throw new MetaMasterError("DiskFull", "no room for a name");
   };
-  bench = await Bench.open({ fs, config: { entryBodyBytesMax: 16_384 } });
+  await openBench({ fs, config: { entryBodyBytesMax: 16_384 } });
   const at = (relative: string): string => below(bench.directory, relative);
   const where = walPath === path ? {} : { walPath: at(walPath) };
   const database = await ModelDatabase.create(plain, { path: at(path), ...where, archive });

@@ -1,19 +1,12 @@
-import { afterEach, expect, test } from "@jest/globals";
+import { expect, test } from "@jest/globals";
 import { walFileName } from "../../rocksdb/file-names.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
-import { Bench } from "./testing/harness.ts";
+import { afterBarrier, bench, openDatabase, startShipping } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
-
-let bench: Bench;
-
-afterEach(async () => {
-  await bench.close();
-});
 
 /** The database of a primary with ten rows in a checkpoint. */
 async function checkpointed(bucket: GatedBucket): Promise<ModelDatabase> {
-  bench = await Bench.open({ bucket });
-  const database = await bench.create();
+  const database = await openDatabase({ bucket });
   await database.addFamily();
   bench.start();
   await database.put(10);
@@ -133,9 +126,7 @@ test("after two restarts, with a checkpoint under way at the second, the log has
 
 test("rows that are in no WAL are shipped before a restart, even if an earlier round is still busy", async () => {
   const bucket = new GatedBucket();
-  bench = await Bench.open({ bucket });
-  const database = await bench.create();
-  bench.start();
+  const database = await startShipping({ bucket });
   await database.put(10);
   await bench.checkpoint();
   database.putUnlogged(5);
@@ -154,9 +145,7 @@ test("rows that are in no WAL are shipped before a restart, even if an earlier r
 
 test("after a start with other sequence numbers, only the first flush delays a barrier", async () => {
   const bucket = new GatedBucket();
-  bench = await Bench.open({ bucket });
-  const database = await bench.create();
-  bench.start();
+  const database = await startShipping({ bucket });
   await database.put(10);
   // Its number is in no WAL.
   await database.ingest(1);
@@ -231,11 +220,7 @@ test.each(
 );
 
 test("rows that were ingested between two starts are not taken for recovered ones", async () => {
-  bench = await Bench.open();
-  const database = await bench.create();
-  bench.start();
-  await database.put(10);
-  await bench.barrier();
+  const database = await afterBarrier(10);
   await bench.die();
   bench.restart();
   await bench.shipper.diskEqualsImage();

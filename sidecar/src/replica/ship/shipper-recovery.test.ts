@@ -1,29 +1,14 @@
 import { walFileName } from "../../rocksdb/file-names.ts";
-import { afterEach, describe, expect, test } from "@jest/globals";
+import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
-import { Bench, type BenchOptions } from "./testing/harness.ts";
+import { afterBarrier, bench, openDatabase } from "./testing/bench-fixture.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
-
-let bench: Bench;
-
-async function open(options: BenchOptions = {}): Promise<Bench> {
-  bench = await Bench.open(options);
-  return bench;
-}
-
-afterEach(async () => {
-  await bench.close();
-});
 
 describe("the master is started again", () => {
   test("a checkpoint ships what it recovered before more WAL", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await database.put(10);
-    await bench.barrier();
+    const database = await afterBarrier(10);
     await database.reopen();
     await database.put(5);
     await bench.barrier();
@@ -32,11 +17,7 @@ describe("the master is started again", () => {
 
   test("no image has two records with the same sequence number", async () => {
     // Otherwise a round just before the old WAL is deleted counts that WAL as needed.
-    await open({ model: { namesMinimum: true } });
-    const database = await bench.create();
-    bench.start();
-    await database.put(10);
-    await bench.barrier();
+    const database = await afterBarrier(10, { model: { namesMinimum: true } });
     // A power failure of the master's machine would do this: the last 4 rows are lost, their
     // numbers are used again.
     await database.reopen(4);
@@ -51,11 +32,7 @@ describe("the master is started again", () => {
   });
 
   test("a checkpoint replaces a WAL that a killed master left with half a record", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await database.put(10);
-    await bench.barrier();
+    const database = await afterBarrier(10);
     const lost = database.batch(1, 100);
     await database.appendRaw(lost.subarray(0, 50));
     await bench.barrier();
@@ -70,11 +47,7 @@ describe("the master is started again", () => {
   });
 
   test("old WALs that remain are not a gap", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await database.put(10);
-    await bench.barrier();
+    const database = await afterBarrier(10);
     await database.switchWal();
     await database.put(10);
     await database.reopen(0, { keepWals: true });
@@ -85,11 +58,7 @@ describe("the master is started again", () => {
   });
 
   test("old WALs stay in the image as long as RocksDB keeps them: they may hold prepared transactions", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await database.put(10);
-    await bench.barrier();
+    const database = await afterBarrier(10);
     const old = `db/${walFileName(database.walNumber)}`;
     await database.reopen(0, { keepWals: true });
     await database.put(5);
@@ -104,8 +73,7 @@ describe("the master is started again", () => {
 
   test("masterStarting during a checkpoint requires another one", async () => {
     const bucket = new GatedBucket();
-    await open({ bucket });
-    const database = await bench.create();
+    const database = await openDatabase({ bucket });
     await database.put(1);
     await database.flush();
     bucket.shut();
@@ -121,11 +89,7 @@ describe("the master is started again", () => {
   });
 
   test("masterStarting requires a checkpoint before more WAL", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await database.put(1);
-    await bench.barrier();
+    const database = await afterBarrier(1);
     const { length } = bench.writer.entries;
     // A checkpoint without changes has no entry.
     await database.flush();
@@ -143,11 +107,7 @@ describe("the master is started again", () => {
 
 describe("the sidecar is started again", () => {
   test("a checkpoint replaces a WAL that was deleted in between", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await database.put(10);
-    await bench.barrier();
+    const database = await afterBarrier(10);
     await bench.die();
     await database.put(10);
     await database.switchWal();
@@ -163,11 +123,7 @@ describe("the sidecar is started again", () => {
   });
 
   test("its links retain deleted WALs until they are shipped", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await database.put(1);
-    await bench.barrier();
+    const database = await afterBarrier(1);
     bench.writer.away();
     await database.put(3);
     await bench.until(async () => (await linksOf()).length === 1);
@@ -187,8 +143,7 @@ describe("the sidecar is started again", () => {
   });
 
   test("tables that the image refers to are not uploaded again", async () => {
-    await open();
-    const database = await bench.create();
+    const database = await openDatabase();
     await database.put(10);
     await database.flush();
     bench.start();
@@ -214,11 +169,7 @@ function noLinks(call: string, path: string): void {
 
 describe("WALs that the master deletes", () => {
   test("are retained by links while the bucket is unavailable", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await database.put(1);
-    await bench.barrier();
+    const database = await afterBarrier(1);
     bench.writer.away();
     for (let wal = 0; wal < 4; wal++) {
       await database.put(5);
@@ -239,11 +190,7 @@ describe("WALs that the master deletes", () => {
 
   test("count as a gap if they were never read, and a checkpoint replaces them", async () => {
     const fs = new HookedFileSystem(new NodeFileSystem());
-    await open({ fs });
-    const database = await bench.create();
-    bench.start();
-    await database.put(1);
-    await bench.barrier();
+    const database = await afterBarrier(1, { fs });
     // The shipper is blocked while two WALs come and go.
     const { promise, resolve } = Promise.withResolvers<void>();
     fs.before = (call, path) => (call === "stat" && path.endsWith("/db") ? promise : undefined);
@@ -263,11 +210,7 @@ describe("WALs that the master deletes", () => {
   test("are read in the archive if they were not linked before", async () => {
     const fs = new HookedFileSystem(new NodeFileSystem());
     fs.before = noLinks;
-    await open({ fs, model: { archive: true } });
-    const database = await bench.create();
-    bench.start();
-    await database.put(1);
-    await bench.barrier();
+    const database = await afterBarrier(1, { fs, model: { archive: true } });
     bench.writer.away();
     await database.put(5);
     await database.flush();
@@ -281,8 +224,7 @@ describe("WALs that the master deletes", () => {
   test("an empty WAL that can't be linked is shipped once it has rows", async () => {
     const fs = new HookedFileSystem(new NodeFileSystem());
     fs.before = noLinks;
-    await open({ fs });
-    const database = await bench.create();
+    const database = await openDatabase({ fs });
     await database.put(1);
     await database.flush();
     bench.start();
@@ -297,8 +239,7 @@ describe("WALs that the master deletes", () => {
   test("an empty WAL that could not be linked is shipped from the archive", async () => {
     const fs = new HookedFileSystem(new NodeFileSystem());
     fs.before = noLinks;
-    await open({ fs, model: { archive: true } });
-    const database = await bench.create();
+    const database = await openDatabase({ fs, model: { archive: true } });
     await database.put(1);
     await database.flush();
     bench.start();
@@ -324,8 +265,7 @@ describe("WALs that the master deletes", () => {
     fs.before = (call) => {
       if (full && call === "link") throw new MetaMasterError("DiskFull", "no room for a name");
     };
-    await open({ fs });
-    const database = await bench.create();
+    const database = await openDatabase({ fs });
     await database.put(5);
     await database.flush();
     await database.put(5);
@@ -342,11 +282,7 @@ describe("WALs that the master deletes", () => {
   });
 
   test("recycled WALs are copied, because their bytes are overwritten", async () => {
-    await open({ model: { recyclable: true } });
-    const database = await bench.create();
-    bench.start();
-    await database.put(3);
-    await bench.barrier();
+    const database = await afterBarrier(3, { model: { recyclable: true } });
     bench.writer.away();
     await database.put(3);
     await bench.until(async () => (await linksOf()).length > 0);
@@ -369,11 +305,9 @@ describe("WALs that the master deletes", () => {
   });
 
   test("past wal.maxRetained, WALs are given up and a checkpoint replaces them", async () => {
-    await open({ config: { wal: { maxDelayMs: 20, maxRetainedBytes: 20_000 } } });
-    const database = await bench.create();
-    bench.start();
-    await database.put(1);
-    await bench.barrier();
+    const database = await afterBarrier(1, {
+      config: { wal: { maxDelayMs: 20, maxRetainedBytes: 20_000 } },
+    });
     bench.writer.away();
     for (let wal = 0; wal < 4; wal++) {
       await database.put(10, 1_000);
@@ -392,8 +326,10 @@ describe("WALs that the master deletes", () => {
 
   test("WALs given up during a checkpoint that needs them lead to another cut", async () => {
     const bucket = new GatedBucket();
-    await open({ bucket, config: { wal: { maxDelayMs: 20, maxRetainedBytes: 5_000 } } });
-    const database = await bench.create();
+    const database = await openDatabase({
+      bucket,
+      config: { wal: { maxDelayMs: 20, maxRetainedBytes: 5_000 } },
+    });
     await database.put(1);
     await database.flush();
     await database.put(10, 1_000);
@@ -410,10 +346,10 @@ describe("WALs that the master deletes", () => {
 
   test("past wal.maxRetained because of its tables, a background checkpoint starts again", async () => {
     const bucket = new GatedBucket();
-    await open({ bucket, config: { wal: { maxDelayMs: 20, maxRetainedBytes: 20_000 } } });
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier(0, {
+      bucket,
+      config: { wal: { maxDelayMs: 20, maxRetainedBytes: 20_000 } },
+    });
     await database.put(5_000, 1);
     await database.flush();
     await database.put(1);
@@ -445,8 +381,7 @@ describe("WALs that the master deletes", () => {
       throw new MetaMasterError("DiskFull", "no room for a name");
     };
     let second = "none";
-    await open({ fs });
-    const database = await bench.create();
+    const database = await openDatabase({ fs });
     for (let table = 0; table < 2; table++) {
       await database.put(2);
       await database.flush();

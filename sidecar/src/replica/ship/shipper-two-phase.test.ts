@@ -1,21 +1,13 @@
 import { writeFile } from "node:fs/promises";
-import { afterEach, expect, test } from "@jest/globals";
+import { expect, test } from "@jest/globals";
 import { walFileName } from "../../rocksdb/file-names.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
-import { Bench } from "./testing/harness.ts";
+import { bench, startShipping } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
-
-let bench: Bench;
-
-afterEach(async () => {
-  await bench.close();
-});
 
 /** Ten rows in a checkpoint, and five more from two transactions that were open together. */
 async function written(bucket = new GatedBucket(), twoPhase = true): Promise<ModelDatabase> {
-  bench = await Bench.open({ bucket, model: { twoPhase } });
-  const database = await bench.create();
-  bench.start();
+  const database = await startShipping({ bucket, model: { twoPhase } });
   await database.put(10);
   await bench.checkpoint();
   await database.prepare("a", 2);

@@ -1,26 +1,20 @@
 import { appendFile, rename, writeFile } from "node:fs/promises";
-import { afterEach, describe, expect, test } from "@jest/globals";
+import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
-import { Bench, type BenchOptions } from "./testing/harness.ts";
+import {
+  afterBarrier,
+  bench,
+  openBench,
+  openDatabase,
+  startShipping,
+} from "./testing/bench-fixture.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 import { rowsOf } from "./testing/recover.ts";
 
-let bench: Bench;
-
-async function open(options: BenchOptions = {}): Promise<Bench> {
-  bench = await Bench.open(options);
-  return bench;
-}
-
-afterEach(async () => {
-  await bench.close();
-});
-
 describe("shipping one database", () => {
   test("a barrier ships everything written before it, WAL and tables", async () => {
-    await open();
-    const database = await bench.create();
+    const database = await openDatabase();
     await database.put(10);
     await database.flush();
     await database.put(5);
@@ -33,8 +27,7 @@ describe("shipping one database", () => {
   });
 
   test("a checkpoint ships flushed rows, removes obsolete files and stores a snapshot", async () => {
-    await open();
-    const database = await bench.create();
+    const database = await openDatabase();
     await database.put(10);
     bench.start();
     await bench.barrier();
@@ -55,10 +48,7 @@ describe("shipping one database", () => {
   });
 
   test("new OPTIONS are uploaded at once", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier();
     await database.addFamily();
     await bench.barrier();
     await writeFile(`${database.path}/OPTIONS-000099`, "[Version]\n");
@@ -70,9 +60,7 @@ describe("shipping one database", () => {
   });
 
   test("OPTIONS that are replaced while the master runs are not uploaded", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
+    const database = await startShipping();
     const path = `${database.path}/OPTIONS-000099`;
     await writeFile(path, "[Version]\n");
     await bench.until(async () => (await bench.replay()).has("db/OPTIONS-000099"));
@@ -87,10 +75,7 @@ describe("shipping one database", () => {
 
   test("a directory that can't be read for a moment does not end the epoch", async () => {
     const fs = new HookedFileSystem(new NodeFileSystem());
-    await open({ fs });
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier(0, { fs });
     for (let failure = 0; failure < 10; failure++) {
       let isFailing = true;
       fs.before = (_, path) => {
@@ -107,10 +92,7 @@ describe("shipping one database", () => {
   });
 
   test("a backlog is split into entries at record boundaries", async () => {
-    await open({ config: { entryBodyBytesMax: 16 * 1024 } });
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier(0, { config: { entryBodyBytesMax: 16 * 1024 } });
     for (let batch = 0; batch < 100; batch++) await database.put(2, 400);
     await bench.barrier();
     expect(bench.writer.entries.length).toBeGreaterThan(5);
@@ -130,10 +112,7 @@ describe("shipping one database", () => {
   });
 
   test("a record larger than an entry becomes a group", async () => {
-    await open({ config: { entryBodyBytesMax: 16 * 1024 } });
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier(0, { config: { entryBodyBytesMax: 16 * 1024 } });
     await database.put(1, 10);
     await database.put(1, 100_000);
     await database.put(1, 10);
@@ -143,9 +122,7 @@ describe("shipping one database", () => {
   });
 
   test("half a record waits for its other half", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
+    const database = await startShipping();
     await database.put(2);
     const bytes = database.batch(3, 100);
     await database.appendRaw(bytes.subarray(0, 40));
@@ -157,10 +134,7 @@ describe("shipping one database", () => {
   });
 
   test("WAL is shipped without a barrier, too", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier();
     await database.put(2);
     while ((await bench.rows()).size < 2) await new Promise((resolve) => setTimeout(resolve, 5));
     expect(bench.shipper.status).toMatchObject({
@@ -172,9 +146,7 @@ describe("shipping one database", () => {
   });
 
   test("WALs are shipped in order, each one complete before the next", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
+    const database = await startShipping();
     for (let wal = 0; wal < 5; wal++) {
       await database.put(3);
       await database.switchWal();
@@ -186,8 +158,7 @@ describe("shipping one database", () => {
   });
 
   test("compressed WALs in a separate directory are shipped", async () => {
-    await open({ separateWal: true, model: { compressed: true } });
-    const database = await bench.create();
+    const database = await openDatabase({ separateWal: true, model: { compressed: true } });
     await database.put(3);
     bench.start();
     await bench.barrier();
@@ -206,11 +177,7 @@ describe("shipping one database", () => {
 
 test("a WAL is measured after the next one, so rows written in between leave no gap", async () => {
   const fs = new HookedFileSystem(new NodeFileSystem());
-  await open({ fs });
-  const database = await bench.create();
-  bench.start();
-  await database.put(1);
-  await bench.barrier();
+  const database = await afterBarrier(1, { fs });
   const older = database.walFile;
   const late = database.batch(5);
   await database.switchWal();
@@ -232,8 +199,7 @@ test("a WAL is measured after the next one, so rows written in between leave no 
 
 describe("dependent edits", () => {
   test("WAL commits together with rows that were ingested before it", async () => {
-    await open();
-    const database = await bench.create();
+    const database = await openDatabase();
     await database.put(1);
     bench.start();
     await bench.barrier();
@@ -244,8 +210,7 @@ describe("dependent edits", () => {
   });
 
   test("WAL commits together with the column family it writes to", async () => {
-    await open();
-    const database = await bench.create();
+    const database = await openDatabase();
     await database.put(1);
     bench.start();
     await bench.barrier();
@@ -262,10 +227,7 @@ describe("dependent edits", () => {
   });
 
   test("flushes and compactions wait for the next checkpoint", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
-    await bench.barrier();
+    const database = await afterBarrier();
     const tablesBefore = bench.writer.entries.flatMap(({ operations }) =>
       operations.filter(({ type }) => type === "table"),
     );
@@ -284,9 +246,7 @@ describe("dependent edits", () => {
   });
 
   test("a barrier covers a row without a WAL that the flush has merged into a later one", async () => {
-    await open();
-    const database = await bench.create();
-    bench.start();
+    const database = await startShipping();
     await database.put(5);
     await database.flush({ walFirst: true });
     await bench.checkpoint();
@@ -299,7 +259,7 @@ describe("dependent edits", () => {
   });
 
   test("the flush of a database without a WAL commits together with other databases' WAL", async () => {
-    await open({ databases: ["journal", "state"] });
+    await openBench({ databases: ["journal", "state"] });
     const journal = await bench.create("journal");
     const state = await bench.create("state");
     bench.start();
