@@ -82,11 +82,11 @@ async function prepare(open: () => Promise<TestBucket>): Promise<TestBucket> {
 }
 
 function testLongOutage(open: () => Promise<TestBucket>): void {
-  test("Hold: after an outage that exceeds wal.maxRetained, a checkpoint makes every row durable", async () => {
+  test("after an outage that exceeds wal.maxRetained, a checkpoint makes every row durable", async () => {
     const bucket = await prepare(open);
     const more = "wal:\n  maxRetained: 16MiB\n";
-    // With a shorter lease, a sidecar that is busy with all these bytes may lose its leadership.
-    const options = { ...bucket.options, more, onBucketLoss: "Hold", lease: "6s" } as const;
+    // The master must outlast the outage.
+    const options = { ...bucket.options, more, lease: "5m" };
     const alpha = await cluster.start("alpha", "Primary", options);
     const url = await alpha.masterUrl();
     await put(url, "before", "1");
@@ -100,7 +100,6 @@ function testLongOutage(open: () => Promise<TestBucket>): void {
     });
     await alpha.untilStatusShows(bucket.errorShown);
     await alpha.untilLogs(/wal.maxRetained is reached, \d+ WALs were removed/);
-    expect(alpha.output).toContain("The master keeps running (election.onBucketLoss: Hold)");
     expect((await alpha.status())?.["role"]).toBe("Primary");
     expect(answered).toBe(0);
     await bucket.bringBack();
@@ -111,51 +110,43 @@ function testLongOutage(open: () => Promise<TestBucket>): void {
     expect(alpha.output).not.toContain("The master failed");
     await alpha.untilNoError();
     const beta = await cluster.start("beta", "Standby", options);
-    await alpha.end();
+    await alpha.stop();
     expect(await keysOfNextPrimary()).toEqual(["before", ...names]);
     expect(await beta.cli("verify", "--deep")).toMatchObject({ code: 0 });
   });
 }
 
-function testOutage(open: () => Promise<TestBucket>, onBucketLoss: "Fence" | "Hold"): void {
-  test(`${onBucketLoss}: the primary after an outage has every acknowledged row`, async () => {
+function testOutage(open: () => Promise<TestBucket>): void {
+  test("the primary after an outage has every acknowledged row", async () => {
     const bucket = await prepare(open);
-    const options = { ...bucket.options, onBucketLoss };
-    const alpha = await cluster.start("alpha", "Primary", options);
-    const beta = await cluster.start("beta", "Standby", options);
+    const alpha = await cluster.start("alpha", "Primary", bucket.options);
+    const beta = await cluster.start("beta", "Standby", bucket.options);
     const url = await alpha.masterUrl();
     await put(url, "before", "1");
     await bucket.takeDown();
     const during = tryPut(url, "during", "1", PUT_MS_MAX);
-    if (onBucketLoss === "Fence") {
-      await alpha.untilLogs("the lease could not be renewed in time");
-      expect(await during).not.toBe(200);
-      await alpha.untilStatusShows(
-        /^role +Syncing since .*the lease could not be renewed in time \(.+\)$/m,
-      );
-      expect((await alpha.cli("status")).out).not.toMatch(/^position/m);
-      expect((await alpha.status())?.["masterRunning"]).toBe(false);
-    } else {
-      await alpha.untilLogs("The master keeps running");
-    }
+    await alpha.untilLogs("the lease could not be renewed in time");
+    expect(await during).not.toBe(200);
+    await alpha.untilStatusShows(
+      /^role +Syncing since .*the lease could not be renewed in time \(.+\)$/m,
+    );
+    expect((await alpha.cli("status")).out).not.toMatch(/^position/m);
+    expect((await alpha.status())?.["masterRunning"]).toBe(false);
     await beta.untilStatusShows(/^error +\S/m);
     expect((await beta.status())?.["role"]).toBe("Standby");
     await bucket.bringBack();
-    const acknowledged = (await during) === 200 ? ["before", "during"] : ["before"];
-    if (onBucketLoss === "Hold") await alpha.end();
-    expect(await keysOfNextPrimary()).toEqual(expect.arrayContaining(acknowledged));
+    expect(await keysOfNextPrimary()).toContain("before");
   });
 }
 
 describe("a bucket folder disappears", () => {
   if (ALL_TESTS) testLongOutage(async () => folder());
-  if (ALL_TESTS) testOutage(async () => folder(), "Fence");
-  testOutage(async () => folder(), "Hold");
+  testOutage(async () => folder());
 });
 
 for (const name of ["versitygw", "fake-gcs-server"] as const) {
   describeStore(name, `${name} is unreachable`, () => {
     if (ALL_TESTS || name === "versitygw") testLongOutage(() => server(name));
-    testOutage(() => server(name), "Fence");
+    testOutage(() => server(name));
   });
 }

@@ -41,7 +41,6 @@ export interface MemberOptions {
     | undefined;
   /** Added to the environment of the test; undefined removes a variable. */
   readonly environment?: NodeJS.ProcessEnv;
-  readonly onBucketLoss?: "Fence" | "Hold";
   readonly lease?: string;
   readonly address?: string;
 }
@@ -66,7 +65,6 @@ export class MemberProcess {
       bucket = join(root, "bucket"),
       address = "127.0.0.1:0",
       store,
-      onBucketLoss = "Fence",
       lease = "2s",
     } = options;
     this.name = name;
@@ -85,7 +83,6 @@ export class MemberProcess {
       ...(founds ? ["bootstrap: New"] : []),
       "election:",
       `  lease: ${lease}`,
-      `  onBucketLoss: ${onBucketLoss}`,
       "http:",
       `  address: ${address}`,
       more,

@@ -230,7 +230,8 @@ function testStore(name: ServerName): void {
       await expectFailure(unknown, 4, /unable to verify the first certificate/, /caFile/);
       const trusting = cluster.member("trusting", {
         store: { url, endpoint, caFile },
-        onBucketLoss: "Hold",
+        // The master must outlast the time without a valid CA.
+        lease: "5m",
       });
       expect(await cli(trusting, "probe")).toMatchObject({ code: 0 });
       trusting.startKeyValueMaster();

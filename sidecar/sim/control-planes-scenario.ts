@@ -78,7 +78,7 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
   const place = environment.random.stream("place of green").pick(places);
   const namespace = { name: random.pick(["production", "trial"]), uid: "green" };
   const leases = new LeaseServer(place === "Snapshot" ? undefined : namespace);
-  const byLog: Profile = { ...profile, election: "Log", onBucketLoss: "Fence" };
+  const byLog: Profile = { ...profile, election: "Log" };
   const green = blue.map(({ name, uid }) =>
     cluster.makeMachine(false, {
       leases,

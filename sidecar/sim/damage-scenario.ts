@@ -25,7 +25,6 @@ export function withDamageCell(profile: Profile, cell: Cell, random: SeededRando
     scenario: "Damage",
     cell,
     members: random.pick(needsStandby ? [2, 3] : [1, 2]),
-    onBucketLoss: "Fence",
     foreignMember: false,
     listingDelayMsMax: 0,
     network: noFaults,

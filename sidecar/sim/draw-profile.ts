@@ -69,7 +69,6 @@ function withLoss(profile: Profile, random: SeededRandom): Profile {
     scenario: "Loss",
     foreignMember: false,
     adoption: undefined,
-    onBucketLoss: "Fence",
     network: { ...noFaults, delayMsMax: random.pick([4, 20, 60]) },
     ship: { ...profile.ship, checkpointIntervalMs: random.pick([300, 2000, 5000]) },
     retention: { ...profile.retention, windowMs: 0 },
@@ -113,7 +112,6 @@ function withSuspensions(profile: Profile): Profile {
   return {
     ...profile,
     scenario: "Suspension",
-    onBucketLoss: "Fence",
     chaosMs: 12 * profile.leaseMs,
     faults: { crash: 1, killMaster: 1, power: 1, switchover: 2, partition: 1, clock: 2, stop: 1 },
   };
@@ -135,10 +133,10 @@ export function withControlPlanes(profile: Profile): Profile {
 function withDeletion(profile: Profile, random: SeededRandom): Profile {
   const lateMsMax = Math.min(3000, profile.network.lateMsMax);
   const settleMs = lateMsMax + 1500;
+  skipDraw(random);
   return {
     ...profile,
     scenario: "Deletion",
-    onBucketLoss: random.pick(["Fence", "Hold"]),
     foreignMember: false,
     foreignObjects: false,
     strayObjects: false,
@@ -202,13 +200,14 @@ function plainProfile(random: SeededRandom): Profile {
   const leaseMs = random.pick([1000, 1000, 2000]);
   // A few long and slow runs, in which grace periods expire and trimmed objects are deleted.
   const long = random.chance(0.04);
+  const members = random.pick([3, 3, 3, 4, 5]);
+  skipDraw(random);
   return {
     scenario: "Cluster",
     deletion: undefined,
     bootstrap: undefined,
-    members: random.pick([3, 3, 3, 4, 5]),
+    members,
     leaseMs,
-    onBucketLoss: random.chance(0.9) ? "Fence" : "Hold",
     election: random.stream("election").chance(0.35) ? "Lease" : "Log",
     chaosMs: long ? random.between(60, 120) * 1000 : random.between(3, 7) * leaseMs,
     faultEveryMs: long ? 6000 : random.pick([0.3, 1, 3]) * leaseMs,
@@ -248,6 +247,11 @@ function plainProfile(random: SeededRandom): Profile {
       intervalMs: random.pick([300, 2000]),
     },
   };
+}
+
+/** Tests name seeds that once failed. With one draw less, those seeds would be other runs. */
+function skipDraw(random: SeededRandom): void {
+  random.float();
 }
 
 function adoptionOf(random: SeededRandom): Adoption {

@@ -17,7 +17,6 @@ export function withHanging(profile: Profile, random: SeededRandom): Profile {
     scenario: "Hanging",
     members: 3,
     leaseMs: random.pick([6000, 15_000]),
-    onBucketLoss: "Fence",
     foreignMember: false,
     adoption: undefined,
     damage: false,

@@ -71,7 +71,7 @@ export const apiFaults = [
 ] as const;
 export type ApiFault = (typeof apiFaults)[number];
 
-/** What scenario `Successor` does. `None`: random faults. */
+/** What scenario `Successor` does. `None`: random faults. No seed draws `StoppedClock`. */
 export type SuccessorScript =
   | "None"
   | "LostPrimary"
@@ -81,6 +81,7 @@ export type SuccessorScript =
   | "LostTails"
   | "SlowNaming"
   | "SlowDrop"
+  | "StoppedClock"
   | "Leaving"
   | "Rollout";
 
@@ -146,7 +147,6 @@ export interface Profile {
   readonly successor?: SuccessorPlan;
   readonly members: number;
   readonly leaseMs: number;
-  readonly onBucketLoss: "Fence" | "Hold";
   /** `Lease`: with a simulated Kubernetes API server. */
   readonly election: "Log" | "Lease";
   readonly chaosMs: number;

@@ -26,7 +26,6 @@ export function withUndo(plain: Profile, long: Profile, random: SeededRandom): P
     members: random.pick([1, 3]),
     foreignMember: false,
     adoption: undefined,
-    onBucketLoss: "Fence",
     network: random.chance(0.3) ? profile.network : { ...noFaults, delayMsMax: 20 },
     retention: { ...retention, windowMs: collects ? random.pick([0, 5000]) : FOREVER_MS },
     master: { ...master, workload: { ...master.workload, losesTailOnReopen: false } },

@@ -14,7 +14,7 @@ class CheckBeforeClaims extends DeletionCheck {
 export function claimInEmptyLog(): PlantedBug {
   return {
     scenario: "Deletion",
-    adjust: (profile) => ({ ...allAsleep(profile), onBucketLoss: "Hold" }),
+    adjust: allAsleep,
     deletionCheck: (deps) => new CheckBeforeClaims(deps),
   };
 }

@@ -92,7 +92,7 @@ export function withoutBug({ adjust, scenario, cell }: PlantedBug): PlantedBug {
   };
 }
 
-/** A profile with only these faults and `onBucketLoss: Fence`. */
+/** A profile with only these faults. */
 export function onlyFaults(profile: Profile, faults: NonNullable<Profile["faults"]>): Profile {
-  return { ...profile, onBucketLoss: "Fence", faultEveryMs: profile.leaseMs / 2, faults };
+  return { ...profile, faultEveryMs: profile.leaseMs / 2, faults };
 }

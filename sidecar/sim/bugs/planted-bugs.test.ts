@@ -22,6 +22,7 @@ const startOf: Readonly<Record<string, number>> = {
   gracePeriodByWallClock: 2,
   retentionByWallClock: 6,
   followForeignLog: 35,
+  claimInEmptyLog: 39,
   adoptDespiteHistory: 3,
   completeGroupAcrossClaim: 8,
   compareOnlyWals: 32,

@@ -217,8 +217,8 @@ function keptOpen(connection: PeerConnection, clock: Clock): PeerConnection {
 /** `keeps-connection`: the successor still answers after it has begun to release. */
 function answerAfterRelease(): PlantedBug {
   return {
-    // Otherwise the term is over before an answer can arrive.
-    ...inScript("SlowDrop", {}, () => ({ election: "Log", onBucketLoss: "Hold" })),
+    // With a clock that runs, the term is over before an answer can arrive.
+    ...inScript("StoppedClock"),
     peers: (peers, { clock }) =>
       overriding(peers, {
         connect: async (...given) => keptOpen(await peers.connect(...given), clock),

@@ -113,12 +113,7 @@ export class Cluster {
     });
     this.rowChecker = new RowChecker(
       () => scheduler.nowMs,
-      (who) => {
-        const { onBucketLoss, election } = profile;
-        return (
-          (election === "Log" && onBucketLoss === "Hold") || this.#machine(who)?.justThawed === true
-        );
-      },
+      (who) => this.#machine(who)?.justThawed === true,
     );
     this.tailChecker = new TailChecker({
       logChecker: this.logChecker,

@@ -39,7 +39,7 @@ import { Violation } from "../checks/violation.ts";
 /**
  * After a thaw the watchdog and the master wake in any order. For this long a master may still run.
  */
-const wakeMs = 50;
+export const wakeMs = 50;
 /** The sidecar notices a suspension within 250 ms (src/base/system/boot-time-clock.ts). */
 const wakeFromSuspensionMs = 300;
 
@@ -339,6 +339,8 @@ export class Machine {
     const { scheduler, store, profile, trace, bug, leases, hasEnded, logChecker, report } =
       this.#deps;
     const logger: Logger = trace.logger(this.name);
+    const suspends =
+      profile.scenario === "Suspension" || profile.successor?.script === "StoppedClock";
     const api: NetworkEnd = {
       scheduler,
       machine: this.clock,
@@ -362,7 +364,7 @@ export class Machine {
         (!path.includes("shards") || this.disk.stat(path)?.inode === this.#master.run.shardLock),
       profile,
       layout: this.layout,
-      clock: processClock(this.clock, process, profile.scenario === "Suspension", bug.uptimeMs),
+      clock: processClock(this.clock, process, suspends, bug.uptimeMs),
       random: random.stream("member"),
       fs: new SimulatedFileSystem(this.disk, process, random.stream("files"), profile.files),
       uid: this.uid,

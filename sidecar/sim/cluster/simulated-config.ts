@@ -24,7 +24,6 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
   return {
     cluster: "simulated",
     member: memberConfigOf(deps),
-    onBucketLoss: profile.onBucketLoss,
     location: undefined,
     bootstrapFrom: deps.bootstrapFrom?.source,
     ship: {

@@ -25,6 +25,7 @@ export class MachineClock {
   readonly #config: MachineClockConfig;
   #wallStepMs = 0;
   #suspendedMs = 0;
+  #hiddenMs = 0;
   #suspendedFromMs: number | undefined;
 
   constructor(scheduler: Scheduler, config: MachineClockConfig) {
@@ -33,7 +34,7 @@ export class MachineClock {
   }
 
   monotonicMs(): number {
-    return this.#config.bootMs + this.#scheduler.nowMs * (1 + this.#config.drift);
+    return this.#config.bootMs + this.#scheduler.nowMs * (1 + this.#config.drift) - this.#hiddenMs;
   }
 
   /** Stands still between `suspend` and `wake`, like Linux's monotonic clock. */
@@ -43,6 +44,11 @@ export class MachineClock {
 
   suspend(): void {
     this.#suspendedFromMs ??= this.monotonicMs();
+  }
+
+  /** Takes the suspension so far out of the uptime too, so that no process can notice it. */
+  hideSuspension(): void {
+    this.#hiddenMs += this.monotonicMs() - (this.#suspendedFromMs ?? this.monotonicMs());
   }
 
   wake(): void {

@@ -55,7 +55,7 @@ export function aroundSuccessor(plain: Profile, random: SeededRandom): Profile {
       },
     },
   };
-  const script = random.weighted<SuccessorScript>({
+  const script = random.weighted<Exclude<SuccessorScript, "StoppedClock">>({
     None: 10,
     LostPrimary: 2,
     LostSuccessor: 2,
@@ -81,7 +81,6 @@ export function withScript(profile: Profile, script: SuccessorScript): Profile {
     ...profile,
     leaseMs: 2000,
     election: script === "Leaving" ? "Lease" : profile.election,
-    onBucketLoss: script === "SlowDrop" ? profile.onBucketLoss : "Fence",
     network: noFaults,
     listingDelayMsMax: 0,
     strayObjects: false,

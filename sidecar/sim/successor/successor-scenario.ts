@@ -1,7 +1,7 @@
 import { LocalFolders } from "../../src/replica/disk/files/local-folders.ts";
 import { Violation } from "../checks/violation.ts";
 import type { Cluster } from "../cluster/cluster.ts";
-import type { Machine } from "../cluster/machine.ts";
+import { wakeMs, type Machine } from "../cluster/machine.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import { dataDirectory, type SuccessorPlan, type SuccessorScript } from "../profile.ts";
 import type { ScenarioContext } from "../scenario.ts";
@@ -34,6 +34,7 @@ const scripts: Readonly<Record<SuccessorScript, (stage: Stage) => Promise<void>>
   LostTails: lostTails,
   SlowNaming: slowNaming,
   SlowDrop: slowDrop,
+  StoppedClock: stoppedClock,
   Leaving: leaving,
   Rollout: rollout,
 };
@@ -219,6 +220,25 @@ async function slowDrop(stage: Stage): Promise<void> {
     primary.peer.partition(partition);
     await pass(stage, share * plan.detectionMs);
   }
+}
+
+/**
+ * The primary's clock stands still during a takeover, so it wakes up with a valid grant. No
+ * acknowledged row may be lost, because that rule needs no clock. The rule of one master does, so
+ * the machine runs only for the time in which its master may overlap with the next one.
+ */
+async function stoppedClock(stage: Stage): Promise<void> {
+  const { context, cluster, plan } = stage;
+  const { primary } = await settled(stage);
+  const { epoch } = cluster.logChecker;
+  primary.route.state = "cut";
+  primary.suspend();
+  const hasClaim = (): boolean => cluster.logChecker.epoch > epoch;
+  await context.until("the successor claims", plan.detectionMs + TAKEOVER_MS, hasClaim);
+  primary.clock.hideSuspension();
+  primary.thaw();
+  await pass(stage, wakeMs - 1);
+  primary.powerFailure();
 }
 
 /** A successor that can't read the log leaves. It is the first to reach the bucket again. */

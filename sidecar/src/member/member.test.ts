@@ -228,21 +228,6 @@ describe("losing leadership", () => {
     expect(a.member.status.fencedTotal).toBe(1);
   });
 
-  test("with Hold the master keeps running, but nothing is acknowledged once another member has claimed", async () => {
-    world.onBucketLoss = "Hold";
-    await twoMembers();
-    world.log.cutOff.add("a");
-    await world.until(() => b.role === "Primary");
-    expect(a.master.running).toBe(true);
-    expect(a.lines.join("\n")).toContain("The master keeps running");
-    await expect(world.settle(a.member.barrier(never))).rejects.toMatchObject({
-      code: "NotPrimary",
-    });
-    world.log.cutOff.delete("a");
-    await world.until(() => a.role === "Standby");
-    expect(a.master.running).toBe(false);
-  });
-
   test("a primary that slept past its lease is fenced, acknowledges nothing and stops its master", async () => {
     await twoMembers();
     a.process.freeze();

@@ -18,11 +18,6 @@ test.each<[string, Proofs, Deadlines]>([
     { fromMs: 50_000, stopMs: 60_000, deadMs: 62_500, renewLeaseMs: 52_000, heartbeatMs: 55_000 },
   ],
   [
-    "Hold postpones the watchdog, but not the end of barriers",
-    { leaseSentMs: undefined, logSentMs: 100, excusedMs: 50_000 },
-    { fromMs: 50_000, stopMs: 10_100, deadMs: 62_500, renewLeaseMs: Infinity, heartbeatMs: 5100 },
-  ],
-  [
     "a grant shortens both deadlines, and changes no renewal",
     { leaseSentMs: 100, logSentMs: 100, grant: { sentMs: 1000, detectionMs: 1500 } },
     { fromMs: 1000, stopMs: 2000, deadMs: 2250, renewLeaseMs: 2100, heartbeatMs: 5100 },
@@ -41,16 +36,6 @@ test.each<[string, Proofs, Deadlines]>([
     "a successor that has left shortens nothing",
     { leaseSentMs: 100, logSentMs: 100, grant: { sentMs: Infinity, detectionMs: 1500 } },
     { fromMs: 100, stopMs: 10_100, deadMs: 12_600, renewLeaseMs: 2100, heartbeatMs: 5100 },
-  ],
-  [
-    "Hold also excuses a grant, but barriers still need one",
-    {
-      leaseSentMs: undefined,
-      logSentMs: 100,
-      grant: { sentMs: 1000, detectionMs: 1500 },
-      excusedMs: 3000,
-    },
-    { fromMs: 3000, stopMs: 2000, deadMs: 15_500, renewLeaseMs: Infinity, heartbeatMs: 5100 },
   ],
 ])("%s", (_name, proofs, deadlines) => {
   expect(deadlinesOf(15_000, proofs)).toEqual(deadlines);

@@ -53,28 +53,23 @@ export interface Proofs {
   readonly leaseSentMs: number | undefined;
   /** When the put of the last durable entry was sent. */
   readonly logSentMs: number;
-  /**
-   * The present time, if the master runs without a proof (`election.onBucketLoss: Hold`). That
-   * postpones the watchdog, but barriers still fail from `stopMs` on.
-   */
-  readonly excusedMs?: number | undefined;
 }
 
 export function deadlinesOf(leaseMs: number, proofs: Proofs): Deadlines {
-  const { leaseSentMs, logSentMs, excusedMs, grant } = proofs;
+  const { leaseSentMs, logSentMs, grant } = proofs;
   const provenMs = Math.max(leaseSentMs ?? -Infinity, logSentMs);
   const limitsOf = (
     sentMs: number,
     ms: number,
   ): Pick<Deadlines, "fromMs" | "stopMs" | "deadMs"> => ({
-    fromMs: excusedMs ?? sentMs,
+    fromMs: sentMs,
     stopMs: sentMs + stopAfterMs(ms),
-    deadMs: (excusedMs ?? sentMs) + Math.floor((ms * 5) / 6),
+    deadMs: sentMs + Math.floor((ms * 5) / 6),
   });
   const byLease = limitsOf(provenMs, leaseMs);
   const byGrant = grant === undefined ? byLease : limitsOf(grant.sentMs, grant.detectionMs);
   return {
-    ...(excusedMs === undefined && byGrant.deadMs < byLease.deadMs ? byGrant : byLease),
+    ...(byGrant.deadMs < byLease.deadMs ? byGrant : byLease),
     stopMs: Math.min(byLease.stopMs, byGrant.stopMs),
     renewLeaseMs: (leaseSentMs ?? Infinity) + retryPeriodMs(leaseMs),
     heartbeatMs: provenMs + leaseMs / 3,

@@ -30,7 +30,7 @@ test.each<[string, number, EntryKind, number, string | undefined]>([
   (type, leaseMs, kind, waitMs, code) => {
     for (const isFirst of [true, false]) {
       const clock = new ManualClock();
-      const config = { member: "b", leaseMs: LEASE_MS, onBucketLoss: "Fence" } as const;
+      const config = { member: "b", leaseMs: LEASE_MS };
       const election = new LogElection(config, {
         clock,
         random: new SystemRandom(),
@@ -56,7 +56,7 @@ test.each<[EntryKind, boolean]>([
   ["release", true],
 ])("a standby with Log never claims after a %s with Lease (its disk: %s)", (kind, ownEpoch) => {
   const clock = new ManualClock();
-  const config = { member: "b", leaseMs: LEASE_MS, onBucketLoss: "Fence" } as const;
+  const config = { member: "b", leaseMs: LEASE_MS };
   const election = new LogElection(config, { clock, random: new SystemRandom(), logger: silent });
   const [atMs, last] = [clock.monotonicMs(), lastEntry(kind, "Lease", LEASE_MS, clock.wallMs())];
   election.startStandby({ slot: 0, last, ownEpoch, atMs });

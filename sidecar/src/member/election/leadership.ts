@@ -18,8 +18,6 @@ const heartbeatPauseOfLease = 1 / 20;
 
 export interface LeadershipConfig {
   readonly leaseMs: number;
-  /** `Hold`: a healthy master runs beyond `stopMs`, without acknowledging writes. */
-  readonly onBucketLoss: "Fence" | "Hold";
 }
 
 export interface LeadershipDeps {
@@ -40,7 +38,6 @@ export class Leadership {
   /** No heartbeat and no check of the idle log starts before. Infinity while one runs. */
   readonly #notBeforeMs = { heartbeat: -Infinity, check: -Infinity };
   #heartbeatError: unknown;
-  #excusedSinceMs: number | undefined;
   /** The `sinceMs` of the Lease that an entry of the log shows as held. */
   #loggedSinceMs: number | undefined;
 
@@ -52,9 +49,7 @@ export class Leadership {
 
   /** Extends the term at once, so that a barrier that waits for this entry can succeed. */
   durable(): void {
-    const nowMs = this.#deps.clock.monotonicMs();
-    const isExcused = nowMs >= this.#deadlines().stopMs && this.#mayHold();
-    this.#extend(this.#deadlines(isExcused ? nowMs : undefined));
+    this.#extend(this.#deadlines());
     this.#deps.wake.notify();
   }
 
@@ -68,16 +63,14 @@ export class Leadership {
       if (writer.fenced !== undefined) return { reason: "Fenced", cause: writer.fenced };
       const nowMs = clock.monotonicMs();
       const mayRenew = term.mayRenew();
-      const isLate = nowMs >= this.#deadlines().stopMs;
-      if (isLate && !this.#mayHold()) {
+      const deadlines = this.#deadlines();
+      if (nowMs >= deadlines.stopMs) {
         const ofLog = this.#heartbeatError ?? writer.lastError;
         const grant = term.grant?.();
         if (grant !== undefined && nowMs >= grant.sentMs + stopAfterMs(grant.detectionMs))
           return { reason: "GrantExpired", cause: writer.lastError };
         return { reason: "LeaseLost", cause: ofLog ?? lease?.lastError ?? lease?.lost };
       }
-      this.#logExcuse(isLate, nowMs);
-      const deadlines = this.#deadlines(isLate ? nowMs : undefined);
       this.#extend(deadlines);
       if (mayRenew) this.#renew(deadlines, nowMs);
       if (nowMs >= this.#checkDueMs()) void this.#checkIdleLog(nowMs);
@@ -85,17 +78,12 @@ export class Leadership {
     }
   }
 
-  #mayHold(): boolean {
-    return this.#config.onBucketLoss === "Hold" && this.#deps.term.mayRenew();
-  }
-
-  #deadlines(excusedMs?: number): Deadlines {
+  #deadlines(): Deadlines {
     const { term, lease } = this.#deps;
     return deadlinesOf(this.#config.leaseMs, {
       leaseSentMs: lease?.renewedMs,
       logSentMs: term.writer.lastSentMs,
       grant: term.grant?.(),
-      excusedMs,
     });
   }
 
@@ -173,23 +161,6 @@ export class Leadership {
       this.#heartbeatError = error;
       if (!signal.aborted && !isKind(error, "fenced"))
         logger.warn({ err: error }, `Can't write a heartbeat: ${messageOf(error)}`);
-    }
-  }
-
-  #logExcuse(isExcused: boolean, nowMs: number): void {
-    const { logger } = this.#deps;
-    const sinceMs = this.#excusedSinceMs;
-    this.#excusedSinceMs = isExcused ? (sinceMs ?? nowMs) : undefined;
-    if (isExcused && sinceMs === undefined) {
-      logger.error(
-        { onBucketLoss: "Hold" },
-        "Can't write to the bucket, so this member may no longer be the primary. The master keeps running (election.onBucketLoss: Hold), but its barriers fail, and its writes go to quarantine if another member has taken over",
-      );
-    } else if (!isExcused && sinceMs !== undefined) {
-      logger.warn(
-        { heldMs: Math.round(nowMs - sinceMs) },
-        "The bucket accepts writes again, and this member is still the primary",
-      );
     }
   }
 }

@@ -181,8 +181,7 @@ export class LeaseElection implements Election {
     this.#hold = hold;
     this.#releasing = undefined;
     this.#leadership = new Leadership(
-      // Without both the Lease and the log, a primary always stops its master.
-      { leaseMs: this.#config.leaseMs, onBucketLoss: "Fence" },
+      { leaseMs: this.#config.leaseMs },
       { ...this.#deps, term, signal, lease: hold, wake: this.#wake },
     );
     try {

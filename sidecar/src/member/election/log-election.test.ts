@@ -7,10 +7,10 @@ import { SimulatedContender, SimulatedElections } from "./testing/contender.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 
 class LogWorld extends SimulatedElections {
-  override contender(name: string, onBucketLoss: "Fence" | "Hold" = "Fence"): SimulatedContender {
+  override contender(name: string): SimulatedContender {
     const place = this.place(name);
     const election = new LogElection(
-      { member: name, leaseMs: this.leaseMs, onBucketLoss },
+      { member: name, leaseMs: this.leaseMs },
       { clock: place.clock, random: this.random.stream(name), logger: silent },
     );
     return this.keep(new SimulatedContender(this, name, place, election));
@@ -30,25 +30,9 @@ test("a durable entry extends leadership at once, so that a waiting barrier can 
   world.close();
 });
 
-test("with Hold the watchdog keeps getting the same short lease while the bucket is away", async () => {
+async function withSuccessor() {
   const world = new LogWorld();
-  const contender = world.contender("a", "Hold");
-  contender.stand();
-  await world.until(() => contender.leads);
-  contender.cutOff(true);
-  for (let leases = 0; leases < 100; leases++) {
-    await world.pass(world.leaseMs);
-    expect(contender.deadMs).toBeGreaterThan(world.nowMs + world.leaseMs / 2);
-  }
-  expect(contender.leads).toBe(true);
-  expect(contender.provenUntilMs).toBeLessThan(world.leaseMs * 2);
-  expect(contender.longestMs).toBeLessThanOrEqual(world.leaseMs);
-  world.close();
-});
-
-async function withSuccessor(onBucketLoss: "Fence" | "Hold") {
-  const world = new LogWorld();
-  const contender = world.contender("a", onBucketLoss);
+  const contender = world.contender("a");
   contender.stand();
   await world.until(() => contender.leads);
   for (let pings = 0; pings < 200; pings++) {
@@ -61,7 +45,7 @@ async function withSuccessor(onBucketLoss: "Fence" | "Hold") {
 }
 
 test("a grant shortens the deadlines at once, and without the next one the term ends", async () => {
-  const { world, contender } = await withSuccessor("Fence");
+  const { world, contender } = await withSuccessor();
   const grantedMs = world.nowMs;
   await world.pass(100);
   contender.appended(0);
@@ -73,7 +57,7 @@ test("a grant shortens the deadlines at once, and without the next one the term 
 });
 
 test("after the successor is dropped, the lease counts again", async () => {
-  const { world, contender } = await withSuccessor("Fence");
+  const { world, contender } = await withSuccessor();
   await world.pass(150);
   contender.granted(undefined);
   expect(contender.deadMs).toBeGreaterThan(world.nowMs + world.leaseMs / 3);
@@ -82,24 +66,10 @@ test("after the successor is dropped, the lease counts again", async () => {
   world.close();
 });
 
-test("with Hold an expired grant ends the barriers, and no entry takes the excuse back", async () => {
-  const { world, contender } = await withSuccessor("Hold");
-  const grantedMs = world.nowMs;
-  for (let entries = 0; entries < 20; entries++) {
-    await world.pass(240);
-    expect(contender.deadMs).toBeGreaterThan(world.nowMs + 240);
-    contender.appended(0);
-    expect(contender.deadMs).toBeGreaterThan(world.nowMs + 240);
-  }
-  expect(contender.leads).toBe(true);
-  expect(contender.provenUntilMs).toBeCloseTo(grantedMs + 200);
-  world.close();
-});
-
 test("an idle log is polled ten times in a lease, so a longer lease costs less", () => {
   const clock = new ManualClock();
   const delayMs = (leaseMs: number): number => {
-    const config = { member: "a", leaseMs, onBucketLoss: "Fence" } as const;
+    const config = { member: "a", leaseMs };
     const election = new LogElection(config, { clock, random: new SystemRandom(), logger: silent });
     return election.pollDelayMs(clock.monotonicMs() + 2000);
   };

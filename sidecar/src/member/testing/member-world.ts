@@ -127,7 +127,7 @@ export class Machine {
       conformance: { within: async () => true },
       standbyAnswers: memoryRollCall(log, this.name, this.clock),
       election: new LogElection(
-        { member: this.name, leaseMs: this.#world.leaseMs, onBucketLoss: this.#world.onBucketLoss },
+        { member: this.name, leaseMs: this.#world.leaseMs },
         { clock: this.clock, random: random.stream(`${this.self.nonce}/election`), logger },
       ),
       master: this.master,
@@ -201,7 +201,6 @@ export class World {
   readonly log: MemoryLog;
   readonly machines = new Map<string, Machine>();
   readonly leaseMs: number;
-  onBucketLoss: "Fence" | "Hold" = "Fence";
 
   constructor(leaseMs = 3000) {
     this.leaseMs = leaseMs;

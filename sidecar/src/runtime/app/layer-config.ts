@@ -27,7 +27,6 @@ export interface LayerConfig {
   /** The cluster's name. */
   readonly cluster: string;
   readonly member: MemberConfig;
-  readonly onBucketLoss: Config["election"]["onBucketLoss"];
   /** Only for an encrypted cluster. */
   readonly location: ClusterLocation | undefined;
   readonly bootstrapFrom: CloneSource | undefined;
@@ -50,7 +49,6 @@ export function layerConfigOf(live: Live, nonce: string, pod?: () => PodPlacemen
   return {
     cluster: config.cluster,
     member: memberConfigOf(live, nonce, pod),
-    onBucketLoss: config.election.onBucketLoss,
     location: locationOf(config),
     bootstrapFrom: cloneSourceOf(config),
     ship: shipConfigOf(live),

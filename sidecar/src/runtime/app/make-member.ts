@@ -78,8 +78,7 @@ export function makeMember(wiring: Wiring): MadeMember {
 function makeElection({ config, system, logger, lease }: Wiring): Election {
   const { member, nonce, leaseMs } = config.member;
   const deps = { ...system, logger };
-  if (lease === undefined)
-    return new LogElection({ member, leaseMs, onBucketLoss: config.onBucketLoss }, deps);
+  if (lease === undefined) return new LogElection({ member, leaseMs }, deps);
   const self = { uid: lease.podUid, nonce };
   return new LeaseElection({ member, leaseMs, self }, { ...deps, ...lease });
 }

@@ -160,12 +160,6 @@ const election = z.strictObject({
       "/var/run/secrets/kubernetes.io/serviceaccount",
     ),
   ),
-  onBucketLoss: advanced(
-    choice(
-      "`Log`: when the bucket is unreachable, `Fence` stops the master and `Hold` lets it run.",
-      ["Fence", "Hold"],
-    ).prefault("Fence"),
-  ),
 });
 
 const health = z.strictObject({

@@ -43,7 +43,7 @@ test("the shortest configuration gets every default, and absolute paths", () => 
     dataDirectory: "/etc/mm/data",
     exclude: [],
     wal: { maxDelay: 500, maxRetained: 8 * 1024 ** 3 },
-    election: { lease: 15_000, onBucketLoss: "Fence" },
+    election: { lease: 15_000 },
     retention: { snapshots: 3, window: 86_400_000, gracePeriod: 3_600_000 },
     http: { address: { host: "127.0.0.1", port: 8401 } },
     gate: "HoldProcess",

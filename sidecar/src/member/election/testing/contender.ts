@@ -39,8 +39,6 @@ export class LogContender {
   wins = 0;
   mayRenew = true;
   #grant: Grant | undefined;
-  /** The longest lease that the watchdog got. */
-  longestMs = 0;
   /** Resolves when the contender no longer stands. */
   gone: Promise<void> | undefined;
 
@@ -144,8 +142,7 @@ export class LogContender {
         writer: this.#epochWriter,
         mayRenew: () => this.mayRenew,
         grant: () => this.#grant,
-        extended: (fromMs, untilMs, deadMs) => {
-          this.longestMs = Math.max(this.longestMs, deadMs - fromMs);
+        extended: (_fromMs, untilMs, deadMs) => {
           this.provenUntilMs = untilMs - this.#life.bootMs;
           this.deadMs = deadMs - this.#life.bootMs;
         },
