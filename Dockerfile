@@ -6,6 +6,7 @@
 FROM node:24.21.0-bookworm-slim@sha256:0e0ff40c39bc087845bfb27465a0df4ea419520094bc35842ff83dd8cbe6f9b6 AS build
 WORKDIR /src
 COPY package.json package-lock.json ./
+COPY api/package.json api/
 COPY crds/package.json crds/
 COPY operator/package.json operator/
 COPY kubectl/package.json kubectl/

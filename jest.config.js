@@ -37,6 +37,7 @@ export default {
       ...common,
       displayName: "unit",
       testMatch: [
+        "<rootDir>/api/**/*.test.ts",
         "<rootDir>/crds/**/*.test.ts",
         "<rootDir>/operator/**/*.test.ts",
         "<rootDir>/kubectl/**/*.test.ts",

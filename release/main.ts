@@ -20,7 +20,10 @@ const { values } = parseArgs({
 function checkVersions(): void {
   const text = readFileSync(join(chart, "Chart.yaml"), "utf8");
   const versions = [
-    ...["operator", "kubectl", "crds"].map((name) => [name, manifestOf(join(root, name)).version]),
+    ...["operator", "kubectl", "crds", "api"].map((name) => [
+      name,
+      manifestOf(join(root, name)).version,
+    ]),
     ["The chart", /^version: (.*)$/m.exec(text)?.[1]],
     ["The chart's appVersion", /^appVersion: (.*)$/m.exec(text)?.[1]],
   ];

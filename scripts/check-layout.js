@@ -98,7 +98,7 @@ function repeatedNames(files) {
 const sourcesOf = (packages) =>
   globSync(`{${packages}}/**/*.ts`, { exclude: ["**/node_modules"] }).toSorted();
 
-const programs = sourcesOf("crds,sidecar,operator,kubectl");
+const programs = sourcesOf("api,crds,sidecar,operator,kubectl");
 const errors = [
   ...unusedRows(),
   ...programs.flatMap(importErrors),

@@ -6,7 +6,7 @@ import { globSync, readFileSync } from "node:fs";
 
 const PAGE = "docs/reference/removals.md";
 const SOURCES = [
-  "{sidecar,operator,kubectl}/src/**/*.ts",
+  "{api,sidecar,operator,kubectl}/src/**/*.ts",
   "sidecar/{bin,native}/*",
   "examples/demo/*.ts",
 ];

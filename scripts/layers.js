@@ -10,11 +10,12 @@ const ANYTHING = [""];
 export const layers = {
   ".": {
     rows: {
-      crds: [],
-      sidecar: [],
-      operator: ["crds", "sidecar/src/base"],
-      "operator/src/main.ts": ["crds", "sidecar/src/base", "sidecar/src/runtime/http"],
-      kubectl: ["crds", "sidecar", "operator"],
+      api: [],
+      crds: ["api"],
+      sidecar: ["api"],
+      operator: ["api", "crds", "sidecar/src/base"],
+      "operator/src/main.ts": ["api", "crds", "sidecar/src/base", "sidecar/src/runtime/http"],
+      kubectl: ["api", "crds", "sidecar", "operator"],
     },
     tests: ["sidecar", "e2e"],
   },

@@ -22,7 +22,7 @@ jobs:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
       - name: The packages are of the tag's version
         run: |
-          for file in sidecar operator kubectl crds; do
+          for file in sidecar operator kubectl crds api; do
             version=$(node -p "require('./$file/package.json').version")
             [ "v$version" = "$GITHUB_REF_NAME" ] || { echo "::error file=$file/package.json::its version is $version, the tag is $GITHUB_REF_NAME"; exit 1; }
           done

@@ -1,5 +1,6 @@
+import { GROUP, VERSION } from "../../api/src/group.ts";
 import { openApiSchema } from "./crd.ts";
-import { GROUP, KIND, SHORT_NAME, VERSION } from "./constants.ts";
+import { KIND, SHORT_NAME } from "./constants.ts";
 import { effectOf, effectTexts } from "./spec-effects.ts";
 import { conditionReasons } from "./status.ts";
 import type { Structural } from "./structural-schema.ts";

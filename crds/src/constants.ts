@@ -1,5 +1,3 @@
-export const GROUP = "metamaster.io";
-export const VERSION = "v1alpha1";
 export const KIND = "MetaMasterCluster";
 export const PLURAL = "metamasterclusters";
 export const SHORT_NAME = "mmc";

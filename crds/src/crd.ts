@@ -1,4 +1,5 @@
-import { GROUP, KIND, NAME_MAX, PLURAL, SHORT_NAME, VERSION } from "./constants.ts";
+import { GROUP, VERSION } from "../../api/src/group.ts";
+import { KIND, NAME_MAX, PLURAL, SHORT_NAME } from "./constants.ts";
 import { runKinds } from "./run-status.ts";
 import { spec } from "./spec.ts";
 import { status } from "./status.ts";

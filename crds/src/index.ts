@@ -1,6 +1,5 @@
 export {
   DATA_VOLUME,
-  GROUP,
   HTTP_PORT,
   LOCAL_HTTP_PORT,
   PEER_PORT,
@@ -13,7 +12,6 @@ export {
   PLURAL,
   SHORT_NAME,
   SIDECAR_CONTAINER,
-  VERSION,
   WATCHDOG_CONTAINER,
 } from "./constants.ts";
 export { runKinds, type RunKind, type RunStatus } from "./run-status.ts";

@@ -1,5 +1,6 @@
 import * as z from "zod";
-import { GROUP, KIND, NAME_MAX, VERSION } from "./constants.ts";
+import { GROUP, VERSION } from "../../api/src/group.ts";
+import { KIND, NAME_MAX } from "./constants.ts";
 import { spec, type Spec } from "./spec.ts";
 import { status, type Status } from "./status.ts";
 

@@ -1,7 +1,7 @@
 import type { V1Lease, V1Node, V1Pod } from "@kubernetes/client-node";
 import { expect, test } from "@jest/globals";
+import { ROLE_LABEL, SERVICE_NAME_LABEL } from "../../api/src/labels.ts";
 import type { MetaMasterCluster, Status } from "../../crds/src/index.ts";
-import { ROLE_LABEL, SERVICE_NAME_LABEL } from "../../operator/src/base/labels.ts";
 import { nothing } from "../../operator/src/controller/action.ts";
 import { statusOf } from "../../operator/src/controller/status.ts";
 import { NodeCheck } from "../../operator/src/members/node-check.ts";

@@ -1,4 +1,5 @@
-import { GROUP, PLURAL, VERSION, type MetaMasterCluster } from "../../crds/src/index.ts";
+import { GROUP, VERSION } from "../../api/src/group.ts";
+import { PLURAL, type MetaMasterCluster } from "../../crds/src/index.ts";
 import { Failure } from "./failure.ts";
 import { ApiError, type KubeApi } from "./kube-api.ts";
 

@@ -1,6 +1,6 @@
 import type { V1EndpointSlice, V1Lease, V1Node, V1Pod, V1Service } from "@kubernetes/client-node";
+import { CLUSTER_LABEL } from "../../api/src/labels.ts";
 import type { MetaMasterCluster, Status } from "../../crds/src/index.ts";
-import { CLUSTER_LABEL } from "../../operator/src/base/labels.ts";
 import { nothing } from "../../operator/src/controller/action.ts";
 import { statusOf } from "../../operator/src/controller/status.ts";
 import type { Member } from "../../operator/src/members/member.ts";

@@ -1,4 +1,5 @@
 import { Argument, Command, InvalidArgumentError, Option } from "commander";
+import { RESTARTED_ANNOTATION } from "../../api/src/labels.ts";
 import { addChanges as addChangeStream } from "../../sidecar/src/tools/cli/changes-options.ts";
 import {
   count,
@@ -150,7 +151,7 @@ function addChanges(program: Command, invoke: Invoke): void {
     .command("restart")
     .summary("replace all pods, one by one")
     .description(
-      "Sets the annotation `metamaster.io/restarted-at`. The operator then replaces one standby, switches over to it, and replaces the others once it has served.",
+      `Sets the annotation \`${RESTARTED_ANNOTATION}\`. The operator then replaces one standby, switches over to it, and replaces the others once it has served.`,
     )
     .argument(...name)
     .action((cluster: string, options: CommonOptions) =>

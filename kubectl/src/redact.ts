@@ -1,3 +1,4 @@
+import { CONFIG_ANNOTATION } from "../../api/src/labels.ts";
 import { isRecord } from "../../operator/src/base/digest.ts";
 import { withoutSecrets } from "../../sidecar/src/bucket/store-errors.ts";
 
@@ -18,7 +19,6 @@ const SHOWN_ANNOTATIONS =
   /^metamaster\.io\/(?:applied|canary|fenced-by|held-by|move-to|new-volume|quarantine|restarted-at|scheme|settings|switchover-\w+|template|volume-outdated)$|^(?:pv|volume(?:\.beta)?)\.kubernetes\.io\/|\/default-container$/;
 /** Annotations that the operator or kubectl make from a spec. */
 const COPIES = /^metamaster\.io\/|last-applied-configuration$/;
-const CONFIG_ANNOTATION = "metamaster.io/config";
 
 /** Values that are shown unless their name suggests a secret: paths, and the operator's arguments. */
 const HARMLESS =

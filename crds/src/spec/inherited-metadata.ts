@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { GROUP } from "../constants.ts";
+import { GROUP } from "../../../api/src/group.ts";
 import { rules, section, strings } from "../field-types.ts";
 
 const NAME = "[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?";

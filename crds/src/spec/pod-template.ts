@@ -1,7 +1,7 @@
 import * as z from "zod";
+import { GROUP } from "../../../api/src/group.ts";
 import {
   DATA_VOLUME,
-  GROUP,
   HTTP_PORT,
   PEER_PORT,
   SIDECAR_CONTAINER,

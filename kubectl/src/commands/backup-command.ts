@@ -1,6 +1,6 @@
 import type { V1CronJob, V1Job, V1Pod } from "@kubernetes/client-node";
+import { BACKUP_NAME_ANNOTATION, RUN_LABEL } from "../../../api/src/labels.ts";
 import { SIDECAR_CONTAINER, type RunKind } from "../../../crds/src/index.ts";
-import { BACKUP_NAME_ANNOTATION, RUN_LABEL } from "../../../operator/src/base/labels.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import {
   crashOf,

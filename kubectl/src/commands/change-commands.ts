@@ -1,10 +1,10 @@
+import { RESTARTED_ANNOTATION } from "../../../api/src/labels.ts";
 import {
   SIDECAR_CONTAINER,
   type Condition,
   type MetaMasterCluster,
 } from "../../../crds/src/index.ts";
 import { primaryOf } from "../../../operator/src/members/member.ts";
-import { RESTARTED_ANNOTATION } from "../../../operator/src/objects/rendering.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { Failure } from "../failure.ts";

@@ -1,5 +1,6 @@
 import { stat, writeFile } from "node:fs/promises";
 import type { CoreV1Event, V1Pod } from "@kubernetes/client-node";
+import { CLUSTER_LABEL } from "../../../api/src/labels.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
@@ -86,7 +87,7 @@ async function objectsOf(
 ): Promise<(readonly [string, unknown])[]> {
   const { name } = cluster.metadata;
   const inNamespace = `namespaces/${api.namespace}`;
-  const own = `labelSelector=${encodeURIComponent(`metamaster.io/cluster=${name}`)}`;
+  const own = `labelSelector=${encodeURIComponent(`${CLUSTER_LABEL}=${name}`)}`;
   const paths: Readonly<Record<string, string>> = {
     "version of Kubernetes": "/version",
     pods: podsPath(cluster),

@@ -1,12 +1,8 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
+import { RESTARTED_ANNOTATION } from "../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { isRecord } from "../../../operator/src/base/digest.ts";
-import {
-  inputsOf,
-  RESTARTED_ANNOTATION,
-  sourceOf,
-  storedRendering,
-} from "../../../operator/src/objects/rendering.ts";
+import { inputsOf, sourceOf, storedRendering } from "../../../operator/src/objects/rendering.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { Failure } from "../failure.ts";

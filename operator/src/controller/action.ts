@@ -34,7 +34,7 @@ export type Action =
   | {
       readonly type: "MarkCanary";
       readonly pod: string;
-      readonly terms: string | null;
+      readonly settings: string | null;
       readonly message: string;
     }
   | { readonly type: "SetReplicas"; readonly replicas: number; readonly message: string };

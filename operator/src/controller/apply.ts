@@ -1,6 +1,6 @@
 import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
+import { TEMPLATE_ANNOTATION } from "../../../api/src/labels.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
-import { TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import type { Manifest } from "../base/object.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";

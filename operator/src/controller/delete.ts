@@ -1,6 +1,6 @@
 import type { V1PersistentVolumeClaim, V1Pod, V1StatefulSet } from "@kubernetes/client-node";
+import { CLUSTER_LABEL, TEMPLATE_ANNOTATION } from "../../../api/src/labels.ts";
 import { DATA_VOLUME, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { CLUSTER_LABEL, TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import { nameOf } from "../base/object.ts";
 import type { ApiLookup } from "../kube/api-lookup.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";

@@ -1,7 +1,7 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
+import { PROXIED_PORTS_LABEL } from "../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
-import { PROXIED_PORTS_LABEL } from "../base/labels.ts";
 import type { Manifest } from "../base/object.ts";
 import { RejectedError } from "../kube/api-errors.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";

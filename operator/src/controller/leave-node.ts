@@ -1,4 +1,4 @@
-import { NEW_VOLUME_ANNOTATION } from "../base/labels.ts";
+import { NEW_VOLUME_ANNOTATION } from "../../../api/src/labels.ts";
 import { isFollowing, primaryOf, type Member } from "../members/member.ts";
 import { nothing, wait, type Action } from "./action.ts";
 import type { HoldBack } from "./placement/replacement-check.ts";

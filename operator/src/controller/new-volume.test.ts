@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { NEW_VOLUME_ANNOTATION } from "../base/labels.ts";
+import { NEW_VOLUME_ANNOTATION } from "../../../api/src/labels.ts";
 import { testMembers } from "../testing/test-members.ts";
 import { newVolume } from "./new-volume.ts";
 

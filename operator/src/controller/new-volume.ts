@@ -1,5 +1,5 @@
+import { NEW_VOLUME_ANNOTATION } from "../../../api/src/labels.ts";
 import { primaryOf, type Member } from "../members/member.ts";
-import { NEW_VOLUME_ANNOTATION } from "../base/labels.ts";
 import { nothing, wait, type Action } from "./action.ts";
 
 /**

@@ -1,5 +1,5 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
-import { GROUP } from "../../../crds/src/index.ts";
+import { GROUP } from "../../../api/src/group.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
 import { keyOf, nameOf } from "../base/object.ts";

@@ -1,9 +1,13 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
+import {
+  CANARY_ANNOTATION,
+  VOLUME_OUTDATED_ANNOTATION,
+  ZONE_LABEL,
+} from "../../../api/src/labels.ts";
 import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
 import { secondsOf } from "../base/duration.ts";
-import { CANARY_ANNOTATION, VOLUME_OUTDATED_ANNOTATION, ZONE_LABEL } from "../base/labels.ts";
 import { RejectedError, statusCodeOf } from "../kube/api-errors.ts";
 import type { ApiLookup } from "../kube/api-lookup.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
@@ -384,7 +388,7 @@ export class Reconciler {
         const pod = members.find(({ name }) => name === action.pod)?.pod;
         const annotations =
           action.type === "MarkCanary"
-            ? { [CANARY_ANNOTATION]: action.terms }
+            ? { [CANARY_ANNOTATION]: action.settings }
             : { [VOLUME_OUTDATED_ANNOTATION]: "true" };
         if (pod !== undefined)
           await writer.patch(pod, { metadata: { uid: pod.metadata?.uid, annotations } });

@@ -1,7 +1,7 @@
+import { REFUSED_ANNOTATION, SWITCHOVER_ANNOTATION } from "../../../api/src/labels.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Writer } from "../kube/writer.ts";
 import type { Member } from "../members/member.ts";
-import { REFUSED_ANNOTATION, SWITCHOVER_ANNOTATION } from "../objects/metadata.ts";
 import { wait, type Action } from "./action.ts";
 
 const RETRY_MS = 30_000;

@@ -1,5 +1,5 @@
+import { CLUSTER_LABEL, FIELD_MANAGER, MANAGED_BY_LABEL } from "../../../api/src/labels.ts";
 import type { KubeObject, Manifest } from "../base/object.ts";
-import { CLUSTER_LABEL, FIELD_MANAGER, MANAGED_BY_LABEL } from "../base/labels.ts";
 import { isRecord } from "../base/digest.ts";
 import { shortened } from "../base/heap-bytes.ts";
 

@@ -1,7 +1,7 @@
+import { FIELD_MANAGER } from "../../../api/src/labels.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
 import { digestOf } from "../base/digest.ts";
-import { FIELD_MANAGER } from "../base/labels.ts";
 import { keyOf, nameOf, type KubeObject } from "../base/object.ts";
 import type { Writer } from "./writer.ts";
 

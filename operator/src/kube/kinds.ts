@@ -15,9 +15,15 @@ import type {
   V1ServiceAccount,
   V1StatefulSet,
 } from "@kubernetes/client-node";
-import { GROUP, KIND, PLURAL, VERSION, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import { GROUP, VERSION } from "../../../api/src/group.ts";
+import {
+  CLUSTER_LABEL,
+  FIELD_MANAGER,
+  MANAGED_BY_LABEL,
+  RUN_LABEL,
+} from "../../../api/src/labels.ts";
+import { KIND, PLURAL, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { heapBytes } from "../base/heap-bytes.ts";
-import { CLUSTER_LABEL, FIELD_MANAGER, MANAGED_BY_LABEL, RUN_LABEL } from "../base/labels.ts";
 import { trimNode } from "./node-state.ts";
 
 export interface Kind {

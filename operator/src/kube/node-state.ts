@@ -5,7 +5,7 @@ import type {
   V1Taint,
   V1Toleration,
 } from "@kubernetes/client-node";
-import { ZONE_LABEL } from "../base/labels.ts";
+import { ZONE_LABEL } from "../../../api/src/labels.ts";
 
 export interface NodeState {
   /** Why no pod like this one would be placed on the node now; undefined: it would. */

@@ -1,6 +1,6 @@
 import type { KubernetesObject } from "@kubernetes/client-node";
+import { CLUSTER_LABEL } from "../../../api/src/labels.ts";
 import { heapBytes } from "../base/heap-bytes.ts";
-import { CLUSTER_LABEL } from "../base/labels.ts";
 import type { Kind } from "./kinds.ts";
 
 /** All sizes are those of `heapBytes`. */

@@ -1,8 +1,8 @@
 import type { KubeConfig, KubernetesObject, V1Node } from "@kubernetes/client-node";
+import { CLUSTER_LABEL } from "../../../api/src/labels.ts";
 import { KIND, NAME_MAX, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
-import { CLUSTER_LABEL } from "../base/labels.ts";
 import { keyOf, nameOf, type KubeObject } from "../base/object.ts";
 import { Informer } from "./informer.ts";
 import { kinds, pathOf, type Watched } from "./kinds.ts";

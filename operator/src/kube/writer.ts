@@ -5,16 +5,10 @@ import {
   type CoreV1Event,
   type KubeConfig,
 } from "@kubernetes/client-node";
-import {
-  GROUP,
-  KIND,
-  PLURAL,
-  VERSION,
-  type MetaMasterCluster,
-  type Status,
-} from "../../../crds/src/index.ts";
+import { GROUP, VERSION } from "../../../api/src/group.ts";
+import { FIELD_MANAGER } from "../../../api/src/labels.ts";
+import { KIND, PLURAL, type MetaMasterCluster, type Status } from "../../../crds/src/index.ts";
 import { digestOf } from "../base/digest.ts";
-import { FIELD_MANAGER } from "../base/labels.ts";
 import { keyOf, type KubeObject, type Manifest } from "../base/object.ts";
 import { ownershipConflict, RejectedError, rejectedOr, statusCodeOf } from "./api-errors.ts";
 import { covers } from "./covers.ts";
@@ -24,7 +18,7 @@ import { ObjectApi } from "./object-api.ts";
  * Digest of the manifest that was applied last. It tells when a field was removed from the manifest
  * and must be removed from the object, too.
  */
-const APPLIED_ANNOTATION = "metamaster.io/applied";
+const APPLIED_ANNOTATION = `${GROUP}/applied`;
 
 /** All writes of the operator to the API server. It doesn't retry: the next reconciliation does. */
 export class Writer {

@@ -1,6 +1,6 @@
 import type { V1Endpoint, V1EndpointSlice, V1Pod } from "@kubernetes/client-node";
+import { SERVICE_NAME_LABEL } from "../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
-import { SERVICE_NAME_LABEL } from "../base/labels.ts";
 
 /** The slices of the Service `<name>-primary`, whichever program writes them. */
 export function primarySlices(

@@ -1,7 +1,7 @@
 import type { V1Pod } from "@kubernetes/client-node";
+import { CANARY_ANNOTATION } from "../../../api/src/labels.ts";
 import type { MemberStatus } from "../../../crds/src/index.ts";
 import { isCheckpointError } from "../../../sidecar/src/base/errors.ts";
-import { CANARY_ANNOTATION } from "../base/labels.ts";
 import type { MemberReport } from "./status-client.ts";
 
 /** A pod of the cluster and what its sidecar reports. */

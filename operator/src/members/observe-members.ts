@@ -1,6 +1,6 @@
 import type { V1EndpointSlice, V1Node, V1Pod } from "@kubernetes/client-node";
+import { ROLE_LABEL, SCHEME_ANNOTATION, TEMPLATE_ANNOTATION } from "../../../api/src/labels.ts";
 import { HTTP_PORT, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { ROLE_LABEL, SCHEME_ANNOTATION, TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import { nameOf } from "../base/object.ts";
 import { nodeState, zoneOf } from "../kube/node-state.ts";
 import { addressesOf, primarySlices, readyAddresses } from "./endpoints.ts";

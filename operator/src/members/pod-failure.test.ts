@@ -1,6 +1,6 @@
 import type { V1ContainerStatus, V1Pod } from "@kubernetes/client-node";
 import { expect, test } from "@jest/globals";
-import { ROLE_LABEL } from "../base/labels.ts";
+import { ROLE_LABEL } from "../../../api/src/labels.ts";
 import { isCrashing, masterFailure, noAnswerReason, podFailure } from "./pod-failure.ts";
 
 const log = [

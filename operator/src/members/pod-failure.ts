@@ -1,6 +1,6 @@
 import type { V1ContainerStatus, V1Pod } from "@kubernetes/client-node";
+import { NEW_VOLUME_ANNOTATION, ROLE_LABEL } from "../../../api/src/labels.ts";
 import { HTTP_PORT, SIDECAR_CONTAINER, WATCHDOG_CONTAINER } from "../../../crds/src/index.ts";
-import { NEW_VOLUME_ANNOTATION, ROLE_LABEL } from "../base/labels.ts";
 import { nameOf } from "../base/object.ts";
 import type { MemberReport } from "./status-client.ts";
 

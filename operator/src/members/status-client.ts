@@ -2,9 +2,9 @@ import { request, type ClientRequest, type IncomingMessage } from "node:http";
 import { Agent, request as httpsRequest, type RequestOptions } from "node:https";
 import type { V1Pod } from "@kubernetes/client-node";
 import * as z from "zod";
+import { CLUSTER_LABEL } from "../../../api/src/labels.ts";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
 import { heapBytes, shortened } from "../base/heap-bytes.ts";
-import { CLUSTER_LABEL } from "../base/labels.ts";
 
 const REQUEST_MS_MAX = 2000;
 // A tenant's pod may answer anything.

@@ -1,6 +1,6 @@
 import type { V1Affinity, V1PodSpec, V1WeightedPodAffinityTerm } from "@kubernetes/client-node";
+import { ZONE_LABEL } from "../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
-import { ZONE_LABEL } from "../base/labels.ts";
 import { selectorLabels } from "./metadata.ts";
 
 /**

@@ -1,5 +1,6 @@
 import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
-import { DATA_VOLUME, GROUP, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import { GROUP } from "../../../api/src/group.ts";
+import { DATA_VOLUME, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { KubeObject } from "../base/object.ts";
 import { amountOf } from "../base/quantity.ts";
 import { inheriting } from "./live-metadata.ts";

@@ -1,6 +1,7 @@
 import type { V1Pod, V1PodDisruptionBudget } from "@kubernetes/client-node";
-import { GROUP, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { ROLE_LABEL } from "../base/labels.ts";
+import { GROUP } from "../../../api/src/group.ts";
+import { ROLE_LABEL } from "../../../api/src/labels.ts";
+import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf, type Manifest } from "../base/object.ts";
 import { ownedMetadata, selectorLabels } from "./metadata.ts";
 

@@ -1,7 +1,8 @@
 import type { V1ObjectMeta, V1PodTemplateSpec } from "@kubernetes/client-node";
-import { GROUP, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import { GROUP } from "../../../api/src/group.ts";
+import { SETTINGS_ANNOTATION, TEMPLATE_ANNOTATION } from "../../../api/src/labels.ts";
+import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { digestOf } from "../base/digest.ts";
-import { SETTINGS_ANNOTATION, TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import { labelsOf } from "./metadata.ts";
 import { sidecarSettings } from "./sidecar-config.ts";
 

@@ -1,12 +1,9 @@
 import type { V1ObjectMeta } from "@kubernetes/client-node";
-import { GROUP, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { CLUSTER_LABEL, FIELD_MANAGER, MANAGED_BY_LABEL } from "../base/labels.ts";
+import { GROUP } from "../../../api/src/group.ts";
+import { CLUSTER_LABEL, FIELD_MANAGER, MANAGED_BY_LABEL } from "../../../api/src/labels.ts";
+import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Manifest } from "../base/object.ts";
 
-/** On the primary's pod: the name of the pod that should become primary. Read by the sidecar. */
-export const SWITCHOVER_ANNOTATION = `${GROUP}/switchover-to`;
-/** On the primary's pod: why the sidecar refused the last switchover. */
-export const REFUSED_ANNOTATION = `${GROUP}/switchover-refused`;
 /** Keeps a deleted resource until the operator has cleaned up. */
 export const FINALIZER = `${GROUP}/operator`;
 

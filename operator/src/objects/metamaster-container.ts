@@ -6,8 +6,8 @@ import type {
   V1Volume,
   V1VolumeMount,
 } from "@kubernetes/client-node";
+import { CONFIG_ANNOTATION, SETTINGS_ANNOTATION } from "../../../api/src/labels.ts";
 import { SIDECAR_CONTAINER, type Spec } from "../../../crds/src/index.ts";
-import { CONFIG_ANNOTATION, SETTINGS_ANNOTATION } from "../base/labels.ts";
 import { CONFIG_DIRECTORY, CONFIG_FILE, SETTINGS_FILE } from "./sidecar-config.ts";
 import { storeMounts, storeVolumes, type Stores } from "./stores/store-access.ts";
 

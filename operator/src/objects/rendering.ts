@@ -1,19 +1,17 @@
 import type { V1PodTemplateSpec, V1ServicePort, V1StatefulSet } from "@kubernetes/client-node";
+import { GROUP } from "../../../api/src/group.ts";
+import { RESTARTED_ANNOTATION, TEMPLATE_ANNOTATION } from "../../../api/src/labels.ts";
 import {
   effectOf,
-  GROUP,
   resource,
   SIDECAR_CONTAINER,
   type MetaMasterCluster,
 } from "../../../crds/src/index.ts";
 import { canonical, digestOf, isRecord } from "../base/digest.ts";
-import { TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import { identityLabels } from "./metadata.ts";
 
 /** On the StatefulSet: the last `Rendering` that has served. */
 const RENDERED_ANNOTATION = `${GROUP}/rendered`;
-/** On the cluster: a new value replaces all pods, one by one, with what this operator renders. */
-export const RESTARTED_ANNOTATION = `${GROUP}/restarted-at`;
 /** A rendering has it three times, and Kubernetes allows 256 KiB for all annotations. */
 const SOURCE_BYTES_MAX = 64 * 1024;
 

@@ -4,8 +4,8 @@ import type {
   V1ServicePort,
   V1ServiceSpec,
 } from "@kubernetes/client-node";
+import { PROXIED_PORTS_LABEL } from "../../../api/src/labels.ts";
 import { HTTP_PORT, PROXY_PORT_FIRST, type Spec } from "../../../crds/src/index.ts";
-import { PROXIED_PORTS_LABEL } from "../base/labels.ts";
 import { sidecarGet } from "./sidecar-tls.ts";
 import type { ServedPorts } from "./served-ports.ts";
 import { isTcp, masterContainerOf, userPodSpec } from "./user-pod.ts";

@@ -1,7 +1,11 @@
 import type { V1ContainerPort, V1Pod } from "@kubernetes/client-node";
 import { parse } from "yaml";
+import {
+  CONFIG_ANNOTATION,
+  MASTER_ANNOTATION,
+  PROXIED_PORTS_LABEL,
+} from "../../../api/src/labels.ts";
 import { isRecord } from "../base/digest.ts";
-import { CONFIG_ANNOTATION, MASTER_ANNOTATION, PROXIED_PORTS_LABEL } from "../base/labels.ts";
 
 /** How clients reach the master of a pod. */
 export interface ServedPorts {

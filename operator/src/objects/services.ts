@@ -4,8 +4,8 @@ import type {
   V1ServicePort,
   V1ServiceSpec,
 } from "@kubernetes/client-node";
+import { ROLE_LABEL, SERVING_LABEL } from "../../../api/src/labels.ts";
 import { HTTP_PORT, SIDECAR_CONTAINER, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { ROLE_LABEL, SERVING_LABEL } from "../base/labels.ts";
 import type { Manifest } from "../base/object.ts";
 import { ownedMetadata, selectorLabels } from "./metadata.ts";
 import { portsThroughProxy } from "./reply-proxy.ts";

@@ -1,6 +1,6 @@
 import type { V1HTTPGetAction, V1Volume, V1VolumeMount } from "@kubernetes/client-node";
+import { SCHEME_ANNOTATION } from "../../../api/src/labels.ts";
 import { HTTP_PORT, type Spec } from "../../../crds/src/index.ts";
-import { SCHEME_ANNOTATION } from "../base/labels.ts";
 
 export const TLS_DIRECTORY = "/etc/metamaster-tls";
 const VOLUME = "metamaster-tls";

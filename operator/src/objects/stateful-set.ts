@@ -10,6 +10,11 @@ import type {
   V1VolumeMount,
 } from "@kubernetes/client-node";
 import {
+  CONFIG_ANNOTATION,
+  MASTER_ANNOTATION,
+  RESTARTED_ANNOTATION,
+} from "../../../api/src/labels.ts";
+import {
   DATA_VOLUME,
   HTTP_PORT,
   LOCAL_HTTP_PORT,
@@ -17,7 +22,6 @@ import {
   type MetaMasterCluster,
 } from "../../../crds/src/index.ts";
 import { secondsOf } from "../base/duration.ts";
-import { CONFIG_ANNOTATION, MASTER_ANNOTATION } from "../base/labels.ts";
 import type { Manifest } from "../base/object.ts";
 import { affinityOf } from "./affinity.ts";
 import { claimTemplate } from "./claim-template.ts";
@@ -39,7 +43,6 @@ import {
   metamasterContainer,
 } from "./metamaster-container.ts";
 import { proxiedPorts, proxyLabels, stopHook } from "./reply-proxy.ts";
-import { RESTARTED_ANNOTATION } from "./rendering.ts";
 import { sidecarSecurity } from "./security-context.ts";
 import { sidecarConfig } from "./sidecar-config.ts";
 import { schemeAnnotation, sidecarGet, tlsMounts, tlsVolumes } from "./sidecar-tls.ts";

@@ -1,6 +1,6 @@
 import type { V1Service, V1StatefulSet } from "@kubernetes/client-node";
+import { SETTINGS_ANNOTATION, TEMPLATE_ANNOTATION } from "../../../api/src/labels.ts";
 import type { ApiServer } from "../../../e2e/cluster/api-server.ts";
-import { SETTINGS_ANNOTATION, TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import type { MemberReport } from "../members/status-client.ts";
 import { sidecarSettings } from "../objects/sidecar-config.ts";
 import { testCluster } from "./test-cluster.ts";

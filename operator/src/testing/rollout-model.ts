@@ -1,8 +1,8 @@
 import type { V1Pod, V1StatefulSet } from "@kubernetes/client-node";
+import { canarySettingsIn } from "../../../api/src/canary-settings.ts";
+import { CANARY_ANNOTATION, TEMPLATE_ANNOTATION } from "../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
-import { CANARY_ANNOTATION, TEMPLATE_ANNOTATION } from "../base/labels.ts";
 import type { Action } from "../controller/action.ts";
-import { termsOf } from "../controller/canary/canary-settings.ts";
 import { offeredCanary, safeChange } from "../controller/canary/safe-change.ts";
 import { goalOf, nextAction } from "../controller/next-action.ts";
 import type { Member } from "../members/member.ts";
@@ -146,14 +146,14 @@ export class RolloutModel {
       return;
     }
     const { pod, since } = this.#term;
-    const terms = termsOf(this.#memberOf(pod));
+    const settings = canarySettingsIn(this.#memberOf(pod).pod.metadata?.annotations);
     const symptom = this.#symptom(pod);
     const seconds = this.#now - since;
     const hasEnded = typeof symptom === "number" && seconds >= this.startSeconds + symptom;
-    if (terms === undefined || this.#isServing) return;
-    if (!hasEnded && seconds < terms.timeoutSeconds) return;
+    if (settings === undefined || this.#isServing) return;
+    if (!hasEnded && seconds < settings.timeoutSeconds) return;
     this.#failedCanary = { member: `m-${pod.ordinal}`, epoch: this.#epoch, reason: "it failed" };
-    this.#lead(terms.fallback);
+    this.#lead(settings.fallback);
   }
 
   /** If `name` can't take over, the newest pod wins the election, which is the worst case. */
@@ -234,7 +234,7 @@ export class RolloutModel {
     if (pod === undefined) throw new Error(`There is no pod ${action.pod}`);
     const { annotations } = pod.manifest.metadata;
     if (action.type === "DeletePod") pod.isDeleting = true;
-    else if (action.terms === null) Reflect.deleteProperty(annotations, CANARY_ANNOTATION);
-    else annotations[CANARY_ANNOTATION] = action.terms;
+    else if (action.settings === null) Reflect.deleteProperty(annotations, CANARY_ANNOTATION);
+    else annotations[CANARY_ANNOTATION] = action.settings;
   }
 }

@@ -1,5 +1,5 @@
+import { SERVICE_NAME_LABEL } from "../../../api/src/labels.ts";
 import type { MetaMasterCluster, Status } from "../../../crds/src/index.ts";
-import { SERVICE_NAME_LABEL } from "../base/labels.ts";
 import { nothing } from "../controller/action.ts";
 import type { ClusterState } from "../controller/cluster-state.ts";
 import { statusOf } from "../controller/status.ts";

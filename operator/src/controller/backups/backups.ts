@@ -1,5 +1,11 @@
 import type { V1Job, V1Pod } from "@kubernetes/client-node";
 import {
+  BACKUP_NAME_ANNOTATION,
+  CLUSTER_LABEL,
+  RUN_LABEL,
+  STORE_ANNOTATION,
+} from "../../../../api/src/labels.ts";
+import {
   runKinds,
   type MetaMasterCluster,
   type RunKind,
@@ -9,12 +15,6 @@ import {
 import type { Clock } from "../../../../sidecar/src/base/clock.ts";
 import { messageOf } from "../../../../sidecar/src/base/errors.ts";
 import type { Logger } from "../../../../sidecar/src/base/logger.ts";
-import {
-  BACKUP_NAME_ANNOTATION,
-  CLUSTER_LABEL,
-  RUN_LABEL,
-  STORE_ANNOTATION,
-} from "../../base/labels.ts";
 import { keyOf, nameOf, type Manifest } from "../../base/object.ts";
 import { apiMessage, RejectedError } from "../../kube/api-errors.ts";
 import type { ApiLookup } from "../../kube/api-lookup.ts";

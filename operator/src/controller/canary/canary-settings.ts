@@ -1,8 +1,7 @@
 import type { V1Probe, V1ServiceSpec } from "@kubernetes/client-node";
-import * as z from "zod";
+import { canarySettingsIn, type CanarySettings } from "../../../../api/src/canary-settings.ts";
 import type { Spec } from "../../../../crds/src/index.ts";
 import { secondsOf } from "../../base/duration.ts";
-import { CANARY_ANNOTATION } from "../../base/labels.ts";
 import { canTakeOver, primaryOf, type Member } from "../../members/member.ts";
 import { servedPorts } from "../../objects/served-ports.ts";
 import { isTcp, masterContainerOf } from "../../objects/user-pod.ts";
@@ -14,29 +13,10 @@ const TIMEOUT_S = 4;
 /** The default of `health.startupTimeout`, which also applies without a health check. */
 const STARTUP_TIMEOUT = "2m";
 
-const terms = z.object({
-  fallback: z.string(),
-  timeoutSeconds: z.number(),
-  ports: z.array(z.number()),
-  databases: z.array(z.string()).optional(),
-});
-
-/** What the canary's sidecar enforces (sidecar/src/runtime/pod/serving-check.ts). */
-export type CanarySettings = z.output<typeof terms>;
-
-/** The terms on the member's pod. */
-export function termsOf({ pod }: Member): CanarySettings | undefined {
-  const text = pod.metadata?.annotations?.[CANARY_ANNOTATION];
-  try {
-    return text === undefined ? undefined : terms.parse(JSON.parse(text));
-  } catch {
-    return undefined;
-  }
-}
-
 /**
- * The terms that the canary should have now. `proven`: the revision of the good members. `startMs`:
- * how long their master took until it served. Undefined: there is no member to go back to.
+ * The settings that the canary should have now. `proven`: the revision of the good members.
+ * `startMs`: how long their master took until it served. Undefined: there is no member to go back
+ * to.
  */
 export function canarySettings(
   spec: Spec,
@@ -44,7 +24,7 @@ export function canarySettings(
   members: readonly Member[],
   { proven, startMs }: { readonly proven: string; readonly startMs: number | undefined },
 ): CanarySettings | undefined {
-  const present = termsOf(canary);
+  const present = canarySettingsIn(canary.pod.metadata?.annotations);
   const good = members.filter(({ revision }) => revision === proven);
   // The container of the old primary must first restart, so a standby takes over sooner.
   const ready = good.filter((each) => canTakeOver(each) && isOnGoodNode(each) && !each.hasError);

@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { MASTER_ANNOTATION } from "../../base/labels.ts";
+import { MASTER_ANNOTATION } from "../../../../api/src/labels.ts";
 import type { Member } from "../../members/member.ts";
 import { actionText, testMembers } from "../../testing/test-members.ts";
 import { tryCanary } from "./canary-step.ts";
@@ -12,7 +12,7 @@ const goal = {
 } as const;
 const canary = {
   revision: "new",
-  terms: () => undefined,
+  settings: () => undefined,
   needsReadyMaster: true,
   isSupervised: false,
   proofSeconds: 30,

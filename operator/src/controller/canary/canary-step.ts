@@ -1,16 +1,16 @@
-import { CANARY_ANNOTATION, MASTER_ANNOTATION } from "../../base/labels.ts";
+import type { CanarySettings } from "../../../../api/src/canary-settings.ts";
+import { CANARY_ANNOTATION, MASTER_ANNOTATION } from "../../../../api/src/labels.ts";
 import { canTakeOver, isCanary, primaryOf, type Member } from "../../members/member.ts";
 import { masterFailure } from "../../members/pod-failure.ts";
 import { nothing, wait, type Action } from "../action.ts";
 import { describeMember, sentences } from "../conditions/member-text.ts";
 import { rollout, type RolloutGoal } from "../rollout.ts";
 import { bestTarget } from "../switchover.ts";
-import type { CanarySettings } from "./canary-settings.ts";
 
 export interface CanaryGoal {
   /** The revision of the unproven template. */
   readonly revision: string;
-  readonly terms: (canary: Member) => CanarySettings | undefined;
+  readonly settings: (canary: Member) => CanarySettings | undefined;
   /** A waiting master's container is ready. Other containers may be ready only with the master. */
   readonly needsReadyMaster: boolean;
   readonly isSupervised: boolean;
@@ -20,7 +20,7 @@ export interface CanaryGoal {
 /** `revision` is that of the last good template. */
 export type CanaryStepGoal = RolloutGoal & { readonly canary?: CanaryGoal | undefined };
 
-/** Gives each canary its terms, and removes them once its template is proven. */
+/** Gives each canary its settings, and removes them once its template is proven. */
 export function markCanaries(
   members: readonly Member[],
   { revision, canary }: CanaryStepGoal,
@@ -28,11 +28,11 @@ export function markCanaries(
   for (const member of members.filter(({ deleting }) => !deleting)) {
     const { name, pod } = member;
     if (member.revision === revision && isCanary(member))
-      return { type: "MarkCanary", pod: name, terms: null, message: `${name} is proven.` };
-    const terms = member.revision === canary?.revision ? canary.terms(member) : undefined;
-    const text = terms && JSON.stringify(terms);
+      return { type: "MarkCanary", pod: name, settings: null, message: `${name} is proven.` };
+    const settings = member.revision === canary?.revision ? canary.settings(member) : undefined;
+    const text = settings && JSON.stringify(settings);
     if (text !== undefined && text !== pod.metadata?.annotations?.[CANARY_ANNOTATION])
-      return { type: "MarkCanary", pod: name, terms: text, message: `${name} is the canary.` };
+      return { type: "MarkCanary", pod: name, settings: text, message: `${name} is the canary.` };
   }
   return nothing;
 }

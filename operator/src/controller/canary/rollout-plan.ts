@@ -62,7 +62,7 @@ export function planRollout(facts: RolloutFacts): RolloutPlan {
   if (servedMs >= seconds * 1000 && !paused) return settled(facts, accepted);
   const canary: CanaryGoal = {
     revision,
-    terms: (member) =>
+    settings: (member) =>
       canarySettings(cluster.spec, member, members, {
         proven: stored.revision,
         startMs: status.startMs,

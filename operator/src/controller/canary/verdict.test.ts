@@ -5,8 +5,8 @@ import { testCluster } from "../../testing/test-cluster.ts";
 import { testMember } from "../../testing/test-members.ts";
 import { judge } from "./verdict.ts";
 
-const terms = JSON.stringify({ fallback: "m-0", timeoutSeconds: 5, ports: [] });
-const metadata = { annotations: { "metamaster.io/canary": terms } };
+const settings = JSON.stringify({ fallback: "m-0", timeoutSeconds: 5, ports: [] });
+const metadata = { annotations: { "metamaster.io/canary": settings } };
 
 function member(
   ordinal: number,

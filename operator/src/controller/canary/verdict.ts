@@ -1,11 +1,12 @@
 import type { V1ContainerStateTerminated } from "@kubernetes/client-node";
+import { canarySettingsIn } from "../../../../api/src/canary-settings.ts";
 import {
   SIDECAR_CONTAINER,
   type MetaMasterCluster,
   type RolloutStatus,
 } from "../../../../crds/src/index.ts";
 import { isCanary, primaryOf, type Member } from "../../members/member.ts";
-import { isPodReady, termsOf } from "./canary-settings.ts";
+import { isPodReady } from "./canary-settings.ts";
 import { lostPorts } from "./service-ports.ts";
 
 /** A slow node or API server may cause one. */
@@ -107,7 +108,8 @@ function observedFailure(canary: Member, facts: VerdictFacts): Failure | undefin
   const ended = sidecar?.state?.terminated ?? sidecar?.lastState?.terminated;
   if (ended?.reason === "OOMKilled")
     return { member, reason: "its sidecar ran out of memory; see spec.sidecar.resources" };
-  const timeoutSeconds = termsOf(canary)?.timeoutSeconds ?? Infinity;
+  const timeoutSeconds =
+    canarySettingsIn(canary.pod.metadata?.annotations)?.timeoutSeconds ?? Infinity;
   const unreachedMs = nowMs - Date.parse(before?.unreachedSince ?? "");
   const isLate = unreachedMs >= timeoutSeconds * 1000 + ENDPOINT_MS;
   if (!isLate || !isUnreached(canary)) return undefined;

@@ -1,6 +1,6 @@
 import type { V1Pod, V1StatefulSet } from "@kubernetes/client-node";
+import { TEMPLATE_ANNOTATION, ZONE_LABEL } from "../../../../api/src/labels.ts";
 import type { Clock } from "../../../../sidecar/src/base/clock.ts";
-import { TEMPLATE_ANNOTATION, ZONE_LABEL } from "../../base/labels.ts";
 import { nameOf } from "../../base/object.ts";
 import { apiMessage, statusCodeOf } from "../../kube/api-errors.ts";
 import type { Writer } from "../../kube/writer.ts";

@@ -1,5 +1,5 @@
+import { SETTINGS_ANNOTATION } from "../../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
-import { SETTINGS_ANNOTATION } from "../../base/labels.ts";
 import type { Member } from "../../members/member.ts";
 import { sidecarSettings } from "../../objects/sidecar-config.ts";
 

@@ -1,3 +1,4 @@
+import { NEW_VOLUME_ANNOTATION } from "../../../../api/src/labels.ts";
 import { DATA_VOLUME } from "../../../../crds/src/index.ts";
 import { canTakeOver, primaryOf, type Member } from "../../members/member.ts";
 import { nothing, wait, type Action } from "../action.ts";
@@ -49,7 +50,7 @@ export function replaceVolumes(members: readonly Member[], goal: Goal): Action {
   if (volumes.policy === "Held")
     return wait(
       "UpdatePaused",
-      `The volumes of ${names} don't match the spec, and spec.update keeps the operator from replacing them. To replace a standby's, run: kubectl annotate pod NAME metamaster.io/new-volume=true`,
+      `The volumes of ${names} don't match the spec, and spec.update keeps the operator from replacing them. To replace a standby's, run: kubectl annotate pod NAME ${NEW_VOLUME_ANNOTATION}=true`,
     );
   const afterRollout = wait("Updating", `The volumes of ${names} are replaced after the rollout.`);
   if (!volumes.isOffered)

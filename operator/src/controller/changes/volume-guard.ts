@@ -1,10 +1,10 @@
 import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
-import { DATA_VOLUME } from "../../../../crds/src/index.ts";
 import {
   NEW_VOLUME_ANNOTATION,
   QUARANTINE_ANNOTATION,
   VOLUME_OUTDATED_ANNOTATION,
-} from "../../base/labels.ts";
+} from "../../../../api/src/labels.ts";
+import { DATA_VOLUME } from "../../../../crds/src/index.ts";
 import { nameOf, type KubeObject } from "../../base/object.ts";
 import { apiMessage, statusCodeOf } from "../../kube/api-errors.ts";
 import type { Writer } from "../../kube/writer.ts";

@@ -1,5 +1,5 @@
+import { NEW_VOLUME_ANNOTATION } from "../../../../api/src/labels.ts";
 import type { Status } from "../../../../crds/src/index.ts";
-import { NEW_VOLUME_ANNOTATION } from "../../base/labels.ts";
 import type { Member } from "../../members/member.ts";
 import { rolloutProblem } from "../canary/rollout-problem.ts";
 import type { ClusterState } from "../cluster-state.ts";

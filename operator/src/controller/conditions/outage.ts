@@ -1,5 +1,5 @@
 import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
-import { SERVING_LABEL } from "../../base/labels.ts";
+import { SERVING_LABEL } from "../../../../api/src/labels.ts";
 import { addressesOf, primarySlices, readyAddresses } from "../../members/endpoints.ts";
 import {
   onlyCheckpointsFail,

@@ -1,5 +1,5 @@
+import { RESTARTED_ANNOTATION } from "../../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
-import { RESTARTED_ANNOTATION } from "../../objects/rendering.ts";
 import type { ProgressReason } from "../action.ts";
 import { pendingReload } from "../changes/reloading.ts";
 import type { ClusterState } from "../cluster-state.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
+import { NEW_VOLUME_ANNOTATION } from "../../../../api/src/labels.ts";
 import type { Status } from "../../../../crds/src/index.ts";
-import { NEW_VOLUME_ANNOTATION } from "../../base/labels.ts";
 import type { Member } from "../../members/member.ts";
 import type { MemberReport } from "../../members/status-client.ts";
 import { testCluster } from "../../testing/test-cluster.ts";

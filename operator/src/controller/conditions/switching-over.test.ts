@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
+import { SWITCHOVER_ANNOTATION } from "../../../../api/src/labels.ts";
 import type { Status } from "../../../../crds/src/index.ts";
 import type { Member } from "../../members/member.ts";
-import { SWITCHOVER_ANNOTATION } from "../../objects/metadata.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { testMember } from "../../testing/test-members.ts";
 import { member, status } from "../../testing/test-status.ts";

@@ -1,5 +1,5 @@
+import { SWITCHOVER_ANNOTATION } from "../../../../api/src/labels.ts";
 import { primaryOf, type Member } from "../../members/member.ts";
-import { SWITCHOVER_ANNOTATION } from "../../objects/metadata.ts";
 import type { ClusterState } from "../cluster-state.ts";
 
 /** A change of the primary that takes longer is an outage, even if it was planned. */

@@ -1,10 +1,9 @@
 import type { V1Pod } from "@kubernetes/client-node";
+import { ROLE_LABEL, SWITCHOVER_ANNOTATION } from "../../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
-import { ROLE_LABEL } from "../../base/labels.ts";
 import { keyOf, nameOf } from "../../base/object.ts";
 import { zoneOf } from "../../kube/node-state.ts";
 import type { ObjectStore } from "../../kube/object-store.ts";
-import { SWITCHOVER_ANNOTATION } from "../../objects/metadata.ts";
 
 /** More primaries than a zone has. */
 const WEIGHT = 1_000_000;

@@ -1,9 +1,8 @@
 import { expect, test } from "@jest/globals";
+import { ROLE_LABEL, SWITCHOVER_ANNOTATION, ZONE_LABEL } from "../../../../api/src/labels.ts";
 import type { Condition, MetaMasterCluster, Spec } from "../../../../crds/src/index.ts";
 import { SeededRandom } from "../../../../sidecar/sim/environment/seeded-random.ts";
-import { ROLE_LABEL, ZONE_LABEL } from "../../base/labels.ts";
 import type { Member } from "../../members/member.ts";
-import { SWITCHOVER_ANNOTATION } from "../../objects/metadata.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { testMember } from "../../testing/test-members.ts";
 import { nothing, wait, type Action } from "../action.ts";

@@ -5,8 +5,8 @@ import type {
   V1PodSpec,
   V1StatefulSet,
 } from "@kubernetes/client-node";
+import { NEW_VOLUME_ANNOTATION } from "../../../../api/src/labels.ts";
 import { DATA_VOLUME } from "../../../../crds/src/index.ts";
-import { NEW_VOLUME_ANNOTATION } from "../../base/labels.ts";
 import { nameOf, type Manifest } from "../../base/object.ts";
 import type { ApiLookup } from "../../kube/api-lookup.ts";
 import type { ObjectStore } from "../../kube/object-store.ts";

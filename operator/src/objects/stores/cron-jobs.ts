@@ -1,13 +1,9 @@
 import type { V1CronJob, V1PodTemplateSpec, V1ServiceAccount } from "@kubernetes/client-node";
 import { stringify } from "yaml";
-import {
-  GROUP,
-  type MetaMasterCluster,
-  type RunKind,
-  type Spec,
-} from "../../../../crds/src/index.ts";
+import { GROUP } from "../../../../api/src/group.ts";
+import { CONFIG_ANNOTATION, RUN_LABEL, STORE_ANNOTATION } from "../../../../api/src/labels.ts";
+import type { MetaMasterCluster, RunKind, Spec } from "../../../../crds/src/index.ts";
 import { secondsOf } from "../../base/duration.ts";
-import { CONFIG_ANNOTATION, RUN_LABEL, STORE_ANNOTATION } from "../../base/labels.ts";
 import type { Manifest } from "../../base/object.ts";
 import { inheriting } from "../live-metadata.ts";
 import { identityLabels, labelsOf, ownedMetadata } from "../metadata.ts";

@@ -1,6 +1,7 @@
+import { MOVE_TO_ANNOTATION } from "../../../../api/src/labels.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { EntryHeader, Namespace, ReadEntry, WriterId } from "../../log/format/entry.ts";
-import { MOVE_TO, type LeaseLocation, type StoredLease } from "./lease-store.ts";
+import type { LeaseLocation, StoredLease } from "./lease-store.ts";
 import { lastRenewals } from "./lease-record.ts";
 
 /**
@@ -199,7 +200,7 @@ function copyError(
   const state = hasReleased ? "has stopped" : "is the last primary";
   const hint =
     silentSeconds === undefined
-      ? `For a trial, use a new prefix with \`bootstrap.from\`. To move the cluster here, or if the original is gone, run: kubectl annotate lease ${name} -n ${namespace.name} --overwrite ${MOVE_TO}=${namespace.uid}`
+      ? `For a trial, use a new prefix with \`bootstrap.from\`. To move the cluster here, or if the original is gone, run: kubectl annotate lease ${name} -n ${namespace.name} --overwrite ${MOVE_TO_ANNOTATION}=${namespace.uid}`
       : `A move to here is requested, so stop the members there. If they are lost, a member here takes over ${silentSeconds} s after their last entry.`;
   return new MetaMasterError(
     "LedElsewhere",

@@ -1,6 +1,3 @@
-/** A person sets it on the Lease to move the cluster into the Lease's namespace. */
-export const MOVE_TO = "metamaster.io/move-to";
-
 /** The last write of one run to the Lease. */
 export interface LastRenewal {
   /** The same as in the run's log entries. */
@@ -21,7 +18,7 @@ export interface LeaseRecord {
   readonly transitions: number;
   /** The last holders, newest first. */
   readonly heldBy: readonly LastRenewal[];
-  /** The annotation `MOVE_TO`: the UID of a namespace. */
+  /** The annotation `MOVE_TO_ANNOTATION`: the UID of a namespace. */
   readonly moveTo?: string | undefined;
 }
 

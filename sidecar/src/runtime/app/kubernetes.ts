@@ -1,9 +1,10 @@
+import { CLUSTER_LABEL } from "../../../../api/src/labels.ts";
 import { lockDirectoriesOf } from "./layer-config.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import { inClusterAccess } from "../kube/kube-access.ts";
 import { KubeClient } from "../kube/kube-client.ts";
 import { KubeLeaseStore } from "../kube/kube-lease-store.ts";
-import { CLUSTER_LABEL, ClusterPods } from "../pod/cluster-pods.ts";
+import { ClusterPods } from "../pod/cluster-pods.ts";
 import { OwnPod } from "../pod/own-pod.ts";
 import { PodEvidence } from "../pod/pod-evidence.ts";
 import type { HolderCheck } from "../../member/election/lease-candidate.ts";

@@ -1,7 +1,7 @@
+import { HELD_BY_ANNOTATION, MOVE_TO_ANNOTATION } from "../../../../api/src/labels.ts";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { KubeClient, KubeObject } from "./kube-client.ts";
 import { field, isObject } from "./json.ts";
-import { MOVE_TO } from "../../member/election/lease-store.ts";
 import type {
   LeaseLocation,
   LeaseRecord,
@@ -11,8 +11,6 @@ import type {
 import type { KubeResource } from "./kube-resource.ts";
 
 const textMax = 1024;
-/** The last holders as `NONCE@MS,...`, because the Lease itself only has the current one. */
-const HELD_BY = "metamaster.io/held-by";
 
 /** A Lease in the Kubernetes API (coordination.k8s.io/v1). */
 export class KubeLeaseStore implements LeaseStore {
@@ -92,12 +90,12 @@ export function encodeLease(object: KubeObject, record: LeaseRecord): KubeObject
 
 function withAnnotations(metadata: KubeObject, { heldBy, moveTo }: LeaseRecord): KubeObject {
   const { annotations: before, ...rest } = metadata;
-  const { [MOVE_TO]: _, ...others } = isObject(before) ? before : {};
+  const { [MOVE_TO_ANNOTATION]: _, ...others } = isObject(before) ? before : {};
   const holders = heldBy.map(({ nonce, wallMs }) => `${nonce}@${wallMs}`).join(",");
   const annotations = {
     ...others,
-    ...(holders === "" ? {} : { [HELD_BY]: holders }),
-    ...(moveTo === undefined ? {} : { [MOVE_TO]: moveTo }),
+    ...(holders === "" ? {} : { [HELD_BY_ANNOTATION]: holders }),
+    ...(moveTo === undefined ? {} : { [MOVE_TO_ANNOTATION]: moveTo }),
   };
   return Object.keys(annotations).length === 0 ? rest : { ...rest, annotations };
 }
@@ -110,7 +108,7 @@ export function decodeLease(object: KubeObject): StoredLease {
   const spec = field(object, "spec") ?? {};
   if (!isObject(spec)) throw invalidLease("has no spec");
   const seconds = count(spec["leaseDurationSeconds"], "leaseDurationSeconds");
-  const moveTo = field(object, "metadata", "annotations", MOVE_TO);
+  const moveTo = field(object, "metadata", "annotations", MOVE_TO_ANNOTATION);
   return {
     resourceVersion,
     object,
@@ -120,7 +118,7 @@ export function decodeLease(object: KubeObject): StoredLease {
       acquireTime: text(spec["acquireTime"], "acquireTime"),
       renewTime: text(spec["renewTime"], "renewTime"),
       transitions: count(spec["leaseTransitions"], "leaseTransitions"),
-      heldBy: renewals(field(object, "metadata", "annotations", HELD_BY)),
+      heldBy: renewals(field(object, "metadata", "annotations", HELD_BY_ANNOTATION)),
       ...(typeof moveTo === "string" ? { moveTo } : {}),
     },
   };

@@ -1,5 +1,6 @@
 import { readFile } from "node:fs/promises";
 import { afterAll, beforeAll, expect, test } from "@jest/globals";
+import { FENCED_ANNOTATION } from "../../../../api/src/labels.ts";
 import { startApiServer, type ApiServer } from "../../../../e2e/cluster/api-server.ts";
 import { deadWebhook } from "../../../../e2e/cluster/dead-webhook.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
@@ -10,7 +11,7 @@ import { KubeLeaseStore } from "../kube/kube-lease-store.ts";
 import type { StoredLease } from "../../member/election/lease-store.ts";
 import { RoleBoard } from "../../member/role-board.ts";
 import { ClusterPods } from "./cluster-pods.ts";
-import { FENCED_ANNOTATION, fenceOtherPods } from "./label-fence.ts";
+import { fenceOtherPods } from "./label-fence.ts";
 import { OwnPod, podView, type PodView } from "./own-pod.ts";
 import { PodEvidence } from "./pod-evidence.ts";
 

@@ -1,10 +1,10 @@
+import { CLUSTER_LABEL } from "../../../../api/src/labels.ts";
 import { hasCode } from "../../base/errors.ts";
 import { field } from "../kube/json.ts";
 import type { KubeClient, KubeObject } from "../kube/kube-client.ts";
 import { isNotFound } from "../kube/kube-errors.ts";
 import type { KubeResource } from "../kube/kube-resource.ts";
 
-export const CLUSTER_LABEL = "metamaster.io/cluster";
 const MEMBERS_MAX = 99;
 /** The members' Role names the pods in steps of ten. */
 const ROLE_STEP = 10;

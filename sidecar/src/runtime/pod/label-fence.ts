@@ -1,3 +1,4 @@
+import { FENCED_ANNOTATION, ROLE_LABEL, SERVING_LABEL } from "../../../../api/src/labels.ts";
 import type { Clock } from "../../base/clock.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { pause } from "../../base/concurrency/scope.ts";
@@ -6,10 +7,7 @@ import type { Logger } from "../../base/logger.ts";
 import type { RoleBoard, RoleState } from "../../member/role-board.ts";
 import type { ClusterPods } from "./cluster-pods.ts";
 import { podView, type PodView } from "./own-pod.ts";
-import { LABEL_BACKOFF, levelOf, ROLE_LABEL, SERVING_LABEL } from "./role-label.ts";
-
-/** On the other pods: the member and the epoch of the last claim. */
-export const FENCED_ANNOTATION = "metamaster.io/fenced-by";
+import { LABEL_BACKOFF, levelOf } from "./role-label.ts";
 
 interface LabelFenceDeps {
   readonly member: string;

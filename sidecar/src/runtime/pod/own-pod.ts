@@ -1,3 +1,4 @@
+import { MASTER_ANNOTATION } from "../../../../api/src/labels.ts";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { KubeClient } from "../kube/kube-client.ts";
 import { field, isObject } from "../kube/json.ts";
@@ -167,9 +168,6 @@ export class OwnPod {
     return field(pod, "metadata", "uid") === this.#uid;
   }
 }
-
-/** The operator sets it to the name of the master's container. */
-const MASTER_ANNOTATION = "kubectl.kubernetes.io/default-container";
 
 export function podView(pod: unknown): PodView {
   const annotations = field(pod, "metadata", "annotations");

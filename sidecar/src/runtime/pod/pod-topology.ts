@@ -1,11 +1,15 @@
+import {
+  NEW_VOLUME_ANNOTATION,
+  VOLUME_OUTDATED_ANNOTATION,
+  ZONE_LABEL,
+} from "../../../../api/src/labels.ts";
 import type { PodView } from "./own-pod.ts";
 
-const ZONE_LABEL = "topology.kubernetes.io/zone";
 /**
  * A user sets the first and the operator the second. The operator deletes the volume of this pod
  * once its member is no successor.
  */
-const VOLUME_ANNOTATIONS = ["metamaster.io/new-volume", "metamaster.io/volume-outdated"];
+const VOLUME_ANNOTATIONS = [NEW_VOLUME_ANNOTATION, VOLUME_OUTDATED_ANNOTATION];
 
 /** What decides whether this member is a good successor. */
 export interface PodPlacement {

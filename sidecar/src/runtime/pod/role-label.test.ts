@@ -1,12 +1,13 @@
 import { setImmediate } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { CLUSTER_LABEL, ROLE_LABEL, SERVING_LABEL } from "../../../../api/src/labels.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
-import { CLUSTER_LABEL, type MetadataPatch } from "./cluster-pods.ts";
+import type { MetadataPatch } from "./cluster-pods.ts";
 import { podView, type PodView } from "./own-pod.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { RoleBoard } from "../../member/role-board.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
-import { keepRoleLabel, ROLE_LABEL, SERVING_LABEL } from "./role-label.ts";
+import { keepRoleLabel } from "./role-label.ts";
 
 class SeenPod {
   readonly changed = new Notify();

@@ -1,3 +1,4 @@
+import { CLUSTER_LABEL, ROLE_LABEL, SERVING_LABEL } from "../../../../api/src/labels.ts";
 import type { Clock } from "../../base/clock.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
@@ -5,13 +6,9 @@ import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { hasCode, messageOf, messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Role, RoleBoard } from "../../member/role-board.ts";
-import { CLUSTER_LABEL } from "./cluster-pods.ts";
 import type { OwnPod, PodView } from "./own-pod.ts";
 import type { PodWatch } from "./pod-watch.ts";
 
-export const ROLE_LABEL = "metamaster.io/role";
-/** The Service `<name>-primary` selects the pod that has it. */
-export const SERVING_LABEL = "metamaster.io/serving";
 export const LABEL_BACKOFF = { minMs: 50, maxMs: 5000 };
 const REMOVE_MS_MAX = 2000;
 /** The watch may lag behind the last patch by this much. */

@@ -1,4 +1,4 @@
-import * as z from "zod";
+import { canarySettingsIn, type CanarySettings } from "../../../../api/src/canary-settings.ts";
 import type { Clock } from "../../base/clock.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
@@ -10,8 +10,6 @@ import type { MasterView, OwnPod } from "./own-pod.ts";
 import type { Sockets } from "./pod-sockets.ts";
 import type { PodWatch } from "./pod-watch.ts";
 
-/** The operator sets it on a pod whose template has not served yet. */
-const CANARY_ANNOTATION = "metamaster.io/canary";
 const CHECK_MS = 200;
 /** After `SLOW_AFTER_MS`, or once a master that is no canary has served. */
 const SLOW_CHECK_MS = 1000;
@@ -31,18 +29,6 @@ const STRETCH_MAX = 4;
 const DATABASE_CHARS_MAX = 4000;
 
 const NOT_READY = "the kubelet reports that its container is not ready";
-
-const canarySchema = z.object({
-  /** The member that takes over if the canary fails. */
-  fallback: z.string(),
-  /** The canary fails when the master has not served for this long, without waits for a processor. */
-  timeoutSeconds: z.number(),
-  /** The master must listen on all of these. */
-  ports: z.array(z.number()),
-  /** The previous master had these open. */
-  databases: z.array(z.string()).optional(),
-});
-type Canary = z.output<typeof canarySchema>;
 
 /** What a client would find in the pod of a primary. */
 export interface Serving {
@@ -136,16 +122,10 @@ export class ServingCheck {
     return isSlow || isServing ? SLOW_CHECK_MS : CHECK_MS;
   }
 
-  get #canary(): Canary | undefined {
+  get #canary(): CanarySettings | undefined {
     const { view } = this.#deps.watch;
-    const text = view?.annotations[CANARY_ANNOTATION];
     // The kubelet stops the master of a deleted pod, which says nothing about its template.
-    if (typeof text !== "string" || view?.isTerminating === true) return undefined;
-    try {
-      return canarySchema.parse(JSON.parse(text));
-    } catch {
-      return undefined;
-    }
+    return view?.isTerminating === true ? undefined : canarySettingsIn(view?.annotations);
   }
 
   async #check(signal: AbortSignal): Promise<void> {
@@ -240,7 +220,7 @@ export class ServingCheck {
   async #problem(
     master: MasterView,
     { ports: listening, hungPorts }: Run,
-    canary: Canary | undefined,
+    canary: CanarySettings | undefined,
     signal: AbortSignal,
   ): Promise<string | undefined> {
     const { member, clock, probeFailure } = this.#deps;

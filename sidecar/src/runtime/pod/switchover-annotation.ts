@@ -1,15 +1,14 @@
+import {
+  REFUSED_ANNOTATION,
+  ROLE_LABEL,
+  SWITCHOVER_ANNOTATION,
+} from "../../../../api/src/labels.ts";
 import type { Clock } from "../../base/clock.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { hasCode, messageOf, messageWithHint } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Member } from "../../member/member.ts";
 import type { OwnPod, PodView } from "./own-pod.ts";
-import { ROLE_LABEL } from "./role-label.ts";
-
-/** On the primary's pod: the pod name of the member that should become primary. */
-const SWITCHOVER_TO = "metamaster.io/switchover-to";
-/** The sidecar replaces the request with this one if it refuses: the reason. */
-const SWITCHOVER_REFUSED = "metamaster.io/switchover-refused";
 
 const SWITCHOVER_MS_MAX = 300_000;
 const REASON_LENGTH_MAX = 500;
@@ -25,7 +24,7 @@ interface SwitchoverDeps {
 
 /** The member that the annotation names; undefined: there is no request. */
 export function requestedPrimary({ annotations }: PodView): string | undefined {
-  const to = annotations[SWITCHOVER_TO];
+  const to = annotations[SWITCHOVER_ANNOTATION];
   return typeof to === "string" ? to : undefined;
 }
 
@@ -41,11 +40,14 @@ export async function obeyAnnotation(
     logger.warn({ to }, `Refused to switch over to ${to}: ${notStandby}`);
   const refused = notStandby ?? (await switchOver(deps, to, signal));
   if (refused === undefined) {
-    if (!isPodReplaced) await pod.patch({ annotations: { [SWITCHOVER_TO]: null } }, signal);
+    if (!isPodReplaced) await pod.patch({ annotations: { [SWITCHOVER_ANNOTATION]: null } }, signal);
     return true;
   }
   const reason = refused.slice(0, REASON_LENGTH_MAX);
-  await pod.patch({ annotations: { [SWITCHOVER_TO]: null, [SWITCHOVER_REFUSED]: reason } }, signal);
+  await pod.patch(
+    { annotations: { [SWITCHOVER_ANNOTATION]: null, [REFUSED_ANNOTATION]: reason } },
+    signal,
+  );
   return false;
 }
 

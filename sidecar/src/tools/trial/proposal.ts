@@ -1,4 +1,5 @@
 import { Document, isMap, isScalar, isSeq } from "yaml";
+import { GROUP, VERSION } from "../../../../api/src/group.ts";
 import { isLoopback } from "../../runtime/config/address.ts";
 import { isPlainObject } from "../../runtime/config/document.ts";
 import { isOfThisMachine, type ProxiedPort, type Recommendation } from "./recommendation.ts";
@@ -87,7 +88,7 @@ export function resourceText(proposal: Proposal, container: Container): string {
     volumeClaimTemplate: { spec: { resources: { requests: { storage: "10Gi" } } } },
   };
   const document = new Document({
-    apiVersion: "metamaster.io/v1alpha1",
+    apiVersion: `${GROUP}/${VERSION}`,
     kind: "MetaMasterCluster",
     metadata: { name: settings["cluster"] },
     spec,

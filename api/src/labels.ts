@@ -1,4 +1,4 @@
-import { GROUP } from "../../../crds/src/index.ts";
+import { GROUP } from "./group.ts";
 
 /** Owns the fields that the operator applies, and labels the objects that it manages. */
 export const FIELD_MANAGER = "metamaster-operator";
@@ -18,7 +18,7 @@ export const BACKUP_NAME_ANNOTATION = `${GROUP}/backup-name`;
 export const SERVICE_NAME_LABEL = "kubernetes.io/service-name";
 /** Set by the sidecars: `primary` or `standby`. */
 export const ROLE_LABEL = `${GROUP}/role`;
-/** Set by the primary's sidecar while the master's container is ready: `true`. */
+/** Set by the primary's sidecar while the master is ready: `true`. `<name>-primary` selects it. */
 export const SERVING_LABEL = `${GROUP}/serving`;
 /**
  * On a pod: the master's ports whose replies the sidecar holds back. `9500-9501` are two ports, not
@@ -34,7 +34,7 @@ export const CONFIG_ANNOTATION = `${GROUP}/config`;
 export const SETTINGS_ANNOTATION = `${GROUP}/settings`;
 /** On a pod: the digest of its template without what can change while it runs. */
 export const TEMPLATE_ANNOTATION = `${GROUP}/template`;
-/** On a pod whose template has not served yet: when and where its sidecar must hand over. */
+/** On a pod whose template has not served yet: its `CanarySettings`. */
 export const CANARY_ANNOTATION = `${GROUP}/canary`;
 /** On a pod: the name of the master's container. kubectl uses it, too. */
 export const MASTER_ANNOTATION = "kubectl.kubernetes.io/default-container";
@@ -44,6 +44,18 @@ export const SCHEME_ANNOTATION = `${GROUP}/scheme`;
 export const NEW_VOLUME_ANNOTATION = `${GROUP}/new-volume`;
 /** On a pod: the operator is about to replace its volume. Its member is no successor any more. */
 export const VOLUME_OUTDATED_ANNOTATION = `${GROUP}/volume-outdated`;
+/** On the primary's pod: the name of the pod that should become primary. */
+export const SWITCHOVER_ANNOTATION = `${GROUP}/switchover-to`;
+/** On the primary's pod: why its sidecar has refused the switchover. It replaces the request. */
+export const REFUSED_ANNOTATION = `${GROUP}/switchover-refused`;
+/** On the pods of the other members: the member and the epoch of the last claim. */
+export const FENCED_ANNOTATION = `${GROUP}/fenced-by`;
+/** On the resource: a new value replaces all pods. */
+export const RESTARTED_ANNOTATION = `${GROUP}/restarted-at`;
+/** On the Lease: the last holders as `NONCE@MS,...`. The Lease itself only has the current one. */
+export const HELD_BY_ANNOTATION = `${GROUP}/held-by`;
+/** On the Lease: a person sets it to move the cluster into the Lease's namespace. */
+export const MOVE_TO_ANNOTATION = `${GROUP}/move-to`;
 /** On a claim: the newest quarantine that its member has reported. The operator keeps the claim. */
 export const QUARANTINE_ANNOTATION = `${GROUP}/quarantine`;
 /** On a node. Its pods get it from Kubernetes 1.35, or else from the operator. */

@@ -1,0 +1,3 @@
+/** The API group of the resource, and the prefix of our labels and annotations. */
+export const GROUP = "metamaster.io";
+export const VERSION = "v1alpha1";
