@@ -1,4 +1,3 @@
-import { basename } from "node:path";
 import { Scope } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -7,7 +6,6 @@ import { MasterInspector, type MasterInspectorDeps } from "../durability/master-
 import { checkReplyProgram, REPLY_PROGRAM } from "../durability/native-replies.ts";
 import { ReplyProxy } from "../durability/reply-proxy.ts";
 import { SyncServer } from "../durability/sync-server.ts";
-import { parseFileName } from "../../rocksdb/file-names.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import type { Master } from "../../member/master.ts";
@@ -23,8 +21,7 @@ import { podTopology } from "../pod/pod-topology.ts";
 import { PodWatch } from "../pod/pod-watch.ts";
 import { keepRoleLabel } from "../pod/role-label.ts";
 import { stopLeftMaster } from "../pod/stop-left-master.ts";
-import { excludedBy } from "../../base/glob.ts";
-import type { Layout } from "../../replica/disk/files/layout.ts";
+import { replicatedPaths } from "../durability/synced-files.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import type { Progress } from "../../replica/disk/progress.ts";
 import type { CachedBarrier } from "../../member/cached-barrier.ts";
@@ -268,18 +265,9 @@ function masterFilesOf({ config, system, logger, served }: ServedRun): MasterIns
     logger,
     directories: lockDirectoriesOf(config),
     dataDirectory: config.dataDirectory,
-    isReplicated: replicatedPaths(config),
+    isReplicated: replicatedPaths(config.exclude),
     isServing: () => served.board.state.role === "Primary",
   };
-}
-
-function replicatedPaths({ exclude }: Layout): (path: string, isDirectory: boolean) => boolean {
-  const isExcluded = excludedBy(exclude);
-  // A glob such as `**/*.log` doesn't take the WALs from a database.
-  return (path, isDirectory) =>
-    !isExcluded(
-      !isDirectory && parseFileName(basename(path)) ? path.replace(/\/?[^/]*$/, "") : path,
-    );
 }
 
 /** `gate: HoldProcess` */

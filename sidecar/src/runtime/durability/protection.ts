@@ -4,7 +4,7 @@ import type { Inspection } from "./master-inspector.ts";
 const FILES_SHOWN_MAX = 5;
 const PATH_SHOWN_MAX = 200;
 
-type UnprotectedFiles = NonNullable<MemberStatus["ship"]>["unprotectedFiles"];
+export type UnprotectedFiles = NonNullable<MemberStatus["ship"]>["unprotectedFiles"];
 type State = "Protected" | "Unknown" | "Unprotected" | "Async";
 
 /** By the setting, not by the present successor: writes from before its drop may be in the tails. */

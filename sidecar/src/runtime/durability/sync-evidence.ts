@@ -2,6 +2,7 @@ import { posix } from "node:path";
 import { walNumber, type FileChange } from "./file-changes.ts";
 import type { Sync } from "./sync-listener.ts";
 
+export const TICK_MS = 1000;
 /** Ticks without a sync that must have come before the library counts as not loaded. */
 const SILENT_TICKS_MAX = 10;
 /** A file that breaks the rule in fewer ticks may be one that the master writes only once. */
@@ -64,11 +65,16 @@ export class SyncEvidence {
   #before = new Period();
   #judged = new Period();
   #current = new Period();
-  #hasSynced = false;
+  #hasSynced: boolean;
   #silentTicks = 0;
   #isProven = false;
   /** Files with a lapse since the last proof. */
   #lapsed: readonly string[] = [];
+
+  /** `hasSynced`: a sync of this run of the master has reached the sidecar before. */
+  constructor(hasSynced = false) {
+    this.#hasSynced = hasSynced;
+  }
 
   /** A sync has begun. Call the result when it has returned. */
   began(sync: Sync | undefined): () => void {
@@ -99,7 +105,7 @@ export class SyncEvidence {
     return isStalled;
   }
 
-  /** Call it about once per second. */
+  /** Call it every `TICK_MS`. */
   tick({ changes, isServing, isOpening }: Tick): void {
     const [before, judged, after] = [this.#before, this.#judged, this.#current];
     const isSynced = (key: bigint | string): boolean =>

@@ -12,11 +12,10 @@ import { BarrierRetry } from "./barrier-retry.ts";
 import type { LibraryServer } from "./library-server.ts";
 import { FileChanges, type FileChange } from "./file-changes.ts";
 import type { Verdict } from "./protection.ts";
-import { SyncEvidence } from "./sync-evidence.ts";
+import { SyncEvidence, TICK_MS } from "./sync-evidence.ts";
 import { syncListener, type Sync } from "./sync-listener.ts";
 import { isTableOrBlob, type SyncedFilesDeps } from "./synced-files.ts";
 
-const TICK_MS = 1000;
 /** With many files the ticks are further apart. */
 const TICK_MS_PER_FILE = 0.2;
 

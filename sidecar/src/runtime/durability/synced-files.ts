@@ -1,5 +1,6 @@
 import { posix } from "node:path";
 import { Mutex } from "../../base/concurrency/mutex.ts";
+import { excludedBy } from "../../base/glob.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
 import { isDirectoryBelow } from "./directory-below.ts";
 import type { SyncRequest } from "./sync-request.ts";
@@ -27,6 +28,15 @@ export interface SyncedFilesDeps {
   readonly dataDirectory: string;
   /** `path` is relative to the data directory. True for a directory that may have such files. */
   readonly isReplicated: (path: string, isDirectory: boolean) => boolean;
+}
+
+export function replicatedPaths(exclude: readonly string[]): SyncedFilesDeps["isReplicated"] {
+  const isExcluded = excludedBy(exclude);
+  // A glob such as `**/*.log` doesn't take the WALs from a database.
+  return (path, isDirectory) =>
+    !isExcluded(
+      !isDirectory && parseFileName(posix.basename(path)) ? path.replace(/\/?[^/]*$/, "") : path,
+    );
 }
 
 export function isWalOrManifest(path: string): boolean {

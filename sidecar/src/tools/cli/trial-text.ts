@@ -1,9 +1,8 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import { formatAddress } from "../../runtime/config/address.ts";
 import { DEFAULT_CONFIG_FILE } from "../../runtime/config/load-config.ts";
-import type { FileChanges } from "../trial/file-activity.ts";
 import type { Port } from "../trial/listeners.ts";
-import { isOfThisMachine, isSynced } from "../trial/recommendation.ts";
+import { callsBarrier, isOfThisMachine, risksOf } from "../trial/recommendation.ts";
 import type { Durability, ProxiedPort, Recommendation } from "../trial/recommendation.ts";
 import type { Observation } from "../trial/watch.ts";
 
@@ -48,10 +47,11 @@ export function observationText(seen: Observation, recommendation?: Recommendati
       ...(seen.randomPorts.includes(port.port) ? ["may change at each start"] : []),
       ...(isOfThisMachine(port) ? ["an address that other members don't have"] : []),
     ].join(", ");
-  const unholdable = [
-    ...seen.unholdable,
-    ...(seen.hasIoUring ? ["any sync through io_uring"] : []),
-  ];
+  const changed = seen.files.map(
+    ({ path, changes }) => `${path}: ${changes} ${changes === 1 ? "time" : "times"}`,
+  );
+  const wantedSyncs =
+    recommendation && recommendation.durability !== "OnSync" && !callsBarrier(seen);
   const verdict = recommendation && `${recommendation.durability}. ${recommendation.reason}`;
   return labelled([
     ["databases", seen.databases.length === 0 ? ["none"] : seen.databases],
@@ -59,8 +59,8 @@ export function observationText(seen: Observation, recommendation?: Recommendati
     ["excluded", seen.exclusions.map(({ glob, reason }) => `${glob}: ${reason}, not state`)],
     ["skipped", seen.skipped.map((path) => `${path}: a link or an unusual name, not replicated`)],
     ["outside", seen.writtenOutside.map((path) => `${path}: written, but not replicated`)],
-    ["changed", seen.files.length === 0 ? ["no file"] : seen.files.map(changeText)],
-    ["can't hold", seen.isLibraryLoaded ? unholdable : ["any sync: the library saw none"]],
+    ["changed", seen.files.length === 0 ? ["no file"] : changed],
+    ["with OnSync", wantedSyncs ? risksOf("OnSync", seen) : []],
     ["barriers", seen.barriers === 0 ? [] : [`${seen.barriers} calls`]],
     ["ports", [...seen.ports.map(portText), ...seen.unixClients]],
     ["health", seen.health ? Object.values(seen.health) : ["found no check; set `health`"]],
@@ -68,12 +68,6 @@ export function observationText(seen: Observation, recommendation?: Recommendati
     ["NOT PROTECTED", recommendation?.risks ?? []],
     ["assumes", recommendation?.risks.length === 0 ? [ASSUMPTIONS[recommendation.durability]] : []],
   ]);
-}
-
-function changeText(file: FileChanges): string {
-  const { path, changes, unsynced } = file;
-  const verdict = isSynced(file) ? "synced" : "NOT synced";
-  return `${path}: ${verdict} (a sync after ${changes - unsynced} of ${changes} changes)`;
 }
 
 export interface NextSteps {

@@ -1,93 +1,104 @@
-import { basename, dirname, join } from "node:path";
-import { parseFileName } from "../../rocksdb/file-names.ts";
-import { databasesIn, isDatabaseFile, type Survey } from "./survey.ts";
+import { posix } from "node:path";
+import { FileChanges } from "../../runtime/durability/file-changes.ts";
+import { SyncEvidence, TICK_MS, type SyncVerdict } from "../../runtime/durability/sync-evidence.ts";
+import type { Sync } from "../../runtime/durability/sync-listener.ts";
+import type { SyncedFilesDeps } from "../../runtime/durability/synced-files.ts";
 
-export interface FileChanges {
+export const SAMPLE_MS = 200;
+
+export interface ChangedFile {
   /** Relative to the data directory. `*.log` stands for the WALs of a directory. */
   readonly path: string;
   /** Samples that found the file changed. */
   readonly changes: number;
-  /** Those after which no sync came until the next sample. */
-  readonly unsynced: number;
 }
 
-/** A master that has listened for this many samples has finished its start. */
-const STARTED_SAMPLES = 5;
+export interface Writes {
+  /** Replicated files that changed while clients used the master. */
+  readonly files: readonly ChangedFile[];
+  /** What the status would find with `OnSync`. */
+  readonly syncs: SyncVerdict;
+  /**
+   * Files with repeated lapses if each sample is a tick. A master that syncs them on a timer of a
+   * second passes in the status, which assumes that it syncs before it answers.
+   */
+  readonly syncedLate: readonly string[];
+}
 
 export interface Traffic {
   readonly isListening: boolean;
   readonly hasClients: boolean;
 }
 
-/** Counts how often each file changes, and how often a sync follows at once. */
+interface Judge {
+  readonly changes: FileChanges;
+  readonly evidence: SyncEvidence;
+}
+
+/** Gives the master's changes and syncs to `SyncEvidence`, as a primary does. */
 export class FileActivity {
-  #previous: Survey;
-  readonly #counts = new Map<string, { changes: number; unsynced: number }>();
-  /** Versions of files at their syncs, by name, since the last sample and in the interval before. */
-  #synced = new Set<string>();
-  #syncedVersions = new Set<string>();
-  #earlierVersions = new Set<string>();
-  /** Names that had changed at the last sample and were not synced yet. */
-  #pending: string[] = [];
-  #listeningSamples = 0;
-  #hadClients = false;
+  /** How often the evidence for `syncs` was judged. */
+  ticks = 0;
+  readonly #deps: SyncedFilesDeps;
+  readonly #counts = new Map<string, number>();
+  #byTick: Judge;
+  #bySample: Judge;
+  #tickMs = -Infinity;
+  #hasServed = false;
 
-  constructor(first: Survey) {
-    this.#previous = first;
+  constructor(deps: SyncedFilesDeps) {
+    this.#deps = deps;
+    this.#byTick = this.#newJudge(false);
+    this.#bySample = this.#newJudge(false);
   }
 
-  get files(): FileChanges[] {
-    return [...this.#counts].map(([path, counts]) => ({ path, ...counts }));
+  get writes(): Writes {
+    const { hasSynced, verdict } = this.#byTick.evidence;
+    const late = this.#bySample.evidence.verdict;
+    return {
+      files: [...this.#counts].map(([path, changes]) => ({ path, changes })),
+      // RocksDB syncs whenever it opens a database, so `init` need not wait as long as the status.
+      syncs: hasSynced ? verdict : { reason: "LibraryNotLoaded", files: [] },
+      syncedLate: late.reason === "NeverSyncs" ? late.files : [],
+    };
   }
 
-  /** `version`: that of the survey. With it a file counts as synced after a rename, too. */
-  synced(path: string, version: string | undefined): void {
-    this.#synced.add(nameOf(path));
-    if (version !== undefined) this.#syncedVersions.add(version);
+  synced(sync: Sync | undefined): void {
+    for (const { evidence } of [this.#byTick, this.#bySample]) evidence.began(sync)();
   }
 
-  /** What a master writes before its first client is no answer to one, and is forgotten. */
-  sample(entries: Survey, { isListening, hasClients }: Traffic): void {
-    const isFirst = hasClients && !this.#hadClients;
-    if (isFirst) this.#reset();
-    this.#compare(entries);
-    // This sample may have both the first request and the end of the master's start.
-    if (isFirst && this.#listeningSamples < STARTED_SAMPLES) this.#reset();
-    this.#hadClients = hasClients;
-    if (isListening) this.#listeningSamples++;
+  /** Call it every `SAMPLE_MS`. A master that never listens counts as serving from its start. */
+  async sample({ isListening, hasClients }: Traffic, nowMs: number): Promise<void> {
+    if (!this.#hasServed && (isListening || hasClients)) this.#forgetStart();
+    const changes = await tick(this.#bySample);
+    const names = changes.map(({ path, isWal }) =>
+      isWal ? posix.join(posix.dirname(path), "*.log") : path,
+    );
+    if (hasClients || !this.#hasServed)
+      for (const name of new Set(names)) this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
+    if (nowMs - this.#tickMs < TICK_MS) return;
+    this.#tickMs = nowMs;
+    await tick(this.#byTick);
+    this.ticks++;
   }
 
-  #reset(): void {
+  /** No client depends on what the master does before it listens. */
+  #forgetStart(): void {
+    const { hasSynced } = this.#byTick.evidence;
+    this.#byTick = this.#newJudge(hasSynced);
+    this.#bySample = this.#newJudge(hasSynced);
     this.#counts.clear();
-    this.#pending = [];
+    this.#tickMs = -Infinity;
+    this.#hasServed = true;
   }
 
-  #compare(entries: Survey): void {
-    for (const name of this.#pending) this.#count(name, this.#synced.has(name));
-    const databases = databasesIn(entries);
-    const changed = new Map<string, boolean>();
-    for (const [path, { kind, bytes, version }] of entries) {
-      if (kind !== "file" || bytes === 0 || this.#previous.get(path)?.version === version) continue;
-      const name = nameOf(path);
-      // RocksDB syncs its other files itself.
-      if (name === path && isDatabaseFile(path, databases)) continue;
-      const isSynced = this.#syncedVersions.has(version) || this.#earlierVersions.has(version);
-      changed.set(name, isSynced && changed.get(name) !== false);
-    }
-    for (const [name, isSynced] of changed) if (isSynced) this.#count(name, true);
-    this.#pending = [...changed].flatMap(([name, isSynced]) => (isSynced ? [] : [name]));
-    this.#previous = entries;
-    this.#earlierVersions = this.#syncedVersions;
-    this.#syncedVersions = new Set();
-    this.#synced = new Set();
-  }
-
-  #count(name: string, isSynced: boolean): void {
-    const { changes, unsynced } = this.#counts.get(name) ?? { changes: 0, unsynced: 0 };
-    this.#counts.set(name, { changes: changes + 1, unsynced: unsynced + (isSynced ? 0 : 1) });
+  #newJudge(hasSynced: boolean): Judge {
+    return { changes: new FileChanges(this.#deps), evidence: new SyncEvidence(hasSynced) };
   }
 }
 
-function nameOf(path: string): string {
-  return parseFileName(basename(path))?.type === "wal" ? join(dirname(path), "*.log") : path;
+async function tick(judge: Judge): ReturnType<FileChanges["next"]> {
+  const changes = await judge.changes.next();
+  judge.evidence.tick({ changes, isServing: true, isOpening: false });
+  return changes;
 }

@@ -1,42 +1,50 @@
 import { describe, expect, test } from "@jest/globals";
 import { proxiesFor, recommend, type Behavior } from "./recommendation.ts";
+import { inspection } from "./testing/inspection.ts";
 
-const file = (path: string, unsynced: number, changes = 20) => ({ path, changes, unsynced });
+const file = (path: string, changes = 20) => ({ path, changes });
 const port = { host: "0.0.0.0", port: 8080, hasClients: true };
 const synced: Behavior = {
-  files: [file("db/*.log", 0)],
-  isLibraryLoaded: true,
-  unholdable: [],
-  hasManualWalFlush: false,
-  outsideDatabases: [],
+  files: [file("db/*.log")],
+  syncs: { reason: "OnSync", files: [] },
+  syncedLate: [],
+  inspection: inspection(),
+  unprotected: [],
   barriers: 0,
   ports: [port],
   unixClients: [],
 };
-const unsynced = { files: [file("db/*.log", 20)] };
-const journal = { files: [file("db/*.log", 0), file("journal", 20)] };
+const neverSyncs = (path: string) => ({ syncs: { reason: "NeverSyncs", files: [path] } }) as const;
+const unsynced = neverSyncs("db/000007.log");
+const manual = { inspection: inspection({ manualWalFlush: ["db"] }) };
+const elsewhere = { inspection: inspection({ outsideDatabases: ["/var/db"] }) };
 
 const cases: readonly (readonly [string, Partial<Behavior>, string | undefined, RegExp?])[] = [
   ["syncs its WAL", {}, "OnSync"],
-  ["syncs late now and then", { files: [file("db/*.log", 2)] }, "OnSync"],
-  ["syncs a WAL that it flushes itself", { hasManualWalFlush: true }, "OnSync"],
+  ["syncs a WAL that it flushes itself", manual, "OnSync"],
   ["syncs, and has no port", { ports: [] }, "OnSync"],
   ["never syncs", unsynced, "OnReply"],
-  ["syncs on a timer", { files: [file("db/*.log", 12)] }, "OnReply"],
-  ["doesn't sync its journal", journal, "OnReply"],
-  ["once changes a file without a sync", { files: [...synced.files, file("id", 1, 1)] }, "OnReply"],
-  ["is statically linked", { ...unsynced, isLibraryLoaded: false }, "OnReply"],
-  ["also uses O_DSYNC", { unholdable: ["redo is open with O_DSYNC"] }, "OnReply"],
+  ["syncs on a timer", { syncedLate: ["db/000007.log"] }, "OnReply"],
+  ["has no proof of its syncs", { syncs: { reason: "NoSyncYet", files: ["id"] } }, "OnReply"],
+  ["is statically linked", { syncs: { reason: "LibraryNotLoaded", files: [] } }, "OnReply"],
   ["calls the barrier", { ...unsynced, barriers: 20 }, "Async"],
   ["calls the barrier rarely", { ...unsynced, barriers: 3 }, "OnReply"],
-  ["fits no mode, but syncs its WAL", { ...journal, hasManualWalFlush: true }, "OnSync", /journal/],
-  ["keeps its WAL in memory", { ...unsynced, hasManualWalFlush: true }, "OnReply", /manual_wal/],
+  ["calls the barrier for a database elsewhere", { ...elsewhere, barriers: 20 }, "Async", /\/var/],
+  ["fits no mode, but syncs its WAL", { ...neverSyncs("journal"), ...manual }, "OnReply", /manual/],
+  ["keeps its WAL in memory", { ...unsynced, ...manual }, "OnReply", /manual_wal/],
+  [
+    "writes through a mapping",
+    { ...unsynced, inspection: inspection({ mapped: ["m"] }) },
+    "OnReply",
+    /mapping/,
+  ],
+  ["changes a huge file", { unprotected: [{ path: "f", reason: "TooLarge" }] }, "OnReply", /large/],
   ["also has a Unix client", { ...unsynced, unixClients: ["/run/s"] }, "OnReply", /\/run\/s/],
   ["has no sync and no port", { ...unsynced, ports: [] }, "Async", /last writes/],
-  ["has a database elsewhere", { outsideDatabases: ["/var/db"] }, "OnSync", /\/var\/db/],
+  ["has a database elsewhere", elsewhere, "OnReply", /\/var\/db/],
   ["has no client", { ports: [{ ...port, hasClients: false }] }, undefined],
   ["has changed no file", { files: [] }, undefined],
-  ["has changed a file only twice", { files: [file("db/*.log", 0, 2)] }, undefined],
+  ["has changed a file only twice", { files: [file("db/*.log", 2)] }, undefined],
 ];
 
 describe.each(cases)("a master that %s", (_name, differences, durability, risk) => {

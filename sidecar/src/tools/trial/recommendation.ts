@@ -1,30 +1,27 @@
 import { formatAddress, isLoopback } from "../../runtime/config/address.ts";
 import type { Config } from "../../runtime/config/config-schema.ts";
-import type { FileChanges } from "./file-activity.ts";
+import type { Inspection } from "../../runtime/durability/master-inspector.ts";
+import { protectionOf } from "../../runtime/durability/protection.ts";
+import type { UnprotectedFiles, Verdict } from "../../runtime/durability/protection.ts";
+import type { Writes } from "./file-activity.ts";
 import type { Port } from "./listeners.ts";
 
 export type Durability = Config["durability"];
 
 /** One change may be housekeeping. */
 const CHANGES_MIN = 3;
-/** On a busy machine a sync can come late. A master that syncs on a timer misses far more. */
-const UNSYNCED_SHARE_MAX = 0.1;
 const PROXY_PORT_OFFSET = 10_000;
 
-/** What the master did while clients used it. */
-export interface Behavior {
-  /** Replicated files that changed. */
-  readonly files: readonly FileChanges[];
-  /** The library has reported a sync of a MANIFEST, which RocksDB makes whenever it opens. */
-  readonly isLibraryLoaded: boolean;
-  /** Ways to make a write durable that the library can't hold. */
-  readonly unholdable: readonly string[];
-  readonly hasManualWalFlush: boolean;
-  /** Directories outside the data directory in which it wrote a WAL or MANIFEST. */
-  readonly outsideDatabases: readonly string[];
-  readonly barriers: number;
+export interface Clients {
   readonly ports: readonly Port[];
   readonly unixClients: readonly string[];
+}
+
+/** What the master did while clients used it. */
+export interface Behavior extends Writes, Clients {
+  readonly inspection: Inspection;
+  readonly unprotected: UnprotectedFiles;
+  readonly barriers: number;
 }
 
 export interface Recommendation {
@@ -34,11 +31,7 @@ export interface Recommendation {
   readonly risks: readonly string[];
 }
 
-export function isSynced({ changes, unsynced }: FileChanges): boolean {
-  return unsynced <= changes * UNSYNCED_SHARE_MAX;
-}
-
-export function hasTraffic({ files, ports, unixClients }: Behavior): boolean {
+export function hasTraffic({ files, ports, unixClients }: Writes & Clients): boolean {
   const hasClients = ports.some((port) => port.hasClients) || unixClients.length > 0;
   return (hasClients || ports.length === 0) && files.some(({ changes }) => changes >= CHANGES_MIN);
 }
@@ -50,46 +43,60 @@ export function recommend(behavior: Behavior, chosen?: Durability): Recommendati
     return chosen && { durability: chosen, reason: "You have set it.", risks };
   }
   const [durability, reason] = chosen ? [chosen, "You have set it."] : choose(behavior);
-  const outside = behavior.outsideDatabases.map(
-    (path) => `${path} is lost in a failover. Move it into the data directory.`,
-  );
-  return { durability, reason, risks: [...outside, ...risksOf(durability, behavior)] };
+  return { durability, reason, risks: risksOf(durability, behavior) };
 }
 
+/** `OnSync` needs proof: without it, the status would call the writes unprotected. */
 function choose(behavior: Behavior): readonly [Durability, string] {
   const fits = (durability: Durability): boolean => risksOf(durability, behavior).length === 0;
-  if (fits("Async")) return ["Async", "The master calls the barrier, so nothing else must wait."];
-  if (fits("OnSync")) return ["OnSync", "The master synced each file that it changed."];
+  if (callsBarrier(behavior))
+    return ["Async", "The master calls the barrier, so nothing else must wait."];
+  if (fits("OnSync")) return ["OnSync", "The master syncs what it writes."];
   const replies = "Not every write has a sync that can wait for the bucket, so replies wait.";
   if (fits("OnReply")) return ["OnReply", replies];
-  const partly = "No setting protects every write. This one protects some.";
-  if (behavior.isLibraryLoaded && behavior.files.some(isSynced)) return ["OnSync", partly];
-  if (behavior.ports.some(({ hasClients }) => hasClients)) return ["OnReply", partly];
-  return ["Async", "The master has neither syncs nor TCP clients that could wait for the bucket."];
+  if (hasTcpClients(behavior))
+    return ["OnReply", "No setting protects every write. This one protects some."];
+  return ["Async", "No setting protects every write, and the master has no TCP clients."];
 }
 
-function risksOf(durability: Durability, behavior: Behavior): string[] {
-  const { files, isLibraryLoaded, unholdable, hasManualWalFlush, ports, unixClients } = behavior;
-  if (durability === "Async") {
-    // A master that calls it only at its start protects no write.
-    const changes = Math.max(...files.map((file) => file.changes));
-    if (behavior.barriers >= Math.max(CHANGES_MIN, changes / 2)) return [];
-    return ["The last writes are lost with a machine. Turn on the master's synchronous writes."];
+/** The status's own verdict on this mode, and what only `init` can see. */
+export function risksOf(durability: Durability, behavior: Behavior): string[] {
+  const { inspection, unprotected, syncs, syncedLate, unixClients } = behavior;
+  const inStatus = (mechanism: Verdict): string[] => {
+    const { state, message } = protectionOf(mechanism, inspection, unprotected);
+    return state === "Protected" ? [] : [message];
+  };
+  switch (durability) {
+    case "Async":
+      return [
+        ...inspection.outsideDatabases.map(
+          (path) => `${path} is lost in a failover. Move it into the data directory.`,
+        ),
+        ...(callsBarrier(behavior)
+          ? []
+          : ["The last writes are lost with a machine. Turn on the master's synchronous writes."]),
+      ];
+    case "OnSync": {
+      const risks = inStatus(syncs);
+      if (risks.length > 0) return risks;
+      return syncedLate.map((path) => `${path} is synced late. Sync it before each answer.`);
+    }
+    case "OnReply":
+      return [
+        ...inStatus({ reason: "OnReply" }),
+        ...(hasTcpClients(behavior) ? [] : ["No client has used a TCP port."]),
+        ...unixClients.map((path) => `Clients of ${path} bypass the proxy. Use TCP.`),
+      ];
   }
-  if (durability === "OnSync") {
-    if (!isLibraryLoaded) return ["The master doesn't load the library that holds its syncs."];
-    return [
-      ...files
-        .filter((file) => !isSynced(file))
-        .map(({ path }) => `${path} changes without a sync. Make the master sync it.`),
-      ...unholdable.map((what) => `${what}, which can't wait for the bucket.`),
-    ];
-  }
-  return [
-    ...(ports.some(({ hasClients }) => hasClients) ? [] : ["No client has used a TCP port."]),
-    ...unixClients.map((path) => `Clients of ${path} bypass the proxy. Use TCP.`),
-    ...(hasManualWalFlush ? ["With manual_wal_flush the master may answer before it writes."] : []),
-  ];
+}
+
+/** A master that calls it only at its start protects no write. */
+export function callsBarrier({ files, barriers }: Behavior): boolean {
+  return barriers >= Math.max(CHANGES_MIN, ...files.map(({ changes }) => changes / 2));
+}
+
+function hasTcpClients({ ports }: Clients): boolean {
+  return ports.some(({ hasClients }) => hasClients);
 }
 
 export interface ProxiedPort {

@@ -42,7 +42,7 @@ export function survey(root: string): Survey {
   return entries;
 }
 
-export function versionOf({ ino, size, mtimeNs }: BigIntStats): string {
+function versionOf({ ino, size, mtimeNs }: BigIntStats): string {
   return `${ino} ${size} ${mtimeNs}`;
 }
 

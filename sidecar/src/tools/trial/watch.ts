@@ -1,7 +1,7 @@
 import { chmodSync, closeSync, mkdtempSync, openSync, readdirSync, readlinkSync } from "node:fs";
-import { existsSync, lstatSync, readSync, rmSync } from "node:fs";
+import { existsSync, readSync, rmSync } from "node:fs";
 import { hostname, tmpdir } from "node:os";
-import { basename, dirname, join, relative } from "node:path";
+import { join, relative } from "node:path";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
@@ -11,20 +11,22 @@ import { MasterInspector } from "../../runtime/durability/master-inspector.ts";
 import { openFilesOf } from "../../runtime/durability/open-files.ts";
 import { SYNC_LIBRARY, withSyncLibrary } from "../../runtime/durability/preload.ts";
 import { syncListener, type Sync } from "../../runtime/durability/sync-listener.ts";
-import { isWalOrManifest } from "../../runtime/durability/synced-files.ts";
+import { replicatedPaths } from "../../runtime/durability/synced-files.ts";
 import { healthProbe } from "../../runtime/master/health-probes.ts";
 import { livingMembers } from "../../runtime/master/process-group.ts";
 import { DataDirectory } from "../../replica/disk/files/data-directory.ts";
 import { Listings } from "../../replica/disk/files/listing.ts";
+import { COMPARED_CHUNKS_MAX, shipDefaults } from "../../replica/ship/ship-config.ts";
 import { exclusionOf, mayBeDiagnostic, type Exclusion } from "./diagnostic-files.ts";
-import { FileActivity } from "./file-activity.ts";
+import { FileActivity, SAMPLE_MS } from "./file-activity.ts";
 import { ephemeralPorts, Listeners, type Port } from "./listeners.ts";
-import { hasTraffic, isOfThisMachine, localAddress, type Behavior } from "./recommendation.ts";
-import { databasesIn, isDatabaseFile, isWithin, survey, versionOf } from "./survey.ts";
-import type { Survey } from "./survey.ts";
+import { hasTraffic, isOfThisMachine, localAddress } from "./recommendation.ts";
+import type { Behavior, Clients } from "./recommendation.ts";
+import { databasesIn, isDatabaseFile, isWithin, survey } from "./survey.ts";
 import { exitText, TrialMaster, type TrialConfig, type TrialDeps } from "./trial-master.ts";
 
-const SAMPLE_MS = 200;
+/** A change is judged one tick after it is seen, and the next tick may restore the proof. */
+const TICKS_AFTER_END = 3;
 const HEALTH_PATHS = ["/healthz", "/health"];
 const HEALTH_MS = 1000;
 const START_BYTES = 16 * 1024;
@@ -49,8 +51,6 @@ export interface Observation extends Behavior {
   /** Links, and names that a copy can't have. */
   readonly skipped: readonly string[];
   readonly exclusions: readonly Exclusion[];
-  /** A file that is synced through it counts as not synced. */
-  readonly hasIoUring: boolean;
   readonly writtenOutside: readonly string[];
   /** Ports that may be different at the next start. */
   readonly randomPorts: readonly number[];
@@ -80,7 +80,7 @@ export async function watchMaster(
   const server = syncListener(socket, {
     ...deps,
     dataDirectory: config.dataDirectory,
-    isReplicated: () => true,
+    isReplicated: replicatedPaths(config.exclude),
     onSync: (sync) => watch.synced(sync),
   });
   await server.listen();
@@ -88,10 +88,8 @@ export async function watchMaster(
   const serving = server.run(ended.signal);
   try {
     await trial.start();
-    while (await pause(deps.clock, SAMPLE_MS, AbortSignal.any([done, signal]))) {
-      if (!trial.master.running) break;
-      await watch.sample();
-    }
+    await watch.sampleUntil(AbortSignal.any([done, signal]));
+    if (watch.hasTraffic && trial.master.running && !signal.aborted) await watch.finish(signal);
     signal.throwIfAborted();
     if (trial.master.running) return await watch.result();
     const how = exitText(await trial.master.exited());
@@ -114,53 +112,76 @@ class Watch {
   readonly #activity: FileActivity;
   readonly #listeners = new Listeners();
   readonly #outside = new Set<string>();
-  readonly #syncedByFlag = new Set<string>();
   /** Files with a sync are never suggested for `exclude`. */
   readonly #synced = new Set<string>();
   readonly #notes = new Set<string>();
-  #entries: Survey;
-  #isLibraryLoaded = false;
-  #hasIoUring = false;
+  #exclusions: readonly Exclusion[] = [];
+  #isReplicated: ReturnType<typeof replicatedPaths>;
 
   constructor(config: WatchConfig, deps: WatchDeps, trial: TrialMaster) {
     this.#config = config;
     this.#deps = deps;
     this.#trial = trial;
-    this.#entries = survey(config.dataDirectory);
-    this.#activity = new FileActivity(this.#entries);
+    this.#isReplicated = replicatedPaths(config.exclude);
+    this.#activity = new FileActivity({
+      fs: deps.fs,
+      dataDirectory: config.dataDirectory,
+      isReplicated: (path, isDirectory) => this.#isReplicated(path, isDirectory),
+    });
+  }
+
+  get hasTraffic(): boolean {
+    return hasTraffic({ ...this.#activity.writes, ...this.#clients });
+  }
+
+  get #clients(): Clients {
+    return { ports: this.#listeners.ports, unixClients: [...this.#listeners.unixClients] };
+  }
+
+  get #exclude(): string[] {
+    return [...this.#config.exclude, ...this.#exclusions.map(({ glob }) => glob)];
   }
 
   synced(sync: Sync | undefined): void {
+    this.#activity.synced(sync);
     if (sync === undefined || sync.kind === "Directory") return;
     if (sync.place === "Outside") this.#outside.add(sync.path);
-    if (sync.place !== "Replicated") return;
-    this.#isLibraryLoaded ||= basename(sync.path).startsWith("MANIFEST-");
-    this.#synced.add(sync.path);
-    const path = join(this.#config.dataDirectory, sync.path);
-    const stat = lstatSync(path, { bigint: true, throwIfNoEntry: false });
-    this.#activity.synced(sync.path, stat && versionOf(stat));
+    if (sync.place === "Replicated") this.#synced.add(sync.path);
   }
 
-  async sample(): Promise<void> {
+  /** Also ends with the master. */
+  async sampleUntil(signal: AbortSignal, lastTick = Infinity): Promise<void> {
+    while (this.#activity.ticks < lastTick && (await pause(this.#deps.clock, SAMPLE_MS, signal))) {
+      if (!this.#trial.master.running) return;
+      await this.#sample();
+    }
+  }
+
+  async finish(signal: AbortSignal): Promise<void> {
+    this.#note("Waiting a few seconds for the syncs of the last writes.");
+    await this.sampleUntil(signal, this.#activity.ticks + TICKS_AFTER_END);
+  }
+
+  async #sample(): Promise<void> {
     const pids = livingMembers(this.#trial.master.pid ?? -1);
     this.#listeners.sample(new Set(pids.flatMap(socketsOf)));
     for (const pid of pids) await this.#sampleOpenFiles(pid);
-    this.#entries = survey(this.#config.dataDirectory);
+    this.#exclusions = this.#findExclusions();
+    this.#isReplicated = replicatedPaths(this.#exclude);
     const { ports, hasClients } = this.#listeners;
-    this.#activity.sample(this.#entries, { isListening: ports.length > 0, hasClients });
+    const traffic = { isListening: ports.length > 0, hasClients };
+    await this.#activity.sample(traffic, this.#deps.clock.monotonicMs());
     for (const port of ports) this.#note(`The master listens on ${localAddress(port)}.`);
-    const enough = "Writes are arriving. Continue until you have sent each kind of write.";
-    if (!this.#notes.has(enough) && hasTraffic(this.#behavior(this.#exclusions())))
-      this.#note(enough);
+    if (this.hasTraffic && this.#activity.writes.syncs.reason !== "NoSyncYet")
+      this.#note("Writes are arriving. Continue until you have sent each kind of write.");
   }
 
   async result(): Promise<Observation> {
     const { dataDirectory, command } = this.#config;
     const { fs, clock } = this.#deps;
-    const exclusions = this.#exclusions();
-    const behavior = this.#behavior(exclusions);
+    const [{ writes }, clients] = [this.#activity, this.#clients];
     // A member's view, with its errors for a directory that can't be replicated.
-    const layout = { dataDirectory, exclude: this.#exclude(exclusions), databases: [] };
+    const layout = { dataDirectory, exclude: this.#exclude, databases: [] };
     const listing = await new DataDirectory(fs, new Listings(fs, clock), layout).list([]);
     if (listing.problem !== undefined) throw listing.problem;
     const { min, max } = ephemeralPorts();
@@ -168,26 +189,36 @@ class Watch {
     const isRandom = ({ port }: Port): boolean =>
       port >= min && port <= max && !words.has(`${port}`);
     const directories = listing.found.map(({ path }) => path);
-    const { manualWalFlush } = await new MasterInspector({
+    const inspection = await new MasterInspector({
       ...this.#deps,
       dataDirectory,
-      isReplicated: this.#isReplicated(exclusions),
+      isReplicated: this.#isReplicated,
       directories: () => directories,
       isServing: () => true,
     }).inspect();
+    const tooLarge = listing.extraFiles.filter(
+      ({ path, stat }) =>
+        stat.size > COMPARED_CHUNKS_MAX * shipDefaults.chunkBytes &&
+        writes.files.some((file) => file.path === path),
+    );
     return {
-      ...behavior,
-      hasManualWalFlush: manualWalFlush.length > 0,
-      hasIoUring: this.#hasIoUring,
+      ...writes,
+      ...clients,
+      inspection,
+      unprotected: [
+        ...listing.skipped,
+        ...tooLarge.map(({ path }) => ({ path, reason: "TooLarge" }) as const),
+      ],
+      barriers: this.#trial.barriers,
       databases: directories.map((path) => relative(dataDirectory, path) || "."),
       otherFiles: listing.extraFiles.flatMap(({ path, stat }) =>
         stat.kind === "file" ? [path] : [],
       ),
       skipped: listing.skipped.map(({ path }) => path),
-      exclusions,
+      exclusions: this.#exclusions,
       writtenOutside: [...this.#outside].filter((path) => existsSync(path)).toSorted(),
-      randomPorts: behavior.ports.filter(isRandom).map(({ port }) => port),
-      health: await this.#health(behavior.ports.filter((port) => !isRandom(port))),
+      randomPorts: clients.ports.filter(isRandom).map(({ port }) => port),
+      health: await this.#health(clients.ports.filter((port) => !isRandom(port))),
     };
   }
 
@@ -197,48 +228,17 @@ class Watch {
   }
 
   async #sampleOpenFiles(pid: number): Promise<void> {
-    const { dataDirectory } = this.#config;
-    const { written, hasIoUring } = await openFilesOf(pid);
-    this.#hasIoUring ||= hasIoUring;
-    for (const { path, syncsEachWrite } of written) {
-      if (!isWithin(dataDirectory, path)) this.#outside.add(path);
-      else if (syncsEachWrite) this.#syncedByFlag.add(relative(dataDirectory, path));
-    }
+    for (const { path } of (await openFilesOf(pid)).written)
+      if (!isWithin(this.#config.dataDirectory, path)) this.#outside.add(path);
   }
 
-  #behavior(exclusions: readonly Exclusion[]): Behavior {
-    const isReplicated = this.#isReplicated(exclusions);
-    return {
-      files: this.#activity.files.filter(({ path }) => isReplicated(path)),
-      isLibraryLoaded: this.#isLibraryLoaded,
-      unholdable: [...this.#syncedByFlag]
-        .filter(isReplicated)
-        .map((path) => `${path} is written with O_DSYNC`),
-      hasManualWalFlush: false,
-      outsideDatabases: [
-        ...new Set([...this.#outside].filter(isWalOrManifest).map((path) => dirname(path))),
-      ],
-      barriers: this.#trial.barriers,
-      ports: this.#listeners.ports,
-      unixClients: [...this.#listeners.unixClients],
-    };
-  }
-
-  #isReplicated(exclusions: readonly Exclusion[]): (path: string) => boolean {
-    const isExcluded = excludedBy(this.#exclude(exclusions));
-    return (path) => !isExcluded(path);
-  }
-
-  #exclude(exclusions: readonly Exclusion[]): string[] {
-    return [...this.#config.exclude, ...exclusions.map(({ glob }) => glob)];
-  }
-
-  #exclusions(): Exclusion[] {
-    const databases = databasesIn(this.#entries);
-    const isReplicated = this.#isReplicated([]);
-    const found = [...this.#entries].flatMap(([path, { kind }]) => {
+  #findExclusions(): Exclusion[] {
+    const entries = survey(this.#config.dataDirectory);
+    const databases = databasesIn(entries);
+    const isExcluded = excludedBy(this.#config.exclude);
+    const found = [...entries].flatMap(([path, { kind }]) => {
       if (kind !== "file" || !mayBeDiagnostic(path) || isDatabaseFile(path, databases)) return [];
-      if (!isReplicated(path) || (this.#synced.has(path) && !path.endsWith(".pid"))) return [];
+      if (isExcluded(path) || (this.#synced.has(path) && !path.endsWith(".pid"))) return [];
       return exclusionOf(path, startOf(join(this.#config.dataDirectory, path)), hostname()) ?? [];
     });
     return [...new Map(found.map((each) => [each.glob, each])).values()];

@@ -1,0 +1,16 @@
+import type { Inspection } from "../../../runtime/durability/master-inspector.ts";
+
+/** The inspection of a master that has a database open. */
+export function inspection(findings: Partial<Inspection> = {}): Inspection {
+  return {
+    hasDatabase: true,
+    manualWalFlush: [],
+    filteredMerges: [],
+    outside: [],
+    outsideDatabases: [],
+    syncEachWrite: [],
+    mapped: [],
+    hasIoUring: false,
+    ...findings,
+  };
+}
