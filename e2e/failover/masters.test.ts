@@ -20,9 +20,9 @@ import { ContainerMaster } from "../../sidecar/src/runtime/pod/container-master.
 import { LinuxProcessTable } from "../../sidecar/src/runtime/pod/process-table.ts";
 import { Gate } from "../../sidecar/src/runtime/pod/gate.ts";
 import { DatabaseLockout } from "../../sidecar/src/runtime/pod/database-lockout.ts";
-import { lockHolders } from "../../sidecar/src/runtime/master/lock-holders.ts";
+import { lockHolders } from "../../sidecar/src/runtime/proc/lock-holders.ts";
 import type { Master } from "../../sidecar/src/member/master.ts";
-import { isLiving } from "../../sidecar/src/runtime/master/process-group.ts";
+import { livingStatOf } from "../../sidecar/src/runtime/proc/processes.ts";
 import { METAMASTER, POD_ENVIRONMENT } from "../cli/member-process.ts";
 import { until } from "../tools/wait.ts";
 import { lockHolder } from "./lock-holder.ts";
@@ -135,15 +135,7 @@ async function runLikeKubelet(gate: Gate, onSigterm: string, over: AbortSignal):
 }
 
 function isAlive(pid: number): boolean {
-  try {
-    const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
-    return isLiving(
-      stat.slice(stat.lastIndexOf(")") + 2, stat.lastIndexOf(")") + 3),
-      `/proc/${pid}/task`,
-    );
-  } catch {
-    return false;
-  }
+  return livingStatOf(pid) !== undefined;
 }
 
 /** Waits until the master holds its lock. Returns the process ids of the master and its child. */

@@ -197,3 +197,7 @@ export interface Profile {
     readonly intervalMs: number;
   };
 }
+
+export function hasSuspensions({ scenario, successor }: Profile): boolean {
+  return scenario === "Suspension" || successor?.script === "StoppedClock";
+}

@@ -29,7 +29,7 @@ import type { MachineDeps } from "./machine-deps.ts";
 import type { Sidecar, VolumeCopy } from "./machine-parts.ts";
 import { failingToOpen } from "./broken-member.ts";
 import { DiskDamage, differsFromLog, losesRowsAtOpen } from "./disk-damage.ts";
-import { dataDirectory } from "../profile.ts";
+import { hasSuspensions, dataDirectory } from "../profile.ts";
 import { withForeignIdentity } from "./foreign-bucket.ts";
 import { SimulatedBucket } from "../environment/sim-bucket.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
@@ -339,8 +339,6 @@ export class Machine {
     const { scheduler, store, profile, trace, bug, leases, hasEnded, logChecker, report } =
       this.#deps;
     const logger: Logger = trace.logger(this.name);
-    const suspends =
-      profile.scenario === "Suspension" || profile.successor?.script === "StoppedClock";
     const api: NetworkEnd = {
       scheduler,
       machine: this.clock,
@@ -364,7 +362,7 @@ export class Machine {
         (!path.includes("shards") || this.disk.stat(path)?.inode === this.#master.run.shardLock),
       profile,
       layout: this.layout,
-      clock: processClock(this.clock, process, suspends, bug.uptimeMs),
+      clock: processClock(this.clock, process, hasSuspensions(profile), bug.uptimeMs),
       random: random.stream("member"),
       fs: new SimulatedFileSystem(this.disk, process, random.stream("files"), profile.files),
       uid: this.uid,

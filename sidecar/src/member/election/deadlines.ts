@@ -58,14 +58,6 @@ export interface Proofs {
 export function deadlinesOf(leaseMs: number, proofs: Proofs): Deadlines {
   const { leaseSentMs, logSentMs, grant } = proofs;
   const provenMs = Math.max(leaseSentMs ?? -Infinity, logSentMs);
-  const limitsOf = (
-    sentMs: number,
-    ms: number,
-  ): Pick<Deadlines, "fromMs" | "stopMs" | "deadMs"> => ({
-    fromMs: sentMs,
-    stopMs: sentMs + stopAfterMs(ms),
-    deadMs: sentMs + Math.floor((ms * 5) / 6),
-  });
   const byLease = limitsOf(provenMs, leaseMs);
   const byGrant = grant === undefined ? byLease : limitsOf(grant.sentMs, grant.detectionMs);
   return {
@@ -74,6 +66,11 @@ export function deadlinesOf(leaseMs: number, proofs: Proofs): Deadlines {
     renewLeaseMs: (leaseSentMs ?? Infinity) + retryPeriodMs(leaseMs),
     heartbeatMs: provenMs + leaseMs / 3,
   };
+}
+
+function limitsOf(sentMs: number, ms: number): Pick<Deadlines, "fromMs" | "stopMs" | "deadMs"> {
+  const deadMs = sentMs + Math.floor((ms * 5) / 6);
+  return { fromMs: sentMs, stopMs: sentMs + stopAfterMs(ms), deadMs };
 }
 
 /** Kubernetes calls it the renew deadline. */

@@ -80,6 +80,3 @@ export interface ShipDeps extends TransferDeps {
   /** Does a process hold RocksDB's lock on this file? */
   readonly isLocked: (path: string) => boolean;
 }
-
-/** A barrier compares an extra file of up to this many chunks whole. */
-export const COMPARED_CHUNKS_MAX = 128;

@@ -7,7 +7,7 @@ import { CLUSTER_LABEL, ClusterPods } from "../pod/cluster-pods.ts";
 import { OwnPod } from "../pod/own-pod.ts";
 import { PodEvidence } from "../pod/pod-evidence.ts";
 import type { HolderCheck } from "../../member/election/lease-candidate.ts";
-import { lockHolders } from "../master/lock-holders.ts";
+import { lockHolders } from "../proc/lock-holders.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { productVersion, type System } from "./system.ts";
 

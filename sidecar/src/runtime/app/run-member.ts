@@ -37,7 +37,7 @@ import { makePreStop } from "./pre-stop.ts";
 import { ProtectionLogger } from "./protection-logger.ts";
 import { RunningMember } from "./running-member.ts";
 import { sourceBucketOf } from "../config/source-bucket.ts";
-import { holdersOf } from "../master/lock-holders.ts";
+import { holdersOf } from "../proc/lock-holders.ts";
 import { layerConfigOf } from "./layer-config.ts";
 import { isRetryable, openStore } from "./store.ts";
 import { removeUndoFiles } from "../../replica/disk/files/own-folders.ts";

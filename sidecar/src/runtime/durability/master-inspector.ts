@@ -10,9 +10,14 @@ import {
   flushesWalManually,
   OPTIONS_BYTES_MAX,
 } from "../../rocksdb/options-file.ts";
-import { lockHolders } from "../master/lock-holders.ts";
-import { isStillOpen, mappedFilesOf, openFilesOf } from "./open-files.ts";
-import { isWalOrManifest, SyncedFiles, type SyncedFilesDeps } from "./synced-files.ts";
+import { lockHolders } from "../proc/lock-holders.ts";
+import { isStillOpen, mappedFilesOf, openFilesOf, type OpenFile } from "../proc/open-files.ts";
+import {
+  isWalOrManifest,
+  SyncedFiles,
+  type SyncedFile,
+  type SyncedFilesDeps,
+} from "./synced-files.ts";
 
 const TICK_MS = 1000;
 /** A master can open files and change its options at any time. */
@@ -97,12 +102,12 @@ export class MasterInspector {
       const open = await openFilesOf(pid);
       hasIoUring ||= open.hasIoUring;
       for (const written of open.written) {
-        const file = await this.#files.identify(written);
+        const file = await this.#identify(written, "File");
         if (file.place === "Outside" && (await isStillOpen(written))) outside.add(file.path);
         if (file.place === "Replicated" && written.syncsEachWrite) syncEachWrite.add(file.path);
       }
       for (const mapping of await mappedFilesOf(pid)) {
-        const file = await this.#files.identify(mapping);
+        const file = await this.#identify(mapping, "Mapping");
         if (file.place === "Replicated") mapped.add(file.path);
       }
     }
@@ -118,6 +123,10 @@ export class MasterInspector {
       mapped: [...mapped],
       hasIoUring,
     };
+  }
+
+  #identify(file: OpenFile, kind: "File" | "Mapping"): Promise<SyncedFile> {
+    return this.#files.identify({ ...file, kind, isDeleted: false, born: 0n });
   }
 
   async #readOptions(directories: readonly string[]): Promise<OptionFindings> {

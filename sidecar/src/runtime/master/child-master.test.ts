@@ -17,8 +17,8 @@ import { standardError } from "../../base/output.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { ChildMaster, type ChildMasterConfig, type ChildMasterSystem } from "./child-master.ts";
 import { healthProbe } from "./health-probes.ts";
-import { groupOf, livingMembers, parseStat } from "./process-group.ts";
-import { deviceText, lockHolders, parseLocks } from "./lock-holders.ts";
+import { groupOf, livingMembers, parseStat } from "../proc/processes.ts";
+import { deviceText, lockHolders, parseLocks } from "../proc/lock-holders.ts";
 
 const realClock = new SystemClock();
 let directory: string;

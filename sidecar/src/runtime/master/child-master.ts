@@ -9,12 +9,14 @@ import type { Output } from "../../base/output.ts";
 import { launchScript } from "./child-watchdog-script.ts";
 import { ChildWatchdog } from "./child-watchdog.ts";
 import type { Health, HealthProbe } from "../../member/health.ts";
-import { lockHolders, type LockHolder } from "./lock-holders.ts";
+import { lockHolders, type LockHolder } from "../proc/lock-holders.ts";
 import { heldElsewhere, lockedByAnyProcess } from "./lock-probe.ts";
 import { MasterOutput } from "./master-output.ts";
 import { databaseLocation } from "./database-location.ts";
 import type { Master, MasterExit, Placement } from "../../member/master.ts";
-import { groupOf, isMasterOf, isSystemError, livingMembers } from "./process-group.ts";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
+import { isMasterOf } from "./master-variables.ts";
+import { groupOf, livingMembers } from "../proc/processes.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 
@@ -419,7 +421,7 @@ function signalProcess(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal);
   } catch (error) {
-    if (!isSystemError(error, "ESRCH")) throw error;
+    if (errnoOf(error) !== "ESRCH") throw error;
   }
 }
 

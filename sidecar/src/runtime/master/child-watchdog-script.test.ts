@@ -7,7 +7,7 @@ import { afterEach, describe, expect, test } from "@jest/globals";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { deadlineRecord, watchdogScript } from "./child-watchdog-script.ts";
 import { ChildWatchdog } from "./child-watchdog.ts";
-import { livingMembers } from "./process-group.ts";
+import { livingMembers } from "../proc/processes.ts";
 
 const clock = new SystemClock();
 const ends: (() => unknown)[] = [];

@@ -1,7 +1,7 @@
-import { existsSync, readdirSync, readlinkSync, statSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { dirname } from "node:path";
-import { readProcFile } from "../../base/system/proc-file.ts";
-import { lockHolders, parseLocks } from "./lock-holders.ts";
+import { descriptorsOf, fileOf, pathIn, targetOf } from "../proc/descriptors.ts";
+import { heldLocks, lockHolders } from "../proc/lock-holders.ts";
 import type { Placement } from "../../member/master.ts";
 
 export interface PlacementConfig {
@@ -15,7 +15,7 @@ export function databaseLocation(
   { dataDirectory, lockDirectories }: PlacementConfig,
   isMasters: (pid: number) => boolean,
 ): Placement {
-  const locks = parseLocks(readProcFile("/proc/locks")).filter(({ pid }) => isMasters(pid));
+  const locks = heldLocks().filter(({ pid }) => isMasters(pid));
   const inodes = new Set(locks.map(({ inode }) => inode));
   const outside = [...new Set(locks.map(({ pid }) => pid))]
     .flatMap((pid) => databasesOf(pid, inodes))
@@ -31,22 +31,12 @@ export function databaseLocation(
 
 /** Finds nothing if the process has ended or belongs to another user. */
 function databasesOf(pid: number, lockedInodes: ReadonlySet<bigint>): string[] {
-  const descriptors = orUndefined(() => readdirSync(`/proc/${pid}/fd`)) ?? [];
-  return descriptors.flatMap((name) => {
-    const link = `/proc/${pid}/fd/${name}`;
-    const path = orUndefined(() => readlinkSync(link));
+  return descriptorsOf(pid).flatMap((descriptor) => {
+    const path = targetOf(descriptor);
     if (path?.endsWith("/LOCK") !== true) return [];
-    const inode = orUndefined(() => statSync(link, { bigint: true }).ino);
+    const inode = fileOf(descriptor)?.ino;
     // Other programs also name a file LOCK.
-    const isDatabase = existsSync(`/proc/${pid}/root${dirname(path)}/CURRENT`);
+    const isDatabase = existsSync(pathIn(pid, `${dirname(path)}/CURRENT`));
     return isDatabase && inode !== undefined && lockedInodes.has(inode) ? [dirname(path)] : [];
   });
-}
-
-function orUndefined<T>(read: () => T): T | undefined {
-  try {
-    return read();
-  } catch {
-    return undefined;
-  }
 }

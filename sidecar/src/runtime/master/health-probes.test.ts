@@ -4,7 +4,7 @@ import { createServer as createTcpServer, type AddressInfo } from "node:net";
 import { afterEach, describe, expect, test } from "@jest/globals";
 import type { HealthProbe } from "../../member/health.ts";
 import { healthProbe } from "./health-probes.ts";
-import { livingMembers, parseStat } from "./process-group.ts";
+import { livingMembers, parseStat } from "../proc/processes.ts";
 
 const environment = { env: process.env, cwd: undefined };
 const signal = new AbortController().signal;

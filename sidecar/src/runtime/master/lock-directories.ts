@@ -1,6 +1,6 @@
 import { lstatSync, readdirSync } from "node:fs";
 import { excludedBy } from "../../base/glob.ts";
-import { isSystemError } from "./process-group.ts";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
 
 /** A directory that has not changed for so long gets a new modification time with any change. */
 const SETTLED_MS = 2100;
@@ -36,7 +36,7 @@ export function lockDirectories(dataDirectory: string, exclude: readonly string[
         for (const each of below) if (!isExcluded(each)) paths.push(each);
       } catch (error) {
         // A failing disk must not hide the other directories. The caller gets its error at the LOCK.
-        if (!["ENOENT", "ENOTDIR", "EACCES"].some((code) => isSystemError(error, code)))
+        if (!["ENOENT", "ENOTDIR", "EACCES"].some((code) => errnoOf(error) === code))
           found.push(path);
       }
     }

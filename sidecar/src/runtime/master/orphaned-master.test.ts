@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { ChildMaster } from "./child-master.ts";
-import { lockHolders } from "./lock-holders.ts";
+import { lockHolders } from "../proc/lock-holders.ts";
 
 const clock = new SystemClock();
 const own = { member: "m1", cluster: "c1" };

@@ -8,7 +8,7 @@ import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 import type { Gate } from "./gate.ts";
 import type { Health, HealthProbe } from "../../member/health.ts";
 import type { DatabaseLockout } from "./database-lockout.ts";
-import type { LockHolder } from "../master/lock-holders.ts";
+import type { LockHolder } from "../proc/lock-holders.ts";
 import { heldElsewhere } from "../master/lock-probe.ts";
 import type { Master, MasterExit } from "../../member/master.ts";
 import type { ProcessHold } from "./process-hold.ts";

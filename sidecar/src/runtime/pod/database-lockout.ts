@@ -14,9 +14,9 @@ import { createHash } from "node:crypto";
 import { basename, dirname, join, relative } from "node:path";
 import { MetaMasterError } from "../../base/errors.ts";
 import { lockDirectories } from "../master/lock-directories.ts";
-import { holdersOf, type LockHolder } from "../master/lock-holders.ts";
+import { holdersOf, type LockHolder } from "../proc/lock-holders.ts";
 import { lockedByAnyProcess } from "../master/lock-probe.ts";
-import { isSystemError } from "../master/process-group.ts";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
 
 interface DatabaseDirectory {
   /** In the folder of displaced files. */
@@ -174,7 +174,7 @@ export class DatabaseLockout {
         unlinkSync(lock);
     } catch (error) {
       // The file is gone, or the directory is in place by now: the caller checks again.
-      if (!["ENOENT", "ENOTDIR", "EISDIR"].some((code) => isSystemError(error, code))) throw error;
+      if (!["ENOENT", "ENOTDIR", "EISDIR"].some((code) => errnoOf(error) === code)) throw error;
     }
   }
 
@@ -223,7 +223,7 @@ function restoreLock(displaced: string, lock: string): void {
   try {
     linkSync(displaced, lock);
   } catch (error) {
-    if (!isSystemError(error, "EEXIST")) throw error;
+    if (errnoOf(error) !== "EEXIST") throw error;
   }
 }
 
@@ -234,12 +234,12 @@ function putLockDirectory(spare: string, lock: string): void {
   } catch (error) {
     // There is no spare yet (or not on this file system), or a new LOCK file is in the way: the
     // caller checks again.
-    if (!["ENOENT", "EXDEV", "ENOTDIR"].some((code) => isSystemError(error, code))) throw error;
+    if (!["ENOENT", "EXDEV", "ENOTDIR"].some((code) => errnoOf(error) === code)) throw error;
   }
   try {
     mkdirSync(lock);
   } catch (error) {
-    if (!isSystemError(error, "EEXIST") && !isSystemError(error, "ENOENT")) throw error;
+    if (errnoOf(error) !== "EEXIST" && errnoOf(error) !== "ENOENT") throw error;
   }
 }
 
@@ -256,7 +256,7 @@ function isDirectory(path: string): boolean {
   try {
     return lstatSync(path).isDirectory();
   } catch (error) {
-    if (isSystemError(error, "ENOENT")) return false;
+    if (errnoOf(error) === "ENOENT") return false;
     throw error;
   }
 }

@@ -1,8 +1,4 @@
-import { readlinkSync } from "node:fs";
-import { isSystemError } from "../master/process-group.ts";
-
-/** The kernel gives the machine's own PID namespace this fixed number (`PROC_PID_INIT_INO`). */
-const MACHINE_NAMESPACE = "pid:[4026531836]";
+import { MACHINE_NAMESPACE, pidNamespace } from "../proc/processes.ts";
 
 /** What a person who gets a reason from `notInPodReason` should do. */
 export const NOT_IN_POD_HINT =
@@ -20,14 +16,4 @@ export function notInPodReason(
   if ((environment["KUBERNETES_SERVICE_HOST"] ?? "") === "")
     return "KUBERNETES_SERVICE_HOST is not set";
   return namespace === MACHINE_NAMESPACE ? "it can see all processes of the machine" : undefined;
-}
-
-function pidNamespace(): string {
-  try {
-    return readlinkSync("/proc/self/ns/pid");
-  } catch (error) {
-    // A kernel without PID namespaces.
-    if (isSystemError(error, "ENOENT")) return MACHINE_NAMESPACE;
-    throw error;
-  }
 }

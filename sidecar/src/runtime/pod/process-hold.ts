@@ -1,6 +1,6 @@
 import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import { MetaMasterError } from "../../base/errors.ts";
-import { isSystemError } from "../master/process-group.ts";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { isExec, stillRunning } from "./container-processes.ts";
 import type { Gate } from "./gate.ts";
 import type { ProcessInfo, ProcessTable } from "./process-table.ts";
@@ -65,7 +65,7 @@ function readReleased(file: string): ReadonlySet<string> {
   try {
     return new Set(readFileSync(file, "utf8").split("\n"));
   } catch (error) {
-    if (isSystemError(error, "ENOENT")) return new Set();
+    if (errnoOf(error) === "ENOENT") return new Set();
     throw error;
   }
 }

@@ -1,6 +1,6 @@
-import { readdirSync, statSync } from "node:fs";
-import { readProcFile } from "../../base/system/proc-file.ts";
-import { isLiving, isSystemError, parseStat } from "../master/process-group.ts";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
+import { descriptorsOf, fileOf, infoOf } from "../proc/descriptors.ts";
+import { allPids, cgroupOf, livingStatOf } from "../proc/processes.ts";
 
 /** The processes of a pod's containers, from /proc in a shared process namespace. */
 export interface ProcessTable {
@@ -41,16 +41,16 @@ export class LinuxProcessTable implements ProcessTable {
   peer: number | undefined;
 
   all(): ProcessInfo[] {
-    return allPids().flatMap((pid) => infoOf(pid) ?? []);
+    return allPids().flatMap((pid) => processOf(pid) ?? []);
   }
 
   signal({ pid, startTime }: ProcessInfo, signal: NodeJS.Signals): void {
-    if (infoOf(pid)?.startTime !== startTime) return;
+    if (processOf(pid)?.startTime !== startTime) return;
     try {
       process.kill(pid, signal);
     } catch (error) {
       // ESRCH: it has ended. Any other error (no permission) means that it still runs.
-      if (!isSystemError(error, "ESRCH")) throw error;
+      if (errnoOf(error) !== "ESRCH") throw error;
     }
   }
 
@@ -60,52 +60,31 @@ export class LinuxProcessTable implements ProcessTable {
   }
 }
 
-function allPids(): number[] {
-  return readdirSync("/proc")
-    .filter((name) => /^[0-9]+$/.test(name))
-    .map(Number);
-}
-
 /** A line such as `4:memory:/kubepods/pod1/ab12`, whose path is not the root. */
 const BELOW_ROOT = /^\d+:[^:]*:\/./m;
 
 /** Undefined: the process has ended. */
-function infoOf(pid: number): ProcessInfo | undefined {
-  try {
-    // With cgroup v1 an exiting process shows the root cgroup. The flag is read afterwards, so it
-    // also covers an exit that began between the two reads.
-    const cgroup = readProcFile(`/proc/${pid}/cgroup`);
-    const stat = parseStat(readProcFile(`/proc/${pid}/stat`));
-    if (stat === undefined || !isLiving(stat.state, `/proc/${pid}/task`)) return undefined;
-    const { parent, startTime, isExiting } = stat;
-    const isKnown = !isExiting && BELOW_ROOT.test(cgroup);
-    return { pid, parent, startTime, cgroup: isKnown ? cgroup : undefined };
-  } catch {
-    return undefined;
-  }
+function processOf(pid: number): ProcessInfo | undefined {
+  // With cgroup v1 an exiting process shows the root cgroup. The flag is read afterwards, so it
+  // also covers an exit that began between the two reads.
+  const cgroup = cgroupOf(pid);
+  if (cgroup === undefined) return undefined;
+  const stat = livingStatOf(pid);
+  if (stat === undefined) return undefined;
+  const { parent, startTime, isExiting } = stat;
+  const isKnown = !isExiting && BELOW_ROOT.test(cgroup);
+  return { pid, parent, startTime, cgroup: isKnown ? cgroup : undefined };
 }
 
-/** In /proc/<pid>/fdinfo: the octal flags end with O_WRONLY or O_RDWR, or a lock is listed. */
-const WRITES_OR_LOCKS = /^(flags:\s*\d*[12]$|lock:)/m;
-
-/** RocksDB's lock needs a file that is open for writing, so a reader such as `tar` is no master. */
+/**
+ * RocksDB's lock needs a file that is open for writing, so a reader such as `tar` is no master.
+ * False for a process of another user, but /proc/locks still shows the locks that it holds.
+ */
 function mayLock(pid: number, files: readonly FileIdentity[]): boolean {
-  let names: string[];
-  try {
-    names = readdirSync(`/proc/${pid}/fd`);
-  } catch {
-    // It has ended, or it is another user's: /proc/locks still shows the locks it holds.
-    return false;
-  }
-  return names.some((name) => {
-    try {
-      const stat = statSync(`/proc/${pid}/fd/${name}`, { bigint: true });
-      return (
-        files.some(({ dev, ino }) => stat.dev === dev && stat.ino === ino) &&
-        WRITES_OR_LOCKS.test(readProcFile(`/proc/${pid}/fdinfo/${name}`))
-      );
-    } catch {
-      return false;
-    }
+  return descriptorsOf(pid).some((descriptor) => {
+    const file = fileOf(descriptor);
+    if (!files.some(({ dev, ino }) => file?.dev === dev && file.ino === ino)) return false;
+    const info = infoOf(descriptor);
+    return info !== undefined && (info.isWritable || info.hasLock);
   });
 }

@@ -9,7 +9,7 @@ import { ConnectionLimit } from "../../base/serving/connection-limit.ts";
 import { globFault } from "../../base/glob.ts";
 import { standardError } from "../../base/output.ts";
 import { uptimeHundredths } from "../../base/system/uptime.ts";
-import { isSystemError } from "../master/process-group.ts";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
 
 /**
  * The watchdog's process: `metamaster watchdog` in its own container. It imports as little as
@@ -66,7 +66,7 @@ function optionsOf(args: readonly string[]): {
 async function removeStaleSocket(path: string): Promise<void> {
   const isInUse = await new Promise<boolean>((resolve) => {
     const stream = connect(path);
-    stream.once("error", (error) => resolve(isSystemError(error, "EAGAIN")));
+    stream.once("error", (error) => resolve(errnoOf(error) === "EAGAIN"));
     stream.once("connect", () => {
       stream.destroy();
       resolve(true);

@@ -77,8 +77,8 @@ test.each<readonly [string, Habit, string, string]>([
     "OnReply",
   ],
   [
-    "writes them every 7 s",
-    beside((ms) => ms % 7000 === 1000 && write("id")),
+    "writes them every 6 s",
+    beside((ms) => ms % 6000 === 1000 && write("id")),
     "NeverSyncs",
     "OnReply",
   ],

@@ -6,7 +6,7 @@ import type { SyncedFilesDeps } from "../../runtime/durability/synced-files.ts";
 
 export const SAMPLE_MS = 200;
 
-export interface ChangedFile {
+interface ChangedFile {
   /** Relative to the data directory. `*.log` stands for the WALs of a directory. */
   readonly path: string;
   /** Samples that found the file changed. */

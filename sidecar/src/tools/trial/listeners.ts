@@ -1,6 +1,4 @@
-import { existsSync } from "node:fs";
-import { readProcFile } from "../../base/system/proc-file.ts";
-import { parseTcpSockets, parseUnixSockets, type TcpSocket } from "./sockets.ts";
+import { hostOf, tcpSockets, unixSockets, type TcpSocket } from "../../runtime/proc/sockets.ts";
 
 export interface Port {
   readonly host: string;
@@ -32,17 +30,19 @@ export class Listeners {
   sample(inodes: ReadonlySet<string>): void {
     const all = tcpSockets();
     const own = all.filter(({ inode }) => inodes.has(inode));
-    for (const { host, port, isListening } of own)
-      if (isListening && !this.#hosts.get(port)?.includes(".")) this.#hosts.set(port, host);
+    for (const { address, port, state } of own)
+      if (state === "Listen" && !this.#hosts.get(port)?.includes("."))
+        this.#hosts.set(port, hostOf(address));
     for (const socket of own) if (!this.#hosts.has(socket.port)) this.#ignored.add(keyOf(socket));
     for (const socket of all) {
-      if (socket.isListening || this.#ignored.has(keyOf(socket))) continue;
+      if (socket.state === "Listen" || this.#ignored.has(keyOf(socket))) continue;
       if (this.#hosts.has(socket.port)) this.#used.add(socket.port);
+      const isLocal = socket.address === socket.remoteAddress;
       // Only the end that has closed first stays in the table.
-      if (socket.isLocal && socket.inode === "0" && this.#hosts.has(socket.remotePort))
+      if (isLocal && socket.inode === "0" && this.#hosts.has(socket.remotePort))
         this.#used.add(socket.remotePort);
     }
-    for (const { path, isListening, inode } of parseUnixSockets(readProcFile("/proc/net/unix")))
+    for (const { path, isListening, inode } of unixSockets())
       if (!isListening && path.startsWith("/") && inodes.has(inode)) this.unixClients.add(path);
   }
 }
@@ -52,19 +52,7 @@ function keyOf({ port, remotePort }: TcpSocket): string {
   return `${Math.min(port, remotePort)} ${Math.max(port, remotePort)}`;
 }
 
-function tcpSockets(): TcpSocket[] {
-  const tables = ["/proc/net/tcp", "/proc/net/tcp6"].filter((path) => existsSync(path));
-  return tables.flatMap((path) => parseTcpSockets(readProcFile(path)));
-}
-
 /** The ports on which a process of this machine listens. */
 export function takenPorts(): number[] {
-  return tcpSockets().flatMap(({ port, isListening }) => (isListening ? [port] : []));
-}
-
-/** The kernel picks from these for a program that asks for any port. */
-export function ephemeralPorts(): { readonly min: number; readonly max: number } {
-  const range = readProcFile("/proc/sys/net/ipv4/ip_local_port_range");
-  const [min = 0, max = 0] = range.trim().split(/\s+/).map(Number);
-  return { min, max };
+  return tcpSockets({ onlyListeners: true }).map(({ port }) => port);
 }

@@ -3,6 +3,7 @@ import * as fs from "node:fs";
 import { networkInterfaces } from "node:os";
 import { join } from "node:path";
 import { readProcFile } from "../../base/system/proc-file.ts";
+import { mounts } from "../../runtime/proc/mounts.ts";
 import { isWithin, survey } from "./survey.ts";
 
 /** They get new file systems, which show only the new namespaces. */
@@ -30,7 +31,7 @@ export class PrivateRoot {
   readonly hidden: string[] = [];
   readonly #stage: string;
   readonly #root: string;
-  readonly #mounts = mountPoints(readProcFile("/proc/self/mountinfo"));
+  readonly #mounts = [...new Set(mounts().map(({ point }) => point))];
   /** Only there may an overlay hide the mounts below its directory. */
   readonly #isPrivileged = /^\s*0\s+0\s+4294967295\s*$/.test(readProcFile("/proc/self/uid_map"));
   readonly #overlays: Overlay[] = [];
@@ -157,13 +158,6 @@ export function machineAddresses(): string[] {
 export function addToLoopback(addresses: readonly string[]): void {
   const input = addresses.map((address) => `address add ${address} dev lo\n`).join("");
   spawnSync("ip", ["-force", "-batch", "-"], { input, env: toolEnvironment() });
-}
-
-function mountPoints(mountinfo: string): string[] {
-  const escaped = mountinfo.split("\n").flatMap((line) => line.split(" ")[4] ?? []);
-  return [...new Set(escaped)].map((path) =>
-    path.replaceAll(/\\([0-7]{3})/g, (_, code: string) => String.fromCodePoint(parseInt(code, 8))),
-  );
 }
 
 function toolEnvironment(): NodeJS.ProcessEnv {

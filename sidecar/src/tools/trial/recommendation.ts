@@ -66,28 +66,24 @@ export function risksOf(durability: Durability, behavior: Behavior): string[] {
     const { state, message } = protectionOf(mechanism, inspection, unprotected);
     return state === "Protected" ? [] : [message];
   };
-  switch (durability) {
-    case "Async":
-      return [
-        ...inspection.outsideDatabases.map(
-          (path) => `${path} is lost in a failover. Move it into the data directory.`,
-        ),
-        ...(callsBarrier(behavior)
-          ? []
-          : ["The last writes are lost with a machine. Turn on the master's synchronous writes."]),
-      ];
-    case "OnSync": {
-      const risks = inStatus(syncs);
-      if (risks.length > 0) return risks;
-      return syncedLate.map((path) => `${path} is synced late. Sync it before each answer.`);
-    }
-    case "OnReply":
-      return [
-        ...inStatus({ reason: "OnReply" }),
-        ...(hasTcpClients(behavior) ? [] : ["No client has used a TCP port."]),
-        ...unixClients.map((path) => `Clients of ${path} bypass the proxy. Use TCP.`),
-      ];
+  if (durability === "Async") {
+    const outside = inspection.outsideDatabases.map(
+      (path) => `${path} is lost in a failover. Move it into the data directory.`,
+    );
+    const lost =
+      "The last writes are lost with a machine. Turn on the master's synchronous writes.";
+    return callsBarrier(behavior) ? outside : [...outside, lost];
   }
+  if (durability === "OnSync") {
+    const risks = inStatus(syncs);
+    if (risks.length > 0) return risks;
+    return syncedLate.map((path) => `${path} is synced late. Sync it before each answer.`);
+  }
+  return [
+    ...inStatus({ reason: "OnReply" }),
+    ...(hasTcpClients(behavior) ? [] : ["No client has used a TCP port."]),
+    ...unixClients.map((path) => `Clients of ${path} bypass the proxy. Use TCP.`),
+  ];
 }
 
 /** A master that calls it only at its start protects no write. */

@@ -7,7 +7,7 @@ import type { Logger } from "../../base/logger.ts";
 import { standardError } from "../../base/output.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import type { Health } from "../../member/health.ts";
-import { lockHolders } from "../../runtime/master/lock-holders.ts";
+import { lockHolders } from "../../runtime/proc/lock-holders.ts";
 import type { Master } from "../../member/master.ts";
 import { addToLoopback, PrivateRoot } from "./private-root.ts";
 import type { RehearsalAnswer, RehearsalRequest, RehearsalResult } from "./rehearsal.ts";

@@ -1,4 +1,4 @@
-import { chmodSync, closeSync, mkdtempSync, openSync, readdirSync, readlinkSync } from "node:fs";
+import { chmodSync, closeSync, mkdtempSync, openSync } from "node:fs";
 import { existsSync, readSync, rmSync } from "node:fs";
 import { hostname, tmpdir } from "node:os";
 import { join, relative } from "node:path";
@@ -8,18 +8,21 @@ import { MetaMasterError } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import { excludedBy } from "../../base/glob.ts";
 import { MasterInspector } from "../../runtime/durability/master-inspector.ts";
-import { openFilesOf } from "../../runtime/durability/open-files.ts";
+import { openFilesOf } from "../../runtime/proc/open-files.ts";
 import { SYNC_LIBRARY, withSyncLibrary } from "../../runtime/durability/preload.ts";
 import { syncListener, type Sync } from "../../runtime/durability/sync-listener.ts";
 import { replicatedPaths } from "../../runtime/durability/synced-files.ts";
 import { healthProbe } from "../../runtime/master/health-probes.ts";
-import { livingMembers } from "../../runtime/master/process-group.ts";
+import { livingMembers } from "../../runtime/proc/processes.ts";
+import { socketsOf } from "../../runtime/proc/descriptors.ts";
+import { ephemeralPorts } from "../../runtime/proc/sockets.ts";
 import { DataDirectory } from "../../replica/disk/files/data-directory.ts";
 import { Listings } from "../../replica/disk/files/listing.ts";
-import { COMPARED_CHUNKS_MAX, shipDefaults } from "../../replica/ship/ship-config.ts";
+import { shipDefaults } from "../../replica/ship/ship-config.ts";
+import { COMPARED_CHUNKS_MAX } from "../../replica/ship/source/extra-file-changes.ts";
 import { exclusionOf, mayBeDiagnostic, type Exclusion } from "./diagnostic-files.ts";
 import { FileActivity, SAMPLE_MS } from "./file-activity.ts";
-import { ephemeralPorts, Listeners, type Port } from "./listeners.ts";
+import { Listeners, type Port } from "./listeners.ts";
 import { hasTraffic, isOfThisMachine, localAddress } from "./recommendation.ts";
 import type { Behavior, Clients } from "./recommendation.ts";
 import { databasesIn, isDatabaseFile, isWithin, survey } from "./survey.ts";
@@ -263,30 +266,16 @@ class Watch {
   }
 }
 
-function socketsOf(pid: number): string[] {
-  const targetOf = (name: string): string =>
-    orElse(() => readlinkSync(`/proc/${pid}/fd/${name}`), "");
-  return orElse(() => readdirSync(`/proc/${pid}/fd`), []).flatMap(
-    (name) => /^socket:\[(\d+)]$/.exec(targetOf(name))?.[1] ?? [],
-  );
-}
-
+/** Empty if the file is gone or can't be read, so that it stays replicated. */
 function startOf(path: string): string {
-  return orElse(() => {
+  try {
     const [file, bytes] = [openSync(path, "r"), Buffer.alloc(START_BYTES)];
     try {
       return bytes.toString("latin1", 0, readSync(file, bytes));
     } finally {
       closeSync(file);
     }
-  }, "");
-}
-
-/** For processes and files that may be gone. */
-function orElse<T>(read: () => T, gone: T): T {
-  try {
-    return read();
   } catch {
-    return gone;
+    return "";
   }
 }

@@ -1,7 +1,8 @@
-import { COMPARED_CHUNKS_MAX } from "../ship-config.ts";
 import type { BlockDigests } from "../../../log/format/chunks.ts";
 import type { Digest } from "../../../log/format/entry.ts";
 
+/** A barrier compares a file of up to this many chunks whole. */
+export const COMPARED_CHUNKS_MAX = 128;
 /** A barrier compares this many chunks of a larger file that have changed last. */
 const RECENT_CHUNKS_MAX = 4;
 /**

@@ -12,9 +12,10 @@ import {
 } from "../../../runtime/config/load-config.ts";
 import { applyOverrides, fromFlags } from "../../../runtime/config/overrides.ts";
 import { checkSyncLibrary, SYNC_LIBRARY } from "../../../runtime/durability/preload.ts";
-import { lockHolders } from "../../../runtime/master/lock-holders.ts";
+import { lockHolders } from "../../../runtime/proc/lock-holders.ts";
 import { LocalFolders } from "../../../replica/disk/files/local-folders.ts";
-import { ephemeralPorts, takenPorts } from "../../trial/listeners.ts";
+import { ephemeralPorts } from "../../../runtime/proc/sockets.ts";
+import { takenPorts } from "../../trial/listeners.ts";
 import { configText, resourceText, type Proposal } from "../../trial/proposal.ts";
 import { proxiesFor, recommend } from "../../trial/recommendation.ts";
 import { databasesIn, survey } from "../../trial/survey.ts";

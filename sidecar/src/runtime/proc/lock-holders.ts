@@ -1,7 +1,9 @@
 import { closeSync, openSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { readProcFile } from "../../base/system/proc-file.ts";
-import { isSystemError } from "./process-group.ts";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
+import { parseDescriptorInfo } from "./descriptors.ts";
+import { mounts } from "./mounts.ts";
 
 /** A process of this PID namespace that holds RocksDB's `LOCK` (docs/decisions/0008). */
 export interface LockHolder {
@@ -54,6 +56,10 @@ export function parseLocks(text: string): FileLock[] {
   return locks;
 }
 
+export function heldLocks(): FileLock[] {
+  return parseLocks(readProcFile("/proc/locks"));
+}
+
 /** Holders of the `LOCK` files in these directories. */
 export function lockHolders(directories: readonly string[]): LockHolder[] {
   return holdersOf(directories.map((directory) => join(directory, "LOCK")));
@@ -61,7 +67,7 @@ export function lockHolders(directories: readonly string[]): LockHolder[] {
 
 /** Processes that hold a lock on one of the files; a missing file has no holder. */
 export function holdersOf(paths: readonly string[]): LockHolder[] {
-  const locks = parseLocks(readProcFile("/proc/locks"));
+  const locks = heldLocks();
   if (locks.length === 0) return [];
   return paths.flatMap((path) => {
     try {
@@ -74,7 +80,7 @@ export function holdersOf(paths: readonly string[]): LockHolder[] {
         .filter(({ device, inode }) => inode === ino && isDevice(device))
         .map(({ pid, isPidCertain }) => ({ path, pid, isPidCertain }));
     } catch (error) {
-      if (isSystemError(error, "ENOENT")) return [];
+      if (errnoOf(error) === "ENOENT") return [];
       throw error;
     }
   });
@@ -83,13 +89,10 @@ export function holdersOf(paths: readonly string[]): LockHolder[] {
 function mountDevice(path: string): string | undefined {
   const descriptor = openSync(path, "r");
   try {
-    const mount = /^mnt_id:\s*(\d+)$/m.exec(readProcFile(`/proc/self/fdinfo/${descriptor}`))?.[1];
-    if (mount === undefined) return undefined;
-    const line = readProcFile("/proc/self/mountinfo")
-      .split("\n")
-      .find((each) => each.startsWith(`${mount} `));
-    const [major, minor] = line?.split(" ")[2]?.split(":").map(Number) ?? [];
-    return major === undefined || minor === undefined ? undefined : lockDevice(major, minor);
+    const { mountId } = parseDescriptorInfo(readProcFile(`/proc/self/fdinfo/${descriptor}`));
+    if (mountId === undefined) return undefined;
+    const mount = mounts().find(({ id }) => id === mountId);
+    return mount && lockDevice(mount.major, mount.minor);
   } finally {
     // close(2) drops this process's locks on the file; it has none.
     closeSync(descriptor);

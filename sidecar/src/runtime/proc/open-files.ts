@@ -1,13 +1,23 @@
-import { constants, type BigIntStats } from "node:fs";
+import type { BigIntStats } from "node:fs";
 import { readdir, readFile, readlink, stat } from "node:fs/promises";
-import type { SyncRequest } from "./sync-request.ts";
+import { parseDescriptorInfo, pathIn, type Descriptor } from "./descriptors.ts";
+
+/** The files that a process writes. A master has thousands open, so these functions don't block. */
 
 /** Standard output and standard error are not data. */
 const FIRST_DESCRIPTOR = 3;
 const KERNEL_FILES = /^\/(dev|proc|sys)\//;
 
-export interface WrittenFile extends SyncRequest {
-  readonly descriptor: string;
+export interface OpenFile {
+  readonly pid: number;
+  /** As the process sees it. */
+  readonly path: string;
+  readonly device: bigint;
+  readonly inode: bigint;
+  readonly links: number;
+}
+
+export interface WrittenFile extends OpenFile, Descriptor {
   /** `O_SYNC` or `O_DSYNC`: each write is a sync that the library can't hold. */
   readonly syncsEachWrite: boolean;
 }
@@ -37,20 +47,19 @@ export async function openFilesOf(pid: number): Promise<OpenFiles> {
 }
 
 /** The files that the process has mapped shared and writable. It need not keep them open. */
-export async function mappedFilesOf(pid: number): Promise<SyncRequest[]> {
+export async function mappedFilesOf(pid: number): Promise<OpenFile[]> {
   const maps = await readFile(`/proc/${pid}/maps`, "utf8").catch(() => "");
   const paths = [...maps.matchAll(/^\S+ .w.s \S+ \S+ \d+ +(\/.*)$/gm)].map(([, path = ""]) => path);
-  const mapped: SyncRequest[] = [];
+  const mapped: OpenFile[] = [];
   for (const path of new Set(paths)) {
-    const found = await stat(`/proc/${pid}/root${path}`, { bigint: true }).catch(() => undefined);
-    if (found?.isFile() === true) mapped.push({ ...requestOf(pid, path, found), kind: "Mapping" });
+    const found = await stat(pathIn(pid, path), { bigint: true }).catch(() => undefined);
+    if (found?.isFile() === true) mapped.push(openFileOf(pid, path, found));
   }
   return mapped;
 }
 
-function requestOf(pid: number, path: string, { dev, ino, nlink }: BigIntStats): SyncRequest {
-  const file = { device: dev, inode: ino, links: Number(nlink), born: 0n };
-  return { kind: "File", pid, path, isDeleted: false, ...file };
+function openFileOf(pid: number, path: string, { dev, ino, nlink }: BigIntStats): OpenFile {
+  return { pid, path, device: dev, inode: ino, links: Number(nlink) };
 }
 
 /** False if the file was closed, renamed or removed in the meantime. */
@@ -64,14 +73,9 @@ async function writtenFile(
   path: string,
 ): Promise<WrittenFile | undefined> {
   const info = await readFile(`/proc/${pid}/fdinfo/${descriptor}`, "utf8");
-  const flags = Number.parseInt(/^flags:\s*(\d+)$/m.exec(info)?.[1] ?? "0", 8);
-  if ((flags & (constants.O_WRONLY | constants.O_RDWR)) === 0) return undefined;
+  const { isWritable, syncsEachWrite } = parseDescriptorInfo(info);
+  if (!isWritable) return undefined;
   const found = await stat(`/proc/${pid}/fd/${descriptor}`, { bigint: true });
   if (!found.isFile() || found.nlink === 0n || path.endsWith(" (deleted)")) return undefined;
-  return {
-    ...requestOf(pid, path, found),
-    descriptor,
-    // `O_SYNC` includes this bit.
-    syncsEachWrite: (flags & constants.O_DSYNC) !== 0,
-  };
+  return { ...openFileOf(pid, path, found), descriptor, syncsEachWrite };
 }

@@ -1,0 +1,64 @@
+import { constants, readdirSync, readlinkSync, statSync, type BigIntStats } from "node:fs";
+import { readProcFile } from "../../base/system/proc-file.ts";
+import { unlessGone } from "./unless-gone.ts";
+
+/**
+ * The descriptors of a process. These functions block, because a watchdog must not wait for a
+ * thread. They find nothing if the process has ended or belongs to another user.
+ */
+
+export interface Descriptor {
+  readonly pid: number;
+  readonly descriptor: string;
+}
+
+export interface DescriptorInfo {
+  readonly isWritable: boolean;
+  /** `O_SYNC` or `O_DSYNC`. */
+  readonly syncsEachWrite: boolean;
+  readonly hasLock: boolean;
+  readonly mountId: string | undefined;
+}
+
+/** Parses /proc/<pid>/fdinfo/<descriptor>. */
+export function parseDescriptorInfo(text: string): DescriptorInfo {
+  const flags = Number.parseInt(/^flags:\s*(\d+)$/m.exec(text)?.[1] ?? "0", 8);
+  const access = flags & 0o7;
+  return {
+    isWritable: access === constants.O_WRONLY || access === constants.O_RDWR,
+    // `O_SYNC` includes this bit.
+    syncsEachWrite: (flags & constants.O_DSYNC) !== 0,
+    hasLock: /^lock:/m.test(text),
+    mountId: /^mnt_id:\s*(\d+)$/m.exec(text)?.[1],
+  };
+}
+
+export function descriptorsOf(pid: number): Descriptor[] {
+  const names = unlessGone(() => readdirSync(`/proc/${pid}/fd`)) ?? [];
+  return names.map((descriptor) => ({ pid, descriptor }));
+}
+
+/** The path of the file as its process sees it, or a text such as `socket:[815]`. */
+export function targetOf({ pid, descriptor }: Descriptor): string | undefined {
+  return unlessGone(() => readlinkSync(`/proc/${pid}/fd/${descriptor}`));
+}
+
+export function fileOf({ pid, descriptor }: Descriptor): BigIntStats | undefined {
+  return unlessGone(() => statSync(`/proc/${pid}/fd/${descriptor}`, { bigint: true }));
+}
+
+export function infoOf({ pid, descriptor }: Descriptor): DescriptorInfo | undefined {
+  return unlessGone(() => parseDescriptorInfo(readProcFile(`/proc/${pid}/fdinfo/${descriptor}`)));
+}
+
+/** The inodes of the sockets that the process has open. */
+export function socketsOf(pid: number): string[] {
+  return descriptorsOf(pid).flatMap(
+    (each) => /^socket:\[(\d+)]$/.exec(targetOf(each) ?? "")?.[1] ?? [],
+  );
+}
+
+/** Where this process finds an absolute path of another one, which may have other mounts. */
+export function pathIn(pid: number, path: string): string {
+  return `/proc/${pid}/root${path}`;
+}

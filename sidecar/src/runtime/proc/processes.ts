@@ -1,0 +1,108 @@
+import { readdirSync, readlinkSync } from "node:fs";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
+import { readProcFile } from "../../base/system/proc-file.ts";
+import { unlessGone } from "./unless-gone.ts";
+
+/** The kernel gives the machine's own PID namespace this fixed number (`PROC_PID_INIT_INO`). */
+export const MACHINE_NAMESPACE = "pid:[4026531836]";
+
+export interface ProcessStat {
+  readonly state: string;
+  readonly parent: number;
+  readonly group: number;
+  /** Its first thread has begun to exit. */
+  readonly isExiting: boolean;
+  /** Clock ticks since boot. */
+  readonly startTime: number;
+}
+
+const PF_EXITING = 0x4;
+
+/**
+ * Parses /proc/<pid>/stat (proc(5)). The name in parentheses may contain spaces and parentheses, so
+ * the fields are counted from the last one.
+ */
+export function parseStat(text: string): ProcessStat | undefined {
+  const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
+  const { 0: state, 1: parent, 2: group, 6: flags, 19: startTime } = fields;
+  if (state === undefined || group === undefined) return undefined;
+  return {
+    state,
+    parent: Number(parent),
+    group: Number(group),
+    isExiting: (Number(flags) & PF_EXITING) !== 0,
+    startTime: Number(startTime),
+  };
+}
+
+export function allPids(proc = "/proc"): number[] {
+  return readdirSync(proc)
+    .filter((name) => /^[0-9]+$/.test(name))
+    .map(Number);
+}
+
+/** Undefined if the process has ended. A zombie has not while one of its threads runs. */
+export function livingStatOf(pid: number, proc = "/proc"): ProcessStat | undefined {
+  const stat = statIn(`${proc}/${pid}`);
+  if (stat === undefined || runs(stat)) return stat;
+  return threadsOf(pid, proc).some((thread) => runs(statIn(thread))) ? stat : undefined;
+}
+
+/** Processes of the group that still run. */
+export function livingMembers(group: number, proc = "/proc"): number[] {
+  return allPids(proc).filter((pid) => livingStatOf(pid, proc)?.group === group);
+}
+
+/** Undefined if the process is gone. A zombie still has a group. */
+export function groupOf(pid: number): number | undefined {
+  return statIn(`/proc/${pid}`)?.group;
+}
+
+/** The text of /proc/<pid>/cgroup. Undefined if the process is gone. */
+export function cgroupOf(pid: number): string | undefined {
+  return unlessGone(() => readProcFile(`/proc/${pid}/cgroup`));
+}
+
+/**
+ * Each variable as `NAME=value\0`. Undefined if the process has ended or belongs to another user.
+ */
+export function environmentOf(pid: number): string | undefined {
+  return unlessGone(() => readProcFile(`/proc/${pid}/environ`));
+}
+
+/**
+ * How long each thread has waited for a processor. Empty on a kernel without these figures
+ * (Documentation/scheduler/sched-stats.rst).
+ */
+export function waitsByThread(pid: number): [thread: string, ms: number][] {
+  return threadsOf(pid).flatMap((thread) => {
+    const line = unlessGone(() => readProcFile(`${thread}/schedstat`));
+    const waitedNs = /^\d+ (\d+)/.exec(line ?? "")?.[1];
+    return waitedNs === undefined ? [] : [[thread, Number(waitedNs) / 1e6]];
+  });
+}
+
+/** The PID namespace of this process. */
+export function pidNamespace(): string {
+  try {
+    return readlinkSync("/proc/self/ns/pid");
+  } catch (error) {
+    // A kernel without PID namespaces.
+    if (errnoOf(error) === "ENOENT") return MACHINE_NAMESPACE;
+    throw error;
+  }
+}
+
+/** The folder of each thread. */
+function threadsOf(pid: number, proc = "/proc"): string[] {
+  const tasks = `${proc}/${pid}/task`;
+  return (unlessGone(() => readdirSync(tasks)) ?? []).map((thread) => `${tasks}/${thread}`);
+}
+
+function statIn(folder: string): ProcessStat | undefined {
+  return unlessGone(() => parseStat(readProcFile(`${folder}/stat`)));
+}
+
+function runs(stat: ProcessStat | undefined): boolean {
+  return stat !== undefined && stat.state !== "Z" && stat.state !== "X";
+}

@@ -1,0 +1,120 @@
+import { closeSync, openSync, readSync } from "node:fs";
+import { isIPv4, SocketAddress } from "node:net";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
+import { readProcFile } from "../../base/system/proc-file.ts";
+
+/** The sockets of this network namespace. */
+
+const TCP_STATES: Readonly<Record<string, TcpSocket["state"]>> = {
+  "01": "Established",
+  "08": "CloseWait",
+  "0A": "Listen",
+};
+/** A row that is not a listener. The kernel lists the listeners first. */
+const CONNECTION = /^\s*\d+: \S+ \S+ (?!0A)\w\w /m;
+const UNIX_ACCEPTS = "00010000";
+const PAGE_BYTES = 4096;
+
+export interface TcpSocket {
+  /** As the kernel prints it. `hostOf` decodes it, which is too slow for every row. */
+  readonly address: string;
+  readonly port: number;
+  readonly remoteAddress: string;
+  readonly remotePort: number;
+  readonly state: "Listen" | "Established" | "CloseWait" | "Other";
+  /** For a listener, the number of connections that wait to be accepted. */
+  readonly queued: number;
+  /** "0" until the connection is accepted, and for the minute after it is closed. */
+  readonly inode: string;
+}
+
+/** The calling thread waits for the kernel while it reads a table. */
+export interface TableLimits {
+  /** For each of the two tables. */
+  readonly bytesMax?: number;
+  readonly onlyListeners?: boolean;
+}
+
+export interface UnixSocket {
+  readonly path: string;
+  readonly isListening: boolean;
+  readonly inode: string;
+}
+
+/** IPv4 and IPv6. Empty if the kernel doesn't list its sockets, as in some sandboxes. */
+export function tcpSockets(limits: TableLimits = {}): TcpSocket[] {
+  const all = ["tcp", "tcp6"].flatMap((name) => parseTcpSockets(readTable(name, limits)));
+  return limits.onlyListeners === true ? all.filter(({ state }) => state === "Listen") : all;
+}
+
+export function parseTcpSockets(text: string): TcpSocket[] {
+  return rowsOf(text).map(([, local = "", remote = "", state = "", queues = "", ...rest]) => {
+    const [address = "", port = ""] = local.split(":");
+    const [remoteAddress = "", remotePort = ""] = remote.split(":");
+    return {
+      address,
+      port: parseInt(port, 16),
+      remoteAddress,
+      remotePort: parseInt(remotePort, 16),
+      state: TCP_STATES[state] ?? "Other",
+      queued: parseInt(queues.split(":")[1] ?? "0", 16),
+      inode: rest[4] ?? "0",
+    };
+  });
+}
+
+function readTable(name: string, { bytesMax = Infinity, onlyListeners }: TableLimits): string {
+  let fd: number;
+  try {
+    fd = openSync(`/proc/net/${name}`, "r");
+  } catch (error) {
+    if (errnoOf(error) === "ENOENT" || errnoOf(error) === "EACCES") return "";
+    throw error;
+  }
+  try {
+    const buffer = Buffer.allocUnsafe(PAGE_BYTES);
+    let [text, page] = ["", ""];
+    do {
+      page = buffer.toString("latin1", 0, readSync(fd, buffer));
+      text += page;
+      if (onlyListeners === true && CONNECTION.test(page)) break;
+    } while (page !== "" && text.length < bytesMax);
+    return text;
+  } finally {
+    closeSync(fd);
+  }
+}
+
+/** Only a listener and the connections that it has accepted have a path. */
+export function unixSockets(): UnixSocket[] {
+  return rowsOf(readProcFile("/proc/net/unix"))
+    .filter((row) => row.length > 7)
+    .map((row) => ({
+      path: row.slice(7).join(" "),
+      isListening: row[3] === UNIX_ACCEPTS,
+      inode: row[6] ?? "0",
+    }));
+}
+
+/** The kernel picks from these for a program that asks for any port. */
+export function ephemeralPorts(): { readonly min: number; readonly max: number } {
+  const range = readProcFile("/proc/sys/net/ipv4/ip_local_port_range");
+  const [min = 0, max = 0] = range.trim().split(/\s+/).map(Number);
+  return { min, max };
+}
+
+/** Without the header, and without a last line that a limit has cut off. */
+function rowsOf(text: string): string[][] {
+  const lines = text.split("\n").slice(1, -1);
+  return lines.map((line) => line.trim().split(/\s+/));
+}
+
+/** `hex` has words of four bytes, little-endian. A mapped IPv4 address is returned as IPv4. */
+export function hostOf(hex: string): string {
+  const bytes = Buffer.from(hex, "hex").swap32();
+  if (bytes.length === 4) return bytes.join(".");
+  const long = bytes.toString("hex").replaceAll(/(.{4})(?!$)/g, "$1:");
+  const { address } = new SocketAddress({ address: long, family: "ipv6" });
+  const mapped = address.replace(/^::ffff:/, "");
+  return isIPv4(mapped) ? mapped : address;
+}
