@@ -2,7 +2,7 @@ import type { BlockDigests } from "../../../log/format/chunks.ts";
 import type { Digest } from "../../../log/format/entry.ts";
 
 /** A barrier compares a file of up to this many chunks whole. */
-const COMPARED_CHUNKS_MAX = 128;
+export const COMPARED_CHUNKS_MAX = 128;
 /** A barrier compares this many chunks of a larger file that have changed last. */
 const RECENT_CHUNKS_MAX = 4;
 /**
