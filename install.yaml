@@ -1430,7 +1430,7 @@ spec:
                   type: integer
                   minimum: 0
                 phase:
-                  description: phase is the worst problem, or else what is in progress, in one word. Most words are reasons of the conditions, which programs should read instead.
+                  description: phase is the worst problem, or else what is in progress, in one word. Programs should read the conditions instead.
                   type: string
                   maxLength: 64
                 replicas:
@@ -1541,7 +1541,7 @@ spec:
                     summary:
                       type: string
                       maxLength: 63
-                      description: summary is the successor, or else the reason of the condition SuccessorReady.
+                      description: summary is the successor, or else None or Unknown. The condition SuccessorReady says why.
                     member:
                       description: member is the standby that takes over after failover.detection.
                       type: string

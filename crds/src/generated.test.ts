@@ -5,7 +5,6 @@ import { parse } from "yaml";
 import { openApiSchema } from "./crd.ts";
 import { generatedFiles } from "./generated.ts";
 import { resource } from "./resource.ts";
-import { conditionReasons } from "./status.ts";
 import type { Structural } from "./structural-schema.ts";
 
 const root = join(import.meta.dirname, "..", "..");
@@ -83,9 +82,4 @@ test("the quick start is valid, and what it leaves out has the defaults", () => 
     deletionPolicy: "Retain",
     gate: "HoldProcess",
   });
-});
-
-test("every condition has a reason for when all is well", () => {
-  for (const reasons of Object.values(conditionReasons))
-    expect(Object.keys(reasons).length).toBeGreaterThan(1);
 });

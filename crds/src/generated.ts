@@ -1,6 +1,6 @@
 import { stringify } from "yaml";
 import { GROUP } from "../../api/src/group.ts";
-import { apiPage } from "./api-page.ts";
+import { apiPage, conditionsPage } from "./api-page.ts";
 import { customResourceDefinition } from "./crd.ts";
 import { PLURAL } from "./constants.ts";
 
@@ -22,5 +22,6 @@ export function generatedFiles(installYaml: string): Readonly<Record<string, str
       crd +
       installYaml.slice(installYaml.indexOf("---\n")),
     "docs/reference/api.md": apiPage(),
+    "docs/reference/conditions.md": conditionsPage(),
   };
 }

@@ -14,6 +14,14 @@ export {
   SIDECAR_CONTAINER,
   WATCHDOG_CONTAINER,
 } from "./constants.ts";
+export {
+  conditionTypes,
+  reasonRows,
+  type ConditionType,
+  type Phase,
+  type Reason,
+  type ReasonOf,
+} from "./conditions.ts";
 export { runKinds, type RunKind, type RunStatus } from "./run-status.ts";
 export { customResourceDefinition } from "./crd.ts";
 export { resource, type MetaMasterCluster, type ObjectMeta } from "./resource.ts";
@@ -21,10 +29,8 @@ export { effectOf } from "./spec-effects.ts";
 export type { Spec } from "./spec.ts";
 export { HOST_NETWORK_MESSAGE, PORT_MESSAGE } from "./spec/pod-template.ts";
 export {
-  conditionReasons,
-  conditionTypes,
+  findCondition,
   type Condition,
-  type ConditionType,
   type MemberStatus,
   type RolloutStatus,
   type Status,

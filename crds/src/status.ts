@@ -1,169 +1,7 @@
 import * as z from "zod";
+import { conditionTypes, type ConditionType, type ReasonOf } from "./conditions.ts";
 import { time } from "./field-types.ts";
 import { runStatus } from "./run-status.ts";
-
-export const conditionTypes = [
-  "Ready",
-  "PrimaryElected",
-  "Replicating",
-  "BucketReachable",
-  "AcknowledgedWritesDurable",
-  "Progressing",
-  "Degraded",
-  "Spread",
-  "SuccessorReady",
-] as const;
-export type ConditionType = (typeof conditionTypes)[number];
-
-/** Part of the API: alerts and scripts depend on them. */
-export const conditionReasons = {
-  Ready: {
-    AllMembersReady:
-      "True: clients can write through the Service, and all other members follow the primary.",
-    MembersMissing: "True: clients can write, but fewer members are ready than desired.",
-    SwitchingOver: "The primary changes as planned. After 30 s this counts as an outage.",
-    NoPrimary: "There is no primary, so the service is down.",
-    WaitingForTails:
-      "There is no primary, and none can take over before one of the members in the message is back.",
-    PrimaryNodeLost: "The primary doesn't answer, and its node has failed. The message names it.",
-    PrimaryUnreachable:
-      "Unknown: the Service leads to a member that doesn't answer the operator. No failure of its node is known.",
-    MasterNotReady:
-      "There is a primary, but its master isn't running, fails its readiness probe, listens on none of its ports, or accepts no connections.",
-    NoEndpoint: "The Service is missing, or doesn't lead to the primary on all of its ports.",
-    WrongEndpoint: "The Service sends clients to another address than the primary's.",
-    WritesNotDurable:
-      "Writes don't reach the bucket. False if they are known to wait for it, as with `OnSync` and `OnReply`, and otherwise Unknown.",
-    ScaledToZero: "replicas is 0 and no pod runs. The message says where the data is.",
-    ScalingToZero: "replicas is 0 and some pods are still stopping.",
-    SpecInvalid: "No pod can be created from this spec. The message names the field.",
-    TooLarge:
-      "The operator doesn't manage this cluster, and doesn't know its state. See `Degraded`.",
-  },
-  PrimaryElected: {
-    Elected: "There is a primary.",
-    Electing: "There is no primary yet. A member can become primary.",
-    LedElsewhere:
-      "The cluster belongs to another namespace or Kubernetes cluster. The members here only follow its log. The message says how to move it here.",
-    WaitingForTails: "No member can become primary before one of those in the message is back.",
-    NoCandidate: "There is no primary, and no member can become one.",
-    PrimaryUnreachable: "There was a primary, and the operator can't reach it.",
-    ScaledToZero: "replicas is 0 and no pod runs.",
-  },
-  Replicating: {
-    Following: "All standbys are up to date, or none is desired.",
-    NoStandby: "No standby follows the primary.",
-    StandbyLagging: "A standby is behind by more than `checkpoint.interval`.",
-    WritesNotDurable: "The primary can't upload its writes to the bucket.",
-    NoPrimary: "There is no primary.",
-    SwitchingOver: "The primary changes as planned.",
-    PrimaryUnreachable: "The operator can't reach the primary.",
-  },
-  BucketReachable: {
-    Reachable:
-      "The primary can read and write the bucket. Without a primary: a standby can read it.",
-    BucketUnreachable:
-      "The bucket can't be reached, so new writes are not durable. The message says whether only the primary is affected, and what to do.",
-    BucketAccessDenied: "The bucket rejects the credentials, or they are missing.",
-    Unknown: "No member reports whether it can reach the bucket.",
-  },
-  AcknowledgedWritesDurable: {
-    OnReply:
-      "Clients get no reply before everything that the master has written is durable, as `barrier.waitFor` defines it. This assumes that it writes before it answers.",
-    OnSync:
-      "Each fsync of the master returns only when everything that it has written is durable, as `barrier.waitFor` defines it.",
-    LibraryNotLoaded:
-      "The master's syncs don't reach the sidecar: the master was started without LD_PRELOAD, has file capabilities, or is statically linked. The message says what to do.",
-    NoSyncYet:
-      "No synced write was seen since the master started, or since it last changed a file without a sync.",
-    NoReplyYet: "No reply of the master has passed the sidecar yet.",
-    NeverSyncs:
-      "The master changes replicated files without a sync. The message names them, and says what to do.",
-    WritesOutside: "The master keeps data outside the data directory. The message names the files.",
-    MappedFile:
-      "The master writes to a file through a mapping, where a held reply may miss a change. Use `OnSync`, or exclude the file.",
-    FileTooLarge:
-      "The master writes to a file above 128 MiB, which is too large to compare at each barrier. Use smaller files, or exclude the file.",
-    ManualWalFlush:
-      "With `manual_wal_flush`, the master may answer before it writes to the WAL, so its replies can't be held until a write is in the bucket. Use `OnSync`, with a dynamically linked master.",
-    FileNameUnsupported: "A file is not replicated, because the log can't hold its name.",
-    Adopting:
-      "Existing databases, or writes made during their first upload, are not in the bucket yet.",
-    Async: "With `durability: Async`, only writes for which the master calls the barrier are safe.",
-    NotInForce:
-      "`durability` is `OnSync` or `OnReply`, but the primary's pod is older than this setting.",
-    MasterStarting:
-      "The primary's master is starting, or has opened no database in the data directory.",
-    NoPrimary: "There is no primary.",
-    SwitchingOver: "The primary changes as planned.",
-    PrimaryUnreachable: "The operator can't reach the primary.",
-  },
-  Progressing: {
-    Stable: "Nothing is changing.",
-    Scaling: "Members are being added or removed.",
-    Updating: "Pods are being replaced, usually to apply a new pod template or new volumes.",
-    Reloading: "A member has not reported yet that it uses the settings of the spec.",
-    UpdatePaused: "A rollout waits for you. The message says how to continue.",
-    VolumeReplacementStopped:
-      "A member doesn't work with its new volume, or can't get one, or its volume may have data that the log lacks. The other volumes stay. The message says what to do.",
-    Resizing: "Volumes are growing.",
-    SwitchingOver: "The primary is about to change as planned.",
-    SwitchoverRefused:
-      "A planned switchover can't be made, because the primary refuses it or no pod has the requested name. The message says why. The operator keeps trying.",
-    DrainBlocked:
-      "A member's node is being drained, but no other member can take over, or an evicted one isn't back.",
-    ReplacementBlocked:
-      "A pod must be replaced, but its successor would be refused or would find no node. The pod stays, and the message says why.",
-    Deleting: "The resource is being deleted.",
-  },
-  Degraded: {
-    AsExpected: "No problem is known.",
-    TooLarge:
-      "The resource, one of its objects, or its whole namespace is too large for the operator, which has stopped managing the cluster. Running members continue, and fail over.",
-    SpecInvalid: "The spec is invalid and not applied. The message names the field.",
-    ApplyRejected:
-      "An object of the cluster can't be created or updated: the API server rejects it, or an object with that name belongs to something else. The spec is not applied.",
-    RolloutFailed:
-      "The new pod template has failed, and the members run the previous one. The message says why.",
-    ServicePortClosed:
-      "The primary doesn't listen on a port of `primaryService`, so the Service keeps its previous ports.",
-    MemberHalted: "A member has halted and needs a decision. The message says which one.",
-    NodeFailing:
-      "The node of a member is not Ready, is gone, or no longer renews its Lease. The message names it.",
-    MemberFailing:
-      "A member reports an error, or its containers don't start or keep crashing. The message says why.",
-    OutOfMemory:
-      "A container ran out of memory and was killed in the last hour. The message names the limit to raise.",
-    MemberUnreachable:
-      "The operator can't reach a member that is running as far as Kubernetes knows. The message says whether its node works.",
-    PodCreationFailed: "Kubernetes can't create a member's pod. The message says why.",
-    VolumeUpdateFailed:
-      "A volume can't grow, or its claim can't be changed. Most often the StorageClass lacks `allowVolumeExpansion`.",
-    RecentFailover: "The primary failed less than five minutes ago, and another member took over.",
-  },
-  Spread: {
-    SeparateNodes: "No two members share a node.",
-    SharedNode: "Members share a node, so they fail together.",
-    NotInPreferredZone: "No member is known to be in `primaryPlacement.preferredZone`.",
-    NotScheduled: "No member has a node.",
-  },
-  SuccessorReady: {
-    Named: "True: the primary has a successor on another node, and `barrier.waitFor` is in force.",
-    NotNeeded: "`failover.detection` is 0s, or fewer than two members are desired.",
-    NoSuccessor: "The primary has no successor, so a lost node costs a whole lease.",
-    PeerPortBlocked:
-      "The same, because standbys can't connect to port 8399 of the primary. Check NetworkPolicies and service meshes.",
-    BarriersWaitForBucket:
-      "There is a successor, but barriers wait for the bucket although `barrier.waitFor` is `Standby`. The message says why.",
-    SuccessorOnSameNode:
-      "The successor runs on the primary's node, so the loss of that node costs a whole lease.",
-    TailsInOneZone:
-      "The newest writes are only on two volumes in one zone. If that zone fails, the cluster waits for it.",
-    WaitingForTails:
-      "The primary and its successor are gone, and their volumes may have the only copies of acknowledged writes. The message names both, and says what to do.",
-    NotReported: "Unknown: no primary reports its successor.",
-  },
-} as const satisfies Readonly<Record<ConditionType, Readonly<Record<string, string>>>>;
 
 const condition = z
   .object({
@@ -221,7 +59,8 @@ const names = (description: string) =>
 const successor = z
   .object({
     summary: z.string().max(63).meta({
-      description: "summary is the successor, or else the reason of the condition SuccessorReady.",
+      description:
+        "summary is the successor, or else None or Unknown. The condition SuccessorReady says why.",
     }),
     member: z.string().max(63).optional().meta({
       description: "member is the standby that takes over after failover.detection.",
@@ -324,7 +163,7 @@ export const status = z
     }),
     phase: z.string().max(64).optional().meta({
       description:
-        "phase is the worst problem, or else what is in progress, in one word. Most words are reasons of the conditions, which programs should read instead.",
+        "phase is the worst problem, or else what is in progress, in one word. Programs should read the conditions instead.",
     }),
     replicas: z.int().min(0).optional().meta({
       description: "replicas is the number of pods.",
@@ -396,3 +235,16 @@ export type Status = z.output<typeof status>;
 export type Condition = z.output<typeof condition>;
 export type MemberStatus = z.output<typeof member>;
 export type RolloutStatus = z.output<typeof rollout>;
+
+/**
+ * The schema accepts any reason, so that an operator can read the status of another version. With
+ * this type, a comparison with a reason that the condition doesn't have fails to compile.
+ */
+export function findCondition<T extends ConditionType>(
+  from: Pick<Status, "conditions"> | undefined,
+  type: T,
+): (Condition & { readonly reason: ReasonOf<T> }) | undefined {
+  return from?.conditions?.find(
+    (each): each is Condition & { readonly reason: ReasonOf<T> } => each.type === type,
+  );
+}

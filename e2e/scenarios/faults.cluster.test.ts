@@ -179,14 +179,9 @@ scenario.concurrent("a missing Secret is named, and its creation needs no restar
   const credentials = { secretRef: { name: "late-bucket" } };
   late.change({ spec: { bucket: { ...late.bucket, region: "us-east-1", credentials } } });
   await late.apply();
-  await eventually(
-    "the missing Secret is reported",
-    async () => (await late.condition("BucketReachable")) === "False BucketAccessDenied",
-  );
-  expect(await late.message("BucketReachable")).toMatch(
-    /AWS_ACCESS_KEY_ID .* is missing.* Secret late-bucket/,
-  );
-  expect(await late.condition("Degraded")).toBe("True MemberFailing");
+  const missing = /AWS_ACCESS_KEY_ID .* is missing.* Secret late-bucket/;
+  await late.untilCondition("BucketReachable", "False BucketFailing", missing);
+  await late.untilCondition("Degraded", "True Consequence", /BucketReachable/);
   const before = await late.pods();
   const secret = {
     apiVersion: "v1",
@@ -207,15 +202,12 @@ scenario.concurrent(
     const plain = await MetaCluster.create(cluster, store, "plain", options);
     await plain.apply();
     await plain.untilStable(2);
-    expect(await plain.condition("AcknowledgedWritesDurable")).toBe("False Async");
+    expect(await plain.condition("AcknowledgedWritesDurable")).toBe("False Disabled");
     await whileServing(plain, "OnReply, primary killed", async (client) => {
       plain.change({ spec: { durability: "OnReply" } });
       await plain.apply();
       const name = await plain.untilStable(2);
-      await eventually(
-        "replies are held back",
-        async () => (await plain.condition("AcknowledgedWritesDurable")) === "True OnReply",
-      );
+      await plain.untilCondition("AcknowledgedWritesDurable", "True AsExpected", /reports OnReply/);
       await client.untilAcknowledged();
       const selected = ["-l", "kubernetes.io/service-name=plain-primary"];
       const port = "jsonpath={.items[*].ports[*].port}";
@@ -275,10 +267,7 @@ scenario.slow(
     const name = await synced.untilStable(2);
     await whileServing(synced, "OnSync, primary killed", async (client) => {
       await client.untilAcknowledged();
-      await eventually(
-        "syncs wait for the bucket",
-        async () => (await synced.condition("AcknowledgedWritesDurable")) === "True OnSync",
-      );
+      await synced.untilCondition("AcknowledgedWritesDurable", "True AsExpected", /reports OnSync/);
       await client.untilAcknowledged();
       // Nothing can ship the last writes.
       await killProcesses(cluster, name, "watchdog", "sidecar", "master");
@@ -300,7 +289,11 @@ scenario.concurrent("with OnSync, a master without the library is reported", asy
     spec: { durability: "OnSync" },
   });
   await bare.apply();
-  await bare.untilCondition("AcknowledgedWritesDurable", "False LibraryNotLoaded");
+  await bare.untilCondition(
+    "AcknowledgedWritesDurable",
+    "False WritesUnprotected",
+    /LibraryNotLoaded/,
+  );
   await bare.delete();
 });
 
@@ -341,7 +334,7 @@ scenario.slow("with OnSync, a master keeps its file capabilities", async () => {
   const spec = { durability: "OnSync", template: { spec: pod } };
   const capable = await MetaCluster.create(cluster, store, "capable", { replicas: 1, spec });
   await capable.apply();
-  await capable.untilCondition("AcknowledgedWritesDurable", "True OnSync");
+  await capable.untilCondition("AcknowledgedWritesDurable", "True AsExpected", /reports OnSync/);
   const show = ["sh", "-c", "grep CapEff /proc/$(pidof master)/status"];
   const status = await cluster.kubectl(["exec", "capable-0", "-c", "master", "--", ...show]);
   // Bit 10 is NET_BIND_SERVICE.

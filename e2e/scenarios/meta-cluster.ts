@@ -259,7 +259,7 @@ export class MetaCluster {
     return await this.cluster.api.get("mmc", this.name);
   }
 
-  /** Returns the status and the reason of a condition, for example `True AllMembersReady`. */
+  /** Returns the status and the reason of a condition, for example `True AsExpected`. */
   async condition(type: string): Promise<string> {
     const found = await this.#condition(type);
     return `${found?.status ?? ""} ${found?.reason ?? ""}`;
@@ -270,14 +270,15 @@ export class MetaCluster {
     return (await this.#condition(type))?.message ?? "";
   }
 
-  /** Waits until a condition has this status and reason. Returns its message. */
-  async untilCondition(type: string, expected: string): Promise<string> {
-    await eventually(`${type} of ${this.name} is ${expected}`, async () => {
-      const found = await this.condition(type);
-      if (found !== expected) throw new Error(`${found}: ${await this.message(type)}`);
-      return true;
+  /** Waits until a condition has this status and reason, and this detail. Returns its message. */
+  async untilCondition(type: string, expected: string, detail = /^/): Promise<string> {
+    const found = await eventually(`${type} of ${this.name} is ${expected}`, async () => {
+      const { status, reason, message = "" } = (await this.#condition(type)) ?? {};
+      if (`${status} ${reason}` !== expected || !detail.test(message))
+        throw new Error(`${status} ${reason}: ${message}`);
+      return { message };
     });
-    return await this.message(type);
+    return found.message;
   }
 
   async #condition(type: string): Promise<Condition | undefined> {
@@ -450,7 +451,7 @@ function stablePrimary(
   const { status, metadata } = resource;
   const all = status?.readyReplicas === replicas && status.replicas === replicas;
   const { status: progressing, reason } = conditionOf(resource, "Progressing") ?? {};
-  const stable = progressing === "False" && reason === "Stable";
+  const stable = progressing === "False" && reason === "AsExpected";
   if (!all || !stable || status.observedGeneration !== metadata.generation) return undefined;
   if (replicas === 0) return status.primary ?? "none";
   // The status may be outdated, so the labels of the pods must agree with it.

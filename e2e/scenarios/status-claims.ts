@@ -8,11 +8,10 @@ const METRIC_MS = 2000;
 /** Each run takes a second of CPU time. */
 const PLUGIN_MS = 8000;
 
-const OUTAGE =
-  /^(NoPrimary|WaitingForTails|PrimaryNodeLost|MasterNotReady|NoEndpoint|WrongEndpoint|LedElsewhere)$/;
+const OUTAGE = /^(NoPrimary|WaitingForTails|NotServing|LedElsewhere)$/;
 /** Words of the column STATUS that don't say whether clients can write. */
 const OPEN =
-  /^(|Starting|SwitchingOver|Deleting|Bucket\w+|WritesNotDurable|PrimaryUnreachable|Scal\w+ToZero)$/;
+  /^(|Starting|SwitchingOver|Deleting|BucketFailing|WritesNotDurable|Unknown|ScaledToZero)$/;
 
 type Said = Omit<Claim, "atMs">;
 

@@ -202,8 +202,9 @@ async function startWorkload(deployment: Deployment): Promise<Workload> {
 
 async function untilProtected({ server, meta, primaryClients }: Workload): Promise<void> {
   await primaryClients.untilAcknowledged(ROWS);
-  const expected = IS_ASYNC ? "False Async" : `True ${server.durability}`;
-  await meta.untilCondition("AcknowledgedWritesDurable", expected);
+  const expected = IS_ASYNC ? "False Disabled" : "True AsExpected";
+  const detail = new RegExp(IS_ASYNC ? "set spec.durability" : `reports ${server.durability}`);
+  await meta.untilCondition("AcknowledgedWritesDurable", expected, detail);
 }
 
 /** Also reads the rows, while the old primary can't contribute any. */

@@ -33,13 +33,13 @@ scenario("a new cluster shows three members and healthy conditions", async () =>
     new RegExp(`^meta +${primary} +3 +3 +Async +<1s +\\S+ +Healthy`),
   );
   const conditions = {
-    Ready: "True AllMembersReady",
-    PrimaryElected: "True Elected",
-    Replicating: "True Following",
-    BucketReachable: "True Reachable",
-    Progressing: "False Stable",
+    Ready: "True AsExpected",
+    PrimaryElected: "True AsExpected",
+    Replicating: "True AsExpected",
+    BucketReachable: "True AsExpected",
+    Progressing: "False AsExpected",
     Degraded: "False AsExpected",
-    SuccessorReady: "True Named",
+    SuccessorReady: "True AsExpected",
   };
   for (const [type, expected] of Object.entries(conditions))
     await meta.untilCondition(type, expected);

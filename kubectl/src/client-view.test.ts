@@ -64,7 +64,7 @@ const before: Status = {
     {
       type: "Ready",
       status: "True",
-      reason: "AllMembersReady",
+      reason: "AsExpected",
       message: "",
       lastTransitionTime: SINCE,
     },
@@ -173,8 +173,7 @@ async function observe(cell: Cell) {
   return { cluster, status, withOperator, view: statusView({ ...state, status, silent }) };
 }
 
-const OUTAGES =
-  /^(PrimaryNodeLost|NoPrimary|PrimaryUnreachable|MasterNotReady|NoEndpoint|WrongEndpoint|BucketUnreachable)$/;
+const OUTAGES = /^(NoPrimary|Unknown|NotServing|BucketFailing)$/;
 
 test("Ready, STATUS, the metric and the exit code say what a client would find", async () => {
   let current: MetaMasterCluster[] = [];

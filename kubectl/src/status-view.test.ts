@@ -169,7 +169,15 @@ test("members that follow another Kubernetes cluster say so", () => {
 
 test.each([
   ["OnReply", []],
-  ["Async", [expect.objectContaining({ reason: "NotInForce" })]],
+  [
+    "Async",
+    [
+      expect.objectContaining({
+        reason: "WritesUnprotected",
+        message: expect.stringContaining("the pod is older"),
+      }),
+    ],
+  ],
   ["MasterStarting", []],
 ])("durability: OnReply is a problem while the primary reports %s", (reason, problems) => {
   const template = { spec: { containers: [{ name: "master", ports: [{ containerPort: 1 }] }] } };
@@ -224,15 +232,14 @@ test("a quarantine is shown, and is no problem", () => {
 test("a primary that answers only through the control plane is Unknown", () => {
   const members = [primary(), standby(1), standby(2)];
   const viewAfter = (name: string) => {
-    const message = `${name} was primary when it last updated its pod's role label.`;
-    const ready = {
-      type: "Ready",
-      status: "Unknown",
-      reason: "PrimaryUnreachable",
-      message,
-    } as const;
+    const ready = { type: "Ready", status: "Unknown", reason: "NotObserved", message: "" } as const;
     const conditions = [{ ...ready, lastTransitionTime: "2026-05-04T11:00:00Z" }];
-    return statusView(observe(members, {}, { epoch: 3, conditions }));
+    const seen = members.map((each) => ({
+      name: each.name,
+      role: each.name === name ? ("Unknown" as const) : ("Standby" as const),
+      slot: 9,
+    }));
+    return statusView(observe(members, {}, { epoch: 3, conditions, members: seen }));
   };
   expect(viewAfter(primary().name)).toMatchObject({ health: "Unknown", problems: [] });
   expect(viewAfter(standby(1).name).health).toBe("Ready");
@@ -242,18 +249,18 @@ test("problems that only the operator sees are shown, and its silence, too", () 
   const condition = {
     type: "Degraded",
     status: "True" as const,
-    reason: "SpecInvalid",
+    reason: "SpecNotApplied",
     message: "spec.databases is wrong.",
     lastTransitionTime: "2026-05-04T11:00:00Z",
   };
   const members = [primary(), standby(1), standby(2)];
   const reasons = (reported: Status): string[] =>
     statusView(observe(members, {}, reported)).problems.map(({ reason }) => reason);
-  expect(reasons({ epoch: 3, conditions: [condition] })).toEqual(["SpecInvalid"]);
-  for (const reason of ["RolloutFailed", "ServicePortClosed"])
+  expect(reasons({ epoch: 3, conditions: [condition] })).toEqual(["SpecNotApplied"]);
+  for (const reason of ["RolloutFailed", "ResourceRefused"])
     expect(reasons({ epoch: 3, conditions: [{ ...condition, reason }] })).toEqual([reason]);
-  const refused = { ...condition, type: "Progressing", reason: "SwitchoverRefused" };
-  expect(reasons({ epoch: 3, conditions: [refused] })).toEqual(["SwitchoverRefused"]);
+  const refused = { ...condition, type: "Progressing", reason: "ChangeBlocked" };
+  expect(reasons({ epoch: 3, conditions: [refused] })).toEqual(["ChangeBlocked"]);
   expect(reasons({ epoch: 2 })).toEqual(["OperatorSilent"]);
 });
 

@@ -1,9 +1,9 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import {
+  findCondition,
   SIDECAR_CONTAINER,
-  type Condition,
-  type ConditionType,
   type MemberStatus,
+  type Reason,
   type Status,
 } from "../../crds/src/index.ts";
 import { secondsOf } from "../../operator/src/base/duration.ts";
@@ -13,6 +13,7 @@ import {
   whyNotReady,
 } from "../../operator/src/controller/conditions/member-text.ts";
 import { runReason } from "../../operator/src/controller/backups/run-state.ts";
+import { isPrimaryLost } from "../../operator/src/controller/conditions/outage.ts";
 import { isReady, isStarting } from "../../operator/src/controller/conditions/ready.ts";
 import { causeText } from "../../operator/src/controller/failover.ts";
 import { isFollowing, primaryOf, type Member } from "../../operator/src/members/member.ts";
@@ -84,23 +85,12 @@ export interface StatusView {
 }
 
 /** Problems that only the operator can see. */
-const OPERATOR_ONLY: ReadonlySet<string> = new Set([
-  "SpecInvalid",
-  "ApplyRejected",
+const OPERATOR_ONLY: ReadonlySet<string> = new Set<Reason>([
+  "SpecNotApplied",
   "TooLarge",
   "RolloutFailed",
-  "ServicePortClosed",
-  "PodCreationFailed",
-  "VolumeReplacementStopped",
-  "VolumeUpdateFailed",
-  "SwitchoverRefused",
-  "ReplacementBlocked",
-]);
-/** Those that last until a person acts. A new primary has no successor yet. */
-const SUCCESSOR_PROBLEMS: ReadonlySet<string> = new Set([
-  "PeerPortBlocked",
-  "BarriersWaitForBucket",
-  "TailsInOneZone",
+  "ResourceRefused",
+  "ChangeBlocked",
 ]);
 /** A member that starts for longer is a problem. */
 const STARTING_MS_MAX = 5 * 60_000;
@@ -115,7 +105,7 @@ export function statusView(observation: Observation): StatusView {
   const summary = summaryOf(observation, health);
   const problems = problemsOf(observation);
   const { lastFailover } = status;
-  const successor = conditionOf(status, "SuccessorReady");
+  const successor = findCondition(status, "SuccessorReady");
   const ship = primaryOf(members)?.report?.ship;
   const unreachableFrom = members
     .filter(({ report }) => (report?.bucketError ?? report?.lastError)?.includes(spec.bucket.url))
@@ -141,8 +131,8 @@ export function statusView(observation: Observation): StatusView {
     },
     durability: {
       mode: spec.durability,
-      isInForce: conditionOf(status, "AcknowledgedWritesDurable")?.status === "True",
-      message: conditionOf(status, "AcknowledgedWritesDurable")?.message,
+      isInForce: findCondition(status, "AcknowledgedWritesDurable")?.status === "True",
+      message: findCondition(status, "AcknowledgedWritesDurable")?.message,
       cautions: observation.members.flatMap(
         ({ report }) => report?.acknowledgedWrites?.cautions ?? [],
       ),
@@ -155,21 +145,17 @@ export function statusView(observation: Observation): StatusView {
   };
 }
 
-function conditionOf(status: Status | undefined, type: ConditionType): Condition | undefined {
-  return status?.conditions?.find((each) => each.type === type);
-}
-
 /** Follows from the condition Ready, which was computed from what the members report now. */
 function healthOf(observation: Observation): Health {
   const { members, status, cluster } = observation;
-  const ready = conditionOf(status, "Ready");
+  const ready = findCondition(status, "Ready");
   if (ready?.reason === "WritesNotDurable") return "NotDurable";
-  if (ready?.reason === "PrimaryNodeLost" && isOnlyCutOff(observation)) return "Unknown";
+  if (ready?.reason === "NoPrimary" && isOnlyCutOff(observation)) return "Unknown";
   if (ready?.status !== "True") return ready?.status === "False" ? "Down" : "Unknown";
   if (isHiddenFromPods(observation)) return "Unknown";
-  if (ready.reason === "AllMembersReady") return "Ready";
-  const count = members.filter(isReady).length + startingMembers(observation).length;
-  return count >= cluster.spec.replicas ? "Starting" : "Degraded";
+  const missing = cluster.spec.replicas - members.filter(isReady).length;
+  if (missing <= 0) return "Ready";
+  return startingMembers(observation).length >= missing ? "Starting" : "Degraded";
 }
 
 /**
@@ -178,14 +164,16 @@ function healthOf(observation: Observation): Health {
  */
 function isOnlyCutOff({ cluster, members }: Observation): boolean {
   const isServed = members.some(({ serving, report }) => serving && report === undefined);
-  const isConfirmed = conditionOf(cluster.status, "Ready")?.status === "False";
-  return isServed && !isConfirmed && !members.some(isPromoting);
+  const isConfirmed = findCondition(cluster.status, "Ready")?.status === "False";
+  return isPrimaryLost(members) && isServed && !isConfirmed && !members.some(isPromoting);
 }
 
 /** The reverse: only the operator uses the same network as clients, and it gets no answer. */
 function isHiddenFromPods({ cluster, members }: Observation): boolean {
-  const { reason, message = "" } = conditionOf(cluster.status, "Ready") ?? {};
-  return reason === "PrimaryUnreachable" && message.startsWith(`${primaryOf(members)?.name} `);
+  const seen = cluster.status?.members?.find(({ name }) => name === primaryOf(members)?.name);
+  return (
+    findCondition(cluster.status, "Ready")?.reason === "NotObserved" && seen?.role === "Unknown"
+  );
 }
 
 function isPromoting({ role }: Member): boolean {
@@ -210,17 +198,17 @@ function summaryOf(observation: Observation, health: Health): string {
   const primary = primaryOf(members)?.name;
   const { replicas } = cluster.spec;
   if (health === "Unknown") {
-    const last = conditionOf(cluster.status, "Ready")?.message ?? "nothing";
+    const last = findCondition(cluster.status, "Ready")?.message ?? "nothing";
     const state = isHiddenFromPods(observation)
       ? `${primary} is primary, but other pods may not reach it`
       : "No member that may be primary answers";
     return `${state}. The operator last reported: ${last}`;
   }
   if (health === "Down") {
-    const { reason, message = "" } = conditionOf(status, "Ready") ?? {};
-    if (reason !== "NoPrimary") return message;
-    if (conditionOf(status, "PrimaryElected")?.reason === "LedElsewhere")
+    const { reason, message = "" } = findCondition(status, "Ready") ?? {};
+    if (reason === "LedElsewhere")
       return "The members here follow a primary outside of this MetaMasterCluster.";
+    if (reason !== "NoPrimary" || isPrimaryLost(members)) return message;
     const next = members.find(isPromoting);
     return `There is no primary.${next === undefined ? "" : ` ${next.name} tries to take over.`}`;
   }
@@ -235,19 +223,19 @@ function summaryOf(observation: Observation, health: Health): string {
 function problemsOf(observation: Observation): Problem[] {
   const { cluster, status } = observation;
   const fromOperator = (["Degraded", "Progressing"] as const)
-    .map((type) => conditionOf(cluster.status, type))
+    .map((type) => findCondition(cluster.status, type))
     .filter((each) => OPERATOR_ONLY.has(each?.reason ?? ""));
-  const memory = conditionOf(status, "Degraded");
-  const bucket = conditionOf(status, "BucketReachable");
-  const replicating = conditionOf(status, "Replicating");
-  const durable = conditionOf(status, "AcknowledgedWritesDurable");
-  const successor = conditionOf(status, "SuccessorReady");
+  const memory = findCondition(status, "Degraded");
+  const bucket = findCondition(status, "BucketReachable");
+  const replicating = findCondition(status, "Replicating");
+  const durable = findCondition(status, "AcknowledgedWritesDurable");
+  const successor = findCondition(status, "SuccessorReady");
   const conditions = [
     ...fromOperator,
     ...(bucket?.status === "False" ? [bucket] : []),
     ...(replicating?.reason === "StandbyLagging" ? [replicating] : []),
-    ...(durable?.status === "False" && durable.reason !== "Async" ? [durable] : []),
-    ...(SUCCESSOR_PROBLEMS.has(successor?.reason ?? "") ? [successor] : []),
+    ...(durable?.reason === "WritesUnprotected" ? [durable] : []),
+    ...(successor?.reason === "SuccessorImpaired" ? [successor] : []),
     ...(memory?.reason === "OutOfMemory" ? [memory] : []),
   ].flatMap((each): Problem[] =>
     each === undefined ? [] : [{ reason: each.reason, message: each.message }],
@@ -331,14 +319,14 @@ function operatorProblems(observation: Observation): Problem[] {
     const message = `The operator doesn't update this cluster. Failover works without it, but changes are not applied. Check it with: ${check}`;
     return [{ reason: "OperatorSilent", message }];
   }
-  const [shown, actual] = [reported, status].map((each) => conditionOf(each, "Ready")?.status);
+  const [shown, actual] = [reported, status].map((each) => findCondition(each, "Ready")?.status);
   if (shown !== "True" || actual !== "False" || healthOf(observation) === "Unknown") return [];
   const message = `The resource still shows Ready, so no alert fires. If that lasts for more than 10 s, check the operator with: ${check}`;
   return [{ reason: "StatusOutdated", message }];
 }
 
 function progressOf(reported: Status | undefined): string | undefined {
-  const progressing = conditionOf(reported, "Progressing");
+  const progressing = findCondition(reported, "Progressing");
   return progressing?.status === "True" && !OPERATOR_ONLY.has(progressing.reason)
     ? progressing.message
     : undefined;
@@ -346,7 +334,7 @@ function progressOf(reported: Status | undefined): string | undefined {
 
 function restorableOf({ cluster, members, status, nowMs }: Observation): StatusView["restorable"] {
   const { lastSnapshot } = status;
-  const isReadable = conditionOf(status, "BucketReachable")?.status === "True";
+  const isReadable = findCondition(status, "BucketReachable")?.status === "True";
   if (lastSnapshot === undefined || !isReadable) return undefined;
   const windowMs = secondsOf(cluster.spec.retention.window) * 1000;
   const oldestMs = primaryOf(members)?.report?.oldestSnapshotWallMs;

@@ -45,7 +45,7 @@ test("a cluster with a resource or object that is too large says so, until that 
   for (const [cause, what] of causes) {
     await cause();
     await fixture.untilCondition("Degraded", new RegExp(`^True TooLarge ${what} too large`));
-    expect(await fixture.condition("Ready")).toMatch(/^Unknown TooLarge/);
+    expect(await fixture.condition("Ready")).toMatch(/^Unknown Consequence .* Degraded/);
     expect((await fixture.cluster()).status?.primary).toBeUndefined();
     // The object is also in the first list of an operator.
     await fixture.restartOperator();

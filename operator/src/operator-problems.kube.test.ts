@@ -23,13 +23,13 @@ test("an object of someone else is left alone, and the cluster is created once i
   const metadata = { name, labels: { app: "another" } };
   await fixture.create({ apiVersion: "v1", kind: "ServiceAccount", metadata });
   await fixture.apply();
-  await fixture.untilCondition("Ready", /^False SpecInvalid/);
+  await fixture.untilCondition("Ready", /^False NoPrimary There is no pod yet\. ServiceAccount /);
   expect(await fixture.condition("Degraded")).toContain(
-    `True ApplyRejected ServiceAccount ${name}: An object with this name exists, and the operator did not`,
+    `True SpecNotApplied ServiceAccount ${name}: An object with this name exists, and the operator did not`,
   );
   expect(await fixture.isGone("statefulset")).toBe(true);
   expect((await fixture.get("serviceaccount"))["metadata"]).not.toHaveProperty("ownerReferences");
-  expect(await eventsWith("ApplyRejected")).toHaveLength(1);
+  expect(await eventsWith("SpecNotApplied")).toHaveLength(1);
   await server.kubectl(["delete", "serviceaccount", name]);
   await fixture.startMembers(1);
   await fixture.untilCondition("Degraded", /^False/);
@@ -43,7 +43,7 @@ test("a cluster whose objects would have the names of another cluster's objects 
   await fixture.untilCondition(
     "Degraded",
     new RegExp(
-      `^True ApplyRejected Service ${name}-primary: An object with this name belongs to the MetaMasterCluster ${name}\\.`,
+      `^True SpecNotApplied Service ${name}-primary: An object with this name belongs to the MetaMasterCluster ${name}\\.`,
     ),
     `${name}-primary`,
   );
@@ -67,20 +67,20 @@ test("an invalid pod template is reported with the field, until it is corrected"
   await fixture.apply(fixture.template({ image: null }));
   await fixture.untilCondition(
     "Ready",
-    /^False SpecInvalid .*containers\[0\]\.image: Required value.*Correct spec\.template/,
+    /^False NoPrimary There is no pod yet\. .*containers\[0\]\.image: Required value.*Correct spec\.template/,
   );
-  expect((await eventsWith("ApplyRejected")).join()).toContain("image: Required");
+  expect((await eventsWith("SpecNotApplied")).join()).toContain("image: Required");
   const twice = ["a", "b"].map((value) => ({ name: "TWICE", value }));
   await fixture.apply(fixture.template({ env: twice }));
-  await fixture.untilCondition("Degraded", /^True ApplyRejected StatefulSet .*TWICE/);
+  await fixture.untilCondition("Degraded", /^True SpecNotApplied StatefulSet .*TWICE/);
   await fixture.apply(fixture.template({ imagePulPolicy: "Never" }));
   await fixture.untilCondition("Degraded", /imagePulPolicy: field not declared in schema/);
   await fixture.apply();
   await fixture.startMembers(3);
   await fixture.untilCondition("Degraded", /^False AsExpected/);
   await fixture.apply(fixture.template({}, { tolerations: "all" }));
-  await fixture.untilCondition("Degraded", /^True ApplyRejected/);
-  expect(await fixture.condition("Ready")).toMatch(/^True AllMembersReady/);
+  await fixture.untilCondition("Degraded", /^True SpecNotApplied StatefulSet /);
+  expect(await fixture.condition("Ready")).toMatch(/^True AsExpected .* follows? it/);
 });
 
 test("Ready follows the Service's endpoints, and a node with an old Lease is named", async () => {
@@ -88,18 +88,22 @@ test("Ready follows the Service's endpoints, and a node with an old Lease is nam
   await fixture.apply();
   const node = await startOnNode();
   await pods.serve([0, 1]);
-  await fixture.untilCondition("Ready", /^False WrongEndpoint .* some clients to meta\d+-1/);
+  await fixture.untilCondition("Ready", /^False ServiceMisrouted .* some clients to meta\d+-1/);
   await pods.serve([]);
-  await fixture.untilCondition("Ready", /^False NoEndpoint/);
+  await fixture.untilCondition("Ready", /^False ServiceMisrouted .* has no ready endpoint/);
   const metadata = { name: node, namespace: "kube-node-lease" };
   const spec = { renewTime: "2020-01-01T00:00:00.000000Z" };
   await fixture.create({ apiVersion: "coordination.k8s.io/v1", kind: "Lease", metadata, spec });
   pods.silence(0);
   await pods.serve([0]);
-  await fixture.untilCondition("Ready", /^False PrimaryNodeLost .* its Lease since 2020-01-01T/);
+  await fixture.untilCondition(
+    "Ready",
+    /^False NoPrimary .* was primary, but doesn't answer: .* its Lease since 2020-01-01T/,
+  );
   pods.setRole(1, "Primary", 9, 2);
   await pods.serve([1]);
-  await fixture.untilCondition("Ready", /^True MembersMissing .* its node /);
+  await fixture.untilCondition("Ready", /^True AsExpected .* \d of \d members are ready/);
+  expect(await fixture.condition("Degraded")).toMatch(/^True NodeFailing .* its node /);
   // No kubelet runs, so the pod stays.
   await server.kubectl(["delete", "pod", `${name}-0`, "--wait=false"]);
   await server.kubectl(["annotate", "pod", `${name}-0`, "metamaster.io/new-volume=true"]);
@@ -109,11 +113,14 @@ test("Ready follows the Service's endpoints, and a node with an old Lease is nam
 test("if Kubernetes can't create pods, the conditions say why for as long as it is so", async () => {
   const { name } = fixture;
   await fixture.apply(fixture.template({}, { priorityClassName: name }));
-  await fixture.untilCondition("Degraded", /^True PodCreationFailed .*no PriorityClass with name/);
+  await fixture.untilCondition(
+    "Degraded",
+    /^True ResourceRefused Kubernetes can't create pods: .*no PriorityClass with name/,
+  );
   expect(await fixture.condition("Ready")).toMatch(
     /^False NoPrimary There is no pod yet\. Kubernetes can't create pods: .*PriorityClass/,
   );
-  expect(await eventsWith("PodCreationFailed")).toHaveLength(1);
+  expect(await eventsWith("ResourceRefused")).toHaveLength(1);
   await fixture.server.kubectl(["create", "priorityclass", name, "--value=1"]);
   await fixture.untilCondition("Degraded", /^False AsExpected/);
   const { annotations } = (await fixture.statefulSet()).metadata ?? {};
@@ -157,7 +164,7 @@ async function startOnNode(): Promise<string> {
   const node = `${fixture.name}-node`;
   await fixture.create({ apiVersion: "v1", kind: "Node", metadata: { name: node } });
   await fixture.startMembers(3, node);
-  await fixture.untilCondition("Ready", /^True AllMembersReady/);
+  await fixture.untilCondition("Ready", /^True AsExpected .* follows? it/);
   return node;
 }
 
@@ -168,16 +175,18 @@ test("while the spec is invalid, nothing is applied, and the running members are
   const applied = async (): Promise<unknown> => (await fixture.statefulSet()).spec;
   const before = await applied();
   await fixture.apply(fixture.template({}, { volums: [] }));
-  await fixture.untilCondition("Degraded", /^True ApplyRejected/);
+  await fixture.untilCondition("Degraded", /^True SpecNotApplied StatefulSet /);
   await fixture.apply({
     sidecar: { tls: { secretRef: { name: "tls" } } },
     ...fixture.template({ image: "another" }),
     replicas: 5,
     switchover: { target: `${name}-2` },
   });
-  await fixture.untilCondition("Degraded", /^True SpecInvalid spec\.sidecar\.tls is set/);
-  expect(await fixture.condition("Ready")).toMatch(/^True AllMembersReady/);
-  expect(await fixture.condition("Progressing")).toMatch(/^False Stable The spec is not applied/);
+  await fixture.untilCondition("Degraded", /^True SpecNotApplied spec\.sidecar\.tls is set/);
+  expect(await fixture.condition("Ready")).toMatch(/^True AsExpected .* follows? it/);
+  expect(await fixture.condition("Progressing")).toMatch(
+    /^False Consequence The spec is not applied/,
+  );
 
   await server.kubectl(["delete", "pdb", `${name}-primary`]);
   await fixture.until(
@@ -207,14 +216,14 @@ test("while the spec is invalid, nothing is applied, and the running members are
   const countBefore = await reconciliations();
   await fixture.expectNoWrites(4000);
   expect((await reconciliations()) - countBefore).toBeLessThan(20);
-  expect(await eventsWith("SpecInvalid")).toHaveLength(1);
+  expect(await eventsWith("SpecNotApplied spec.sidecar.tls")).toHaveLength(1);
 
   await fixture.patch("mmc", { spec: { sidecar: { tls: null }, switchover: null } });
   await fixture.until(
     "the spec is applied",
     async () => (await fixture.statefulSet()).spec?.replicas === 5,
   );
-  await fixture.untilCondition("Degraded", /^(?!.*SpecInvalid)/);
+  await fixture.untilCondition("Degraded", /^(?!.*spec\.sidecar\.tls)/);
 });
 
 test("a rejected template is retried ever less often, and a drained primary still hands over", async () => {
@@ -224,7 +233,7 @@ test("a rejected template is retried ever less often, and a drained primary stil
   const template = async (): Promise<unknown> => (await fixture.statefulSet()).spec?.template;
   const before = await template();
   await fixture.apply({ ...fixture.template({}, { volums: [] }), dataDirectory: "/elsewhere" });
-  await fixture.untilCondition("Degraded", /^True ApplyRejected/);
+  await fixture.untilCondition("Degraded", /^True SpecNotApplied StatefulSet /);
   expect(await template()).toEqual(before);
   await server.kubectl(["cordon", node]);
   await fixture.until("a switchover is requested", isSwitchoverRequested);
@@ -236,7 +245,7 @@ test("a rejected template is retried ever less often, and a drained primary stil
   const { writes } = operator.writer;
   await sleep(10_000);
   expect(operator.writer.writes - writes).toBeLessThan(6);
-  expect(await eventsWith("ApplyRejected")).toHaveLength(1);
+  expect(await eventsWith("SpecNotApplied")).toHaveLength(1);
   await fixture.apply(fixture.template({ image: "another" }));
   await fixture.until(
     "the corrected template is accepted at once",
@@ -245,7 +254,7 @@ test("a rejected template is retried ever less often, and a drained primary stil
 });
 
 const switchoverEvents = async (): Promise<string[]> =>
-  (await fixture.events()).filter((event) => event.startsWith("Switchover")).toSorted();
+  (await fixture.events()).filter((event) => /^(Switchover|ChangeBlocked)/.test(event)).toSorted();
 
 test("a switchover that is refused several times is reported once for each reason", async () => {
   const { name, server } = fixture;
@@ -261,13 +270,13 @@ test("a switchover that is refused several times is reported once for each reaso
   };
   const request = `SwitchoverRequested Switching over to ${name}-1, as requested in spec.switchover.`;
   const refusal = (reason: string): string =>
-    `SwitchoverRefused The primary refuses to switch over to ${name}-1: ${reason}. The operator repeats the request every 30 s.`;
+    `ChangeBlocked The primary refuses to switch over to ${name}-1: ${reason}. The operator repeats the request every 30 s.`;
   await refuse("no");
   await fixture.until(
     "the refusal is reported",
     async () => (await switchoverEvents()).length === 2,
   );
-  await fixture.untilCondition("Progressing", /^True SwitchoverRefused .*: no\. The operator/);
+  await fixture.untilCondition("Progressing", /^True ChangeBlocked .*: no\. The operator/);
   const { resourceVersion } = (await fixture.cluster()).metadata;
   await sleep(20_000);
   await refuse("no");
@@ -306,17 +315,17 @@ test("a volume that can't grow is reported once, and not requested again and aga
   const volume = await createVolume(0, "10Gi");
   const size = { volumeClaimTemplate: { spec: { resources: { requests: { storage: "20Gi" } } } } };
   await fixture.patch("mmc", { spec: size });
-  const expected = new RegExp(`^True VolumeUpdateFailed ${volume} can't grow to 20Gi: `);
+  const expected = new RegExp(`^True ResourceRefused ${volume} can't grow to 20Gi: `);
   await fixture.untilCondition("Degraded", expected);
   await sleep(1000);
   await fixture.expectNoWrites(4000);
-  expect(await eventsWith("VolumeUpdateFailed")).toHaveLength(1);
+  expect(await eventsWith("ResourceRefused")).toHaveLength(1);
 });
 
 test("a volume that is growing, or whose storage rejects that, is shown in the conditions", async () => {
   await fixture.apply();
   await fixture.startMembers(3);
-  await fixture.untilCondition("Progressing", /^False Stable/);
+  await fixture.untilCondition("Progressing", /^False AsExpected/);
   const volume = await createVolume(1, "20Gi");
   const setState = async (storage: string, types: readonly string[]): Promise<void> => {
     const conditions = types.map((type) => ({ type, status: "True", message: "as it is" }));
@@ -326,17 +335,17 @@ test("a volume that is growing, or whose storage rejects that, is shown in the c
   const state = `${volume} has 10Gi of 20Gi`;
   await fixture.untilCondition(
     "Progressing",
-    new RegExp(`^True Resizing ${state}: its file system`),
+    new RegExp(`^True Updating ${state}: its file system`),
   );
   await sleep(1000);
   await fixture.expectNoWrites(12_000);
   await setState("10Gi", ["ControllerResizeError"]);
-  const rejected = new RegExp(`^True VolumeUpdateFailed ${state}: as it is`);
+  const rejected = new RegExp(`^True ResourceRefused ${state}: as it is`);
   await fixture.untilCondition("Degraded", rejected);
-  expect(await fixture.events()).toContain(`VolumeUpdateFailed ${state}: as it is`);
+  expect(await fixture.events()).toContain(`ResourceRefused ${state}: as it is`);
   await setState("20Gi", []);
   await fixture.untilCondition("Degraded", /^False AsExpected/);
-  expect(await fixture.condition("Progressing")).toMatch(/^False Stable/);
+  expect(await fixture.condition("Progressing")).toMatch(/^False AsExpected/);
 });
 
 test("events say why a drain is blocked, and why a pod is replaced", async () => {

@@ -26,8 +26,8 @@ test("the operator creates the objects of a cluster, restores them after changes
     "metamaster.io/cluster": name,
     "metamaster.io/serving": "true",
   });
-  await fixture.untilCondition("Ready", /^True AllMembersReady/);
-  await fixture.untilCondition("Progressing", /^False Stable/);
+  await fixture.untilCondition("Ready", /^True AsExpected .* follows? it/);
+  await fixture.untilCondition("Progressing", /^False AsExpected/);
   expect(await server.kubectl(["get", "mmc", name, "--no-headers"])).toMatch(
     new RegExp(`^${name} +${name}-0 +3 +3 .* Healthy`),
   );
@@ -112,7 +112,7 @@ test("a rollout switches over to a canary, and replaces the other pods once it h
     expect(await fixture.offeredImage()).toBe("next");
     await pods.create(ordinal, "r2");
   }
-  await fixture.untilCondition("Progressing", /^False Stable/);
+  await fixture.untilCondition("Progressing", /^False AsExpected/);
   expect(await fixture.get("pod", `${name}-1`)).not.toHaveProperty([
     "metadata",
     "annotations",
@@ -145,7 +145,7 @@ test("a requested switchover is made once, and again only if it is requested aga
   await fixture.until("the switchover is requested", isRequested);
   pods.setRole(0, "Standby", 9, 2);
   pods.setRole(1, "Primary", 9, 2);
-  await fixture.untilCondition("Progressing", /^False Stable/);
+  await fixture.untilCondition("Progressing", /^False AsExpected/);
   // A failover back to the old primary.
   pods.setRole(0, "Primary", 10, 3);
   pods.setRole(1, "Standby", 10, 3);

@@ -51,7 +51,7 @@ scenario("a planned switchover is never NoPrimary, and leaves no alert", async (
       await eventually(`${target} is primary`, async () => (await meta.primary()) === target);
       await meta.untilStable(2);
     });
-    expect(said).not.toMatch(/NoPrimary|NoEndpoint/);
+    expect(said).not.toMatch(/NoPrimary|ServiceMisrouted/);
   });
   await alerts.untilActive([]);
 });

@@ -36,10 +36,10 @@ async function uncordonAll(): Promise<void> {
 }
 
 scenario("rebalancing moves the first primary to the preferred zone", async () => {
-  await meta.untilCondition("Spread", "True SeparateNodes");
+  await meta.untilCondition("Spread", "True AsExpected");
   const { name = "", node = "" } = (await standbysOf(meta)).at(-1) ?? {};
   await meta.apply({ primaryPlacement: { preferredZone: "east", rebalance: true } });
-  await meta.untilCondition("Spread", "False NotInPreferredZone");
+  await meta.untilCondition("Spread", "False PoorPlacement", /preferred zone east/);
   await whileServing(meta, "rebalanced", async () => {
     await cluster.kubectl(["label", "node", node, "topology.kubernetes.io/zone=east"]);
     await eventually(`${name} is primary`, async () => (await meta.primary()) === name);
@@ -124,7 +124,9 @@ scenario("a node with two members and their local volumes can be drained", async
   const { node } = await meta.primaryAndNode();
   await cluster.kubectl(["cordon", moved.node, third.node]);
   await cluster.kubectl(["annotate", "pod", moved.name, "metamaster.io/new-volume=true"]);
-  expect(await meta.untilCondition("Spread", "False SharedNode")).toContain(node.name);
+  expect(await meta.untilCondition("Spread", "False PoorPlacement", /share the node/)).toContain(
+    node.name,
+  );
   await uncordonAll();
   await meta.untilStable(3);
   await whileServing(

@@ -129,7 +129,7 @@ scenario("one member keeps the ports of its Service if the new ones are closed",
     meta.change({ master: {} });
     const ports = [{ name: "http", port: MASTER_PORT, targetPort: 8081 }];
     await meta.apply({ primaryService: { spec: { ports } } });
-    await meta.untilCondition("Degraded", "True ServicePortClosed");
+    await meta.untilCondition("Degraded", "True SpecNotApplied", /port 8081/);
     await client.untilAcknowledged();
   });
 });

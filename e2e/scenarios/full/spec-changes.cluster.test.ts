@@ -93,7 +93,7 @@ scenario("wrong volumes leave the primary alone, and right ones replace all", as
   for (const node of nodes) await full.fill(node);
   await whileServing(meta, "new volumes", async () => {
     await change(volumeOf("1Gi", "mistyped"));
-    expect(await meta.untilCondition("Progressing", "True ReplacementBlocked")).toMatch(/mistyped/);
+    await meta.untilCondition("Progressing", "True ChangeBlocked", /mistyped/);
     expect(await meta.pods()).toEqual(before);
     for (const [size, cause] of [
       ["100Ti", /persistent volumes/],
@@ -102,7 +102,9 @@ scenario("wrong volumes leave the primary alone, and right ones replace all", as
       await change(volumeOf(size, "full"));
       await eventually(`the status says why ${size} fails`, async () => {
         const state = `${await meta.condition("Progressing")} ${await meta.message("Progressing")}`;
-        expect(state).toMatch(/^True VolumeReplacementStopped/);
+        expect(state).toMatch(
+          /^True ChangeBlocked \S+ (doesn't work with its new|still has no) volume/,
+        );
         expect(state).toMatch(cause);
         return true;
       });
@@ -139,7 +141,7 @@ scenario(
         serviceAccount: { name: "ours" },
         sidecar: { imagePullPolicy: "Never", env },
       });
-      expect(await meta.untilCondition("Progressing", "True ReplacementBlocked")).toMatch(/ours/);
+      await meta.untilCondition("Progressing", "True ChangeBlocked", /ours/);
       expect(await meta.pods()).toEqual(before);
       await cluster.kubectl(["create", "serviceaccount", "ours"]);
       await eventually(

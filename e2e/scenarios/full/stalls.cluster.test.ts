@@ -32,7 +32,7 @@ scenario("a master that hangs is not Ready, also without a health check", async 
     await signalProcesses(cluster, name, "SIGSTOP", "master");
     expect(await meta.untilCondition("Ready", "False MasterNotReady")).toMatch(/doesn't accept/);
     await signalProcesses(cluster, name, "SIGCONT", "master");
-    await meta.untilCondition("Ready", "True AllMembersReady");
+    await meta.untilCondition("Ready", "True AsExpected", /follows? it/);
   });
 });
 

@@ -151,7 +151,11 @@ scenario("a blocked port is reported, and a lost node then costs the lease", asy
     "successor cut off, then the node lost",
     (client) =>
       whileDisconnected(node, ["members"], async () => {
-        await meta.untilCondition("SuccessorReady", "False PeerPortBlocked");
+        await meta.untilCondition(
+          "SuccessorReady",
+          "False SuccessorImpaired",
+          /can't connect to port 8399/,
+        );
         expect(await plugin("status", "meta")).toContain(`can't connect to port 8399 of ${name}`);
         await client.untilAcknowledged();
         expect(await meta.primary()).toBe(name);

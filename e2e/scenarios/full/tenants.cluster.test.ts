@@ -57,12 +57,12 @@ scenario("resources with credentials and the same or a nested prefix disturb not
     const { name, labels, annotations } = metadata as Record<string, unknown>;
     await createInOther({ ...lease, metadata: { name, labels, annotations } });
     await createCluster("meta");
-    await untilReason("meta", "PrimaryElected", "LedElsewhere");
+    await untilReason("meta", "Ready", "LedElsewhere");
     await createCluster("renamed");
     const halt = await untilReason("renamed", "Degraded", "MemberHalted");
     expect(halt).toMatch(/belongs to the cluster meta.*Check `bucket\.url`/);
     await createCluster("inner", `${meta.bucket.url}/tables/0`);
-    await untilReason("inner", "PrimaryElected", "Elected");
+    await untilReason("inner", "PrimaryElected", "AsExpected");
   });
   expect([await meta.pods(), await epochOfMeta()]).toEqual([before, epoch]);
   await cluster.kubectl(["delete", "mmc", "renamed", "inner", "-n", "other"]);
@@ -86,9 +86,9 @@ scenario("a cluster moves to another namespace with its data", async () => {
   const put = await fetch(`http://${address}:8080/kv/moved`, { method: "PUT", body: "row" });
   expect(put.status).toBe(200);
   await meta.delete();
-  const message = await untilReason("meta", "PrimaryElected", "LedElsewhere");
+  const message = await untilReason("meta", "Ready", "LedElsewhere");
   await cluster.kubectl((/run: kubectl (.*)$/.exec(message)?.[1] ?? "").split(" "));
-  await untilReason("meta", "PrimaryElected", "Elected");
+  await untilReason("meta", "PrimaryElected", "AsExpected");
   const { status } = (await cluster.api.get("pod", "meta-0", "other")) as {
     status: { podIP: string };
   };

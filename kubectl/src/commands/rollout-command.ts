@@ -1,6 +1,6 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
 import { RESTARTED_ANNOTATION } from "../../../api/src/labels.ts";
-import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import { findCondition, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { isRecord } from "../../../operator/src/base/digest.ts";
 import { inputsOf, sourceOf, storedRendering } from "../../../operator/src/objects/rendering.ts";
 import type { CommandContext } from "../command-context.ts";
@@ -11,12 +11,6 @@ import type { KubeApi } from "../kube-api.ts";
 import { promoteCommand, restartCommand } from "./change-commands.ts";
 
 const POLL_MS = 1000;
-/** With these reasons of Degraded, a rollout ends without the new template. */
-const FAILURES: ReadonlySet<string> = new Set([
-  "SpecInvalid",
-  "ApplyRejected",
-  "ServicePortClosed",
-]);
 
 interface Request {
   readonly context: CommandContext;
@@ -69,11 +63,9 @@ interface Progress {
 function progressOf({ metadata, spec, status: seen }: MetaMasterCluster): Progress {
   if (seen === undefined || seen.observedGeneration !== metadata.generation)
     return { state: "InProgress", message: "Waiting until the operator has seen the spec." };
-  const [progressing, degraded] = ["Progressing", "Degraded"].map((type) =>
-    seen.conditions?.find((each) => each.type === type),
-  );
-  if (degraded !== undefined && FAILURES.has(degraded.reason))
-    return { state: "Failed", message: degraded.message };
+  const progressing = findCondition(seen, "Progressing");
+  const degraded = findCondition(seen, "Degraded");
+  if (degraded?.reason === "SpecNotApplied") return { state: "Failed", message: degraded.message };
   const { state, member, reason, lastLines = "" } = seen.rollout ?? {};
   if (state === "Failed") {
     const lines = lastLines === "" ? "" : `\nIts last lines:\n${lastLines}`;

@@ -1,7 +1,7 @@
-import type { conditionReasons } from "../../../crds/src/index.ts";
+import type { ReasonOf } from "../../../crds/src/index.ts";
 
 /** Why the condition Progressing is True. */
-export type ProgressReason = Exclude<keyof (typeof conditionReasons)["Progressing"], "Stable">;
+export type ProgressReason = Exclude<ReasonOf<"Progressing">, "AsExpected" | "Consequence">;
 
 /**
  * What the operator does next. It takes one risky step at a time, and looks at the members again
@@ -14,6 +14,8 @@ export type Action =
       readonly type: "Wait";
       readonly reason: ProgressReason;
       readonly message: string;
+      /** The ordinal of a member whose failure the message reports. */
+      readonly explains?: number;
       /** A pod is about to be deleted for the canary. */
       readonly forCanary?: boolean;
     }

@@ -19,9 +19,7 @@ export interface ClusterState {
   /** The number of members that should run. While the spec can't be applied, the previous one. */
   readonly replicas: number;
   /** Why the spec isn't applied. */
-  readonly specProblem?:
-    | { readonly reason: "SpecInvalid" | "ApplyRejected"; readonly message: string }
-    | undefined;
+  readonly specProblem?: string | undefined;
   /** Why Kubernetes can't create missing pods. */
   readonly podCreationError?: string | undefined;
   /** Why running pods can't get the settings, labels and annotations of the spec. */

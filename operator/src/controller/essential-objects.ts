@@ -81,7 +81,7 @@ export class EssentialObjects {
       const { message } = error;
       backoff.rejected(key, message);
       if (message !== specProblem)
-        await recorder.record(cluster, { type: "Warning", reason: "ApplyRejected", message });
+        await recorder.record(cluster, { type: "Warning", reason: "SpecNotApplied", message });
     }
   }
 }

@@ -11,7 +11,7 @@ const keeping =
   (...pods: string[]): HoldBack =>
   (action) =>
     action.type === "DeletePod" && pods.includes(action.pod)
-      ? wait("ReplacementBlocked", `${action.pod} stays.`)
+      ? wait("ChangeBlocked", `${action.pod} stays.`)
       : action;
 const keep = keeping("m-1", "m-2");
 

@@ -32,7 +32,7 @@ export function leaveNode(members: readonly Member[], goal: NodeGoal, holdBack: 
     return holdBack({ type: "DeletePod", pod, message });
   });
   const move = moves.find(({ type }) => type === "DeletePod") ?? moves[0];
-  if (move?.type === "Wait" && move.reason === "ReplacementBlocked")
+  if (move?.type === "Wait" && move.reason === "ChangeBlocked")
     return wait(
       "DrainBlocked",
       `${state}, and no standby is on a node that stays. ${move.message}`,

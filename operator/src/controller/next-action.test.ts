@@ -37,7 +37,7 @@ test.each<[string, Partial<Goal>, string]>([
 });
 
 test("a pod that can't come back stays, and later steps continue", () => {
-  const stays = wait("ReplacementBlocked", "It stays.");
+  const stays = wait("ChangeBlocked", "It stays.");
   const next = (text: string, changes: Partial<Goal>) =>
     nextAction(testMembers(text), { ...goal, ...changes }, (action) =>
       action.type === "DeletePod" ? stays : action,

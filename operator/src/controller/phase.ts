@@ -1,100 +1,48 @@
-import type {
-  Condition,
-  conditionReasons,
-  ConditionType,
-  Status,
+import {
+  findCondition,
+  reasonRows,
+  type Condition,
+  type Phase,
+  type Reason,
 } from "../../../crds/src/index.ts";
+import type { ClusterState } from "./cluster-state.ts";
+import { isPrimaryLost } from "./conditions/outage.ts";
+import { isReady } from "./conditions/ready.ts";
 import { HANDOVER_MS_MAX } from "./conditions/switching-over.ts";
 import { hasHadPrimary } from "./failover.ts";
 
-type Reason = { [T in ConditionType]: keyof (typeof conditionReasons)[T] }[ConditionType];
+type State = Pick<ClusterState, "cluster" | "members" | "replicas" | "nowMs">;
 
-/** Problems, then what is in progress, then what only needs time. */
-const WORST_FIRST: readonly (Reason | "WritesUnprotected")[] = [
-  "Deleting",
-  "ScaledToZero",
-  "ScalingToZero",
-  "BucketAccessDenied",
-  "BucketUnreachable",
-  "LedElsewhere",
-  "WaitingForTails",
-  "PrimaryNodeLost",
-  "NoPrimary",
-  "PrimaryUnreachable",
-  "MasterNotReady",
-  "WrongEndpoint",
-  "NoEndpoint",
-  "WritesNotDurable",
-  "WritesUnprotected",
-  "MemberHalted",
-  "NodeFailing",
-  "SpecInvalid",
-  "ApplyRejected",
-  "RolloutFailed",
-  "ServicePortClosed",
-  "PodCreationFailed",
-  "VolumeReplacementStopped",
-  "MemberFailing",
-  "MemberUnreachable",
-  "OutOfMemory",
-  "VolumeUpdateFailed",
-  "StandbyLagging",
-  "DrainBlocked",
-  "ReplacementBlocked",
-  "SwitchoverRefused",
-  "UpdatePaused",
-  "SwitchingOver",
-  "Updating",
-  "Scaling",
-  "NoStandby",
-  "MembersMissing",
-  "PeerPortBlocked",
-  "BarriersWaitForBucket",
-  "Reloading",
-  "Resizing",
-  "RecentFailover",
-];
-/** Normal while a cluster starts. */
-const STARTING: ReadonlySet<string> = new Set([
-  "NoPrimary",
-  "Scaling",
-  "NoStandby",
-  "MembersMissing",
-]);
-
-/** Normal for a short time after the first election. */
-const UNSERVED: ReadonlySet<string> = new Set(["MasterNotReady", "NoEndpoint"]);
-
-/**
- * The column STATUS of `kubectl get`: the worst problem, or else what is in progress, in one word.
- * `before`: the previous status.
- */
-export function phaseOf(
-  conditions: readonly Condition[],
-  before: Status | undefined,
-  nowMs: number,
-): string {
-  const ready = conditions.find(({ type }) => type === "Ready");
-  if (ready?.reason === "SwitchingOver") return ready.reason;
-  const reasons = new Set(conditions.map(wordOf));
-  const isNew =
-    !hasHadPrimary(before) || before?.phase === "Starting" || before?.phase === "ScaledToZero";
-  const hasFailed =
-    ready?.status !== "True" &&
-    before?.conditions?.find(({ type }) => type === "Ready")?.status === "True";
-  const isStarting = isNew && !hasFailed && ready?.reason !== "AllMembersReady";
-  const elected = conditions.find(({ type }) => type === "PrimaryElected");
-  const isJustElected = nowMs - Date.parse(elected?.lastTransitionTime ?? "") < HANDOVER_MS_MAX;
-  const isNormal = (reason: string): boolean =>
-    isStarting && (STARTING.has(reason) || (isJustElected && UNSERVED.has(reason)));
-  // Other conditions only know that the primary doesn't answer.
-  if (ready?.status === "False") reasons.delete("PrimaryUnreachable");
-  const worst = WORST_FIRST.find((reason) => reasons.has(reason) && !isNormal(reason));
+/** The column STATUS of `kubectl get`: the worst problem, or else what is in progress. */
+export function phaseOf(conditions: Condition[], state: State): Phase {
+  if (findCondition({ conditions }, "Ready")?.reason === "SwitchingOver") return "SwitchingOver";
+  const isStarting = isNew(conditions, state);
+  const normal = isStarting ? normalAtStart(conditions, state) : [];
+  const present = conditions
+    .filter(({ type, reason }) => type === "Ready" || reason !== ("NotObserved" satisfies Reason))
+    .map(({ reason }) => reason);
+  const [worst] = reasonRows
+    .filter(([reason]) => present.includes(reason) && !normal.includes(reason))
+    .flatMap(([, { phase }]) => phase ?? []);
   return worst ?? (isStarting ? "Starting" : "Healthy");
 }
 
-function wordOf({ type, status, reason }: Condition): string {
-  const isUnprotected =
-    type === "AcknowledgedWritesDurable" && status === "False" && reason !== "Async";
-  return isUnprotected ? "WritesUnprotected" : reason;
+/** Not all members have been ready yet, and the service has not failed. */
+function isNew(conditions: Condition[], { cluster, members, replicas }: State): boolean {
+  const before = cluster.status;
+  const wasNew =
+    !hasHadPrimary(before) ||
+    (["Starting", "ScaledToZero"] satisfies Phase[]).some((phase) => phase === before?.phase);
+  return findCondition({ conditions }, "Ready")?.status === "True"
+    ? wasNew && members.filter(isReady).length < replicas
+    : wasNew && findCondition(before, "Ready")?.status !== "True";
+}
+
+function normalAtStart(conditions: Condition[], { members, nowMs }: State): Reason[] {
+  const normal: Reason[] = ["Updating", "StandbyMissing"];
+  if (!isPrimaryLost(members)) normal.push("NoPrimary");
+  const electedAt = findCondition({ conditions }, "PrimaryElected")?.lastTransitionTime ?? "";
+  if (nowMs - Date.parse(electedAt) < HANDOVER_MS_MAX)
+    normal.push("MasterNotReady", "ServiceMisrouted");
+  return normal;
 }

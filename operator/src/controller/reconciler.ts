@@ -195,12 +195,11 @@ export class Reconciler {
       lostTemplateError(context, () => render(cluster, this.#config.image));
     if (invalid !== undefined) {
       applyBackoff.reset();
-      return await this.#maintain(context, { reason: "SpecInvalid", message: invalid });
+      return await this.#maintain(context, invalid);
     }
     const request = `${cluster.metadata.generation ?? ""} ${restartedAt(cluster.metadata) ?? ""}`;
     const rejection = applyBackoff.rejectionOf(request);
-    if (rejection !== undefined)
-      return await this.#maintain(context, { reason: "ApplyRejected", message: rejection });
+    if (rejection !== undefined) return await this.#maintain(context, rejection);
     await this.#addFinalizer(cluster);
     const requested = pendingSwitchover(cluster);
     const switchoverError = memory.attempt.errorOf(requested, members);
@@ -226,7 +225,7 @@ export class Reconciler {
     } catch (error) {
       if (!(error instanceof RejectedError)) throw error;
       applyBackoff.rejected(request, error.message);
-      return await this.#maintain(context, { reason: "ApplyRejected", message: error.message });
+      return await this.#maintain(context, error.message);
     }
     applyBackoff.reset();
     const { action, shown } = switchovers.pace(next, primaryOf(members));
@@ -266,17 +265,10 @@ export class Reconciler {
    * Keeps a cluster running whose spec can't be applied: a drained primary still hands over, and
    * broken pods are replaced.
    */
-  async #maintain(
-    context: Context,
-    specProblem: NonNullable<ClusterState["specProblem"]>,
-  ): Promise<number> {
+  async #maintain(context: Context, specProblem: string): Promise<number> {
     const { cluster, members, set, memory } = context;
     if (set !== undefined)
-      await memory.essentials.apply(
-        currentSafePorts(context).cluster,
-        members,
-        specProblem.message,
-      );
+      await memory.essentials.apply(currentSafePorts(context).cluster, members, specProblem);
     const next = await this.#nextAction(context, maintenanceGoalOf(cluster, set, members));
     const { action, shown } = memory.switchovers.pace(next, primaryOf(members));
     await this.#act(context, action, shown);

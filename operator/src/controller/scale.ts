@@ -26,19 +26,19 @@ export function scale(
   const primary = primaryOf(members);
   if (replicas === 0) {
     if (tailsOf(members).waitsFor !== undefined)
-      return wait("Scaling", "Waiting for a primary, because the bucket may lack durable writes.");
+      return wait("Updating", "Waiting for a primary, because the bucket may lack durable writes.");
     const isChanging = members.some(({ role }) => role === "Promoting" || role === "Fencing");
     return isChanging
-      ? wait("Scaling", "Waiting until the change of the primary is complete.")
+      ? wait("Updating", "Waiting until the change of the primary is complete.")
       : setReplicas;
   }
   if (primary === undefined)
-    return wait("Scaling", "Waiting for a primary before members are removed.");
+    return wait("Updating", "Waiting for a primary before members are removed.");
   if (primary.ordinal < replicas) return setReplicas;
   const target = bestTarget(members, maxLagSeconds, ({ ordinal }) => ordinal < replicas);
   if (target === undefined) {
     return wait(
-      "Scaling",
+      "Updating",
       `Waiting before the primary ${primary.name} is removed, because no remaining standby is up to date enough to take over.`,
     );
   }

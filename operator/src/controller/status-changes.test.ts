@@ -26,34 +26,55 @@ const bucket = (reachable: "True" | "False", reason: string, message: string): S
   ],
 });
 
+const blocked = (message: string, error: string): Status => ({
+  conditions: [
+    {
+      type: "Progressing",
+      status: "True",
+      reason: "ChangeBlocked",
+      message,
+      lastTransitionTime: "",
+    },
+  ],
+  members: [{ name: "meta-1", role: "Syncing", slot: 9, message: error }],
+});
+
 test.each<[string, Status | undefined, Status, string[]]>([
+  ["a blocked change", {}, blocked("a", "x"), ["Warning ChangeBlocked a"]],
+  ["another obstacle", blocked("a", "x"), blocked("b", "x"), ["Warning ChangeBlocked b"]],
+  [
+    "an obstacle that quotes the changing error of a member",
+    blocked("x", "x"),
+    blocked("y", "y"),
+    [],
+  ],
   [
     "a bucket that rejects the credentials",
-    bucket("True", "Reachable", ""),
-    bucket("False", "BucketAccessDenied", "403 in slot 1"),
-    ["Warning BucketAccessDenied 403 in slot 1"],
+    bucket("True", "AsExpected", ""),
+    bucket("False", "BucketFailing", "403 in slot 1"),
+    ["Warning BucketFailing 403 in slot 1"],
   ],
   [
     "the same outage with another message",
-    bucket("False", "BucketAccessDenied", "403 in slot 1"),
-    bucket("False", "BucketAccessDenied", "403 in slot 2"),
+    bucket("False", "BucketFailing", "403 in slot 1"),
+    bucket("False", "BucketFailing", "403 in slot 2"),
     [],
   ],
   [
     "the end of an outage",
-    bucket("False", "BucketUnreachable", "no answer"),
-    bucket("True", "Reachable", "meta-0 can read and write the bucket."),
+    bucket("False", "BucketFailing", "no answer"),
+    bucket("True", "AsExpected", "meta-0 can read and write the bucket."),
     ["Normal BucketReachable The bucket is reachable again. meta-0 can read and write the bucket."],
   ],
-  ["a new warning", undefined, degraded("SpecInvalid", "a"), ["Warning SpecInvalid a"]],
-  ["the same warning", degraded("SpecInvalid", "a"), degraded("SpecInvalid", "a"), []],
+  ["a new warning", undefined, degraded("SpecNotApplied", "a"), ["Warning SpecNotApplied a"]],
+  ["the same warning", degraded("SpecNotApplied", "a"), degraded("SpecNotApplied", "a"), []],
   [
     "the same reason with another message",
-    degraded("SpecInvalid", "a"),
-    degraded("SpecInvalid", "b"),
-    ["Warning SpecInvalid b"],
+    degraded("SpecNotApplied", "a"),
+    degraded("SpecNotApplied", "b"),
+    ["Warning SpecNotApplied b"],
   ],
-  ["a problem that is over", degraded("SpecInvalid", "a"), degraded("AsExpected", ""), []],
+  ["a problem that is over", degraded("SpecNotApplied", "a"), degraded("AsExpected", ""), []],
   ["an error of a member, which may change all the time", {}, degraded("MemberFailing", "a"), []],
 ])("the events for %s", (_what, before, after, expected) => {
   const events = eventsOf(before, after);

@@ -1,4 +1,9 @@
-import type { Condition, Status } from "../../../crds/src/index.ts";
+import {
+  findCondition,
+  type Condition,
+  type Reason,
+  type Status,
+} from "../../../crds/src/index.ts";
 import { canonical } from "../base/digest.ts";
 import type { RecordedEvent } from "../kube/event-recorder.ts";
 import { runEvents } from "./backups/run-state.ts";
@@ -32,67 +37,63 @@ function textOf(value: unknown): string {
  * The reasons that are worth an event. Others change often, are shown by an event of the step that
  * the operator took, or quote a member's error, whose text may change with every status.
  */
-const WARNINGS: ReadonlySet<string> = new Set([
+const WARNINGS: ReadonlySet<string> = new Set<Reason>([
   "DrainBlocked",
-  "ReplacementBlocked",
-  "SharedNode",
-  "NotInPreferredZone",
-  "SwitchoverRefused",
-  "SpecInvalid",
-  "ApplyRejected",
+  "ChangeBlocked",
+  "PoorPlacement",
+  "SpecNotApplied",
   "RolloutFailed",
-  "ServicePortClosed",
   "MemberHalted",
   "OutOfMemory",
-  "PodCreationFailed",
-  "VolumeUpdateFailed",
+  "ResourceRefused",
 ]);
 
 /** The events to record when the status changes. */
 export function eventsOf(before: Status | undefined, after: Status): readonly RecordedEvent[] {
-  const changed = (after.conditions ?? []).filter(
-    ({ type, reason, message }) =>
-      ["Progressing", "Degraded", "Spread"].includes(type) &&
-      WARNINGS.has(reason) &&
-      !before?.conditions?.some(
-        (each) => each.type === type && each.reason === reason && each.message === message,
-      ),
-  );
+  const changed = (after.conditions ?? []).filter(({ type, reason, message }) => {
+    const was = before?.conditions?.find((each) => each.type === type);
+    if (was?.reason !== reason) return WARNINGS.has(reason);
+    // A blocked change may quote the error of a member.
+    const isQuote =
+      reason === ("ChangeBlocked" satisfies Reason) && errorsOf(before) !== errorsOf(after);
+    return WARNINGS.has(reason) && was.message !== message && !isQuote;
+  });
   return [
     ...changed.map(warning),
     ...bucketChanged(before, after),
     ...newPrimary(before, after),
+    ...beganToWait(before, after),
     ...successorChanged(before, after),
     ...runEvents(before, after),
   ];
+}
+
+function errorsOf(status: Status | undefined): string {
+  return textOf((status?.members ?? []).flatMap(({ message }) => message ?? []));
 }
 
 function warning({ reason, message }: Condition): RecordedEvent {
   return { type: "Warning", reason, message };
 }
 
-function bucketOf(status: Status | undefined): Condition | undefined {
-  return status?.conditions?.find(({ type }) => type === "BucketReachable");
-}
-
 /** Once at the start and the end of each outage, because the message changes while it lasts. */
 function bucketChanged(before: Status | undefined, after: Status): readonly RecordedEvent[] {
-  const [was, is] = [bucketOf(before), bucketOf(after)];
+  const [was, is] = [before, after].map((each) => findCondition(each, "BucketReachable"));
   if (is?.status === "False" && was?.status !== "False") return [warning(is)];
   if (is?.status !== "True" || was?.status !== "False") return [];
   const message = `The bucket is reachable again. ${is.message}`;
   return [{ type: "Normal", reason: "BucketReachable", message }];
 }
 
-function successorConditionOf(status: Status | undefined): Condition | undefined {
-  return status?.conditions?.find(({ type }) => type === "SuccessorReady");
+function beganToWait(before: Status | undefined, after: Status): readonly RecordedEvent[] {
+  const [was, is] = [before, after].map((each) => findCondition(each, "Ready"));
+  return is?.reason === "WaitingForTails" && was?.reason !== is.reason ? [warning(is)] : [];
 }
 
 /** Every new primary is without a successor for a moment, so that is no event. */
 function successorChanged(before: Status | undefined, after: Status): readonly RecordedEvent[] {
-  const [was, is] = [successorConditionOf(before), successorConditionOf(after)];
-  if (is === undefined || ["NotNeeded", "NoSuccessor", "NotReported"].includes(is.reason))
-    return [];
+  const [was, is] = [before, after].map((each) => findCondition(each, "SuccessorReady"));
+  if (is?.reason !== "AsExpected" && is?.reason !== "SuccessorImpaired") return [];
   if (is.reason === was?.reason && after.successor?.member === before?.successor?.member) return [];
   const named: RecordedEvent = { type: "Normal", reason: "SuccessorNamed", message: is.message };
   return [is.status === "True" ? named : warning(is)];

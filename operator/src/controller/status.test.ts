@@ -3,7 +3,14 @@ import { expect, test } from "@jest/globals";
 import type { Member } from "../members/member.ts";
 import { testCluster } from "../testing/test-cluster.ts";
 import { testMember } from "../testing/test-members.ts";
-import { conditions, member, message, status, type Changes } from "../testing/test-status.ts";
+import {
+  conditions,
+  described,
+  member,
+  message,
+  status,
+  type Changes,
+} from "../testing/test-status.ts";
 import { nothing, type Action } from "./action.ts";
 
 const unreachable =
@@ -14,13 +21,13 @@ const podFailure = "container master: ImagePullBackOff (no such image)";
 const noBucket =
   "container metamaster: CrashLoopBackOff (404 NoSuchBucket; code: BucketNotFound (docs/reference/errors.md))";
 
-test.each([
+test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   [
     "all members work",
     [member(0, "Primary"), member(1, "Standby")],
     {
-      Ready: "True AllMembersReady",
-      BucketReachable: "True Reachable",
+      Ready: "True AsExpected",
+      BucketReachable: "True AsExpected",
       Degraded: "False AsExpected",
     },
   ],
@@ -29,9 +36,9 @@ test.each([
     [member(0, "Primary", { bucketError: unreachable }), member(1, "Standby")],
     {
       Ready: "Unknown WritesNotDurable",
-      BucketReachable: "False BucketUnreachable",
-      Replicating: "False WritesNotDurable",
-      Degraded: "True MemberFailing",
+      BucketReachable: "False BucketFailing",
+      Replicating: /^False Consequence meta-0 can't upload.* BucketReachable\.$/,
+      Degraded: /^True Consequence meta-0 .* BucketReachable\.$/,
     },
   ],
   [
@@ -40,7 +47,7 @@ test.each([
       member(0, "Primary", { bucketError: unreachable }),
       member(1, "Standby", { bucketError: unreachable }),
     ],
-    { BucketReachable: "False BucketUnreachable" },
+    { BucketReachable: "False BucketFailing" },
   ],
   [
     "an error contains 403 as a number of a slot",
@@ -48,7 +55,7 @@ test.each([
       member(0, "Primary", { bucketError: unreachable.replaceAll("76", "403") }),
       member(1, "Syncing"),
     ],
-    { BucketReachable: "False BucketUnreachable" },
+    { BucketReachable: "False BucketFailing" },
   ],
   [
     "the primary's disk is full",
@@ -56,17 +63,20 @@ test.each([
       member(0, "Primary", { ship: { durableLagSeconds: 9, lastError: diskFull } }),
       member(1, "Standby"),
     ],
-    { BucketReachable: "True Reachable", Replicating: "False WritesNotDurable" },
+    {
+      BucketReachable: "True AsExpected",
+      Replicating: /^False Consequence meta-0 can't upload its writes\. .* Ready\.$/,
+    },
   ],
   [
     "there is no primary, and the disks are full",
     [member(0, "Standby", { lastError: diskFull }), member(1, "Syncing", { lastError: diskFull })],
-    { BucketReachable: "Unknown Unknown" },
+    { BucketReachable: "Unknown NotObserved" },
   ],
   [
     "there is no primary, but a standby can read the bucket",
     [member(0, "Standby", { lastError: diskFull }), member(1, "Standby")],
-    { BucketReachable: "True Reachable" },
+    { BucketReachable: "True AsExpected" },
   ],
   [
     "the Secret is missing",
@@ -75,7 +85,7 @@ test.each([
         lastError: "/etc/metamaster-credentials/AWS_ACCESS_KEY_ID is missing. Give credentials.",
       }),
     ],
-    { BucketReachable: "False BucketAccessDenied" },
+    { BucketReachable: /^False BucketFailing .*AWS_ACCESS_KEY_ID is missing/ },
   ],
   [
     "the bucket rejects the credentials",
@@ -85,12 +95,12 @@ test.each([
       }),
       member(1, "Standby"),
     ],
-    { BucketReachable: "False BucketAccessDenied" },
+    { BucketReachable: /^False BucketFailing .*403 AccessDenied/ },
   ],
   [
     "only a standby can't reach the bucket",
     [member(0, "Primary"), member(1, "Standby", { bucketError: unreachable })],
-    { BucketReachable: "True Reachable" },
+    { BucketReachable: "True AsExpected" },
   ],
   [
     "no standby can reach the bucket, and the idle primary hasn't tried since",
@@ -99,7 +109,7 @@ test.each([
       member(1, "Standby", { bucketError: unreachable }),
       member(2, "Standby", { bucketError: unreachable }),
     ],
-    { BucketReachable: "False BucketUnreachable" },
+    { BucketReachable: "False BucketFailing" },
   ],
   [
     "no standby can reach the bucket, but the primary has uploaded a write since",
@@ -108,15 +118,15 @@ test.each([
       member(1, "Standby", { bucketError: unreachable }),
       member(2, "Standby", { bucketError: unreachable }),
     ],
-    { BucketReachable: "True Reachable" },
+    { BucketReachable: "True AsExpected" },
   ],
   [
     "there is no primary, because the bucket can't be reached",
     [member(0, "Syncing", { lastError: unreachable }), member(1, "Syncing")],
     {
       Ready: "False NoPrimary",
-      BucketReachable: "False BucketUnreachable",
-      PrimaryElected: "False Electing",
+      BucketReachable: "False BucketFailing",
+      PrimaryElected: "False Consequence",
     },
   ],
   [
@@ -126,7 +136,10 @@ test.each([
         ship: { durableLagSeconds: 9, lastError: "There is no database in /data/x yet." },
       }),
     ],
-    { BucketReachable: "True Reachable", Replicating: "False WritesNotDurable" },
+    {
+      BucketReachable: "True AsExpected",
+      Replicating: /^False Consequence meta-0 can't upload its writes\. .* Ready\.$/,
+    },
   ],
   [
     "the master doesn't start, which is not a problem of the bucket",
@@ -140,14 +153,14 @@ test.each([
     ],
     {
       Ready: "False NoPrimary",
-      BucketReachable: "Unknown Unknown",
+      BucketReachable: "Unknown NotObserved",
       Degraded: "True MemberFailing",
     },
   ],
   [
     "the sidecar exits because the bucket doesn't exist",
     [testMember(0, "Unknown", { podFailure: noBucket })],
-    { BucketReachable: "False BucketUnreachable", Degraded: "True MemberFailing" },
+    { BucketReachable: /^False BucketFailing .*NoSuchBucket/, Degraded: "True Consequence" },
   ],
   [
     "a NetworkPolicy blocks the operator",
@@ -156,27 +169,33 @@ test.each([
       testMember(1, "Unknown", { maybeStandby: true }),
     ],
     {
-      Ready: "Unknown PrimaryUnreachable",
-      PrimaryElected: "Unknown PrimaryUnreachable",
-      Replicating: "Unknown PrimaryUnreachable",
-      BucketReachable: "Unknown Unknown",
+      Ready: /^Unknown NotObserved m-0 was primary/,
+      PrimaryElected: /^Unknown Consequence m-0 was primary, but doesn't answer/,
+      Replicating: /^Unknown Consequence m-0 was primary, but doesn't answer/,
+      BucketReachable: "Unknown NotObserved",
       Degraded: "True MemberUnreachable",
     },
   ],
   [
     "the old primary doesn't answer, and another member has taken over",
     [testMember(0, "Unknown"), member(1, "Primary")],
-    { PrimaryElected: "True Elected" },
+    { PrimaryElected: "True AsExpected" },
   ],
   [
     "a checkpoint fails, but the log takes the writes",
     [member(0, "Primary", { ship: { durableLagSeconds: 0, lastError: "checkpoint: no" } })],
-    { Ready: "True MembersMissing", Replicating: "False NoStandby" },
+    {
+      Ready: /^True AsExpected .* 1 of 2 members are ready/,
+      Replicating: /^False StandbyMissing 0 of 1 /,
+    },
   ],
   [
     "a checkpoint fails, and writes wait for it",
     [member(0, "Primary", { ship: { durableLagSeconds: 9, lastError: "checkpoint: no" } })],
-    { Ready: "Unknown WritesNotDurable", Replicating: "False WritesNotDurable" },
+    {
+      Ready: "Unknown WritesNotDurable",
+      Replicating: /^False Consequence meta-0 can't upload its writes\. .* Ready\.$/,
+    },
   ],
   [
     "a member has halted",
@@ -184,17 +203,23 @@ test.each([
       member(0, "Primary"),
       member(1, "Halted", { halt: { reason: "LogGap", remedy: "Bring it back." } }),
     ],
-    { Ready: "True MembersMissing", Degraded: "True MemberHalted" },
+    { Ready: /^True AsExpected .* 1 of 2 members are ready/, Degraded: "True MemberHalted" },
   ],
   [
     "the only standby still checks the bucket",
     [member(0, "Primary"), member(1, "Standby", { canTakeOver: false })],
-    { Ready: "True MembersMissing", Replicating: "True Following" },
+    {
+      Ready: /^True AsExpected .* 1 of 2 members are ready/,
+      Replicating: /^False StandbyMissing .* meta-1 follows, but can't/,
+    },
   ],
   [
     "the only standby is Syncing",
     [member(0, "Primary"), member(1, "Syncing")],
-    { Ready: "True MembersMissing", Replicating: "False NoStandby" },
+    {
+      Ready: /^True AsExpected .* 1 of 2 members are ready/,
+      Replicating: /^False StandbyMissing 0 of 1 /,
+    },
   ],
   [
     "a standby is behind by an unknown but too long time",
@@ -204,10 +229,12 @@ test.each([
   [
     "a standby is behind by an unknown but short time",
     [member(0, "Primary"), behindFor(2)],
-    { Replicating: "True Following" },
+    { Replicating: "True AsExpected" },
   ],
 ])("%s", (_what, members, expected) => {
-  expect(conditions(members)).toMatchObject(expected);
+  const found = described(members);
+  for (const [type, text] of Object.entries(expected))
+    expect(found[type]).toMatch(typeof text === "string" ? new RegExp(`^${text} `) : text);
 });
 
 test("another Kubernetes cluster leads, so the members here only follow", () => {
@@ -216,10 +243,10 @@ test("another Kubernetes cluster leads, so the members here only follow", () => 
   const report = { canTakeOver: false, ineligibleReason: "LedElsewhere", lastError };
   const members = [member(0, "Syncing"), member(1, "Standby", report)];
   expect(conditions(members)).toMatchObject({
-    Ready: "False NoPrimary",
-    PrimaryElected: "False LedElsewhere",
+    Ready: "False LedElsewhere",
+    PrimaryElected: "False Consequence",
   });
-  expect(message("PrimaryElected", members)).toBe(
+  expect(message("Ready", members)).toBe(
     `The members here follow a primary outside of this MetaMasterCluster. ${lastError}`,
   );
 });
@@ -256,9 +283,13 @@ test("a cluster that is scaled to zero says so once all members have stopped", (
   const cluster = { ...testCluster({ replicas: 0 }), status: { lastFailover } };
   const changes = { cluster, replicas: 0 };
   expect(conditions([member(0, "Fencing")], changes)).toMatchObject({
-    Ready: "False ScalingToZero",
+    Ready: "False ScaledToZero",
     Degraded: "True RecentFailover",
   });
+  expect(message("Ready", [member(0, "Fencing")], changes)).toMatch(
+    /^Waiting for the members to stop/,
+  );
+  expect(message("Ready", [], changes)).toMatch(/^No pod runs/);
   expect(conditions([], changes)).toMatchObject({
     Ready: "False ScaledToZero",
     Degraded: "False AsExpected",
@@ -266,55 +297,57 @@ test("a cluster that is scaled to zero says so once all members have stopped", (
 });
 
 const error = "spec.bucket.url overlaps with another one.";
-const invalid = { reason: "SpecInvalid", message: error } as const;
-const rejected = { reason: "ApplyRejected", message: error } as const;
 
 test.each<[string, readonly Member[], Action, Changes, object]>([
   [
     "all members work",
     [member(0, "Primary"), member(1, "Standby")],
     nothing,
-    { specProblem: invalid },
-    { Ready: "True AllMembersReady", Degraded: "True SpecInvalid", Progressing: "False Stable" },
+    { specProblem: error },
+    { Ready: "True AsExpected", Degraded: "True SpecNotApplied", Progressing: "False Consequence" },
   ],
   [
     "the spec has more replicas",
     [member(0, "Primary"), member(1, "Standby")],
     nothing,
-    { specProblem: rejected, replicas: 2, spec: { replicas: 5 } },
+    { specProblem: error, replicas: 2, spec: { replicas: 5 } },
     {
-      Ready: "True AllMembersReady",
-      Replicating: "True Following",
-      Degraded: "True ApplyRejected",
+      Ready: "True AsExpected",
+      Replicating: "True AsExpected",
+      Degraded: "True SpecNotApplied",
     },
   ],
   [
     "the spec has no replicas",
     [member(0, "Primary"), member(1, "Syncing")],
     nothing,
-    { specProblem: invalid, replicas: 2, spec: { replicas: 0 } },
-    { Ready: "True MembersMissing", Replicating: "False NoStandby", Progressing: "False Stable" },
+    { specProblem: error, replicas: 2, spec: { replicas: 0 } },
+    {
+      Ready: "True AsExpected",
+      Replicating: "False StandbyMissing",
+      Progressing: "False Consequence",
+    },
   ],
   [
     "the primary's node is drained",
     [member(0, "Primary"), member(1, "Standby")],
     { type: "Switchover", target: "meta-1", message: "The node is cordoned." },
-    { specProblem: invalid },
-    { Progressing: "True SwitchingOver", Degraded: "True SpecInvalid" },
+    { specProblem: error },
+    { Progressing: "True SwitchingOver", Degraded: "True SpecNotApplied" },
   ],
   [
     "a broken pod is replaced",
     [member(0, "Primary"), member(1, "Syncing")],
     { type: "DeletePod", pod: "meta-1", message: "It is Syncing." },
-    { specProblem: rejected },
-    { Progressing: "True Updating", Degraded: "True ApplyRejected" },
+    { specProblem: error },
+    { Progressing: "True Updating", Degraded: "True SpecNotApplied" },
   ],
   [
     "there are no members",
     [],
     nothing,
-    { specProblem: invalid },
-    { Ready: "False SpecInvalid", Degraded: "True SpecInvalid", Progressing: "False Stable" },
+    { specProblem: error },
+    { Ready: "False NoPrimary", Degraded: "True SpecNotApplied", Progressing: "False Consequence" },
   ],
 ])("while the spec can't be applied, %s", (_what, members, action, changes, expected) => {
   expect(conditions(members, { action, ...changes })).toMatchObject(expected);
@@ -326,16 +359,18 @@ test.each<[string, readonly Member[], Action, Changes, object]>([
 });
 
 test("a new cluster with an invalid spec shows that, not that it has no primary", () => {
-  const cluster = { ...testCluster(), status: { phase: "SpecInvalid" } };
-  const changes = { specProblem: invalid, cluster };
-  expect(status([], changes).phase).toBe("SpecInvalid");
-  expect(message("PrimaryElected", [], changes)).toBe(`There is no pod yet. ${error}`);
+  const cluster = { ...testCluster(), status: { phase: "SpecNotApplied" } };
+  const changes = { specProblem: error, cluster };
+  expect(status([], changes).phase).toBe("SpecNotApplied");
+  expect(message("Ready", [], changes)).toBe(`There is no pod yet. ${error}`);
 });
 
 test("pods that can't be created are a problem of their own", () => {
   const podCreationError = "exceeded quota";
   const changes = { podCreationError };
-  expect(conditions([member(0, "Primary")], changes)["Degraded"]).toBe("True PodCreationFailed");
+  expect(described([member(0, "Primary")], changes)["Degraded"]).toBe(
+    "True ResourceRefused Kubernetes can't create pods: exceeded quota",
+  );
   expect(message("Ready", [], changes)).toBe(
     "There is no pod yet. Kubernetes can't create pods: exceeded quota.",
   );
@@ -350,10 +385,10 @@ test("the condition Replicating says which standbys follow, or why none does", (
     "1 standby follows meta-0.",
   );
   expect(message("Replicating", [primary, standby], { replicas: 3 })).toBe(
-    "1 of 2 standbys follow meta-0.",
+    "1 of 2 standbys can take over from meta-0. meta-2 has no pod.",
   );
   expect(message("Replicating", [primary], { replicas: 2 })).toMatch(
-    /^No standby follows meta-0, .*There is no other pod yet\.$/,
+    /^0 of 1 standbys can take over from meta-0\. meta-1 has no pod\.$/,
   );
   expect(message("Replicating", [primary, member(1, "Syncing")], { replicas: 2 })).toMatch(
     /meta-1 is Syncing: r\.$/,
@@ -402,11 +437,18 @@ test("a member that can't be read because of certificates is unreachable, not fa
   const tlsError = "the member refuses the operator's certificate: it has expired";
   const unread = testMember(1, "Unknown", { tlsError });
   expect(conditions([member(0, "Primary"), unread])).toMatchObject({
-    PrimaryElected: "True Elected",
+    PrimaryElected: "True AsExpected",
     Degraded: "True MemberUnreachable",
   });
   expect(status([member(0, "Primary"), unread]).members?.[1]?.message).toBe(tlsError);
   const primary = testMember(0, "Unknown", { tlsError, maybePrimary: true });
-  expect(conditions([primary, member(1, "Standby")])["Ready"]).toBe("Unknown PrimaryUnreachable");
+  expect(conditions([primary, member(1, "Standby")])["Ready"]).toBe("Unknown NotObserved");
   expect(message("Ready", [primary, member(1, "Standby")])).toContain(tlsError);
+});
+
+test("a cluster whose primary is being deleted is not healthy", () => {
+  const members = [member(0, "Primary", {}, { deleting: true }), member(1, "Standby")];
+  expect(described(members)["Replicating"]).toMatch(
+    /^False StandbyMissing .* meta-0 is being deleted/,
+  );
 });

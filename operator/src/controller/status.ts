@@ -11,7 +11,7 @@ import { rolloutStatusOf } from "./canary/rollout-problem.ts";
 import type { ClusterState } from "./cluster-state.ts";
 import { acknowledgedWritesDurable } from "./conditions/acknowledged-writes-durable.ts";
 import { bucketReachable } from "./conditions/bucket-reachable.ts";
-import type { ConditionValue } from "./conditions/condition.ts";
+import { fieldsOf, type ConditionValue } from "./conditions/condition.ts";
 import { degraded } from "./conditions/degraded.ts";
 import { progressing } from "./conditions/progressing.ts";
 import { isReady, primaryElected, ready } from "./conditions/ready.ts";
@@ -51,7 +51,7 @@ export function statusOf(state: ClusterState): Status {
   };
   return {
     conditions: current,
-    phase: phaseOf(current, before, nowMs),
+    phase: phaseOf(current, state),
     ...given("observedGeneration", metadata.generation),
     replicas: members.length,
     readyReplicas: members.filter(isReady).length,
@@ -85,7 +85,7 @@ export function withCurrentReady(state: ClusterState): Status | undefined {
   const was = before?.conditions?.find(({ type }) => type === "Ready");
   if (was === undefined || was.status === now.status) return undefined;
   const all = (before?.conditions ?? []).map((each) => (each === was ? now : each));
-  return { ...before, conditions: all, phase: phaseOf(all, before, state.nowMs) };
+  return { ...before, conditions: all, phase: phaseOf(all, state) };
 }
 
 function conditionOf(type: ConditionType, state: ClusterState): Condition {
@@ -94,7 +94,7 @@ function conditionOf(type: ConditionType, state: ClusterState): Condition {
   const before = status?.conditions?.find((each) => each.type === type);
   return {
     type,
-    ...value,
+    ...fieldsOf(value),
     message: value.message.slice(0, MESSAGE_CHARS_MAX),
     lastTransitionTime:
       before?.status === value.status ? before.lastTransitionTime : conditionTime(state.nowMs),

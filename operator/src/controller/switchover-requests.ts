@@ -52,7 +52,7 @@ export class SwitchoverRequests {
     if (this.#refusal === undefined) return unchanged;
     const { target, reason, atMs } = this.#refusal;
     const shown = wait(
-      "SwitchoverRefused",
+      "ChangeBlocked",
       `The primary refuses to switch over to ${target}: ${reason.replace(/\.$/, "")}. The operator repeats the request every ${RETRY_MS / 1000} s.`,
     );
     const isDue = refused === undefined || this.#deps.clock.monotonicMs() - atMs >= RETRY_MS;

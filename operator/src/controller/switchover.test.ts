@@ -40,8 +40,8 @@ test.each([
 
 test.each([
   ["m-2", "SwitchingOver"],
-  ["m-3", "SwitchoverRefused"],
-  ["other-1", "SwitchoverRefused"],
+  ["m-3", "ChangeBlocked"],
+  ["other-1", "ChangeBlocked"],
 ])("a switchover to %s, which doesn't exist, of three members: %s", (target, reason) => {
   const request = { target, maxLagSeconds: 10 };
   expect(requestedSwitchover(testMembers("P0 S1"), request, 3)).toMatchObject({ reason });

@@ -60,7 +60,7 @@ export function requestedSwitchover(
     return isExpected(target, members, replicas)
       ? wait("SwitchingOver", `${goal}, because its pod doesn't exist yet.`)
       : wait(
-          "SwitchoverRefused",
+          "ChangeBlocked",
           `Can't switch over to ${target}, because no pod of this cluster has that name. Correct or remove spec.switchover.`,
         );
   if (primary === undefined) return wait("SwitchingOver", `${goal}, because there is no primary.`);

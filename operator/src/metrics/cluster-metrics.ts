@@ -1,5 +1,10 @@
 import { Gauge, type Registry } from "prom-client";
-import { runKinds, type MetaMasterCluster, type RunStatus } from "../../../crds/src/index.ts";
+import {
+  findCondition,
+  runKinds,
+  type MetaMasterCluster,
+  type RunStatus,
+} from "../../../crds/src/index.ts";
 
 /** What the operator knows even of a resource that is too large. */
 export type CountedCluster = Pick<MetaMasterCluster, "metadata" | "status"> & {
@@ -83,10 +88,12 @@ function registerSuccessorMetrics(
     registers: [registry],
     collect() {
       this.reset();
-      for (const cluster of clusters())
-        for (const { type, status, reason } of cluster.status?.conditions ?? [])
-          if (type === "SuccessorReady" && status !== "Unknown" && reason !== "NotNeeded")
-            this.set(labelsOf(cluster), status === "True" ? 1 : 0);
+      for (const cluster of clusters()) {
+        const { status = "Unknown", reason } =
+          findCondition(cluster.status, "SuccessorReady") ?? {};
+        if (status !== "Unknown" && reason !== "Disabled")
+          this.set(labelsOf(cluster), status === "True" ? 1 : 0);
+      }
     },
   });
   void new Gauge({

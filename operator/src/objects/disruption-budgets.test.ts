@@ -17,7 +17,7 @@ const gates = [
 const cells = gates.flatMap(([gate, areReady]) =>
   [0, 1, 2, 3, 5].flatMap((replicas) =>
     ["AfterSwitchover", "Immediate"].flatMap((primaryEviction) =>
-      ["Elected", "LedElsewhere"].map((reason) => ({
+      ["AsExpected", "LedElsewhere"].map((reason) => ({
         gate,
         areReady,
         replicas,
@@ -31,11 +31,14 @@ const cells = gates.flatMap(([gate, areReady]) =>
 test.each(cells)(
   "a healthy cluster meets its budgets, which let one ready standby go and no primary: %j",
   ({ areReady, replicas, reason, ...spec }) => {
-    const primaries = reason === "Elected" ? Math.min(1, replicas) : 0;
+    const primaries = reason === "AsExpected" ? Math.min(1, replicas) : 0;
     const pods = Array.from({ length: replicas }, (_, at) =>
       at < primaries ? pod("primary", true) : pod("standby", areReady),
     );
-    const cluster = { ...testCluster(spec), status: { conditions: [{ reason } as Condition] } };
+    const cluster = {
+      ...testCluster(spec),
+      status: { conditions: [{ type: "Ready", reason } as Condition] },
+    };
     const readyStandbys = areReady ? replicas - primaries : 0;
     const [ofPrimary, ofStandbys] = disruptionBudgets(cluster, replicas, pods).map((budget) =>
       Number(budget.spec?.minAvailable),

@@ -1,7 +1,7 @@
 import type { V1Pod, V1PodDisruptionBudget } from "@kubernetes/client-node";
 import { GROUP } from "../../../api/src/group.ts";
 import { ROLE_LABEL } from "../../../api/src/labels.ts";
-import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import { findCondition, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf, type Manifest } from "../base/object.ts";
 import { ownedMetadata, selectorLabels } from "./metadata.ts";
 
@@ -24,8 +24,8 @@ export function disruptionBudgets(
   pods: readonly V1Pod[],
 ): readonly Manifest<V1PodDisruptionBudget>[] {
   const { spec, status } = cluster;
-  const isLedElsewhere = status?.conditions?.some(({ reason }) => reason === "LedElsewhere");
-  const hasPrimary = replicas > 0 && isLedElsewhere !== true;
+  const isLedElsewhere = findCondition(status, "Ready")?.reason === "LedElsewhere";
+  const hasPrimary = replicas > 0 && !isLedElsewhere;
   const standbys = pods.filter(
     ({ metadata }) =>
       metadata?.labels?.[ROLE_LABEL] === "standby" && metadata.deletionTimestamp === undefined,

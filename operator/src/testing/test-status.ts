@@ -60,7 +60,7 @@ export function status(members: readonly Member[], { spec, ...changes }: Changes
   });
 }
 
-/** `True AllMembersReady`, by type. */
+/** `True AsExpected`, by type. */
 export function conditions(
   members: readonly Member[],
   changes: Changes = {},
@@ -79,4 +79,17 @@ export function message(
   changes: Changes = {},
 ): string | undefined {
   return status(members, changes).conditions?.find((each) => each.type === type)?.message;
+}
+
+/** Status, reason and message in one line, by type. */
+export function described(
+  members: readonly Member[],
+  changes: Changes = {},
+): Record<string, string> {
+  return Object.fromEntries(
+    (status(members, changes).conditions ?? []).map((each) => [
+      each.type,
+      `${each.status} ${each.reason} ${each.message}`,
+    ]),
+  );
 }

@@ -12,15 +12,13 @@ export function rolloutStatusOf({ rollout, cluster }: ClusterState): RolloutStat
 /** Why the members or the Service don't follow the spec. */
 export function rolloutProblem(
   state: ClusterState,
-):
-  | { readonly reason: "RolloutFailed" | "ServicePortClosed"; readonly message: string }
-  | undefined {
+): { readonly reason: "RolloutFailed" | "SpecNotApplied"; readonly message: string } | undefined {
   const status = rolloutStatusOf(state);
   if (status?.state === "Failed")
     return { reason: "RolloutFailed", message: failureText(state, status) };
   // The next primary may listen on the port.
   if (status !== undefined || state.portProblem === undefined) return undefined;
-  return { reason: "ServicePortClosed", message: state.portProblem };
+  return { reason: "SpecNotApplied", message: state.portProblem };
 }
 
 function failureText({ cluster, members }: ClusterState, status: RolloutStatus): string {

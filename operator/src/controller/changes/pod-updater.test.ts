@@ -78,7 +78,10 @@ test("a new setting is done only when the member reports it", () => {
   );
   expect(pendingReload(cluster, [reporting(cluster)])).toBeUndefined();
   expect(pendingReload(cluster, [memberOf({})])).toMatch(/doesn't answer/);
-  const waiting = { ...cluster, status: { conditions: [{ reason: "Reloading" }] } };
+  const waiting = {
+    ...cluster,
+    status: { conditions: [{ type: "Progressing", reason: "Reloading" }] },
+  };
   expect(pendingReload(waiting as MetaMasterCluster, [memberOf(spec)])).toMatch(/doesn't answer/);
 });
 

@@ -1,5 +1,5 @@
 import { SETTINGS_ANNOTATION } from "../../../../api/src/labels.ts";
-import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
+import { findCondition, type MetaMasterCluster } from "../../../../crds/src/index.ts";
 import type { Member } from "../../members/member.ts";
 import { sidecarSettings } from "../../objects/sidecar-config.ts";
 
@@ -9,7 +9,7 @@ export function pendingReload(
   members: readonly Member[],
 ): string | undefined {
   const wanted = sidecarSettings(spec);
-  const wasPending = status?.conditions?.some(({ reason }) => reason === "Reloading") === true;
+  const wasPending = findCondition(status, "Progressing")?.reason === "Reloading";
   for (const { name, pod, report } of members) {
     const given = pod.metadata?.annotations?.[SETTINGS_ANNOTATION];
     if (given === undefined) continue;

@@ -54,7 +54,7 @@ test.each<[string, string, string, Partial<VolumeGoal>?]>([
 });
 
 test("a member that fails on its new volume stops the replacement", () => {
-  const stopped = { reason: "VolumeReplacementStopped", message: expect.stringContaining("m-2") };
+  const stopped = { reason: "ChangeBlocked", message: expect.stringContaining("m-2") };
   expect(step(testMembers("P0 S1 Y2^"), "ooc")).toMatchObject(stopped);
   const pod = { metadata: { creationTimestamp: new Date(0) } };
   const pending = testMembers("P0 U1").map((each) => ({ ...each, pod }));

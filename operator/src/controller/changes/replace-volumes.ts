@@ -117,7 +117,7 @@ function waitForNew(member: Member, nowMs: number): Action {
   const ageMs = nowMs - new Date(pod.metadata?.creationTimestamp ?? nowMs).getTime();
   if (pod.spec?.nodeName === undefined && podFailure === undefined && ageMs > PROVISION_MS) {
     const state = `${name} still has no volume; see: kubectl describe pvc ${DATA_VOLUME}-${name}`;
-    return wait("VolumeReplacementStopped", sentences([state, CORRECT]));
+    return wait("ChangeBlocked", sentences([state, CORRECT]));
   }
   const isNew = pod.spec?.nodeName === undefined && role === "Unknown" && ageMs < SCHEDULE_MS;
   const hasFailed = !isNew && (hasError || reportsError(member));
@@ -125,7 +125,9 @@ function waitForNew(member: Member, nowMs: number): Action {
     ? `${name} doesn't work with its new volume`
     : `Waiting until ${name} has restored its data to its new volume`;
   const message = sentences([state, CORRECT, describeMember(member)]);
-  return wait(hasFailed ? "VolumeReplacementStopped" : "Updating", message);
+  return hasFailed
+    ? { type: "Wait", reason: "ChangeBlocked", message, explains: member.ordinal }
+    : wait("Updating", message);
 }
 
 /** Only the primary has an outdated volume. */
@@ -133,7 +135,7 @@ function leaveVolume(members: readonly Member[], { name }: Member, goal: Goal): 
   if (goal.failedTarget !== undefined) {
     const state = `The switchover to ${goal.failedTarget}, which has a new volume, went back to ${name} twice`;
     const remedy = `To try again, run: kubectl delete pod ${goal.failedTarget}`;
-    return wait("VolumeReplacementStopped", `${sentences([state, CORRECT])} ${remedy}`);
+    return wait("ChangeBlocked", `${sentences([state, CORRECT])} ${remedy}`);
   }
   const target = bestTarget(members, goal.maxLagSeconds);
   if (target === undefined)

@@ -53,13 +53,13 @@ function keepQuarantine(
         ? `To give it up, run: kubectl annotate pvc ${DATA_VOLUME}-${name} ${QUARANTINE_ANNOTATION}-`
         : "Copy what you need, and then empty the quarantine folder.";
     const state = `The volume of ${name} stays, because it has the only copy of ${path}.`;
-    return wait("VolumeReplacementStopped", `${state} ${remedy}`);
+    return wait("ChangeBlocked", `${state} ${remedy}`);
   }
   if (reported?.isComplete === true || isRequested(member) || hasNeverServed(claim, primary))
     return undefined;
   // A standby reports its quarantine a moment after its role.
   return wait(
-    role === "Standby" ? "Updating" : "VolumeReplacementStopped",
+    role === "Standby" ? "Updating" : "ChangeBlocked",
     `The volume of ${name} stays, because the member has not confirmed that the log has all of its data. To replace the volume anyway, run: kubectl annotate pod ${name} ${NEW_VOLUME_ANNOTATION}=true`,
   );
 }

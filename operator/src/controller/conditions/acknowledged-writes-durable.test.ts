@@ -16,64 +16,69 @@ function member(
 }
 
 test.each<[string, object, readonly Member[], string]>([
-  ["the default", {}, [member(0, "Primary")], "False Async"],
+  ["the default", {}, [member(0, "Primary")], "False Disabled"],
   [
     "OnReply in force",
     { durability: "OnReply" },
     [member(0, "Primary", { acknowledgedWrites: { durable: true, reason: "OnReply" } })],
-    "True OnReply",
+    "True AsExpected m-0 reports OnReply",
   ],
   [
     "OnReply before the primary has the new template",
     { durability: "OnReply" },
     [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "Async" } })],
-    "False NotInForce",
+    "False WritesUnprotected .* the pod is older",
   ],
   [
     "OnSync in force",
     { durability: "OnSync" },
     [member(0, "Primary", { acknowledgedWrites: { durable: true, reason: "OnSync" } })],
-    "True OnSync",
+    "True AsExpected m-0 reports OnSync",
   ],
   [
     "OnSync and a master that never syncs",
     { durability: "OnSync" },
     [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "NeverSyncs" } })],
-    "False NeverSyncs",
+    "False WritesUnprotected .*NeverSyncs",
   ],
   [
     "OnSync on a node with an old kernel",
     { durability: "OnSync" },
     [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "LibraryNotLoaded" } })],
-    "False LibraryNotLoaded",
+    "False WritesUnprotected .*LibraryNotLoaded",
   ],
   [
     "OnReply and MyRocks",
     { durability: "OnReply" },
     [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "ManualWalFlush" } })],
-    "False ManualWalFlush",
+    "False WritesUnprotected .*ManualWalFlush",
   ],
   [
     "OnSync before the primary has the new template",
     { durability: "OnSync" },
     [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "Async" } })],
-    "False NotInForce",
+    "False WritesUnprotected .* the pod is older",
   ],
   [
     "OnSync before the first synced write",
     { durability: "OnSync" },
     [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "NoSyncYet" } })],
-    "Unknown NoSyncYet",
+    "Unknown NotObserved m-0 reports NoSyncYet",
   ],
   [
     "OnSync while the master starts",
     { durability: "OnSync" },
     [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "MasterStarting" } })],
-    "Unknown MasterStarting",
+    "Unknown NotObserved m-0 reports MasterStarting",
   ],
-  ["no primary", { durability: "OnReply" }, [member(0, "Standby")], "Unknown NoPrimary"],
+  [
+    "no primary",
+    { durability: "OnReply" },
+    [member(0, "Standby")],
+    "Unknown Consequence There is no primary",
+  ],
 ])("acknowledged writes are durable with %s: %o", (_what, spec, members, expected) => {
-  const { status, reason } = acknowledgedWritesDurable({
+  const { status, reason, message } = acknowledgedWritesDurable({
     service: undefined,
     slices: [],
     cluster: testCluster(spec),
@@ -82,5 +87,5 @@ test.each<[string, object, readonly Member[], string]>([
     replicas: members.length,
     nowMs: 0,
   });
-  expect(`${status} ${reason}`).toBe(expected);
+  expect(`${status} ${reason} ${message}`).toMatch(new RegExp(`^${expected}`));
 });

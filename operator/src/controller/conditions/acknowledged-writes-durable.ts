@@ -1,8 +1,7 @@
-import { primaryOf, unreachablePrimary } from "../../members/member.ts";
+import { primaryOf } from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import type { ConditionValue } from "./condition.ts";
-import { describeUnreachablePrimary } from "./member-text.ts";
-import { noPrimaryReason } from "./switching-over.ts";
+import { lacksPrimary } from "./no-primary.ts";
 
 type Value = ConditionValue<"AcknowledgedWritesDurable">;
 
@@ -21,7 +20,7 @@ const STATUS_BY_REASON = {
   FileTooLarge: "False",
   FileNameUnsupported: "False",
   Adopting: "False",
-} as const satisfies Partial<Record<Value["reason"], Value["status"]>>;
+} as const satisfies Record<string, Value["status"]>;
 
 function isInForce(reason: string): reason is keyof typeof STATUS_BY_REASON {
   return Object.hasOwn(STATUS_BY_REASON, reason);
@@ -33,28 +32,24 @@ export function acknowledgedWritesDurable(state: ClusterState): Value {
   if (cluster.spec.durability === "Async") {
     const message =
       "A write that the master acknowledges without calling the barrier can be lost with its machine. To prevent that, set spec.durability to OnSync or OnReply.";
-    return { status: "False", reason: "Async", message };
-  }
-  const unreachable = unreachablePrimary(members);
-  if (unreachable !== undefined) {
-    const message = describeUnreachablePrimary(unreachable);
-    return { status: "Unknown", reason: "PrimaryUnreachable", message };
+    return { status: "False", reason: "Disabled", message };
   }
   const primary = primaryOf(members);
-  if (primary === undefined)
-    return { status: "Unknown", reason: noPrimaryReason(state), message: "There is no primary." };
+  if (primary === undefined) return lacksPrimary(state, "Unknown");
   const { name, report } = primary;
   const { reason = "Async", message = "" } = report?.acknowledgedWrites ?? {};
   const canBeLost = `Acknowledged writes of the master of ${name} can be lost`;
   if (!isInForce(reason)) {
     const why =
       "until its pod is replaced, because the pod is older than the change of spec.durability";
-    return { status: "False", reason: "NotInForce", message: `${canBeLost} ${why}.` };
+    return { status: "False", reason: "WritesUnprotected", message: `${canBeLost} ${why}.` };
   }
   const status = STATUS_BY_REASON[reason];
+  if (status === "False")
+    return { status, reason: "WritesUnprotected", message: `${canBeLost} (${reason}). ${message}` };
   return {
     status,
-    reason,
-    message: `${status === "False" ? `${canBeLost}.` : `${name}:`} ${message}`,
+    reason: status === "True" ? "AsExpected" : "NotObserved",
+    message: `${name} reports ${reason}. ${message}`,
   };
 }

@@ -16,8 +16,9 @@ test("the first crash of a new cluster's sidecar names the cause, such as a miss
     status: { podIP: "10.0.0.1", initContainerStatuses: [{ ...container, state }] },
   };
   const members = [testMember(0, "Unknown", { pod })];
-  expect(status(members).phase).toBe("BucketUnreachable");
-  expect(conditions(members)["Degraded"]).toBe("True MemberFailing");
+  expect(status(members).phase).toBe("BucketFailing");
+  expect(message("BucketReachable", members)).toContain("404 NoSuchBucket");
+  expect(conditions(members)["Degraded"]).toBe("True Consequence");
 });
 
 test("a missing Secret is named with its namespace", () => {
@@ -54,4 +55,14 @@ test("credentials that would not survive a restart make the cluster degraded", (
   const warning = "The store rejects the new credentials.";
   const members = [member(0, "Primary", { warning })];
   expect(conditions(members)["Degraded"]).toBe("True MemberFailing");
+});
+
+test.each([
+  ["403 AccessDenied", true],
+  ["no answer for slot 403", false],
+])("the error %s points to the credentials: %s", (cause, isDenied) => {
+  const bucket = { url: "s3://bucket/meta", credentials: { secretRef: { name: "keys" } } };
+  const members = [member(0, "Primary", { bucketError: `Could not read log/403: ${cause}` })];
+  const text = message("BucketReachable", members, { spec: { bucket } });
+  expect(text?.includes("Check the credentials in Secret keys")).toBe(isDenied);
 });

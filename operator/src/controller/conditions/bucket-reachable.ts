@@ -11,7 +11,14 @@ type Value = ConditionValue<"BucketReachable">;
  * Uses the primary's report. If an idle primary has not noticed an outage yet, the standbys'
  * reports count. Without a primary, any member's report counts.
  */
-export function bucketReachable({ cluster, members }: ClusterState): Value {
+export function bucketReachable(state: ClusterState): Value {
+  const value = reported(state);
+  if (value.status !== "False") return value;
+  const affected = state.members.filter((member) => lacksOnlyBucket(member, state.cluster));
+  return { ...value, explains: affected.map(({ ordinal }) => ordinal) };
+}
+
+function reported({ cluster, members }: ClusterState): Value {
   const primary = primaryOf(members);
   const reporter =
     primary ?? members.find((member) => bucketErrorOf(member, cluster) !== undefined);
@@ -26,15 +33,15 @@ export function bucketReachable({ cluster, members }: ClusterState): Value {
       otherError === undefined
         ? `${primary.name} can read and write the bucket.`
         : `${primary.name} can reach the bucket, but can't upload for another reason: ${otherError}`;
-    return { status: "True", reason: "Reachable", message };
+    return { status: "True", reason: "AsExpected", message };
   }
   const reader = members.find(canRead);
   if (reader !== undefined) {
     const message = `${reader.name} can read the bucket. There is no primary to write to it.`;
-    return { status: "True", reason: "Reachable", message };
+    return { status: "True", reason: "AsExpected", message };
   }
   const message = "No member reports whether it can reach the bucket.";
-  return { status: "Unknown", reason: "Unknown", message };
+  return { status: "Unknown", reason: "NotObserved", message };
 }
 
 /**
@@ -72,14 +79,25 @@ function bucketExitError(member: Member): string | undefined {
 }
 
 /** An error of the store, the network or the credentials. A full disk, for example, is none. */
-function bucketErrorOf(member: Member, { spec }: MetaMasterCluster): string | undefined {
+function bucketErrorOf(member: Member, cluster: MetaMasterCluster): string | undefined {
   const { report } = member;
   if (report === undefined) return bucketExitError(member);
   const { bucketError, lastError, ship } = report;
+  return bucketError ?? [ship?.lastError, lastError].find((each) => isAboutBucket(each, cluster));
+}
+
+function isAboutBucket(error: string | undefined, { spec }: MetaMasterCluster): boolean {
   const url = spec.bucket.url.replace(/\/+$/, "");
-  const isAboutBucket = (error: string | undefined): boolean =>
-    [url, CREDENTIALS_DIRECTORY, CA_DIRECTORY].some((text) => error?.includes(text));
-  return bucketError ?? [ship?.lastError, lastError].find(isAboutBucket);
+  return [url, CREDENTIALS_DIRECTORY, CA_DIRECTORY].some((text) => error?.includes(text));
+}
+
+/** A member that also has another error has two failures. */
+function lacksOnlyBucket(member: Member, cluster: MetaMasterCluster): boolean {
+  const error = bucketErrorOf(member, cluster);
+  if (error === undefined || member.report === undefined) return error !== undefined;
+  const { halt, lastError = error } = member.report;
+  const isSame = lastError === error || isAboutBucket(lastError, cluster);
+  return isSame && (halt ?? member.podFailure ?? member.nodeFailure) === undefined;
 }
 
 function canRead({ role, report }: Member): boolean {
@@ -102,18 +120,18 @@ function unreachable(
       : `Check the credentials in Secret ${secret}`;
     return {
       status: "False",
-      reason: "BucketAccessDenied",
+      reason: "BucketFailing",
       message: secret === undefined ? message : sentences([message, remedy]),
     };
   }
   const readers = members.filter((member) => member !== reporter && canRead(member));
   if (role !== "Primary" || readers.length === 0)
-    return { status: "False", reason: "BucketUnreachable", message };
+    return { status: "False", reason: "BucketFailing", message };
   const node = pod.spec?.nodeName;
   const network = node === undefined ? `the network of ${name}` : `the network of node ${node}`;
   return {
     status: "False",
-    reason: "BucketUnreachable",
+    reason: "BucketFailing",
     message: `${message} ${readers.map((member) => member.name).join(" and ")} can reach it, so check ${network}. New writes are not durable. To fail over, run: kubectl delete pod ${name}. Writes that are not in the bucket by then are moved to quarantine on its volume.`,
   };
 }

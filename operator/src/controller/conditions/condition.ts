@@ -1,8 +1,31 @@
-import type { ConditionType, conditionReasons } from "../../../../crds/src/index.ts";
+import type { Condition, ConditionType, ReasonOf } from "../../../../crds/src/index.ts";
+
+type Fields = Pick<Condition, "status" | "reason" | "message">;
 
 /** The current value of a condition. */
 export interface ConditionValue<T extends ConditionType> {
   readonly status: "True" | "False" | "Unknown";
-  readonly reason: keyof (typeof conditionReasons)[T];
+  readonly reason: ReasonOf<T>;
   readonly message: string;
+  /** With the reason `Consequence`: the condition that reports the failure. */
+  readonly owner?: ConditionType;
+  /** The ordinals of the members whose failure the message reports. */
+  readonly explains?: readonly number[];
+}
+
+/** For a condition that a failure affects, but doesn't belong to. The status stays true to fact. */
+export function consequence(
+  status: "True" | "False" | "Unknown",
+  fact: string,
+  owner: ConditionType,
+): Pick<ConditionValue<ConditionType>, "status" | "message" | "owner"> & {
+  readonly reason: "Consequence";
+} {
+  const message = `${fact.replace(/\.$/, "")}. See the condition ${owner}.`;
+  return { status, reason: "Consequence", message, owner };
+}
+
+/** The part of a value that the status has. */
+export function fieldsOf({ status, reason, message }: Fields): Fields {
+  return { status, reason, message };
 }

@@ -1,12 +1,15 @@
 import { NEW_VOLUME_ANNOTATION } from "../../../../api/src/labels.ts";
-import type { Status } from "../../../../crds/src/index.ts";
+import type { ConditionType, Status } from "../../../../crds/src/index.ts";
 import type { Member } from "../../members/member.ts";
 import { rolloutProblem } from "../canary/rollout-problem.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { causeText, isUnplanned, latestFailover } from "../failover.ts";
 import { lastOutOfMemory } from "../../members/pod-failure.ts";
-import type { ConditionValue } from "./condition.ts";
+import { bucketReachable } from "./bucket-reachable.ts";
+import { consequence, type ConditionValue } from "./condition.ts";
 import { describeMember, isUnreachable, reportsError, sentences } from "./member-text.ts";
+import { isLedElsewhere, missingOrdinals } from "./no-primary.ts";
+import { ready } from "./ready.ts";
 
 type Value = ConditionValue<"Degraded">;
 
@@ -14,40 +17,39 @@ const FAILOVER_RECENT_MS = 5 * 60_000;
 /** Longer than MetaMasterNotReady waits until it fires. */
 const OUT_OF_MEMORY_RECENT_MS = 60 * 60_000;
 
-/** The most important problem. */
+/** The most important problem that no other condition reports. */
 export function degraded(state: ClusterState): Value {
   const { members, specProblem, podCreationError, resize } = state;
-  const problem = (reason: Value["reason"], message: string): Value => ({
-    status: "True",
-    reason,
-    message,
-  });
   if (specProblem !== undefined) {
     const effect =
       members.length === 0
         ? "The spec is not applied"
         : "The spec is not applied. The running members are not affected";
-    return problem(specProblem.reason, sentences([specProblem.message, effect]));
+    return problem("SpecNotApplied", sentences([specProblem, effect]));
   }
-  const halted = members.find(({ role }) => role === "Halted");
-  if (halted !== undefined) return problem("MemberHalted", describeMember(halted));
+  const halted = members.filter(({ role }) => role === "Halted");
+  if (halted.length > 0)
+    return problem("MemberHalted", describeFirst(halted, "have halted"), halted);
   const stranded = members.filter(({ nodeFailure }) => nodeFailure !== undefined);
-  if (stranded.length > 0) return problem("NodeFailing", describeNodes(stranded));
+  if (stranded.length > 0) return problem("NodeFailing", describeNodes(stranded), stranded);
   const rollout = rolloutProblem(state);
   if (rollout !== undefined) return problem(rollout.reason, rollout.message);
-  if (podCreationError !== undefined)
-    return problem("PodCreationFailed", `Kubernetes can't create pods: ${podCreationError}`);
-  const failing = members.find(reportsError);
-  if (failing !== undefined) return problem("MemberFailing", describeMember(failing));
-  const unreachable = members.filter(isUnreachable);
+  if (podCreationError !== undefined) {
+    const message = `Kubernetes can't create pods: ${podCreationError}`;
+    return { ...problem("ResourceRefused", message), explains: missingOrdinals(state) };
+  }
+  const owners = otherOwners(state);
+  const failing = members.filter((each) => reportsError(each) && !owners.has(each.ordinal));
+  if (failing.length > 0) return problem("MemberFailing", describeFirst(failing, "fail"), failing);
+  const unreachable = members.filter((each) => isUnreachable(each) && !owners.has(each.ordinal));
   if (unreachable.length > 0)
-    return problem("MemberUnreachable", sentences(unreachable.map(describeMember)));
+    return problem("MemberUnreachable", sentences(unreachable.map(describeMember)), unreachable);
   const outOfMemory = members
     .map(({ pod }) => lastOutOfMemory(pod))
     .find((each) => each !== undefined && state.nowMs - each.atMs < OUT_OF_MEMORY_RECENT_MS);
   if (outOfMemory !== undefined) return problem("OutOfMemory", outOfMemory.message);
-  if (state.podUpdateError !== undefined) return problem("ApplyRejected", state.podUpdateError);
-  if (resize?.error !== undefined) return problem("VolumeUpdateFailed", resize.error);
+  if (state.podUpdateError !== undefined) return problem("SpecNotApplied", state.podUpdateError);
+  if (resize?.error !== undefined) return problem("ResourceRefused", resize.error);
   for (const { name, report } of members)
     if (report?.warning !== undefined)
       return problem("MemberFailing", `${name}: ${report.warning}`);
@@ -57,7 +59,46 @@ export function degraded(state: ClusterState): Value {
     const message = `${failover.to} took over${from}, because ${causeText(failover)}.`;
     return problem("RecentFailover", message);
   }
-  return { status: "False", reason: "AsExpected", message: "No problem is known." };
+  for (const member of members) {
+    const owner = owners.get(member.ordinal);
+    if (owner !== undefined && (reportsError(member) || isUnreachable(member)))
+      return consequence("True", `${member.name} has a problem`, owner);
+  }
+  const message = "No problem of the spec, a member or a node is known.";
+  return { status: "False", reason: "AsExpected", message };
+}
+
+/** By ordinal, the condition that reports why a member fails. */
+export function ownersOfFailures(state: ClusterState): ReadonlyMap<number, ConditionType> {
+  const owners = otherOwners(state);
+  for (const ordinal of degraded(state).explains ?? []) owners.set(ordinal, "Degraded");
+  return owners;
+}
+
+function otherOwners(state: ClusterState): Map<number, ConditionType> {
+  const { members, action } = state;
+  const owners = new Map<number, ConditionType>();
+  if (action.type === "Wait" && action.explains !== undefined)
+    owners.set(action.explains, "Progressing");
+  if (ready(state).reason === "LedElsewhere")
+    for (const member of members)
+      if (isLedElsewhere(member) && member.podFailure === undefined)
+        owners.set(member.ordinal, "Ready");
+  for (const ordinal of bucketReachable(state).explains ?? [])
+    owners.set(ordinal, "BucketReachable");
+  return owners;
+}
+
+function problem(reason: Value["reason"], message: string, about: readonly Member[] = []): Value {
+  return { status: "True", reason, message, explains: about.map(({ ordinal }) => ordinal) };
+}
+
+/** Members often have the same long error. `status.members` has that of each. */
+function describeFirst(members: readonly Member[], state: string): string {
+  const all = `${members.map(({ name }) => name).join(", ")} ${state}.`;
+  return [...(members.length > 1 ? [all] : []), ...members.slice(0, 1).map(describeMember)].join(
+    " ",
+  );
 }
 
 function describeNodes(members: readonly Member[]): string {

@@ -1,7 +1,19 @@
-import type { Member } from "../../members/member.ts";
+import { unreachablePrimary, type Member } from "../../members/member.ts";
+import { tailsOf } from "../../members/tails.ts";
 import type { ClusterState } from "../cluster-state.ts";
-import { explain, reportsError, roleText, sentences } from "./member-text.ts";
-import { keepVolumes } from "./successor-ready.ts";
+import { consequence, type ConditionValue } from "./condition.ts";
+import { describeMember, explain, reportsError, roleText, sentences } from "./member-text.ts";
+
+/** For a condition that needs a primary. `status`: its status if there is known to be none. */
+export function lacksPrimary(
+  state: ClusterState,
+  status: "False" | "Unknown",
+): ReturnType<typeof consequence> {
+  const silent = waitingForTails(state) ? undefined : unreachablePrimary(state.members);
+  return silent === undefined
+    ? consequence(status, "There is no primary", "Ready")
+    : consequence("Unknown", `${silent.name} was primary, but doesn't answer`, "Ready");
+}
 
 /** Explains one member only: what keeps all from becoming primary is often the same long error. */
 export function explainNoPrimary(state: ClusterState): string {
@@ -14,7 +26,7 @@ export function explainNoPrimary(state: ClusterState): string {
     ]);
   const member = members.find(reportsError) ?? members[0];
   if (member === undefined) {
-    const error = state.specProblem?.message ?? creationError(state)[0];
+    const error = state.specProblem ?? creationError(state)[0];
     const remedy = `If none is created, see: kubectl describe statefulset ${cluster.metadata.name}`;
     return sentences(["There is no pod yet", error ?? remedy]);
   }
@@ -33,6 +45,41 @@ export function creationError({ podCreationError }: ClusterState): string[] {
     : [`Kubernetes can't create pods: ${podCreationError}`];
 }
 
+/** The desired members that have no pod. */
+export function missingOrdinals({ members, replicas }: ClusterState): number[] {
+  const desired = Array.from({ length: replicas }, (_, ordinal) => ordinal);
+  return desired.filter((ordinal) => !members.some((each) => each.ordinal === ordinal));
+}
+
 export function isLedElsewhere({ report }: Member): boolean {
   return report?.ineligibleReason === "LedElsewhere";
+}
+
+/** Undefined: no member reports that it must wait. */
+export function waitingForTails(state: ClusterState): ConditionValue<"Ready"> | undefined {
+  const { cluster, members, replicas } = state;
+  const { waitsFor } = tailsOf(members, cluster.status?.successor);
+  if (waitsFor === undefined) return undefined;
+  const who =
+    waitsFor.length === 0
+      ? "No member can take over, because no intact tail has the last acknowledged writes"
+      : `The cluster waits for ${waitsFor.join(" or ")}, whose volumes may have the only copies of the last acknowledged writes. Don't delete these volumes`;
+  const states = waitsFor.flatMap((name) => {
+    if (Number(name.split("-").at(-1)) >= replicas) return `Raise spec.replicas to start ${name}`;
+    const member = members.find((each) => each.name === name);
+    return member === undefined ? `${name} has no pod` : describeMember(member);
+  });
+  const remedy = `To continue without these writes, run: kubectl metamaster release ${cluster.metadata.name} --accept-loss`;
+  // A long error must not cut off the remedy.
+  const message = sentences([who, ...states.map((each) => each.slice(0, 300)), remedy]);
+  return { status: "False", reason: "WaitingForTails", message };
+}
+
+/** While there is no primary. Empty: the bucket has all durable writes. */
+export function keepVolumes({ cluster, members }: ClusterState): string[] {
+  const { tails } = tailsOf(members, cluster.status?.successor);
+  if (tails === undefined) return [];
+  return [
+    `Keep the volumes of ${tails.join(" and ")}: unless the last primary has stopped gracefully, only they have its last writes`,
+  ];
 }

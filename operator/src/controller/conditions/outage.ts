@@ -14,8 +14,7 @@ import { acknowledgedWritesDurable } from "./acknowledged-writes-durable.ts";
 import { bucketReachable } from "./bucket-reachable.ts";
 import type { ConditionValue } from "./condition.ts";
 import { describeMember, describeUnreachablePrimary, explain, sentences } from "./member-text.ts";
-import { explainNoPrimary } from "./no-primary.ts";
-import { waitingForTails } from "./successor-ready.ts";
+import { explainNoPrimary, isLedElsewhere, waitingForTails } from "./no-primary.ts";
 import { isSwitchingOver } from "./switching-over.ts";
 
 type Outage = ConditionValue<"Ready">;
@@ -44,7 +43,7 @@ export function outageOf(state: ClusterState): Outage | undefined {
     primary === undefined
       ? withoutPrimary(state)
       : (masterOutage(primary) ?? routeOutage(state, primary) ?? bucketOutage(state, primary));
-  const needsTime = outage?.reason !== "WritesNotDurable" && outage?.reason !== "PrimaryNodeLost";
+  const needsTime = outage?.reason !== "WritesNotDurable" && !isPrimaryLost(state.members);
   return outage !== undefined && needsTime && isSwitchingOver(state)
     ? down("SwitchingOver", `The primary changes as planned. ${outage.message}`)
     : outage;
@@ -55,25 +54,39 @@ function down(reason: Outage["reason"], message: string): Outage {
 }
 
 /** No member reports that it is primary, but one that doesn't answer may still get the clients. */
-function withoutPrimary(state: ClusterState): Outage {
-  const { members, service } = state;
+function silentPrimary(members: readonly Member[]): Member | undefined {
+  if (primaryOf(members) !== undefined) return undefined;
   const silent = members.filter(({ report }) => report === undefined);
   const served = silent.filter(({ serving, pod }) => serving && sidecarFailure(pod) === undefined);
-  const last =
+  return (
     served.find(({ nodeFailure }) => nodeFailure === undefined) ??
     served[0] ??
-    unreachablePrimary(members);
+    unreachablePrimary(members)
+  );
+}
+
+/** The last primary doesn't answer, and its node has failed. */
+export function isPrimaryLost(members: readonly Member[]): boolean {
+  return silentPrimary(members)?.nodeFailure !== undefined;
+}
+
+function withoutPrimary(state: ClusterState): Outage {
+  const { members, service } = state;
+  const last = silentPrimary(members);
   if (last?.nodeFailure !== undefined) {
     const others = members.filter((member) => member !== last).map(describeMember);
     const cause = `${last.name} was primary, but doesn't answer: ${last.nodeFailure}`;
-    return down("PrimaryNodeLost", sentences([cause, ...others]));
+    return down("NoPrimary", sentences([cause, ...others]));
   }
   if (last === undefined || members.some(({ role }) => role === "Promoting"))
-    return down("NoPrimary", explainNoPrimary(state));
+    return down(
+      members.some(isLedElsewhere) ? "LedElsewhere" : "NoPrimary",
+      explainNoPrimary(state),
+    );
   const message = describeUnreachablePrimary(last);
   return last.serving && service !== undefined
-    ? { status: "Unknown", reason: "PrimaryUnreachable", message }
-    : down("NoEndpoint", sentences([`${serviceText(state)} leads to no primary`, message]));
+    ? { status: "Unknown", reason: "NotObserved", message }
+    : down("ServiceMisrouted", sentences([`${serviceText(state)} leads to no primary`, message]));
 }
 
 function masterOutage(primary: Member): Outage | undefined {
@@ -89,7 +102,7 @@ function routeOutage(state: ClusterState, primary: Member): Outage | undefined {
   const { name, pod } = primary;
   const but = `${name} is primary, but the Service ${cluster.metadata.name}-primary`;
   if (service === undefined)
-    return down("NoEndpoint", `${but} doesn't exist. The operator creates it.`);
+    return down("ServiceMisrouted", `${but} doesn't exist. The operator creates it.`);
   const slices = primarySlices(cluster, state.slices);
   const own = addressesOf(pod);
   const [stray] = readyAddresses(slices).filter((address) => !own.includes(address));
@@ -101,7 +114,7 @@ function routeOutage(state: ClusterState, primary: Member): Outage | undefined {
     const who = other === undefined ? `${stray}, which is no member` : other.name;
     const why = other?.nodeFailure === undefined ? [] : [describeMember(other)];
     const what = `${but} sends ${primary.serving ? "some" : "all"} clients to ${who}`;
-    return down("WrongEndpoint", sentences([what, ...why, see]));
+    return down("ServiceMisrouted", sentences([what, ...why, see]));
   }
   if (!primary.serving) {
     const probe = primary.report?.serving?.problem ?? whyNotReady(pod);
@@ -112,14 +125,14 @@ function routeOutage(state: ClusterState, primary: Member): Outage | undefined {
     const why = primary.deleting ? "its pod is being deleted" : problemOf(primary);
     const what = `${but} has no ready endpoint`;
     return down(
-      "NoEndpoint",
+      "ServiceMisrouted",
       sentences([what, ...(why === undefined ? [] : [`${name}: ${why}`]), see]),
     );
   }
   const port = missingPort(service, slices);
   return port === undefined
     ? portOutage(state, primary)
-    : down("NoEndpoint", `${but} has no endpoint for its port ${port}. ${see}`);
+    : down("ServiceMisrouted", `${but} has no endpoint for its port ${port}. ${see}`);
 }
 
 /** One open port is enough, because a container may list a port that its master never opens. */

@@ -10,7 +10,7 @@ const diskFull = "Could not write to /data/meta/000012.sst: no space is left on 
 function after(reason: string, phase = "Healthy"): Changes {
   const progressing = {
     type: "Progressing",
-    status: reason === "Stable" ? ("False" as const) : ("True" as const),
+    status: reason === "AsExpected" ? ("False" as const) : ("True" as const),
     reason,
     message: "",
     lastTransitionTime: "1970-01-01T00:00:00Z",
@@ -22,7 +22,7 @@ function after(reason: string, phase = "Healthy"): Changes {
 test("planned work is in progress until the new members are ready or report an error", () => {
   const [primary, starting] = [member(0, "Primary"), member(1, "Syncing")];
   const failing = member(1, "Syncing", { lastError: diskFull });
-  for (const reason of ["Scaling", "Updating"]) {
+  for (const reason of ["Updating", "SwitchingOver"]) {
     const changes = after(reason);
     expect(status([primary, starting], changes).phase).toBe(reason);
     expect(message("Progressing", [primary, starting], changes)).toBe(
@@ -30,16 +30,18 @@ test("planned work is in progress until the new members are ready or report an e
     );
     expect(conditions([primary], changes)["Progressing"]).toBe(`True ${reason}`);
     expect(status([primary, failing], changes).phase).toBe("MemberFailing");
-    expect(conditions([primary, failing], changes)["Progressing"]).toBe("False Stable");
+    expect(conditions([primary, failing], changes)["Progressing"]).toBe("False AsExpected");
     expect(status([primary, member(1, "Standby")], changes).phase).toBe("Healthy");
   }
 });
 
 test("a pod that disappears without a plan is missing, not part of scaling", () => {
   const primary = member(0, "Primary");
-  expect(status([primary], after("Stable")).phase).toBe("NoStandby");
-  expect(message("Progressing", [primary], after("Stable"))).toBe("1 of 2 pods exist.");
-  expect(status([primary, member(1, "Syncing")], after("Stable")).phase).toBe("NoStandby");
+  expect(status([primary], after("AsExpected")).phase).toBe("StandbyNotReady");
+  expect(message("Progressing", [primary], after("AsExpected"))).toBe("1 of 2 pods exist.");
+  expect(status([primary, member(1, "Syncing")], after("AsExpected")).phase).toBe(
+    "StandbyNotReady",
+  );
 });
 
 test("pods that are being removed are named", () => {
@@ -51,8 +53,9 @@ test("pods that are being removed are named", () => {
 test("growing volumes are shown while nothing else is in progress", () => {
   const members = [member(0, "Primary"), member(1, "Standby")];
   const resize = { progress: "data-meta-0 has 1Gi of 2Gi.", error: undefined };
-  expect(conditions(members, { resize })["Progressing"]).toBe("True Resizing");
+  expect(conditions(members, { resize })["Progressing"]).toBe("True Updating");
   expect(message("Progressing", members, { resize })).toBe(resize.progress);
   const action: Action = { type: "DeletePod", pod: "meta-1", message: "It is old." };
   expect(conditions(members, { resize, action })["Progressing"]).toBe("True Updating");
+  expect(message("Progressing", members, { resize, action })).toBe(action.message);
 });

@@ -1,10 +1,10 @@
 import { RESTARTED_ANNOTATION } from "../../../../api/src/labels.ts";
-import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
+import { findCondition, type MetaMasterCluster } from "../../../../crds/src/index.ts";
 import type { ProgressReason } from "../action.ts";
 import { pendingReload } from "../changes/reloading.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { hasHadPrimary } from "../failover.ts";
-import type { ConditionValue } from "./condition.ts";
+import { consequence, type ConditionValue } from "./condition.ts";
 import { describeMember, sentences } from "./member-text.ts";
 import { isStarting } from "./ready.ts";
 
@@ -12,7 +12,7 @@ type Value = ConditionValue<"Progressing">;
 
 const reasons = {
   Switchover: "SwitchingOver",
-  SetReplicas: "Scaling",
+  SetReplicas: "Updating",
   DeletePod: "Updating",
   MarkCanary: "Updating",
   MarkVolume: "Updating",
@@ -27,17 +27,16 @@ export function progressing(state: ClusterState): Value {
     const reason = action.type === "Wait" ? action.reason : reasons[action.type];
     return active(reason, action.message);
   }
-  if (specProblem !== undefined)
-    return { status: "False", reason: "Stable", message: "The spec is not applied." };
+  if (specProblem !== undefined) return consequence("False", "The spec is not applied", "Degraded");
   if (members.length < replicas) {
     const message = `${members.length} of ${replicas} pods exist.`;
     return planned === undefined
-      ? { status: "False", reason: "Stable", message }
+      ? { status: "False", reason: "AsExpected", message }
       : active(planned, message);
   }
   if (members.length > replicas) {
     const stopping = members.filter(({ ordinal }) => ordinal >= replicas).map(({ name }) => name);
-    return active("Scaling", `Waiting for ${stopping.join(", ")} to stop.`);
+    return active("Updating", `Waiting for ${stopping.join(", ")} to stop.`);
   }
   const starting = planned && members.find(isStarting);
   if (planned !== undefined && starting !== undefined) {
@@ -46,8 +45,8 @@ export function progressing(state: ClusterState): Value {
   }
   const reload = pendingReload(cluster, members);
   if (reload !== undefined) return active("Reloading", reload);
-  if (resize?.progress !== undefined) return active("Resizing", resize.progress);
-  return { status: "False", reason: "Stable", message: stableMessage(state) };
+  if (resize?.progress !== undefined) return active("Updating", resize.progress);
+  return { status: "False", reason: "AsExpected", message: stableMessage(state) };
 }
 
 /**
@@ -55,9 +54,9 @@ export function progressing(state: ClusterState): Value {
  * that has disappeared without a plan is a problem instead.
  */
 function plannedBefore({ status }: MetaMasterCluster): ProgressReason | undefined {
-  if (!hasHadPrimary(status)) return "Scaling";
-  const before = status?.conditions?.find(({ type }) => type === "Progressing")?.reason;
-  return (["Scaling", "Updating", "SwitchingOver"] as const).find((reason) => reason === before);
+  if (!hasHadPrimary(status)) return "Updating";
+  const before = findCondition(status, "Progressing")?.reason;
+  return before === "Updating" || before === "SwitchingOver" ? before : undefined;
 }
 
 function active(reason: ProgressReason, message: string): Value {

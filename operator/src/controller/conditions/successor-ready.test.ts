@@ -5,7 +5,7 @@ import type { Member } from "../../members/member.ts";
 import type { MemberReport } from "../../members/status-client.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { actionText, testMember } from "../../testing/test-members.ts";
-import { conditions, member, message, status, type Changes } from "../../testing/test-status.ts";
+import { described, member, message, status, type Changes } from "../../testing/test-status.ts";
 import { nextAction, type Goal } from "../next-action.ts";
 import { eventsOf } from "../status-changes.ts";
 
@@ -46,69 +46,92 @@ const [east, west] = [{ zone: "east" }, { zone: "west" }];
 const inOneZone = [primary(tails, east), standby(1, tails, east)];
 
 test.each<[string, readonly Member[], Changes, string, string?]>([
-  ["a successor", [primary(named), standby(1)], {}, "True Named"],
-  ["tails", [primary(tails, east), standby(1, tails, west)], fast, "True Named"],
-  ["one member", [primary(none)], fast, "False NotNeeded"],
+  ["a successor", [primary(named), standby(1)], {}, "True AsExpected"],
+  ["tails", [primary(tails, east), standby(1, tails, west)], fast, "True AsExpected"],
+  ["one member", [primary(none)], fast, "False Disabled"],
   [
     "no detection",
     [primary(because("Disabled")), standby(1)],
     { spec: { failover: { detection: "0s" } } },
-    "False NotNeeded",
+    "False Disabled",
   ],
   ["no connection yet", [primary(none), standby(1)], {}, "False NoSuccessor"],
   [
     "a blocked port",
     [primary(none), standby(1, because("PrimaryUnreachable"))],
     {},
-    "False PeerPortBlocked",
-    "PeerPortBlocked",
+    "False SuccessorImpaired .* can't connect to port 8399",
+    "StandbyNotReady",
   ],
   [
     "one blocked standby of two",
     [primary(named), standby(1), standby(2, because("PrimaryUnreachable"))],
     {},
-    "True Named",
+    "True AsExpected",
   ],
   [
     "a shared node",
     [primary({ ...named, ...because("SameNode") }), standby(1)],
     fast,
-    "False BarriersWaitForBucket",
-    "BarriersWaitForBucket",
+    "False SuccessorImpaired .* SameNode",
+    "StandbyNotReady",
   ],
   [
     "a shared node without tails",
     [primary(named, onOneNode), standby(1, named, onOneNode)],
     {},
-    "False SuccessorOnSameNode",
+    "False Consequence .* Both run on the node .* Spread",
   ],
   [
     "old pods",
     [primary(named), standby(1)],
     fast,
-    "False BarriersWaitForBucket",
-    "BarriersWaitForBucket",
+    "False SuccessorImpaired .* Barriers wait for the bucket until",
+    "StandbyNotReady",
   ],
-  ["the only zone", inOneZone, { ...fast, nodeZones: () => ["east", undefined] }, "True Named"],
-  ["one zone of two", inOneZone, { ...fast, nodeZones: () => ["west"] }, "False TailsInOneZone"],
-  ["a member elsewhere", [...inOneZone, standby(2, tails, west)], fast, "False TailsInOneZone"],
+  [
+    "the only zone",
+    inOneZone,
+    { ...fast, nodeZones: () => ["east", undefined] },
+    "True AsExpected",
+  ],
+  [
+    "one zone of two",
+    inOneZone,
+    { ...fast, nodeZones: () => ["west"] },
+    "False SuccessorImpaired .* Both are in the zone east",
+    "StandbyNotReady",
+  ],
+  [
+    "a member elsewhere",
+    [...inOneZone, standby(2, tails, west)],
+    fast,
+    "False SuccessorImpaired .* Both are in the zone east",
+    "StandbyNotReady",
+  ],
   [
     "one zone without tails",
     [primary(named, east), standby(1, named, east), standby(2, named, west)],
     {},
-    "True Named",
+    "True AsExpected",
   ],
-  ["a lost primary", [lost(0), standby(1, tails)], fast, "Unknown NotReported", "PrimaryNodeLost"],
+  [
+    "a lost primary",
+    [lost(0), standby(1, tails)],
+    fast,
+    "Unknown Consequence .* Ready",
+    "NoPrimary",
+  ],
   [
     "both lost",
     [lost(0), lost(1), standby(2, waiting)],
     fast,
-    "False WaitingForTails",
+    "False Consequence .* Ready",
     "WaitingForTails",
   ],
 ])("SuccessorReady with %s", (_name, members, given, expected, phase = "Healthy") => {
   const changes = { replicas: members.length, ...given };
-  expect(conditions(members, changes)["SuccessorReady"]).toBe(expected);
+  expect(described(members, changes)["SuccessorReady"]).toMatch(new RegExp(`^${expected}`));
   expect(status(members, changes).phase).toBe(phase);
 });
 
@@ -127,13 +150,15 @@ test.each<[string, readonly Member[], readonly string[] | undefined]>([
   },
 );
 
-test("every condition of the outage and an event name the members, and what to do", () => {
+test("the condition Ready and an event name the members, and what to do", () => {
   const members = [lost(0), standby(2, waiting)];
   const changes = { spec: { ...fast.spec, replicas: 1 } };
   const text =
     /waits for meta-0 or meta-1,.* its node is gone.* Raise spec.replicas to start meta-1.* release meta --accept-loss$/;
-  for (const type of ["Ready", "PrimaryElected", "SuccessorReady"])
-    expect(message(type, members, changes)).toMatch(text);
+  expect(message("Ready", members, changes)).toMatch(text);
+  expect(described(members, { ...changes, replicas: 0 })["Ready"]).toMatch(
+    /^False WaitingForTails/,
+  );
   const after = status(members, changes);
   const reasons = (before: Status): string[] => eventsOf(before, after).map(({ reason }) => reason);
   expect(reasons(status(inOneZone, fast))).toContain("WaitingForTails");

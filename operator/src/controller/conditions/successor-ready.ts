@@ -1,10 +1,17 @@
-import { PEER_PORT, type Condition, type Status } from "../../../../crds/src/index.ts";
+import {
+  findCondition,
+  PEER_PORT,
+  type Condition,
+  type Status,
+} from "../../../../crds/src/index.ts";
 import { secondsOf } from "../../base/duration.ts";
-import { primaryOf, type Member } from "../../members/member.ts";
+import { canTakeOver, primaryOf, type Member } from "../../members/member.ts";
 import { isMemberName, successorOf, tailsOf } from "../../members/tails.ts";
 import type { ClusterState } from "../cluster-state.ts";
-import type { ConditionValue } from "./condition.ts";
-import { describeMember, sentences } from "./member-text.ts";
+import { consequence, type ConditionValue } from "./condition.ts";
+import { sentences } from "./member-text.ts";
+import { keepVolumes, lacksPrimary, waitingForTails } from "./no-primary.ts";
+import { replicating } from "./replicating.ts";
 
 type Value = ConditionValue<"SuccessorReady">;
 
@@ -12,26 +19,28 @@ type Value = ConditionValue<"SuccessorReady">;
 export function successorReady(state: ClusterState): Value {
   const { cluster, members, replicas } = state;
   const { detection, leaseDuration } = cluster.spec.failover;
-  const waiting = waitingForTails(state);
-  if (waiting !== undefined) return waiting;
+  if (waitingForTails(state) !== undefined) return lacksPrimary(state, "False");
   const primary = primaryOf(members);
   const name = successorOf(members);
   if (primary !== undefined && name !== undefined) return withSuccessor(state, primary, name);
   const cost = `so a lost node costs ${leaseDuration}`;
   if (secondsOf(detection) === 0)
-    return lacking("NotNeeded", `spec.failover.detection is 0s, ${cost}.`);
-  if (replicas < 2) return lacking("NotNeeded", "A successor needs a second member.");
+    return lacking("Disabled", `spec.failover.detection is 0s, ${cost}.`);
+  if (replicas < 2) return lacking("Disabled", "A successor needs a second member.");
   const reported = primary?.report?.successor;
   if (primary === undefined || reported === undefined) {
     const message = sentences(["No primary reports a successor", ...keepVolumes(state)]);
-    return { status: "Unknown", reason: "NotReported", message };
+    return primary === undefined
+      ? consequence("Unknown", message, "Ready")
+      : { status: "Unknown", reason: "NotObserved", message };
   }
   const slow = cluster.spec.barrier.waitFor === "Standby" ? " Barriers wait for the bucket." : "";
   const none = `${primary.name} has no successor, ${cost}.${slow}`;
   const blocked = blockedText(members, primary);
-  return blocked === undefined
-    ? lacking("NoSuccessor", `${none} ${reported.problem?.message ?? ""}`)
-    : lacking("PeerPortBlocked", `${none} ${blocked}`);
+  if (blocked !== undefined) return lacking("SuccessorImpaired", `${none} ${blocked}`);
+  if (!members.some(canTakeOver))
+    return consequence("False", none, replicating(state).owner ?? "Replicating");
+  return lacking("NoSuccessor", `${none} ${reported.problem?.message ?? ""}`);
 }
 
 function lacking(reason: Value["reason"], message: string): Value {
@@ -44,7 +53,11 @@ function withSuccessor(state: ClusterState, primary: Member, name: string): Valu
   const named = `${name} is the successor of ${primary.name}`;
   if (!hasTails && cluster.spec.barrier.waitFor === "Standby") {
     const old = `Barriers wait for the bucket until ${primary.name} is replaced, because its pod is older than the change of spec.barrier`;
-    return lacking("BarriersWaitForBucket", sentences([named, problem?.message ?? old]));
+    const value = lacking("SuccessorImpaired", sentences([named, problem?.message ?? old]));
+    const pair = members.filter((each) => each === primary || each.name === name);
+    return problem?.reason === "SameNode"
+      ? { ...value, explains: pair.map(({ ordinal }) => ordinal) }
+      : value;
   }
   const { zone } = primary;
   const blocked = blockedText(members, primary) ?? [];
@@ -56,16 +69,16 @@ function withSuccessor(state: ClusterState, primary: Member, name: string): Valu
   ];
   if (hasTails && isSameZone && zones().some((each) => each !== undefined && each !== zone)) {
     const risk = `Both are in the zone ${zone}, and have the only copies of the newest writes. If that zone fails, the cluster waits for it. Run a standby in another zone`;
-    return lacking("TailsInOneZone", sentences([named, risk, blocked].flat()));
+    return lacking("SuccessorImpaired", sentences([named, risk, blocked].flat()));
   }
   const node = primary.pod.spec?.nodeName;
   if (node !== undefined && successor?.pod.spec?.nodeName === node) {
-    const risk = `Both run on the node ${node}, so its loss costs a whole lease. Run a standby on another node`;
-    return lacking("SuccessorOnSameNode", sentences([named, risk, blocked].flat()));
+    const risk = `Both run on the node ${node}, so its loss costs a whole lease`;
+    return consequence("False", sentences([named, risk, blocked].flat()), "Spread");
   }
   const tails = hasTails ? "A write is durable once it is on the volumes of both" : [];
   const message = sentences([named, tails, blocked].flat());
-  return { status: "True", reason: "Named", message };
+  return { status: "True", reason: "AsExpected", message };
 }
 
 /** Without the standbys' errors, which change with each attempt. */
@@ -78,45 +91,16 @@ function blockedText(members: readonly Member[], primary: Member): string | unde
   return `${names.join(", ")} can't connect to port ${PEER_PORT} of ${primary.name}. Allow that in NetworkPolicies and service meshes. The log of ${names[0]} has the error.`;
 }
 
-/** Undefined: no member reports that it must wait. The conditions of the outage use it too. */
-export function waitingForTails(
-  state: ClusterState,
-): (Value & { readonly reason: "WaitingForTails" }) | undefined {
-  const { cluster, members, replicas } = state;
-  const { waitsFor } = tailsOf(members, cluster.status?.successor);
-  if (waitsFor === undefined) return undefined;
-  const who =
-    waitsFor.length === 0
-      ? "No member can take over, because no intact tail has the last acknowledged writes"
-      : `The cluster waits for ${waitsFor.join(" or ")}, whose volumes may have the only copies of the last acknowledged writes. Don't delete these volumes`;
-  const states = waitsFor.flatMap((name) => {
-    if (Number(name.split("-").at(-1)) >= replicas) return `Raise spec.replicas to start ${name}`;
-    const member = members.find((each) => each.name === name);
-    return member === undefined ? `${name} has no pod` : describeMember(member);
-  });
-  const remedy = `To continue without these writes, run: kubectl metamaster release ${cluster.metadata.name} --accept-loss`;
-  // A long error must not cut off the remedy.
-  const message = sentences([who, ...states.map((each) => each.slice(0, 300)), remedy]);
-  return { status: "False", reason: "WaitingForTails", message };
-}
-
-/** While there is no primary. Empty: the bucket has all durable writes. */
-export function keepVolumes({ cluster, members }: ClusterState): string[] {
-  const { tails } = tailsOf(members, cluster.status?.successor);
-  if (tails === undefined) return [];
-  return [
-    `Keep the volumes of ${tails.join(" and ")}: unless the last primary has stopped gracefully, only they have its last writes`,
-  ];
-}
-
 export function successorStatus(
   { cluster, members }: ClusterState,
-  conditions: readonly Condition[],
+  conditions: Condition[],
 ): NonNullable<Status["successor"]> {
   const member = successorOf(members);
-  const reason = conditions.find(({ type }) => type === "SuccessorReady")?.reason ?? "";
+  const isNone = findCondition({ conditions }, "SuccessorReady")?.status === "False";
   return {
-    ...(isMemberName(member) ? { summary: member, member } : { summary: reason }),
+    ...(isMemberName(member)
+      ? { summary: member, member }
+      : { summary: isNone ? "None" : "Unknown" }),
     ...tailsOf(members, cluster.status?.successor),
   };
 }

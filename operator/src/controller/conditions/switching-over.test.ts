@@ -57,11 +57,11 @@ test.each<[string, Member[][], string]>([
     ],
     "SwitchingOver SwitchingOver SwitchingOver NoPrimary NoPrimary",
   ],
-  ["a failover", [promoting, unserved("LeaseExpired")], "NoPrimary NoEndpoint"],
+  ["a failover", [promoting, unserved("LeaseExpired")], "NoPrimary NotServing"],
   [
     "a request to a primary on a dead node",
     [[testMember(0, "Unknown", lost), standby]],
-    "PrimaryNodeLost",
+    "NoPrimary",
   ],
 ])("STATUS during %s", (_what, steps, phases) => {
   const all = statuses(steps);
@@ -76,5 +76,5 @@ test("a new cluster whose primary gets no clients is starting for 30 s only", ()
   const first = status(members);
   const cluster = { ...testCluster({ replicas: 2 }), status: first };
   const later = status(members, { cluster, nowMs: 30_000 });
-  expect([first.phase, later.phase]).toEqual(["Starting", "NoEndpoint"]);
+  expect([first.phase, later.phase]).toEqual(["Starting", "NotServing"]);
 });

@@ -1,4 +1,5 @@
 import { SWITCHOVER_ANNOTATION } from "../../../../api/src/labels.ts";
+import { findCondition } from "../../../../crds/src/index.ts";
 import { primaryOf, type Member } from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
 
@@ -11,8 +12,8 @@ export const HANDOVER_MS_MAX = 30_000;
  */
 export function isSwitchingOver({ cluster, members, replicas, nowMs }: ClusterState): boolean {
   if (replicas === 0 || cluster.metadata.deletionTimestamp !== undefined) return false;
-  const { conditions, primary: before } = cluster.status ?? {};
-  const ready = conditions?.find(({ type }) => type === "Ready");
+  const before = cluster.status?.primary;
+  const ready = findCondition(cluster.status, "Ready");
   if (ready?.reason === "SwitchingOver")
     return nowMs - Date.parse(ready.lastTransitionTime) < HANDOVER_MS_MAX;
   if (ready?.status !== "True" || members.length < 2) return false;
@@ -25,9 +26,4 @@ export function isSwitchingOver({ cluster, members, replicas, nowMs }: ClusterSt
 function isHandingOver({ pod, deleting, nodeFailure }: Member): boolean {
   const isAsked = pod.metadata?.annotations?.[SWITCHOVER_ANNOTATION] !== undefined;
   return (isAsked || deleting) && nodeFailure === undefined;
-}
-
-/** For conditions that need a primary. */
-export function noPrimaryReason(state: ClusterState): "SwitchingOver" | "NoPrimary" {
-  return isSwitchingOver(state) ? "SwitchingOver" : "NoPrimary";
 }

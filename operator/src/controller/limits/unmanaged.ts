@@ -1,10 +1,10 @@
-import type { Condition } from "../../../../crds/src/index.ts";
+import type { Condition, Phase } from "../../../../crds/src/index.ts";
 import type { Clock } from "../../../../sidecar/src/base/clock.ts";
 import { statusCodeOf } from "../../kube/api-errors.ts";
 import type { ClusterSummary, ObjectStore } from "../../kube/object-store.ts";
 import type { Writer } from "../../kube/writer.ts";
+import { consequence, fieldsOf, type ConditionValue } from "../conditions/condition.ts";
 
-const REASON = "TooLarge";
 const EFFECT =
   "Until then the operator neither changes nor deletes this cluster. Its members continue, and fail over.";
 /** Each check lists the namespace. */
@@ -63,16 +63,18 @@ export class Unmanaged {
     const { primary: _p, members: _m, readyReplicas: _r, lag: _l, ...kept } = cluster.status ?? {};
     const observedGeneration = cluster.metadata.generation ?? 0;
     const lastTransitionTime = new Date(clock.wallMs()).toISOString().replace(/\.\d+Z$/, "Z");
-    const shared = { reason: REASON, message, lastTransitionTime, observedGeneration };
+    const ready = consequence("Unknown", "The operator doesn't observe this cluster", "Degraded");
+    const degraded: ConditionValue<"Degraded"> = { status: "True", reason: "TooLarge", message };
+    const times = { lastTransitionTime, observedGeneration };
     const conditions: Condition[] = [
-      { type: "Ready", status: "Unknown", ...shared },
-      { type: "Degraded", status: "True", ...shared },
+      { type: "Ready", ...fieldsOf(ready), ...times },
+      { type: "Degraded", ...fieldsOf(degraded), ...times },
     ];
     try {
       await writer.updateStatus(cluster, {
         ...kept,
         conditions,
-        phase: REASON,
+        phase: "Unknown" satisfies Phase,
         observedGeneration,
       });
     } catch (error) {

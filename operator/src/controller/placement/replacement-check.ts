@@ -97,7 +97,7 @@ export class ReplacementCheck {
     const finish = async (): Promise<void> => {
       const text = await obstacle;
       const message = `${name} must be replaced, but stays, because ${text ?? ""}`;
-      check.instead = text === undefined ? undefined : wait("ReplacementBlocked", message);
+      check.instead = text === undefined ? undefined : wait("ChangeBlocked", message);
       check.endedMs = clock.monotonicMs();
       ended.abort();
     };
