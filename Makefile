@@ -8,7 +8,7 @@ PROVIDER ?= local
 NPM_INSTALL = npm install --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
-.PHONY: help demo dev cluster test unit integration sim damage faults kube e2e e2e-full all-tests bench soak models lint words format docs install.yaml native \
+.PHONY: help demo dev cluster test unit integration sim damage faults kube e2e e2e-full all-tests bench soak models lint words size format docs install.yaml native \
   recording screenshot site site-dev install build test-tools images release kube-programs clean
 
 # A comment `##` at a target becomes its line here, `##@` a heading.
@@ -71,7 +71,7 @@ models: ## check every order of steps in the models of the successor (g++; five 
 	@sh models/run.sh $(ARGS)
 
 ##@ Before you commit
-lint: install words ## types, oxlint, layers, removals, words, format, unused exports
+lint: install words size ## types, oxlint, layers, removals, words, size, format, unused exports
 	@tsc -p tsconfig.json --noEmit
 	@oxlint --deny-warnings
 	@node scripts/check-layout.js
@@ -81,6 +81,9 @@ lint: install words ## types, oxlint, layers, removals, words, format, unused ex
 
 words: install ## words that this project doesn't use (cspell.json)
 	@cspell --no-progress --no-summary "**/*.{ts,js,md,yaml,sh}"
+
+size: install ## the lines of each module and of the core, settings and error codes (ARGS=--write)
+	@node scripts/size.js $(ARGS)
 
 format: install ## format code, comments and Markdown
 	@oxfmt

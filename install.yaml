@@ -1682,6 +1682,10 @@ spec:
                       maxLength: 64
                       description: failedAt is when the operator saw the failure.
                       format: date-time
+                    cause:
+                      description: cause is the kind of the failure that the canary has reported, such as Exited or NotServing.
+                      type: string
+                      maxLength: 64
                     reason:
                       description: reason is why the canary failed.
                       type: string

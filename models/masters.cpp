@@ -1,4 +1,4 @@
-// Model of fast failover (decision 0047, rules 1 to 7): do two masters ever run?
+// Model of fast failover (docs/protocol.md, rules 21 to 24): do two masters ever run?
 //   g++ -O2 -std=c++20 -DMEMBERS=2 -DGRANT=1 -DLEASE=2 masters.cpp -o masters && ./masters [rule]
 //
 // A member may pause for any time, and a message, a write or its answer may arrive late or never.

@@ -1,4 +1,4 @@
-// Model of acknowledgements through the successor (decision 0047, rules 8 to 13).
+// Model of acknowledgements through the successor (docs/protocol.md, rules 25 to 30).
 //   g++ -O2 -std=c++20 -DMEMBERS=3 -DWRITES=2 writes.cpp -o writes && ./writes [broken rule]
 //
 // There are no clocks and no election: any member may try to take over at any moment. A member may

@@ -38,11 +38,13 @@ export const layers = {
     rows: {
       election: [],
       successor: ["election"],
+      rules: ["election", "failures", "master.ts", "member-config.ts", "role-board.ts"],
       failures: ANYTHING,
       roles: ANYTHING,
       standby: ANYTHING,
       status: ANYTHING,
       switchover: ANYTHING,
+      term: ANYTHING,
       undo: ANYTHING,
       testing: ANYTHING,
     },
@@ -112,6 +114,7 @@ export const layers = {
  */
 export const publicFiles = {
   base: [
+    "assert",
     "buffer-pool",
     "clock",
     "compression",
@@ -127,6 +130,7 @@ export const publicFiles = {
     "output",
     "peer-network",
     "pem",
+    "problems",
     "random",
     "self-signed",
     "serving/connection-limit",
@@ -241,8 +245,6 @@ export const publicFiles = {
     "verify/verify-bucket",
   ],
   member: [
-    "acknowledgement",
-    "adoption",
     "cached-barrier",
     "election/lease-store",
     "election/lease-times",
@@ -251,12 +253,14 @@ export const publicFiles = {
     "master",
     "member",
     "member-config",
-    "member-context",
+    "member-end",
     "role-board",
     "standby/accept-loss",
     "status/failover-record",
     "status/member-status",
     "successor/named-tails",
+    "term/adoption",
+    "term/barrier",
   ],
   runtime: [
     "app/founding",

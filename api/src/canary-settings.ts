@@ -9,7 +9,7 @@ const canarySettings = z.object({
   /** The master must listen on all of these. */
   ports: z.array(z.number()),
   /** The previous master had these open. */
-  databases: z.array(z.string()).optional(),
+  databases: z.array(z.string()).readonly().optional(),
 });
 
 /** The operator writes them to a canary's pod as JSON, and its sidecar enforces them. */

@@ -1,7 +1,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, mkdirSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { StatusDocument } from "../../sidecar/src/runtime/http/status-document.ts";
+import type { StatusDocument } from "../../api/src/status.ts";
 import { freePort } from "../../e2e/tools/free-port.ts";
 import { killTree, signalTree } from "../../e2e/tools/processes.ts";
 import { until } from "../../e2e/tools/wait.ts";

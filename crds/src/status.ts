@@ -134,6 +134,10 @@ const rollout = z
     servingSince: time("servingSince is since when the canary serves clients.").optional(),
     servingEpoch: count("servingEpoch is the epoch in which it does.").optional(),
     failedAt: time("failedAt is when the operator saw the failure.").optional(),
+    cause: z.string().max(64).optional().meta({
+      description:
+        "cause is the kind of the failure that the canary has reported, such as Exited or NotServing.",
+    }),
     reason: z
       .string()
       .max(1024)

@@ -29,7 +29,7 @@ const SECTIONS = {
   Operations: ["guarantees", "operations/failover", "operations/*", "limits"],
   Runbooks: ["runbooks/README", "runbooks/*"],
   Reference: ["reference/README", "reference/*"],
-  Decisions: ["decisions/README", "decisions/*"],
+  Decisions: ["protocol", "decisions/README", "decisions/*"],
   About: ["performance", "compatibility", "comparison"],
 };
 const COLLAPSED = new Set(["Runbooks", "Reference", "Decisions"]);

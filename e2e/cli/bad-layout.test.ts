@@ -36,11 +36,11 @@ describe("a member halts when a file system of its own is mounted on", () => {
     const alpha = cluster.member("alpha");
     const path = join(alpha.data, mounted);
     const disk = cluster.smallDisk(path, 8);
-    const lastError = new RegExp(
+    const why = new RegExp(
       `^HALTED +LocalUnusable: ${path} and ${alpha.data}/.metamaster are on different file systems, [^]*Put everything in the data directory on one`,
       "m",
     );
-    await expectHalted(alpha, lastError);
+    await expectHalted(alpha, why);
     disk.unmount();
     await expectResumes(alpha);
   });
@@ -81,11 +81,9 @@ test("the status names the exit code and the last lines of a master that can sta
   const members = ["alpha", "beta"].map((name) => cluster.member(name, { more }));
   for (const member of members) member.start("sh", "-c", "echo no such plugin >&2; exit 3");
   for (const member of members) {
-    const lastError = async (): Promise<string> => String((await member.status())?.["lastError"]);
-    await until("both have failed", async () =>
-      /on (alpha, beta|beta, alpha): /.test(await lastError()),
-    );
-    expect(await lastError()).toContain("code 3: no such plugin");
+    const both = /on (alpha, beta|beta, alpha): /;
+    const { message } = await member.untilProblem("Takeover", "MasterKeepsFailing", both);
+    expect(message).toContain("code 3: no such plugin");
   }
 });
 
@@ -131,7 +129,11 @@ test("a database behind a symbolic link is not replicated, so its master fails",
   mkdirSync(join(cluster.root, "elsewhere"));
   symlinkSync(join(cluster.root, "elsewhere"), alpha.database);
   alpha.startKeyValueMaster();
-  await alpha.untilError(/the database \S+elsewhere, and none in .*symbolic link/);
+  await alpha.untilProblem(
+    "Master",
+    "MasterFailed",
+    /the database \S+elsewhere, and none in .*symbolic link/,
+  );
 });
 
 test("a switchover to a master with a mistyped directory goes back, and no reply passes", async () => {

@@ -1,17 +1,21 @@
 import { existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { beforeAll, expect, jest, test } from "@jest/globals";
 import { differingFiles, listKeys, put, tryPut, untilSameFiles } from "./key-value.ts";
 import { MemberProcess } from "./member-process.ts";
 import { requireMount } from "./small-disk.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { until } from "../tools/wait.ts";
+import type { ProblemSource } from "../../api/src/problems.ts";
 
 jest.setTimeout(180_000);
 
 const cluster = new TestCluster();
 
+/** Three leases, in which a standby would take over. */
+const TAKEOVER_MS = 6000;
 const ROWS = 12;
 /** All rows together need more than 8 MiB and less than 64 MiB. */
 const BIG = "0123456789abcdef".repeat(60_000);
@@ -33,14 +37,40 @@ async function putRows(url: string): Promise<readonly string[]> {
 }
 
 /** Waits until `metamaster status` shows which disk is full and what to do. */
-async function untilStatusShowsFull(member: MemberProcess): Promise<void> {
-  await member.untilStatusShows(
-    new RegExp(
-      `^error +Could not .* ${member.data}/.*: no space is left\\. Free some space, or`,
-      "m",
-    ),
-  );
+async function untilStatusShowsFull(member: MemberProcess, source: ProblemSource): Promise<void> {
+  const text = `Can't .*, retrying: Could not .* ${member.data}/.*: no space is left\\. Free some space, or`;
+  await member.untilProblem(source, "DiskFull", new RegExp(`^${text}`));
+  await member.untilStatusShows(new RegExp(`^error +${text}`, "m"));
 }
+
+const unable = { role: "Standby", canTakeOver: false, ineligibleReason: "DiskFull" };
+
+test("a primary with a full disk lists that until there is space", async () => {
+  if (!mountable) return;
+  const alpha = cluster.member("alpha", { lease: "30s" });
+  const disk = cluster.smallDisk(alpha.data, 16);
+  alpha.startKeyValueMaster();
+  const url = await alpha.masterUrl();
+  await put(url, "k", "v");
+  const hasProblem = async (): Promise<boolean> => {
+    // A save that was in progress may have freed a page.
+    disk.fill();
+    // It fits into the WAL's last page, so only the sidecar finds the disk full.
+    await put(url, "k", "v");
+    return (await alpha.problems())?.length !== 0;
+  };
+  await until("alpha has a problem", hasProblem, { intervalMs: 1000 });
+  await untilStatusShowsFull(alpha, "Disk");
+  expect(await alpha.cli("status")).toMatchObject({ code: 12 });
+  const metrics = async (): Promise<string> => await (await fetch(`${alpha.url}/metrics`)).text();
+  const series = 'metamaster_problem{source="Disk",severity="Error",code="DiskFull"} 1';
+  expect(await metrics()).toContain(series);
+  disk.free();
+  await alpha.untilLogs("The problem has ended: Disk (DiskFull)");
+  expect(await alpha.status()).toMatchObject({ role: "Primary", masterRestarts: 0, problems: [] });
+  await until("the metric ends", async () => !(await metrics()).includes("metamaster_problem{"));
+  expect(alpha.output.match(/"msg":"Can't save the state of this disk/g)).toHaveLength(1);
+});
 
 test("a standby with a full disk reports it, and catches up once there is space", async () => {
   if (!mountable) return;
@@ -50,7 +80,7 @@ test("a standby with a full disk reports it, and catches up once there is space"
   beta.startKeyValueMaster();
   await beta.untilRole("Standby");
   await putRows(await alpha.masterUrl());
-  await untilStatusShowsFull(beta);
+  await untilStatusShowsFull(beta, "Follow");
   expect((await beta.status())?.["role"]).toBe("Standby");
   expect(beta.output).toContain('"code":"DiskFull"');
   disk.grow(64);
@@ -66,12 +96,10 @@ test("a standby with a full disk does not take over before it has every acknowle
   beta.startKeyValueMaster();
   await beta.untilRole("Standby");
   const rows = await putRows(await alpha.masterUrl());
-  await untilStatusShowsFull(beta);
+  await untilStatusShowsFull(beta, "Follow");
   await alpha.end();
-  const retries = (): number => beta.output.split("Can't follow the log").length;
-  const before = retries();
-  await until("beta retries", () => retries() > before + 1);
-  expect((await beta.status())?.["role"]).toBe("Standby");
+  await sleep(TAKEOVER_MS);
+  expect(await beta.status()).toMatchObject({ ...unable, epoch: 1 });
   disk.grow(64);
   await beta.untilRole("Primary");
   expect(await listKeys(await beta.masterUrl())).toEqual(rows);
@@ -84,7 +112,7 @@ test("a restore of a new member waits while the disk is full, then completes", a
   const beta = cluster.member("beta");
   const disk = cluster.smallDisk(beta.data, 8);
   beta.startKeyValueMaster();
-  await untilStatusShowsFull(beta);
+  await untilStatusShowsFull(beta, "Sync");
   expect((await beta.status())?.["role"]).toBe("Syncing");
   await alpha.end();
   disk.grow(64);
@@ -189,14 +217,11 @@ test("a standby with a full disk claims at most one epoch before there is space"
   await untilSameFiles(beta, alpha);
   disk.fill();
   await alpha.end();
-  await untilStatusShowsFull(beta);
-  const retries = (): number => beta.output.split("Can't follow the log").length;
-  await until("beta has had two more chances to claim", () => retries() > 2, {
-    details: () => beta.output,
-  });
+  await untilStatusShowsFull(beta, "Follow");
+  await sleep(TAKEOVER_MS);
   // It claims no epoch at all if it has to save files first.
   expect(beta.output.match(/"msg":"Claimed epoch \d+"/g)?.length ?? 0).toBeLessThanOrEqual(1);
-  expect(await beta.status()).toMatchObject({ role: "Standby", masterRunning: false });
+  expect(await beta.status()).toMatchObject({ ...unable, masterRunning: false });
   disk.free();
   expect(await listKeys(await beta.masterUrl())).toEqual(["key"]);
 });

@@ -71,7 +71,11 @@ test("a member waits for keys that it lacks, at its first start and after a rota
   mkdirSync(late);
   const alpha = cluster.member("alpha", withKeys(late));
   alpha.startKeyValueMaster();
-  await alpha.untilError(/late can't be used: it has no files/);
+  await alpha.untilProblem(
+    "Sync",
+    "BucketEncryptionKeyInvalid",
+    /late can't be used: it has no files/,
+  );
   copyFileSync(first, join(late, "1"));
   await alpha.untilRole("Primary");
   await put(await alpha.masterUrl(), "a", "1");
@@ -82,7 +86,11 @@ test("a member waits for keys that it lacks, at its first start and after a rota
   await alpha.untilRole("Primary");
   const beta = cluster.member("beta", withKeys(keys));
   beta.startKeyValueMaster();
-  await beta.untilError(/is encrypted with the key [0-9a-f]{16}, which is not in/);
+  await beta.untilProblem(
+    "Sync",
+    "BucketEncryptionKeyMissing",
+    /is encrypted with the key [0-9a-f]{16}, which is not in/,
+  );
   copyFileSync(second, join(keys, "2"));
   await beta.untilRole("Standby");
   await alpha.end();

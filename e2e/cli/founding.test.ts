@@ -30,7 +30,7 @@ test("a member waits on an empty prefix, and the history begins with the founder
 
   const beta = cluster.member("beta", joins);
   beta.startKeyValueMaster();
-  await beta.untilError(/holds no cluster.*metamaster init/);
+  await beta.untilProblem("Sync", "ClusterNotFounded", /holds no cluster.*metamaster init/);
   expect(readdirSync(join(cluster.root, "bucket"))).toEqual([]);
 
   expect(await found(alpha)).toBe(await found(alpha));

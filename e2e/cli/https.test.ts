@@ -12,13 +12,15 @@ import { StatusClient } from "../../operator/src/members/status-client.ts";
 import type { Timer } from "../../sidecar/src/base/clock.ts";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
+import type { StatusDocument } from "../../api/src/status.ts";
 import { CertificateFiles } from "../../sidecar/src/runtime/http/certificate-files.ts";
 import { MemberHttp } from "../../sidecar/src/runtime/http/server.ts";
-import type { StatusDocument } from "../../sidecar/src/runtime/http/status-document.ts";
 import { TestServer } from "../../sidecar/src/runtime/http/testing/test-server.ts";
 import { CertificateAuthority, type TlsFiles } from "../cluster/local/certificates.ts";
 import { SecretFolder } from "../servers/secret-folder.ts";
 import { until } from "../tools/wait.ts";
+import { testProblems } from "../../sidecar/src/base/testing/test-problems.ts";
+import type { Problems } from "../../sidecar/src/base/problems.ts";
 
 const SPEED = 100;
 const status = { role: "Standby", reason: "r", epoch: 1, since: "2026-01-01T00:00:00Z" };
@@ -45,6 +47,7 @@ let member: TlsFiles;
 let operator: TlsFiles;
 let secret: SecretFolder;
 let files: CertificateFiles;
+let problems: Problems;
 let server: MemberHttp;
 let port: number;
 
@@ -92,7 +95,8 @@ function expired(own: TlsFiles): TlsFiles {
 
 async function serve(initial?: TlsFiles): Promise<void> {
   if (initial !== undefined) secret.set(initial);
-  files = new CertificateFiles(secret.path, { clock, logger: silent });
+  problems = testProblems();
+  files = new CertificateFiles(secret.path, { clock, problems });
   const { member: stub } = new TestServer();
   stub.status = () => status as unknown as StatusDocument;
   server = new MemberHttp(
@@ -133,7 +137,7 @@ async function get(path: string, own?: TlsFiles, agent?: Agent): Promise<Answer>
 
 async function readAs(own: TlsFiles, target: object = pod): Promise<object | undefined> {
   const identity = { cert: own["tls.crt"], key: own["tls.key"], ca: own["ca.crt"] };
-  const client = new StatusClient({ current: async () => identity, lastError: undefined });
+  const client = new StatusClient({ current: async () => identity, problem: undefined });
   return await client.read(`https://127.0.0.1:${port}`, target);
 }
 
@@ -232,16 +236,17 @@ test("unusable files don't replace the certificate, and are reported", async () 
     [expired(member), "it has expired. The previous one stays in use"],
   ] as const) {
     secret.set(changed);
-    await until(reason, () => new RegExp(reason).test(files.lastError ?? ""));
+    await until(reason, () => new RegExp(reason).test(files.problem ?? ""));
+    expect(problems.list()).toMatchObject([{ source: "Certificate", code: "CertificateInvalid" }]);
     expect(await readAs(operator)).toEqual(status);
   }
   secret.set(member);
-  await until("no error", () => files.lastError === undefined);
+  await until("no error", () => problems.list().length === 0);
 });
 
 test("without a usable certificate probes succeed, and nothing else, until there is one", async () => {
   await serve();
-  expect(files.lastError).toContain("tls.crt");
+  expect(files.problem).toContain("tls.crt");
   expect((await get("/livez")).status).toBe(200);
   expect((await get("/v1/status", operator)).status).toBe(403);
   await expect(readAs(operator)).rejects.toThrow("can't verify the member's certificate");

@@ -8,6 +8,7 @@ import { type MemberProcess } from "./member-process.ts";
 import { PodObjects } from "./pod-objects.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { until } from "../tools/wait.ts";
+import { problemOf } from "../../api/src/problems.ts";
 
 // Members as users run them, elected through a Lease at a real API server. They have only the
 // permissions of docs/reference/permissions.md.
@@ -111,13 +112,21 @@ test("a primary takes writes without the API server, but a restarted one waits f
   await put(await alpha.masterUrl(), "first", "1");
   await server.crash();
   try {
-    await alpha.untilError(/only the log keeps this member primary/);
+    await alpha.untilProblem(
+      "Election",
+      "LeaseNotRenewed",
+      /only the log keeps this member primary/,
+    );
     await put(await alpha.masterUrl(), "second", "2");
     expect(await alpha.status()).toMatchObject({ role: "Primary", epoch: 1, isWithoutLease: true });
     alpha.signal("SIGKILL");
     await alpha.ended;
     alpha.startKeyValueMaster();
-    await alpha.untilError(/can't become primary: It can't read or take the Lease/);
+    await alpha.untilProblem(
+      "Takeover",
+      "LeaseUnreachable",
+      /can't become primary: It can't read or take the Lease/,
+    );
   } finally {
     await server.boot();
   }
@@ -138,16 +147,20 @@ test("a copy in another namespace takes over only when a person moves the cluste
   const copy = cluster.add(await trial.member(root, "alpha", "2s"));
   copy.copyDataOf(original);
   copy.startKeyValueMaster();
-  await copy.untilError(/This is a copy. The cluster belongs to the namespace default/);
+  await copy.untilProblem(
+    "Takeover",
+    "LedElsewhere",
+    /This is a copy. The cluster belongs to the namespace default/,
+  );
   // A copy that believes its Lease takes over after one lease, and after two if there is a release.
   await sleep(4000);
   await put(await original.masterUrl(), "second", "2");
   await original.stop();
   await sleep(6000);
-  const status = await copy.status();
-  expect(status).toMatchObject({ role: "Standby", epoch: 1, canTakeOver: false });
+  expect(await copy.status()).toMatchObject({ role: "Standby", epoch: 1, canTakeOver: false });
 
-  const command = /run: kubectl (.*)$/.exec(String(status?.["lastError"]))?.[1] ?? "";
+  const { message = "" } = problemOf(await copy.problems(), "Takeover") ?? {};
+  const command = /run: kubectl (.*)$/.exec(message)?.[1] ?? "";
   await server.kubectl(command.split(" "));
   await copy.untilRole("Primary");
   expect(await listKeys(await copy.masterUrl())).toEqual(["first", "second"]);
@@ -156,7 +169,11 @@ test("a copy in another namespace takes over only when a person moves the cluste
     return !text.includes("move-to");
   });
   original.startKeyValueMaster();
-  await original.untilError(/belongs to the namespace trial.*annotate lease test -n default/);
+  await original.untilProblem(
+    "Takeover",
+    "LedElsewhere",
+    /belongs to the namespace trial.*annotate lease test -n default/,
+  );
 });
 
 test("a member reports a missing pod, a missing UID and a missing permission", async () => {

@@ -6,6 +6,7 @@ import { newBucket } from "../servers/stores.ts";
 import { listKeys, put } from "./key-value.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { until } from "../tools/wait.ts";
+import { problemOf } from "../../api/src/problems.ts";
 
 jest.setTimeout(180_000);
 
@@ -38,8 +39,12 @@ describeStore("minio", "credentials in files", () => {
       },
     });
     alpha.startKeyValueMaster();
-    await alpha.untilError(/The credentials come from \S+; MetaMaster reloads the files/);
-    expect((await alpha.status())?.["lastError"]).toContain(path);
+    const { message } = await alpha.untilProblem(
+      "Sync",
+      "BucketAccessDenied",
+      /The credentials come from \S+; MetaMaster reloads the files/,
+    );
+    expect(message).toContain(path);
     secret.setKeys(accessKey, secretKey);
     await alpha.untilRole("Primary");
     const master = await alpha.masterUrl();
@@ -48,15 +53,16 @@ describeStore("minio", "credentials in files", () => {
     const untilWarning = (pattern: RegExp): Promise<boolean> =>
       until(`a warning like ${String(pattern)}`, async () => {
         await put(master, "b", "1");
-        return pattern.test(JSON.stringify((await alpha.status())?.["warning"] ?? null));
+        const found = problemOf(await alpha.problems(), "Files");
+        return pattern.test(found === undefined ? "none" : `${found.code}: ${found.message}`);
       });
     secret.set({});
-    await untilWarning(/AWS_ACCESS_KEY_ID in \S+ is missing/);
-    await alpha.untilStatusShows(/The last good version stays in use/);
+    await untilWarning(/^ReloadFailed: .*AWS_ACCESS_KEY_ID in \S+ is missing/);
+    await alpha.untilStatusShows(/^warning .*The last good version stays in use/m);
     secret.setKeys(accessKey, "wrong-secret");
-    await untilWarning(/The store rejects the new credentials/);
+    await untilWarning(/^ReloadFailed: .*The store rejects the new credentials/);
     secret.setKeys(accessKey, secretKey);
-    await untilWarning(/^null$/);
+    await untilWarning(/^none$/);
     await put(master, "c", "1");
     expect(await listKeys(master)).toEqual(expect.arrayContaining(["a", "c"]));
     expect(alpha.pid).toBe(pid);

@@ -1,3 +1,4 @@
+import { deepStrictEqual } from "node:assert";
 import { spawn, type ChildProcess } from "node:child_process";
 import {
   closeSync,
@@ -9,6 +10,9 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
+import { firstError, type Problem, type ProblemSource } from "../../api/src/problems.ts";
+import { statusSchema } from "../../api/src/status.ts";
+import type { ErrorCode } from "../../sidecar/src/base/errors.ts";
 import { until, type WaitOptions } from "../tools/wait.ts";
 
 export const METAMASTER = new URL("../../sidecar/bin/metamaster.js", import.meta.url).pathname;
@@ -223,18 +227,28 @@ export class MemberProcess {
 
   /**
    * `GET /v1/status`, undefined if the member does not answer. Tests poll it: a process of the
-   * command line for each poll would take most of the CPU.
+   * command line for each poll would take most of the CPU. Throws if the answer has a field that
+   * api/src/status.ts lacks.
    */
   async status(): Promise<Record<string, unknown> | undefined> {
+    let answer: Record<string, unknown>;
     try {
       const response = await fetch(`${this.url}/v1/status`, {
         headers: { connection: "close" },
         signal: AbortSignal.timeout(10_000),
       });
-      return (await response.json()) as Record<string, unknown>;
+      // Under jest, the objects of `response.json()` have other prototypes than those of the test.
+      answer = JSON.parse(await response.text()) as Record<string, unknown>;
     } catch {
       return undefined;
     }
+    deepStrictEqual(answer, statusSchema.parse(answer));
+    return answer;
+  }
+
+  /** Undefined if the member does not answer. */
+  async problems(): Promise<readonly Problem[] | undefined> {
+    return (await this.status())?.["problems"] as readonly Problem[] | undefined;
   }
 
   async untilRole(role: string): Promise<Record<string, unknown>> {
@@ -262,15 +276,18 @@ export class MemberProcess {
     await until(`the status of ${this.name} shows ${String(what)}`, shows, { details });
   }
 
-  /** Waits until `lastError` in the status matches. */
-  async untilError(pattern: RegExp): Promise<void> {
-    await until(
-      `the status of ${this.name} contains an error like ${String(pattern)}`,
+  /** Waits until the status lists such a problem. */
+  async untilProblem(source: ProblemSource, code: ErrorCode, text: RegExp): Promise<Problem> {
+    let listed: readonly Problem[] | undefined;
+    return await until(
+      `${this.name} lists a problem ${source} (${code}) like ${String(text)}`,
       async () => {
-        const error = (await this.status())?.["lastError"];
-        return typeof error === "string" && pattern.test(error);
+        listed = await this.problems();
+        return listed?.find(
+          (each) => each.source === source && each.code === code && text.test(each.message),
+        );
       },
-      { details: () => this.output },
+      { details: () => `${JSON.stringify(listed)}\n${this.output}` },
     );
   }
 
@@ -279,8 +296,8 @@ export class MemberProcess {
     await until(
       `the status of ${this.name} contains no error`,
       async () => {
-        const status = await this.status();
-        return status !== undefined && status["lastError"] === undefined;
+        const problems = await this.problems();
+        return problems !== undefined && firstError(problems) === undefined;
       },
       { details: () => this.output },
     );

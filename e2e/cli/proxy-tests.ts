@@ -13,6 +13,8 @@ import type { CachedBarrier } from "../../sidecar/src/member/cached-barrier.ts";
 import { ReplyProxy } from "../../sidecar/src/runtime/durability/reply-proxy.ts";
 import { freePort } from "../tools/free-port.ts";
 import { until as untilTrue } from "../tools/wait.ts";
+import { testProblems } from "../../sidecar/src/base/testing/test-problems.ts";
+import type { Problems } from "../../sidecar/src/base/problems.ts";
 
 const CONNECTIONS_MAX = 16;
 /** Other tests don't use it, so the master's port stays free while it is closed. */
@@ -47,6 +49,7 @@ export function proxyTests(program: () => string): void {
   let roles: RoleBoard;
   let master: Server;
   let proxy: ReplyProxy;
+  let problems: Problems;
   let port: number;
   let masterPort: number;
   let barriers: Barrier[];
@@ -73,11 +76,13 @@ export function proxyTests(program: () => string): void {
     port = await freePort();
     masterPort = await listening(master, MASTER_HOST);
     roles = new RoleBoard(clock);
+    problems = testProblems();
     proxy = new ReplyProxy(
       { listen: { host: "127.0.0.1", port }, master: { host: MASTER_HOST, port: masterPort } },
       {
         clock,
         logger: silent,
+        problems,
         isAdopting: () => isAdopting,
         program: program(),
         connectionsMax: CONNECTIONS_MAX,
@@ -381,31 +386,38 @@ export function proxyTests(program: () => string): void {
     const other = createServer().listen(port, "127.0.0.1");
     await once(other, "listening");
     roles.enter("Primary", "serving", { epoch: 2, writable: true });
-    await until(() => proxy.lastError !== undefined);
+    await until(() => problems.list().length > 0);
     return other;
   }
 
   test("the status shows that clients can't connect, until the address is free", async () => {
     const other = await promotedWithoutPort();
-    expect(proxy.lastError).toBe(
-      `Clients can't reach the master: 127.0.0.1:${port} is in use by another process.`,
+    const message = expect.stringContaining(
+      `Clients can't reach the master: 127.0.0.1:${port} is in use by another process. Set`,
     );
+    expect(problems.list()).toMatchObject([{ source: "Proxy", code: "AddressInUse", message }]);
     other.close();
     await until(() => proxy.isListening);
-    expect(proxy.lastError).toBeUndefined();
+    expect(problems.list()).toEqual([]);
   });
 
   test("the status shows that the master refuses connections, until it listens again", async () => {
     await new Promise((resolve) => master.close(resolve));
     await until(() => proxy.isListening);
     sockets.push(connect({ port, host: "127.0.0.1" }).on("error", () => undefined));
-    await until(() => proxy.lastError !== undefined);
-    expect(proxy.lastError).toMatch(
-      new RegExp(`^Clients can't reach the master at ${MASTER_HOST}:${masterPort} .*refused`, "i"),
+    await until(() => problems.list().length > 0);
+    const message = expect.stringMatching(
+      new RegExp(
+        `^Clients can't reach the master at ${MASTER_HOST}:${masterPort} .*refused.*--master-port`,
+        "i",
+      ),
     );
+    expect(problems.list()).toMatchObject([
+      { source: "Proxy", code: "MasterUnreachable", message },
+    ]);
     // The error ends without another client.
     master.listen(masterPort, MASTER_HOST);
-    await until(() => proxy.lastError === undefined);
+    await until(() => problems.list().length === 0);
   });
 
   test("a client beyond the limit is refused, and the others are still served", async () => {

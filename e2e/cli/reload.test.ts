@@ -20,11 +20,12 @@ test("a primary starts with a wrong setting, and obeys new ones without a restar
   const more = `settingsFile: ${file}`;
   const alpha = await cluster.start("alpha", "Primary", { more, lease: "30s" });
   await alpha.untilLogs(/Can't apply retention.window: .*deletes nothing/);
+  await alpha.untilProblem("Files", "ReloadFailed", /Can't apply retention.window/);
   expect(alpha.output).not.toContain('"level":"info"');
 
   const settings = { ...usual, "checkpoint.interval": "1s" };
   writeFileSync(file, JSON.stringify(settings));
-  await alpha.untilLogs("settings are valid again");
+  await alpha.untilLogs("The problem has ended: Files (ReloadFailed)");
   await until("a checkpoint is due", async () => {
     await put(await alpha.masterUrl(), "row", "1");
     const metrics = await (await fetch(`${alpha.url}/metrics`)).text();

@@ -150,6 +150,7 @@ test("with HoldStart, a fenced member names the missing permission to delete its
   await beta.member.untilRole("Primary");
   alpha.member.signal("SIGCONT");
   await alpha.member.untilLogs(/KubeAccessDenied.*delete|delete.*KubeAccessDenied/s);
+  await alpha.member.untilProblem("Pod", "KubeAccessDenied", /Can't replace this pod.*delete/);
   expect(await pods.uidOf(ALPHA)).toBe(alpha.uid);
   await pods.allow(rules);
   await pods.untilDeleted(ALPHA, alpha.uid, () => alpha.member.output);
@@ -183,6 +184,7 @@ test("a missing permission or an API server that is down does not look like a de
   await alpha.member.untilLogs(
     /Can't watch this pod.*KubeAccessDenied|KubeAccessDenied.*Can't watch this pod/s,
   );
+  await alpha.member.untilProblem("Pod", "KubeAccessDenied", /^Can't watch this pod/);
   await put(await alpha.member.masterUrl(), "a", "1");
   expect((await alpha.member.status())?.["role"]).toBe("Primary");
 });

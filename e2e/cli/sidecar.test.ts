@@ -351,7 +351,7 @@ asRoot(
     try {
       const before = filesOf(a.member.database);
       a.member.startSidecarInNamespace();
-      await a.member.untilError(/in another PID namespace/);
+      await a.member.untilProblem("Sync", "MasterWillNotDie", /in another PID namespace/);
       expect(await a.member.status()).toMatchObject({ role: "Syncing" });
       expect(oldMaster.exitCode ?? oldMaster.signalCode).toBeNull();
       expect(filesOf(a.member.database)).toEqual(before);

@@ -25,7 +25,7 @@ export class SmallDisk {
 
   /** Fills the last free page. */
   fill(): void {
-    const file = openSync(this.#filling, "w");
+    const file = openSync(this.#filling, "a");
     try {
       const page = Buffer.alloc(4096, 1);
       for (;;) writeSync(file, page);

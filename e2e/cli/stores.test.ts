@@ -6,7 +6,7 @@ import { describeStore, sampledStores } from "../servers/describe-store.ts";
 import { accessKey, accountKey, secretKey, StoreServer } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
 import { TlsProxy } from "../servers/tls-proxy.ts";
-import { listKeys, put, untilSameFiles } from "./key-value.ts";
+import { listKeys, put, tryPut, untilSameFiles } from "./key-value.ts";
 import { MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
 
@@ -147,7 +147,7 @@ function testStore(name: ServerName): void {
     const early = cluster.member("early", { store: { url, endpoint: server.endpoint } });
     await server.kill();
     early.startKeyValueMaster();
-    await early.untilLogs(/ECONNREFUSED.* Retrying/);
+    await early.untilLogs(/retrying: .*ECONNREFUSED/);
     await server.restart();
     await early.untilRole("Primary");
     await put(await early.masterUrl(), "key", "value");
@@ -241,8 +241,11 @@ function testStore(name: ServerName): void {
       // The store gets a certificate of another CA, and the file of the CA follows later.
       const ca = await proxy.rotate(join(cluster.root, "tls2"));
       proxy.breakConnections();
-      await trusting.untilError(/CA comes from/);
+      // An idle primary with this lease appends nothing for minutes.
+      const during = tryPut(master, "during", "value");
+      await trusting.untilProblem("Log", "BucketTlsInvalid", /CA comes from/);
       copyFileSync(ca, caFile);
+      await during;
       await put(master, "key2", "value");
     } finally {
       await cluster.end();

@@ -179,7 +179,8 @@ scenario.concurrent("a missing Secret is named, and its creation needs no restar
   const credentials = { secretRef: { name: "late-bucket" } };
   late.change({ spec: { bucket: { ...late.bucket, region: "us-east-1", credentials } } });
   await late.apply();
-  const missing = /AWS_ACCESS_KEY_ID .* is missing.* Secret late-bucket/;
+  const missing =
+    /AWS_ACCESS_KEY_ID .* is missing.* Secret late-bucket exists in namespace default/;
   await late.untilCondition("BucketReachable", "False BucketFailing", missing);
   await late.untilCondition("Degraded", "True Consequence", /BucketReachable/);
   const before = await late.pods();

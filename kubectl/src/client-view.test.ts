@@ -10,6 +10,7 @@ import { ReplicationLag } from "../../operator/src/members/replication-lag.ts";
 import type { MemberReport } from "../../operator/src/members/status-client.ts";
 import { OperatorMetrics } from "../../operator/src/metrics/operator-metrics.ts";
 import { testCluster } from "../../operator/src/testing/test-cluster.ts";
+import { notDurable } from "../../operator/src/testing/test-reports.ts";
 import { ManualClock } from "../../sidecar/src/base/testing/test-clock.ts";
 import { healthCodes } from "./exit-codes.ts";
 import { statusView } from "./status-view.ts";
@@ -109,7 +110,7 @@ function reportOf(cell: Cell, { metadata }: V1Pod): MemberReport | undefined {
     },
     ship: { durableLagSeconds: 0 },
     acknowledgedWrites: { durable: cell.durability !== "Async", reason: cell.durability },
-    ...(cell.bucket === "down" ? { bucketError: "No answer from the bucket." } : {}),
+    problems: cell.bucket === "down" ? [notDurable] : [],
   };
 }
 

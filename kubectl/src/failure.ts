@@ -8,3 +8,6 @@ export class Failure extends Error {
     this.hint = hint;
   }
 }
+
+/** A request or a command has reached its time limit. */
+export class TimeoutFailure extends Failure {}

@@ -11,7 +11,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Readable } from "node:stream";
 import { messageOf } from "../../sidecar/src/base/errors.ts";
-import { Failure } from "./failure.ts";
+import { Failure, TimeoutFailure } from "./failure.ts";
 
 /** Options that are passed to kubectl. */
 export interface KubectlOptions {
@@ -170,11 +170,10 @@ export class ApiError extends Failure {
 
 function noAnswer(error: Error, timeoutMs: number): Error {
   const isTimeout = error.name === "TimeoutError" || error.cause instanceof DOMException;
-  return new Failure(
-    isTimeout ? `No answer within ${timeoutMs / 1000} s.` : error.message,
-    "Check the connection with: kubectl get --raw /readyz",
-    error,
-  );
+  const hint = "Check the connection with: kubectl get --raw /readyz";
+  return isTimeout
+    ? new TimeoutFailure(`No answer within ${timeoutMs / 1000} s.`, hint, error)
+    : new Failure(error.message, hint, error);
 }
 
 function statusMessage(body: string): string {

@@ -1,6 +1,7 @@
 import { expect, test } from "@jest/globals";
 import type { MetaMasterCluster } from "../../crds/src/index.ts";
 import type { Member } from "../../operator/src/members/member.ts";
+import { standbyWithoutBucket } from "../../operator/src/testing/test-reports.ts";
 import { readerPod } from "./member-exec.ts";
 
 const cluster = { metadata: { name: "meta" } } as MetaMasterCluster;
@@ -11,7 +12,7 @@ const members = [
   { name: "standby", role: "Standby", report: {} },
   { name: "halted", role: "Halted", report: {} },
   { name: "primary", role: "Primary", report: {} },
-  { name: "without bucket", role: "Standby", report: { bucketError: "403" } },
+  { name: "without bucket", role: "Standby", report: standbyWithoutBucket },
   { name: "deleted", role: "Standby", report: {}, deleting: true },
   { name: "silent", role: "Unknown", pod: { status: running } },
 ].map((member) => ({ pod: {}, ...member }) as unknown as Member);

@@ -3,6 +3,7 @@ import { createInterface } from "node:readline";
 import { SIDECAR_CONTAINER } from "../../crds/src/index.ts";
 import type { Member } from "../../operator/src/members/member.ts";
 import type { Clock } from "../../sidecar/src/base/clock.ts";
+import { bucketFailure } from "../../api/src/problems.ts";
 import { ATTACHED, HEARTBEAT_MS } from "../../sidecar/src/tools/cli/attached.ts";
 import { exitCodes } from "./exit-codes.ts";
 import { Failure } from "./failure.ts";
@@ -43,7 +44,7 @@ function sidecarRuns({ pod, report }: Member): boolean {
 function rank({ role, report, deleting }: Member): number {
   if (report === undefined) return 5;
   if (deleting) return 4;
-  if (report.bucketError !== undefined) return 3;
+  if (bucketFailure(report.problems) !== undefined) return 3;
   if (role === "Primary" || role === "Promoting") return 2;
   return role === "Standby" ? 0 : 1;
 }

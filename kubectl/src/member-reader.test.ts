@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
-import { Failure } from "./failure.ts";
+import { Failure, TimeoutFailure } from "./failure.ts";
 import { ApiError } from "./kube-api.ts";
 import { MemberReader } from "./member-reader.ts";
 
@@ -30,7 +30,7 @@ const pod = (name: string): object => ({ metadata: { name } });
 test("behind a firewall, members are asked through kubectl exec from then on", async () => {
   const api = new Api();
   const reader = new MemberReader(api, new SystemClock());
-  api.proxyError = new Failure("No answer within 1.5 s.");
+  api.proxyError = new TimeoutFailure("No answer within 1.5 s.");
   expect((await reader.read(pod("m-0")))?.role).toBe("Standby");
   expect((await reader.read(pod("m-1")))?.role).toBe("Standby");
   expect([api.calls, reader.isSlow]).toEqual([["proxy", "exec", "exec"], true]);
@@ -44,13 +44,25 @@ test("a member that refuses connections, or is the only silent one, isn't asked 
   expect(await reader.read(pod("m-0"))).toBeUndefined();
   api.proxyError = undefined;
   await reader.read(pod("m-1"));
-  api.proxyError = new Failure("No answer within 1.5 s.");
+  api.proxyError = new TimeoutFailure("No answer within 1.5 s.");
   expect(await reader.read(pod("m-2"))).toBeUndefined();
   expect(api.calls).toEqual(["proxy", "proxy", "proxy"]);
   expect([...reader.failures]).toEqual([
     ["m-0", "its sidecar is starting, or has crashed"],
     ["m-2", "it hangs, or its node can't be reached"],
   ]);
+});
+
+test.each([
+  [new TimeoutFailure("Too late."), "it hangs, or its node can't be reached"],
+  [new Failure("No answer within reach."), "No answer within reach."],
+])("the type of an error says whether a member hangs: %s", async (error, reason) => {
+  const api = new Api();
+  const reader = new MemberReader(api, new SystemClock());
+  await reader.read(pod("m-0"));
+  api.proxyError = error;
+  await reader.read(pod("m-1"));
+  expect(reader.failures.get("m-1")).toBe(reason);
 });
 
 test("a missing permission is named", async () => {

@@ -6,7 +6,7 @@ import { parseMemberReport, type MemberReport } from "../../operator/src/members
 import type { Clock } from "../../sidecar/src/base/clock.ts";
 import { withDeadline } from "../../sidecar/src/base/concurrency/deadline.ts";
 import { messageOf } from "../../sidecar/src/base/errors.ts";
-import { Failure } from "./failure.ts";
+import { TimeoutFailure } from "./failure.ts";
 import { ApiError, type KubeApi } from "./kube-api.ts";
 
 /** A firewall between the API server and the pods drops packets silently. */
@@ -72,7 +72,8 @@ export class MemberReader {
 
   async #exec(pod: string): Promise<string> {
     const command = ["metamaster", "status", "--output", "json"];
-    const timeoutError = (): Error => new Failure(`no answer within ${EXEC_MS_MAX / 1000} s`);
+    const timeoutError = (): Error =>
+      new TimeoutFailure(`no answer within ${EXEC_MS_MAX / 1000} s`);
     return await withDeadline({ clock: this.#clock, ms: EXEC_MS_MAX, timeoutError }, (signal) =>
       this.#api.kubectl(["exec", pod, "-c", SIDECAR_CONTAINER, "--", ...command], {
         signal,
@@ -87,7 +88,8 @@ function reasonOf(error: unknown): string {
   const message = messageOf(error);
   if (error instanceof ApiError && error.status === 403)
     return "you lack the permission to get pods/proxy, which the ClusterRole `edit` includes";
-  if (/^no answer within/i.test(message)) return "it hangs, or its node can't be reached";
+  if (error instanceof TimeoutFailure) return "it hangs, or its node can't be reached";
+  // The API server passes on only the text of this error.
   return message.includes("connection refused")
     ? "its sidecar is starting, or has crashed"
     : message;

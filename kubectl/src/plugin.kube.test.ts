@@ -74,7 +74,12 @@ test("rollout pauses and resumes a supervised change, reports its failure, and u
   const master = { name: "master", image: "", imageID: "", ready: false, restartCount: 1 };
   const containerStatuses = [{ ...master, lastState: { terminated } }];
   await fixture.patchStatus("pod", `${name}-1`, { containerStatuses });
-  const failedCanary = { member: `${name}-1`, epoch: 2, reason: "its process has ended" };
+  const failedCanary = {
+    member: `${name}-1`,
+    epoch: 2,
+    cause: "Ended",
+    reason: "its process has ended",
+  };
   pods.setRole(1, "Standby", 9, 3);
   pods.setRole(0, "Primary", 9, 3);
   pods.report(0, { failedCanary });

@@ -1,4 +1,5 @@
 import { describe, expect, test } from "@jest/globals";
+import { problemFrom } from "../../sidecar/src/base/testing/test-problems.ts";
 import type { MetaMasterCluster, Status } from "../../crds/src/index.ts";
 import { nothing } from "../../operator/src/controller/action.ts";
 import { statusOf } from "../../operator/src/controller/status.ts";
@@ -6,6 +7,15 @@ import type { Member } from "../../operator/src/members/member.ts";
 import type { MemberReport } from "../../operator/src/members/status-client.ts";
 import { testCluster } from "../../operator/src/testing/test-cluster.ts";
 import { testMember } from "../../operator/src/testing/test-members.ts";
+import {
+  badCredentials,
+  cantApply,
+  cantCollect,
+  cantWatchPod,
+  having,
+  notDurable,
+  standbyOfOtherCluster as elsewhere,
+} from "../../operator/src/testing/test-reports.ts";
 import { testRoute } from "../../operator/src/testing/test-status.ts";
 import type { Observation } from "./observe.ts";
 import { plain } from "./paint.ts";
@@ -109,8 +119,9 @@ describe("the health", () => {
   });
 
   test("is NotDurable while the primary can't upload", () => {
-    const bucketError = `Could not create log/9 in ${url}/: 404 NoSuchBucket`;
-    const observation = observe([primary({ bucketError }), standby(1), standby(2)]);
+    const text = `Slot 9 is not durable yet: Could not create log/9 in ${url}/: 404 NoSuchBucket`;
+    const noBucket = having(problemFrom("Log", "BucketNotFound", text));
+    const observation = observe([primary(noBucket), standby(1), standby(2)]);
     expect(statusView(observation)).toMatchObject({
       health: "NotDurable",
       bucket: { unreachableFrom: ["m-0"] },
@@ -159,7 +170,6 @@ test("a member that is taking over isn't the primary yet, and the old one isn't 
 });
 
 test("members that follow another Kubernetes cluster say so", () => {
-  const elsewhere = { canTakeOver: false, ineligibleReason: "LedElsewhere", lastError: "Led." };
   const view = statusView(observe([standby(0, elsewhere), standby(1, elsewhere)]));
   expect([view.health, view.summary]).toEqual([
     "Down",
@@ -191,9 +201,35 @@ test.each([
 });
 
 test("members with the same error share one line", () => {
-  const lastError = `Could not read log/9 in ${url}/: 403 AccessDenied`;
-  const text = textOf(observe([primary(), standby(1, { lastError }), standby(2, { lastError })]));
-  expect(text).toContain(`! m-1, m-2: ${lastError}`);
+  const error = `Could not read log/9 in ${url}/: 403 AccessDenied`;
+  const denied = having(problemFrom("Bucket", "BucketAccessDenied", error));
+  const ahead = { ...primary(), slot: 10 };
+  const text = textOf(observe([ahead, standby(1, denied), standby(2, denied)]));
+  expect(text).toContain(`! m-1, m-2: ${error}`);
+});
+
+test("the code of an error says whether a member can reach the bucket", () => {
+  const quoting = having({ ...cantApply, message: `Could not download ${url}/tables/1: no space` });
+  const terse = having(problemFrom("Follow", "BucketTimeout", "No."));
+  const view = statusView(observe([primary(), standby(1, quoting), standby(2, terse)]));
+  expect(view.bucket.unreachableFrom).toEqual(["m-2"]);
+});
+
+test("each kind of warning is shown once", () => {
+  const both = having(badCredentials, cantWatchPod);
+  const view = statusView(
+    observe([primary(having(badCredentials)), standby(1, both), standby(2, both)]),
+  );
+  expect([view.health, ...view.problems.map(({ message }) => message)]).toEqual([
+    "Degraded",
+    `m-0: ${badCredentials.message}`,
+    `m-1: ${cantWatchPod.message}`,
+  ]);
+});
+
+test("an outage of the bucket is one problem, also if it causes a warning", () => {
+  const members = [primary(having(notDurable, cantCollect)), standby(1), standby(2)];
+  expect(statusView(observe(members)).problems).toMatchObject([{ reason: "BucketFailing" }]);
 });
 
 test("a command stands on a line of its own and reaches the same namespace", () => {

@@ -7,6 +7,7 @@ import {
   type Status,
 } from "../../crds/src/index.ts";
 import { secondsOf } from "../../operator/src/base/duration.ts";
+import { isOfBucket, ownWarnings } from "../../api/src/problems.ts";
 import {
   explain,
   reportsError,
@@ -108,7 +109,7 @@ export function statusView(observation: Observation): StatusView {
   const successor = findCondition(status, "SuccessorReady");
   const ship = primaryOf(members)?.report?.ship;
   const unreachableFrom = members
-    .filter(({ report }) => (report?.bucketError ?? report?.lastError)?.includes(spec.bucket.url))
+    .filter(({ report }) => report?.problems?.some(isOfBucket))
     .map((member) => member.name);
   return {
     name,
@@ -246,7 +247,7 @@ function problemsOf(observation: Observation): Problem[] {
       ({ cause }) => !conditions.some(({ message }) => message.includes(cause)),
     ),
     ...observation.members.flatMap(damage),
-    ...warning(observation.members),
+    ...warnings(observation.members),
     ...runViews(observation).flatMap(({ kind, state, message }) =>
       message === undefined ? [] : { reason: runReason(kind, state), message },
     ),
@@ -269,12 +270,16 @@ function memberProblems(observation: Observation): (Problem & { readonly cause: 
   });
 }
 
-/** All members have the same files, so one warning stands for all. */
-function warning(members: readonly Member[]): Problem[] {
-  const { name, report } = members.find((each) => each.report?.warning !== undefined) ?? {};
-  return report === undefined
-    ? []
-    : [{ reason: "MemberFailing", message: `${name}: ${report.warning}` }];
+/** Members often have the same cause, such as the same files, so one warning stands for its kind. */
+function warnings(members: readonly Member[]): Problem[] {
+  const byKind = new Map<string, Problem>();
+  for (const { name, report } of members)
+    for (const { source, code, message } of ownWarnings(report?.problems)) {
+      const kind = `${source} ${code}`;
+      if (!byKind.has(kind))
+        byKind.set(kind, { reason: "MemberFailing", message: `${name}: ${message}` });
+    }
+  return [...byKind.values()];
 }
 
 /** Damaged tables and lost objects, with the words of `metamaster status`. */

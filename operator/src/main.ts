@@ -4,6 +4,7 @@ import { hostname } from "node:os";
 import { pino } from "pino";
 import { standardOutput } from "../../sidecar/src/base/output.ts";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
+import { Problems } from "../../sidecar/src/base/problems.ts";
 import { CertificateFiles } from "../../sidecar/src/runtime/http/certificate-files.ts";
 import { withSharedConnections } from "./kube/connections.ts";
 import { LeaderElection } from "./kube/leader-election.ts";
@@ -44,7 +45,9 @@ async function main(): Promise<void> {
   const namespace = env["WATCH_NAMESPACE"] ?? "";
   const tlsDirectory = env["TLS_DIRECTORY"] ?? "";
   const certificate =
-    tlsDirectory === "" ? undefined : new CertificateFiles(tlsDirectory, { clock, logger });
+    tlsDirectory === ""
+      ? undefined
+      : new CertificateFiles(tlsDirectory, { clock, problems: new Problems({ clock, logger }) });
   const pod = env["POD_NAME"];
   const election = new LeaderElection(
     {

@@ -1,3 +1,4 @@
+import { problemOf } from "../../api/src/problems.ts";
 import { Violation } from "./checks/violation.ts";
 import type { Machine } from "./cluster/machine.ts";
 import { volumeCopies } from "./cluster/machine-parts.ts";
@@ -54,7 +55,7 @@ export async function runCloneScenario(context: ScenarioContext): Promise<void> 
     throw new Violation("HealthyPrimaryStays", `a clone replaced it: ${cluster.describe()}`);
 
   const hasHalted = clone.member?.status.halt?.reason === "DuplicateIdentity";
-  const isNamed = primary.member?.status.lastError?.startsWith("Two standbys") === true;
+  const isNamed = problemOf(primary.member?.problems, "Successor")?.code === "DuplicateIdentity";
   const isConnected = profile.successor !== undefined;
   const expected = hasSameName && original === primary;
   if (hasHalted !== expected || isNamed !== (hasSameName && original === standby && isConnected))

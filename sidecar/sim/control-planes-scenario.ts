@@ -1,3 +1,4 @@
+import { firstError } from "../../api/src/problems.ts";
 import type { LeaseRecord } from "../src/member/election/lease-store.ts";
 import { switchOver } from "./api-outage-scenario.ts";
 import type { Cluster } from "./cluster/cluster.ts";
@@ -226,8 +227,9 @@ export function isClaiming({ member }: Machine): boolean {
 }
 
 function saysHowToMove({ member }: Machine): boolean {
-  const { ineligibleReason, lastError = "", canTakeOver } = member?.status ?? {};
-  return ineligibleReason === "LedElsewhere" && lastError.endsWith("move-to=green") && !canTakeOver;
+  const { ineligibleReason, canTakeOver } = member?.status ?? {};
+  const { message = "" } = firstError(member?.problems) ?? {};
+  return ineligibleReason === "LedElsewhere" && message.endsWith("move-to=green") && !canTakeOver;
 }
 
 /** A clock that is far off may lead to one unnecessary failover. */

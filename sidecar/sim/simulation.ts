@@ -243,6 +243,7 @@ class SimulationRun implements ScenarioContext {
       await this.until("all damaged files are repaired", limitMs, isDone);
     }
     cluster.checkFinalState();
+    await this.until("no member reports a problem", limitMs, () => cluster.isGreen());
   }
 
   async until(what: string, forMs: number, reached: () => boolean, mayEnd = false): Promise<void> {

@@ -1,5 +1,5 @@
 import { loadavg } from "node:os";
-import type { StatusDocument } from "../../../sidecar/src/runtime/http/status-document.ts";
+import type { StatusDocument } from "../../../api/src/status.ts";
 
 /** What one member has answered. */
 export interface Observation {

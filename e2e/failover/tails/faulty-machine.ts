@@ -2,7 +2,7 @@ import { execFile } from "node:child_process";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import type { StatusDocument } from "../../../sidecar/src/runtime/http/status-document.ts";
+import type { StatusDocument } from "../../../api/src/status.ts";
 import { MemberProcess } from "../../cli/member-process.ts";
 import { killTree, processTree, signalTree } from "../../tools/processes.ts";
 import { until } from "../../tools/wait.ts";

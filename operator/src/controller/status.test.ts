@@ -1,8 +1,21 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect, test } from "@jest/globals";
+import { problemFrom } from "../../../sidecar/src/base/testing/test-problems.ts";
 import type { Member } from "../members/member.ts";
 import { testCluster } from "../testing/test-cluster.ts";
 import { testMember } from "../testing/test-members.ts";
+import {
+  cantApply,
+  cantConnect,
+  cantRestore,
+  cantSave,
+  cantShip,
+  having,
+  ledElsewhere,
+  notDurable,
+  standbyOfOtherCluster,
+  standbyWithoutBucket,
+} from "../testing/test-reports.ts";
 import {
   conditions,
   described,
@@ -13,13 +26,30 @@ import {
 } from "../testing/test-status.ts";
 import { nothing, type Action } from "./action.ts";
 
-const unreachable =
-  "slot 76 is not durable yet: Could not create log/76 in s3://bucket/meta: no answer within 5000 ms.";
-const diskFull = "Could not write to /data/meta/000012.sst: no space is left on the device.";
+const noDatabase = problemFrom(
+  "Shipping",
+  "DatabaseMissing",
+  "There is no database in /data/meta yet.",
+);
+const noCheckpoint = problemFrom("Checkpoint", "DiskFull", "A checkpoint has failed: no space.");
+const noSecret = problemFrom(
+  "Sync",
+  "BucketAccessDenied",
+  "Can't connect to the bucket, retrying: The file AWS_ACCESS_KEY_ID in /etc/metamaster-credentials is missing.",
+);
+const denied = problemFrom(
+  "Bucket",
+  "BucketAccessDenied",
+  "Could not list log/ in s3://bucket/meta: 403 AccessDenied: no",
+);
 
 const podFailure = "container master: ImagePullBackOff (no such image)";
 const noBucket =
   "container metamaster: CrashLoopBackOff (404 NoSuchBucket; code: BucketNotFound (docs/reference/errors.md))";
+const sidecar = { name: "metamaster", image: "", imageID: "", ready: false, restartCount: 3 };
+const exitedWith = (exitCode: number): V1Pod => ({
+  status: { initContainerStatuses: [{ ...sidecar, lastState: { terminated: { exitCode } } }] },
+});
 
 test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   [
@@ -33,7 +63,7 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   ],
   [
     "only the primary can't reach the bucket",
-    [member(0, "Primary", { bucketError: unreachable }), member(1, "Standby")],
+    [member(0, "Primary", having(notDurable)), member(1, "Standby")],
     {
       Ready: "Unknown WritesNotDurable",
       BucketReachable: "False BucketFailing",
@@ -43,16 +73,17 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   ],
   [
     "no member can reach the bucket",
-    [
-      member(0, "Primary", { bucketError: unreachable }),
-      member(1, "Standby", { bucketError: unreachable }),
-    ],
+    [member(0, "Primary", having(notDurable)), member(1, "Standby", standbyWithoutBucket)],
     { BucketReachable: "False BucketFailing" },
   ],
   [
     "an error contains 403 as a number of a slot",
     [
-      member(0, "Primary", { bucketError: unreachable.replaceAll("76", "403") }),
+      member(
+        0,
+        "Primary",
+        having({ ...notDurable, message: notDurable.message.replaceAll("76", "403") }),
+      ),
       member(1, "Syncing"),
     ],
     { BucketReachable: "False BucketFailing" },
@@ -60,7 +91,7 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   [
     "the primary's disk is full",
     [
-      member(0, "Primary", { ship: { durableLagSeconds: 9, lastError: diskFull } }),
+      member(0, "Primary", { ship: { durableLagSeconds: 9 }, problems: [cantSave, cantShip] }),
       member(1, "Standby"),
     ],
     {
@@ -70,44 +101,35 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   ],
   [
     "there is no primary, and the disks are full",
-    [member(0, "Standby", { lastError: diskFull }), member(1, "Syncing", { lastError: diskFull })],
+    [member(0, "Standby", having(cantApply)), member(1, "Syncing", having(cantRestore))],
     { BucketReachable: "Unknown NotObserved" },
   ],
   [
     "there is no primary, but a standby can read the bucket",
-    [member(0, "Standby", { lastError: diskFull }), member(1, "Standby")],
+    [member(0, "Standby", having(cantApply)), member(1, "Standby")],
     { BucketReachable: "True AsExpected" },
   ],
   [
     "the Secret is missing",
-    [
-      member(0, "Syncing", {
-        lastError: "/etc/metamaster-credentials/AWS_ACCESS_KEY_ID is missing. Give credentials.",
-      }),
-    ],
-    { BucketReachable: /^False BucketFailing .*AWS_ACCESS_KEY_ID is missing/ },
+    [member(0, "Syncing", having(noSecret))],
+    { BucketReachable: /^False BucketFailing .*AWS_ACCESS_KEY_ID in \S+ is missing/ },
   ],
   [
     "the bucket rejects the credentials",
-    [
-      member(0, "Primary", {
-        bucketError: "Could not list log/ in s3://bucket/meta: 403 AccessDenied: no",
-      }),
-      member(1, "Standby"),
-    ],
+    [member(0, "Primary", having(denied)), member(1, "Standby")],
     { BucketReachable: /^False BucketFailing .*403 AccessDenied/ },
   ],
   [
     "only a standby can't reach the bucket",
-    [member(0, "Primary"), member(1, "Standby", { bucketError: unreachable })],
+    [member(0, "Primary"), member(1, "Standby", standbyWithoutBucket)],
     { BucketReachable: "True AsExpected" },
   ],
   [
     "no standby can reach the bucket, and the idle primary hasn't tried since",
     [
       member(0, "Primary"),
-      member(1, "Standby", { bucketError: unreachable }),
-      member(2, "Standby", { bucketError: unreachable }),
+      member(1, "Standby", standbyWithoutBucket),
+      member(2, "Standby", standbyWithoutBucket),
     ],
     { BucketReachable: "False BucketFailing" },
   ],
@@ -115,14 +137,14 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
     "no standby can reach the bucket, but the primary has uploaded a write since",
     [
       member(0, "Primary", {}, { slot: 10 }),
-      member(1, "Standby", { bucketError: unreachable }),
-      member(2, "Standby", { bucketError: unreachable }),
+      member(1, "Standby", standbyWithoutBucket),
+      member(2, "Standby", standbyWithoutBucket),
     ],
     { BucketReachable: "True AsExpected" },
   ],
   [
     "there is no primary, because the bucket can't be reached",
-    [member(0, "Syncing", { lastError: unreachable }), member(1, "Syncing")],
+    [member(0, "Syncing", having(cantConnect)), member(1, "Syncing")],
     {
       Ready: "False NoPrimary",
       BucketReachable: "False BucketFailing",
@@ -131,11 +153,7 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   ],
   [
     "the primary can't upload for a reason of its own",
-    [
-      member(0, "Primary", {
-        ship: { durableLagSeconds: 9, lastError: "There is no database in /data/x yet." },
-      }),
-    ],
+    [member(0, "Primary", { ship: { durableLagSeconds: 9 }, problems: [noDatabase] })],
     {
       BucketReachable: "True AsExpected",
       Replicating: /^False Consequence meta-0 can't upload its writes\. .* Ready\.$/,
@@ -143,14 +161,7 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   ],
   [
     "the master doesn't start, which is not a problem of the bucket",
-    [
-      member(
-        0,
-        "Promoting",
-        { lastError: "There is no database in /data/meta yet." },
-        { podFailure },
-      ),
-    ],
+    [member(0, "Promoting", having(noDatabase), { podFailure })],
     {
       Ready: "False NoPrimary",
       BucketReachable: "Unknown NotObserved",
@@ -159,8 +170,13 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   ],
   [
     "the sidecar exits because the bucket doesn't exist",
-    [testMember(0, "Unknown", { podFailure: noBucket })],
+    [testMember(0, "Unknown", { podFailure: noBucket, pod: exitedWith(4) })],
     { BucketReachable: /^False BucketFailing .*NoSuchBucket/, Degraded: "True Consequence" },
+  ],
+  [
+    "the sidecar exits for another reason, with an error that reads like one of the bucket",
+    [testMember(0, "Unknown", { podFailure: noBucket, pod: exitedWith(1) })],
+    { BucketReachable: "Unknown NotObserved", Degraded: "True MemberFailing" },
   ],
   [
     "a NetworkPolicy blocks the operator",
@@ -183,7 +199,7 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   ],
   [
     "a checkpoint fails, but the log takes the writes",
-    [member(0, "Primary", { ship: { durableLagSeconds: 0, lastError: "checkpoint: no" } })],
+    [member(0, "Primary", { ship: { durableLagSeconds: 0 }, problems: [noCheckpoint] })],
     {
       Ready: /^True AsExpected .* 1 of 2 members are ready/,
       Replicating: /^False StandbyMissing 0 of 1 /,
@@ -191,7 +207,7 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   ],
   [
     "a checkpoint fails, and writes wait for it",
-    [member(0, "Primary", { ship: { durableLagSeconds: 9, lastError: "checkpoint: no" } })],
+    [member(0, "Primary", { ship: { durableLagSeconds: 9 }, problems: [noCheckpoint] })],
     {
       Ready: "Unknown WritesNotDurable",
       Replicating: /^False Consequence meta-0 can't upload its writes\. .* Ready\.$/,
@@ -238,16 +254,13 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
 });
 
 test("another Kubernetes cluster leads, so the members here only follow", () => {
-  const lastError =
-    "This member can't become primary: The cluster is led from another Kubernetes cluster, by meta-0 in epoch 4. Give this cluster another prefix, or stop the other one to move here.";
-  const report = { canTakeOver: false, ineligibleReason: "LedElsewhere", lastError };
-  const members = [member(0, "Syncing"), member(1, "Standby", report)];
+  const members = [member(0, "Syncing"), member(1, "Standby", standbyOfOtherCluster)];
   expect(conditions(members)).toMatchObject({
     Ready: "False LedElsewhere",
     PrimaryElected: "False Consequence",
   });
   expect(message("Ready", members)).toBe(
-    `The members here follow a primary outside of this MetaMasterCluster. ${lastError}`,
+    `The members here follow a primary outside of this MetaMasterCluster. ${ledElsewhere.message}`,
   );
 });
 
@@ -415,14 +428,14 @@ test("a halted member is shown with the cause and the remedy", () => {
 });
 
 test("an error that all members report is shown once", () => {
-  const members = [0, 1].map((each) => member(each, "Syncing", { lastError: unreachable }));
+  const members = [0, 1].map((each) => member(each, "Syncing", having(cantConnect)));
   expect(message("Ready", members)).toBe(
-    `There is no primary: meta-0 is Syncing, meta-1 is Syncing. meta-0: ${unreachable}`,
+    `There is no primary: meta-0 is Syncing, meta-1 is Syncing. meta-0: ${cantConnect.message}`,
   );
 });
 
 test("a container that doesn't start is shown instead of the errors that it causes", () => {
-  const members = [member(0, "Promoting", { lastError: "No database." }, { podFailure })];
+  const members = [member(0, "Promoting", having(noDatabase), { podFailure })];
   expect(message("Ready", members)).toBe(
     `There is no primary: meta-0 is Promoting. meta-0: ${podFailure}.`,
   );

@@ -104,10 +104,10 @@ function conditionOf(type: ConditionType, state: ClusterState): Condition {
 
 function memberStatus(member: Member): MemberStatus {
   const { name, role, slot, lagSeconds, report, podFailure, tlsError, nodeFailure } = member;
-  const { halt, lastError, warning, since } = report ?? {};
+  const { halt, problems, since } = report ?? {};
   const error =
     halt === undefined
-      ? (nodeFailure ?? podFailure ?? lastError ?? warning ?? tlsError)
+      ? (nodeFailure ?? podFailure ?? problems?.[0]?.message ?? tlsError)
       : `${halt.reason}: ${halt.advice ?? halt.remedy}`;
   return {
     name,

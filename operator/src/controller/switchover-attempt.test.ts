@@ -1,6 +1,8 @@
 import { expect, test } from "@jest/globals";
+import { problemFrom } from "../../../sidecar/src/base/testing/test-problems.ts";
 import type { Member } from "../members/member.ts";
 import { testMember } from "../testing/test-members.ts";
+import { cantWatchPod, having } from "../testing/test-reports.ts";
 import { rollout } from "./rollout.ts";
 import { FailedTarget, SwitchoverAttempt } from "./switchover-attempt.ts";
 
@@ -12,7 +14,7 @@ const requested = { target: "m-1", requestedAt: "1" };
 const before = [member(0, "Primary", { epoch: 3 }), member(1, "Standby")];
 const wentBack = [
   member(0, "Primary", { epoch: 5 }),
-  member(1, "Standby", { lastError: "exit 1" }),
+  member(1, "Standby", having(problemFrom("Takeover", "MasterKeepsFailing", "exit 1"))),
 ];
 
 test.each([
@@ -26,6 +28,12 @@ test.each([
     requested,
     wentBack,
     "m-1 did not take over, and m-0 is primary. m-1 reports: exit 1",
+  ],
+  [
+    "the target has only a warning",
+    requested,
+    [member(0, "Primary", { epoch: 5 }), member(1, "Standby", having(cantWatchPod))],
+    "m-1 did not take over, and m-0 is primary.",
   ],
 ])("the error of a switchover if %s", (_what, now, members, expected) => {
   const attempt = new SwitchoverAttempt();

@@ -1,3 +1,4 @@
+import { firstError } from "../../../api/src/problems.ts";
 import { primaryOf, type Member } from "../members/member.ts";
 import type { Action } from "./action.ts";
 
@@ -31,7 +32,9 @@ export class SwitchoverAttempt {
     if (this.#attempt === undefined || primary === undefined) return undefined;
     const { target, epoch } = this.#attempt;
     if (primary.name === target || (primary.report?.epoch ?? 0) <= epoch) return undefined;
-    const cause = members.find(({ name }) => name === target)?.report?.lastError;
+    const cause = firstError(
+      members.find(({ name }) => name === target)?.report?.problems,
+    )?.message;
     const what = `${target} did not take over, and ${primary.name} is primary.`;
     return cause === undefined ? what : `${what} ${target} reports: ${cause}`;
   }

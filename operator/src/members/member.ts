@@ -1,7 +1,7 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import { CANARY_ANNOTATION } from "../../../api/src/labels.ts";
 import type { MemberStatus } from "../../../crds/src/index.ts";
-import { isCheckpointError } from "../../../sidecar/src/base/errors.ts";
+import { bucketFailure, problemOf, type Problem } from "../../../api/src/problems.ts";
 import type { MemberReport } from "./status-client.ts";
 
 /** A pod of the cluster and what its sidecar reports. */
@@ -58,14 +58,9 @@ export function isFollowing(member: Member): boolean {
   return member.role === "Standby" && !member.deleting;
 }
 
-/**
- * Would this standby become primary if the current one ended now? Not while it still checks the
- * bucket or can't reach it, or if its master can't be started. A sidecar that doesn't report it is
- * trusted.
- */
+/** The standby itself says whether it would become primary if the current one ended now. */
 export function canTakeOver(member: Member): boolean {
-  const { canTakeOver: can, bucketError } = member.report ?? {};
-  return isFollowing(member) && can !== false && bucketError === undefined;
+  return isFollowing(member) && member.report?.canTakeOver !== false;
 }
 
 /** A write that waits for the bucket for less time is not stuck. */
@@ -73,9 +68,15 @@ const STUCK_SECONDS = 5;
 
 /** Only checkpoints or their tables fail, while the log still takes the primary's writes. */
 export function onlyCheckpointsFail({ report }: Member): boolean {
-  const { lastError = "", durableLagSeconds = Infinity } = report?.ship ?? {};
-  const isOfCheckpoint = isCheckpointError(lastError);
-  return isOfCheckpoint && report?.bucketError === undefined && durableLagSeconds < STUCK_SECONDS;
+  const { problems, ship } = report ?? {};
+  const isOfCheckpoint = uploadProblem(report)?.source === "Checkpoint";
+  const isStuck = (ship?.durableLagSeconds ?? Infinity) >= STUCK_SECONDS;
+  return isOfCheckpoint && bucketFailure(problems) === undefined && !isStuck;
+}
+
+/** Why a primary can't upload its writes or its checkpoints. */
+export function uploadProblem(report: MemberReport | undefined): Problem | undefined {
+  return problemOf(report?.problems, "Shipping", "Checkpoint");
 }
 
 /** After a failover, the old primary may report its role for a while: the newest epoch counts. */

@@ -2,6 +2,7 @@ import type { V1ContainerStatus, V1Pod } from "@kubernetes/client-node";
 import { NEW_VOLUME_ANNOTATION, ROLE_LABEL } from "../../../api/src/labels.ts";
 import { HTTP_PORT, SIDECAR_CONTAINER, WATCHDOG_CONTAINER } from "../../../crds/src/index.ts";
 import { nameOf } from "../base/object.ts";
+import { BUCKET_EXIT_CODE } from "../../../api/src/problems.ts";
 import type { MemberReport } from "./status-client.ts";
 
 /** A container that has restarted less often may still recover by itself. */
@@ -163,6 +164,14 @@ export function isSidecarReady(pod: V1Pod): boolean {
 export function isCrashing(pod: V1Pod): boolean {
   return unrecovered(pod).some(
     (each) => (!hasRun(pod) || each.restartCount >= RESTARTS_MIN) && exitError(each) !== undefined,
+  );
+}
+
+export function hasExitedForBucket(pod: V1Pod): boolean {
+  return unrecovered(pod).some(
+    ({ name, state, lastState }) =>
+      name === SIDECAR_CONTAINER &&
+      (state?.terminated ?? lastState?.terminated)?.exitCode === BUCKET_EXIT_CODE,
   );
 }
 

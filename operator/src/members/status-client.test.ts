@@ -6,10 +6,13 @@ import { StatusClient } from "./status-client.ts";
 const status = { role: "Standby", reason: "follows", epoch: 1, since: "2026-01-01T00:00:00Z" };
 const cautions = Array.from({ length: 100_000 }, () => "");
 
+const problems = [{ source: "Later", severity: "Error", code: "New", message: "No.", since: "" }];
+
 test.each([
   ["a status", {}, 0, status],
   ["an endless answer", {}, Infinity, undefined],
   ["unknown fields", { more: Array.from({ length: 100_000 }, () => ({})) }, 0, status],
+  ["a problem of an unknown source", { problems }, 0, { ...status, problems }],
   ["a long text", { reason: "x".repeat(500_000) }, 0, { ...status, reason: "x".repeat(4096) }],
   ["a long list", { acknowledgedWrites: { durable: true, reason: "", cautions } }, 0, undefined],
 ])("%s", async (_what, more, padding, expected) => {

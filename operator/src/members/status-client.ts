@@ -5,6 +5,7 @@ import * as z from "zod";
 import { CLUSTER_LABEL } from "../../../api/src/labels.ts";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
 import { heapBytes, shortened } from "../base/heap-bytes.ts";
+import { shipSchema, statusSchema } from "../../../api/src/status.ts";
 
 const REQUEST_MS_MAX = 2000;
 // A tenant's pod may answer anything.
@@ -14,86 +15,10 @@ const NAMESPACE_BYTES_MAX = 8 << 20;
 /** For what the operator keeps of an answer. */
 const REPORT_BYTES_MAX = 64 << 10;
 
-const failover = z.object({
-  cause: z.string(),
-  from: z.string().optional(),
-  to: z.string(),
-  epoch: z.number(),
-  atWallMs: z.number(),
-  detectMs: z.number().optional(),
-  leaseMs: z.number().optional(),
-  drainMs: z.number().optional(),
-  claimMs: z.number().optional(),
-  openMs: z.number().optional(),
-  firstWriteMs: z.number().optional(),
-});
-
-/** What the operator uses of a member's `GET /v1/status`. New versions only add fields to it. */
-const report = z.object({
-  role: z.enum(["Syncing", "Standby", "Promoting", "Primary", "Fencing", "Halted"]),
-  reason: z.string(),
-  epoch: z.number(),
-  since: z.string(),
-  position: z.object({ slot: z.number() }).optional(),
-  ship: z
-    .object({
-      durableLagSeconds: z.number(),
-      lastCheckpointSlot: z.number().optional(),
-      lastCheckpointWallMs: z.number().optional(),
-      lastError: z.string().optional(),
-    })
-    .optional(),
-  halt: z
-    .object({
-      reason: z.string(),
-      message: z.string().optional(),
-      remedy: z.string(),
-      advice: z.string().optional(),
-    })
-    .optional(),
-  lastError: z.string().optional(),
-  bucketError: z.string().optional(),
-  excludedFiles: z.array(z.string()).optional(),
-  quarantines: z
-    .object({ count: z.number(), newest: z.string().optional(), isComplete: z.boolean() })
-    .optional(),
-  oldestSnapshotWallMs: z.number().optional(),
-  warning: z.string().optional(),
-  settings: z.record(z.string(), z.unknown()).optional(),
-  masterRunning: z.boolean().optional(),
-  logReadSecondsAgo: z.number().optional(),
-  canTakeOver: z.boolean().optional(),
-  isCompletingSwitchover: z.boolean().optional(),
-  failedCanary: z.object({ member: z.string(), epoch: z.number(), reason: z.string() }).optional(),
-  serving: z
-    .object({
-      ports: z.array(z.number()).optional(),
-      hungPorts: z.array(z.number()).optional(),
-      databases: z.array(z.string()).optional(),
-      startMs: z.number().optional(),
-      problem: z.string().optional(),
-    })
-    .optional(),
-  ineligibleReason: z.string().optional(),
-  acknowledgedWrites: z
-    .object({
-      durable: z.boolean(),
-      reason: z.string(),
-      message: z.string().optional(),
-      cautions: z.array(z.string()).optional(),
-    })
-    .optional(),
-  lastFailover: failover.optional(),
-  primary: z.string().optional(),
-  successor: z
-    .object({
-      member: z.string().optional(),
-      hasTails: z.boolean().optional(),
-      problem: z.object({ reason: z.string(), message: z.string() }).optional(),
-      waitsFor: z.array(z.string()).optional(),
-    })
-    .optional(),
-});
+/** Without what the operator doesn't use, and what can be large. */
+const report = statusSchema
+  .omit({ failovers: true, roleHistory: true, verification: true })
+  .extend({ ship: shipSchema.omit({ unprotectedFiles: true }).optional() });
 
 /** Only the kubectl plugin gets other fields. */
 export type MemberReport = z.output<typeof report> & Readonly<Record<string, unknown>>;
@@ -125,7 +50,8 @@ interface ClientCertificate {
   readonly current: () => Promise<
     { readonly cert: string; readonly key: string; readonly ca: string } | undefined
   >;
-  readonly lastError: string | undefined;
+  /** Why there is none. */
+  readonly problem: string | undefined;
 }
 
 /** Requests the members' status from their sidecars. */
@@ -191,7 +117,7 @@ export class StatusClient {
     const { name = "", namespace = "", labels } = metadata ?? {};
     const identity = await this.#certificate?.current();
     if (identity === undefined) {
-      const reason = this.#certificate?.lastError ?? "set tls.secretName in its chart";
+      const reason = this.#certificate?.problem ?? "set tls.secretName in its chart";
       throw new TlsError(`the operator has no client certificate: ${reason}`);
     }
     const servername = `${name}.${labels?.[CLUSTER_LABEL] ?? ""}.${namespace}.svc`;

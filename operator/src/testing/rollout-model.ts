@@ -6,6 +6,7 @@ import type { Action } from "../controller/action.ts";
 import { offeredCanary, safeChange } from "../controller/canary/safe-change.ts";
 import { goalOf, nextAction } from "../controller/next-action.ts";
 import type { Member } from "../members/member.ts";
+import type { MemberReport } from "../members/status-client.ts";
 import { render } from "../objects/cluster-objects.ts";
 import { renderedAnnotation, type Rendering } from "../objects/rendering.ts";
 import { statefulSet } from "../objects/stateful-set.ts";
@@ -53,7 +54,7 @@ export class RolloutModel {
   #now = 0;
   #term: { readonly pod: Pod; readonly since: number } | undefined;
   #epoch = 0;
-  #failedCanary: { member: string; epoch: number; reason: string } | undefined;
+  #failedCanary: MemberReport["failedCanary"];
 
   constructor(spec: object, startSeconds = 1) {
     this.cluster = testCluster(spec, { name: "m" });
@@ -152,7 +153,13 @@ export class RolloutModel {
     const hasEnded = typeof symptom === "number" && seconds >= this.startSeconds + symptom;
     if (settings === undefined || this.#isServing) return;
     if (!hasEnded && seconds < settings.timeoutSeconds) return;
-    this.#failedCanary = { member: `m-${pod.ordinal}`, epoch: this.#epoch, reason: "it failed" };
+    const cause = hasEnded ? "Exited" : "NotServing";
+    this.#failedCanary = {
+      member: `m-${pod.ordinal}`,
+      epoch: this.#epoch,
+      cause,
+      reason: "it failed",
+    };
     this.#lead(settings.fallback);
   }
 

@@ -1,7 +1,7 @@
 import type { Clock } from "../../src/base/clock.ts";
 import type { PeerConnection } from "../../src/base/peer-network.ts";
 import type { Draft } from "../../src/log/log-types.ts";
-import { EpochWriter } from "../../src/member/epoch-writer.ts";
+import { EpochWriter } from "../../src/member/term/epoch-writer.ts";
 import { AppendQueue } from "../../src/replica/ship/append/append-queue.ts";
 import { ConnectedPrimary } from "../../src/member/successor/connected-primary.ts";
 import { ConnectedStandby } from "../../src/member/successor/connected-standby.ts";

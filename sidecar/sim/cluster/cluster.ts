@@ -1,3 +1,4 @@
+import { problemText } from "../../src/base/testing/test-problems.ts";
 import type { Member } from "../../src/member/member.ts";
 import { checkDisk } from "../checks/disk-checker.ts";
 import { checkDurable } from "../checks/durability-checker.ts";
@@ -285,6 +286,21 @@ export class Cluster {
     return this.machines.every(({ isDamaged, foreign }) => foreign || !isDamaged);
   }
 
+  /** After the faults, no problem stays behind, and every standby could take over. */
+  isGreen(): boolean {
+    return this.machines.every((machine) => {
+      const { member, foreign } = machine;
+      if (foreign || this.#holdsForeignData(machine)) return true;
+      // After a move, the members in the old namespace are right to say so.
+      const isLeft =
+        this.profile.scenario === "ControlPlanes" &&
+        member?.status.ineligibleReason === "LedElsewhere";
+      if (isLeft) return member.problems.length === 1;
+      if (member === undefined || member.problems.length > 0) return false;
+      return member.status.canTakeOver || member.roles.state.role === "Primary";
+    });
+  }
+
   checkFinalState(): void {
     const deleted = this.store.deletedForeign;
     if (deleted.length > 0)
@@ -326,7 +342,7 @@ export class Cluster {
   describe(): string {
     const members = this.machines.map((machine) => {
       const status = machine.member?.status;
-      return `${machine.name}: ${status?.role.role ?? "down"} at ${String(status?.position?.slot)} (${status?.role.reason ?? "-"}; ${status?.lastError ?? status?.successor?.problem?.message ?? "no error"})`;
+      return `${machine.name}: ${status?.role.role ?? "down"} at ${String(status?.position?.slot)} (${status?.role.reason ?? "-"}; ${(machine.member && problemText(machine.member)) ?? "-"})`;
     });
     return `the log ends at ${this.logChecker.lastSlot}\n  ${members.join("\n  ")}`;
   }

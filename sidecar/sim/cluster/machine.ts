@@ -402,13 +402,7 @@ export class Machine {
         if (!profile.master.workload.losesTailOnReopen && fault !== MAY_BE_FLUSHED && process.alive)
           report(new Violation("NoFalseAlarm", `${this.name} reports that ${path} ${fault}`));
       },
-      onUncheckedClaim: () =>
-        report(
-          new Violation(
-            "ClaimNeedsConformanceCheck",
-            `${this.name} claims before the bucket conformance check has passed`,
-          ),
-        ),
+      onViolation: (name, what) => report(new Violation(name, `${this.name} ${what}`)),
       onPrepared: (slot, ahead) => {
         if (logChecker.slot(slot) === undefined)
           report(

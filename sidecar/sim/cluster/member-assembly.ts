@@ -1,9 +1,10 @@
 import { KnownDamage, type Damage } from "../../src/replica/disk/known-damage.ts";
 import type { Clock } from "../../src/base/clock.ts";
-import { MetaMasterError } from "../../src/base/errors.ts";
+import { hasCode, type MetaMasterError } from "../../src/base/errors.ts";
 import type { FileSystem } from "../../src/base/file-system.ts";
 import type { Logger } from "../../src/base/logger.ts";
 import type { PeerNetwork } from "../../src/base/peer-network.ts";
+import { Problems } from "../../src/base/problems.ts";
 import type { TailChecker } from "../checks/tail-checker.ts";
 import type { Bucket } from "../../src/bucket/bucket.ts";
 import type { Position } from "../../src/log/format/entry.ts";
@@ -68,8 +69,8 @@ export interface AssemblyDeps {
   readonly onPrepared: (slot: number, ahead: boolean) => void;
   /** Called when the member reports damage of its disk. */
   readonly onDamage: (damage: Damage) => void;
-  /** Called when a member claims before the bucket conformance check has passed. */
-  readonly onUncheckedClaim: () => void;
+  /** Called with the name of an invariant, and what the member has done. */
+  readonly onViolation: (name: string, what: string) => void;
 }
 
 /** The sidecar's own wiring of a member, on a simulated machine and with the planted bug. */
@@ -102,23 +103,29 @@ export class SimulatedMember {
     const store = bug.leases?.(deps.leases) ?? deps.leases;
     const holderCheck =
       bug.holderCheck?.(deps.holderCheck, store, this.#bugDeps) ?? deps.holderCheck;
+    const watched: Logger = {
+      ...logger,
+      error: (fields, message) => {
+        logger.error(fields, message);
+        if (!("err" in fields)) return;
+        if (hasCode(fields.err, "AssertionFailed"))
+          deps.onViolation("Assertion", `logs: ${message}`);
+        deps.tailChecker.logged(deps.name, fields.err);
+      },
+    };
+    const problems = new Problems({ clock, logger: watched });
     this.made = makeMember({
       config: { ...config, member: bug.config?.(config.member) ?? config.member },
       system,
-      logger: {
-        ...logger,
-        error: (fields, message) => {
-          logger.error(fields, message);
-          if ("err" in fields) deps.tailChecker.logged(deps.name, fields.err);
-        },
-      },
+      logger: watched,
+      problems,
       peers: deps.peers && (bug.peers?.(deps.peers, this.#bugDeps) ?? deps.peers),
       progress: { report: () => undefined },
       metrics: noMetrics,
       hooks: {},
       master: bug.master?.(deps.master, this.#bugDeps) ?? deps.master,
       bootId: deps.bootId,
-      openStore: (url) => storeOf(storeConfig, { system, logger }, () => open(url)),
+      openStore: (url) => storeOf(storeConfig, { system, logger, problems }, () => open(url)),
       isRetryable: (error) => isRetryable(error, {}),
       isLocked: deps.isLocked,
       lease: profile.election === "Log" ? undefined : { store, holderCheck, podUid: deps.uid },
@@ -216,7 +223,11 @@ export class SimulatedMember {
     return {
       ...real,
       claim: async (...given) => {
-        if (!this.#isConformant) deps.onUncheckedClaim();
+        if (!this.#isConformant)
+          deps.onViolation(
+            "ClaimNeedsConformanceCheck",
+            "claims before the bucket conformance check has passed",
+          );
         this.#damagedAtClaim = this.damagedTables;
         const result = await claim(...given);
         if (result.outcome === "lost" || bug.writer === undefined) return result;

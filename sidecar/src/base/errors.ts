@@ -7,7 +7,7 @@ export interface ErrorOptions {
   readonly cause?: unknown;
   /**
    * Replaces the catalog's remedy. Give one only if it has facts of this case, such as a path, or
-   * if this case needs another remedy.
+   * if this case needs another remedy. Empty: the message has the remedy.
    */
   readonly hint?: string | undefined;
   /** Fields for the log line: file, offset, key, slot. Never a secret. */
@@ -44,6 +44,7 @@ export function hasCode(error: unknown, ...codes: ErrorCode[]): error is MetaMas
 export function messageWithHint(error: unknown): string {
   if (!(error instanceof MetaMasterError)) return messageOf(error);
   const { message, hint } = error;
+  if (hint === "") return message;
   return `${message}${/[.?]$/.test(message) ? "" : "."} ${hint}`;
 }
 
@@ -52,7 +53,12 @@ export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** `message` is the last error of shipping. If true, the log still takes the primary's writes. */
-export function isCheckpointError(message: string): boolean {
-  return /^(checkpoint: |snapshot: |upload of )/.test(message);
+export function codeOf(error: unknown): ErrorCode {
+  return error instanceof MetaMasterError ? error.code : "Unexpected";
+}
+
+/** The same error, whose message begins with its consequence. */
+export function explained(what: string, cause: unknown): MetaMasterError {
+  const hint = cause instanceof MetaMasterError ? cause.hint : "";
+  return new MetaMasterError(codeOf(cause), `${what}: ${messageOf(cause)}`, { cause, hint });
 }

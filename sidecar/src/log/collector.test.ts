@@ -240,15 +240,27 @@ test("run retries after errors, and ends when aborted or fenced", async () => {
   const { store, clock, primary } = setUp();
   await primary.claim();
   await grow(primary);
-  let calls = 0;
-  primary.side.bucket.fate = (call) => (call === "list" && calls++ === 0 ? "failed" : "right");
+  const listed: string[] = [];
+  const sinceMs = clock.monotonicMs();
+  primary.side.bucket.fate = (call) => {
+    if (call !== "list" || clock.monotonicMs() - sinceMs > 5000) return "right";
+    listed.push(
+      primary.problems
+        .list()
+        .map(({ source, code }) => `${source} ${code}`)
+        .join(),
+    );
+    return "failed";
+  };
   const other = testMember(store, clock, "b", 5);
   await won(other.claim, primary.image.position, 2);
   await expect(primary.collector().run(never)).rejects.toMatchObject({ code: "Fenced" });
-  expect(primary.warnings).toEqual([expect.stringContaining("retrying")]);
-  await expect(primary.collector().run(AbortSignal.abort(new Error("stop")))).rejects.toThrow(
-    "stop",
-  );
+  expect([listed[1], listed.at(-1)]).toEqual(["", "Retention BucketUnavailable"]);
+  expect(primary.warnings).toEqual([expect.stringContaining("Can't delete old history, retrying")]);
+  expect(primary.problems.list()).toEqual([]);
+  await expect(
+    primary.collector().run(AbortSignal.abort(new Error("stop"))),
+  ).resolves.toBeUndefined();
 });
 
 test("with random writes and failovers kept snapshots stay complete, and only trimmed objects are deleted", async () => {

@@ -2,6 +2,8 @@ import type { Clock } from "../base/clock.ts";
 import { eachParallel } from "../base/concurrency/each-parallel.ts";
 import { MetaMasterError, isKind, messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
+import { runTask, type Task } from "../base/concurrency/run-task.ts";
+import type { Problems } from "../base/problems.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
 import { LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX, snapshotKey } from "./format/entry.ts";
@@ -47,6 +49,7 @@ export interface CollectorDeps {
   readonly bucket: Bucket;
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly problems: Problems;
   readonly snapshots: Pick<Snapshots, "listTimes" | "read">;
   readonly writer: Pick<LogWriter, "append">;
   /** The image at the last durable entry. */
@@ -93,22 +96,18 @@ export class Collector {
     this.#storeClock = new StoreClock(deps.clock);
   }
 
-  /**
-   * Runs until `signal` aborts or the writer is fenced, then rejects. Other errors are logged, and
-   * the next round tries again.
-   */
-  async run(signal: AbortSignal): Promise<void> {
-    const { clock, logger } = this.#deps;
-    for (;;) {
-      await clock.sleep(this.#config.intervalMs, signal);
-      try {
-        await this.round(signal);
-      } catch (error) {
-        signal.throwIfAborted();
-        if (isKind(error, "fenced")) throw error;
-        logger.warn({ err: error }, `Garbage collection failed, retrying: ${messageOf(error)}`);
-      }
-    }
+  /** Runs until `signal` aborts. Rejects if the writer is fenced. */
+  run(signal: AbortSignal): Promise<void> {
+    const task: Task = {
+      source: "Retention",
+      name: "delete old history",
+      work: async () => void (await this.round(signal)),
+      pause: () => this.#deps.clock.sleep(this.#config.intervalMs, signal),
+      beginsWithPause: true,
+      stalledMs: Infinity,
+      isFatal: (error) => isKind(error, "fenced"),
+    };
+    return runTask(task, this.#deps, signal);
   }
 
   /** The time of the oldest snapshot that is kept. Undefined before the first round. */

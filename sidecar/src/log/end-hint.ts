@@ -1,7 +1,4 @@
-import type { Clock } from "../base/clock.ts";
-import { pause } from "../base/concurrency/scope.ts";
-import { messageOf } from "../base/errors.ts";
-import type { Logger } from "../base/logger.ts";
+import { runTask, type Task, type TaskDeps } from "../base/concurrency/run-task.ts";
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
 import { END_HINT_KEY, logKey } from "./format/entry.ts";
@@ -18,31 +15,30 @@ export const HINT_SLOTS = 16;
 const CHECKS_PER_LEASE = 4;
 const HINT_BYTES_MAX = 64;
 
-export interface EndHintDeps {
+export interface EndHintDeps extends TaskDeps {
   readonly bucket: Bucket;
-  readonly clock: Clock;
-  readonly logger: Logger;
   readonly writer: Pick<LogWriter, "position">;
 }
 
 /** A task of the primary. A log that doesn't grow costs no request. */
-export async function keepEndHint(
+export function keepEndHint(
   leaseMs: number,
-  { bucket, clock, logger, writer }: EndHintDeps,
+  deps: EndHintDeps,
   signal: AbortSignal,
 ): Promise<void> {
   let checkedSlot = -1;
-  do {
-    const { slot } = writer.position;
-    if (slot === checkedSlot) continue;
-    try {
-      await updateEndHint(bucket, slot, signal);
+  const task: Task = {
+    source: "Verification",
+    name: `update ${END_HINT_KEY}`,
+    work: async () => {
+      const { slot } = deps.writer.position;
+      if (slot !== checkedSlot) await updateEndHint(deps.bucket, slot, signal);
       checkedSlot = slot;
-    } catch (error) {
-      if (signal.aborted) return;
-      logger.warn({ err: error }, `Can't update ${END_HINT_KEY}, retrying: ${messageOf(error)}`);
-    }
-  } while (await pause(clock, leaseMs / CHECKS_PER_LEASE, signal));
+    },
+    pause: leaseMs / CHECKS_PER_LEASE,
+    stalledMs: Infinity,
+  };
+  return runTask(task, deps, signal);
 }
 
 /** Reads it each time, because a store that loses entries may lose the hint with them. */

@@ -24,12 +24,14 @@ test("a member retries an unreachable bucket, and its status says why it waits",
   await world.pass(30_000);
   expect(a.member.status).toMatchObject({
     role: { role: "Syncing" },
-    lastError: expect.stringContaining("No answer."),
   });
+  expect(a.member.problems).toMatchObject([
+    { source: "Sync", message: expect.stringContaining("No answer.") },
+  ]);
   await expect(a.member.barrier(a.stop.signal)).rejects.toMatchObject({ code: "NotPrimary" });
   repair();
   await world.until(() => a.role === "Primary");
-  expect(a.member.status.lastError).toBeUndefined();
+  expect(a.problems).toBeUndefined();
 });
 
 test("a master of an earlier run is killed although the bucket is unreachable", async () => {

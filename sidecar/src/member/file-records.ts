@@ -116,7 +116,7 @@ function unreadable(path: string, why: string): Halt {
     reason: "LocalUnusable",
     message: `This member was halted, but ${path} no longer says why: ${why}`,
     code: undefined,
-    hint: "Find the reason in the member's log before you resume.",
+    hint: "Find the reason in the member's log.",
     details: { path },
     atWallMs: 0,
   };

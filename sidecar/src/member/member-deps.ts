@@ -5,6 +5,7 @@ import type { PeerNetwork } from "../base/peer-network.ts";
 import type { ClaimAfter } from "./successor/tail-quarantine.ts";
 import type { Tail } from "./successor/tail.ts";
 import type { Random } from "../base/random.ts";
+import type { Problems } from "../base/problems.ts";
 import type { Position } from "../log/format/entry.ts";
 import type { ImageState } from "../log/format/image-state.ts";
 import type { Claim, LogReader, LogWriter, RecoveryWriter } from "../log/log-types.ts";
@@ -18,15 +19,16 @@ import type { Election } from "./election/election.ts";
 import type { FailoverRecord } from "./status/failover-record.ts";
 import type { Master } from "./master.ts";
 import type { BucketConformance } from "./conformance.ts";
-import type { PrimaryTask } from "./primary-task.ts";
+import type { PrimaryTask } from "./term/primary-task.ts";
 import type { MemberRecords } from "./records.ts";
-import type { PrepareAhead } from "./log-tracker.ts";
+import type { PrepareAhead } from "./standby/log-tracker.ts";
 
 /** Everything a member uses; the simulator passes simulated ones. */
 export interface MemberDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
+  readonly problems: Problems;
   readonly records: MemberRecords;
   readonly election: Election;
   readonly master: Master;
@@ -96,6 +98,8 @@ export interface ShipperInput {
   readonly ahead: boolean;
   /** Aborts at the end of the term. */
   readonly signal: AbortSignal;
+  /** They end with the term. */
+  readonly problems: Problems;
 }
 
 export interface Shipping {

@@ -91,7 +91,7 @@ describe("before the bucket conformance check has passed", () => {
     const switched = a.member.switchover({ to: "b" }, never);
     await world.pass(1000);
     isAway = true;
-    await world.until(() => b.member.status.lastError?.startsWith("away.") === true);
+    await world.until(() => b.problems?.includes("retrying: away.") === true);
     isAway = false;
     await world.pass(500);
     passed = true;

@@ -1,23 +1,21 @@
-import { messageOf, messageWithHint, MetaMasterError } from "../base/errors.ts";
+import { messageOf, MetaMasterError } from "../base/errors.ts";
 import type { CachedBarrier } from "./cached-barrier.ts";
 import type { CheckpointReason } from "../replica/ship/ship-types.ts";
 import type { Position } from "../log/format/entry.ts";
-import { leads, notPrimary, type Barrier, type BarrierScope } from "./acknowledgement.ts";
-import type { AdoptionPhase } from "./adoption.ts";
+import { leads, notPrimary, type BarrierScope } from "./rules/acknowledgement.ts";
+import type { AdoptionPhase } from "./term/adoption.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
-import {
-  leaveElection,
-  stopped,
-  type MemberContext,
-  type MemberEnd,
-  type MemberMemory,
-  type Next,
-} from "./member-context.ts";
+import { KnownTerms } from "./known-terms.ts";
+import type { MemberContext, MemberMemory } from "./member-context.ts";
+import type { MemberEnd } from "./member-end.ts";
+import { stopped, type Next } from "./roles/next-role.ts";
+import { assertRoleChange } from "./rules/role-changes.ts";
+import type { Barrier } from "./term/barrier.ts";
+import { masterFailed, MasterSupervisor } from "./term/master-supervisor.ts";
 import type { MemberDeps } from "./member-deps.ts";
-import { switchoverRefusal } from "./decisions.ts";
+import { switchoverRefusal } from "./rules/decisions.ts";
 import { killMaster, runFencing } from "./roles/fencing.ts";
 import { Resumption, resumeRefusal, runHalted } from "./roles/halted.ts";
-import { FailedTerms } from "./failures/failed-terms.ts";
 import { isClearedByRestart, haltFor, type Halt } from "./failures/halt-reasons.ts";
 import { DuplicateIdentityDetector } from "./failures/duplicate-identity.ts";
 import { runPromoting } from "./roles/promoting.ts";
@@ -25,6 +23,9 @@ import { runPrimary } from "./roles/primary.ts";
 import { RepeatedFailures } from "./failures/repeated-failures.ts";
 import { RoleBoard, roleText } from "./role-board.ts";
 import { pause, untilAborted } from "../base/concurrency/scope.ts";
+import type { Failure } from "../../../api/src/failure-causes.ts";
+import type { Problem } from "../../../api/src/problems.ts";
+import { assert } from "../base/assert.ts";
 import type { MemberConfig } from "./member-config.ts";
 import { runStandby } from "./roles/standby.ts";
 import {
@@ -36,7 +37,7 @@ import { runSyncing } from "./roles/syncing.ts";
 import { statusOf, type MemberStatus } from "./status/member-status.ts";
 import { StatusRecord } from "./status/status-record.ts";
 import { acceptLoss, planLoss, type LossAccepted, type LossPlan } from "./standby/accept-loss.ts";
-import type { Term } from "./term.ts";
+import type { Probation, Term } from "./term/term.ts";
 import type { PreparedUndo } from "../replica/undo/prepared-undo.ts";
 import { undoRefused } from "../replica/undo/undo-plan.ts";
 import type { UndoRequest } from "../replica/undo/undo-watch.ts";
@@ -54,22 +55,50 @@ export class Member {
   readonly #switchovers: Switchovers;
   readonly #resumption = new Resumption();
   readonly #forceStop = new AbortController();
-  readonly #memory: MemberMemory;
+  readonly #memory: MemberMemory = { steppedDown: false, diskError: undefined };
   readonly #status = new StatusRecord();
+  readonly #undos = new UndoRequests();
+  readonly #terms: KnownTerms;
+  readonly #failures: RepeatedFailures;
+  readonly #supervisor: MasterSupervisor;
+  #probation: () => Probation | undefined = () => undefined;
   #hasStarted = false;
 
   constructor(config: MemberConfig, deps: MemberDeps) {
+    const { clock, logger, master } = deps;
     this.#config = config;
     this.#deps = deps;
-    this.#board = new RoleBoard(deps.clock);
-    this.#switchovers = new Switchovers(deps.clock);
-    this.#memory = emptyMemory(config, deps);
-    this.#board.onRole((state, previous) => {
-      this.#memory.failures.entered(state.role);
-      deps.logger.info(
+    const board = new RoleBoard(clock, (from, to) =>
+      assertRoleChange(from, to, this.#memory.term?.facts),
+    );
+    this.#board = board;
+    this.#switchovers = new Switchovers(clock);
+    this.#terms = new KnownTerms(config, {
+      clock,
+      switchovers: this.#switchovers,
+      undos: this.#undos,
+    });
+    const { failed: failedTerms } = this.#terms;
+    this.#failures = new RepeatedFailures(config, clock, failedTerms);
+    const forceStop = this.#forceStop.signal;
+    this.#supervisor = new MasterSupervisor({ ...this.#shared, failedTerms, forceStop });
+    board.onRole((state, previous) => {
+      this.#failures.entered(state.role);
+      logger.info(
         { role: state.role, from: previous.role, epoch: state.epoch, version: state.version },
         roleText(state, previous),
       );
+    });
+    const derived = deps.problems.until();
+    derived.watch("Disk", () => deps.damage.error);
+    // A primary that serves has overcome it, for now.
+    derived.watch("Resync", () =>
+      board.state.role === "Primary" ? undefined : this.#failures.problem,
+    );
+    // A restarted master that opens its databases on request is healthy, but its barriers still fail.
+    derived.watch("Master", () => {
+      const reason = board.state.role === "Primary" ? master.outsideReason : undefined;
+      return reason === undefined ? undefined : masterFailed(reason);
     });
   }
 
@@ -84,12 +113,17 @@ export class Member {
    */
   get generation(): string | undefined {
     const { role, version } = this.#board.state;
-    const count = role === "Standby" ? this.#memory.tracker?.generation : undefined;
+    const count = role === "Standby" ? this.#memory.standby?.tracker.generation : undefined;
     return count === undefined ? undefined : `${this.#config.nonce}-${version}-${count}`;
   }
 
   get status(): MemberStatus {
     return statusOf(this.#shared);
+  }
+
+  /** Of all parts that share this member's registry. */
+  get problems(): readonly Problem[] {
+    return this.#deps.problems.list();
   }
 
   /**
@@ -111,8 +145,8 @@ export class Member {
       }
       next = this.#withoutLoop(next);
       if (electionStates.has(next.to)) continue;
-      if (this.#memory.undos.isRunning) this.#memory.undos.refuse(roleChanged(next.to));
-      await leaveElection(context);
+      if (this.#undos.isRunning) this.#undos.refuse(roleChanged(next.to));
+      await this.#memory.standby?.leave();
     }
     this.#switchovers.fail(new MetaMasterError("MemberStopped", "This member is stopping."));
     return next.end;
@@ -170,7 +204,7 @@ export class Member {
       to: request.to,
       lagBytes: this.#memory.term?.shipStatus?.durableLagBytes ?? 0,
       maxLagBytes: request.maxLagBytes,
-      pending: this.#switchovers.pending !== undefined || this.#memory.undos.isRunning,
+      pending: this.#switchovers.pending !== undefined || this.#undos.isRunning,
     });
     if (refusal !== undefined) throw refusal;
     return await untilAborted(this.#switchovers.begin(request).result, signal);
@@ -181,7 +215,7 @@ export class Member {
    * `UndoUnconfirmed` and after an abort may it have taken effect although this rejects.
    */
   async undo(request: UndoRequest, signal: AbortSignal): Promise<UndoResult> {
-    const { undos, replication } = this.#memory;
+    const [undos, { replication }] = [this.#undos, this.#memory];
     const running = undos.resultOf(request);
     if (running !== undefined) return await untilAborted(running, signal);
     const image = imageToUndo(this.#shared, request);
@@ -220,23 +254,18 @@ export class Member {
   }
 
   /** The kubelet has reported why the master's container ended, which this process can't see. */
-  containerExited(how: string): void {
-    this.#memory.containerExit = how;
-    if (this.#memory.masterFailure !== undefined) this.#memory.masterFailure = how;
+  containerExited(how: Failure): void {
+    this.#supervisor.containerExited(how);
   }
 
-  /**
-   * While `fallback` names a member, the first failure of the master hands over to it. Not without
-   * the API server: that member could not take the Lease. `problem` fails the health check.
-   */
-  setCanary(fallback: () => string | undefined, problem: () => string | undefined): void {
-    this.#memory.canaryProblem = problem;
-    this.#memory.canaryFallback = () => (this.#deps.election.isCutOff ? undefined : fallback());
+  /** Each term asks `probation` again and again, so it may begin and end at any time. */
+  setProbation(probation: () => Probation | undefined): void {
+    this.#probation = probation;
   }
 
-  /** Ends the current term, because its master runs but doesn't serve. */
-  failCanary(reason: string): void {
-    this.#memory.term?.canaryFailure.resolve(reason);
+  /** The primary steps down, so that another member takes over. Does nothing without a term. */
+  failTerm(failure: Failure): void {
+    this.#memory.term?.fail(failure);
   }
 
   /** Ends a halt. `reason` must be the halt's reason, to confirm that its cause is fixed. */
@@ -246,11 +275,12 @@ export class Member {
     this.#resumption.resume();
   }
 
-  get #shared(): Pick<MemberContext, "config" | "deps" | "board" | "memory" | "status"> {
+  get #shared(): Pick<MemberContext, "config" | "deps" | "board" | "terms" | "memory" | "status"> {
     return {
       config: this.#config,
       deps: this.#deps,
       board: this.#board,
+      terms: this.#terms,
       memory: this.#memory,
       status: this.#status,
     };
@@ -259,15 +289,14 @@ export class Member {
   /** Every cycle of roles that a failure causes passes through Syncing. */
   #withoutLoop(next: Next): Next {
     if (next.to !== "Syncing" || next.isPlanned === true) return next;
-    const { clock, logger } = this.#deps;
-    const { failures } = this.#memory;
-    const decided = failures.add(next);
+    const { clock, problems } = this.#deps;
+    const decided = this.#failures.add(next);
     if (decided.action === "Halt")
       return { to: "Halted", halt: haltFor(next.cause, decided.reason, clock.wallMs()) };
     if (decided.pauseMs === 0) return next;
-    // It says more than the error alone.
-    this.#status.lastError = undefined;
-    logger.error({ err: next.cause, pauseMs: decided.pauseMs }, failures.lastError ?? next.reason);
+    // The problem of `RepeatedFailures` says more than the error alone.
+    problems.clear("Sync", "Follow", "Master");
+    problems.update();
     return { ...next, pauseMs: decided.pauseMs };
   }
 
@@ -285,7 +314,7 @@ export class Member {
    */
   async #readRecords(stop: AbortSignal): Promise<MemberContext> {
     const backoff = new Backoff(this.#config.retry, this.#deps.random);
-    const { records, clock, logger } = this.#deps;
+    const { records, clock, problems } = this.#deps;
     const { member, nonce } = this.#config;
     const memory = this.#memory;
     let earlier: readonly string[] = [];
@@ -294,25 +323,28 @@ export class Member {
         this.#memory.halt = await this.#lastingHalt();
         this.#status.failovers = [...(await records.readFailovers())];
         earlier = await records.beginRun(nonce);
-        this.#status.lastError = undefined;
+        problems.clear("Sync");
         break;
       } catch (error) {
-        this.#status.lastError = messageWithHint(error);
-        logger.warn(
-          { err: error },
-          `Can't read or write the records of earlier runs, retrying: ${messageOf(error)}`,
-        );
+        problems.set("Sync", error, "Can't read or write the records of earlier runs, retrying");
         await pause(clock, backoff.nextMs(), stop);
       }
     }
     return {
       ...this.#shared,
       identity: new DuplicateIdentityDetector({ member, nonce }, earlier, clock.wallMs()),
+      failures: this.#failures,
+      supervisor: this.#supervisor,
       switchovers: this.#switchovers,
+      undos: this.#undos,
+      probation: () => this.#probation(),
       stop,
       forceStop: this.#forceStop.signal,
       get replication() {
-        if (memory.replication === undefined) throw new Error("The member has not connected yet.");
+        assert(
+          memory.replication !== undefined,
+          "a role needs the bucket before the member has connected",
+        );
         return memory.replication;
       },
     };
@@ -332,7 +364,7 @@ export class Member {
   }
 
   #firstState(context: MemberContext): Next {
-    if (context.stop.aborted) return stopped(context);
+    if (context.stop.aborted) return stopped(this.#status);
     const { halt } = this.#memory;
     return halt === undefined ? { to: "Syncing", reason: "starting" } : { to: "Halted", halt };
   }
@@ -345,9 +377,9 @@ export class Member {
       case "Syncing":
         return await runSyncing(context, next.reason, next.pauseMs ?? 0);
       case "Standby":
-        return await runStandby(context, next.tracker, next.reason);
+        return await runStandby(context, next.standby, next.reason);
       case "Promoting":
-        return await runPromoting(context, next.tracker, next.candidacy);
+        return await runPromoting(context, next.standby, next.candidacy);
       case "Primary":
         return await runPrimary(context, next.term);
       case "Fencing":
@@ -363,11 +395,9 @@ export class Member {
    */
   async #unexpected(context: MemberContext, error: unknown): Promise<Next> {
     const reason = `unexpected error: ${messageOf(error)}`;
-    this.#deps.logger.error(
-      { err: error },
-      `Unexpected error as ${this.#board.state.role}, stopping the master and starting again: ${messageOf(error)}`,
-    );
-    this.#status.lastError = reason;
+    const what = `Unexpected error as ${this.#board.state.role}, stopping the master and starting again`;
+    this.#deps.logger.error({ err: error }, `${what}: ${messageOf(error)}`);
+    this.#deps.problems.set("Sync", error, what);
     if (this.#memory.halt !== undefined) {
       await pause(this.#deps.clock, this.#config.retry.maxMs, context.forceStop);
       if (context.forceStop.aborted && (await killMaster(context, 1)) !== undefined) {
@@ -389,37 +419,4 @@ const electionStates: ReadonlySet<Next["to"]> = new Set(["Standby", "Promoting",
 function roleChanged(to: Next["to"]): MetaMasterError {
   const role = to === "End" ? "stopping" : to;
   return new MetaMasterError("NotPrimary", `This member is ${role} now. Nothing was changed.`);
-}
-
-function emptyMemory(config: MemberConfig, { clock }: MemberDeps): MemberMemory {
-  const { member, switchover, failover } = config;
-  const failedTerms = new FailedTerms({
-    member,
-    reservedMs: switchover.reservedMs,
-    get startMsMax() {
-      return failover.openTimeoutMs + 2 * failover.restartGraceMs;
-    },
-    triesAfterRestart: failover.triesAfterRestart === true,
-  });
-  return {
-    replication: undefined,
-    lastPrimary: undefined,
-    lastHeader: undefined,
-    acceptedLossSlot: undefined,
-    switchedOverBy: undefined,
-    canaryFallback: () => undefined,
-    canaryProblem: () => undefined,
-    failedCanary: undefined,
-    steppedDown: false,
-    failedTerms,
-    diskRejectsWrites: false,
-    ineligible: undefined,
-    failures: new RepeatedFailures(config, clock, failedTerms),
-    undos: new UndoRequests(),
-    term: undefined,
-    tracker: undefined,
-    halt: undefined,
-    masterFailure: undefined,
-    containerExit: undefined,
-  };
 }

@@ -32,13 +32,16 @@ export interface RoleState {
 export class RoleBoard {
   static readonly #historyLength = 50;
   readonly #clock: Clock;
+  readonly #check: ((from: RoleState, to: RoleState) => void) | undefined;
   readonly #changes = new Notify();
   readonly #history: RoleState[] = [];
   #state: RoleState;
   #onRole: ((state: RoleState, previous: RoleState) => void)[] = [];
 
-  constructor(clock: Clock) {
+  /** `check` throws if a change is not allowed. */
+  constructor(clock: Clock, check?: (from: RoleState, to: RoleState) => void) {
     this.#clock = clock;
+    this.#check = check;
     this.#state = {
       version: 1,
       role: "Syncing",
@@ -69,7 +72,7 @@ export class RoleBoard {
 
   enter(role: Role, reason: string, more: { epoch?: number; writable?: boolean } = {}): void {
     const previous = this.#state;
-    this.#state = {
+    const next = {
       version: previous.version + 1,
       role,
       reason,
@@ -77,6 +80,8 @@ export class RoleBoard {
       writable: more.writable ?? false,
       sinceWallMs: this.#clock.wallMs(),
     };
+    this.#check?.(previous, next);
+    this.#state = next;
     this.#history.push(this.#state);
     if (this.#history.length > RoleBoard.#historyLength) this.#history.shift();
     for (const listener of this.#onRole) listener(this.#state, previous);

@@ -24,9 +24,10 @@ export function rolloutProblem(
 function failureText({ cluster, members }: ClusterState, status: RolloutStatus): string {
   const { member = "the canary", reason = "", lastLines = "" } = status;
   const lines = lastLines.slice(-LINES_CHARS_MAX).replaceAll(/\s*\n\s*/g, " | ");
-  const slow = reason.startsWith("it did not serve")
-    ? " If the master only needs more time, set spec.update.startTimeout."
-    : "";
+  const slow =
+    status.cause === "NotServing"
+      ? " If the master only needs more time, set spec.update.startTimeout."
+      : "";
   const failsToo =
     primaryOf(members) === undefined && members.some((each) => !isCanary(each) && each.hasError);
   const remedy = failsToo

@@ -3,6 +3,7 @@ import type { RolloutStatus } from "../../../../crds/src/index.ts";
 import type { Member } from "../../members/member.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { testMember } from "../../testing/test-members.ts";
+import { message } from "../../testing/test-status.ts";
 import { judge } from "./verdict.ts";
 
 const settings = JSON.stringify({ fallback: "m-0", timeoutSeconds: 5, ports: [] });
@@ -57,4 +58,24 @@ test("the proof starts again with each term, and after each moment without clien
   expect(sinceOf(leading(2))).toBe(15_000);
   expect(sinceOf(leading(3))).toBe(30_000);
   expect(sinceOf(unreached, leading(2))).toBe(45_000);
+});
+
+test.each([
+  ["Ended", "it did not serve", "it exited with code 7", false],
+  ["Exited", "it exited with code 1", "it exited with code 1", false],
+  ["NotServing", "its process has ended", "its process has ended", true],
+  ["OfALaterVersion", "it did not serve", "it did not serve", false],
+])("the cause %s decides what is shown, not the words", (cause, reason, shown, isSlow) => {
+  const cluster = testCluster();
+  const ended = { name: cluster.spec.masterContainer, lastState: { terminated: { exitCode: 7 } } };
+  const container = { ...ended, image: "", imageID: "", ready: false, restartCount: 1 };
+  const pod = { metadata, status: { containerStatuses: [container] } };
+  const failedCanary = { member: "m-1", epoch: 2, cause, reason };
+  const report = { role: "Primary", reason: "", epoch: 3, since: "", failedCanary } as const;
+  const members = [member(0, 3, true, { report }), member(1, 3, false, { pod })];
+  const rollout = statusAfter(old(1), leading(2), members);
+  expect(rollout).toMatchObject({ state: "Failed", cause, reason: shown });
+  const text = message("Degraded", members, { cluster: { ...cluster, status: { rollout } } });
+  expect(text).toContain(`failed on m-1: ${shown}.`);
+  expect(text?.includes("spec.update.startTimeout")).toBe(isSlow);
 });

@@ -15,6 +15,7 @@ const INTERRUPTIONS_MAX = 2;
 const LINES_MS = 5000;
 const LINES_CHARS_MAX = 2000;
 const REASON_CHARS_MAX = 1024;
+const CAUSE_CHARS_MAX = 64;
 /** On top of the time after which the canary's sidecar gives up by itself. */
 const ENDPOINT_MS = 15_000;
 
@@ -81,6 +82,7 @@ export function judge(facts: VerdictFacts): RolloutStatus {
 
 interface Failure {
   readonly member?: string;
+  readonly cause?: string;
   readonly reason: string;
 }
 
@@ -93,7 +95,13 @@ function reportedFailure(
   const failed = members
     .flatMap(({ report }) => report?.failedCanary ?? [])
     .find(({ member, epoch }) => epoch > afterEpoch && names.includes(member));
-  return failed && { member: failed.member, reason: failed.reason };
+  return (
+    failed && {
+      member: failed.member,
+      cause: failed.cause.slice(0, CAUSE_CHARS_MAX),
+      reason: failed.reason,
+    }
+  );
 }
 
 /** What the canary's sidecar can't see or survive. */
@@ -146,11 +154,14 @@ function withLastLines(status: RolloutStatus, facts: VerdictFacts): RolloutStatu
   const ended = container?.state?.terminated ?? container?.lastState?.terminated;
   if (status.lastLines !== undefined || ended === undefined) return status;
   const lastLines = (ended.message ?? "").trim().slice(-LINES_CHARS_MAX);
-  return { ...status, reason: withExit(status.reason ?? "", ended), lastLines };
+  return { ...status, reason: withExit(status, ended), lastLines };
 }
 
 /** The sidecar sees that the master has ended before the kubelet says how. */
-function withExit(reason: string, { exitCode, reason: word }: V1ContainerStateTerminated): string {
+function withExit(
+  { cause, reason = "" }: RolloutStatus,
+  { exitCode, reason: word }: V1ContainerStateTerminated,
+): string {
   if (word === "OOMKilled") return "it ran out of memory; see its memory limit in spec.template";
-  return reason === "its process has ended" ? `it exited with code ${exitCode}` : reason;
+  return cause === "Ended" ? `it exited with code ${exitCode}` : reason;
 }

@@ -1,6 +1,15 @@
 import { expect, test } from "@jest/globals";
+import { problemFrom } from "../../../../sidecar/src/base/testing/test-problems.ts";
 import { actionText, testMembers } from "../../testing/test-members.ts";
+import { cantSave } from "../../testing/test-reports.ts";
 import { replaceStaleToken } from "./stale-token.ts";
+
+const rejected = problemFrom("Election", "KubeTokenRejected", "Can't read or take the Lease: 401");
+const denied = problemFrom(
+  "Election",
+  "KubeAccessDenied",
+  "The service account's token lacks a right.",
+);
 
 test.each([
   ["P0^ S1^ S2^", "m", 2000, "DeletePod m-1"],
@@ -15,10 +24,8 @@ test.each([
     spec: { serviceAccountName: "m", containers: [] },
   };
   const members = testMembers(text).map((member) => {
-    const lastError = member.hasError
-      ? "The API server rejected the service account's token."
-      : "x";
-    const report = { role: "Standby", reason: "", epoch: 1, since: "", lastError } as const;
+    const problems = [cantSave, member.hasError ? rejected : denied];
+    const report = { role: "Standby", reason: "", epoch: 1, since: "", problems } as const;
     return { ...member, pod, report };
   });
   const account = { metadata: { name, creationTimestamp: new Date(createdMs) } };

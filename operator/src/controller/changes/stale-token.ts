@@ -13,7 +13,7 @@ export function replaceStaleToken(
 ): Action {
   const isStale = ({ role, report, pod }: Member): boolean =>
     role === "Standby" &&
-    report?.lastError?.includes("service account's token") === true &&
+    report?.problems?.some(({ code }) => code === "KubeTokenRejected") === true &&
     accounts.some(
       ({ metadata }) =>
         metadata?.name === pod.spec?.serviceAccountName &&

@@ -1,9 +1,17 @@
+import {
+  bucketFailure,
+  firstError,
+  isOfBucket,
+  type Problem,
+} from "../../../../api/src/problems.ts";
 import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
-import { primaryOf, type Member } from "../../members/member.ts";
-import { CA_DIRECTORY, CREDENTIALS_DIRECTORY } from "../../objects/stores/store-access.ts";
+import { primaryOf, uploadProblem, type Member } from "../../members/member.ts";
+import { hasExitedForBucket } from "../../members/pod-failure.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import type { ConditionValue } from "./condition.ts";
 import { explain, reportsError, sentences } from "./member-text.ts";
+
+type BucketError = Pick<Problem, "code" | "message">;
 
 type Value = ConditionValue<"BucketReachable">;
 
@@ -14,21 +22,20 @@ type Value = ConditionValue<"BucketReachable">;
 export function bucketReachable(state: ClusterState): Value {
   const value = reported(state);
   if (value.status !== "False") return value;
-  const affected = state.members.filter((member) => lacksOnlyBucket(member, state.cluster));
+  const affected = state.members.filter((member) => lacksOnlyBucket(member));
   return { ...value, explains: affected.map(({ ordinal }) => ordinal) };
 }
 
 function reported({ cluster, members }: ClusterState): Value {
   const primary = primaryOf(members);
-  const reporter =
-    primary ?? members.find((member) => bucketErrorOf(member, cluster) !== undefined);
-  const error = reporter && bucketErrorOf(reporter, cluster);
+  const reporter = primary ?? members.find((member) => bucketErrorOf(member) !== undefined);
+  const error = reporter && bucketErrorOf(reporter);
   if (reporter !== undefined && error !== undefined)
     return unreachable(cluster, members, reporter, error);
   if (primary !== undefined) {
     const outage = outageBeforeNextUpload(cluster, members, primary);
     if (outage !== undefined) return outage;
-    const otherError = primary.report?.ship?.lastError;
+    const otherError = uploadProblem(primary.report)?.message;
     const message =
       otherError === undefined
         ? `${primary.name} can read and write the bucket.`
@@ -68,56 +75,45 @@ function outageBeforeNextUpload(
   return { ...value, message };
 }
 
-function storeErrorOf(member: Member): string | undefined {
-  return member.report === undefined ? bucketExitError(member) : member.report.bucketError;
-}
-
-/** A sidecar that can't reach the bucket at its start exits with the code of that error. */
-function bucketExitError(member: Member): string | undefined {
-  const error = reportsError(member) ? explain(member) : "";
-  return /code: Bucket\w+/.test(error) ? error : undefined;
-}
-
-/** An error of the store, the network or the credentials. A full disk, for example, is none. */
-function bucketErrorOf(member: Member, cluster: MetaMasterCluster): string | undefined {
+function storeErrorOf(member: Member): BucketError | undefined {
   const { report } = member;
-  if (report === undefined) return bucketExitError(member);
-  const { bucketError, lastError, ship } = report;
-  return bucketError ?? [ship?.lastError, lastError].find((each) => isAboutBucket(each, cluster));
+  return report === undefined ? bucketExitError(member) : bucketFailure(report.problems);
 }
 
-function isAboutBucket(error: string | undefined, { spec }: MetaMasterCluster): boolean {
-  const url = spec.bucket.url.replace(/\/+$/, "");
-  return [url, CREDENTIALS_DIRECTORY, CA_DIRECTORY].some((text) => error?.includes(text));
+/** A sidecar that can't use the bucket at its start exits. */
+function bucketExitError(member: Member): BucketError | undefined {
+  if (!reportsError(member) || !hasExitedForBucket(member.pod)) return undefined;
+  return { code: "", message: explain(member) };
+}
+
+function bucketErrorOf(member: Member): BucketError | undefined {
+  return storeErrorOf(member) ?? member.report?.problems?.find(isOfBucket);
 }
 
 /** A member that also has another error has two failures. */
-function lacksOnlyBucket(member: Member, cluster: MetaMasterCluster): boolean {
-  const error = bucketErrorOf(member, cluster);
-  if (error === undefined || member.report === undefined) return error !== undefined;
-  const { halt, lastError = error } = member.report;
-  const isSame = lastError === error || isAboutBucket(lastError, cluster);
-  return isSame && (halt ?? member.podFailure ?? member.nodeFailure) === undefined;
+function lacksOnlyBucket(member: Member): boolean {
+  const { report, podFailure, nodeFailure } = member;
+  if (bucketErrorOf(member) === undefined) return false;
+  if (report === undefined) return true;
+  const other = firstError(report.problems?.filter((each) => !isOfBucket(each)));
+  return (other ?? report.halt ?? podFailure ?? nodeFailure) === undefined;
 }
 
 function canRead({ role, report }: Member): boolean {
-  return role === "Standby" && report?.bucketError === undefined && report?.lastError === undefined;
+  return role === "Standby" && firstError(report?.problems) === undefined;
 }
 
 function unreachable(
   { metadata, spec }: MetaMasterCluster,
   members: readonly Member[],
   reporter: Member,
-  error: string,
+  error: BucketError,
 ): Value {
   const { name, role, pod } = reporter;
-  const message = `${name}: ${error}`;
-  if (isDenied(error)) {
+  const message = `${name}: ${error.message}`;
+  if (error.code === "BucketAccessDenied" || error.code === "BucketCredentialsExpired") {
     const secret = spec.bucket.credentials?.secretRef.name;
-    const isMissing = error.includes(CREDENTIALS_DIRECTORY) && error.includes("is missing");
-    const remedy = isMissing
-      ? `Secret ${secret} doesn't exist in namespace ${metadata.namespace ?? "default"}, or lacks this key`
-      : `Check the credentials in Secret ${secret}`;
+    const remedy = `Check that Secret ${secret} exists in namespace ${metadata.namespace ?? "default"}, and has valid credentials`;
     return {
       status: "False",
       reason: "BucketFailing",
@@ -134,11 +130,4 @@ function unreachable(
     reason: "BucketFailing",
     message: `${message} ${readers.map((member) => member.name).join(" and ")} can reach it, so check ${network}. New writes are not durable. To fail over, run: kubectl delete pod ${name}. Writes that are not in the bucket by then are moved to quarantine on its volume.`,
   };
-}
-
-/** Ignores names in the bucket, which may contain any of these words. */
-function isDenied(error: string): boolean {
-  return /denied|credentials|forbidden|(?:^|: )40[13] /i.test(
-    error.replaceAll(/(s3|gs|az):\/\/\S+/g, ""),
-  );
 }

@@ -1,4 +1,5 @@
 import { NEW_VOLUME_ANNOTATION } from "../../../../api/src/labels.ts";
+import { ownWarnings } from "../../../../api/src/problems.ts";
 import type { ConditionType, Status } from "../../../../crds/src/index.ts";
 import type { Member } from "../../members/member.ts";
 import { rolloutProblem } from "../canary/rollout-problem.ts";
@@ -50,9 +51,10 @@ export function degraded(state: ClusterState): Value {
   if (outOfMemory !== undefined) return problem("OutOfMemory", outOfMemory.message);
   if (state.podUpdateError !== undefined) return problem("SpecNotApplied", state.podUpdateError);
   if (resize?.error !== undefined) return problem("ResourceRefused", resize.error);
-  for (const { name, report } of members)
-    if (report?.warning !== undefined)
-      return problem("MemberFailing", `${name}: ${report.warning}`);
+  for (const { name, report } of members) {
+    const [warning] = ownWarnings(report?.problems);
+    if (warning !== undefined) return problem("MemberFailing", `${name}: ${warning.message}`);
+  }
   const failover = recentFailover(state);
   if (failover !== undefined) {
     const from = failover.from === undefined ? "" : ` from ${failover.from}`;

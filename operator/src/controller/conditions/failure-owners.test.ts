@@ -5,7 +5,22 @@ import type { Member } from "../../members/member.ts";
 import type { MemberReport } from "../../members/status-client.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { testMember } from "../../testing/test-members.ts";
-import { member, status, type Changes } from "../../testing/test-status.ts";
+import {
+  bucketTimeout,
+  cantApply,
+  cantCollect,
+  cantConnect,
+  cantRead,
+  cantRestore,
+  cantSave,
+  cantShip,
+  cantWatchPod,
+  having,
+  notDurable,
+  standbyOfOtherCluster as elsewhere,
+  standbyWithoutBucket,
+} from "../../testing/test-reports.ts";
+import { member, message as messageOf, status, type Changes } from "../../testing/test-status.ts";
 
 // Each failure of a cluster with two members, and what each condition says about it.
 
@@ -23,11 +38,8 @@ const silent = (ordinal: number, changes: Partial<Member>): Member =>
 
 const standby = other("Standby");
 const alone = primary({ successor: {} });
-const bucketError = "Could not read log/9 in s3://bucket/meta: no answer";
-const noBucket = { bucketError, lastError: bucketError };
-const diskFull = { lastError: "No space is left." };
+const noBucket = having(notDurable, bucketTimeout, cantCollect);
 const nodeFailure = "its node is gone";
-const elsewhere = { canTakeOver: false, ineligibleReason: "LedElsewhere", lastError: "Led." };
 const sameNode = { member: "meta-1", problem: { reason: "SameNode", message: "One node." } };
 const blocked = { successor: { problem: { reason: "PrimaryUnreachable", message: "No." } } };
 const action = {
@@ -49,14 +61,16 @@ const rows: Row[] = [
   // Degraded, Spread, SuccessorReady
   ["no failure", [primary(), standby], {},
     "- - - - - - - - -", "Healthy"],
-  ["the bucket is down", [primary(noBucket), other("Standby", noBucket)], {},
+  ["the bucket is down", [primary(noBucket), other("Standby", standbyWithoutBucket)], {},
     "F:WritesNotDurable - F>BucketReachable F:BucketFailing - - T>BucketReachable - -", "BucketFailing"],
-  ["the bucket is down, and no member leads", [other("Syncing", noBucket)], { replicas: 1 },
+  ["the bucket is down, and no member leads", [other("Syncing", having(cantConnect, bucketTimeout))], { replicas: 1 },
     "F:NoPrimary F>Ready F>Ready F:BucketFailing U>Ready - T>BucketReachable - F:Disabled", "BucketFailing"],
-  ["only the standby lacks the bucket", [alone, other("Standby", noBucket)], {},
+  ["only the standby lacks the bucket", [alone, other("Standby", standbyWithoutBucket)], {},
     "- - F>Degraded - - - T:MemberFailing - F>Degraded", "MemberFailing"],
-  ["the primary's disk is full", [primary({ ...diskFull, ship: { durableLagSeconds: 9, ...diskFull } }), standby], {},
+  ["the primary's disk is full", [primary({ problems: [cantSave, cantShip], ship: { durableLagSeconds: 9 } }), standby], {},
     "F:WritesNotDurable - F>Ready - - - T:MemberFailing - -", "WritesNotDurable"],
+  ["the primary can't watch its pod", [primary(having(cantWatchPod)), standby], {},
+    "- - - - - - T:MemberFailing - -", "MemberFailing"],
   ["the master doesn't run", [primary({ masterRunning: false }), standby], {},
     "F:MasterNotReady - - - - - - - -", "NotServing"],
   ["the Service is missing", [primary(), standby], { service: undefined },
@@ -79,13 +93,13 @@ const rows: Row[] = [
     "- - F>Degraded - - - T:MemberFailing - F>Degraded", "MemberFailing"],
   ["a quota refuses the standby's pod", [alone], { podCreationError: "exceeded quota" },
     "- - F>Degraded - - - T:ResourceRefused - F>Degraded", "SpecNotApplied"],
-  ["the standby's new volume is too small", [alone, other("Syncing", diskFull)], { action },
+  ["the standby's new volume is too small", [alone, other("Syncing", having(cantRestore))], { action },
     "- - F>Progressing - - T:ChangeBlocked T>Progressing - F>Progressing", "WaitingForUser"],
   ["the standby's pod is gone", [alone], {},
     "- - F:StandbyMissing - - - - - F>Replicating", "StandbyNotReady"],
   ["the standby is behind", [primary(), other("Standby", {}, { lagSeconds: 9999 })], {},
     "- - F:StandbyLagging - - - - - -", "StandbyNotReady"],
-  ["the standby is behind, because it fails", [primary(), other("Standby", diskFull, { lagSeconds: 9999 })], {},
+  ["the standby is behind, because it fails", [primary(), other("Standby", having(cantApply), { lagSeconds: 9999 })], {},
     "- - F>Degraded - - - T:MemberFailing - -", "MemberFailing"],
   ["the master never syncs", [primary({ acknowledgedWrites: { durable: false, reason: "NeverSyncs" } }), standby], {},
     "- - - - F:WritesUnprotected - - - -", "WritesUnprotected"],
@@ -131,7 +145,9 @@ describe.each(rows)("when %s", (_failure, members, changes, expected, expectedPh
 });
 
 test("one failure doesn't hide another one", () => {
-  const members = [primary(noBucket), other("Standby", { bucketError, ...diskFull })];
+  const problems = [cantRead, cantSave, bucketTimeout];
+  const members = [primary(noBucket), other("Standby", { ...standbyWithoutBucket, problems })];
+  expect(messageOf("Degraded", members)).toContain(cantSave.message);
   expect(observe(members, {}).cells.filter(isFailure)).toEqual([
     "F:WritesNotDurable",
     "F:BucketFailing",

@@ -1,3 +1,4 @@
+import { firstError, isOfBucket, type Problem } from "../../../../api/src/problems.ts";
 import { canTakeOver, isFollowing, type Member } from "../../members/member.ts";
 import { isCrashing, isSidecarReady, noAnswerReason } from "../../members/pod-failure.ts";
 
@@ -14,6 +15,7 @@ export function whyNotReady({ report }: Member): string {
   const steps: Readonly<Record<string, string>> = {
     MasterNotHeld: "its master's container has started",
     WatchdogUnavailable: "its watchdog has started",
+    LogUnread: "it has read the log to its end",
     AdoptionPending: "the existing databases are in the bucket",
   };
   const step = steps[report?.ineligibleReason ?? ""] ?? "it has checked the bucket";
@@ -48,14 +50,13 @@ export function explain(member: Member): string {
   const { pod, report, podFailure, tlsError, nodeFailure, nodeWorks = false } = member;
   // The pod's status is from before the failure of its node.
   if (report === undefined && nodeFailure !== undefined) return nodeFailure;
-  const { halt, lastError, bucketError, reason } = report ?? {};
+  const { halt, problems, reason } = report ?? {};
   if (halt !== undefined)
     return `${(halt.message ?? halt.reason).replace(/\.$/, "")}. ${halt.advice ?? halt.remedy}`;
   // A container that doesn't start is the cause of what the sidecar then reports.
   return (
     podFailure ??
-    lastError ??
-    bucketError ??
+    errorText(problems) ??
     nodeFailure ??
     reason ??
     tlsError ??
@@ -63,9 +64,17 @@ export function explain(member: Member): string {
   );
 }
 
+/** An outage of the bucket must not hide an error that has another cause. */
+function errorText(problems: readonly Problem[] = []): string | undefined {
+  const first = firstError(problems);
+  const other = firstError(problems.filter((each) => !isOfBucket(each)));
+  if (first === undefined || other === undefined || other === first) return first?.message;
+  return sentences([other.message, first.message]);
+}
+
 export function reportsError({ pod, report, podFailure, nodeFailure }: Member): boolean {
-  const { halt, lastError, bucketError } = report ?? {};
-  if ((halt ?? lastError ?? bucketError ?? podFailure ?? nodeFailure) !== undefined) return true;
+  const { halt, problems } = report ?? {};
+  if ((halt ?? firstError(problems) ?? podFailure ?? nodeFailure) !== undefined) return true;
   return report === undefined && isCrashing(pod);
 }
 

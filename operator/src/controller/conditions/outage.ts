@@ -1,8 +1,10 @@
 import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
 import { SERVING_LABEL } from "../../../../api/src/labels.ts";
+import { firstError, problemOf } from "../../../../api/src/problems.ts";
 import { addressesOf, primarySlices, readyAddresses } from "../../members/endpoints.ts";
 import {
   onlyCheckpointsFail,
+  uploadProblem,
   primaryOf,
   unreachablePrimary,
   type Member,
@@ -92,7 +94,7 @@ function withoutPrimary(state: ClusterState): Outage {
 function masterOutage(primary: Member): Outage | undefined {
   const { name, report, podFailure } = primary;
   if (report?.masterRunning !== false) return undefined;
-  const cause = podFailure ?? report.lastError;
+  const cause = podFailure ?? firstError(report.problems)?.message;
   const what = `${name} is primary, but its master isn't running`;
   return down("MasterNotReady", sentences([cause === undefined ? what : `${what}: ${cause}`]));
 }
@@ -122,7 +124,7 @@ function routeOutage(state: ClusterState, primary: Member): Outage | undefined {
       const message = `${but} sends no clients to its master: ${probe}. See: kubectl describe pod ${name}`;
       return down("MasterNotReady", message);
     }
-    const why = primary.deleting ? "its pod is being deleted" : problemOf(primary);
+    const why = primary.deleting ? "its pod is being deleted" : errorOf(primary);
     const what = `${but} has no ready endpoint`;
     return down(
       "ServiceMisrouted",
@@ -147,8 +149,9 @@ function portOutage(state: ClusterState, primary: Member): Outage | undefined {
   const { closed, isAll } = closedPorts(state, primary);
   if (!isAll) return undefined;
   // Between two runs of the master, the sidecar waits for the kubelet to start its container.
-  if (primary.report?.lastError?.startsWith("The master") === true)
-    return down("MasterNotReady", `${primary.name} is primary. ${primary.report.lastError}`);
+  const failure = problemOf(primary.report?.problems, "Master");
+  if (failure !== undefined)
+    return down("MasterNotReady", `${primary.name} is primary. ${failure.message}`);
   const message = `${primary.name} is primary, but nothing listens on port ${closed.join(", ")} of its pod's address. Check the ports in spec.template and spec.primaryService, and that the master doesn't listen on 127.0.0.1 only.`;
   return down("MasterNotReady", message);
 }
@@ -176,7 +179,7 @@ export function closedPorts(
   return { closed, isAll: groups.some(({ isAll }) => isAll) };
 }
 
-function problemOf(member: Member): string | undefined {
+function errorOf(member: Member): string | undefined {
   return member.hasError || member.nodeFailure !== undefined ? explain(member) : undefined;
 }
 
@@ -194,7 +197,7 @@ function bucketOutage(state: ClusterState, primary: Member): Outage | undefined 
   if (onlyCheckpointsFail(primary)) return undefined;
   const { name, report } = primary;
   const bucket = bucketReachable(state);
-  const error = bucket.status === "False" ? bucket.message : report?.ship?.lastError;
+  const error = bucket.status === "False" ? bucket.message : uploadProblem(report)?.message;
   if (error === undefined) return undefined;
   const mayUseTails =
     report?.successor?.hasTails === true && (report.ship?.durableLagSeconds ?? 0) < TAILS_SECONDS;

@@ -1,10 +1,9 @@
 import { expect, test } from "@jest/globals";
 import type { Status } from "../../../../crds/src/index.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
+import { cantRestore, having } from "../../testing/test-reports.ts";
 import { conditions, member, message, status, type Changes } from "../../testing/test-status.ts";
 import type { Action } from "../action.ts";
-
-const diskFull = "Could not write to /data/meta/000012.sst: no space is left on the device.";
 
 /** The previous status of a cluster that has had a primary. */
 function after(reason: string, phase = "Healthy"): Changes {
@@ -21,7 +20,7 @@ function after(reason: string, phase = "Healthy"): Changes {
 
 test("planned work is in progress until the new members are ready or report an error", () => {
   const [primary, starting] = [member(0, "Primary"), member(1, "Syncing")];
-  const failing = member(1, "Syncing", { lastError: diskFull });
+  const failing = member(1, "Syncing", having(cantRestore));
   for (const reason of ["Updating", "SwitchingOver"]) {
     const changes = after(reason);
     expect(status([primary, starting], changes).phase).toBe(reason);

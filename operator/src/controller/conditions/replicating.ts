@@ -1,6 +1,13 @@
 import { SIDECAR_CONTAINER } from "../../../../crds/src/index.ts";
 import { secondsOf } from "../../base/duration.ts";
-import { canTakeOver, onlyCheckpointsFail, primaryOf, type Member } from "../../members/member.ts";
+import { bucketFailure } from "../../../../api/src/problems.ts";
+import {
+  canTakeOver,
+  onlyCheckpointsFail,
+  primaryOf,
+  uploadProblem,
+  type Member,
+} from "../../members/member.ts";
 import { podName } from "../../objects/metadata.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { bucketReachable } from "./bucket-reachable.ts";
@@ -15,8 +22,7 @@ type Value = ConditionValue<"Replicating">;
 export function replicating(state: ClusterState): Value {
   const primary = primaryOf(state.members);
   if (primary === undefined) return lacksPrimary(state, "False");
-  const { ship, bucketError } = primary.report ?? {};
-  const error = ship?.lastError ?? bucketError;
+  const error = (uploadProblem(primary.report) ?? bucketFailure(primary.report?.problems))?.message;
   if (error === undefined || onlyCheckpointsFail(primary)) return standbysOf(state, primary);
   const fact = `${primary.name} can't upload its writes`;
   if (bucketReachable(state).status === "False")

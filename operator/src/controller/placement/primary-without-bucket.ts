@@ -1,4 +1,5 @@
 import type { Clock } from "../../../../sidecar/src/base/clock.ts";
+import { bucketFailure } from "../../../../api/src/problems.ts";
 import { canTakeOver, primaryOf, type Member } from "../../members/member.ts";
 import { wait, type Action } from "../action.ts";
 
@@ -50,7 +51,9 @@ export class PrimaryWithoutBucket {
 
 /** Without `durable`, a failover could lose writes that the master has acknowledged. */
 function isWithoutBucket({ report }: Member): boolean {
-  return report?.bucketError !== undefined && report.acknowledgedWrites?.durable === true;
+  return (
+    bucketFailure(report?.problems) !== undefined && report?.acknowledgedWrites?.durable === true
+  );
 }
 
 /** A standby reports an error only after several timeouts, so only a recent read counts. */

@@ -8,9 +8,6 @@ export type Store = Spec["bucket"];
 /** The start of the names of a store's volumes, which are mounted in `/etc`. */
 const PREFIXES = { main: "metamaster", source: "metamaster-source", backup: "metamaster-backup" };
 
-export const CREDENTIALS_DIRECTORY = `/etc/${PREFIXES.main}-credentials`;
-export const CA_DIRECTORY = `/etc/${PREFIXES.main}-ca`;
-
 type Use = keyof typeof PREFIXES;
 export type Stores = { readonly [U in Use]?: Store | undefined };
 

@@ -1,6 +1,6 @@
 import type { Clock } from "../clock.ts";
 
-export interface FailedAttempt {
+interface FailedAttempt {
   /** 1 for the first. */
   readonly attempt: number;
   /** Until the next attempt. */

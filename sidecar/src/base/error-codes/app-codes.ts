@@ -8,6 +8,17 @@ export const appErrorCodes = {
       "Another process uses the address in `http.address`, `peer.address` or `proxy[N].listen`.",
     remedy: "Stop that process, or choose another port. Port 0 picks a free one.",
   },
+  AssertionFailed: {
+    kind: "invalid",
+    meaning:
+      "An invariant of MetaMaster does not hold. The member stops its master and starts again.",
+    remedy: "This is a bug in MetaMaster. Please report it with the log.",
+  },
+  CertificateInvalid: {
+    kind: "invalid",
+    meaning: "The certificate in `http.tlsDirectory` has expired, or can't be used.",
+    remedy: "Correct the files; MetaMaster reloads them when they change.",
+  },
   ConfigInvalid: {
     kind: "invalid",
     meaning: "The configuration has errors. The message lists all of them.",
@@ -71,6 +82,12 @@ export const appErrorCodes = {
     remedy:
       "Install util-linux and mount, and run it as root on a machine or in a privileged container. The master was not started.",
   },
+  MasterUnreachable: {
+    kind: "transient",
+    meaning: "The master refuses the connections of the sidecar's proxy.",
+    remedy:
+      "Check that the master has started, and that it listens on `proxy[0].master` (--master-port).",
+  },
   MemberUnreachable: {
     kind: "transient",
     meaning: "The local member does not answer over HTTP.",
@@ -114,6 +131,12 @@ export const appErrorCodes = {
     remedy:
       "A failover may fail in the same way. Read the master's output and the files that the copy lacks. In a rehearsal the master can't reach other services.",
   },
+  ReloadFailed: {
+    kind: "invalid",
+    meaning:
+      "Files with credentials, keys or settings have changed and can't be used. Their last good version stays in use.",
+    remedy: "Correct the files before a restart.",
+  },
   SyncSocketInvalid: {
     kind: "invalid",
     meaning: "The member can't create the socket for the library in the master.",
@@ -124,6 +147,11 @@ export const appErrorCodes = {
     kind: "invalid",
     meaning: "The directory to restore into is not empty.",
     remedy: "Give --to an empty or new directory.",
+  },
+  TaskStalled: {
+    kind: "transient",
+    meaning: "A background task of the member hangs.",
+    remedy: "Check that the disk and the mounted volumes answer.",
   },
   TooManyConsumers: {
     kind: "transient",

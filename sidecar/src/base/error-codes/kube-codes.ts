@@ -4,7 +4,7 @@ import type { Catalog } from "./catalog.ts";
 export const kubeErrorCodes = {
   KubeAccessDenied: {
     kind: "invalid",
-    meaning: "The Kubernetes API rejected the pod's service account, or it lacks a permission.",
+    meaning: "The pod's service account lacks a permission.",
     remedy:
       "Check the pod's service account. docs/reference/permissions.md lists the rules that it needs.",
   },
@@ -53,6 +53,12 @@ export const kubeErrorCodes = {
     meaning: "The certificate of the Kubernetes API is not trusted.",
     remedy:
       "Check that the CA in the pod's service account directory signed the server's certificate, and that the certificate has this host name.",
+  },
+  KubeTokenRejected: {
+    kind: "invalid",
+    meaning: "The Kubernetes API rejected the token of the pod's service account.",
+    remedy:
+      "The API server rejected the service account's token. Check that the account exists. If it was created again, delete this pod, the standbys first: its token belongs to the old one.",
   },
   KubeUnavailable: {
     kind: "transient",

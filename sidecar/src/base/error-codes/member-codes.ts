@@ -28,7 +28,7 @@ export const memberErrorCodes = {
     kind: "invalid",
     meaning: "Another process writes to the log under this member's name.",
     remedy:
-      "Give each member its own name and data directory. If the other process is the primary, leave it running and change this one. Then run `metamaster resume --reason DuplicateIdentity`.",
+      "Give each member its own name and data directory. If the other process is the primary, leave it running and change this one.",
   },
   ElectionDiffers: {
     kind: "invalid",
@@ -36,6 +36,11 @@ export const memberErrorCodes = {
       "The primary has another `election.type`, so this standby can't tell whether it is alive.",
     remedy:
       "Give all members the same type. To move from `Log` to `Lease`, stop the members with `Log`. In the other direction, use a new prefix with `bootstrapFrom`.",
+  },
+  FailureRepeated: {
+    kind: "invalid",
+    meaning: "The member has compared its disk with the log again and again for the same reason.",
+    remedy: "The member's log has the first failure. Fix its cause.",
   },
   LagTooLarge: {
     kind: "transient",
@@ -78,6 +83,23 @@ export const memberErrorCodes = {
     remedy:
       "For a trial, use a new prefix with `bootstrap.from`. To move the cluster here, run the command in the status, and stop the members there.",
   },
+  LogUnread: {
+    kind: "transient",
+    meaning:
+      "The standby has not completed a read of the log for a while, so it would be slow to take over.",
+    remedy:
+      "If it is not downloading large tables, check its disk and its connection to the bucket.",
+  },
+  MasterFailed: {
+    kind: "invalid",
+    meaning: "The master has ended, or has failed its health checks.",
+    remedy: "See the master's log.",
+  },
+  MasterKeepsFailing: {
+    kind: "transient",
+    meaning: "The master has failed on this member, which waits before it claims again.",
+    remedy: "Fix the cause that the master names.",
+  },
   MasterNotHeld: {
     kind: "transient",
     meaning:
@@ -89,6 +111,11 @@ export const memberErrorCodes = {
     kind: "invalid",
     meaning: "The master could not be started.",
     remedy: "Check the command after `--`, its directory and its permissions.",
+  },
+  MasterStarting: {
+    kind: "transient",
+    meaning: "The master runs, but has not passed its health check yet.",
+    remedy: "If this lasts, see the master's log and check `health`.",
   },
   MasterStillRunning: {
     kind: "conflict",
@@ -152,6 +179,12 @@ export const memberErrorCodes = {
     meaning: "The member is halted for a different reason.",
     remedy:
       "Read the reason in `metamaster status` and fix its cause. Then run `metamaster resume --reason <name>`.",
+  },
+  StandbyStarting: {
+    kind: "transient",
+    meaning:
+      "The standby has not checked the bucket and read the log to its end yet, so it can't take over.",
+    remedy: "Wait. If this lasts, the status lists the cause.",
   },
   SwitchoverFailed: {
     kind: "transient",

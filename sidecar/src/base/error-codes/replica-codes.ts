@@ -8,7 +8,7 @@ export const replicaErrorCodes = {
     meaning:
       "The machine restarted before the first checkpoint of the adopted databases was in the bucket, and their WALs seem to have a gap.",
     remedy:
-      "MetaMaster changed nothing. Open the databases once with the master's own tools, so that RocksDB recovers them, or restore a backup. Then resume the member.",
+      "MetaMaster changed nothing. Open the databases once with the master's own tools, so that RocksDB recovers them, or restore a backup.",
   },
   AdoptionRefused: {
     kind: "invalid",
@@ -59,7 +59,7 @@ export const replicaErrorCodes = {
     kind: "invalid",
     meaning: "`exclude` matches a database in the log, or its WAL directory.",
     remedy:
-      "Correct `exclude`, and restart this member. To stop replicating a database, let the master remove it first.",
+      "To stop replicating a database, let the master remove it first. Otherwise correct `exclude`.",
   },
   DatabaseMissing: {
     kind: "invalid",
@@ -107,8 +107,7 @@ export const replicaErrorCodes = {
     kind: "invalid",
     meaning:
       "The data directory has files, but no database that the bucket has. Nothing was changed.",
-    remedy:
-      "Correct `dataDirectory`, move the files away, or add them to `exclude`. Then restart this member.",
+    remedy: "Correct `dataDirectory`, move the files away, or add them to `exclude`.",
   },
   GroupUnfinished: {
     kind: "fenced",
@@ -172,6 +171,12 @@ export const replicaErrorCodes = {
     meaning: "A link, a file or a device is in the place of a directory.",
     remedy:
       "Configure the real directory: MetaMaster does not follow symbolic links. Otherwise move the file away.",
+  },
+  RetentionExceeded: {
+    kind: "transient",
+    meaning:
+      "The files that wait for their upload exceed `wal.maxRetained`, so the checkpoint starts again.",
+    remedy: "Check the speed of the bucket, or raise `wal.maxRetained`.",
   },
   ShippingEnded: {
     kind: "invalid",

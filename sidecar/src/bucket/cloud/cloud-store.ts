@@ -79,7 +79,7 @@ export interface PartRequest<T> {
   readonly isPartial?: (result: T) => boolean;
 }
 
-export interface PartAttempt {
+interface PartAttempt {
   readonly body: Uint8Array;
   readonly isRetry: boolean;
   readonly signal: AbortSignal;

@@ -97,7 +97,15 @@ describe("an entry", () => {
         header: { ...header, kind: "release" },
         operations: [
           { type: "handover", to: "", untilMs: 0 },
-          { type: "failure", member: "m2", terms: 3, reason: "it exited with code 1: no disk" },
+          {
+            type: "failure",
+            member: "m2",
+            terms: 3,
+            cause: "Exited",
+            code: "1",
+            isRollout: true,
+            reason: "it exited with code 1: no disk",
+          },
         ],
       },
       {

@@ -248,6 +248,11 @@ export type Operation =
       readonly type: "failure";
       readonly member: string;
       readonly terms: number;
+      /** See `Failure` in api/. A later version may know more causes. */
+      readonly cause: string;
+      readonly code: string;
+      /** The term was on the probation of a rollout. */
+      readonly isRollout: boolean;
       readonly reason: string;
     }
   /**

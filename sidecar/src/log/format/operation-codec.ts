@@ -159,7 +159,12 @@ function encodeOne(writer: Writer, operation: Operation): void {
       writer.text(operation.to).count(operation.untilMs);
       break;
     case "failure":
-      writer.text(operation.member).count(operation.terms).text(operation.reason);
+      writer
+        .text(operation.member)
+        .count(operation.terms)
+        .text(operation.cause)
+        .text(operation.code);
+      writer.number(Number(operation.isRollout), 1).text(operation.reason);
       break;
     case "undo":
       writer.count(operation.slot).count(operation.replaced);
@@ -352,6 +357,9 @@ function decodeOne(reader: Reader): Operation {
         type: "failure",
         member: reader.text(),
         terms: reader.count(),
+        cause: reader.text(),
+        code: reader.text(),
+        isRollout: reader.number(1) !== 0,
         reason: reader.text(),
       };
     case TAG.undo:

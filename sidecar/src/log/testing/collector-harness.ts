@@ -20,6 +20,7 @@ import {
   won,
 } from "./log-harness.ts";
 import { retentionDefaults } from "../trim.ts";
+import { Problems } from "../../base/problems.ts";
 
 export const digest = "ab".repeat(32);
 export const graceMs = 10_000;
@@ -36,6 +37,8 @@ export class Primary {
   readonly snapshots: Snapshots;
   readonly warnings: string[] = [];
   readonly pinned = new Set<string>();
+  readonly problems: Problems;
+  readonly #logger: Logger;
   image = new Image(EMPTY_IMAGE);
   writer!: LogWriter;
   #uploads = 0;
@@ -43,6 +46,9 @@ export class Primary {
   constructor(store: MemoryBucket, clock: JumpingClock, member: string, seed = 1) {
     this.side = testMember(store, clock, member, seed);
     this.clock = clock;
+    const log = (_fields: object, message: string): void => void this.warnings.push(message);
+    this.#logger = { debug: () => undefined, info: () => undefined, warn: log, error: log };
+    this.problems = new Problems({ clock, logger: this.#logger });
     this.snapshots = new Snapshots({
       cluster: CLUSTER,
       bucket: this.side.bucket,
@@ -94,12 +100,11 @@ export class Primary {
   }
 
   collector(changes: Partial<CollectorConfig> = {}): Collector {
-    const log = (_fields: object, message: string): void => void this.warnings.push(message);
-    const logger: Logger = { debug: () => undefined, info: () => undefined, warn: log, error: log };
     return new Collector(settings(changes), {
       bucket: this.side.bucket,
       clock: this.clock,
-      logger,
+      logger: this.#logger,
+      problems: this.problems,
       snapshots: this.snapshots,
       writer: { append: (entry) => this.append(entry) },
       image: () => this.image.state(),

@@ -175,8 +175,8 @@ export function testMember(
   };
   const nonce = Buffer.from(member.padEnd(16, "-").slice(0, 16)).toString("hex");
   const random = new SmallRandom(seed);
-  const onError = (lastError: PutFailure | undefined): unknown =>
-    lastError !== undefined && errors.push(lastError);
+  const onError = (failure: PutFailure | undefined): unknown =>
+    failure !== undefined && errors.push(failure);
   const claim = makeClaim(
     { cluster: CLUSTER, writer: { member, nonce }, ...(settings && { settings }) },
     {

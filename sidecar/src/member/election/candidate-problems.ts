@@ -1,5 +1,5 @@
-import { messageOf, messageWithHint, MetaMasterError } from "../../base/errors.ts";
-import type { Logger } from "../../base/logger.ts";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import type { Problems } from "../../base/problems.ts";
 import { isForeignHolder } from "./lease-record.ts";
 
 export function leaseUnreachable(cause: unknown): MetaMasterError {
@@ -8,41 +8,30 @@ export function leaseUnreachable(cause: unknown): MetaMasterError {
   return new MetaMasterError("LeaseUnreachable", message, { cause, hint });
 }
 
-/** Logs once what keeps a candidate from the Lease, and keeps it for the status. */
+/** What keeps a candidate from the Lease. */
 export class CandidateProblems {
-  readonly #logger: Logger;
-  #error: unknown;
-  #unreachable: MetaMasterError | undefined;
-  #foreignHolder: MetaMasterError | undefined;
-  #ledElsewhere: string | undefined;
-
-  constructor(logger: Logger) {
-    this.#logger = logger;
-  }
-
-  get lastError(): unknown {
-    return this.#error ?? this.#foreignHolder;
-  }
-
+  readonly #requests: Problems;
+  readonly #holder: Problems;
+  #hasFailed = false;
   /** Set from the second failure in a row. */
-  get unreachable(): Error | undefined {
-    return this.#unreachable;
+  unreachable: Error | undefined;
+
+  /** `problems` must end with the candidate. */
+  constructor(problems: Problems) {
+    this.#requests = problems.until();
+    this.#holder = problems.until();
   }
 
   failed(error: unknown): void {
-    if (this.#error !== undefined) this.#unreachable = leaseUnreachable(error);
-    const level = this.#error === undefined ? "warn" : "debug";
-    this.#logger[level](
-      { err: error },
-      `Can't read or take the Lease, retrying: ${messageOf(error)}`,
-    );
-    this.#error = error;
+    if (this.#hasFailed) this.unreachable = leaseUnreachable(error);
+    this.#hasFailed = true;
+    this.#requests.set("Election", error, "Can't read or take the Lease, retrying");
   }
 
   succeeded(): void {
-    if (this.#error !== undefined) this.#logger.info({}, "The Lease can be read and written again");
-    this.#error = undefined;
-    this.#unreachable = undefined;
+    this.#hasFailed = false;
+    this.unreachable = undefined;
+    this.#requests.clear("Election");
   }
 
   /**
@@ -50,22 +39,11 @@ export class CandidateProblems {
    * looks healthy.
    */
   heldBy(holder: string): void {
-    if (!isForeignHolder(holder)) this.#foreignHolder = undefined;
-    else if (this.#foreignHolder?.details["holder"] !== holder) {
-      this.#foreignHolder = new MetaMasterError(
-        "LeaseForeign",
-        `The Lease is held by ${holder}, which is not a member. No member can become primary while it renews the Lease.`,
-        { details: { holder } },
-      );
-      this.#logger.warn({ err: this.#foreignHolder }, this.#foreignHolder.message);
-    }
-  }
-
-  ledElsewhere(reason: Error | undefined): void {
-    const text = reason && messageWithHint(reason);
-    if (this.#ledElsewhere === text) return;
-    this.#ledElsewhere = text;
-    if (text !== undefined) this.#logger.warn({ err: reason }, text);
-    else this.#logger.info({}, "The cluster is no longer led from elsewhere");
+    if (!isForeignHolder(holder)) return this.#holder.clear("Election");
+    const message = `The Lease is held by ${holder}, which is not a member. No member can become primary while it renews the Lease.`;
+    this.#holder.set(
+      "Election",
+      new MetaMasterError("LeaseForeign", message, { details: { holder } }),
+    );
   }
 }

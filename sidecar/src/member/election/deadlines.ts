@@ -22,8 +22,8 @@
  * These end a master before its deadline:
  *
  * - Another member has claimed, the cluster is gone, or shipping can't continue (the calls of `lose`
- *   in member/term.ts).
- * - It fails its health checks (member/supervise-master.ts).
+ *   in term/term.ts).
+ * - It fails its health checks (term/master-supervisor.ts).
  * - Its disk is damaged, or a switchover or a stop is requested (member/roles/primary.ts).
  * - The member enters Syncing or Halted, or finds the master of an earlier run
  *   (pod/stop-left-master.ts).

@@ -58,8 +58,6 @@ export interface Election {
    * instead.
    */
   endStandby(lease?: "GiveBack" | "Expire"): Promise<void>;
-  /** For the status. */
-  readonly lastError: unknown;
   /** Why a standby can't take over, whatever the lease says. */
   readonly ineligibleReason: Error | undefined;
   /** This primary's Lease has run out, and only its entries in the log keep it alive. */

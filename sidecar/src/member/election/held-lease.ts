@@ -1,4 +1,4 @@
-import { hasCode, isKind, messageOf, MetaMasterError } from "../../base/errors.ts";
+import { explained, hasCode, isKind, messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { StoredLease } from "./lease-store.ts";
 import { deadlinesOf, stopAfterMs, type Deadlines } from "./deadlines.ts";
 import type { LeaseClient } from "./lease-client.ts";
@@ -33,6 +33,7 @@ export class HeldLease {
   /** What is in the Lease while it is lost. */
   #other: LeaseObservation | undefined;
   #hasClaimed = false;
+  /** Of the last renewal, if it has failed. */
   lastError: unknown;
 
   /** `sentMs`: before the request that won the Lease. `onChange`: called after each renewal. */
@@ -61,6 +62,11 @@ export class HeldLease {
 
   get hasRunOut(): boolean {
     return this.#client.clock.monotonicMs() >= this.untilMs;
+  }
+
+  /** It has run out because the requests to the API server fail. */
+  get isCutOff(): boolean {
+    return this.hasRunOut && this.lastError !== undefined;
   }
 
   /** Since when this run has held the Lease without a gap. */
@@ -141,26 +147,37 @@ export class HeldLease {
     });
   }
 
+  /** Why the Lease is not renewed at the moment. */
+  get problem(): Error | undefined {
+    const cause = this.lastError ?? this.#lost;
+    if (cause === undefined) return undefined;
+    if (!this.#hasClaimed || !this.hasRunOut)
+      return explained("Can't renew the Lease, retrying", cause);
+    return new MetaMasterError(
+      "LeaseNotRenewed",
+      `The Lease is not renewed, so only the log keeps this member primary: ${messageOf(cause)}`,
+      { cause, hint: cause instanceof MetaMasterError ? cause.hint : undefined },
+    );
+  }
+
   /** Never rejects. */
   async #renewOnce(): Promise<void> {
     const { signal } = this.#scope;
-    const { logger, clock, leaseMs } = this.#client;
+    const { clock, leaseMs } = this.#client;
     try {
       if (this.#lost !== undefined) await this.#takeBack(signal);
       else if (this.#isUncertain) await this.#reload(signal);
       if (this.#lost === undefined) await this.#renew(signal);
-      if (this.lastError !== undefined) logger.info({}, "The Lease can be read and written again");
       this.lastError = undefined;
     } catch (error) {
       if (signal.aborted) return;
-      const level = this.lastError === undefined ? "warn" : "debug";
       this.lastError = error;
       const askedMs =
         error instanceof MetaMasterError ? Number(error.details["retryAfterMs"] ?? 0) : 0;
       const retryAfterMs = Math.min(askedMs, stopAfterMs(leaseMs) * retryAfterOfDeadline);
       this.#notBeforeMs = Math.max(this.#notBeforeMs, clock.monotonicMs() + retryAfterMs);
-      logger[level]({ err: error }, `Can't renew the Lease, retrying: ${messageOf(error)}`);
     }
+    this.#client.problems.update();
   }
 
   async #renew(signal: AbortSignal): Promise<void> {

@@ -72,7 +72,9 @@ export class LeaseCandidate {
     before?: WonLease,
   ) {
     this.#deps = deps;
-    this.#problems = new CandidateProblems(deps.client.logger);
+    const problems = deps.client.problems.until(this.#scope.signal);
+    problems.watch("Election", () => this.#hold?.problem);
+    this.#problems = new CandidateProblems(problems);
     this.#state = startCandidate(config, start, deps.random.float(), before?.candidacy);
     this.#hold = this.lastHold = before?.hold;
     if (start.last !== undefined) {
@@ -120,11 +122,6 @@ export class LeaseCandidate {
     const now = this.#now();
     if (now.ms >= waitUntilMs(this.#state, now)) return undefined;
     return this.#deps.foreignPrimary.reason(now.ms);
-  }
-
-  /** The last error while reading, taking or keeping the Lease. */
-  get lastError(): unknown {
-    return this.#hold?.lastError ?? this.#problems.lastError;
   }
 
   /** Ends the candidacy and passes the Lease on, for leadership. */
@@ -246,7 +243,6 @@ export class LeaseCandidate {
     if (stored === undefined && foreignPrimary.isInOtherNamespace) await this.#createUnheld();
     foreignPrimary.leaseRead(stored, sentMs);
     this.#problems.heldBy(stored?.record.holder ?? "");
-    this.#problems.ledElsewhere(this.#ledElsewhere);
     const writtenMs = stored === undefined ? undefined : client.sentMs(stored.record.renewTime);
     return this.#step({ kind: "LeaseRead", stored, sentMs, writtenMs, afterConflict });
   }

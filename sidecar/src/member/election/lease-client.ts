@@ -5,6 +5,7 @@ import { callTimeoutMs } from "./lease-times.ts";
 import { uniqueTime, type Holder } from "./lease-record.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { hedge } from "../../base/concurrency/hedge.ts";
+import type { Problems } from "../../base/problems.ts";
 
 /** A write whose outcome is not known yet: it may have happened, or still happen. */
 export interface LeaseWrite {
@@ -24,6 +25,7 @@ export class LeaseClient {
   readonly #store: LeaseStore;
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly problems: Problems;
   readonly self: Holder;
   readonly leaseMs: number;
   #writeCount = 0;
@@ -33,13 +35,19 @@ export class LeaseClient {
   constructor(
     self: Holder,
     leaseMs: number,
-    components: { readonly store: LeaseStore; readonly clock: Clock; readonly logger: Logger },
+    components: {
+      readonly store: LeaseStore;
+      readonly clock: Clock;
+      readonly logger: Logger;
+      readonly problems: Problems;
+    },
   ) {
     this.self = self;
     this.leaseMs = leaseMs;
     this.#store = components.store;
     this.clock = components.clock;
     this.logger = components.logger;
+    this.problems = components.problems;
   }
 
   /** Call it just before a write is sent. */

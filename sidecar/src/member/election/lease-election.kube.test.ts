@@ -6,6 +6,7 @@ import { KubeClient } from "../../runtime/kube/kube-client.ts";
 import { KubeLeaseStore } from "../../runtime/kube/kube-lease-store.ts";
 import { LeaseElection } from "./lease-election.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
 import { electionContract } from "./testing/election-contract.ts";
 import { RealTimeElections } from "./testing/real-time-contender.ts";
 
@@ -48,6 +49,7 @@ function world(): RealTimeElections {
       clock,
       random,
       logger: silent,
+      problems: testProblems(),
       store: leases,
       holderCheck,
     });

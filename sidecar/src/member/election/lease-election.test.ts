@@ -1,7 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { overriding } from "../../../sim/bugs/patching.ts";
 import { noFaults, type NetworkFaults } from "../../../sim/environment/network.ts";
-import { MetaMasterError } from "../../base/errors.ts";
 import { responseError } from "../../runtime/kube/kube-errors.ts";
 import type { LeaseRecord } from "./lease-store.ts";
 import { heartbeat } from "./leadership.ts";
@@ -116,14 +115,16 @@ describe("the Lease", () => {
     for (let renewals = 0; renewals < 20; renewals++) {
       world.server.overwrite({ ...stranger, renewTime: String(renewals) });
       await world.pass(world.leaseMs / 2);
-      expect(a.election.lastError).toMatchObject({
-        code: "LeaseForeign",
-        message: expect.stringContaining("held by controller-7f_0b1c-uuid"),
-      });
+      expect(world.problems.get("a")?.list()).toMatchObject([
+        {
+          code: "LeaseForeign",
+          message: expect.stringContaining("held by controller-7f_0b1c-uuid"),
+        },
+      ]);
       expect(a.leads).toBe(false);
     }
     await world.until(() => a.leads);
-    expect(a.election.lastError).toBeUndefined();
+    expect(world.problems.get("a")?.list()).toEqual([]);
     world.close();
   });
 
@@ -241,7 +242,7 @@ describe("a primary without its Lease", () => {
     fault(world, false);
     await world.pass(5 * world.leaseMs);
     expect([a.leads, a.wins, b.wins]).toEqual([true, 1, 0]);
-    expect([a.election.lastError, a.election.isWithoutLease]).toEqual([undefined, false]);
+    expect([world.problems.get("a")?.list(), a.election.isWithoutLease]).toEqual([[], false]);
     for (const name of ["a", "b"]) world.log.cutOff.add(name);
     await world.pass(3 * world.leaseMs);
     expect(a.leads).toBe(true);
@@ -255,8 +256,14 @@ describe("a primary without its Lease", () => {
     expect(a.election).toMatchObject({
       isWithoutLease: true,
       isCutOff: true,
-      lastError: { code: "LeaseNotRenewed", cause: expect.any(MetaMasterError) },
     });
+    expect(world.problems.get("a")?.list()).toMatchObject([
+      {
+        source: "Election",
+        code: "LeaseNotRenewed",
+        message: expect.stringMatching(/keeps this member primary: \w/),
+      },
+    ]);
     world.log.cutOff.add("a");
     await world.until(() => !a.leads, (world.leaseMs * 2) / 3);
     expect(a.ended?.reason).toBe("LeaseLost");

@@ -1,10 +1,11 @@
 import type { Clock } from "../../base/clock.ts";
-import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Random } from "../../base/random.ts";
 import type { EntryHeader, Namespace, ReadEntry } from "../../log/format/entry.ts";
 import type { LeaseStore } from "./lease-store.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
+import type { Problems } from "../../base/problems.ts";
+import { CANCELLED } from "../../base/concurrency/scope.ts";
 import type {
   Candidacy,
   Election,
@@ -25,6 +26,7 @@ export interface LeaseElectionDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
+  readonly problems: Problems;
   readonly store: LeaseStore;
   readonly holderCheck: HolderCheck;
 }
@@ -55,17 +57,6 @@ export class LeaseElection implements Election {
     this.#foreignPrimary = new ForeignPrimary(config.leaseMs, "Lease");
   }
 
-  get lastError(): unknown {
-    const cause = this.#hold?.lastError ?? this.#hold?.lost;
-    if (cause === undefined) return this.#candidate?.lastError;
-    if (!this.isWithoutLease) return cause;
-    return new MetaMasterError(
-      "LeaseNotRenewed",
-      `The Lease is not renewed, so only the log keeps this member primary: ${messageOf(cause)}`,
-      { cause, hint: cause instanceof MetaMasterError ? cause.hint : undefined },
-    );
-  }
-
   get isWithoutLease(): boolean {
     return this.#hold?.hasRunOut ?? false;
   }
@@ -77,7 +68,7 @@ export class LeaseElection implements Election {
   }
 
   get isCutOff(): boolean {
-    return this.isWithoutLease && this.#hold?.lastError !== undefined;
+    return this.#hold?.isCutOff ?? false;
   }
 
   get wantsHandover(): boolean {
@@ -184,9 +175,12 @@ export class LeaseElection implements Election {
       { leaseMs: this.#config.leaseMs },
       { ...this.#deps, term, signal, lease: hold, wake: this.#wake },
     );
+    const ended = new AbortController();
+    this.#deps.problems.until(ended.signal).watch("Election", () => hold.problem);
     try {
       return await this.#leadership.run();
     } finally {
+      ended.abort(CANCELLED);
       this.#hold = undefined;
       this.#leadership = undefined;
       hold.close();

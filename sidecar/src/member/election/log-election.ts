@@ -38,8 +38,6 @@ export class LogElection implements Election {
   readonly #config: LogElectionConfig;
   readonly #deps: LogElectionDeps;
   readonly changed = new Notify();
-  /** The log's reader and writer report its errors. */
-  readonly lastError = undefined;
   readonly isWithoutLease = false;
   readonly leaseRenewedWallMs = undefined;
   readonly isCutOff = false;

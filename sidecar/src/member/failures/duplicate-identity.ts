@@ -2,7 +2,7 @@ import type { ReadEntry, WriterId } from "../../log/format/entry.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 
 const CLONE_HINT =
-  "The other process is the primary, so leave it running. Stop this member, or give it a name of its own and resume.";
+  "The other process is the primary, so leave it running. Stop this member, or give it a name of its own.";
 
 /**
  * Detects another process that writes under this member's name. A single entry may be the late put

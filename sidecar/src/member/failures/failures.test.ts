@@ -47,7 +47,8 @@ describe("a failing master", () => {
     expect(a.master.epochs).toEqual([1, 1]);
     expect(a.shipper?.masterStarts).toBe(2);
     expect(world.rows).toEqual(["row"]);
-    expect(a.member.status).toMatchObject({ restarts: 1, lastError: undefined });
+    expect(a.member.status).toMatchObject({ restarts: 1 });
+    expect(a.problems).toBeUndefined();
   });
 
   test("that keeps crashing is handed over within the grace, and this member lets others go first", async () => {
@@ -100,7 +101,7 @@ describe("a failing master", () => {
     a.master.crash({ code: undefined, signal: undefined });
     await world.until(() => a.master.starts === 2);
     await world.pass(1000);
-    expect(a.member.status.lastError).toBe("The master failed: its process has ended");
+    expect(a.problems).toBe("The master failed: its process has ended. See the master's log.");
   });
 
   test("that opens slowly shows its health check in the status until it is healthy", async () => {
@@ -109,10 +110,10 @@ describe("a failing master", () => {
     a.master.crash(crash);
     await world.until(() => a.master.starts === 2);
     await world.pass(5000);
-    expect(a.member.status.lastError).toMatch(/^The master failed: /);
+    expect(a.problems).toMatch(/^The master failed: /);
     await world.pass(10_000);
-    expect(a.member.status.lastError).toBe("The master is not healthy yet: opening");
-    await world.until(() => a.member.status.lastError === undefined, 60_000);
+    expect(a.problems).toMatch(/^The master is not healthy yet: opening\. If this lasts/);
+    await world.until(() => a.problems === undefined, 60_000);
     expect(world.primaries).toEqual([a]);
   });
 
@@ -175,8 +176,8 @@ describe("a master that can start nowhere", () => {
     await world.pass(10 * 60_000);
     expect(new Set(claims().slice(2))).toEqual(new Set([last]));
     expect(claims().length).toBeLessThan(20);
-    for (const { member } of [a, b, c]) {
-      expect(member.status.lastError).toContain("exited with code 1: Found 1 prepared");
+    for (const { problems } of [a, b, c]) {
+      expect(problems).toContain("exited with code 1: Found 1 prepared");
     }
     // The cause is fixed, and a restarted member does not wait.
     a.crash();
@@ -239,9 +240,13 @@ describe("a halt", () => {
         },
       },
     );
-    await world.until(() => a.member.status.lastError?.startsWith("no space.") === true);
+    await world.until(
+      () =>
+        a.problems?.startsWith("Can't reconcile the disk with the log, retrying: no space.") ===
+        true,
+    );
     await world.until(() => a.role === "Primary");
-    expect(a.member.status.lastError).toBeUndefined();
+    expect(a.problems).toBeUndefined();
   });
 
   test("follows from the second entry of another process under this name, not from a late one", async () => {
@@ -267,7 +272,6 @@ describe("a halt", () => {
       startStandby: () => {},
       endStandby: async () => {},
       released: () => {},
-      lastError: undefined,
       ineligibleReason: new MetaMasterError("LedElsewhere", "Another one leads."),
       isWithoutLease: false,
       leaseRenewedWallMs: undefined,
@@ -296,10 +300,10 @@ describe("a halt", () => {
       role: { role: "Standby" },
       canTakeOver: false,
       ineligibleReason: "LedElsewhere",
-      lastError: expect.stringContaining(
-        "This member can't become primary: Another one leads. For a trial",
-      ),
     });
+    expect(c.problems).toContain(
+      "This member can't become primary: Another one leads. For a trial",
+    );
   });
 
   test("does not follow from entries before this start, even of a forgotten run", async () => {
@@ -362,7 +366,7 @@ describe("a claim", () => {
     b.start({ bootstrap: "Adopt" });
     await world.pass(30_000);
     expect(b.role).toBe("Standby");
-    expect(b.member.status.lastError).toMatch(/can't become primary: .*data of another member/);
+    expect(b.problems).toMatch(/can't become primary: .*data of another member/);
     expect(world.log.entries).toHaveLength(0);
     a.disk.rows.push("mine");
     a.start({ bootstrap: "Adopt" });

@@ -153,7 +153,6 @@ export function haltAdvice(halt: Halt): string {
   if ((reason === "CorruptHistory" || reason === "LogGap") && code !== "HistoryMismatch")
     return haltReasons[reason].remedy;
   if (code === reason && hint === errorCodes[code].remedy) return haltReasons[reason].remedy;
-  if (/\b(resume|restart)\b/i.test(hint)) return hint;
   return `${hint} Then ${isClearedByRestart(halt) ? "restart this member" : "resume"}.`;
 }
 

@@ -30,8 +30,8 @@ function followerWith(change: (follower: ModelFollower) => object): Partial<Repl
   };
 }
 
-function shipperOf({ image, writer }: Parameters<Replication["makeShipper"]>[0]): ModelShipper {
-  return new ModelShipper(a.disk, image.files.size, writer, a.clock);
+function shipperOf(input: Parameters<Replication["makeShipper"]>[0]): ModelShipper {
+  return new ModelShipper(a.disk, input.image.files.size, input, a.clock);
 }
 
 /** The steps of a member's way from Syncing to Primary (docs/decisions/0027). */
@@ -113,7 +113,7 @@ test.each(cells)("%s while %s leads to a halt or to growing pauses", async (fail
   await world.pass(240_000);
   // At most one attempt a minute, with seven changes of the role.
   expect(a.member.roles.state.version - before).toBeLessThanOrEqual(5 * 7);
-  const shown = (): string => a.member.status.halt?.message ?? a.member.status.lastError ?? "";
+  const shown = (): string => a.member.status.halt?.message ?? a.problems ?? "";
   await world.until(() => shown().includes("it is broken"), 2000);
 
   isBroken = false;
@@ -121,7 +121,7 @@ test.each(cells)("%s while %s leads to a halt or to growing pauses", async (fail
   if (halt !== undefined) a.member.resume(halt.reason);
   await world.until(() => a.role === "Primary", 120_000);
   await world.pass(1000);
-  expect(a.member.status.lastError).toBeUndefined();
+  expect(a.problems).toBeUndefined();
 });
 
 test("a member that fails twice to open its epoch releases it, and a standby takes over", async () => {
@@ -132,9 +132,10 @@ test("a member that fails twice to open its epoch releases it, and a standby tak
   b.start();
   await world.until(() => b.role === "Primary", world.leaseMs);
   expect(b.member.status.primary?.epoch).toBe(3);
-  expect(a.member.status.lastError).toContain("it is broken");
+  expect(a.problems).toContain("it is broken");
   await world.pass(6 * world.leaseMs);
-  expect(a.member.status).toMatchObject({ role: { role: "Standby" }, lastError: undefined });
+  expect(a.member.status).toMatchObject({ role: { role: "Standby" } });
+  expect(a.problems).toBeUndefined();
 });
 
 test("a member whose log ends before a snapshot halts at the second attempt to claim", async () => {
@@ -156,6 +157,6 @@ test("switchovers back and forth are no failures", async () => {
   ] as const) {
     await world.settle(from.member.switchover({ to: to.name }, new AbortController().signal));
     await world.until(() => from.role === "Standby" && to.role === "Primary", 900);
-    expect(from.member.status.lastError).toBeUndefined();
+    expect(from.problems).toBeUndefined();
   }
 });

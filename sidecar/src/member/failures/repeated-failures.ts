@@ -1,7 +1,7 @@
 import type { Clock } from "../../base/clock.ts";
 import { Backoff, exponentialBackoff } from "../../base/concurrency/backoff.ts";
-import { MetaMasterError } from "../../base/errors.ts";
-import type { FailedTerms } from "./failed-terms.ts";
+import { codeOf, MetaMasterError } from "../../base/errors.ts";
+import type { FailedTerms } from "../rules/failed-terms.ts";
 import type { HaltReason } from "./halt-reasons.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { Role } from "../role-board.ts";
@@ -11,6 +11,8 @@ export interface Resync {
   readonly reason: string;
   /** The error, if there is one. */
   readonly cause?: unknown;
+  /** Failures of one kind count as repetitions. By default it is the code of `cause`. */
+  readonly kind?: string | undefined;
   /** Only a person can help if a resync doesn't. */
   readonly haltIfRepeated?: HaltReason | undefined;
 }
@@ -84,14 +86,13 @@ export class RepeatedFailures {
     return this.#haltRetry.nextMs();
   }
 
-  /** For the status. */
-  get lastError(): string | undefined {
+  /** Set from the second failure of a kind, until the failures are forgotten. */
+  get problem(): MetaMasterError | undefined {
     this.#forgetIfOver();
-    const failure = this.#repeated;
-    return (
-      failure &&
-      `This member has failed ${failure.times} times in the same way, and waits longer each time: ${failure.reason}`
-    );
+    if (this.#repeated === undefined) return undefined;
+    const { times, reason } = this.#repeated;
+    const message = `This member has failed ${times} times in the same way, and waits longer each time: ${reason}`;
+    return new MetaMasterError("FailureRepeated", message);
   }
 
   #forgetIfOver(): void {
@@ -112,6 +113,6 @@ export class RepeatedFailures {
   }
 }
 
-function kindOf({ reason, cause }: Resync): string {
-  return cause instanceof MetaMasterError ? cause.code : (reason.split(": ", 1)[0] ?? "");
+function kindOf({ kind, cause }: Resync): string {
+  return kind ?? codeOf(cause);
 }

@@ -1,11 +1,21 @@
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { pause } from "../../base/concurrency/scope.ts";
-import { messageOf, messageWithHint } from "../../base/errors.ts";
+import { messageOf } from "../../base/errors.ts";
 import { heartbeat } from "../election/leadership.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { LogReader, LogWriter } from "../../log/log-types.ts";
 import { haltFor, haltReasonFor } from "../failures/halt-reasons.ts";
-import type { MemberContext, Next } from "../member-context.ts";
+import type { MemberConfig } from "../member-config.ts";
+import type { MemberDeps, Replication } from "../member-deps.ts";
+import { whileWriting } from "../status/watch-writer.ts";
+import type { Next } from "./next-role.ts";
+
+interface ConfirmDeps {
+  readonly config: MemberConfig;
+  readonly deps: Pick<MemberDeps, "clock" | "random" | "logger" | "problems" | "election">;
+  readonly replication: Pick<Replication, "reader" | "findEnd">;
+  readonly stop: AbortSignal;
+}
 
 /** A member whose puts are always too slow to keep a lease must leave the log to the others. */
 const heartbeatsMax = 3;
@@ -18,13 +28,13 @@ const heartbeatsMax = 3;
  * and deleted long ago. Then the log continues after the claim, which is void.
  */
 export async function confirmClaim(
-  context: MemberContext,
+  context: ConfirmDeps,
   end: Position,
   writer: LogWriter,
   signal: AbortSignal,
 ): Promise<Next | undefined> {
-  const { deps, config, status, replication } = context;
-  const { logger, clock, election } = deps;
+  const { deps, config, replication } = context;
+  const { logger, clock, election, problems } = deps;
   const backoff = new Backoff(config.retry, deps.random);
   const { slot } = writer.position;
   const lost = (reason: string, cause?: unknown): Next => {
@@ -32,7 +42,7 @@ export async function confirmClaim(
       { epoch: writer.epoch, slot },
       `The claim of epoch ${writer.epoch} is void: ${reason}`,
     );
-    return { to: "Syncing", reason, cause };
+    return { to: "Syncing", reason, cause, kind: cause === undefined ? "ClaimVoid" : undefined };
   };
   election.wantToLead(clock.monotonicMs());
   for (;;) {
@@ -45,7 +55,7 @@ export async function confirmClaim(
         replication.findEnd(end, signal, false),
       ]);
       if (reason !== undefined) return lost(reason);
-      status.lastError = undefined;
+      problems.clear("Follow");
       await renewIfLate(context, writer, signal);
       return undefined;
     } catch (error) {
@@ -57,8 +67,7 @@ export async function confirmClaim(
       if (reason !== undefined)
         return { to: "Halted", halt: haltFor(error, reason, clock.wallMs()) };
       if (writer.fenced !== undefined) return lost("another claim followed at once", error);
-      status.lastError = messageWithHint(error);
-      logger.warn({ err: error }, `Can't confirm the claim, retrying: ${messageOf(error)}`);
+      problems.set("Follow", error, "Can't confirm the claim, retrying");
       await pause(clock, backoff.nextMs(), signal);
     }
   }
@@ -80,7 +89,7 @@ async function whyVoid(
  * claims are never deleted.
  */
 async function renewIfLate(
-  { deps: { election, clock, logger }, status, stop }: MemberContext,
+  { deps: { election, clock, logger, problems }, stop }: ConfirmDeps,
   writer: LogWriter,
   signal: AbortSignal,
 ): Promise<void> {
@@ -94,11 +103,6 @@ async function renewIfLate(
       { epoch: writer.epoch, ageMs },
       `The last entry of epoch ${writer.epoch} was sent ${ageMs} ms ago, renewing before the master starts`,
     );
-    status.writer = writer;
-    try {
-      await writer.append(heartbeat, signal);
-    } finally {
-      status.writer = undefined;
-    }
+    await whileWriting(problems, writer, () => writer.append(heartbeat, signal));
   }
 }

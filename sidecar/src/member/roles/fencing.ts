@@ -1,5 +1,6 @@
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
-import { stopped, type MemberContext, type Next } from "../member-context.ts";
+import type { MemberContext } from "../member-context.ts";
+import { stopped, type Next } from "./next-role.ts";
 import { haltFor } from "../failures/halt-reasons.ts";
 
 /** Attempts before the member halts. It continues to try as `Halted`. */
@@ -30,8 +31,9 @@ export async function runFencing(
     return { to: "Halted", halt: haltFor(failure, "MasterWillNotDie", deps.clock.wallMs()) };
   }
   await term?.settled();
+  memory.term = undefined;
   if (context.stop.aborted && after.to !== "Halted" && after.to !== "End")
-    return stopped(context, true);
+    return stopped(context.status, true);
   return after;
 }
 

@@ -1,6 +1,7 @@
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
-import { stopped, type MemberContext, type Next } from "../member-context.ts";
+import type { MemberContext } from "../member-context.ts";
+import { stopped, type Next } from "./next-role.ts";
 import { killMaster } from "./fencing.ts";
 import {
   haltAdvice,
@@ -82,12 +83,13 @@ export async function runHalted(
     };
   }
   await memory.term?.settled();
+  memory.term = undefined;
   let reason: string;
   try {
     reason = await untilResumed(context, halt, resumption);
   } catch (error) {
     if (!stop.aborted) throw error;
-    return stopped(context);
+    return stopped(context.status);
   }
   await deps.records.clearHalt();
   memory.halt = undefined;
@@ -96,7 +98,7 @@ export async function runHalted(
 
 /** Resolves with the reason for the next role. */
 async function untilResumed(
-  { deps, memory, stop }: MemberContext,
+  { deps, failures, stop }: MemberContext,
   halt: Halt,
   resumption: Resumption,
 ): Promise<string> {
@@ -105,7 +107,7 @@ async function untilResumed(
     const resumed = resumption.wait(scope.signal).then(() => `resumed after ${halt.reason}`);
     if (!mayEndByItself(halt)) return await resumed;
     const retried = deps.clock
-      .sleep(memory.failures.nextHaltMs(), scope.signal)
+      .sleep(failures.nextHaltMs(), scope.signal)
       .then(() => `checking whether the bucket is complete again, after ${halt.reason}`);
     return await Promise.race([resumed, retried]);
   } finally {

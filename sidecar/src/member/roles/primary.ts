@@ -1,21 +1,23 @@
 import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
-import { noteSuccessor, stopped, type MemberContext, type Next } from "../member-context.ts";
+import type { MemberContext } from "../member-context.ts";
+import { stopped, type Next } from "./next-role.ts";
 import { announce, releaseFailed, stopAndRelease, type Handover } from "../switchover/handover.ts";
-import { canaryReason } from "../switchover/failed-canary.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
-import { superviseMaster, type MasterFailure } from "../supervise-master.ts";
+import type { Failure } from "../../../../api/src/failure-causes.ts";
+import type { Resync } from "../failures/repeated-failures.ts";
 import { handOverIfCutOff } from "../switchover/cut-off-primary.ts";
 import { ANY_STANDBY } from "../switchover/switchover-answers.ts";
 import { switchoverFailed, type PendingSwitchover } from "../switchover/switchover.ts";
-import type { Term } from "../term.ts";
+import type { Term } from "../term/term.ts";
 import { runUndo } from "../undo/run-undo.ts";
 
-const successorPollMs = 100;
+const TARGET_POLL_MS = 100;
+/** A master that has failed in a rollout serves no client, so it gets little time to stop. */
+const ROLLOUT_GRACE_MS = 500;
 
 type Event =
-  | { readonly kind: "Lost"; readonly reason: string }
-  | { readonly kind: "Failed"; readonly failure: MasterFailure }
-  | { readonly kind: "Damaged"; readonly reason: string }
+  | { readonly kind: "Lost" }
+  | { readonly kind: "Failed"; readonly failure: Failure }
   | { readonly kind: "Stop" }
   | { readonly kind: "Undo" }
   | { readonly kind: "Switchover"; readonly pending: PendingSwitchover };
@@ -23,25 +25,29 @@ type Event =
 /** Runs the master from its first start in this epoch to the end of the term. */
 export async function runPrimary(context: MemberContext, term: Term): Promise<Next> {
   // This member may have claimed only for an undo, because the master fails at every start.
-  if (context.memory.undos.waiting !== undefined) {
+  if (context.undos.waiting !== undefined) {
     const next = await undo(context, term, async () => {});
     if (next !== undefined) return next;
   }
   const supervision = new Scope(term.signal);
-  const failed = term.track(superviseMaster(context, term, supervision.signal));
+  const { supervisor, replication, memory } = context;
+  const onServing = (): void => void (memory.steppedDown = false);
+  const supervised = term.track(
+    supervisor.run({ term, replication, onServing }, supervision.signal),
+  );
   if (context.config.settings.election === "Lease")
     void term.track(handOverIfCutOff(context, supervision.signal));
   try {
     for (;;) {
-      const event = await nextEvent(context, term, failed);
+      const event = await nextEvent(context, term, supervised);
       const next = await act(context, term, event, async () => {
         supervision.abort(new MetaMasterError("TermEnded", "the term is ending"));
-        await failed;
+        await supervised;
       });
       if (next !== undefined) return next;
     }
   } catch (error) {
-    return fencing(context, term, error);
+    return afterError(context, term, error);
   } finally {
     supervision.abort(new MetaMasterError("TermEnded", "the term has ended"));
   }
@@ -50,32 +56,24 @@ export async function runPrimary(context: MemberContext, term: Term): Promise<Ne
 async function nextEvent(
   context: MemberContext,
   term: Term,
-  failed: Promise<MasterFailure | undefined>,
+  supervised: Promise<void>,
 ): Promise<Event> {
   const scope = new Scope();
   const { signal } = scope;
   try {
     return await Promise.race([
-      onAbort(term.signal, signal).then((reason): Event => ({
-        kind: "Lost",
-        reason: messageOf(reason),
-      })),
+      onAbort(term.signal, signal).then((): Event => ({ kind: "Lost" })),
       onAbort(context.stop, signal).then((): Event => ({ kind: "Stop" })),
-      failed.then((failure): Event =>
-        failure === undefined
-          ? { kind: "Lost", reason: messageOf(term.signal.reason) }
-          : { kind: "Failed", failure },
-      ),
-      term.canaryFailure.promise.then((reason): Event => ({
-        kind: "Failed",
-        failure: { reason, canShip: true, isCanary: true },
-      })),
+      term.failed.then((failure): Event => ({ kind: "Failed", failure })),
+      // It ends by itself only after one of the events above, or with an error.
+      supervised.then(() => Promise.withResolvers<never>().promise),
       // These reject only after another event has won the race.
-      context.deps.damage
-        .wait(signal)
-        .then(({ message }): Event => ({ kind: "Damaged", reason: message })),
+      context.deps.damage.wait(signal).then(({ message }): Event => ({
+        kind: "Failed",
+        failure: { cause: "DiskDamaged", reason: message },
+      })),
       context.switchovers.next(signal).then((pending): Event => ({ kind: "Switchover", pending })),
-      context.memory.undos.untilWaiting(signal).then((): Event => ({ kind: "Undo" })),
+      context.undos.untilWaiting(signal).then((): Event => ({ kind: "Undo" })),
     ]);
   } finally {
     scope.abort(new Error("another event came first"));
@@ -100,16 +98,10 @@ async function act(
 ): Promise<Next | undefined> {
   switch (event.kind) {
     case "Lost":
-      return fencing(context, term, term.signal.reason ?? event.reason);
+      return afterError(context, term, term.signal.reason);
     case "Failed":
       await endSupervision();
       return await stepDown(context, term, event.failure);
-    case "Damaged":
-      await endSupervision();
-      return await stepDown(context, term, {
-        reason: event.reason,
-        canShip: context.deps.damage.isOnlyTables && !term.shipper.hasEnded,
-      });
     case "Stop":
       return await stop(context, term, endSupervision);
     case "Undo":
@@ -120,34 +112,43 @@ async function act(
   return await switchOver(context, term, event.pending, endSupervision);
 }
 
-function fencing(context: MemberContext, term: Term, error: unknown, isPlanned = false): Next {
-  const reason = messageOf(error);
+function afterError(context: MemberContext, term: Term, error: unknown): Next {
+  if (hasCode(error, "AssertionFailed")) throw error;
+  return fencing(context, term, { reason: messageOf(error), cause: error });
+}
+
+function fencing({ config }: MemberContext, term: Term, resync: Resync, isPlanned = false): Next {
+  const { reason } = resync;
   term.abort(reason);
-  const { minMs } = context.config.retry;
-  const after: Next = { to: "Syncing", reason, cause: error, pauseMs: minMs, isPlanned };
+  const after: Next = { ...resync, to: "Syncing", pauseMs: config.retry.minMs, isPlanned };
   return { to: "Fencing", reason, after };
 }
 
 /** The master keeps failing here, or the disk is damaged; another member may do better. */
-async function stepDown(
-  context: MemberContext,
-  term: Term,
-  { reason: failure, canShip, isCanary = false }: MasterFailure,
-): Promise<Next> {
-  const { memory, deps } = context;
-  const reason = `the master could not be kept running: ${failure}`;
+async function stepDown(context: MemberContext, term: Term, failure: Failure): Promise<Next> {
+  const { memory, deps, terms } = context;
+  const { cause, isRollout = false } = failure;
+  const reason = `the master could not be kept running: ${failure.reason}`;
   deps.logger.error(
-    { epoch: term.epoch, failure },
+    { epoch: term.epoch, cause, failure: failure.reason },
     `Stepping down, another member may take over: ${reason}`,
   );
   memory.steppedDown = true;
-  const failed = memory.failedTerms.add(isCanary ? canaryReason(failure) : failure);
-  term.fallback = memory.canaryFallback() ?? term.fallback;
-  const handover: Handover = { to: term.fallback ?? "", term, failed, isCanary, lap: () => {} };
+  const handover: Handover = {
+    to: term.probation?.fallback ?? "",
+    term,
+    failed: terms.failed.add(failure),
+    graceMsMax: isRollout ? ROLLOUT_GRACE_MS : undefined,
+    lap: () => {},
+  };
+  const canShip =
+    cause === "DiskDamaged"
+      ? deps.damage.isOnlyTables && !term.shipper.hasEnded
+      : cause !== "RestartRefused";
   const isReleased = canShip && (await stopAndRelease(context, handover));
   // After a release all members take turns, with the growing pauses of `FailedTerms`.
-  const isPlanned = isReleased || (await releaseFailed(context, term, failed));
-  return fencing(context, term, reason, isPlanned);
+  const isPlanned = isReleased || (await releaseFailed(context, handover));
+  return fencing(context, term, { reason, kind: "SteppedDown" }, isPlanned);
 }
 
 async function stop(
@@ -155,9 +156,8 @@ async function stop(
   term: Term,
   endSupervision: () => Promise<void>,
 ): Promise<Next> {
-  const { deps, forceStop, memory } = context;
-  const { masterFailure, failedTerms } = memory;
-  const failed = masterFailure === undefined ? undefined : failedTerms.add(masterFailure);
+  const { deps, forceStop, supervisor, terms } = context;
+  const failed = supervisor.failure && terms.failed.add(supervisor.failure);
   const handover: Handover = { to: "", term, failed, lap: () => {} };
   deps.logger.info(
     { epoch: term.epoch },
@@ -175,7 +175,7 @@ async function stop(
   const shipped = await stopAndRelease(context, handover);
   const reason = "stopping on request";
   term.abort(reason);
-  return { to: "Fencing", reason, after: stopped(context, !shipped) };
+  return { to: "Fencing", reason, after: stopped(context.status, !shipped) };
 }
 
 async function undo(
@@ -183,16 +183,20 @@ async function undo(
   term: Term,
   endSupervision: () => Promise<void>,
 ): Promise<Next | undefined> {
-  const pending = context.memory.undos.take();
+  const pending = context.undos.take();
   if (pending === undefined) return undefined;
   try {
     const end = await runUndo(context, term, pending, endSupervision);
     if (end === "Refused") return undefined;
-    if (end === "Failed") return fencing(context, term, "a restore in place was interrupted");
+    if (end === "Failed")
+      return fencing(context, term, {
+        reason: "a restore in place was interrupted",
+        kind: "UndoFailed",
+      });
     context.memory.steppedDown = true;
-    return fencing(context, term, "released the epoch for a restore in place", true);
+    return fencing(context, term, { reason: "released the epoch for a restore in place" }, true);
   } catch (error) {
-    return fencing(context, term, error);
+    return afterError(context, term, error);
   }
 }
 
@@ -211,9 +215,9 @@ async function switchOver(
     { epoch: term.epoch, to },
     `Switching over to ${to === ANY_STANDBY ? "the first standby that answers" : to}`,
   );
-  let successor: string;
+  let target: string;
   try {
-    successor = await announce(context, handover);
+    target = await announce(context, handover);
   } catch (error) {
     term.signal.throwIfAborted();
     if (hasCode(error, "SwitchoverRefused")) {
@@ -227,11 +231,11 @@ async function switchOver(
     return undefined;
   }
   await endSupervision();
-  const shipped = await stopAndRelease(context, { ...handover, to: successor });
+  const shipped = await stopAndRelease(context, { ...handover, to: target });
   if (shipped) {
-    pending.release = { epoch: term.epoch, to: successor };
+    pending.release = { epoch: term.epoch, to: target };
     memory.steppedDown = true;
-    void reportSuccessor(context, term, pending);
+    void reportTarget(context, term, pending);
   } else {
     switchovers.fail(
       switchoverFailed(
@@ -239,19 +243,15 @@ async function switchOver(
       ),
     );
   }
-  return fencing(
-    context,
-    term,
-    shipped ? "handed over to another member" : "the switchover failed",
-    shipped,
-  );
+  const reason = shipped ? "handed over to another member" : "the switchover failed";
+  return fencing(context, term, { reason, kind: "SwitchoverFailed" }, shipped);
 }
 
 /**
- * Reads the successor's entries while this member still compares its disk with the log, so that the
+ * Reads the target's entries while this member still compares its disk with the log, so that the
  * caller of the switchover need not wait for that. Never rejects.
  */
-async function reportSuccessor(
+async function reportTarget(
   context: MemberContext,
   { writer }: Term,
   pending: PendingSwitchover,
@@ -263,15 +263,15 @@ async function reportSuccessor(
       const entry = await context.replication.reader.next(position, context.stop);
       if (entry !== undefined) {
         position = entry.position;
-        noteSuccessor(context, entry);
+        context.terms.observeAhead(entry);
         continue;
       }
     } catch (error) {
       deps.logger.debug(
         { err: error },
-        `Can't read the entries of the successor: ${messageOf(error)}`,
+        `Can't read the entries of the target: ${messageOf(error)}`,
       );
     }
-    await pause(deps.clock, successorPollMs, context.stop);
+    await pause(deps.clock, TARGET_POLL_MS, context.stop);
   }
 }

@@ -1,24 +1,25 @@
-import { hasCode, isKind, messageOf, messageWithHint } from "../../base/errors.ts";
+import { codeOf, explained, hasCode, isKind, messageOf } from "../../base/errors.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { LogWriter } from "../../log/log-types.ts";
-import { whyIneligible } from "../ineligible.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { releaseFailed } from "../switchover/handover.ts";
-import { notePrimary, type MemberContext, type Next } from "../member-context.ts";
+import type { MemberContext } from "../member-context.ts";
 import type { Candidacy } from "../election/election.ts";
-import { isUnusable } from "../decisions.ts";
+import { isDiskFailure, isUnusable } from "../rules/decisions.ts";
+import { whyNotClaim } from "../rules/takeover.ts";
 import { FailoverTimer } from "../status/failover-record.ts";
-import { pollLog, afterPollError, afterStale, afterTrim, findEnd } from "../poll-log.ts";
+import type { Standby } from "../standby/standby-state.ts";
+import { afterPollError, afterStale, afterTrim, type Next } from "./next-role.ts";
+
 import { haltFor } from "../failures/halt-reasons.ts";
 import { withGrace } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { lossBeforeClaim, quarantineLostTail } from "../standby/accept-loss.ts";
-import { needsRelease } from "../standby/standby-duties.ts";
-import { EpochWriter } from "../epoch-writer.ts";
+import { EpochWriter } from "../term/epoch-writer.ts";
 import { confirmClaim } from "./confirm-claim.ts";
 import { stopStandby } from "./standby.ts";
-import { Term } from "../term.ts";
-import type { LogTracker } from "../log-tracker.ts";
+import { Term } from "../term/term.ts";
+import type { LogTracker } from "../standby/log-tracker.ts";
 
 type Claimed =
   | { readonly writer: LogWriter; readonly claim: Position; readonly isAfterLoss: boolean }
@@ -30,25 +31,30 @@ type Claimed =
  */
 export async function runPromoting(
   context: MemberContext,
-  tracker: LogTracker,
+  standby: Standby,
   candidacy: Candidacy,
 ): Promise<Next> {
-  const { deps, board, memory } = context;
+  const { deps, board, memory, terms } = context;
+  const { tracker } = standby;
   board.enter("Promoting", `${candidacy.reason}: claiming epoch ${tracker.epoch + 1}`);
   const timer = new FailoverTimer(deps.clock, candidacy);
   const { epoch: epochBefore } = tracker;
-  const claimed = await claimNextSlot(context, tracker, timer);
+  const claimed = await claimNextSlot(context, standby, timer);
   if ("next" in claimed) return claimed.next;
   const { writer, claim } = claimed;
-  const from = memory.lastPrimary?.member;
-  notePrimary(context, context.config.member, writer.epoch);
+  const from = terms.lastPrimary?.member;
+  terms.claimed(context.config.member, writer.epoch);
   deps.logger.info(
     { epoch: writer.epoch, slot: claim.slot, from },
     `Claimed epoch ${writer.epoch}`,
   );
-  const term = new Term(context, writer, { claim, timer, from });
-  term.fallback = memory.switchedOverBy;
-  memory.switchedOverBy = undefined;
+  const term = new Term(context, writer, {
+    claim,
+    timer,
+    from,
+    switchedOverBy: terms.takeSwitchover(),
+  });
+  memory.term = term;
   board.enter("Promoting", `won epoch ${writer.epoch}`, { epoch: writer.epoch });
   try {
     // The standby has checked the earlier claims, and a usual failover has no time for a request.
@@ -56,19 +62,23 @@ export async function runPromoting(
       await quarantineLostTail(context, [...tracker.image.claims, claim.slot], term.signal);
     await term.open(tracker);
   } catch (error) {
+    if (hasCode(error, "AssertionFailed")) throw error;
     const reason = messageOf(error);
     deps.logger.error(
       { err: error, epoch: writer.epoch },
       `Can't open epoch ${writer.epoch} after claiming it: ${reason}`,
     );
-    memory.diskRejectsWrites = hasCode(error, "DiskFull") || hasCode(error, "FileSystemFailure");
+    if (isDiskFailure(error)) memory.diskError = explained("Its disk rejects writes", error);
     const after = afterOpening(context, tracker, error);
     const isHopeless =
       after.to === "Halted" || hasCode(error, "PromotionStalled") || isKind(error, "corrupt");
-    const isRepeated = after.to === "Syncing" && memory.failures.has(after);
-    const mustRelease = isHopeless || isRepeated || memory.diskRejectsWrites;
-    if ((mustRelease || term.fallback !== undefined) && !term.signal.aborted)
-      await releaseFailed(context, term, memory.failedTerms.add(reason));
+    const isRepeated = after.to === "Syncing" && context.failures.has(after);
+    const to = term.switchedOverBy;
+    const mustRelease = isHopeless || isRepeated || isDiskFailure(error) || to !== undefined;
+    if (mustRelease && !term.signal.aborted) {
+      const failed = terms.failed.add({ cause: "OpenFailed", code: codeOf(error), reason });
+      if (await releaseFailed(context, { term, to: to ?? "", failed })) memory.steppedDown = true;
+    }
     term.abort(reason);
     return { to: "Fencing", reason, after };
   }
@@ -79,7 +89,7 @@ function afterOpening(context: MemberContext, tracker: LogTracker, error: unknow
   if (isUnusable(error)) {
     return { to: "Halted", halt: haltFor(error, "LocalUnusable", context.deps.clock.wallMs()) };
   }
-  const next = afterPollError(context, tracker, error);
+  const next = afterPollError(context.deps, tracker.end, error);
   if (next?.to === "Halted") return next;
   // No halt if it repeats: the epoch is then released, and a later repair may still succeed.
   const { minMs } = context.config.retry;
@@ -92,29 +102,32 @@ function afterOpening(context: MemberContext, tracker: LogTracker, error: unknow
  */
 async function claimNextSlot(
   context: MemberContext,
-  tracker: LogTracker,
+  standby: Standby,
   timer: FailoverTimer,
 ): Promise<Claimed> {
   const { deps, config, stop } = context;
+  const { tracker } = standby;
   const backoff = new Backoff(config.retry, deps.random);
   for (;;) {
-    if (stop.aborted) return { next: await stopStandby(context, tracker) };
+    if (stop.aborted) return { next: await stopStandby(context, standby) };
     try {
-      const found = await readToEnd(context, tracker);
-      if (tracker.stale) return { next: afterStale(tracker) };
+      const found = await readToEnd(standby);
+      if (tracker.stale) return { next: afterStale(tracker.end) };
       timer.drained();
-      if (whyIneligible(context, tracker) !== undefined) {
-        return { next: { to: "Standby", tracker, reason: "its master can't be started now" } };
-      }
-      if (needsRelease(context, tracker))
-        return { next: { to: "Standby", tracker, reason: "the log names tails" } };
-      const nowMs = deps.clock.monotonicMs();
-      deps.election.wantToLead(nowMs);
-      if (deps.election.candidacy(nowMs) === undefined) {
+      deps.problems.clear("Follow");
+      const why = whyNotClaim(standby.facts);
+      if (why !== undefined)
+        return {
+          next: { to: "Standby", standby, reason: `it can't take over now: ${why.message}` },
+        };
+      if (standby.needsRelease)
+        return { next: { to: "Standby", standby, reason: "the log names tails" } };
+      standby.wantToLead();
+      if (deps.election.candidacy(deps.clock.monotonicMs()) === undefined) {
         const reason = found ? "another member is alive" : "the lease is no longer available";
-        return { next: { to: "Standby", tracker, reason } };
+        return { next: { to: "Standby", standby, reason } };
       }
-      const claimed = await tryClaim(context, tracker, timer);
+      const claimed = await tryClaim(context, standby, timer);
       if (claimed !== undefined) return claimed;
       deps.logger.info(
         { slot: tracker.end.slot + 1 },
@@ -128,7 +141,7 @@ async function claimNextSlot(
         );
         continue;
       }
-      const next = afterPollError(context, tracker, error);
+      const next = afterPollError(context.deps, tracker.end, error);
       if (next !== undefined) return { next };
       await pause(deps.clock, backoff.nextMs(), stop);
     }
@@ -141,27 +154,30 @@ async function claimNextSlot(
  */
 async function tryClaim(
   context: MemberContext,
-  tracker: LogTracker,
+  standby: Standby,
   timer: FailoverTimer,
 ): Promise<Claimed | undefined> {
-  const { deps, config, status, stop, forceStop } = context;
+  const { deps, config, stop, forceStop } = context;
+  const { tracker } = standby;
   const { clock } = deps;
-  const acceptedLoss = lossBeforeClaim(context, tracker);
-  const onError = (error: Error): void => {
-    status.lastError = `The claim of slot ${tracker.end.slot + 1} is not durable yet: ${messageWithHint(error)}`;
-  };
+  const acceptedLoss = lossBeforeClaim(standby);
+  const onError = (error: Error): void =>
+    deps.problems.set(
+      "Follow",
+      error,
+      `The claim of slot ${tracker.end.slot + 1} is not durable yet`,
+    );
   const graceMs = Math.min(config.leaseMs / 3, config.stop.shipTimeoutMs);
   return await withGrace({ clock, signal: forceStop, stop, graceMs }, async (signal) => {
     // A store that lost its newest entries looks like the end of the log to a member that had read
     // them, and to one that had not. A claim behind or in the gap would make a second primary.
-    if ((await findEnd(context, tracker, signal)) === "trimmed")
-      return { next: afterTrim(tracker) };
-    deps.election.wantToLead(clock.monotonicMs());
+    if ((await standby.findEnd(signal)) === "trimmed") return { next: afterTrim(tracker.end) };
+    standby.wantToLead();
     const { namespace } = deps.election;
     const leaseRenewedWallMs = (): number | undefined => deps.election.leaseRenewedWallMs;
     const options = { acceptedLoss, namespace, leaseRenewedWallMs, onError };
     const result = await context.replication.claim(tracker.end, tracker.epoch + 1, signal, options);
-    status.lastError = undefined;
+    deps.problems.clear("Follow");
     timer.claimTried();
     if (result.outcome === "lost") return undefined;
     const { writer } = result;
@@ -170,7 +186,7 @@ async function tryClaim(
     if (next !== undefined) return { next };
     if (!stop.aborted) return { writer, claim, isAfterLoss: acceptedLoss !== undefined };
     await releaseClaim(context, tracker, writer, signal);
-    return { next: await stopStandby(context, tracker) };
+    return { next: await stopStandby(context, standby) };
   });
 }
 
@@ -210,11 +226,8 @@ async function releaseClaim(
 }
 
 /** True if there were new entries. */
-async function readToEnd(context: MemberContext, tracker: LogTracker): Promise<boolean> {
+async function readToEnd(standby: Standby): Promise<boolean> {
   let found = false;
-  for (;;) {
-    const entries = await pollLog(context, tracker);
-    if (entries.length === 0 || tracker.stale) return found;
-    found = true;
-  }
+  while ((await standby.poll()) && !standby.tracker.stale) found = true;
+  return found;
 }

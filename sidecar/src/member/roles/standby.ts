@@ -1,208 +1,130 @@
-import { readUnlessDamaged } from "../../log/log-positions.ts";
-import { messageOf } from "../../base/errors.ts";
-import type { ReadEntry } from "../../log/format/entry.ts";
-import { compareSettings } from "../compare-settings.ts";
-import { becameIneligible } from "../ineligible.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
-import {
-  leaveElection,
-  noteEntry,
-  stopped,
-  type MemberContext,
-  type Next,
-} from "../member-context.ts";
-import { isOwnEpoch } from "../decisions.ts";
-import { pollLog, afterPollError, afterStale, afterTrim, observeIdentity } from "../poll-log.ts";
-import { RoleAwareRunner } from "../role-aware.ts";
-import { HandoverRequest } from "../switchover/cut-off-primary.ts";
-import { answerHandover } from "../switchover/switchover-answers.ts";
 import { sleepOrNotified } from "../../base/concurrency/notify.ts";
-import { pause } from "../../base/concurrency/scope.ts";
-import { needsRelease, StandbyDuties } from "../standby/standby-duties.ts";
-import type { LogTracker } from "../log-tracker.ts";
-
-/** How often the log is polled until the bucket conformance check has passed. */
-const CONFORMANCE_POLL_MS = 500;
+import { CANCELLED, pause, Scope } from "../../base/concurrency/scope.ts";
+import { explained, messageOf } from "../../base/errors.ts";
+import type { Problems } from "../../base/problems.ts";
+import type { MemberContext } from "../member-context.ts";
+import { isDiskFailure } from "../rules/decisions.ts";
+import { standbyStep, wantsToLead, type StandbyStep } from "../rules/takeover.ts";
+import { RoleAwareRunner } from "../standby/role-aware.ts";
+import { StandbyDuties } from "../standby/standby-duties.ts";
+import type { Standby } from "../standby/standby-state.ts";
+import { watchTakeover } from "../standby/takeover-problem.ts";
+import { HandoverRequest } from "../switchover/cut-off-primary.ts";
+import { afterPollError, afterStale, afterTrim, stopped, type Next } from "./next-role.ts";
 
 /** Follows the log until this member may claim, must compare its disk again, or has to stop. */
 export async function runStandby(
   context: MemberContext,
-  tracker: LogTracker,
+  standby: Standby,
   reason: string,
 ): Promise<Next> {
-  const { board, memory, status } = context;
+  const { board, memory, deps } = context;
+  memory.standby = standby;
+  // What the election has seen before a failed promotion no longer counts.
+  standby.isInElection = false;
   board.enter("Standby", reason);
-  memory.tracker = tracker;
-  const duties = new StandbyDuties(context, tracker);
-  status.successor = () => duties.status;
+  const duties = new StandbyDuties(context, standby);
+  standby.successor = () => duties.status;
+  const scope = new Scope();
+  const problems = deps.problems.until(scope.signal);
+  watchTakeover(problems, deps.clock, () => standby.facts);
   try {
-    return await follow(context, tracker, duties);
+    return await follow(context, standby, duties, problems);
   } finally {
+    scope.abort(CANCELLED);
     await duties.end();
-    status.successor = undefined;
+    standby.successor = undefined;
   }
 }
 
 async function follow(
   context: MemberContext,
-  tracker: LogTracker,
+  standby: Standby,
   duties: StandbyDuties,
+  problems: Problems,
 ): Promise<Next> {
-  const { deps, config, stop, status } = context;
+  const { deps, config, memory, stop } = context;
   const { clock, election } = deps;
+  const { tracker } = standby;
   const backoff = new Backoff(config.retry, deps.random);
-  const roleAware = new RoleAwareRunner(context);
+  const roleAware = new RoleAwareRunner(config, { ...deps, problems });
   const handoverRequest = new HandoverRequest(context);
-  const handovers: ReadEntry[] = [];
-  let hasJoined = false;
-  // An earlier promotion may have left it.
-  let mayHoldLease = true;
-  let hasReleasedTails = false;
   let savedMs = clock.monotonicMs();
-  const { changed } = election;
   while (!stop.aborted) {
-    const since = changed.count;
+    const since = election.changed.count;
     try {
-      if (await becameIneligible(context, tracker)) hasJoined = false;
-      if (!hasJoined) {
-        status.canTakeOver = false;
-        await startElection(context, tracker, handovers);
-      }
-      hasJoined = true;
-      const canTakeOver = isCandidate(context) && election.ineligibleReason === undefined;
-      status.canTakeOver = canTakeOver;
-      if (duties.isTrimmed) return afterTrim(tracker);
-      if (tracker.stale) return afterStale(tracker);
-      const entries = await pollLog(context, tracker);
-      if (tracker.stale) return afterStale(tracker);
+      // The time that a master may take to start counts from here.
+      problems.update();
+      if (!standby.isInElection) await standby.join();
+      if (duties.isTrimmed) return afterTrim(tracker.end);
+      const isAtEnd = !tracker.stale && !(await standby.poll());
+      if (tracker.stale) return afterStale(tracker.end);
       await roleAware.keepRunning(tracker);
       const nowMs = clock.monotonicMs();
-      if (nowMs - savedMs >= config.saveIntervalMs) {
-        await tracker.save();
-        savedMs = nowMs;
-      }
-      // Before `wantToLead`, which may take the Lease and so block other members.
-      await checkDiskWritable(context);
-      if (await duties.afterPoll(canTakeOver, entries.length === 0)) continue;
-      const hasTails = needsRelease(context, tracker);
-      if (hasTails ? duties.mayRelease : isCandidate(context)) {
-        mayHoldLease = true;
-        election.wantToLead(nowMs);
-        const candidacy = election.candidacy(nowMs);
-        if (candidacy !== undefined && !hasTails)
-          return { to: "Promoting", tracker, candidacy: duties.explain(candidacy) };
-        if (candidacy !== undefined) {
-          await duties.releaseTails();
-          hasReleasedTails = true;
-          continue;
-        }
-        if (election.wantsHandover) await handoverRequest.send();
-      } else if (mayHoldLease && (hasTails || hasReleasedTails)) {
-        // The Lease would keep the members that can take over from doing it.
-        mayHoldLease = hasReleasedTails = hasJoined = false;
-        await leaveElection(context);
-        continue;
-      }
+      const isSaveDue = nowMs - savedMs >= config.saveIntervalMs;
+      if (isSaveDue || memory.diskError !== undefined) await writeToDisk(context, standby);
+      if (isSaveDue) savedMs = nowMs;
+      await duties.afterPoll(isAtEnd);
+      const step = nextStep(context, standby, duties, isAtEnd);
+      if (step.action === "Release") await duties.release(step.as);
+      if (step.action === "LeaveElection") await standby.leave();
+      deps.problems.clear("Follow");
       backoff.reset();
-      // There may be more entries to read.
-      if (entries.length > 0) continue;
+      if (step.action === "Claim")
+        return { to: "Promoting", standby, candidacy: duties.explain(step.candidacy) };
+      if (step.action !== "Wait") continue;
+      if (standby.mayHoldLease && election.wantsHandover) await handoverRequest.send(stop);
+      if (step.pollsAtOnce) continue;
       const delayMs = Math.max(1, election.pollDelayMs(clock.monotonicMs()));
-      await sleepOrNotified(clock, delayMs, { notify: changed, since }, stop);
+      await sleepOrNotified(clock, delayMs, { notify: election.changed, since }, stop);
     } catch (error) {
       if (stop.aborted) break;
-      const next = afterPollError(context, tracker, error);
+      const next = afterPollError(deps, tracker.end, error);
       if (next !== undefined) return next;
+      if (isDiskFailure(error)) memory.diskError = explained("Its disk rejects writes", error);
       await pause(clock, backoff.nextMs(), stop);
     }
   }
-  return await stopStandby(context, tracker);
+  return await stopStandby(context, standby);
+}
+
+function nextStep(
+  context: MemberContext,
+  standby: Standby,
+  duties: StandbyDuties,
+  isAtEnd: boolean,
+): StandbyStep {
+  const { clock, election } = context.deps;
+  const { facts: candidate, mayHoldLease } = standby;
+  const facts = { candidate, isAtEnd, tails: duties.tails, silence: duties.silence, mayHoldLease };
+  if (wantsToLead(facts)) standby.wantToLead();
+  const step = standbyStep(facts, election.candidacy(clock.monotonicMs()));
+  if (step.action !== "HangUp") return step;
+  duties.hangUp();
+  return nextStep(context, standby, duties, isAtEnd);
 }
 
 /**
- * Follows the log until the bucket conformance check has passed, then joins the election.
- * `handovers`: handovers to answer then; they survive a failed poll. Entries from before tell
- * nothing about which members are alive now, except the last one.
+ * Saves what was applied. A claim that can't be opened blocks all other members for a lease, so
+ * after an error the disk must accept a write, even if nothing is new.
  */
-async function startElection(
-  context: MemberContext,
-  tracker: LogTracker,
-  handovers: ReadEntry[],
+async function writeToDisk(
+  { deps, memory, status }: MemberContext,
+  { tracker }: Standby,
 ): Promise<void> {
-  const { deps, identity, memory, stop } = context;
-  await deps.election.locate(stop);
-  let last = (await readToEnd(context, tracker)).at(-1);
-  identity.arm(tracker.end.slot);
-  while (
-    !tracker.stale &&
-    !(await context.replication.conformance.within(CONFORMANCE_POLL_MS, stop))
-  ) {
-    const entries = await readToEnd(context, tracker);
-    last = entries.at(-1) ?? last;
-    handovers.push(...entries.filter(({ header }) => header.kind === "handover"));
+  try {
+    await tracker.save();
+    if (memory.diskError !== undefined) await deps.records.writeFailovers(status.failovers);
+    memory.diskError = undefined;
+  } catch (error) {
+    memory.diskError = explained("Its disk rejects writes", error);
+    throw error;
   }
-  if (tracker.stale) return;
-  const { slot } = tracker.end;
-  last ??= await readIntact(context, slot);
-  const claim = last ? undefined : await readIntact(context, tracker.image.claims.at(-1) ?? -1);
-  if (last !== undefined) noteEntry(context, last);
-  if (last !== undefined) compareSettings(context, last);
-  deps.election.startStandby({
-    slot,
-    last,
-    claim,
-    ownEpoch: isOwnEpoch(tracker.reconciled, memory.steppedDown),
-    mayBeClone: tracker.mayBeClone,
-    atMs: deps.clock.monotonicMs(),
-  });
-  // Only now the election knows whether this member may take over from that primary. The last entry
-  // may be a handover that came while it was syncing.
-  await answerHandover(context, tracker, last === undefined ? handovers : [...handovers, last]);
-  handovers.length = 0;
-}
-
-async function readIntact(
-  { replication, stop }: MemberContext,
-  slot: number,
-): Promise<ReadEntry | undefined> {
-  const entry = slot < 0 ? undefined : await readUnlessDamaged(replication.reader, slot, stop);
-  return entry === "damaged" ? undefined : entry;
-}
-
-/** Returns only the last batch: a long log would not fit into memory. */
-async function readToEnd(
-  context: MemberContext,
-  tracker: LogTracker,
-): Promise<readonly ReadEntry[]> {
-  let read: readonly ReadEntry[] = [];
-  for (;;) {
-    const entries = await tracker.poll(context.stop);
-    for (const entry of entries) {
-      observeIdentity(context, entry);
-      noteEntry(context, entry);
-    }
-    if (entries.length === 0 || tracker.stale) return read;
-    read = entries;
-  }
-}
-
-/**
- * A claim that can't be opened blocks all other members for a lease. So after one, the disk must
- * accept a write before the next.
- */
-async function checkDiskWritable({ deps, memory, status }: MemberContext): Promise<void> {
-  if (!memory.diskRejectsWrites) return;
-  await deps.records.writeFailovers(status.failovers);
-  memory.diskRejectsWrites = false;
-}
-
-function isCandidate({ memory, deps }: MemberContext): boolean {
-  if (memory.ineligible !== undefined) return false;
-  if (memory.undos.waiting !== undefined) return true;
-  return memory.failedTerms.pauseMs(deps.clock.monotonicMs()) <= 0;
 }
 
 /** Saves what was applied, so that the next start need not apply it again. */
-export async function stopStandby(context: MemberContext, tracker: LogTracker): Promise<Next> {
+export async function stopStandby(context: MemberContext, { tracker }: Standby): Promise<Next> {
   const { deps, config, forceStop, status } = context;
   if (deps.master.running) {
     status.masterExit = await deps.master.stop({
@@ -219,5 +141,5 @@ export async function stopStandby(context: MemberContext, tracker: LogTracker): 
       `Can't save what was applied, the next start applies it again: ${messageOf(error)}`,
     );
   }
-  return stopped(context);
+  return stopped(status);
 }

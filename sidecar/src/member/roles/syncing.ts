@@ -1,11 +1,12 @@
-import { messageOf, messageWithHint } from "../../base/errors.ts";
 import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
-import { stopped, type MemberContext, type Next } from "../member-context.ts";
-import { afterSyncError } from "../decisions.ts";
+import type { MemberContext } from "../member-context.ts";
+import { Standby } from "../standby/standby-state.ts";
+import { stopped, type Next } from "./next-role.ts";
+import { afterSyncError } from "../rules/decisions.ts";
 import { haltFor } from "../failures/halt-reasons.ts";
 import { pause, untilAborted } from "../../base/concurrency/scope.ts";
-import { FollowingTracker, AheadTracker, type LogTracker } from "../log-tracker.ts";
+import { FollowingTracker, AheadTracker, type LogTracker } from "../standby/log-tracker.ts";
 
 /**
  * Kills a leftover master, connects to the bucket, compares the disk with the log and repairs it.
@@ -19,12 +20,11 @@ export async function runSyncing(
   const { deps, board, config, stop, memory, status } = context;
   board.enter("Syncing", reason);
   // The position from before the term no longer applies.
-  memory.tracker = undefined;
-  memory.lastHeader = undefined;
+  memory.standby = undefined;
   const backoff = new Backoff(config.retry, deps.random);
   await pause(deps.clock, pauseMs, stop);
   for (;;) {
-    if (stop.aborted) return stopped(context);
+    if (stop.aborted) return stopped(status);
     let isConnecting = false;
     try {
       // Another member may lead by now, and files may be replaced. That needs no bucket.
@@ -33,15 +33,16 @@ export async function runSyncing(
       memory.replication ??= await deps.connect(stop);
       isConnecting = false;
       const { tracker, how } = await prepare(context);
-      status.lastError = undefined;
+      // Until here they have explained why the member is no standby.
+      deps.problems.clear("Sync", "Follow", "Master");
       const { slot } = tracker.image.position;
       return {
         to: "Standby",
-        tracker,
+        standby: new Standby(context, tracker),
         reason: `the disk is ${how} ${slot < 0 ? "before the first entry" : `at slot ${slot}`}`,
       };
     } catch (error) {
-      if (stop.aborted) return stopped(context);
+      if (stop.aborted) return stopped(status);
       const decided = afterSyncError(error);
       // This member has claimed nothing, so a master that can't be killed is no reason to halt:
       // retry and log it.
@@ -49,15 +50,9 @@ export async function runSyncing(
         return { to: "Halted", halt: haltFor(error, decided.reason, deps.clock.wallMs()) };
       }
       if (isConnecting && !deps.isRetryable(error)) return { to: "Failed", error };
-      status.lastError = messageWithHint(error);
-      const retryMs = backoff.nextMs();
-      deps.logger.warn(
-        { err: error, retryMs: Math.round(retryMs) },
-        !isConnecting
-          ? `Can't reconcile the disk with the log, retrying: ${messageOf(error)}`
-          : `Can't connect to the bucket, retrying: ${status.lastError}`,
-      );
-      await pause(deps.clock, retryMs, stop);
+      const what = isConnecting ? "connect to the bucket" : "reconcile the disk with the log";
+      deps.problems.set("Sync", error, `Can't ${what}, retrying`);
+      await pause(deps.clock, backoff.nextMs(), stop);
     }
   }
 }

@@ -109,7 +109,7 @@ test("a release that the bucket refuses is in the status", async () => {
     );
   const c = await waiting(start("c", { recoveryWriter }));
   void c.member.acceptLoss(1, signal).catch(() => undefined);
-  await world.until(() => c.member.status.lastError === "Slot 2 is not durable yet: read-only");
+  await world.until(() => c.problems === "Slot 2 is not durable yet: read-only");
 });
 
 test("a claim that the bucket refuses is in the status until it succeeds", async () => {
@@ -121,9 +121,9 @@ test("a claim that the bucket refuses is in the status until it succeeds", async
   const c: Machine = await waiting(start("c", { claim }));
   await world.settle(c.member.acceptLoss(1, signal));
   const error = "The claim of slot 3 is not durable yet: read-only";
-  await world.until(() => c.member.status.lastError === error);
+  await world.until(() => c.problems === error);
   await world.until(() => c.member.status.primary?.member === "c");
-  expect(c.member.status.lastError).toBeUndefined();
+  expect(c.problems).toBeUndefined();
 });
 
 test("a standby that can't read the log doesn't call the primary alive", async () => {
@@ -131,7 +131,9 @@ test("a standby that can't read the log doesn't call the primary alive", async (
   await world.pass(1000);
   c.follower!.poll = () => Promise.reject(new MetaMasterError("DiskFull", "No space is left."));
   await world.pass(10_000);
-  expect(() => c.member.planLoss()).toThrow("can't follow the log: No space is left.");
+  expect(() => c.member.planLoss()).toThrow(
+    "Can't follow the log at slot 1, retrying: No space is left.",
+  );
 });
 
 test("a new primary checks its tail for lost writes before it uses it", async () => {

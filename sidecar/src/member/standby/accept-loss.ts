@@ -1,9 +1,13 @@
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
-import type { AcceptedLoss, EntryHeader } from "../../log/format/entry.ts";
+import { problemOf } from "../../../../api/src/problems.ts";
+import type { AcceptedLoss } from "../../log/format/entry.ts";
 import { readUnlessDamaged } from "../../log/log-positions.ts";
 import { tailOwners } from "../successor/named-tails.ts";
-import type { LogTracker } from "../log-tracker.ts";
-import type { MemberContext } from "../member-context.ts";
+import type { KnownTerms } from "../known-terms.ts";
+import type { MemberConfig } from "../member-config.ts";
+import type { MemberDeps, Replication } from "../member-deps.ts";
+import type { RoleBoard } from "../role-board.ts";
+import type { Standby } from "./standby-state.ts";
 
 /** Only reads this member's memory. */
 const CHECK_EVERY_MS = 20;
@@ -26,14 +30,22 @@ export interface LossAccepted {
   readonly at: number;
 }
 
-type Context = Pick<MemberContext, "config" | "deps" | "board" | "memory" | "status">;
+interface Context {
+  readonly config: MemberConfig;
+  readonly deps: Pick<MemberDeps, "clock" | "logger" | "election" | "problems">;
+  readonly board: RoleBoard;
+  readonly terms: KnownTerms;
+  readonly memory: {
+    readonly standby?: Standby | undefined;
+    readonly replication?: Replication | undefined;
+  };
+}
 
 export function planLoss(context: Context): LossPlan {
-  const { memory, status } = context;
-  const { tracker } = memory;
-  const { waitsFor, tailOf } = status.successor?.() ?? {};
-  if (tracker === undefined || waitsFor === undefined) throw refused(whyNotWaiting(context));
-  const last = lastOf(context, tracker);
+  const { standby } = context.memory;
+  const { waitsFor, tailOf } = standby?.successor?.() ?? {};
+  if (standby === undefined || waitsFor === undefined) throw refused(whyNotWaiting(context));
+  const { last, tracker } = standby;
   const time = last && new Date(last.wallTimeMs).toISOString();
   return { slot: tracker.end.slot, epoch: tracker.epoch, time, waitsFor, tailOf };
 }
@@ -45,18 +57,19 @@ export async function acceptLoss(
   signal: AbortSignal,
 ): Promise<LossAccepted> {
   const { deps, memory } = context;
+  const { standby } = memory;
   const plan = planLoss(context);
-  if (plan.slot !== slot) {
+  if (standby === undefined || plan.slot !== slot) {
     const hint = "Run the command without --slot and --yes to see the new plan.";
     throw refused(`The log ends at slot ${plan.slot}, not at slot ${slot}.`, hint);
   }
   deps.logger.warn({ slot }, `A person has accepted the loss of the writes after slot ${slot}`);
-  memory.acceptedLossSlot = slot;
+  standby.acceptedLossSlot = slot;
   try {
     deps.election.changed.notify();
     while (isUndecided(context, plan)) await deps.clock.sleep(CHECK_EVERY_MS, signal);
   } finally {
-    memory.acceptedLossSlot = undefined;
+    standby.acceptedLossSlot = undefined;
   }
   const at = slot + 1;
   const next = await memory.replication?.reader.read(at, signal).catch(() => undefined);
@@ -72,17 +85,16 @@ export async function acceptLoss(
   );
 }
 
-function isUndecided({ board, memory }: Context, { slot, epoch }: LossPlan): boolean {
+function isUndecided({ board, memory, terms }: Context, { slot, epoch }: LossPlan): boolean {
   const { role } = board.state;
   if (role !== "Standby" && role !== "Promoting") return false;
-  return memory.tracker?.end.slot === slot && (memory.lastPrimary?.epoch ?? 0) <= epoch;
+  return memory.standby?.tracker.end.slot === slot && (terms.lastPrimary?.epoch ?? 0) <= epoch;
 }
 
 /** What the claim after the tracker's end must record. */
-export function lossBeforeClaim(context: Context, tracker: LogTracker): AcceptedLoss | undefined {
-  const last = lastOf(context, tracker);
+export function lossBeforeClaim({ last, isLossAccepted }: Standby): AcceptedLoss | undefined {
   if (last !== undefined) return last.kind === "release" ? last.acceptedLoss : undefined;
-  return context.memory.acceptedLossSlot === tracker.end.slot ? {} : undefined;
+  return isLossAccepted ? {} : undefined;
 }
 
 /**
@@ -90,7 +102,7 @@ export function lossBeforeClaim(context: Context, tracker: LogTracker): Accepted
  * over, because the log has all that is still promised.
  */
 export async function quarantineLostTail(
-  { deps, replication }: MemberContext,
+  { deps, replication }: { readonly deps: MemberDeps; readonly replication: Replication },
   claims: readonly number[],
   signal: AbortSignal,
 ): Promise<boolean> {
@@ -113,20 +125,15 @@ export async function quarantineLostTail(
   }
 }
 
-function lastOf({ memory }: Context, { end }: LogTracker): EntryHeader | undefined {
-  return memory.lastHeader?.slot === end.slot ? memory.lastHeader : undefined;
-}
-
-function whyNotWaiting(context: Context): string {
-  const { board, config, deps, memory, status } = context;
+function whyNotWaiting({ board, config, deps, memory: { standby } }: Context): string {
   const { role } = board.state;
   if (role === "Primary") return "This member is the primary.";
-  if (role !== "Standby" || memory.tracker === undefined)
+  if (role !== "Standby" || standby === undefined)
     return `This member is ${role}, and only a standby can accept a loss.`;
-  if (memory.acceptedLossSlot !== undefined) return "Another such request is running.";
-  if (status.lastError !== undefined)
-    return `This member can't follow the log: ${status.lastError}`;
-  const last = lastOf(context, memory.tracker);
+  if (standby.acceptedLossSlot !== undefined) return "Another such request is running.";
+  const problem = problemOf(deps.problems.list(), "Follow");
+  if (problem !== undefined) return problem.message;
+  const { last } = standby;
   if (!deps.election.isVacant(deps.clock.monotonicMs()))
     return `${last?.writer.member ?? "The primary"} is alive, or this member has missed it for less than a lease.`;
   return last !== undefined && tailOwners(last).includes(config.member)

@@ -1,21 +1,22 @@
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { hasCode, isKind, messageOf } from "../../base/errors.ts";
-import { stopAfterMs } from "../election/deadlines.ts";
+import { assert } from "../../base/assert.ts";
 import type { Candidacy } from "../election/election.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { PrimaryDialer } from "../successor/primary-dialer.ts";
 import { checkTailId, ownerOf, unloggedPieces, tailOwners } from "../successor/named-tails.ts";
 import { problem, type SuccessorStatus } from "../successor/successor-status.ts";
-import { handoverDraft } from "../epoch-writer.ts";
-import type { LogTracker } from "../log-tracker.ts";
-import type { MemberContext } from "../member-context.ts";
-import { findEnd } from "../poll-log.ts";
+import type { MemberConfig } from "../member-config.ts";
+import type { MemberDeps, Replication } from "../member-deps.ts";
+import type { Silence, StandbyFacts } from "../rules/takeover.ts";
+import { whileWriting } from "../status/watch-writer.ts";
+import { handoverDraft } from "../term/epoch-writer.ts";
+import { withoutSuccessor } from "../term/make-succession.ts";
 import { quarantineLostTail } from "./accept-loss.ts";
-import { withoutSuccessor } from "../make-succession.ts";
+import type { LogTracker } from "./log-tracker.ts";
+import type { Standby } from "./standby-state.ts";
 
-/** A standby that hasn't read the log for so long would be slow to take over. */
-const UNREAD_MS_MAX = 10_000;
 /** How long a tail counts as damaged after an error of the disk. */
 const UNREADABLE_LEASES = 3;
 /** Between two checks of the end of the log, while a member waits for tails. */
@@ -23,23 +24,23 @@ const END_CHECK_LEASES = 4;
 const DAMAGED_END =
   "the last entry of the log is damaged, so no member knows which two. Restore it from the bucket's versions, and restart the members.";
 
-/** The log's last entry names tails, or may do so and can't be read. No claim may follow it. */
-export function needsRelease({ config, memory }: MemberContext, { end }: LogTracker): boolean {
-  const last = memory.lastHeader;
-  if (last?.slot === end.slot) return tailOwners(last).length > 0;
-  const isAccepted = memory.acceptedLossSlot === end.slot;
-  return end.slot >= 0 && config.successor.waitFor === "Standby" && !isAccepted;
+interface DutiesDeps {
+  readonly config: MemberConfig;
+  readonly deps: MemberDeps;
+  readonly replication: Replication;
+  readonly stop: AbortSignal;
+  readonly forceStop: AbortSignal;
 }
 
 /**
  * What a standby does for the fast failover and for the tails (docs/decisions/0047): it offers
- * itself as the successor, and it releases an epoch whose primary can't.
+ * itself as the successor, and it releases an epoch whose primary can't. `standbyStep` says when.
  */
 export class StandbyDuties {
-  readonly #context: MemberContext;
+  readonly #context: DutiesDeps;
+  readonly #standby: Standby;
   readonly #tracker: LogTracker;
   #dialer: PrimaryDialer | undefined;
-  #canTakeOver = false;
   #checkedConnection: string | undefined;
   #checkedClaims = 0;
   #checkAgainMs = -Infinity;
@@ -57,21 +58,22 @@ export class StandbyDuties {
     | { readonly slot: number; readonly pingedMs: number; readonly detectMs: number }
     | undefined;
 
-  constructor(context: MemberContext, tracker: LogTracker) {
+  constructor(context: DutiesDeps, standby: Standby) {
     this.#context = context;
-    this.#tracker = tracker;
+    this.#standby = standby;
+    this.#tracker = standby.tracker;
   }
 
   get status(): SuccessorStatus {
     const { deps, config } = this.#context;
-    const last = this.#last;
+    const { last } = this.#standby;
     const named = {
       member: last?.successor?.member,
       hasTails: last?.successor?.tails !== undefined,
     };
     const unnamed = named.member === undefined ? withoutSuccessor(this.#context) : undefined;
     const isVacant = deps.election.isVacant(deps.clock.monotonicMs());
-    if (!isVacant || !needsRelease(this.#context, this.#tracker) || this.mayRelease)
+    if (!isVacant || this.tails !== "Others")
       return { ...named, problem: this.#dialer?.problem ?? unnamed?.problem };
     const waitsFor = (last === undefined ? [] : tailOwners(last)).filter(
       (each) => each !== config.member,
@@ -90,58 +92,69 @@ export class StandbyDuties {
     return { ...named, waitsFor, tailOf, problem: problem("WaitingForTails", moved) };
   }
 
-  /** The log names tails, and this member may release them once it could otherwise claim. */
-  get mayRelease(): boolean {
-    const last = this.#last;
-    if (last === undefined || tailOwners(last).length === 0) return false;
-    return this.#isLossAccepted || this.#owns(last);
+  get tails(): StandbyFacts["tails"] {
+    const { last, needsRelease, isLossAccepted } = this.#standby;
+    if (!needsRelease) return "None";
+    if (last === undefined) return "Others";
+    if (this.#owns(last)) return "Own";
+    return isLossAccepted ? "GivenUp" : "Others";
   }
 
-  /** `isAtEnd`: the poll found nothing new. True: poll again. */
-  async afterPoll(canTakeOver: boolean, isAtEnd: boolean): Promise<boolean> {
-    this.#canTakeOver = canTakeOver;
-    const last = this.#last;
+  get silence(): Silence | undefined {
+    const { deps, config } = this.#context;
+    const { last, polledMs = -Infinity } = this.#standby;
+    const primary = this.#dialer?.current;
+    if (primary?.silentSinceMs === undefined) return undefined;
+    return {
+      hasPolledSince: polledMs >= primary.silentSinceMs,
+      isNamed: last !== undefined && primary.mayRelease(last.successor),
+      isLong: deps.clock.monotonicMs() - primary.silentSinceMs > config.successor.detectionMs,
+    };
+  }
+
+  /** Keeps the connection and checks the tail. `isAtEnd`: the poll found nothing new. */
+  async afterPoll(isAtEnd: boolean): Promise<void> {
+    const { last } = this.#standby;
     if (await this.#checkClaims()) this.#dial(last);
-    else this.#hangUp();
+    else this.#endDialer();
     this.#dialer?.reportZone();
     if (last !== undefined) await this.#checkTailId(last);
     if (isAtEnd && this.status.waitsFor !== undefined) {
       await this.#reportWaiting(last);
       await this.#checkEnd();
-    } else if (isAtEnd && last === undefined && needsRelease(this.#context, this.#tracker)) {
+    } else if (isAtEnd && last === undefined && this.#standby.needsRelease) {
       // While the Lease names this pod's earlier run, the role never counts as vacant.
       await this.#checkEnd();
     }
-    const primary = this.#dialer?.current;
-    if (primary?.silentSinceMs === undefined) return false;
-    const { pingedMs = 0, silentSinceMs, closedReason } = primary;
-    if ((this.#context.status.polledMs ?? -Infinity) < silentSinceMs) return true;
-    const isAllowed = last !== undefined && primary.mayRelease(last.successor);
-    if (!isAllowed || (tailOwners(last).length > 0 && !this.#owns(last))) {
-      // The naming may be among the entries that are still unread, but a busy log has no end.
-      const waitedMs = this.#context.deps.clock.monotonicMs() - silentSinceMs;
-      if (isAtEnd || waitedMs > this.#context.config.successor.detectionMs) this.#dialer?.forget();
-      return false;
+  }
+
+  /** The step `HangUp`. */
+  hangUp(): void {
+    this.#dialer?.forget();
+  }
+
+  /** The step `Release`. */
+  async release(as: "Successor" | "Candidate"): Promise<void> {
+    const { last } = this.#standby;
+    assert(last !== undefined, "a release follows an entry that was not read");
+    if (as === "Candidate") {
+      this.#endDialer();
+      await this.#release(last);
+      return;
     }
-    if (!isAtEnd) return true;
+    const { pingedMs = 0, silentSinceMs, closedReason } = this.#dialer?.current ?? {};
+    assert(silentSinceMs !== undefined, "a successor releases the epoch of a primary that pings");
     this.#context.deps.logger.warn(
       { epoch: last.epoch, primary: last.writer.member },
       `Taking over from ${last.writer.member} as its successor: ${closedReason}`,
     );
     const slot = await this.#release(last);
     if (slot !== undefined) this.#released = { slot, pingedMs, detectMs: silentSinceMs - pingedMs };
-    return true;
-  }
-
-  /** Call it if `mayRelease` holds and the election allows a claim. */
-  async releaseTails(): Promise<void> {
-    this.#hangUp();
-    if (this.#last !== undefined) await this.#release(this.#last);
   }
 
   /** After its own release the election sees a switchover, although the primary has failed. */
   explain(candidacy: Candidacy): Candidacy {
-    const last = this.#last;
+    const { last } = this.#standby;
     if (last?.by === undefined || candidacy.reason !== "Released") return candidacy;
     if (this.#released?.slot !== last.slot) return { ...candidacy, reason: "LeaseExpired" };
     const { pingedMs, detectMs } = this.#released;
@@ -153,7 +166,7 @@ export class StandbyDuties {
   async end(): Promise<void> {
     const { deps, config, stop, forceStop } = this.#context;
     const primary = this.#dialer?.current;
-    const isNamed = this.#last?.successor !== undefined;
+    const isNamed = this.#standby.last?.successor !== undefined;
     if (stop.aborted && primary?.pingedMs !== undefined && isNamed) {
       primary.leave();
       const limit = { clock: deps.clock, ms: config.successor.detectionMs, signal: forceStop };
@@ -162,17 +175,7 @@ export class StandbyDuties {
         () => undefined,
       );
     }
-    this.#hangUp();
-  }
-
-  /** The entry that a release or a claim would follow. */
-  get #last(): EntryHeader | undefined {
-    const { lastHeader } = this.#context.memory;
-    return lastHeader?.slot === this.#tracker.end.slot ? lastHeader : undefined;
-  }
-
-  get #isLossAccepted(): boolean {
-    return this.#context.memory.acceptedLossSlot === this.#tracker.end.slot;
+    this.#endDialer();
   }
 
   #owns(last: EntryHeader): boolean {
@@ -238,7 +241,7 @@ export class StandbyDuties {
 
   /** Sets and returns `isTrimmed`. */
   async #checkTrimmed(): Promise<boolean> {
-    const found = await findEnd(this.#context, this.#tracker, this.#context.stop);
+    const found = await this.#standby.findEnd(this.#context.stop);
     this.isTrimmed = found === "trimmed";
     return this.isTrimmed;
   }
@@ -258,7 +261,7 @@ export class StandbyDuties {
 
   /** Undefined: the log has continued, or the tail is damaged. Otherwise the release's slot. */
   async #release(last: EntryHeader): Promise<number | undefined> {
-    const { deps, config, replication, status, stop } = this.#context;
+    const { deps, config, replication, stop } = this.#context;
     const { end } = this.#tracker;
     const isOwner = this.#owns(last);
     let unlogged: Draft | undefined;
@@ -271,16 +274,17 @@ export class StandbyDuties {
       deps.logger.error({ err: error }, problem("TailDamaged", messageOf(error)).message);
       return undefined;
     }
-    const to = this.#canTakeOver ? config.member : "";
+    const to = this.#standby.canTakeOver ? config.member : "";
     const { connection, tails } = last.successor ?? {};
     const acceptedLoss = isOwner ? undefined : tails && { connection, logged: tails.logged };
     const release = { ...handoverDraft("release", to, config.switchover.reservedMs), acceptedLoss };
     try {
       if (await this.#checkTrimmed()) return undefined;
       const writer = await replication.recoveryWriter(last, end, stop);
-      status.writer = writer;
-      if (unlogged !== undefined) await writer.append(unlogged, stop);
-      const { position } = await writer.append(release, stop);
+      const { position } = await whileWriting(deps.problems, writer, async () => {
+        if (unlogged !== undefined) await writer.append(unlogged, stop);
+        return await writer.append(release, stop);
+      });
       const isLoss = acceptedLoss !== undefined;
       deps.logger[isLoss ? "error" : "info"](
         { epoch: last.epoch, slot: position.slot },
@@ -290,15 +294,13 @@ export class StandbyDuties {
     } catch (error) {
       if (!isKind(error, "fenced")) throw error;
       return undefined;
-    } finally {
-      status.writer = undefined;
     }
   }
 
   #dial(last: EntryHeader | undefined): void {
     const { deps, config, replication } = this.#context;
     if (last === undefined) return;
-    if (last.kind === "release" || this.#dialer?.epoch !== last.epoch) this.#hangUp();
+    if (last.kind === "release" || this.#dialer?.epoch !== last.epoch) this.#endDialer();
     const { peers: network, election } = deps;
     const to = last.settings?.peer;
     const isOver = last.kind === "release" || last.by !== undefined;
@@ -313,19 +315,12 @@ export class StandbyDuties {
       to,
       self: { cluster: last.cluster, epoch: last.epoch, member, nonce },
       prove: (connection, signal) => replication.standbyAnswers.prove(claim, connection, signal),
-      isReady: () => this.#isReady(),
+      isReady: () => config.successor.isLeaving !== true && this.#standby.canTakeOver,
       onSilent: () => election.changed.notify(),
     });
   }
 
-  #isReady(): boolean {
-    const { deps, config, status } = this.#context;
-    if (config.successor.isLeaving === true) return false;
-    const unreadMs = deps.clock.monotonicMs() - (status.polledMs ?? -Infinity);
-    return this.#canTakeOver && unreadMs < Math.max(UNREAD_MS_MAX, stopAfterMs(config.leaseMs));
-  }
-
-  #hangUp(): void {
+  #endDialer(): void {
     this.#dialer?.end();
     this.#dialer = undefined;
   }

@@ -1,14 +1,18 @@
-import { messageWithHint, MetaMasterError } from "../../base/errors.ts";
+import { codeOf } from "../../base/errors.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { ShipStatus } from "../../replica/ship/ship-types.ts";
 import type { FailoverRecord } from "./failover-record.ts";
 import { haltAdvice, haltReasons, type Halt } from "../failures/halt-reasons.ts";
-import { ineligibleText } from "../ineligible.ts";
-import type { MemberContext } from "../member-context.ts";
+import type { FailedRollout, KnownTerms } from "../known-terms.ts";
+import type { MemberConfig } from "../member-config.ts";
+import type { MemberDeps } from "../member-deps.ts";
+import { whyNotCandidate } from "../rules/takeover.ts";
+import type { Standby } from "../standby/standby-state.ts";
+import type { Term } from "../term/term.ts";
+import type { StatusRecord } from "./status-record.ts";
 import type { SuccessorStatus } from "../successor/successor-status.ts";
-import { withoutSuccessor } from "../make-succession.ts";
-import type { RoleState } from "../role-board.ts";
-import type { FailedCanary } from "../switchover/failed-canary.ts";
+import { withoutSuccessor } from "../term/make-succession.ts";
+import type { RoleBoard, RoleState } from "../role-board.ts";
 
 export interface MemberStatus {
   readonly member: string;
@@ -21,20 +25,13 @@ export interface MemberStatus {
   readonly ship: ShipStatus | undefined;
   /** `remedy` is that of the reason, `advice` the one to print for this case. */
   readonly halt: (Halt & Readonly<Record<"meaning" | "remedy" | "advice", string>>) | undefined;
-  /** The last error, while the member retries. */
-  readonly lastError: string | undefined;
-  /** Why the newest entry of this primary is not durable yet. Until it is, no barrier succeeds. */
-  readonly writeError: string | undefined;
   readonly failovers: readonly FailoverRecord[];
   readonly restarts: number;
   readonly fencedTotal: number;
   readonly masterRunning: boolean;
   /** This primary's Kubernetes Lease has run out, and only the log keeps it alive. */
   readonly isWithoutLease: boolean;
-  /**
-   * False for a standby that would not become primary now: the bucket is still being checked, or
-   * its master can't be started.
-   */
+  /** This standby would become primary if the current one ended now: `whyNotCandidate`. */
   readonly canTakeOver: boolean;
   /** Since a standby last read the log with success. */
   readonly logReadSecondsAgo?: number | undefined;
@@ -42,82 +39,54 @@ export interface MemberStatus {
   readonly isCompletingSwitchover: boolean;
   /** The disk was found with writes that the log lacks, and is not rewound yet. */
   readonly isAhead?: boolean;
-  /** The newest failed canary that this member has read in the log. */
-  readonly failedCanary?: FailedCanary | undefined;
+  readonly failedRollout?: FailedRollout | undefined;
   /** The code of the error that keeps this standby from becoming primary. */
   readonly ineligibleReason: string | undefined;
   /** Only on a primary or a standby. */
   readonly successor?: SuccessorStatus | undefined;
 }
 
-type Shown = Pick<MemberContext, "config" | "deps" | "board" | "memory" | "status">;
+interface Shown {
+  readonly config: MemberConfig;
+  readonly deps: MemberDeps;
+  readonly board: RoleBoard;
+  readonly terms: KnownTerms;
+  readonly status: StatusRecord;
+  readonly memory: {
+    readonly standby?: Standby | undefined;
+    readonly term?: Term | undefined;
+    readonly halt?: Halt | undefined;
+  };
+}
 
 export function statusOf(shown: Shown): MemberStatus {
-  const { config, deps, board, memory, status } = shown;
-  const { term, halt } = memory;
-  const { role } = board.state;
-  const ineligible = ineligibleReason(shown);
+  const { config, deps, board, terms, memory, status } = shown;
+  const { term, halt, standby } = memory;
+  const following = board.state.role === "Standby" ? standby : undefined;
+  const whyNot = following && whyNotCandidate(following.facts);
+  const { reconciled, image } = standby?.tracker ?? {};
   return {
     member: config.member,
     role: board.state,
     history: board.history,
-    primary: memory.lastPrimary,
-    position: term?.writer.position ?? memory.tracker?.image.position,
+    primary: terms.lastPrimary,
+    position: term?.writer.position ?? image?.position,
     ship: term?.shipStatus,
     halt: halt && { ...halt, ...haltReasons[halt.reason], advice: haltAdvice(halt) },
-    writeError: writeError(shown),
-    lastError:
-      status.lastError ??
-      deps.damage.error?.message ??
-      writeError(shown) ??
-      outsideError(shown) ??
-      electionError(shown) ??
-      term?.succession?.duplicateError ??
-      // A primary that serves has overcome it, for now.
-      (role === "Primary" ? undefined : memory.failures.lastError),
     failovers: status.failovers,
     restarts: status.restarts,
     fencedTotal: status.fencedTotal,
     masterRunning: deps.master.running,
     isWithoutLease: deps.election.isWithoutLease,
-    canTakeOver: role === "Standby" && status.canTakeOver,
+    canTakeOver: following !== undefined && whyNot === undefined,
     logReadSecondsAgo:
-      role === "Standby" && status.polledMs !== undefined
-        ? Math.round(deps.clock.monotonicMs() - status.polledMs) / 1000
-        : undefined,
-    isCompletingSwitchover: term?.fallback !== undefined,
-    isAhead: memory.tracker?.reconciled === "Ahead" || memory.tracker?.reconciled === "Adoptable",
-    failedCanary: memory.failedCanary,
-    ineligibleReason: ineligible instanceof MetaMasterError ? ineligible.code : undefined,
-    successor: term ? (term.succession?.status ?? withoutSuccessor(shown)) : status.successor?.(),
+      following?.polledMs === undefined
+        ? undefined
+        : Math.round(deps.clock.monotonicMs() - following.polledMs) / 1000,
+    isCompletingSwitchover: term?.switchedOverBy !== undefined,
+    isAhead: reconciled === "Ahead" || reconciled === "Adoptable",
+    failedRollout: terms.failedRollout,
+    ineligibleReason: whyNot && codeOf(whyNot),
+    successor: term ? (term.succession?.status ?? withoutSuccessor(shown)) : standby?.successor?.(),
   };
-}
-
-function ineligibleReason({ board, memory, deps }: Shown): Error | undefined {
-  if (board.state.role !== "Standby") return undefined;
-  return memory.ineligible?.reason ?? deps.election.ineligibleReason;
-}
-
-function electionError(shown: Shown): string | undefined {
-  const { board, memory, deps } = shown;
-  const reason = ineligibleReason(shown);
-  if (reason !== undefined && memory.ineligible?.isError !== false) return ineligibleText(reason);
-  const nowMs = deps.clock.monotonicMs();
-  if (board.state.role === "Standby" && memory.failedTerms.pauseMs(nowMs) > 0)
-    return memory.failedTerms.text(nowMs);
-  const error = deps.election.lastError;
-  return error === undefined ? undefined : `Election error: ${messageWithHint(error)}`;
-}
-
-/** A restarted master that opens its databases on request is healthy, but its barriers still fail. */
-function outsideError({ board, deps: { master } }: Shown): string | undefined {
-  if (board.state.role !== "Primary" || master.outsideReason === undefined) return undefined;
-  return `The master failed: ${master.outsideReason}`;
-}
-
-/** Why the newest entry is not durable yet. */
-function writeError({ memory, status }: Shown): string | undefined {
-  const writer = memory.term?.writer ?? status.writer;
-  if (writer?.lastError === undefined) return undefined;
-  return `Slot ${writer.position.slot + 1} is not durable yet: ${messageWithHint(writer.lastError)}`;
 }

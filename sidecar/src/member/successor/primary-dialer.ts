@@ -35,7 +35,7 @@ export class PrimaryDialer {
   readonly #scope = new Scope();
   readonly #forgotten = new Notify();
   #isUnreachable = false;
-  #lastError = "";
+  #cause = "";
   #sentZone: string | undefined;
   /** It stays after its end, until `forget`, because it may give the right to release. */
   current: ConnectedPrimary | undefined;
@@ -49,7 +49,7 @@ export class PrimaryDialer {
 
   get problem(): SuccessorProblem | undefined {
     if (!this.#isUnreachable || this.current?.pingedMs !== undefined) return undefined;
-    return problem("PrimaryUnreachable", this.#lastError);
+    return problem("PrimaryUnreachable", this.#cause);
   }
 
   /** Gives up the right that the current connection may have given, and makes another one. */
@@ -90,13 +90,13 @@ export class PrimaryDialer {
         backoff.reset();
       } catch (error) {
         if (signal.aborted) return;
-        this.#lastError = messageOf(error);
+        this.#cause = messageOf(error);
         const nowMs = clock.monotonicMs();
         failures ??= { count: 0, sinceMs: startMs };
         const isLasting =
           ++failures.count > QUIET_FAILURES && nowMs - failures.sinceMs >= QUIET_MIN * detectionMs;
         if (isLasting && !this.#isUnreachable)
-          logger.warn({ err: error }, problem("PrimaryUnreachable", this.#lastError).message);
+          logger.warn({ err: error }, problem("PrimaryUnreachable", this.#cause).message);
         this.#isUnreachable = isLasting;
         await pause(clock, backoff.nextMs(), signal);
       }

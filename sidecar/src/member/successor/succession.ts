@@ -1,6 +1,6 @@
 import type { Clock } from "../../base/clock.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
-import { messageOf } from "../../base/errors.ts";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Grant } from "../election/deadlines.ts";
 import type { Successor } from "../../log/format/entry.ts";
 import type { LogWriter } from "../../log/log-types.ts";
@@ -93,10 +93,14 @@ export class Succession {
   }
 
   /** Standbys write nothing into the log, so only their connections show this. */
-  get duplicateError(): string | undefined {
+  get duplicateError(): Error | undefined {
     const name = this.#pool.duplicateName;
     if (name === undefined) return undefined;
-    return `Two standbys run under the name ${name}, and one may have a clone of the other's disk. Stop one, or give it a name of its own.`;
+    return new MetaMasterError(
+      "DuplicateIdentity",
+      `Two standbys run under the name ${name}, and one may have a clone of the other's disk.`,
+      { hint: "Stop one, or give it a name of its own." },
+    );
   }
 
   /** Until `signal` aborts or the log takes no more entries. Never rejects. */

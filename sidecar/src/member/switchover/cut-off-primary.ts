@@ -2,7 +2,10 @@ import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
 import { retryPeriodMs } from "../election/deadlines.ts";
-import type { MemberContext } from "../member-context.ts";
+import type { Election } from "../election/election.ts";
+import type { RoleBoard } from "../role-board.ts";
+import type { AnswersDeps } from "./switchover-answers.ts";
+import type { Switchovers } from "./switchover.ts";
 
 // A primary that alone is cut off from the API server continues by the log. But clients may not
 // reach it either, and it would not notice that its pod is deleted. So the standby that wins the
@@ -13,16 +16,16 @@ const REQUEST_SLOT = 0;
 
 /** On a standby that wants a handover. */
 export class HandoverRequest {
-  readonly #context: MemberContext;
+  readonly #context: AnswersDeps;
   #sentMs = -Infinity;
 
-  constructor(context: MemberContext) {
+  constructor(context: AnswersDeps) {
     this.#context = context;
   }
 
   /** Repeats the request, because the primary removes those that may be old. Never rejects. */
-  async send(): Promise<void> {
-    const { deps, config, stop, replication } = this.#context;
+  async send(stop: AbortSignal): Promise<void> {
+    const { deps, config, replication } = this.#context;
     const { clock, logger } = deps;
     const ms = retryPeriodMs(config.leaseMs);
     if (clock.monotonicMs() < this.#sentMs + ms) return;
@@ -40,8 +43,14 @@ export class HandoverRequest {
   }
 }
 
+type CutOffDeps = AnswersDeps & {
+  readonly deps: { readonly election: Pick<Election, "isCutOff"> };
+  readonly board: RoleBoard;
+  readonly switchovers: Switchovers;
+};
+
 /** On the primary, until `signal` aborts. Costs no request unless it is cut off. Never rejects. */
-export async function handOverIfCutOff(context: MemberContext, signal: AbortSignal): Promise<void> {
+export async function handOverIfCutOff(context: CutOffDeps, signal: AbortSignal): Promise<void> {
   const { deps, config, switchovers, board, replication } = context;
   const { clock, election, logger } = deps;
   const { standbyAnswers } = replication;

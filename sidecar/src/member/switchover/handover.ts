@@ -1,12 +1,17 @@
 import { messageOf } from "../../base/errors.ts";
-import type { FailedMember } from "../failures/failed-terms.ts";
-import type { MemberContext } from "../member-context.ts";
-import { waitForAnswer } from "./switchover-answers.ts";
+import type { FailedMember } from "../rules/failed-terms.ts";
+import type { MemberDeps } from "../member-deps.ts";
+import type { StatusRecord } from "../status/status-record.ts";
+import { waitForAnswer, type AnswersDeps } from "./switchover-answers.ts";
 import { withDeadline, withGrace } from "../../base/concurrency/deadline.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
-import type { Term } from "../term.ts";
+import type { Term } from "../term/term.ts";
 
-const CANARY_GRACE_MS = 500;
+export interface HandoverDeps extends AnswersDeps {
+  readonly deps: Pick<MemberDeps, "clock" | "logger" | "master" | "election" | "hooks">;
+  readonly status: StatusRecord;
+  readonly forceStop: AbortSignal;
+}
 
 export interface Handover {
   /** Empty: any standby may take over. */
@@ -14,8 +19,8 @@ export interface Handover {
   readonly term: Term;
   /** The members on which the master failed, if that is why the term ends. */
   readonly failed?: readonly FailedMember[] | undefined;
-  /** A canary has failed. Its master serves no client, so it gets little time to stop. */
-  readonly isCanary?: boolean;
+  /** The master gets at most this long to stop, even if `stop.grace` is longer. */
+  readonly graceMsMax?: number | undefined;
   /** Called when everything is shipped. Must not reject. */
   readonly beforeRelease?: () => Promise<void>;
   /** Called at the end of each step, to measure it. */
@@ -27,7 +32,7 @@ export interface Handover {
  * runs. So little is left to ship afterwards. Unless `to` is empty, it waits for the answer of a
  * standby. Returns the member that takes over.
  */
-export async function announce(context: MemberContext, handover: Handover): Promise<string> {
+export async function announce(context: HandoverDeps, handover: Handover): Promise<string> {
   const { deps, config } = context;
   const { term, to } = handover;
   const { clock } = deps;
@@ -39,13 +44,12 @@ export async function announce(context: MemberContext, handover: Handover): Prom
       { clock, ms, signal: scope.signal, what: "the announcement of the handover" },
       (inner) => term.track(term.writer.announce(to, pollOftenMs, inner)),
     );
-    const successor =
-      to === "" ? to : await waitForAnswer(context, to, position.slot, scope.signal);
+    const target = to === "" ? to : await waitForAnswer(context, to, position.slot, scope.signal);
     await withDeadline(
       { clock, ms, signal: scope.signal, what: "the checkpoint before the handover" },
       (inner) => term.track(term.shipper.checkpoint("Stop", inner)),
     );
-    return successor;
+    return target;
   } finally {
     scope.close();
     handover.lap("prepareMs");
@@ -57,17 +61,16 @@ export async function announce(context: MemberContext, handover: Handover): Prom
  * not everything became durable in time, so the epoch is not released. Rejects with the term's
  * reason if leadership is lost, and with `MasterWillNotDie`.
  */
-export async function stopAndRelease(context: MemberContext, handover: Handover): Promise<boolean> {
+export async function stopAndRelease(context: HandoverDeps, handover: Handover): Promise<boolean> {
   const { deps, config, forceStop, status } = context;
   const { term, to, failed } = handover;
-  const { graceMs, shipTimeoutMs } = config.stop;
-  term.renewFor(graceMs + 2 * config.killWithinMs + 2 * shipTimeoutMs);
+  term.enter("Stopping");
   const wasRunning = deps.master.running;
   const stopNow = new Scope(forceStop, term.signal);
   try {
     await deps.hooks?.masterStopping?.();
     status.masterExit = await deps.master.stop({
-      graceMs: handover.isCanary === true ? Math.min(graceMs, CANARY_GRACE_MS) : graceMs,
+      graceMs: Math.min(config.stop.graceMs, handover.graceMsMax ?? Infinity),
       killWithinMs: config.killWithinMs,
       forceStop: stopNow.signal,
     });
@@ -100,7 +103,7 @@ export async function stopAndRelease(context: MemberContext, handover: Handover)
 
 /** After a release the standbys poll the log often for as long as it reserves the next claim. */
 function reservedMs(
-  { config }: MemberContext,
+  { config }: HandoverDeps,
   to: string,
   failed: readonly FailedMember[] = [],
 ): number {
@@ -113,15 +116,13 @@ function reservedMs(
  * answer or the master still runs.
  */
 export async function releaseFailed(
-  context: MemberContext,
-  term: Term,
-  failed: readonly FailedMember[],
+  context: HandoverDeps,
+  { term, to, failed }: Pick<Handover, "term" | "to" | "failed">,
 ): Promise<boolean> {
-  const { deps, config, memory } = context;
+  const { deps, config } = context;
   const { clock, logger } = deps;
-  const to = term.fallback ?? "";
   const ms = Math.min(config.stop.shipTimeoutMs, config.leaseMs);
-  term.renewFor(ms + config.killWithinMs);
+  term.enter("Releasing");
   try {
     await deps.master.kill(config.killWithinMs);
     await withDeadline({ clock, ms, signal: term.signal, what: "the release" }, async (signal) => {
@@ -136,7 +137,6 @@ export async function releaseFailed(
     return false;
   }
   deps.election.released();
-  memory.steppedDown = true;
   logger.warn({ epoch: term.epoch }, `Released epoch ${term.epoch}, the other members go first`);
   return true;
 }
@@ -145,7 +145,7 @@ export async function releaseFailed(
 const forcedGraceMs = 2000;
 
 export async function inShipTime(
-  context: MemberContext,
+  context: HandoverDeps,
   term: Term,
   work: (signal: AbortSignal) => Promise<unknown>,
 ): Promise<void> {

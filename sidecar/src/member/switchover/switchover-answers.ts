@@ -1,13 +1,18 @@
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { ReadEntry } from "../../log/format/entry.ts";
-import { whyIneligible } from "../ineligible.ts";
-import type { MemberContext } from "../member-context.ts";
+import type { MemberConfig } from "../member-config.ts";
+import type { MemberDeps, Replication } from "../member-deps.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
-import type { LogTracker } from "../log-tracker.ts";
 
 /** In a `handover` entry: the first standby that answers takes over. */
 export const ANY_STANDBY = "*";
+
+export interface AnswersDeps {
+  readonly config: MemberConfig;
+  readonly deps: Pick<MemberDeps, "clock" | "logger">;
+  readonly replication: Pick<Replication, "standbyAnswers">;
+}
 
 const pollMs = 100;
 /** Following the log waits for the answer, and a later one would be useless. */
@@ -18,24 +23,18 @@ const answerWithinMs = 2000;
  * refused switchover can name them.
  */
 export async function answerHandover(
-  context: MemberContext,
-  tracker: LogTracker,
+  context: AnswersDeps & { readonly stop: AbortSignal },
   entries: readonly ReadEntry[],
+  isCandidate: () => boolean,
 ): Promise<void> {
-  const { deps, config, stop, memory } = context;
+  const { deps, config, stop } = context;
   const { clock, logger } = deps;
   const { standbyAnswers } = context.replication;
   const last = entries.findLast(({ header }) => header.kind === "handover");
   if (last === undefined || last.header.writer.member === config.member) return;
   if (!last.operations.some((operation) => operation.type === "handover" && operation.to !== ""))
     return;
-  if (
-    tracker.stale ||
-    memory.diskRejectsWrites ||
-    whyIneligible(context, tracker) !== undefined ||
-    deps.election.ineligibleReason !== undefined
-  )
-    return;
+  if (!isCandidate()) return;
   const { slot } = last.header;
   try {
     await withDeadline(
@@ -53,7 +52,7 @@ export async function answerHandover(
  * `SwitchoverRefused` with the names of the standbys that have answered.
  */
 export async function waitForAnswer(
-  context: MemberContext,
+  context: AnswersDeps,
   to: string,
   slot: number,
   signal: AbortSignal,
@@ -68,8 +67,8 @@ export async function waitForAnswer(
     await standbyAnswers.clearBefore(slot, inner);
     for (;;) {
       const present = await standbyAnswers.present(slot, inner);
-      const successor = present.find((member) => to === ANY_STANDBY || member === to);
-      if (successor !== undefined) return successor;
+      const target = present.find((member) => to === ANY_STANDBY || member === to);
+      if (target !== undefined) return target;
       if (clock.monotonicMs() >= untilMs) throw noSuchStandby(to, present);
       await pause(clock, pollMs, inner);
       inner.throwIfAborted();

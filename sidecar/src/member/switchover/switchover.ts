@@ -56,7 +56,7 @@ export class Switchovers {
     }
   }
 
-  /** Only the successor's first epoch after the release can complete the switchover. */
+  /** Only the target's first epoch after the release can complete the switchover. */
   claimed(primary: string, epoch: number): void {
     const pending = this.#pending;
     if (pending?.release === undefined || epoch <= pending.release.epoch) return;
@@ -105,7 +105,7 @@ export class PendingSwitchover {
   readonly request: SwitchoverRequest;
   readonly result: Promise<SwitchoverResult>;
   taken = false;
-  /** Set once this member has released its epoch to the successor. */
+  /** Set once this member has released its epoch to the target. */
   release: { readonly epoch: number; readonly to: string } | undefined;
   readonly #clock: Clock;
   readonly #settle: PromiseWithResolvers<SwitchoverResult>;

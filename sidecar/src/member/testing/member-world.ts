@@ -7,7 +7,7 @@ import { MachineClock, SimulatedClock } from "../../../sim/environment/sim-clock
 import { SimulatedProcess } from "../../../sim/environment/sim-process.ts";
 import { SeededRandom } from "../../../sim/environment/seeded-random.ts";
 import { Scheduler } from "../../../sim/environment/scheduler.ts";
-import type { MemberEnd } from "../member-context.ts";
+import type { MemberEnd } from "../member-end.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import type { FailoverRecord } from "../status/failover-record.ts";
 import type { Halt } from "../failures/halt-reasons.ts";
@@ -15,7 +15,9 @@ import { LogElection } from "../election/log-election.ts";
 import { Member } from "../member.ts";
 import type { Tail } from "../successor/tail.ts";
 import { isKind } from "../../base/errors.ts";
-import type { PrimaryTask } from "../primary-task.ts";
+import { Problems } from "../../base/problems.ts";
+import { problemText } from "../../base/testing/test-problems.ts";
+import type { PrimaryTask } from "../term/primary-task.ts";
 import type { MemberRecords } from "../records.ts";
 import { defaultMemberConfig, type MemberConfig } from "../member-config.ts";
 import { memoryClaim, MemoryLog, memoryReader, memoryRollCall } from "./memory-log.ts";
@@ -117,6 +119,7 @@ export class Machine {
       clock: this.clock,
       random: random.stream(this.self.nonce),
       logger,
+      problems: new Problems({ clock: this.clock, logger }),
       records: this.records,
       reader,
       claim: memoryClaim(log, this.self, this.clock),
@@ -142,8 +145,8 @@ export class Machine {
       prepareUndo: () => Promise.reject(new Error("This model has no undo.")),
       checkBeforeRestart: async () => undefined,
       damage: new KnownDamage(logger),
-      makeShipper: ({ writer, image }) => {
-        this.shipper = new ModelShipper(this.disk, image.files.size, writer, this.clock);
+      makeShipper: (input) => {
+        this.shipper = new ModelShipper(this.disk, input.image.files.size, input, this.clock);
         return { shipper: this.shipper, tasks: this.tasks };
       },
       ...override,
@@ -163,6 +166,11 @@ export class Machine {
 
   get role(): string {
     return this.member.roles.state.role;
+  }
+
+  /** One line for each problem; undefined if there is none. */
+  get problems(): string | undefined {
+    return problemText(this.member);
   }
 
   get roles(): string[] {

@@ -1,6 +1,8 @@
 import type { ChangingFile } from "../../replica/ship/source/cut.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
+import type { Problems } from "../../base/problems.ts";
+import type { ShipperInput } from "../member-deps.ts";
 import type { Position, ReadEntry } from "../../log/format/entry.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
 import type { Appended, Draft, LogReader, LogWriter } from "../../log/log-types.ts";
@@ -136,15 +138,17 @@ export class ModelShipper implements Shipper {
   readonly #clock: Clock;
   #shipped: number;
   #ended: unknown;
-  lastError: string | undefined;
+  /** Of the term. */
+  readonly problems: Problems;
   uploads = 0;
   masterStarts = 0;
   readonly checkpoints: CheckpointReason[] = [];
   readonly image = EMPTY_IMAGE;
   hasEnded = false;
 
-  constructor(disk: ModelDisk, shipped: number, writer: LogWriter, clock: Clock) {
+  constructor(disk: ModelDisk, shipped: number, { writer, problems }: ShipperInput, clock: Clock) {
     this.writer = writer;
+    this.problems = problems;
     this.#disk = disk;
     this.#clock = clock;
     this.#shipped = shipped;
@@ -204,7 +208,6 @@ export class ModelShipper implements Shipper {
       lastCheckpointWallMs: undefined,
       gaps: 0,
       uploads: this.uploads,
-      lastError: this.lastError,
     };
   }
 

@@ -1,9 +1,9 @@
 import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Draft } from "../../log/log-types.ts";
-import type { MemberContext } from "../member-context.ts";
-import { announce, inShipTime, stopAndRelease } from "../switchover/handover.ts";
+import type { RoleBoard } from "../role-board.ts";
+import { announce, inShipTime, stopAndRelease, type HandoverDeps } from "../switchover/handover.ts";
 import { ANY_STANDBY } from "../switchover/switchover-answers.ts";
-import type { Term } from "../term.ts";
+import type { Term } from "../term/term.ts";
 import { checkEpoch } from "./undo-refusal.ts";
 import type { PendingUndo } from "./undo-requests.ts";
 
@@ -14,25 +14,25 @@ const lap = (): void => {};
  * result. `Refused`: the master was not touched, and the term continues.
  */
 export async function runUndo(
-  context: MemberContext,
+  context: HandoverDeps & { readonly board: RoleBoard },
   term: Term,
   pending: PendingUndo,
   endSupervision: () => Promise<void>,
 ): Promise<"Refused" | "Released" | "Failed"> {
-  const { config, deps } = context;
+  const { deps } = context;
   const { request, result } = pending;
   let isStopping = false;
   const stop = async (): Promise<void> => {
     isStopping = true;
     await endSupervision();
-    term.renewFor(2 * (config.stop.shipTimeoutMs + config.switchover.answerMs));
+    term.enter("Undoing");
   };
   try {
     check(term, pending);
     deps.logger.warn({ ...request }, `Restoring the cluster in place to slot ${request.slot}`);
     // The supervision of a failing master would let the lease run out.
     if (context.board.state.role !== "Primary" || !deps.master.running) await stop();
-    const to = await findSuccessor(context, term, isStopping);
+    const to = await findTarget(context, term, isStopping);
     if (!isStopping) check(term, pending);
     await stop();
     const beforeRelease = (): Promise<void> => commit(context, term, pending, to);
@@ -57,11 +57,7 @@ function check(term: Term, { request, prepared }: PendingUndo): void {
 }
 
 /** A standby starts its master sooner than this member, whose container or pod must be replaced. */
-async function findSuccessor(
-  context: MemberContext,
-  term: Term,
-  isStopping: boolean,
-): Promise<string> {
+async function findTarget(context: HandoverDeps, term: Term, isStopping: boolean): Promise<string> {
   try {
     return await announce(context, { to: ANY_STANDBY, term, lap });
   } catch (error) {
@@ -73,17 +69,17 @@ async function findSuccessor(
 
 /** Never rejects: the epoch is released in any case, and the next claim discards an open group. */
 async function commit(
-  context: MemberContext,
+  context: HandoverDeps,
   term: Term,
   pending: PendingUndo,
-  successor: string,
+  target: string,
 ): Promise<void> {
-  const { config, deps } = context;
+  const { deps } = context;
   const { request, prepared, result } = pending;
   let isSent = false;
   const append = (draft: Draft): Promise<void> =>
     inShipTime(context, term, (signal) => {
-      term.renewFor(3 * config.stop.shipTimeoutMs);
+      term.enter("Undoing");
       isSent = !draft.more;
       return term.track(term.writer.append(draft, signal));
     });
@@ -98,7 +94,7 @@ async function commit(
       { ...request, replaced },
       `Restored the cluster in place to slot ${request.slot}. Slot ${replaced} takes that back`,
     );
-    result.resolve({ replaced, successor });
+    result.resolve({ replaced, target });
   } catch (error) {
     const failure = isSent ? unconfirmed(error) : undoFailed(messageOf(error), error);
     deps.logger.error({ err: error, ...request }, failure.message);

@@ -2,7 +2,18 @@ import { MetaMasterError } from "../../base/errors.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import { roleAwareRefusal, undoRefused } from "../../replica/undo/undo-plan.ts";
 import type { UndoRequest } from "../../replica/undo/undo-watch.ts";
-import type { MemberContext } from "../member-context.ts";
+import type { KnownTerms } from "../known-terms.ts";
+import type { MemberConfig } from "../member-config.ts";
+import type { RoleBoard } from "../role-board.ts";
+import type { Standby } from "../standby/standby-state.ts";
+import type { Term } from "../term/term.ts";
+
+interface UndoFacts {
+  readonly config: MemberConfig;
+  readonly board: RoleBoard;
+  readonly terms: KnownTerms;
+  readonly memory: { readonly term?: Term | undefined; readonly standby?: Standby | undefined };
+}
 
 /**
  * The image that this member would replace in the epoch of the request. Throws if it can't. A
@@ -10,17 +21,17 @@ import type { MemberContext } from "../member-context.ts";
  * fails everywhere: it claims the next epoch for the undo.
  */
 export function imageToUndo(
-  { config, board, memory }: Pick<MemberContext, "config" | "board" | "memory">,
+  { config, board, terms, memory }: UndoFacts,
   request: UndoRequest,
 ): ImageState {
   if (config.gate === "RoleAware") throw roleAwareRefusal();
   const { role } = board.state;
-  const { term, tracker, failedTerms, lastPrimary } = memory;
+  const [{ term }, { lastPrimary }, tracker] = [memory, terms, memory.standby?.tracker];
   if (term?.shipStatus !== undefined && !term.signal.aborted) {
     checkEpoch(request, term.epoch);
     return term.shipper.image;
   }
-  const mayClaim = role === "Standby" && failedTerms.isBetweenTerms;
+  const mayClaim = role === "Standby" && terms.failed.isBetweenTerms;
   if (tracker !== undefined && (mayClaim || role === "Promoting")) {
     checkEpoch(request, term?.epoch ?? tracker.epoch + 1);
     return tracker.image;

@@ -8,7 +8,7 @@ export interface UndoResult {
   /** The slot that takes the undo back. */
   readonly replaced: number;
   /** The member that was asked to take over. */
-  readonly successor: string;
+  readonly target: string;
 }
 
 export interface PendingUndo {

@@ -20,8 +20,6 @@ export interface ShipStatus {
   readonly gaps: number;
   /** Files that this epoch has uploaded. */
   readonly uploads: number;
-  /** Last error of shipping, while it lasts. */
-  readonly lastError: string | undefined;
 }
 
 /** The log has everything that was on the disk at one moment. */
@@ -36,13 +34,13 @@ export interface ShippedCut {
 export interface Shipper {
   /**
    * Resolves when it is finished, rejects when the signal aborts or the writer is fenced. Retries
-   * transient errors and shows them in `status`. If it could not begin it may be run again; once it
-   * has ended it rejects with the same error at once.
+   * transient errors and reports them as problems. If it could not begin it may be run again; once
+   * it has ended it rejects with the same error at once.
    */
   run(signal: AbortSignal): Promise<void>;
   /**
    * All whole WAL records (and dependent MANIFEST edits) on the disk at the call are durable.
-   * Rejects with the reason. member/acknowledgement.ts decides whether they may be acknowledged.
+   * Rejects with the reason. `barrierRefusal` decides whether they may be acknowledged.
    */
   barrier(signal: AbortSignal): Promise<ShippedCut>;
   /** Call it before the barrier of a sync: a modification time may not show mapped writes. */

@@ -8,7 +8,7 @@ import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 
 describe("a barrier", () => {
   test("resolves without an entry if nothing is new", async () => {
-    const database = await afterBarrier(1);
+    await afterBarrier(1);
     const slot = bench.writer.position.slot;
     await bench.barrier();
     expect(bench.writer.position.slot).toBe(slot);
@@ -79,7 +79,7 @@ describe("a barrier", () => {
   });
 
   test("rejects with nothing new once the primary is found to be fenced", async () => {
-    const database = await afterBarrier(1);
+    await afterBarrier(1);
     bench.writer.fence();
     await expect(bench.barrier()).rejects.toMatchObject({ kind: "fenced" });
     expect(await bench.ended()).toMatchObject({ kind: "fenced" });
@@ -110,10 +110,12 @@ describe("a barrier", () => {
     await database.appendRaw(bad);
     await database.put(1);
     await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "LocalDamaged" } });
-    expect(bench.shipper.status.lastError).toContain(".log");
+    expect(bench.problems.list()).toMatchObject([
+      { source: "Shipping", code: "LocalDamaged", message: expect.stringContaining(".log") },
+    ]);
     await database.flush();
     await database.put(1);
-    await bench.until(() => bench.shipper.status.lastError === undefined);
+    await bench.untilNoProblem();
     await bench.barrier();
     expect(await bench.prefixes()).toBe(4n);
   });

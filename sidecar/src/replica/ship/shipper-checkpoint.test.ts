@@ -84,7 +84,7 @@ describe("tables", () => {
     bench.start();
     await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "BucketAccessDenied" } });
     bucket.fail = () => undefined;
-    await bench.until(() => bench.shipper.status.lastError === undefined);
+    await bench.untilNoProblem();
     await bench.barrier();
     expect(await bench.prefixes()).toBe(1n);
   });
@@ -370,7 +370,7 @@ describe("an unusual data directory", () => {
     expect(absent).toMatchObject({ code: "DatabaseMissing" });
     expect(bench.writer.entries).toHaveLength(0);
     // A master that starts for the first time still creates it.
-    expect(bench.shipper.status.lastError).toBeUndefined();
+    expect(bench.problems.list()).toEqual([]);
     const database = await bench.create();
     await database.put(2);
     await bench.barrier();

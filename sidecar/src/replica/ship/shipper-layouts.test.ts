@@ -21,6 +21,8 @@ const layouts: Readonly<Record<string, readonly [path: string, walPath: string, 
 
 let fs: HookedFileSystem;
 
+const at = (relative: string): string => below(bench.directory, relative);
+
 /** Both databases have one acknowledged row. */
 async function start(
   [path, walPath, other]: readonly [string, string, string],
@@ -33,7 +35,6 @@ async function start(
       throw new MetaMasterError("DiskFull", "no room for a name");
   };
   await openBench({ fs, config: { entryBodyBytesMax: 16_384 } });
-  const at = (relative: string): string => below(bench.directory, relative);
   const where = walPath === path ? {} : { walPath: at(walPath) };
   const database = await ModelDatabase.create(plain, { path: at(path), ...where, archive });
   await database.put(1);

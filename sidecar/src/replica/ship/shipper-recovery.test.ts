@@ -228,7 +228,7 @@ describe("WALs that the master deletes", () => {
     await database.put(1);
     await database.flush();
     bench.start();
-    await bench.until(() => bench.shipper.status.lastError?.includes("can't be linked") === true);
+    await bench.until(() => bench.hasProblem("Disk", "DiskFull", "can't be linked"));
     await bench.barrier();
     await database.put(5);
     await bench.barrier();
@@ -243,7 +243,7 @@ describe("WALs that the master deletes", () => {
     await database.put(1);
     await database.flush();
     bench.start();
-    await bench.until(() => bench.shipper.status.lastError?.includes("can't be linked") === true);
+    await bench.until(() => bench.hasProblem("Disk", "DiskFull", "can't be linked"));
     await bench.barrier();
     // The shipper is blocked while it is filled and archived.
     const { promise, resolve } = Promise.withResolvers<void>();
@@ -274,9 +274,11 @@ describe("WALs that the master deletes", () => {
       code: "BarrierFailed",
       message: expect.stringContaining("no room"),
     });
-    expect(bench.shipper.status.lastError).toContain("no room");
+    expect(bench.problems.list()).toMatchObject([
+      { source: "Shipping", code: "DiskFull", message: expect.stringContaining("no room") },
+    ]);
     full = false;
-    await bench.until(() => bench.shipper.status.lastError === undefined);
+    await bench.untilNoProblem();
     await bench.barrier();
     expect(await bench.prefixes()).toBe(10n);
   });
@@ -359,8 +361,8 @@ describe("WALs that the master deletes", () => {
     await bench.until(() => bucket.waiting > 0);
     expect((await linksOf()).filter((name) => name.endsWith(".sst"))).toHaveLength(1);
     await database.compact();
-    await bench.until(
-      () => bench.shipper.status.lastError?.includes("wal.maxRetained is reached") === true,
+    await bench.until(() =>
+      bench.hasProblem("Checkpoint", "RetentionExceeded", "wal.maxRetained is reached"),
     );
     await bench.until(() => bench.shipper.status.retainedBytes <= 20_000);
     await database.put(1);
@@ -368,7 +370,7 @@ describe("WALs that the master deletes", () => {
     bucket.open();
     await asked;
     expect(bench.shipper.status.gaps).toBe(0);
-    await bench.until(() => bench.shipper.status.lastError === undefined);
+    await bench.untilNoProblem();
     expect(await bench.prefixes()).toBe(5_002n);
   }, 40_000);
 
@@ -389,7 +391,7 @@ describe("WALs that the master deletes", () => {
     second = database.tableFiles[1]!.slice(database.path.length);
     bench.start();
     await bench.until(() => failed);
-    await bench.until(() => bench.shipper.status.lastError === undefined);
+    await bench.untilNoProblem();
     await bench.barrier();
     await bench.until(async () => !(await linksOf()).some((name) => name.endsWith(".sst")));
     expect(await bench.prefixes()).toBe(4n);

@@ -141,8 +141,8 @@ describe("shipping one database", () => {
       durableLagBytes: 0,
       durableLagSeconds: 0,
       gaps: 0,
-      lastError: undefined,
     });
+    expect(bench.problems.list()).toEqual([]);
   });
 
   test("WALs are shipped in order, each one complete before the next", async () => {

@@ -11,7 +11,7 @@ import {
   SharedFlush,
   type Batch,
 } from "../../base/concurrency/shared-flush.ts";
-import { MetaMasterError, hasCode, messageWithHint } from "../../base/errors.ts";
+import { MetaMasterError, hasCode } from "../../base/errors.ts";
 import type { Position, ImagePath } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import type { Appended, Draft, LogWriter, NewestSnapshot } from "../../log/log-types.ts";
@@ -72,7 +72,6 @@ export class PrimaryShipper implements Shipper {
   readonly #saver: StateSaver;
   readonly #lag = new Lag();
   readonly #startedMs: number;
-  #lastError: string | undefined;
   #shippedBytes = 0;
   #isFinishing = false;
   /** Set when the master has ended. It has everything that the master wrote. */
@@ -96,7 +95,9 @@ export class PrimaryShipper implements Shipper {
     const [links, shipped] = [new Links(fs, layout), new ShippedImage(image)];
     const buffers = new BufferPool(bodyBytesMax);
     const shared = { ...deps, links, shipped, buffers, listings: new Listings(fs, clock) };
-    const onError = (message: string): void => void (this.#lastError = message);
+    const problems = deps.problems.until(this.#life.signal);
+    problems.watch("Shipping", () => this.#absentError);
+    problems.watch("Disk", () => this.#files.linkError);
     this.writer = writer;
     this.#image = new Image(image);
     this.#saver = new StateSaver({ ...deps, image: this.#image });
@@ -106,7 +107,6 @@ export class PrimaryShipper implements Shipper {
     this.#required = new RequiredCheckpoint(logger);
     this.#files = new MasterFiles(layout, {
       ...shared,
-      onError,
       chunkBytes: config.chunkBytes,
       master: () => (this.#isMasterRunning ? "Running" : this.#wasStopped ? "Stopped" : "Unknown"),
       partBytesMax: EntryBatcher.operationBytesMax(bodyBytesMax),
@@ -161,7 +161,7 @@ export class PrimaryShipper implements Shipper {
     this.#walRetention = new WalRetention(clock, wal, {
       databases,
       links,
-      onError,
+      problems: deps.problems,
       isGroupOpen: () => this.#appendQueue.isGroupOpen,
       restartCheckpoint: () => this.#checkpoints.restartBackground(),
     });
@@ -272,7 +272,9 @@ export class PrimaryShipper implements Shipper {
       );
       await this.#end(error);
       this.#saver.shippedThrough(Infinity, []);
-      await this.#saver.save();
+      await this.#saver.save().catch((cause: unknown) => {
+        this.#deps.problems.set("Disk", cause, "Can't save the state of this disk");
+      });
       return this.writer.position;
     } catch (error) {
       await this.#end(error);
@@ -293,18 +295,13 @@ export class PrimaryShipper implements Shipper {
       lastCheckpointWallMs: this.#checkpoints.lastWallMs,
       gaps: this.#required.gaps,
       uploads: this.#uploader.uploads,
-      lastError:
-        this.#lastError ??
-        this.#uploader.lastError ??
-        this.#checkpoints.lastError ??
-        this.#absentError,
     };
   }
 
-  get #absentError(): string | undefined {
+  get #absentError(): Error | undefined {
     const { absent } = this.#files;
     const isStarting = this.#deps.clock.monotonicMs() - this.#startedMs < CREATION_MS_MAX;
-    return absent === undefined || isStarting ? undefined : messageWithHint(absent);
+    return isStarting ? undefined : absent;
   }
 
   /** A trim changes what the image counts as garbage. */
@@ -410,11 +407,11 @@ export class PrimaryShipper implements Shipper {
       const isNew = this.#shippedBytes > bytesBefore;
       this.#saver.cutTaken(round.wallMs, cut.extraFiles);
       void this.#answer(callers, { cut, isNew, absent: this.#files.absent }, round);
-      this.#lastError = undefined;
+      this.#deps.problems.clear("Shipping");
       this.#suspicion.roundSucceeded();
       return isNew ? "shipped" : "nothing";
     } catch (error) {
-      await this.#failed(error, "Can't ship the master's files, retrying.").finally(() =>
+      await this.#failed(error, "Can't ship the master's files, retrying").finally(() =>
         rejectAll(callers, barrierFailed(error)),
       );
       return "failed";
@@ -422,7 +419,7 @@ export class PrimaryShipper implements Shipper {
   }
 
   /** Throws if nothing more can be shipped in this epoch. */
-  async #failed(error: unknown, message: string): Promise<void> {
+  async #failed(error: unknown, what: string): Promise<void> {
     const damage = await this.#suspicion.roundFailed(error, this.#isMasterRunning);
     if (damage !== undefined) {
       // First, so that the member finds that this shipper has ended.
@@ -431,8 +428,7 @@ export class PrimaryShipper implements Shipper {
     }
     this.#checkAlive();
     if (hasCode(error, "GroupUnfinished")) throw error;
-    this.#lastError = messageWithHint(error);
-    this.#deps.logger.warn({ err: error }, message);
+    this.#deps.problems.set("Shipping", error, what);
   }
 
   /**
@@ -489,7 +485,7 @@ export class PrimaryShipper implements Shipper {
         await this.#checkpoints.blocking(await this.#cuts.takeCut(), "Stop", signal);
         return;
       } catch (error) {
-        await this.#failed(error, "The last checkpoint failed, retrying.");
+        await this.#failed(error, "The last checkpoint failed, retrying");
         await this.#pacer.pause("failed", this.#deps.clock.monotonicMs(), signal);
       }
     }

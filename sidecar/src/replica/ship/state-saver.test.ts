@@ -6,6 +6,7 @@ import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import { Image } from "../../log/format/image.ts";
 import { settledAtMs } from "../disk/files/listing.ts";
 import { StateSaver } from "./state-saver.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
 
 const IDLE_MS = [5000, 5000, 5000];
 
@@ -15,7 +16,13 @@ test.each([
 ])("one round is due when an extra file with %s has settled", (_, offsetNs, dueMs) => {
   const clock = new ManualClock();
   const state = { save: async () => undefined };
-  const saver = new StateSaver({ clock, logger: silent, image: new Image(EMPTY_IMAGE), state });
+  const saver = new StateSaver({
+    clock,
+    logger: silent,
+    problems: testProblems(),
+    image: new Image(EMPTY_IMAGE),
+    state,
+  });
   const files = [{ stat: { modifiedNs: BigInt(clock.wallMs()) * 1_000_000n + offsetNs } }];
   saver.cutTaken(clock.wallMs(), files);
   expect(saver.roundDueInMs()).toBe(dueMs);
@@ -36,7 +43,13 @@ describe.each([
     const state = {
       save: async (_image: unknown, throughMs: number) => void saved.push(throughMs),
     };
-    const saver = new StateSaver({ clock, logger: silent, image: new Image(EMPTY_IMAGE), state });
+    const saver = new StateSaver({
+      clock,
+      logger: silent,
+      problems: testProblems(),
+      image: new Image(EMPTY_IMAGE),
+      state,
+    });
     const stop = new AbortController();
     const running = saver.run(stop.signal);
     const modifiedNs = BigInt(clock.wallMs()) * 1_000_000n + offsetNs;

@@ -1,12 +1,9 @@
-import { messageOf } from "../../base/errors.ts";
-import { pause } from "../../base/concurrency/scope.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { PrimaryState } from "../disk/primary-state.ts";
 import { settledAtMs } from "../disk/files/listing.ts";
 import type { Image } from "../../log/format/image.ts";
-import type { Logger } from "../../base/logger.ts";
-import type { Clock } from "../../base/clock.ts";
+import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
 
 const INTERVAL_MS_MIN = 1000;
 /** Encoding the state takes CPU time, so a large one is saved less often. */
@@ -18,9 +15,7 @@ interface ModifiedFile {
   readonly stat: { readonly modifiedNs: bigint };
 }
 
-export interface StateSaverDeps {
-  readonly clock: Clock;
-  readonly logger: Logger;
+export interface StateSaverDeps extends TaskDeps {
   readonly image: Pick<Image, "files" | "state">;
   readonly state: Pick<PrimaryState, "save">;
 }
@@ -31,7 +26,6 @@ export class StateSaver {
   readonly #changed = new Notify();
   #unsavedSlots = 0;
   #isDue = false;
-  #hasFailed = false;
   /** Both are in milliseconds since 1970. */
   #shippedThroughMs = 0;
   #savedThroughMs = 0;
@@ -76,30 +70,33 @@ export class StateSaver {
   }
 
   /** Until `signal` aborts. Never rejects. */
-  async run(signal: AbortSignal): Promise<void> {
+  run(signal: AbortSignal): Promise<void> {
     const { clock, image } = this.#deps;
-    while (!signal.aborted) {
-      if (!this.#isDue) await this.#changed.wait(signal).catch(() => undefined);
-      if (!(await pause(clock, Math.max(INTERVAL_MS_MIN, image.files.size * MS_PER_FILE), signal)))
-        return;
-      this.#isDue = false;
-      await this.save();
-    }
+    const task: Task = {
+      source: "Disk",
+      name: "save the state of this disk",
+      work: () => this.save(),
+      pause: async () => {
+        if (!this.#isDue) await this.#changed.wait(signal);
+        await clock.sleep(Math.max(INTERVAL_MS_MIN, image.files.size * MS_PER_FILE), signal);
+      },
+      beginsWithPause: true,
+    };
+    return runTask(task, this.#deps, signal);
   }
 
-  /** Never rejects: without it the next start only takes longer. Not while `run` runs. */
+  /** Not while `run` runs. If it fails, the next start only takes longer. */
   async save(): Promise<void> {
-    const { image, state, logger } = this.#deps;
+    const { image, state } = this.#deps;
+    this.#isDue = false;
     this.#unsavedSlots = 0;
     const throughMs = this.#shippedThroughMs;
     try {
       await state.save(image.state(), throughMs);
       this.#savedThroughMs = throughMs;
-      this.#hasFailed = false;
     } catch (error) {
-      if (!this.#hasFailed)
-        logger.warn({ err: error }, `Can't save the state of this disk: ${messageOf(error)}`);
-      this.#hasFailed = true;
+      this.#isDue = true;
+      throw error;
     }
   }
 

@@ -35,14 +35,14 @@ describe("databases that can't be replicated", () => {
         code: "BarrierFailed",
         cause: { code: "BlobReferencesInWal", kind: "invalid" },
       });
-      await bench.until(
-        () => bench.shipper.status.lastError?.includes("refers to a blob file") === true,
+      await bench.until(() =>
+        bench.hasProblem("Shipping", "BlobReferencesInWal", "refers to a blob file"),
       );
       expect(await bench.prefixes()).toBe(5n);
       // What the flush wrote is in files that the MANIFEST names.
       await database.flush({ walFirst: true });
       await database.put(1);
-      await bench.until(() => bench.shipper.status.lastError === undefined);
+      await bench.untilNoProblem();
       await bench.barrier();
       expect(await bench.prefixes()).toBe(8n);
     },

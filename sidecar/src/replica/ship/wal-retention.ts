@@ -1,6 +1,6 @@
 import type { Clock } from "../../base/clock.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
-import { messageOf } from "../../base/errors.ts";
+import type { Problems } from "../../base/problems.ts";
 import type { Links, RetainedBytes } from "./source/links.ts";
 import type { ShippedDatabase } from "./source/shipped-database.ts";
 
@@ -18,7 +18,7 @@ export interface WalRetentionDeps {
   /** While a group is being appended its files must stay. */
   readonly isGroupOpen: () => boolean;
   readonly restartCheckpoint: () => Promise<void>;
-  readonly onError: (message: string) => void;
+  readonly problems: Problems;
 }
 
 /**
@@ -62,7 +62,7 @@ export class WalRetention {
       try {
         await this.#retain(everyMs);
       } catch (error) {
-        this.#deps.onError(messageOf(error));
+        this.#deps.problems.set("Shipping", error, "Can't retain the WALs, retrying");
       }
     }
   }

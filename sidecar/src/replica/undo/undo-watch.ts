@@ -30,7 +30,7 @@ export class UndoWatch {
   next: NextMaster | undefined;
   readonly #request: UndoRequest;
   readonly #stream: EntryStream;
-  #successor: string | undefined;
+  #target: string | undefined;
 
   /** `after`: a position from before the request was sent. */
   constructor(
@@ -63,7 +63,7 @@ export class UndoWatch {
     this.isOver ||= epoch > this.#request.epoch || kind === "release" || undo !== undefined;
     if (epoch > this.#request.epoch) this.next ??= this.#masterIn(entry);
     else if (kind === "release")
-      this.#successor = operations.find((each) => each.type === "handover")?.to;
+      this.#target = operations.find((each) => each.type === "handover")?.to;
   }
 
   #masterIn({ header, operations }: ReadEntry): NextMaster | undefined {
@@ -73,8 +73,8 @@ export class UndoWatch {
     if (kind === "running") return { primary, master: "Running" };
     const failure = operations.findLast((each) => each.type === "failure");
     if (failure !== undefined) return { primary, master: "Failed", reason: failure.reason };
-    // Only the successor that the release names reports on its master.
-    const reports = epoch === this.#request.epoch + 1 && primary === this.#successor;
+    // Only the member that the release names reports on its master.
+    const reports = epoch === this.#request.epoch + 1 && primary === this.#target;
     return reports ? undefined : { primary, master: "Unknown" };
   }
 }

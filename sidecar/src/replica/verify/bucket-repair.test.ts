@@ -14,15 +14,19 @@ import { encodeCluster } from "../../log/cluster-identity.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { differences, rowCount, World, type Member, eventually } from "../testing/replica-world.ts";
 import { BucketRepair, type BucketRepairDeps } from "./bucket-repair.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
+import type { Problems } from "../../base/problems.ts";
 
 let world: World;
 let primary: Member;
 let database: ModelDatabase;
 let stop: AbortController;
 let running: Promise<void>;
+let listed: Problems;
 beforeEach(async () => {
   stop = new AbortController();
   running = Promise.resolve();
+  listed = testProblems();
   world = await World.open();
   ({ member: primary, database } = await world.primary());
 });
@@ -53,7 +57,7 @@ function depsOf({ replica, deps }: Member): BucketRepairDeps {
 
 function watch(member = primary, intervalMs = 20): BucketRepair {
   const repair = new BucketRepair({ intervalMs }, depsOf(member));
-  running = repair.of(member.shipper!).run(stop.signal);
+  running = repair.of(member.shipper!, listed).run(stop.signal);
   return repair;
 }
 
@@ -137,22 +141,25 @@ test("while objects are missing there is a problem, which names them", async () 
   await lose(keys(LOG_PREFIX).slice(-2));
   const repair = new BucketRepair({ intervalMs: 20 }, depsOf(primary));
   const problems: unknown[] = [];
-  const task = repair.of({
-    writer: shipper!.writer,
-    get image() {
-      return shipper!.image;
+  const task = repair.of(
+    {
+      writer: shipper!.writer,
+      get image() {
+        return shipper!.image;
+      },
+      get newestSnapshot() {
+        return shipper!.newestSnapshot;
+      },
+      snapshotStored: shipper!.snapshotStored,
+      entrySize: (slot) => shipper!.entrySize(slot),
+      startOver: (slot) => shipper!.startOver(slot),
+      checkpoint: (reason, signal) => {
+        problems.push(task.problem);
+        return shipper!.checkpoint(reason, signal);
+      },
     },
-    get newestSnapshot() {
-      return shipper!.newestSnapshot;
-    },
-    snapshotStored: shipper!.snapshotStored,
-    entrySize: (slot) => shipper!.entrySize(slot),
-    startOver: (slot) => shipper!.startOver(slot),
-    checkpoint: (reason, signal) => {
-      problems.push(task.problem);
-      return shipper!.checkpoint(reason, signal);
-    },
-  });
+    listed,
+  );
   running = task.run(stop.signal);
   await eventually(() => repair.lastLoss?.isRepaired === true);
   expect(problems[0]).toMatchObject({
@@ -178,7 +185,7 @@ test("cluster.json is not stored again if the claim is missing too, as after a d
   // A member that slept through a deletion may write to the same slot.
   await world.member("b").claim({ slot: -1, chain: "" }, 1);
   const repair = new BucketRepair({ intervalMs: 20 }, depsOf(primary));
-  const task = repair.of(primary.shipper!);
+  const task = repair.of(primary.shipper!, listed);
   running = task.run(stop.signal);
   await eventually(() => task.problem !== undefined);
   expect(task.problem).toMatchObject({ code: "ClusterMissing" });
@@ -192,7 +199,7 @@ test("nothing is repaired or acknowledged in a prefix that belongs to another cl
   await lose([...keys(TABLE_PREFIX), CLUSTER_KEY]);
   world.bucket.poke(CLUSTER_KEY, encodeCluster(foreign));
   const repair = new BucketRepair({ intervalMs: 20 }, depsOf(primary));
-  await expect(repair.of(primary.shipper!).run(stop.signal)).rejects.toMatchObject({
+  await expect(repair.of(primary.shipper!, listed).run(stop.signal)).rejects.toMatchObject({
     code: "ForeignCluster",
   });
   expect(keys(TABLE_PREFIX)).toEqual([]);
@@ -209,6 +216,26 @@ test("a check of a complete bucket costs one listing, and reads some objects", a
   expect(requests.slice(0, 2)).toEqual(["get cluster.json", "list "]);
   expect(requests.slice(2).filter((each) => !each.startsWith("get "))).toEqual([]);
   expect(repair.lastLoss).toBeUndefined();
+});
+
+test("a listing that keeps failing is a warning until one succeeds", async () => {
+  let isDenied = true;
+  primary.bucket = new WrappedBucket(world.bucket, ({ operation }, call, work) =>
+    isDenied && operation === "list"
+      ? Promise.reject(new MetaMasterError("BucketAccessDenied", "no right to list"))
+      : work(call),
+  );
+  watch();
+  await eventually(() => listed.list().length > 0);
+  expect(listed.list()).toMatchObject([
+    {
+      source: "Verification",
+      code: "BucketAccessDenied",
+      message: expect.stringContaining("no right to list"),
+    },
+  ]);
+  isDenied = false;
+  await eventually(() => listed.list().length === 0);
 });
 
 function flip(key: string): void {
@@ -232,7 +259,7 @@ test("archived tables are stored again, and writes don't wait for that", async (
   const archived = new Set(keys(TABLE_PREFIX));
   const [get, put] = [world.bucket.get.bind(world.bucket), world.bucket.put.bind(world.bucket)];
   const repair = new BucketRepair({ intervalMs: 20 }, depsOf(primary));
-  const task = repair.of(primary.shipper!);
+  const task = repair.of(primary.shipper!, listed);
   const problems: unknown[] = [];
   world.bucket.get = (key, call) =>
     archived.has(key) ? Promise.reject(new MetaMasterError("ObjectArchived", key)) : get(key, call);

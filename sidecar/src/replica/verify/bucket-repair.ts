@@ -7,6 +7,8 @@ import { exponentialBackoff } from "../../base/concurrency/backoff.ts";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { retry } from "../../base/concurrency/retry.ts";
 import { hasCode, isKind, messageOf, MetaMasterError, messageWithHint } from "../../base/errors.ts";
+import { runTask, type Task } from "../../base/concurrency/run-task.ts";
+import type { Problems } from "../../base/problems.ts";
 import { putFile } from "../../bucket/put-file.ts";
 import {
   CLUSTER_KEY,
@@ -120,13 +122,16 @@ export class BucketRepair {
   }
 
   /** The task of one epoch. `problem`: why no write may be acknowledged at the moment. */
-  of(shipper: RepairingShipper): {
+  of(
+    shipper: RepairingShipper,
+    problems: Problems,
+  ): {
     run(signal: AbortSignal): Promise<void>;
     readonly problem: MetaMasterError | undefined;
   } {
     const problem = (): MetaMasterError | undefined => this.#identityProblem ?? this.#problem;
     return {
-      run: (signal) => this.#run(shipper, signal),
+      run: (signal) => this.#run(shipper, problems, signal),
       get problem() {
         return problem();
       },
@@ -137,45 +142,50 @@ export class BucketRepair {
    * Checks the bucket at once and then once per interval, until `signal` aborts. Rejects if the
    * prefix belongs to another cluster.
    */
-  async #run(shipper: RepairingShipper, signal: AbortSignal): Promise<void> {
+  async #run(shipper: RepairingShipper, problems: Problems, signal: AbortSignal): Promise<void> {
     const { clock } = this.#replica;
     const notify = shipper.snapshotStored;
     let since = notify.count;
     let checkedMs = -Infinity;
+    let listingError: unknown;
+    const checkObjects = async (): Promise<void> => {
+      if (clock.monotonicMs() < checkedMs + this.#config.intervalMs && since === notify.count)
+        return;
+      since = notify.count;
+      checkedMs = clock.monotonicMs();
+      try {
+        const lost = await this.#findLost(shipper, signal);
+        if (lost.length > 0) await this.#handle(lost, shipper, signal);
+        listingError = undefined;
+      } catch (error) {
+        // It counts until the next check, because listings cost too much to repeat them sooner.
+        listingError = error;
+      }
+    };
+    const task: Task = {
+      source: "Verification",
+      name: "check whether the bucket is complete",
+      work: async () => {
+        const [identity] = await Promise.allSettled([this.#checkIdentity(shipper, signal)]);
+        if (isClusterGone(this.#identityProblem)) throw this.#identityProblem;
+        if (!signal.aborted) await checkObjects();
+        if (identity.status === "rejected") throw identity.reason;
+        if (listingError !== undefined) throw listingError;
+      },
+      pause: () => {
+        const waitMs = Math.min(this.#config.intervalMs, IDENTITY_INTERVAL_MS);
+        return sleepOrNotified(clock, waitMs, { notify, since }, signal);
+      },
+      stalledMs: Infinity,
+      isFatal: () => isClusterGone(this.#identityProblem),
+    };
     this.#isRunning = true;
     try {
-      while (!signal.aborted) {
-        await this.#attempt(signal, () => this.#checkIdentity(shipper, signal));
-        if (isClusterGone(this.#identityProblem)) throw this.#identityProblem;
-        const { intervalMs } = this.#config;
-        if (clock.monotonicMs() >= checkedMs + intervalMs || since !== notify.count) {
-          since = notify.count;
-          checkedMs = clock.monotonicMs();
-          await this.#attempt(signal, async () => {
-            const lost = await this.#findLost(shipper, signal);
-            if (lost.length > 0) await this.#handle(lost, shipper, signal);
-          });
-        }
-        const waitMs = Math.min(intervalMs, IDENTITY_INTERVAL_MS);
-        await sleepOrNotified(clock, waitMs, { notify, since }, signal);
-      }
+      await runTask(task, { ...this.#replica, problems }, signal);
     } finally {
       this.#isRunning = false;
       this.#problem = undefined;
       this.#identityProblem = undefined;
-    }
-  }
-
-  async #attempt(signal: AbortSignal, work: () => Promise<void>): Promise<void> {
-    if (signal.aborted) return;
-    try {
-      await work();
-    } catch (error) {
-      if (signal.aborted) return;
-      this.#replica.logger.warn(
-        { err: error },
-        `Can't check whether the bucket is complete, retrying: ${messageOf(error)}`,
-      );
     }
   }
 

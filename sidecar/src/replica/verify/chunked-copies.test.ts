@@ -6,6 +6,7 @@ import { MIB } from "../../log/format/entry.ts";
 import { objectsOf } from "../../log/format/image.ts";
 import { differences, eventually, World, type Member } from "../testing/replica-world.ts";
 import { BucketRepair } from "./bucket-repair.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
 
 let world: World;
 let primary: Member;
@@ -102,7 +103,7 @@ test.each([false, true])("a lost chunk is stored again (patched: %s)", async (is
     { replica, snapshots: deps.snapshots, random: world.random, onDiffers: () => undefined },
   );
   const stop = new AbortController();
-  const running = repair.of(primary.shipper!).run(stop.signal);
+  const running = repair.of(primary.shipper!, testProblems()).run(stop.signal);
   await eventually(() => repair.lastLoss?.isRepaired === true).finally(() => stop.abort());
   await running;
   const restored = world.member("restored");

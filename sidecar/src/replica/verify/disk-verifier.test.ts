@@ -8,6 +8,7 @@ import type { VerifiedDisk } from "../disk/verified-disk.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, World, type Member, eventually } from "../testing/replica-world.ts";
 import { DiskVerifier } from "./disk-verifier.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
 
 let world: World;
 let primary: Member;
@@ -42,7 +43,7 @@ function verify(member: Member, disk: VerifiedDisk, passMs = 20): DiskVerifier {
     member.replica,
   );
   verifier.use(disk);
-  running.push(verifier.run(stop.signal));
+  running.push(verifier.run(testProblems(), stop.signal));
   return verifier;
 }
 

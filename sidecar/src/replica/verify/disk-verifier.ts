@@ -2,6 +2,8 @@ import { faultOf } from "../disk/file-fault.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
+import { runTask, type Round, type Task } from "../../base/concurrency/run-task.ts";
+import type { Problems } from "../../base/problems.ts";
 import { MIB, type ImagePath } from "../../log/format/entry.ts";
 import type { VerifiedDisk } from "../disk/verified-disk.ts";
 
@@ -38,6 +40,8 @@ interface Pass {
 
 /** How often a pass is saved, so that a restart continues it. */
 const SAVE_MS = 300_000;
+/** A suspect file is read in one go, and may be downloaded. */
+const CONFIRM_MS_MAX = 600_000;
 
 /**
  * Reads all files on the disk again and again and compares them with the log, to find damage before
@@ -76,24 +80,35 @@ export class DiskVerifier {
   }
 
   /** Verifies until `signal` aborts. */
-  async run(signal: AbortSignal): Promise<void> {
-    const { clock, logger, damage } = this.#deps;
+  async run(problems: Problems, signal: AbortSignal): Promise<void> {
+    const { clock, damage } = this.#deps;
     const { passMsMin } = this.#config;
+    let [since, waitMs] = [0, 0];
+    const task: Task = {
+      source: "Verification",
+      name: "verify the files",
+      work: async (round) => {
+        [since, waitMs] = [this.#changed.count, passMsMin];
+        const disk = damage.error === undefined ? this.#disk : undefined;
+        if (disk === undefined) return;
+        try {
+          await this.#confirmSuspects(disk, signal);
+          const dueInMs = this.#nextPassInMs();
+          if (dueInMs <= 0) await this.#verify(disk, round, signal);
+          waitMs = dueInMs;
+        } catch (error) {
+          // The files of an earlier role may be gone.
+          if (this.#disk === disk) throw error;
+        }
+      },
+      pause: async () => {
+        if (waitMs > 0)
+          await sleepOrNotified(clock, waitMs, { notify: this.#changed, since }, signal);
+      },
+      stalledMs: CONFIRM_MS_MAX,
+    };
     await this.#read();
-    while (!signal.aborted) {
-      const changed = { notify: this.#changed, since: this.#changed.count };
-      const disk = damage.error === undefined ? this.#disk : undefined;
-      try {
-        if (disk !== undefined) await this.#confirmSuspects(disk, signal);
-        const waitMs = disk === undefined ? passMsMin : this.#nextPassInMs();
-        if (disk !== undefined && waitMs <= 0) await this.#verify(disk, signal);
-        else await sleepOrNotified(clock, waitMs, changed, signal);
-      } catch (error) {
-        if (signal.aborted || this.#disk !== disk) continue;
-        logger.warn({ err: error }, `Can't verify the files, retrying: ${messageOf(error)}`);
-        await sleepOrNotified(clock, passMsMin, changed, signal);
-      }
-    }
+    await runTask(task, { ...this.#deps, problems }, signal);
   }
 
   /** The wall clock may have been wrong when the last pass started. */
@@ -104,7 +119,7 @@ export class DiskVerifier {
   }
 
   /** Continues or starts a pass. Returns early if the member changes its role, or has to. */
-  async #verify(disk: VerifiedDisk, signal: AbortSignal): Promise<void> {
+  async #verify(disk: VerifiedDisk, round: Round, signal: AbortSignal): Promise<void> {
     const { clock, logger, damage } = this.#deps;
     const { bytesPerSecond, passMsMax } = this.#config;
     const { completedWallMs } = this.#pass;
@@ -113,7 +128,10 @@ export class DiskVerifier {
     const files = [...disk.image.files].toSorted(([left], [right]) => (left < right ? -1 : 1));
     const bytes = files.reduce((sum, [, file]) => sum + ("size" in file ? file.size : 0), 0);
     const bytesPerMs = Math.max(bytesPerSecond / 1000, bytes / passMsMax);
-    const pace = (read: number): Promise<void> => clock.sleep(read / bytesPerMs, signal);
+    const pace = (read: number): Promise<void> => {
+      round.progressed();
+      return clock.sleep(read / bytesPerMs, signal);
+    };
     for (const [path, file] of files) {
       if (path <= (this.#pass.through ?? "")) continue;
       const fault = await faultOf(this.#deps, [path, file], signal, pace);
@@ -122,6 +140,7 @@ export class DiskVerifier {
       if (this.#disk !== disk || damage.error !== undefined) return;
       this.#pass = { ...this.#pass, through: path };
       if (clock.monotonicMs() - this.#savedMs >= SAVE_MS) await this.#save();
+      round.succeeded();
     }
     this.#pass = { ...this.#pass, through: undefined, completedWallMs: clock.wallMs() };
     await this.#save();

@@ -6,9 +6,10 @@ import { BucketUnsafe, probeBucket } from "../../bucket/probe.ts";
 import type { CallOptions } from "../../bucket/bucket.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
-import { silent } from "../../base/testing/silent-logger.ts";
 import { ConformanceCheck } from "./conformance-check.ts";
 import { isRetryable, type RereadFiles } from "./store.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
+import type { Problems } from "../../base/problems.ts";
 
 class Store extends MemoryBucket {
   puts = 0;
@@ -30,11 +31,13 @@ class Store extends MemoryBucket {
 
 let clock: ManualClock;
 let store: Store;
+let problems: Problems;
 const never = new AbortController().signal;
 
 beforeEach(() => {
   clock = new ManualClock();
   store = new Store();
+  problems = testProblems();
 });
 
 function checkOf(files: RereadFiles = {}): ConformanceCheck {
@@ -44,7 +47,7 @@ function checkOf(files: RereadFiles = {}): ConformanceCheck {
     isRetryable: (error) => isRetryable(error, files),
     clock,
     random: new SystemRandom(),
-    logger: silent,
+    problems,
   });
 }
 
@@ -106,15 +109,21 @@ test("retries wrong credentials only if they are read from files again, and show
   expect(await ended(checkOf().run(never))).toBe(store.failure);
   const conformance = checkOf({ credentialsDirectory: "/c" });
   const running = conformance.run(never);
-  await until(() => conformance.lastError !== undefined);
-  expect(conformance.lastError).toContain("no");
+  await until(() => problems.list().length > 0);
+  expect(problems.list()).toMatchObject([
+    {
+      source: "Bucket",
+      code: "BucketAccessDenied",
+      message: "Can't reach the bucket, retrying: no. ask",
+    },
+  ]);
   const asked = conformance.within(1, never);
   clock.advance(1);
   expect(await asked).toBe(false);
   store.failure = undefined;
   expect(await ended(running)).toBeUndefined();
   expect(await conformance.within(1, never)).toBe(true);
-  expect(conformance.lastError).toBeUndefined();
+  expect(problems.list()).toEqual([]);
 });
 
 test("retries a missing bucket, because the log was read from it before", async () => {
@@ -123,8 +132,10 @@ test("retries a missing bucket, because the log was read from it before", async 
   });
   const conformance = checkOf();
   const running = conformance.run(never);
-  await until(() => conformance.lastError !== undefined);
-  expect(conformance.lastError).toContain("mount it");
+  await until(() => problems.list().length > 0);
+  expect(problems.list()).toMatchObject([
+    { source: "Bucket", code: "BucketNotFound", message: expect.stringContaining("mount it") },
+  ]);
   store.failure = undefined;
   expect(await ended(running)).toBeUndefined();
   // The first attempt, before the log was read, may have a misspelt URL.

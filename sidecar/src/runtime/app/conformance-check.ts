@@ -2,9 +2,9 @@ import type { Clock } from "../../base/clock.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { exponentialBackoff } from "../../base/concurrency/backoff.ts";
 import { retry } from "../../base/concurrency/retry.ts";
-import { hasCode, messageWithHint } from "../../base/errors.ts";
-import type { Logger } from "../../base/logger.ts";
+import { hasCode } from "../../base/errors.ts";
 import type { Random } from "../../base/random.ts";
+import type { Problems } from "../../base/problems.ts";
 import type { BucketConformance } from "../../member/conformance.ts";
 
 /** The check takes as much CPU as a small restore, which should finish first. */
@@ -17,7 +17,8 @@ export interface ConformanceCheckDeps {
   readonly isRetryable: (error: unknown) => boolean;
   readonly clock: Clock;
   readonly random: Random;
-  readonly logger: Logger;
+  /** Only for this check. */
+  readonly problems: Problems;
 }
 
 /** Checks once, in the background, that the bucket behaves as the log needs it. */
@@ -26,8 +27,6 @@ export class ConformanceCheck implements BucketConformance {
   readonly #requested = new Notify();
   readonly #done = new Notify();
   #passed = false;
-  /** Why the check could not be made yet. */
-  lastError: string | undefined;
 
   constructor(deps: ConformanceCheckDeps) {
     this.#deps = deps;
@@ -47,7 +46,7 @@ export class ConformanceCheck implements BucketConformance {
     if (this.#passed) return;
     await this.#deps.probe(signal);
     this.#passed = true;
-    this.lastError = undefined;
+    this.#deps.problems.clear("Bucket");
     this.#done.notify();
   }
 
@@ -56,14 +55,13 @@ export class ConformanceCheck implements BucketConformance {
    * reason. The check begins when `within` is called, or after a while.
    */
   async run(signal: AbortSignal): Promise<void> {
-    const { clock, random, logger, isRetryable } = this.#deps;
+    const { clock, random, problems, isRetryable } = this.#deps;
     if (!this.#passed)
       await sleepOrNotified(clock, HEAD_START_MS, { notify: this.#requested, since: 0 }, signal);
     const onError = (error: unknown): void => {
       // The log was read from it before, so a bucket that is missing now is only unreachable.
       if (!isRetryable(error) && !hasCode(error, "BucketNotFound")) throw error;
-      this.lastError = messageWithHint(error);
-      logger.warn({ err: error }, `can't reach the bucket, retrying: ${this.lastError}`);
+      problems.set("Bucket", error, "Can't reach the bucket, retrying");
     };
     await retry({ clock, signal, pauseMs: exponentialBackoff(RETRY, random), onError }, () =>
       this.attempt(signal),

@@ -17,8 +17,9 @@ import { wrapped, type ConnectedBucket, type Wiring } from "./wiring.ts";
 export async function connectBucket(wiring: Wiring, signal: AbortSignal): Promise<ConnectedBucket> {
   const { config, system, logger } = wiring;
   const store = await wiring.openStore();
+  const failed = new AbortController();
   try {
-    const conformance = conformanceOf(wiring, store);
+    const conformance = conformanceOf(wiring, store, failed.signal);
     const check = (inner: AbortSignal): Promise<void> => conformance.attempt(inner);
     // Nothing is written to a bucket that has not passed the check.
     if (config.bootstrapFrom !== undefined) await check(signal);
@@ -38,18 +39,28 @@ export async function connectBucket(wiring: Wiring, signal: AbortSignal): Promis
     await wrapped(wiring, "clone", clone)(cloneDepsOf(wiring, history), signal);
     return { history, conformance, isFounder: await isFounder(system.fs, folders, cluster) };
   } catch (error) {
+    failed.abort(error);
     await store.once.close();
     throw error;
   }
 }
 
-function conformanceOf(wiring: Wiring, { once, onRetry }: Store): ConformanceCheck {
+function conformanceOf(
+  wiring: Wiring,
+  { once, onRetry }: Store,
+  signal: AbortSignal,
+): ConformanceCheck {
   const { system, logger, isRetryable } = wiring;
-  const probe = wrapped(wiring, "probe", async (signal) => {
-    const { url, steps } = await probeBucket(once, { ...system, onRetry }, signal);
+  const probe = wrapped(wiring, "probe", async (inner) => {
+    const { url, steps } = await probeBucket(once, { ...system, onRetry }, inner);
     logger.info({ url, steps: steps.length }, `the bucket ${url} passed its conformance check`);
   });
-  return new ConformanceCheck({ ...system, logger, isRetryable, probe });
+  return new ConformanceCheck({
+    ...system,
+    problems: wiring.problems.until(signal),
+    isRetryable,
+    probe,
+  });
 }
 
 function cloneDepsOf(wiring: Wiring, own: History): CloneDeps {

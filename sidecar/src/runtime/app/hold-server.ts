@@ -28,7 +28,7 @@ export function makeProbes(
 
 interface ServingDeps extends Pick<
   ServingCheckDeps,
-  "pod" | "watch" | "gate" | "openDatabases" | "waitedMs" | "clock" | "logger"
+  "pod" | "watch" | "gate" | "openDatabases" | "waitedMs" | "clock" | "logger" | "problems"
 > {
   readonly served: Pick<RunningMember, "member" | "probes">;
 }

@@ -1,7 +1,7 @@
-import { pause } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import { InstanceLock, untilUnlocked } from "../../base/system/instance-lock.ts";
 import type { Logger } from "../../base/logger.ts";
+import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
 import type { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import type { System } from "./system.ts";
 
@@ -46,21 +46,27 @@ export async function lockDirectory(
  * Reports if the folder of the lock is removed. The token and the retained WALs are usually gone
  * too. Never rejects.
  */
-export async function watchLock(
-  { system, logger, folders }: Omit<LockDirectoryDeps, "waitsForOthers">,
+export function watchLock(
+  deps: TaskDeps & { readonly fs: System["fs"]; readonly folders: LocalFolders },
   signal: AbortSignal,
   onRemoved: (error: MetaMasterError) => void,
 ): Promise<void> {
-  while (await pause(system.clock, CHECK_MS, signal)) {
-    // Other code reports a disk that can't be read.
-    if ((await system.fs.stat(folders.alive).catch(() => "unreadable")) !== undefined) continue;
-    const error = new MetaMasterError(
-      "DirectoryRemoved",
-      `${folders.alive} was removed while this member ran, so the member stops.`,
-    );
-    logger.error({ err: error }, error.message);
-    return onRemoved(error);
-  }
+  const { alive } = deps.folders;
+  const task: Task = {
+    source: "Disk",
+    name: "check the lock of the data directory",
+    work: async () => {
+      if ((await deps.fs.stat(alive)) !== undefined) return undefined;
+      const message = `${alive} was removed while this member ran, so the member stops.`;
+      const error = new MetaMasterError("DirectoryRemoved", message);
+      deps.logger.error({ err: error }, message);
+      onRemoved(error);
+      return "Done";
+    },
+    pause: CHECK_MS,
+    beginsWithPause: true,
+  };
+  return runTask(task, deps, signal);
 }
 
 /** The name of a socket starts with the pid that its process has in its own container. */

@@ -54,7 +54,7 @@ export interface MasterMaker {
     /** For the master's processes, see `ProcessorWaits.sampleMs`. Throws if the disk fails. */
     readonly waitedMs: () => number;
     /** See `ContainerMaster.guard`. */
-    readonly guard: (signal: AbortSignal) => Promise<void>;
+    readonly guard: ContainerMaster["guard"];
   };
 }
 
@@ -177,7 +177,7 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
       openDatabases: () => lockout.open(),
       waitedMs: () =>
         waits.sampleMs(masterProcesses(hold?.released ?? [], lockout, table).map(({ pid }) => pid)),
-      guard: (signal) => master.guard(signal),
+      guard: (problems, signal) => master.guard(problems, signal),
     },
   };
 }

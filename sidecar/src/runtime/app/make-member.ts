@@ -4,7 +4,7 @@ import type { Election } from "../../member/election/election.ts";
 import { LeaseElection } from "../../member/election/lease-election.ts";
 import { LogElection } from "../../member/election/log-election.ts";
 import { FileRecords } from "../../member/file-records.ts";
-import type { MemberEnd } from "../../member/member-context.ts";
+import type { MemberEnd } from "../../member/member-end.ts";
 import { Member } from "../../member/member.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { KnownDamage } from "../../replica/disk/known-damage.ts";
@@ -24,7 +24,7 @@ export interface MadeMember {
 
 /** The only wiring of a member: the sidecar and the simulator both run it. It does no I/O. */
 export function makeMember(wiring: Wiring): MadeMember {
-  const { config, system, logger } = wiring;
+  const { config, system, logger, problems } = wiring;
   const { layout } = config.ship;
   const folders = new LocalFolders(layout.dataDirectory);
   const damage = wrapped(wiring, "damage", new KnownDamage(logger));
@@ -38,6 +38,7 @@ export function makeMember(wiring: Wiring): MadeMember {
   const member = new Member(config.member, {
     ...system,
     logger,
+    problems,
     records: new FileRecords(system.fs, folders.root, logger),
     election: wrapped(wiring, "election", makeElection(wiring)),
     master: wiring.master,
@@ -47,7 +48,7 @@ export function makeMember(wiring: Wiring): MadeMember {
     connect: async (signal) => {
       replica = new WiredReplica(wiring, await connect(signal), damage);
       checks = Promise.all([
-        replica.verifier.run(ended.signal),
+        replica.verifier.run(problems, ended.signal),
         replica.bucket.conformance.run(ended.signal).catch((error: unknown) => {
           if (!ended.signal.aborted) unsafe.abort(error);
         }),
@@ -75,10 +76,10 @@ export function makeMember(wiring: Wiring): MadeMember {
   return { member, replica: () => replica, run };
 }
 
-function makeElection({ config, system, logger, lease }: Wiring): Election {
+function makeElection({ config, system, logger, problems, lease }: Wiring): Election {
   const { member, nonce, leaseMs } = config.member;
   const deps = { ...system, logger };
   if (lease === undefined) return new LogElection({ member, leaseMs }, deps);
   const self = { uid: lease.podUid, nonce };
-  return new LeaseElection({ member, leaseMs, self }, { ...deps, ...lease });
+  return new LeaseElection({ member, leaseMs, self }, { ...deps, problems, ...lease });
 }

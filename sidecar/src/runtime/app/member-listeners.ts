@@ -3,6 +3,7 @@ import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/logger.ts";
 import { fileError } from "../../base/system/node-file-errors.ts";
 import type { Random } from "../../base/random.ts";
+import type { Problems } from "../../base/problems.ts";
 import { formatAddress } from "../config/address.ts";
 import type { Config } from "../config/config-schema.ts";
 import { directoryId, httpFile } from "../http/member-client.ts";
@@ -17,6 +18,7 @@ export interface ListenersDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
+  readonly problems: Problems;
   readonly member: ServedMember;
 }
 
@@ -31,20 +33,20 @@ export class MemberListeners {
   readonly #local: MemberHttp;
   readonly #remote: RemoteListener | undefined;
   /** With `http.tlsDirectory`. */
-  readonly certificate: CertificateFiles | undefined;
+  readonly #certificate: CertificateFiles | undefined;
 
   constructor(config: Config, deps: ListenersDeps) {
     this.#config = config;
     this.#deps = deps;
     this.#token = Buffer.from(deps.random.bytes(TOKEN_BYTES)).toString("hex");
     const { address, remoteAddress, tlsDirectory } = config.http;
-    this.certificate =
+    this.#certificate =
       tlsDirectory === undefined ? undefined : new CertificateFiles(tlsDirectory, deps);
     const access = { from: "SameMachine", token: this.#token } as const;
     this.#local = new MemberHttp({ address, access }, deps);
     this.#remote =
       remoteAddress &&
-      new RemoteListener(remoteAddress, { ...deps, certificate: this.certificate });
+      new RemoteListener(remoteAddress, { ...deps, certificate: this.#certificate });
   }
 
   /** Resolves with the URL for this machine, which is also in a file for the command line. */
@@ -53,7 +55,7 @@ export class MemberListeners {
     const url = `http://${formatAddress(await this.#local.listen())}`;
     const remote = await this.#remote?.listen();
     await this.#writeFile(url);
-    const scheme = this.certificate === undefined ? "http" : "https";
+    const scheme = this.#certificate === undefined ? "http" : "https";
     const also =
       remote === undefined ? "" : ` and, read-only, on ${scheme}://${formatAddress(remote)}`;
     this.#deps.logger.info(

@@ -2,6 +2,8 @@ import { Scope } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import { readProcFile } from "../../base/system/proc-file.ts";
+import { runTask } from "../../base/concurrency/run-task.ts";
+import { Problems } from "../../base/problems.ts";
 import { MasterInspector, type MasterInspectorDeps } from "../durability/master-inspector.ts";
 import { checkReplyProgram, REPLY_PROGRAM } from "../durability/native-replies.ts";
 import { ReplyProxy } from "../durability/reply-proxy.ts";
@@ -9,7 +11,7 @@ import { SyncServer } from "../durability/sync-server.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import type { Master } from "../../member/master.ts";
-import type { MemberEnd } from "../../member/member-context.ts";
+import type { MemberEnd } from "../../member/member-end.ts";
 import type { Member } from "../../member/member.ts";
 import type { MemberConfig } from "../../member/member-config.ts";
 import { MemberMetrics } from "../metrics/member-metrics.ts";
@@ -27,7 +29,6 @@ import type { Progress } from "../../replica/disk/progress.ts";
 import type { CachedBarrier } from "../../member/cached-barrier.ts";
 import { CurrentFile } from "../../replica/ship/source/current-file.ts";
 import { lockDirectory, watchLock } from "./lock-directory.ts";
-import { reportFilesWarning } from "./files-warning.ts";
 import { openKubernetes, type Kubernetes } from "./kubernetes.ts";
 import { syncSocketOf, type MasterMaker } from "./make-master.ts";
 import { makeHoldServer, makeProbes, makeServingCheck } from "./hold-server.ts";
@@ -58,6 +59,9 @@ export interface RunMemberDeps {
   readonly onMade: (member: Member, master: Master) => void;
 }
 
+/** A problem that follows from other state is logged within this time. */
+const PROBLEMS_CHECK_MS = 1000;
+
 const stoppedEarly: MemberEnd = { reason: "Stopped", masterExit: undefined, unshipped: false };
 
 /** Runs one member until `signal` aborts, which stops it gracefully, or until it can't continue. */
@@ -71,11 +75,12 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
     lockDirectory({ system, logger, folders, waitsForOthers }, signal),
   );
   if (lock === undefined) return stoppedEarly;
+  const problems = new Problems({ ...system, logger });
   const scope = new Scope(signal);
   const watch = new Scope(scope.signal);
   let removed: MetaMasterError | undefined;
   // Not awaited, because a check can hang with the disk.
-  void watchLock({ system, logger, folders }, watch.signal, (error) => {
+  void watchLock({ ...system, logger, problems, folders }, watch.signal, (error) => {
     removed = error;
     scope.abort(new MetaMasterError("MemberStopped", `${folders.alive} was removed`));
   });
@@ -85,7 +90,7 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
     await removeUndoFiles(system.fs, folders);
     if (config.peer.address !== undefined && config.failover.detection > 0)
       peers = await TlsNetwork.listen(config.peer.address, { ...system, logger });
-    const end = await runServed({ ...deps, kubernetes, peers, scope });
+    const end = await runServed({ ...deps, problems, kubernetes, peers, scope });
     if (removed !== undefined && end.reason !== "MasterWillNotDie") throw removed;
     return end;
   } finally {
@@ -97,6 +102,7 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
 }
 
 interface RunDeps extends RunMemberDeps {
+  readonly problems: Problems;
   readonly kubernetes: Kubernetes | undefined;
   readonly peers: Wiring["peers"];
   /** Aborting it stops the member gracefully. */
@@ -114,7 +120,7 @@ interface ServedRun extends RunDeps {
 
 /** The HTTP API comes first and goes last, so that status and metrics are always there. */
 async function runServed(deps: RunDeps): Promise<MemberEnd> {
-  const { config, system, logger, kubernetes } = deps;
+  const { config, system, logger, problems, kubernetes } = deps;
   const metrics = new MemberMetrics(productVersion());
   const facts = {
     cluster: config.cluster,
@@ -149,17 +155,17 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
     gate: deps.master.container?.containerGate,
     live: deps.live,
   });
-  const listeners = new MemberListeners(config, { ...system, logger, member: served });
-  served.certificate = listeners.certificate;
+  const listeners = new MemberListeners(config, { ...system, logger, problems, member: served });
   const ended = new AbortController();
   const tasks: Promise<void>[] = [];
   const inBackground: ServedRun["inBackground"] = (task) => void tasks.push(task(ended.signal));
   try {
     url = await listeners.listen();
-    inBackground((signal) => deps.live.run(signal));
+    inBackground((signal) => deps.live.run(problems, signal));
+    inBackground((signal) => logChanges(deps, made, served, signal));
     // Not awaited, because a listing can hang with the disk.
     const { quarantine } = new LocalFolders(config.dataDirectory);
-    void watchQuarantines(quarantine, { ...system, logger, served }, ended.signal);
+    void watchQuarantines(quarantine, { ...system, logger, problems, served }, ended.signal);
     return await runMaster({ ...deps, made, pod, metrics, served, inBackground }, master);
   } finally {
     ended.abort(new Error("the member has ended"));
@@ -170,7 +176,7 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
 }
 
 function environmentOf(
-  { config, live, system, logger, progress, kubernetes, peers }: RunDeps,
+  { config, live, system, logger, problems, progress, kubernetes, peers }: RunDeps,
   metrics: MemberMetrics,
   watch: PodWatch | undefined,
 ): Omit<Wiring, "master" | "hooks"> {
@@ -179,6 +185,7 @@ function environmentOf(
     config: layerConfigOf(live, nonce, () => podTopology(watch?.view)),
     system,
     logger,
+    problems,
     progress,
     metrics,
     peers,
@@ -186,11 +193,12 @@ function environmentOf(
     openStore: (url) => {
       const { bucket, bootstrapFrom } = config;
       if (url === undefined || bootstrapFrom === undefined)
-        return openStore(config, system, logger, metrics);
+        return openStore(config, system, logger, { problems, watcher: metrics });
       return openStore(
         { ...config, bucket: sourceBucketOf(bucket, bootstrapFrom) },
         system,
         logger,
+        { problems },
       );
     },
     isRetryable: (error) => isRetryable(error, config.bucket),
@@ -200,30 +208,63 @@ function environmentOf(
 }
 
 async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
-  const { system, logger, kubernetes, scope, inBackground, made, served } = run;
+  const { problems, scope, inBackground, made, served } = run;
   const proxies = makeProxies(run);
   for (const proxy of proxies) await proxy.checkAddress();
   served.proxies = proxies;
   const syncServer = makeSyncServer(run);
   await syncServer?.listen();
   served.syncServer = syncServer;
-  if (syncServer !== undefined) inBackground((signal) => syncServer.run(signal));
+  if (syncServer !== undefined) inBackground((signal) => syncServer.run(problems, signal));
   inspectMaster(run);
   await holdProcesses(run);
   const isReady = await unlessAborted(scope.signal, () => preparePod(run, master));
   if (isReady === undefined) return stoppedEarly;
   run.onMade(made.member, master);
   for (const proxy of proxies) inBackground((signal) => proxy.run(served.board, signal));
-  if (run.master.container !== undefined) inBackground(run.master.container.guard);
-  const warning = (): string | undefined =>
-    made.replica()?.bucket.history.store.warning?.() ??
-    kubernetes?.warning() ??
-    run.live.settings?.problem;
-  inBackground((signal) => reportFilesWarning({ ...system, logger, served, warning }, signal));
+  const { container } = run.master;
+  if (container !== undefined) inBackground((signal) => container.guard(problems, signal));
   return await made.run(scope.signal);
 }
 
-function makeProxies({ config, system, logger, served }: ServedRun): readonly ReplyProxy[] {
+/** Logs what no event announces. */
+function logChanges(
+  { system, logger, problems, kubernetes, live }: RunDeps,
+  made: MadeMember,
+  served: RunningMember,
+  signal: AbortSignal,
+): Promise<void> {
+  const warnings = [
+    () => made.replica()?.bucket.history.store.warning?.(),
+    () => kubernetes?.warning(),
+    () => live.settings?.problem,
+  ];
+  for (const warning of warnings)
+    problems.until().watch("Files", () => {
+      const message = warning();
+      return message && new MetaMasterError("ReloadFailed", message, { hint: "" });
+    });
+  const protection = new ProtectionLogger(logger);
+  const work = async (): Promise<void> => {
+    problems.update();
+    protection.log(served.acknowledgedWrites);
+  };
+  const task = {
+    source: "Verification",
+    name: "update the status",
+    work,
+    pause: PROBLEMS_CHECK_MS,
+  } as const;
+  return runTask(task, { ...system, logger, problems }, signal);
+}
+
+function makeProxies({
+  config,
+  system,
+  logger,
+  problems,
+  served,
+}: ServedRun): readonly ReplyProxy[] {
   if (config.proxy.length === 0) return [];
   checkReplyProgram(REPLY_PROGRAM);
   const barrier = async (signal: AbortSignal): Promise<CachedBarrier> => {
@@ -234,7 +275,14 @@ function makeProxies({ config, system, logger, served }: ServedRun): readonly Re
   const isAdopting = (): boolean => served.member.adoption === "Uploading";
   return config.proxy.map(
     (each) =>
-      new ReplyProxy(each, { ...system, logger, barrier, isAdopting, program: REPLY_PROGRAM }),
+      new ReplyProxy(each, {
+        ...system,
+        logger,
+        problems,
+        barrier,
+        isAdopting,
+        program: REPLY_PROGRAM,
+      }),
   );
 }
 
@@ -252,11 +300,10 @@ function makeSyncServer(run: ServedRun): SyncServer | undefined {
 }
 
 function inspectMaster(run: ServedRun): void {
-  const { logger, served, inBackground } = run;
+  const { problems, served, inBackground } = run;
   const inspector = new MasterInspector(masterFilesOf(run));
-  const protection = new ProtectionLogger(logger);
   served.inspector = inspector;
-  inBackground((signal) => inspector.run(() => protection.log(served.acknowledgedWrites), signal));
+  inBackground((signal) => inspector.run(problems, signal));
 }
 
 function masterFilesOf({ config, system, logger, served }: ServedRun): MasterInspectorDeps {
@@ -285,7 +332,8 @@ async function holdProcesses(run: ServedRun): Promise<void> {
 
 /** Starts the tasks of a pod, and stops a master that an earlier run has left. */
 async function preparePod(run: ServedRun, master: Master): Promise<true> {
-  const { system, logger, kubernetes, pod, served, scope, inBackground } = run;
+  const { system, logger, problems, kubernetes, pod, served, scope, inBackground } = run;
+  const tasks = { ...system, logger, problems };
   const { container } = run.master;
   const { cluster } = run.config;
   const term = { cluster, roles: served.board, checkLeads: () => served.member.checkLeads() };
@@ -293,38 +341,31 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
     inBackground((signal) => pod.watch.run(signal));
     const { proxies } = served;
     if (proxies.length > 0) served.preStop = makePreStop({ ...run, ...pod, proxies });
-    inBackground((signal) => keepRoleLabel({ ...system, logger, ...term, ...pod }, signal));
+    inBackground((signal) => keepRoleLabel({ ...tasks, ...term, ...pod }, signal));
   }
   if (kubernetes !== undefined) {
     const fence = { member: run.config.member, ...term, pods: kubernetes.pods };
-    inBackground((signal) => fenceOtherPods({ ...system, logger, ...fence }, signal));
+    inBackground((signal) => fenceOtherPods({ ...tasks, ...fence }, signal));
   }
   // The master's container may have been running since before this process was restarted.
   await container?.watchdogReady();
   const masterWasRunning = container?.isDatabaseOpen() ?? false;
   if (container !== undefined) {
-    const onError = (message: string | undefined): void => void (served.lastError = message);
     const { durability, stop } = run.config;
     // The syncs of the old master can't return any more, so it could not stop gracefully.
     const graceMs = durability === "OnSync" ? 0 : stop.grace;
-    await stopLeftMaster(
-      { ...system, logger, master, isRunning: masterWasRunning, graceMs, onError },
-      scope.signal,
-    );
+    await stopLeftMaster({ ...tasks, master, isRunning: masterWasRunning, graceMs }, scope.signal);
     if (run.config.gate !== "HoldStart") container.containerGate.open();
   }
   const { member } = served;
   if (pod !== undefined && container !== undefined) {
     const { gate, isDatabaseOpen, openDatabases, waitedMs } = container;
     const checked = { served, gate, openDatabases, waitedMs, ...pod };
-    const servingCheck = makeServingCheck(run.config, { ...system, logger, ...checked });
+    const servingCheck = makeServingCheck(run.config, { ...tasks, ...checked });
     served.servingCheck = servingCheck;
     inBackground((signal) => servingCheck.run(signal));
     inBackground((signal) =>
-      maintainPod(
-        { ...system, logger, member, gate, isDatabaseOpen, masterWasRunning, ...pod },
-        signal,
-      ),
+      maintainPod({ ...tasks, member, gate, isDatabaseOpen, masterWasRunning, ...pod }, signal),
     );
   }
   return true;
@@ -348,7 +389,7 @@ async function unlessAborted<T>(
  * more. Its member stops gracefully, so that the tail is shipped and the lease released.
  */
 function watchPod(
-  { config, system, logger, scope }: RunDeps,
+  { config, system, logger, problems, scope }: RunDeps,
   pod: OwnPod,
 ): { readonly pod: OwnPod; readonly watch: PodWatch; readonly gateType: MemberConfig["gate"] } {
   const onGone = (): void => {
@@ -358,7 +399,7 @@ function watchPod(
   };
   return {
     pod,
-    watch: new PodWatch({ pod, clock: system.clock, logger, onGone }),
+    watch: new PodWatch({ pod, clock: system.clock, logger, problems, onGone }),
     gateType: config.gate,
   };
 }

@@ -1,18 +1,16 @@
 import type { Clock } from "../../base/clock.ts";
 import { sharedCall } from "../../base/concurrency/shared-call.ts";
+import { type Quarantines, type StatusDocument } from "../../../../api/src/status.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import type { MasterInspector } from "../durability/master-inspector.ts";
 import { protectionOf, type Verdict } from "../durability/protection.ts";
 import type { ReplyProxy } from "../durability/reply-proxy.ts";
 import type { SyncServer } from "../durability/sync-server.ts";
 import type { ServedMember } from "../http/served-member.ts";
-import type { CertificateFiles } from "../http/certificate-files.ts";
 import {
   statusDocument,
   type AcknowledgedWrites,
   type ProcessFacts,
-  type Quarantines,
-  type StatusDocument,
 } from "../http/status-document.ts";
 import type { MemberStatus } from "../../member/status/member-status.ts";
 import type { Member } from "../../member/member.ts";
@@ -46,7 +44,7 @@ export class RunningMember implements ServedMember {
   /** Set before the member starts. */
   inspector: Pick<MasterInspector, "latest" | "masterStarting"> | undefined;
   /** Set before the member starts. */
-  proxies: readonly Pick<ReplyProxy, "isListening" | "hasReplied" | "lastError" | "quiesce">[] = [];
+  proxies: readonly Pick<ReplyProxy, "isListening" | "hasReplied" | "quiesce">[] = [];
   /** Set before the member starts, with `durability: OnSync`. */
   syncServer: Pick<SyncServer, "verdict" | "masterStarting"> | undefined;
   /** Set before the member starts, with `durability: OnReply` in a pod. */
@@ -55,13 +53,7 @@ export class RunningMember implements ServedMember {
   probes: MasterProbes | undefined;
   /** Set before the member starts, in a pod. */
   servingCheck: Pick<ServingCheck, "serving"> | undefined;
-  /** Set before the member starts, with `http.tlsDirectory`. */
-  certificate: Pick<CertificateFiles, "lastError"> | undefined;
-  /** Why earlier credentials, keys or an earlier CA are in use. */
-  filesWarning: string | undefined;
   quarantines: Quarantines | undefined;
-  /** What the process waits for before the member can start. */
-  lastError: string | undefined;
 
   constructor(
     made: MadeMember,
@@ -81,7 +73,8 @@ export class RunningMember implements ServedMember {
     this.#metrics = metrics;
     this.#metricsText = sharedCall(clock, METRICS_EVERY_MS, () => metrics.registry.metrics());
     metrics.watch({
-      status: () => this.memberStatus,
+      status: () => made.member.status,
+      problems: () => made.member.problems,
       followedWalBytes: () => made.replica()?.followedWalBytes,
       verification: () => made.replica()?.verification,
       protectsWrites: () => {
@@ -112,36 +105,13 @@ export class RunningMember implements ServedMember {
     return this.member.generation;
   }
 
-  get memberStatus(): MemberStatus {
-    const { status } = this.member;
-    const lastError =
-      this.lastError ??
-      status.lastError ??
-      this.#proxyError ??
-      this.#replica()?.bucketError ??
-      this.#damageError ??
-      this.certificate?.lastError;
-    return { ...status, lastError };
-  }
-
-  get #damageError(): string | undefined {
-    const [object] = this.#replica()?.verification.damagedObjects ?? [];
-    return object && `The object ${object} in the bucket is damaged or archived.`;
-  }
-
-  get #proxyError(): string | undefined {
-    return this.proxies.find(({ lastError }) => lastError !== undefined)?.lastError;
-  }
-
   status(): StatusDocument {
-    const { memberStatus } = this;
     const replica = this.#replica();
-    return statusDocument(memberStatus, this.#facts, {
+    return statusDocument(this.member.status, this.#facts, {
       clusterUid: replica?.bucket.history.cluster.uid,
-      bucketError: memberStatus.writeError ?? replica?.bucketError,
+      problems: this.member.problems,
       excludedFiles: replica?.excludedFiles,
       oldestSnapshotWallMs: replica?.oldestSnapshotWallMs,
-      warning: this.filesWarning,
       settings: this.#live.settings?.values,
       verification: replica?.verification,
       acknowledgedWrites: this.acknowledgedWrites,

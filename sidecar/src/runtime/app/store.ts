@@ -1,5 +1,6 @@
-import { hasCode, isKind, messageWithHint } from "../../base/errors.ts";
+import { hasCode, isKind } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
+import { Problems } from "../../base/problems.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { hedged } from "../../bucket/hedged-bucket.ts";
 import { observed, type BucketObserver } from "../../bucket/observed-bucket.ts";
@@ -14,13 +15,13 @@ import type { System } from "./system.ts";
 export interface Store {
   /** Makes one attempt per call, for callers that decide themselves what to retry. */
   readonly once: Bucket;
-  /** Like `single`, but a slow small request is sent again while the first one still runs. */
+  /** Like `once`, but a slow small request is sent again while the first one still runs. */
   readonly hedged: Bucket;
   /** Like `hedged`, with retries. */
   readonly retrying: Bucket;
   readonly onRetry: (retry: Retry) => void;
-  /** Why calls are being retried; undefined after one has succeeded. */
-  readonly lastError: () => string | undefined;
+  /** Has a problem of the source `Bucket` while calls are retried again and again. */
+  readonly problems: Problems;
   /** Why earlier credentials, keys or an earlier CA are in use. */
   readonly warning?: () => string | undefined;
 }
@@ -29,7 +30,7 @@ export interface Store {
 const QUIET_ATTEMPTS = 2;
 const successes: ReadonlySet<string> = new Set(["ok", "exists", "absent"]);
 
-export interface StoreWatcher extends BucketObserver {
+interface StoreWatcher extends BucketObserver {
   retried(operation: string, code: string): void;
   repeated(operation: string): void;
 }
@@ -38,7 +39,7 @@ export async function openStore(
   config: LoadedConfig["config"],
   system: System,
   logger: Logger,
-  watcher?: StoreWatcher,
+  ofMember: Pick<StoreDeps, "watcher" | "problems"> = {},
 ): Promise<Store> {
   const onRejected = (key: string): void =>
     logger.warn(
@@ -51,7 +52,7 @@ export async function openStore(
   const isFolder = config.bucket.url.startsWith("file:");
   const store = await storeOf(
     { repeatMsMax: isFolder ? undefined : repeatAfterMs(config.election.lease) },
-    { system, logger, watcher },
+    { system, logger, ...ofMember },
     (onRetry) => openBucket(bucketConfigOf(config), { ...system, onRetry, onRejected, onFiles }),
   );
   const warning = (): string | undefined => sources.find((each) => each.warning)?.warning;
@@ -68,21 +69,22 @@ interface StoreDeps {
   readonly system: System;
   readonly logger: Logger;
   readonly watcher?: StoreWatcher | undefined;
+  /** A command has none. */
+  readonly problems?: Problems;
 }
 
 /** Adds metrics, repeated requests and retries to the bucket that `open` returns. */
 export async function storeOf(
   { repeatMsMax, policy }: StoreConfig,
-  { system, logger, watcher }: StoreDeps,
+  { system, logger, watcher, problems = new Problems({ ...system, logger }) }: StoreDeps,
   open: (onRetry: Store["onRetry"]) => Promise<Bucket>,
 ): Promise<Store> {
   const { clock, random } = system;
-  let lastError: string | undefined;
   const onRetry = ({ operation, key, attempt, pauseMs, error }: Retry): void => {
     watcher?.retried(operation, error.code);
-    const level = attempt <= QUIET_ATTEMPTS ? "debug" : "warn";
-    if (attempt > QUIET_ATTEMPTS) lastError = messageWithHint(error);
-    logger[level](
+    if (attempt > QUIET_ATTEMPTS)
+      problems.set("Bucket", error, "A request to the bucket fails, retrying");
+    logger.debug(
       { operation, key, attempt, pauseMs: Math.round(pauseMs), code: error.code },
       `${error.message} Retrying.`,
     );
@@ -90,7 +92,7 @@ export async function storeOf(
   const opened = await open(onRetry);
   const observer: BucketObserver = {
     onCall: (call) => {
-      if (successes.has(call.outcome)) lastError = undefined;
+      if (successes.has(call.outcome)) problems.clear("Bucket");
       watcher?.onCall(call);
     },
   };
@@ -105,7 +107,7 @@ export async function storeOf(
     hedged: prompt,
     retrying: retrying(prompt, { clock, random, onRetry, policy }),
     onRetry,
-    lastError: () => lastError,
+    problems,
   };
 }
 

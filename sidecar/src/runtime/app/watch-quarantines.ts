@@ -1,21 +1,16 @@
-import type { Clock } from "../../base/clock.ts";
-import { pause } from "../../base/concurrency/scope.ts";
-import { messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
-import type { Logger } from "../../base/logger.ts";
-import type { Quarantines } from "../http/status-document.ts";
-import type { RoleState } from "../../member/role-board.ts";
+import { runTask, type TaskDeps } from "../../base/concurrency/run-task.ts";
+import type { Quarantines } from "../../../../api/src/status.ts";
+import type { MemberStatus } from "../../member/status/member-status.ts";
 import { QuarantineFolder } from "../../replica/disk/files/quarantine-folder.ts";
 
 const CHECK_MS = 2000;
 
-export interface QuarantineWatchDeps {
-  readonly clock: Clock;
+export interface QuarantineWatchDeps extends TaskDeps {
   readonly fs: FileSystem;
-  readonly logger: Logger;
   readonly served: {
     quarantines: Quarantines | undefined;
-    readonly memberStatus: { readonly role: Pick<RoleState, "role">; readonly isAhead?: boolean };
+    readonly member: { readonly status: Pick<MemberStatus, "role" | "isAhead"> };
   };
 }
 
@@ -23,25 +18,27 @@ export interface QuarantineWatchDeps {
  * Shows in the status what the quarantine directory holds. It lists the directory, because earlier
  * runs have added to it, and a person removes from it. Returns when `signal` aborts.
  */
-export async function watchQuarantines(
+export function watchQuarantines(
   directory: string,
-  { clock, fs, logger, served }: QuarantineWatchDeps,
+  deps: QuarantineWatchDeps,
   signal: AbortSignal,
 ): Promise<void> {
+  const { fs, served } = deps;
   const folder = new QuarantineFolder(fs, directory);
-  let hasFailed = false;
-  do {
+  const work = async (): Promise<void> => {
     // Before the listing, because a member adds to the quarantine before it becomes a standby.
-    const { role, isAhead = false } = served.memberStatus;
+    const { role, isAhead = false } = served.member.status;
     const isComplete = role.role === "Standby" && !isAhead;
     try {
       served.quarantines = { ...(await folder.summary()), isComplete };
-      hasFailed = false;
     } catch (error) {
       served.quarantines = undefined;
-      if (!hasFailed)
-        logger.warn({ err: error }, `Can't list the quarantines: ${messageOf(error)}`);
-      hasFailed = true;
+      throw error;
     }
-  } while (await pause(clock, CHECK_MS, signal));
+  };
+  return runTask(
+    { source: "Verification", name: "list the quarantines", work, pause: CHECK_MS },
+    deps,
+    signal,
+  );
 }

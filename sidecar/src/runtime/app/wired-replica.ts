@@ -1,4 +1,5 @@
 import type { Logger } from "../../base/logger.ts";
+import { MetaMasterError } from "../../base/errors.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
 import { makeClaim, makeRecoveryWriter } from "../../log/claim.ts";
 import { Collector } from "../../log/collector.ts";
@@ -55,17 +56,17 @@ export class WiredReplica {
       random: system.random,
       onDiffers: this.#onDiffers,
     });
+    wiring.problems.watch("Objects", () => {
+      const [key] = this.#bucketRepair.damagedObjects;
+      const message = `The object ${key} in the bucket is damaged or archived.`;
+      return key && new MetaMasterError("ObjectsLost", message);
+    });
     this.replication = wrapped(wiring, "replication", this.#makeReplication());
   }
 
   get verification(): Verification {
     const { damagedObjects, lostObjects, lastLoss } = this.#bucketRepair;
     return { ...this.verifier.status, damagedObjects, lostObjects, lastLoss };
-  }
-
-  /** Why calls to the bucket fail at the moment. */
-  get bucketError(): string | undefined {
-    return this.bucket.conformance.lastError ?? this.bucket.history.store.lastError();
   }
 
   /** The primary: where the history that can be restored begins. */
@@ -139,7 +140,7 @@ export class WiredReplica {
     const deps = wrapped(this.#wiring, "writerDeps", {
       ...system,
       bucket: store.hedged,
-      onError: (lastError) => reportError(logger, lastError),
+      onError: (failure) => logPutFailure(logger, failure),
       deletionCheck: new DeletionCheck({ bucket: store.hedged, clock: system.clock, cluster }),
     });
     const peer = successor.detectionMs === 0 ? undefined : peers?.endpoint;
@@ -154,11 +155,18 @@ export class WiredReplica {
     };
   }
 
-  async #makeShipper({ writer, image, ahead, signal }: ShipperInput): Promise<Shipping> {
+  async #makeShipper({ writer, image, ahead, signal, problems }: ShipperInput): Promise<Shipping> {
     const { config, system, metrics, isLocked } = this.#wiring;
     const replica = this.#replica;
     const { fs, bucket, clock, logger, progress, damage } = replica;
-    const shared = { bucket, clock, logger, snapshots: this.bucket.history.snapshots, writer };
+    const shared = {
+      bucket,
+      clock,
+      logger,
+      problems,
+      snapshots: this.bucket.history.snapshots,
+      writer,
+    };
     const shipper = new PrimaryShipper(config.ship, {
       ...shared,
       fs,
@@ -186,15 +194,16 @@ export class WiredReplica {
     const endHint = {
       run: (ended: AbortSignal) => keepEndHint(config.member.leaseMs, shared, ended),
     };
-    const tasks = [this.#collector, this.#bucketRepair.of(shipper), endHint];
+    const tasks = [this.#collector, this.#bucketRepair.of(shipper, problems), endHint];
     return { shipper, tasks };
   }
 }
 
-function reportError(logger: Logger, lastError: PutFailure | undefined): void {
-  if (lastError === undefined) return;
-  const { slot, error, tries, pauseMs } = lastError;
-  logger[tries < 3 ? "debug" : "warn"](
+/** The term lists the problem if it lasts (`watchWriter`). */
+function logPutFailure(logger: Logger, failure: PutFailure | undefined): void {
+  if (failure === undefined) return;
+  const { slot, error, tries, pauseMs } = failure;
+  logger.debug(
     { slot, tries, pauseMs: Math.round(pauseMs), code: error.code },
     `slot ${slot} is not durable yet: ${error.message}`,
   );

@@ -1,5 +1,6 @@
 import type { Logger } from "../../base/logger.ts";
 import type { PeerNetwork } from "../../base/peer-network.ts";
+import type { Problems } from "../../base/problems.ts";
 import type { Tail } from "../../member/successor/tail.ts";
 import type { Election } from "../../member/election/election.ts";
 import type { LeaseElectionDeps } from "../../member/election/lease-election.ts";
@@ -22,6 +23,7 @@ export interface Wiring {
   readonly config: LayerConfig;
   readonly system: System;
   readonly logger: Logger;
+  readonly problems: Problems;
   readonly progress: Progress;
   readonly metrics: ShipMetrics;
   readonly hooks: MemberHooks;

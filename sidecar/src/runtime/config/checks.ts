@@ -4,7 +4,7 @@ import { excludedBy, globFault } from "../../base/glob.ts";
 import { bucketUrlFault, redactedUrl } from "../../bucket/bucket-url.ts";
 import { EVERYWHERE, isLoopback, type Address } from "./address.ts";
 import type { Config } from "./config-schema.ts";
-import type { PlainIssue } from "./problems.ts";
+import type { PlainIssue } from "./config-issues.ts";
 import { realPath } from "./real-path.ts";
 import { sourceBucketOf } from "./source-bucket.ts";
 import { formatDuration } from "./units.ts";

@@ -1,6 +1,6 @@
 import { isMap, isPair, isScalar, LineCounter, parseDocument, type Document } from "yaml";
 import { messageOf } from "../../base/errors.ts";
-import type { Problem } from "./problems.ts";
+import type { Problem } from "./config-issues.ts";
 
 const DEPTH_MAX = 20;
 

@@ -1,6 +1,6 @@
 import { redact } from "../../bucket/store-errors.ts";
 import type { LoadedConfig } from "./load-config.ts";
-import { valueAt } from "./problems.ts";
+import { valueAt } from "./config-issues.ts";
 import { pathText, schemaRoot, type SchemaNode } from "./schema-walk.ts";
 
 export interface ExplainedSetting {

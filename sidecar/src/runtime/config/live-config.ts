@@ -1,6 +1,7 @@
 import type { Clock } from "../../base/clock.ts";
-import { pause } from "../../base/concurrency/scope.ts";
 import type { Logger } from "../../base/logger.ts";
+import { runTask, type Task } from "../../base/concurrency/run-task.ts";
+import type { Problems } from "../../base/problems.ts";
 import { reloadSettings, type LoadedConfig } from "./load-config.ts";
 import type { Settings } from "./settings-file.ts";
 
@@ -32,18 +33,27 @@ export class LiveConfig {
   }
 
   /** Returns when `signal` aborts. */
-  async run(signal: AbortSignal): Promise<void> {
-    const { clock, logger, onChange } = this.#deps;
+  async run(problems: Problems, signal: AbortSignal): Promise<void> {
     if (this.settings === undefined) return;
-    while (await pause(clock, CHECK_MS, signal)) {
-      const before = this.settings.values;
-      this.#loaded = await reloadSettings(this.#loaded);
-      const changes = Object.entries(this.settings.values)
-        .filter(([name, value]) => before[name] !== value)
-        .map(([name, value]) => `${name}=${String(value)}`);
-      if (changes.length === 0) continue;
-      onChange(this.config);
-      logger.info({}, `Applied new settings: ${changes.join(", ")}`);
-    }
+    const work = (): Promise<void> => this.#reload();
+    const task: Task = {
+      source: "Files",
+      name: "read the settings",
+      work,
+      pause: CHECK_MS,
+      beginsWithPause: true,
+    };
+    await runTask(task, { ...this.#deps, problems }, signal);
+  }
+
+  async #reload(): Promise<void> {
+    const before = this.settings?.values;
+    this.#loaded = await reloadSettings(this.#loaded);
+    const changes = Object.entries(this.settings?.values ?? {})
+      .filter(([name, value]) => before?.[name] !== value)
+      .map(([name, value]) => `${name}=${String(value)}`);
+    if (changes.length === 0) return;
+    this.#deps.onChange(this.config);
+    this.#deps.logger.info({}, `Applied new settings: ${changes.join(", ")}`);
   }
 }

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "@jest/globals";
 import { explainConfig } from "./explain.ts";
 import { ConfigInvalid, parseConfig, loadConfig, type LoadedConfig } from "./load-config.ts";
-import { problemText } from "./problems.ts";
+import { problemText } from "./config-issues.ts";
 
 const good = `cluster: demo
 member: alpha

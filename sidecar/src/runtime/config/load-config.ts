@@ -5,7 +5,7 @@ import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { configWarnings, crossCheck } from "./checks.ts";
 import { ConfigDocument } from "./document.ts";
 import { applyOverrides, fromEnvironment, fromFlags, type Override } from "./overrides.ts";
-import { explainIssue, problemText, type PlainIssue, type Problem } from "./problems.ts";
+import { explainIssue, problemText, type PlainIssue, type Problem } from "./config-issues.ts";
 import { configSchema, type Config } from "./config-schema.ts";
 import { realPath } from "./real-path.ts";
 import { pathText } from "./schema-walk.ts";

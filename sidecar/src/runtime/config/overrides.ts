@@ -1,7 +1,7 @@
 import { parse as parseYaml } from "yaml";
 import { messageOf } from "../../base/errors.ts";
 import { isPlainObject } from "./document.ts";
-import { unknownKey, type Problem } from "./problems.ts";
+import { unknownKey, type Problem } from "./config-issues.ts";
 import { nodeAt, pathText, settingsBelow, type SchemaNode } from "./schema-walk.ts";
 import { nearest } from "./suggest.ts";
 

@@ -3,7 +3,7 @@ import { messageOf } from "../../base/errors.ts";
 import { configSchema } from "./config-schema.ts";
 import { isPlainObject } from "./document.ts";
 import { applyOverrides, type Override } from "./overrides.ts";
-import { explainIssue } from "./problems.ts";
+import { explainIssue } from "./config-issues.ts";
 
 /** No valid value of these settings stops a member, so all members may get it at once. */
 export const RELOADED_SETTINGS = [

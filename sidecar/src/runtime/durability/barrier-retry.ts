@@ -2,7 +2,7 @@ import type { Clock } from "../../base/clock.ts";
 import { retry } from "../../base/concurrency/retry.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
-import { BARRIER_RETRY } from "../../member/acknowledgement.ts";
+import { BARRIER_RETRY } from "../../member/term/barrier.ts";
 
 export interface BarrierRetryDeps {
   readonly clock: Clock;

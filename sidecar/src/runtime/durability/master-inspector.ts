@@ -1,9 +1,9 @@
 import { posix } from "node:path";
 import type { Clock } from "../../base/clock.ts";
-import { pause } from "../../base/concurrency/scope.ts";
-import { messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
+import { runTask, type Task } from "../../base/concurrency/run-task.ts";
+import type { Problems } from "../../base/problems.ts";
 import { newestOptions } from "../../rocksdb/file-names.ts";
 import {
   filteredMergeFamilies,
@@ -74,21 +74,19 @@ export class MasterInspector {
     this.#options = new Map();
   }
 
-  /** Calls `onTick` once per second, until `signal` aborts. */
-  async run(onTick: () => void, signal: AbortSignal): Promise<void> {
-    const { clock, logger, isServing } = this.#deps;
-    for (let tick = 0; await pause(clock, TICK_MS, signal); tick++) {
-      const isDue = this.latest?.hasDatabase !== true || tick % TICKS_BETWEEN_CHECKS === 0;
+  /** Until `signal` aborts. */
+  run(problems: Problems, signal: AbortSignal): Promise<void> {
+    let ticksLeft = 0;
+    const work = async (): Promise<void> => {
+      const isDue = --ticksLeft <= 0 || this.latest?.hasDatabase !== true;
+      if (!isDue || !this.#deps.isServing()) return;
       const run = this.#run;
-      try {
-        const found = isServing() && isDue ? await this.inspect() : this.latest;
-        if (run === this.#run) this.latest = found;
-      } catch (error) {
-        // RocksDB removes old OPTIONS files, and the shipper reports lasting errors.
-        logger.debug({ err: error }, `Can't inspect the master: ${messageOf(error)}`);
-      }
-      onTick();
-    }
+      const found = await this.inspect();
+      if (run === this.#run) this.latest = found;
+      ticksLeft = TICKS_BETWEEN_CHECKS;
+    };
+    const task: Task = { source: "Verification", name: "inspect the master", work, pause: TICK_MS };
+    return runTask(task, { ...this.#deps, problems }, signal);
   }
 
   async inspect(): Promise<Inspection> {

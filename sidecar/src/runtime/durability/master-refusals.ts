@@ -1,6 +1,8 @@
 import type { Clock } from "../../base/clock.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import type { Logger } from "../../base/logger.ts";
+import type { Problems } from "../../base/problems.ts";
+import { messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import { formatAddress, type Address } from "../config/address.ts";
 import { healthProbe } from "../master/health-probes.ts";
 
@@ -9,6 +11,7 @@ const CHECK_MS = 1000;
 export interface MasterRefusalsDeps {
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly problems: Problems;
 }
 
 /**
@@ -21,28 +24,28 @@ export class MasterRefusals {
   readonly #deps: MasterRefusalsDeps;
   readonly #signal: AbortSignal;
   #isChecking = false;
-  /** Set while the master refuses connections. */
-  lastError: string | undefined;
 
   /** `signal` ends the checks. */
   constructor(master: Address, deps: MasterRefusalsDeps, signal: AbortSignal) {
     this.#master = master;
-    this.#deps = deps;
+    this.#deps = { ...deps, problems: deps.problems.until(signal) };
     this.#signal = signal;
   }
 
   refused(reason: string): void {
     if (this.#isChecking) return;
-    const message = `Clients can't reach the master at ${formatAddress(this.#master)} (${reason}). Check that the master has started, and that it listens on \`proxy[0].master\` (--master-port).`;
-    this.#deps.logger.warn({}, message);
-    void this.#showUntilAccepted(message);
+    const message = `Clients can't reach the master at ${formatAddress(this.#master)} (${reason}).`;
+    const error = new MetaMasterError("MasterUnreachable", message);
+    this.#deps.logger.warn({ err: error }, messageWithHint(error));
+    void this.#showUntilAccepted(error);
   }
 
-  async #showUntilAccepted(message: string): Promise<void> {
+  async #showUntilAccepted(error: Error): Promise<void> {
+    const { clock, problems } = this.#deps;
     this.#isChecking = true;
-    while ((await pause(this.#deps.clock, CHECK_MS, this.#signal)) && !(await this.#accepts()))
-      this.lastError = message;
-    this.lastError = undefined;
+    while ((await pause(clock, CHECK_MS, this.#signal)) && !(await this.#accepts()))
+      problems.set("Proxy", error);
+    problems.clear("Proxy");
     this.#isChecking = false;
   }
 

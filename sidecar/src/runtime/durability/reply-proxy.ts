@@ -1,8 +1,9 @@
 import { createServer, type Server } from "node:net";
 import type { Clock } from "../../base/clock.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
-import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
+import type { Problems } from "../../base/problems.ts";
 import type { Address } from "../config/address.ts";
 import { listen } from "../config/listen.ts";
 import type { RoleBoard } from "../../member/role-board.ts";
@@ -41,6 +42,7 @@ export interface ReplyProxyConfig {
 export interface ReplyProxyDeps {
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly problems: Problems;
   /** Resolves when everything that the master wrote before the call is durable. */
   readonly barrier: (signal: AbortSignal) => Promise<CachedBarrier>;
   /** Databases from before the cluster are being uploaded for the first time. */
@@ -66,12 +68,14 @@ export class ReplyProxy {
   #isListening = false;
   /** The master is being stopped, so no client is served again in this term. */
   #isQuiet = false;
-  #lastError: string | undefined;
+  /** Each proxy has its own. */
+  readonly #problems: Problems;
   #hasReplied = false;
 
   constructor(config: ReplyProxyConfig, deps: ReplyProxyDeps) {
     this.#config = config;
     this.#deps = deps;
+    this.#problems = deps.problems.until();
     this.#retry = new BarrierRetry(deps, {
       waits: "The master's replies are held back",
       continues: "The master's replies are delivered again",
@@ -94,11 +98,6 @@ export class ReplyProxy {
   /** A reply of the master has passed since the proxy began to listen. */
   get hasReplied(): boolean {
     return this.#hasReplied;
-  }
-
-  /** Why clients can't connect, although this member is primary. */
-  get lastError(): string | undefined {
-    return this.#lastError ?? this.#refusals?.lastError;
   }
 
   /** Throws `AddressInUse` or `ProxyAddressInvalid`, so that a mistake shows before a failover. */
@@ -151,16 +150,15 @@ export class ReplyProxy {
         }
         this.#isListening = true;
         this.#hasReplied = false;
-        this.#lastError = undefined;
+        this.#problems.clear("Proxy");
         return server;
       }, scope.signal);
     } catch (error) {
-      const { clock, logger } = this.#deps;
       this.#isListening = false;
-      this.#lastError = `Clients can't reach the master: ${messageOf(error)}`;
-      logger.error({ err: error }, this.#lastError);
+      this.#problems.set("Proxy", error, "Clients can't reach the master");
       // The term has ended.
-      if (!(await pause(clock, LISTEN_RETRY_MS, scope.signal))) this.#lastError = undefined;
+      if (!(await pause(this.#deps.clock, LISTEN_RETRY_MS, scope.signal)))
+        this.#problems.clear("Proxy");
     } finally {
       this.#isListening = false;
       this.#refusals = undefined;

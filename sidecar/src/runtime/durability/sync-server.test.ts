@@ -15,8 +15,9 @@ import { MetaMasterError } from "../../base/errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
-import type { AdoptionPhase } from "../../member/adoption.ts";
+import type { AdoptionPhase } from "../../member/term/adoption.ts";
 import { SyncServer } from "./sync-server.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
 
 interface Barrier {
   readonly resolve: () => void;
@@ -61,9 +62,10 @@ beforeEach(async () => {
   isStandby = false;
   warnings = [];
   stop = new AbortController();
+  const logger = { ...silent, warn: (_: object, message: string) => void warnings.push(message) };
   server = new SyncServer(join(directory, "sync.sock"), {
     clock,
-    logger: { ...silent, warn: (_fields, message) => void warnings.push(message) },
+    logger,
     barrier: (signal) =>
       new Promise<void>((resolve, reject) => void barriers.push({ resolve, reject, signal })),
     fs: new NodeFileSystem(),
@@ -85,7 +87,7 @@ beforeEach(async () => {
     onFileSynced: () => undefined,
   });
   await server.listen();
-  ended = server.run(stop.signal);
+  ended = server.run(testProblems(logger), stop.signal);
 });
 
 afterEach(async () => {

@@ -3,14 +3,16 @@ import { isDeepStrictEqual } from "node:util";
 import type { Clock } from "../../base/clock.ts";
 import { retry } from "../../base/concurrency/retry.ts";
 import { pause } from "../../base/concurrency/scope.ts";
-import { isKind, messageOf } from "../../base/errors.ts";
+import { isKind } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
+import { runTask, type Task } from "../../base/concurrency/run-task.ts";
+import type { Problems } from "../../base/problems.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
-import type { AdoptionPhase } from "../../member/adoption.ts";
-import { BARRIER_RETRY } from "../../member/acknowledgement.ts";
+import type { AdoptionPhase } from "../../member/term/adoption.ts";
+import { BARRIER_RETRY } from "../../member/term/barrier.ts";
 import { BarrierRetry } from "./barrier-retry.ts";
 import type { LibraryServer } from "./library-server.ts";
-import { FileChanges, type FileChange } from "./file-changes.ts";
+import { FileChanges } from "./file-changes.ts";
 import type { Verdict } from "./protection.ts";
 import { SyncEvidence, TICK_MS } from "./sync-evidence.ts";
 import { syncListener, type Sync } from "./sync-listener.ts";
@@ -108,32 +110,32 @@ export class SyncServer {
   }
 
   /** Serves until `signal` aborts, and checks once per second which changes were synced. */
-  async run(signal: AbortSignal): Promise<void> {
-    const { clock } = this.#deps;
+  async run(problems: Problems, signal: AbortSignal): Promise<void> {
     const ticking = new AbortController();
     const serving = this.#server.run(ticking.signal);
     const pauseMs = (): number => Math.max(TICK_MS, TICK_MS_PER_FILE * (this.#changes?.count ?? 0));
-    while (await pause(clock, pauseMs(), signal)) {
-      await this.#server.listenAgainIfGone();
-      await this.#tick();
-    }
+    const task: Task = {
+      source: "Verification",
+      name: "check which changes the master syncs",
+      work: async () => {
+        await this.#server.listenAgainIfGone();
+        await this.#tick();
+      },
+      pause: () => pause(this.#deps.clock, pauseMs(), signal),
+      beginsWithPause: true,
+    };
+    await runTask(task, { ...this.#deps, problems }, signal);
     ticking.abort();
     await serving;
   }
 
   async #tick(): Promise<void> {
-    const { isServing, logger } = this.#deps;
+    const { isServing } = this.#deps;
     const evidence = this.#evidence;
     if (evidence.takeIsStalled()) return;
     const hasServed = this.#changes !== undefined;
     this.#changes = isServing() ? (this.#changes ?? new FileChanges(this.#deps)) : undefined;
-    let changes: readonly FileChange[];
-    try {
-      changes = (await this.#changes?.next()) ?? [];
-    } catch (error) {
-      // The shipper reads the same files, and reports the error.
-      return logger.debug({ err: error }, `Can't list the master's files: ${messageOf(error)}`);
-    }
+    const changes = (await this.#changes?.next()) ?? [];
     const isOpening = isServing() && (await this.#isOpening());
     evidence.tick({ changes, isServing: hasServed && isServing(), isOpening });
   }

@@ -1,10 +1,11 @@
 import { X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
 import type { Clock } from "../../base/clock.ts";
-import { messageOf } from "../../base/errors.ts";
-import type { Logger } from "../../base/logger.ts";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { LastGood } from "../../base/last-good.ts";
 import { checkCertificates } from "../../base/pem.ts";
+import type { Problems } from "../../base/problems.ts";
+import { problemOf } from "../../../../api/src/problems.ts";
 import {
   CredentialsDirectory,
   type CredentialFiles,
@@ -23,7 +24,7 @@ export interface TlsIdentity {
 
 export interface CertificateFilesDeps {
   readonly clock: Clock;
-  readonly logger: Logger;
+  readonly problems: Problems;
 }
 
 /**
@@ -38,7 +39,6 @@ export class CertificateFiles {
   #files: CredentialFiles | undefined;
   #identity: TlsIdentity | undefined;
   #expiresWallMs = -Infinity;
-  #lastError: string | undefined;
 
   constructor(path: string, deps: CertificateFilesDeps) {
     this.#path = path;
@@ -50,8 +50,8 @@ export class CertificateFiles {
   }
 
   /** Why the files can't be used, or why the other side rejects the certificate. */
-  get lastError(): string | undefined {
-    return this.#lastError;
+  get problem(): string | undefined {
+    return problemOf(this.#deps.problems.list(), "Certificate")?.message;
   }
 
   /**
@@ -59,13 +59,11 @@ export class CertificateFiles {
    * files at most once a second.
    */
   async current(): Promise<TlsIdentity | undefined> {
-    const error = await this.#reload();
-    if (error !== this.#lastError) {
-      this.#lastError = error;
-      const { logger } = this.#deps;
-      if (error === undefined) logger.info({}, `The certificate in ${this.#path} is valid`);
-      else logger.error({}, error);
-    }
+    const { problems } = this.#deps;
+    const message = await this.#reload();
+    if (message === undefined) problems.clear("Certificate");
+    else
+      problems.set("Certificate", new MetaMasterError("CertificateInvalid", message, { hint: "" }));
     return this.#identity;
   }
 

@@ -1,8 +1,8 @@
+import type { StatusDocument } from "../../../../api/src/status.ts";
 import type { Member } from "../../member/member.ts";
 import type { RoleBoard } from "../../member/role-board.ts";
 import type { Gate } from "../pod/gate.ts";
 import type { MasterProbes } from "../pod/master-probes.ts";
-import type { StatusDocument } from "./status-document.ts";
 
 /** What the HTTP server shows and calls. */
 export interface ServedMember {

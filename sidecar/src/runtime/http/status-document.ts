@@ -1,9 +1,6 @@
-import type { Position } from "../../log/format/entry.ts";
-import type { Serving } from "../pod/serving-check.ts";
-import type { FailoverRecord } from "../../member/status/failover-record.ts";
+import type { StatusDocument } from "../../../../api/src/status.ts";
 import type { MemberStatus } from "../../member/status/member-status.ts";
 import type { BucketLoss, Verification } from "../../replica/verify/bucket-repair.ts";
-import type { ShipStatus } from "../../replica/ship/ship-types.ts";
 
 /** What stays the same while the process runs. */
 export interface ProcessFacts {
@@ -29,99 +26,19 @@ export interface AcknowledgedWrites {
   readonly cautions: readonly string[];
 }
 
-/** Data on this disk that the log lacks. It stays until a person removes it. */
-export interface Quarantines {
-  readonly count: number;
-  /** The path of its directory. */
-  readonly newest?: string | undefined;
-  /** False unless the member is a standby: its disk may have more that the log lacks. */
-  readonly isComplete: boolean;
-}
-
-interface StartedFacts {
-  /** Undefined until they were listed. */
-  readonly quarantines?: Quarantines | undefined;
-  /** Only for a primary in a pod. */
-  readonly serving?: Serving | undefined;
-  /** Undefined until the bucket was reached. */
-  readonly clusterUid: string | undefined;
-  /** Why calls to the bucket fail at the moment. */
-  readonly bucketError: string | undefined;
-  /** A standby: up to 20 files that the log has, and that it would remove from there as primary. */
-  readonly excludedFiles?: readonly string[] | undefined;
-  /** The primary, a minute after its start: the time of the oldest snapshot that it keeps. */
-  readonly oldestSnapshotWallMs?: number | undefined;
-  /** The member works with earlier credentials, keys or an earlier CA, and a restart would fail. */
-  readonly warning: string | undefined;
-  /** In a pod: the values in use of the settings that change without a restart. */
-  readonly settings?: Readonly<Record<string, unknown>> | undefined;
+/** What the member itself doesn't know. */
+interface StartedFacts extends Pick<
+  StatusDocument,
+  | "clusterUid"
+  | "problems"
+  | "excludedFiles"
+  | "oldestSnapshotWallMs"
+  | "settings"
+  | "serving"
+  | "quarantines"
+> {
   readonly verification: Verification | undefined;
   readonly acknowledgedWrites: AcknowledgedWrites | undefined;
-}
-
-interface LossDocument extends Omit<BucketLoss, "noticedWallMs"> {
-  /** ISO 8601. */
-  readonly noticed: string;
-}
-
-/** The answer of `GET /v1/status`. Later versions only add fields. */
-export interface StatusDocument extends Omit<StartedFacts, "verification"> {
-  readonly cluster: string;
-  readonly member: string;
-  readonly role: string;
-  readonly roleVersion: number;
-  readonly reason: string;
-  /** The epoch of the newest claim that this member has seen; 0 if there is none. */
-  readonly epoch: number;
-  readonly writable: boolean;
-  /** When the member got its role, ISO 8601. */
-  readonly since: string;
-  readonly primary: string | undefined;
-  readonly position: Position | undefined;
-  readonly ship: ShipStatus | undefined;
-  readonly halt: MemberStatus["halt"];
-  readonly lastError: string | undefined;
-  readonly lastFailover: FailoverRecord | undefined;
-  readonly failovers: readonly FailoverRecord[];
-  /** The comparison of this disk's files with the log, which runs in the background. */
-  readonly verification:
-    | {
-        /** When the last complete pass ended, ISO 8601. */
-        readonly completed: string | undefined;
-        /** Tables that are damaged and not repaired yet. */
-        readonly damaged: readonly string[];
-        /** Number of repaired files since the process started. */
-        readonly repaired: number;
-        /** Damaged tables in the bucket that this primary could not replace. */
-        readonly damagedObjects: readonly string[];
-        /** The last time that this primary found objects missing in the bucket. */
-        readonly lastLoss: LossDocument | undefined;
-      }
-    | undefined;
-  readonly masterRunning: boolean;
-  /** This primary's Kubernetes Lease has run out, and only the log keeps it alive. */
-  readonly isWithoutLease: boolean;
-  /** The standby that takes over within `failover.detection`, or why there is none. */
-  readonly successor?: MemberStatus["successor"];
-  /** Would this standby become primary if the current one ended now? */
-  readonly canTakeOver: boolean;
-  readonly logReadSecondsAgo?: MemberStatus["logReadSecondsAgo"];
-  /** A switchover to this member may still go back, because its master is only starting. */
-  readonly isCompletingSwitchover: boolean;
-  readonly failedCanary?: MemberStatus["failedCanary"];
-  /** The code of the error that keeps this standby from becoming primary. */
-  readonly ineligibleReason: string | undefined;
-  readonly masterRestarts: number;
-  readonly fencedTotal: number;
-  readonly roleHistory: readonly {
-    readonly role: string;
-    readonly reason: string;
-    readonly since: string;
-  }[];
-  readonly bucket: string;
-  readonly version: string;
-  readonly pid: number;
-  readonly started: string;
 }
 
 export function statusDocument(
@@ -129,10 +46,9 @@ export function statusDocument(
   facts: ProcessFacts,
   {
     clusterUid,
-    bucketError,
+    problems,
     excludedFiles,
     oldestSnapshotWallMs,
-    warning,
     settings,
     verification,
     acknowledgedWrites,
@@ -155,11 +71,9 @@ export function statusDocument(
     position: status.position,
     ship: status.ship,
     halt: status.halt,
-    lastError: status.lastError ?? status.ship?.lastError,
-    bucketError,
+    problems,
     excludedFiles,
     oldestSnapshotWallMs,
-    warning,
     settings,
     acknowledgedWrites,
     lastFailover: failovers.at(-1),
@@ -178,7 +92,7 @@ export function statusDocument(
     canTakeOver: status.canTakeOver,
     logReadSecondsAgo: status.logReadSecondsAgo,
     isCompletingSwitchover: status.isCompletingSwitchover,
-    failedCanary: status.failedCanary,
+    failedCanary: status.failedRollout,
     serving,
     quarantines,
     ineligibleReason: status.ineligibleReason,
@@ -196,7 +110,10 @@ export function statusDocument(
   };
 }
 
-function lossDocument({ noticedWallMs, ...loss }: BucketLoss): LossDocument {
+function lossDocument({
+  noticedWallMs,
+  ...loss
+}: BucketLoss): Omit<BucketLoss, "noticedWallMs"> & { noticed: string } {
   return { noticed: iso(noticedWallMs), ...loss };
 }
 

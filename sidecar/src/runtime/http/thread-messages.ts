@@ -1,12 +1,12 @@
 import type { ErrorCode } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
+import type { StatusDocument } from "../../../../api/src/status.ts";
 import type { Address } from "../config/address.ts";
 import type { Health } from "../../member/health.ts";
 import type { RoleState } from "../../member/role-board.ts";
 import type { ProbeType } from "../pod/master-probes.ts";
 import type { TlsIdentity } from "./certificate-files.ts";
 import type { ServedMember } from "./served-member.ts";
-import type { StatusDocument } from "./status-document.ts";
 
 // What the member's thread and the thread of `http.remoteAddress` send each other.
 

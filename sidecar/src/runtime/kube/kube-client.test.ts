@@ -39,7 +39,7 @@ afterEach(() => {
 
 describe("errors say what to do", () => {
   test.each([
-    [401, "KubeAccessDenied", "invalid", /rejected the service account's token/],
+    [401, "KubeTokenRejected", "invalid", /rejected the service account's token/],
     [
       403,
       "KubeAccessDenied",

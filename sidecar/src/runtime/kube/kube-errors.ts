@@ -39,10 +39,7 @@ export function responseError(
   const { verb, resource } = call;
   switch (status) {
     case 401:
-      return make(
-        "KubeAccessDenied",
-        "The API server rejected the service account's token. Check that the account exists. If it was created again, delete this pod, the standbys first: its token belongs to the old one.",
-      );
+      return make("KubeTokenRejected");
     case 403:
       return make("KubeAccessDenied", `Grant the pod's service account ${ruleOf(verb, resource)}.`);
     case 404:

@@ -3,6 +3,8 @@ import type { FailoverRecord } from "../../member/status/failover-record.ts";
 import type { MemberStatus } from "../../member/status/member-status.ts";
 import { problem } from "../../member/successor/successor-status.ts";
 import { MemberMetrics } from "./member-metrics.ts";
+import { problemFrom } from "../../base/testing/test-problems.ts";
+import type { Problem } from "../../../../api/src/problems.ts";
 
 const base: MemberStatus = {
   member: "alpha",
@@ -27,11 +29,8 @@ const base: MemberStatus = {
     lastCheckpointWallMs: 1_000_000,
     gaps: 0,
     uploads: 0,
-    lastError: undefined,
   },
   halt: undefined,
-  lastError: undefined,
-  writeError: undefined,
   isWithoutLease: false,
   failovers: [],
   restarts: 2,
@@ -42,6 +41,8 @@ const base: MemberStatus = {
   ineligibleReason: undefined,
 };
 
+let problems: readonly Problem[] = [];
+
 async function linesOf(
   status: MemberStatus,
   act: (metrics: MemberMetrics) => void = () => undefined,
@@ -51,6 +52,7 @@ async function linesOf(
   const metrics = new MemberMetrics("1.2.3");
   metrics.watch({
     status: () => status,
+    problems: () => problems,
     followedWalBytes: () => followed,
     protectsWrites: () => true,
     verification: () => ({
@@ -119,6 +121,26 @@ test("the metrics of a primary", async () => {
   }
   expect(lines.some((line) => line.startsWith("process_resident_memory_bytes "))).toBe(true);
   expect(lines.some((line) => line.startsWith("metamaster_halted{"))).toBe(false);
+});
+
+test("each problem has a series for as long as it lasts", async () => {
+  let metrics: MemberMetrics | undefined;
+  await linesOf(base, (made) => (metrics = made));
+  const seriesOf = async (...listed: Problem[]): Promise<string[] | undefined> => {
+    problems = listed;
+    const text = await metrics?.registry.metrics();
+    return text?.split("\n").filter((line) => line.startsWith("metamaster_problem"));
+  };
+  const disk = problemFrom("Disk", "DiskFull", "Can't save the state of this disk");
+  const other = problemFrom("Disk", "DiskFull", "Can't list the quarantines");
+  const retention = problemFrom("Retention", "BucketAccessDenied", "Can't delete old history");
+  const series = [
+    'metamaster_problem{source="Disk",severity="Error",code="DiskFull"} 1',
+    'metamaster_problem{source="Retention",severity="Warning",code="BucketAccessDenied"} 1',
+  ];
+  expect(await seriesOf(disk, other, retention)).toEqual(series);
+  expect(await seriesOf(retention)).toEqual(series.slice(1));
+  expect(await seriesOf()).toEqual([]);
 });
 
 test("predicted replay: the WAL since the last checkpoint, or what a standby holds", async () => {

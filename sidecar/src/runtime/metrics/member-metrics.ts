@@ -1,6 +1,7 @@
 import type { Verification } from "../../replica/verify/bucket-repair.ts";
 import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from "prom-client";
 import { standardError, standardOutput } from "../../base/output.ts";
+import type { Problem } from "../../../../api/src/problems.ts";
 import type { BucketObserver, ObservedCall } from "../../bucket/observed-bucket.ts";
 import type { FailoverRecord } from "../../member/status/failover-record.ts";
 import type { MemberStatus } from "../../member/status/member-status.ts";
@@ -18,6 +19,7 @@ const SECONDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5
 
 export interface MemberMetricsDeps {
   readonly status: () => MemberStatus;
+  readonly problems: () => readonly Problem[];
   /** Size of the WAL that a standby holds; undefined on a primary. */
   readonly followedWalBytes: () => number | undefined;
   /** Undefined until the member has started. */
@@ -185,6 +187,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       const { halt } = status();
       if (halt !== undefined) gauge.set({ reason: halt.reason }, 1);
     });
+    this.#watchProblems(deps);
     this.#watchLease(deps);
     this.#watchSuccessor(deps);
     this.#watchVerification(deps);
@@ -199,6 +202,14 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       "Number of times the master was restarted in place",
       () => status().restarts,
     );
+  }
+
+  #watchProblems({ problems }: MemberMetricsDeps): void {
+    const labels = ["source", "severity", "code"];
+    this.#read("problem", "1 while the status lists this problem", labels, (gauge) => {
+      gauge.reset();
+      for (const { source, severity, code } of problems()) gauge.set({ source, severity, code }, 1);
+    });
   }
 
   #watchLease({ status }: MemberMetricsDeps): void {

@@ -14,6 +14,7 @@ import { ClusterPods } from "./cluster-pods.ts";
 import { fenceOtherPods } from "./label-fence.ts";
 import { OwnPod, podView, type PodView } from "./own-pod.ts";
 import { PodEvidence } from "./pod-evidence.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
 
 let server: ApiServer;
 const clients: KubeClient[] = [];
@@ -265,7 +266,15 @@ test("a claim takes every other pod out of the Service for good, while a webhook
   const clock = new SystemClock();
   const roles = new RoleBoard(clock);
   const over = new AbortController();
-  const deps = { member: "db-9", roles, pods, clock, logger: silent, checkLeads: () => undefined };
+  const deps = {
+    member: "db-9",
+    roles,
+    pods,
+    clock,
+    logger: silent,
+    problems: testProblems(),
+    checkLeads: () => undefined,
+  };
   const fencing = fenceOtherPods(deps, over.signal);
   roles.enter("Promoting", "won", { epoch: 7 });
   await until(async () =>

@@ -13,6 +13,8 @@ import { heldElsewhere } from "../master/lock-probe.ts";
 import type { Master, MasterExit } from "../../member/master.ts";
 import type { ProcessHold } from "./process-hold.ts";
 import { pause } from "../../base/concurrency/scope.ts";
+import { runTask, type Task } from "../../base/concurrency/run-task.ts";
+import type { Problems } from "../../base/problems.ts";
 
 export interface ContainerMasterDeps {
   readonly clock: Clock;
@@ -192,23 +194,24 @@ export class ContainerMaster implements Master {
    * Locks out the databases that reach a standby later, and kills a process that has opened one.
    * Returns when `signal` aborts.
    */
-  async guard(signal: AbortSignal): Promise<void> {
-    const { clock, logger, lockout, table } = this.#deps;
-    let wasFailing = false;
-    while (await pause(clock, guardIntervalMs, signal)) {
-      if (!this.#isIdle) continue;
-      const error = errorOf(() => {
-        if (lockout.isComplete()) return;
-        lockout.engage();
-        if (lockout.holders().length === 0) return;
-        const { killed } = lockOutAndKill([], lockout, table);
-        const message = "Killed a process that opened a database while this member is not primary";
-        logger.error({ processes: killed.map(({ pid }) => pid) }, message);
-      });
-      if (error !== undefined && !wasFailing)
-        logger.error({ err: error }, `Can't lock the databases, retrying: ${messageOf(error)}`);
-      wasFailing = error !== undefined;
-    }
+  guard(problems: Problems, signal: AbortSignal): Promise<void> {
+    const { logger, lockout, table } = this.#deps;
+    const work = async (): Promise<void> => {
+      if (!this.#isIdle || lockout.isComplete()) return;
+      lockout.engage();
+      if (lockout.holders().length === 0) return;
+      const { killed } = lockOutAndKill([], lockout, table);
+      const message = "Killed a process that opened a database while this member is not primary";
+      logger.error({ processes: killed.map(({ pid }) => pid) }, message);
+    };
+    const task: Task = {
+      source: "Master",
+      name: "lock the databases",
+      work,
+      pause: guardIntervalMs,
+      beginsWithPause: true,
+    };
+    return runTask(task, { ...this.#deps, problems }, signal);
   }
 
   /** From here on no process can open a database. False: the lockout failed. */

@@ -21,6 +21,7 @@ import { Gate } from "./gate.ts";
 import { DatabaseLockout } from "./database-lockout.ts";
 import { LinuxProcessTable } from "./process-table.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
 
 let root: string;
 let path: string;
@@ -116,7 +117,7 @@ test("a database that reaches a standby later is locked out, and a process that 
   writeFileSync(copyOfDatabase(path), "");
   await opener(lock, true);
   const ended = new AbortController();
-  const guarding = master.guard(ended.signal);
+  const guarding = master.guard(testProblems(), ended.signal);
   await new Promise((resolve) => children[0]?.once("exit", resolve));
   ended.abort();
   await guarding;

@@ -1,22 +1,16 @@
 import { FENCED_ANNOTATION, ROLE_LABEL, SERVING_LABEL } from "../../../../api/src/labels.ts";
-import type { Clock } from "../../base/clock.ts";
-import { Backoff } from "../../base/concurrency/backoff.ts";
-import { pause } from "../../base/concurrency/scope.ts";
-import { messageWithHint } from "../../base/errors.ts";
-import type { Logger } from "../../base/logger.ts";
+import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
 import type { RoleBoard, RoleState } from "../../member/role-board.ts";
 import type { ClusterPods } from "./cluster-pods.ts";
 import { podView, type PodView } from "./own-pod.ts";
-import { LABEL_BACKOFF, levelOf } from "./role-label.ts";
+import { LABEL_BACKOFF } from "./role-label.ts";
 
-interface LabelFenceDeps {
+interface LabelFenceDeps extends TaskDeps {
   readonly member: string;
   readonly roles: RoleBoard;
   /** `Member.checkLeads` */
   readonly checkLeads: () => void;
   readonly pods: Pick<ClusterPods, "all" | "patch">;
-  readonly clock: Clock;
-  readonly logger: Logger;
 }
 
 /**
@@ -24,27 +18,24 @@ interface LabelFenceDeps {
  * other pod gets a write, also one without these labels. That changes its version, so a delayed
  * patch of an old primary fails. Runs until `signal` aborts, never rejects.
  */
-export async function fenceOtherPods(deps: LabelFenceDeps, signal: AbortSignal): Promise<void> {
-  const { roles, clock, logger } = deps;
-  const backoff = new Backoff(LABEL_BACKOFF);
+export function fenceOtherPods(deps: LabelFenceDeps, signal: AbortSignal): Promise<void> {
+  const { roles } = deps;
+  let { state } = roles;
   let fenced: number | undefined;
-  while (!signal.aborted) {
-    const { state } = roles;
-    const epoch = ledEpoch(state);
-    try {
+  const task: Task = {
+    source: "Labels",
+    name: "take the other pods out of the primary's Service",
+    work: async () => {
+      ({ state } = roles);
+      const epoch = ledEpoch(state);
       if (epoch !== undefined && epoch !== fenced) await fence(deps, epoch, signal);
       fenced = epoch;
-      backoff.reset();
-      await roles.after(state.version, signal);
-    } catch (error) {
-      if (signal.aborted) return;
-      logger[levelOf(error)](
-        { err: error, epoch },
-        `Can't take the other pods out of the primary's Service, retrying: ${messageWithHint(error)}`,
-      );
-      await pause(clock, backoff.nextMs(), signal);
-    }
-  }
+    },
+    pause: () => roles.after(state.version, signal),
+    retry: LABEL_BACKOFF,
+    stalledMs: Infinity,
+  };
+  return runTask(task, deps, signal);
 }
 
 function ledEpoch({ role, epoch }: RoleState): number | undefined {

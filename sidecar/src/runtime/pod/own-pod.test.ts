@@ -117,15 +117,21 @@ test("only the master's container decides whether the master is ready", () => {
 
 test("a container in CrashLoopBackOff is reported with its exit code and last lines", () => {
   const waiting = { reason: "CrashLoopBackOff" };
-  const view = (terminated: object | undefined): string | undefined =>
+  const view = (terminated: object | undefined): PodView["backOff"] =>
     podView({
       status: { containerStatuses: [{ state: { waiting }, lastState: { terminated } }] },
     }).backOff;
-  expect(view({ exitCode: 1, reason: "Error", message: "a\nno disk\n" })).toBe(
-    "it exited with code 1: a | no disk",
-  );
-  expect(view({ exitCode: 137, reason: "OOMKilled" })).toBe("it exited with code 137 (OOMKilled)");
-  expect(view(undefined)).toBe("its container keeps ending");
+  expect(view({ exitCode: 1, reason: "Error", message: "a\nno disk\n" })).toEqual({
+    cause: "Exited",
+    code: "1",
+    reason: "it exited with code 1: a | no disk",
+  });
+  expect(view({ exitCode: 137, reason: "OOMKilled" })).toEqual({
+    cause: "Exited",
+    code: "137",
+    reason: "it exited with code 137 (OOMKilled)",
+  });
+  expect(view(undefined)).toEqual({ cause: "Exited", reason: "its container keeps ending" });
   expect(podView({ status: { containerStatuses: [{ state: { running: {} } }] } }).backOff).toBe(
     undefined,
   );
@@ -133,13 +139,13 @@ test("a container in CrashLoopBackOff is reported with its exit code and last li
 
 test("another container than the master's in CrashLoopBackOff is not reported", () => {
   const annotations = { "kubectl.kubernetes.io/default-container": "db" };
-  const view = (name: string): string | undefined =>
+  const view = (name: string): PodView["backOff"] =>
     podView({
       metadata: { annotations },
       status: { containerStatuses: [{ name, state: { waiting: { reason: "CrashLoopBackOff" } } }] },
     }).backOff;
   expect(view("exporter")).toBeUndefined();
-  expect(view("db")).toBe("its container keeps ending");
+  expect(view("db")).toEqual({ cause: "Exited", reason: "its container keeps ending" });
 });
 
 const restarted = (counts: Readonly<Record<string, number>>): object => ({

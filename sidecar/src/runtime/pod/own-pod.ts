@@ -1,5 +1,6 @@
 import { MASTER_ANNOTATION } from "../../../../api/src/labels.ts";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
+import type { Failure } from "../../../../api/src/failure-causes.ts";
 import type { KubeClient } from "../kube/kube-client.ts";
 import { field, isObject } from "../kube/json.ts";
 import type { ClusterPods, MetadataPatch, PodResource } from "./cluster-pods.ts";
@@ -21,7 +22,7 @@ export interface PodView {
   /** The kubelet's last word. Unlike the pod's condition, it stays when the node is not Ready. */
   readonly masterReady: boolean;
   /** How the container that is in CrashLoopBackOff last ended; undefined if there is none. */
-  readonly backOff: string | undefined;
+  readonly backOff: Failure | undefined;
   /**
    * Sidecar and watchdog were both restarted. If both end again, the kubelet may back off from both
    * for longer than a lease.
@@ -93,7 +94,7 @@ export class OwnPod {
       );
       return field(node, "spec", "unschedulable") === true;
     } catch (error) {
-      if (hasCode(error, "KubeAccessDenied")) return false;
+      if (hasCode(error, "KubeAccessDenied", "KubeTokenRejected")) return false;
       throw error;
     }
   }
@@ -188,7 +189,7 @@ export function podView(pod: unknown): PodView {
     masterStarted: statuses.some((each) => masterStarted(each)),
     masterReady: masters.length > 0 && masters.every((each) => field(each, "ready") === true),
     sidecarsRestarted: sidecarsRestarted(pod),
-    backOff: backingOff === undefined ? undefined : exitText(backingOff),
+    backOff: backingOff === undefined ? undefined : exitOf(backingOff),
     master: typeof master === "string" ? masterView(pod, master) : undefined,
   };
 }
@@ -222,14 +223,19 @@ function isTerminating(pod: unknown): boolean {
  * The message has the end of the container's log if the container asks for it, with
  * `terminationMessagePolicy: FallbackToLogsOnError`.
  */
-function exitText(status: unknown): string {
+function exitOf(status: unknown): Failure {
   const ended = field(status, "lastState", "terminated");
   const code = field(ended, "exitCode");
-  if (typeof code !== "number") return "its container keeps ending";
+  if (typeof code !== "number") return { cause: "Exited", reason: "its container keeps ending" };
   const [reason, message] = [field(ended, "reason"), field(ended, "message")];
   const why = typeof reason === "string" && reason !== "Error" ? ` (${reason})` : "";
   const text = typeof message === "string" ? message.trim().slice(-EXIT_CHARS_MAX) : "";
-  return `it exited with code ${code}${why}${text === "" ? "" : `: ${text.replaceAll("\n", " | ")}`}`;
+  const lines = text === "" ? "" : `: ${text.replaceAll("\n", " | ")}`;
+  return {
+    cause: "Exited",
+    code: String(code),
+    reason: `it exited with code ${code}${why}${lines}`,
+  };
 }
 
 function sidecarsRestarted(pod: unknown): boolean {

@@ -5,6 +5,7 @@ import { ManualClock } from "../../base/testing/test-clock.ts";
 import { RoleBoard } from "../../member/role-board.ts";
 import { Gate } from "./gate.ts";
 import { maintainPod } from "./pod-maintenance.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
 
 let clock: ManualClock;
 let roles: RoleBoard;
@@ -26,10 +27,14 @@ beforeEach(() => {
     gate,
     isDatabaseOpen: () => false,
     pod: { delete: async () => void deletions++, isOnCordonedNode: async () => isCordoned },
-    watch: { view: { backOff: "exit code 137" }, views: () => [] },
+    watch: {
+      view: { backOff: { cause: "Exited", code: "137", reason: "it exited with code 137" } },
+      views: () => [],
+    },
     gateType: "HoldProcess",
     clock,
     logger: silent,
+    problems: testProblems(),
   };
   maintaining = maintainPod(deps as never, over.signal);
 });

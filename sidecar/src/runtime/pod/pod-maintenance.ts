@@ -1,8 +1,4 @@
-import type { Clock } from "../../base/clock.ts";
-import { Backoff } from "../../base/concurrency/backoff.ts";
-import { pause } from "../../base/concurrency/scope.ts";
-import { messageWithHint } from "../../base/errors.ts";
-import type { Logger } from "../../base/logger.ts";
+import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
 import type { OwnPod } from "./own-pod.ts";
 import type { Gate } from "./gate.ts";
 import type { Member } from "../../member/member.ts";
@@ -15,7 +11,7 @@ const BACKOFF = { minMs: 500, maxMs: 10_000 };
 const ROLE_CHECK_MS = 200;
 const BACK_OFF_CHECK_MS = 1000;
 
-interface PodMaintenanceDeps {
+interface PodMaintenanceDeps extends TaskDeps {
   readonly member: Member;
   readonly gate: Gate;
   /** A process has a database open. */
@@ -26,8 +22,6 @@ interface PodMaintenanceDeps {
   readonly watch: PodWatch;
   /** With `HoldStart` only a new pod can hold the master back after its term. */
   readonly gateType: MemberConfig["gate"];
-  readonly clock: Clock;
-  readonly logger: Logger;
 }
 
 /**
@@ -36,64 +30,46 @@ interface PodMaintenanceDeps {
  * rejects.
  */
 export async function maintainPod(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
+  const { gateType } = deps;
   const tasks = [
-    retryUntilDone(deps, "Can't watch this pod", watchPod, signal),
-    retryUntilDone(
+    untilDone(deps, "act on the changes of this pod", watchPod, signal),
+    untilDone(
       deps,
-      "Can't replace this pod after restarts of its sidecar and watchdog",
+      "replace this pod after restarts of its sidecar and watchdog",
       replaceAfterRestarts,
       signal,
     ),
   ];
-  if (deps.gateType === "HoldProcess") {
-    tasks.push(
-      retryUntilDone(
-        deps,
-        "Can't replace this pod, whose master's container is in CrashLoopBackOff",
-        replaceAfterBackOff,
-        signal,
-      ),
-    );
+  if (gateType === "HoldProcess") {
+    const name = "replace this pod, whose master's container is in CrashLoopBackOff";
+    tasks.push(untilDone(deps, name, replaceAfterBackOff, signal));
   }
-  if (deps.gateType === "HoldStart") {
+  if (gateType === "HoldStart") {
     tasks.push(
-      retryUntilDone(
-        deps,
-        "Can't replace this pod after its term as primary",
-        replaceAfterTerm,
-        signal,
-      ),
-      retryUntilDone(
-        deps,
-        "Can't replace this pod after an earlier run",
-        replaceAfterEarlierRun,
-        signal,
-      ),
+      untilDone(deps, "replace this pod after its term as primary", replaceAfterTerm, signal),
+      untilDone(deps, "replace this pod after an earlier run", replaceAfterEarlierRun, signal),
     );
   }
   await Promise.all(tasks);
 }
 
-async function retryUntilDone(
+/** `wait` may take forever, so it counts as a success if it doesn't fail soon. */
+function untilDone(
   deps: PodMaintenanceDeps,
-  failure: string,
-  work: (deps: PodMaintenanceDeps, signal: AbortSignal) => Promise<void>,
+  name: string,
+  wait: (deps: PodMaintenanceDeps, signal: AbortSignal) => Promise<void>,
   signal: AbortSignal,
 ): Promise<void> {
-  const { clock, logger } = deps;
-  const backoff = new Backoff(BACKOFF);
-  while (!signal.aborted) {
-    const sinceMs = clock.monotonicMs();
-    try {
-      await work(deps, signal);
-      return;
-    } catch (error) {
-      if (signal.aborted) return;
-      logger.warn({ err: error }, `${failure}, retrying: ${messageWithHint(error)}`);
-      if (clock.monotonicMs() - sinceMs > BACKOFF.maxMs) backoff.reset();
-      await pause(clock, backoff.nextMs(), signal);
-    }
-  }
+  const work: Task["work"] = async ({ succeeded }) => {
+    const timer = deps.clock.after(BACKOFF.maxMs, succeeded);
+    await wait(deps, signal).finally(() => timer.cancel());
+    return "Done";
+  };
+  return runTask(
+    { source: "Pod", name, work, pause: 0, retry: BACKOFF, stalledMs: Infinity },
+    deps,
+    signal,
+  );
 }
 
 /** In these roles this member's term as primary begins, lasts or ends. */

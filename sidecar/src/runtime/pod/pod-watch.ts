@@ -1,23 +1,21 @@
-import type { Clock } from "../../base/clock.ts";
-import { hasCode, messageWithHint } from "../../base/errors.ts";
-import type { Logger } from "../../base/logger.ts";
+import { hasCode } from "../../base/errors.ts";
 import type { OwnPod, PodView } from "./own-pod.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
-import { codeOf } from "../../member/member-context.ts";
+import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
+import { pause } from "../../base/concurrency/scope.ts";
+import type { Timer } from "../../base/clock.ts";
 
-const PAUSE_MS_MIN = 500;
+/** A missing permission, which only a person can grant, has the longer pauses. */
+const RETRY = { minMs: 500, maxMs: 60_000 };
 const PAUSE_MS_MAX = 10_000;
-/** After a missing permission, which only a person can grant. */
-const DENIED_MS_MAX = 60_000;
+const SETTLE_MS = 2000;
 /** A watch whose connection died without a word reports nothing for this long. */
 const WATCH_MS = 60_000;
 /** Between the two reads that must both find the pod gone. */
 const GONE_CHECK_MS = 2000;
 
-interface PodWatchDeps {
+interface PodWatchDeps extends TaskDeps {
   readonly pod: Pick<OwnPod, "changes">;
-  readonly clock: Clock;
-  readonly logger: Logger;
   /** The pod no longer exists: two reads in a row did not find it. */
   readonly onGone: () => void;
 }
@@ -67,53 +65,53 @@ export class PodWatch {
    * Runs until `signal` aborts or the pod is gone, never rejects. An API server that is unavailable
    * or denies access does not mean that the pod is gone.
    */
-  async run(signal: AbortSignal): Promise<void> {
-    const { clock, logger, onGone } = this.#deps;
-    let pauseMs = PAUSE_MS_MIN;
+  run(signal: AbortSignal): Promise<void> {
+    const { clock, onGone } = this.#deps;
     let isMissed = false;
-    let loggedCode: string | undefined;
-    while (!signal.aborted) {
-      const sinceMs = clock.monotonicMs();
-      try {
-        const wasThere = await this.#follow(signal);
-        if (isMissed && !wasThere) {
-          onGone();
-          return;
-        }
-        isMissed = true;
-        await clock.sleep(GONE_CHECK_MS, signal);
-      } catch (error) {
-        if (signal.aborted) return;
+    const task: Task = {
+      source: "Pod",
+      name: "watch this pod",
+      work: async ({ succeeded }) => {
+        const wasMissed = isMissed;
         isMissed = false;
-        if (!hasCode(error, "KubeWatchExpired")) {
-          const level = loggedCode === codeOf(error) ? "debug" : "warn";
-          logger[level](
-            { err: error },
-            `Can't watch this pod, retrying: ${messageWithHint(error)}`,
-          );
-          loggedCode = codeOf(error);
-        }
-        if (clock.monotonicMs() - sinceMs > PAUSE_MS_MAX) pauseMs = PAUSE_MS_MIN;
-        await clock.sleep(pauseMs, signal).catch(() => undefined);
-        pauseMs = Math.min(
-          hasCode(error, "KubeAccessDenied") ? DENIED_MS_MAX : PAUSE_MS_MAX,
-          2 * pauseMs,
-        );
-      }
-    }
+        const wasThere = await this.#follow(succeeded, signal);
+        isMissed = true;
+        if (wasThere || !wasMissed) return undefined;
+        onGone();
+        return "Done";
+      },
+      pause: GONE_CHECK_MS,
+      retry: RETRY,
+      sleep: (ms, error) =>
+        pause(
+          clock,
+          hasCode(error, "KubeAccessDenied", "KubeTokenRejected") ? ms : Math.min(ms, PAUSE_MS_MAX),
+          signal,
+        ),
+      stalledMs: Infinity,
+    };
+    return runTask(task, this.#deps, signal);
   }
 
   /** Ends once the pod is gone. False: it was gone from the start. */
-  async #follow(signal: AbortSignal): Promise<boolean> {
+  async #follow(succeeded: () => void, signal: AbortSignal): Promise<boolean> {
+    const { pod, clock } = this.#deps;
     let wasThere = false;
-    for await (const view of this.#deps.pod.changes(WATCH_MS, signal)) {
-      this.#isMissing = view === undefined;
-      if (view !== undefined) {
-        wasThere = true;
-        this.#view = view;
+    let timer: Timer | undefined;
+    try {
+      for await (const view of pod.changes(WATCH_MS, signal)) {
+        // The first view comes from a read, after which the watch may still be refused.
+        timer ??= clock.after(SETTLE_MS, succeeded);
+        this.#isMissing = view === undefined;
+        if (view !== undefined) {
+          wasThere = true;
+          this.#view = view;
+        }
+        this.changed.notify();
       }
-      this.changed.notify();
+      return wasThere;
+    } finally {
+      timer?.cancel();
     }
-    return wasThere;
   }
 }

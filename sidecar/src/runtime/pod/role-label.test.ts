@@ -8,6 +8,9 @@ import { Notify } from "../../base/concurrency/notify.ts";
 import { RoleBoard } from "../../member/role-board.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { keepRoleLabel } from "./role-label.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
+import type { Problems } from "../../base/problems.ts";
+import { MetaMasterError } from "../../base/errors.ts";
 
 class SeenPod {
   readonly changed = new Notify();
@@ -39,6 +42,7 @@ let roles: RoleBoard;
 let over: AbortController;
 let keeping: Promise<void>;
 let hasReleased: boolean;
+let problems: Problems;
 
 function checkLeads(): void {
   if (hasReleased || roles.state.role !== "Primary") throw new Error("not the primary");
@@ -50,8 +54,9 @@ beforeEach(async () => {
   roles = new RoleBoard(clock);
   over = new AbortController();
   hasReleased = false;
+  problems = testProblems();
   keeping = keepRoleLabel(
-    { cluster: "meta", roles, checkLeads, pod, watch: pod, clock, logger: silent },
+    { cluster: "meta", roles, checkLeads, pod, watch: pod, clock, logger: silent, problems },
     over.signal,
   );
   await settle();
@@ -159,6 +164,19 @@ test("a term that ends while the pod is read sets no primary's label", async () 
   roles.enter("Primary", "test");
   await settle();
   expect(pod.patched).not.toContain("primary");
+});
+
+test("a label that can't be set is a problem until it is set", async () => {
+  const patch = pod.patch.bind(pod);
+  pod.patch = () => Promise.reject(new MetaMasterError("KubeAccessDenied", "no right to patch"));
+  roles.enter("Standby", "test");
+  await pass(1000);
+  expect(problems.list()).toEqual([]);
+  await pass(5000);
+  expect(problems.list()).toMatchObject([{ source: "Labels", code: "KubeAccessDenied" }]);
+  pod.patch = patch;
+  await pass(30_000);
+  expect([pod.patched.at(-1), problems.list()]).toEqual(["standby", []]);
 });
 
 test("the label is removed at the end", async () => {

@@ -1,10 +1,8 @@
 import { CLUSTER_LABEL, ROLE_LABEL, SERVING_LABEL } from "../../../../api/src/labels.ts";
-import type { Clock } from "../../base/clock.ts";
-import { Backoff } from "../../base/concurrency/backoff.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
-import { hasCode, messageOf, messageWithHint, MetaMasterError } from "../../base/errors.ts";
-import type { Logger } from "../../base/logger.ts";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { runTask, type Round, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
 import type { Role, RoleBoard } from "../../member/role-board.ts";
 import type { OwnPod, PodView } from "./own-pod.ts";
 import type { PodWatch } from "./pod-watch.ts";
@@ -32,7 +30,7 @@ const roleLabels: Readonly<Record<Role, "primary" | "standby" | undefined>> = {
 type Labels = Readonly<Record<string, string | null>>;
 const NO_LABELS: Labels = { [ROLE_LABEL]: null, [SERVING_LABEL]: null };
 
-interface RoleLabelDeps {
+interface RoleLabelDeps extends TaskDeps {
   /** The name of the cluster. */
   readonly cluster: string;
   readonly roles: RoleBoard;
@@ -40,8 +38,6 @@ interface RoleLabelDeps {
   readonly checkLeads: () => void;
   readonly pod: Pick<OwnPod, "get" | "patch">;
   readonly watch: Pick<PodWatch, "changed" | "view">;
-  readonly clock: Clock;
-  readonly logger: Logger;
 }
 
 /**
@@ -90,17 +86,17 @@ async function keepUntil(
   changed: Notify,
   signal: AbortSignal,
 ): Promise<Labels | undefined> {
-  const { roles, pod, watch, clock, logger } = deps;
+  const { roles, pod, watch, clock } = deps;
   // Unknown: an earlier run may have left any label.
   let applied: Labels | undefined;
   let appliedMs = -Infinity;
-  const backoff = new Backoff(LABEL_BACKOFF);
+  let since = changed.count;
   let conflictMs = WATCH_LAG_MS;
   // The state before the last patch: a later one may still predate the patch, but not for long.
   let before: PodView | undefined;
   let read: { readonly view: PodView | undefined; readonly since: number } | undefined;
-  while (!signal.aborted) {
-    const since = changed.count;
+  const work = async ({ succeeded }: Round): Promise<void> => {
+    since = changed.count;
     const { role } = roles.state;
     const { view } = read?.since === watch.changed.count ? read : watch;
     // Without the cluster's label, a primary would keep the Lease unseen by Service and operator.
@@ -108,34 +104,35 @@ async function keepUntil(
     const isApplied = areEqual(wanted, applied);
     const isOther = view !== undefined && view !== before && !areEqual(wanted, view.labels);
     const sinceMs = clock.monotonicMs() - appliedMs;
-    try {
-      if (!isApplied || (isOther && sinceMs >= conflictMs)) {
-        const isConflict = isApplied && sinceMs < 2 * CONFLICT_MS_MAX;
-        conflictMs = isConflict ? Math.min(CONFLICT_MS_MAX, 2 * conflictMs) : WATCH_LAG_MS;
-        applied = undefined;
-        before = view;
-        await setLabels(deps, wanted, signal);
-        applied = wanted;
-        appliedMs = clock.monotonicMs();
-      } else if (isOther) {
-        await sleepOrNotified(clock, conflictMs - sinceMs, { notify: changed, since }, signal);
-      } else if (role === "Primary" && wanted[SERVING_LABEL] === null) {
-        await sleepOrNotified(clock, UNREADY_READ_MS, { notify: changed, since }, signal);
-        if (changed.count === since)
-          read = { since: watch.changed.count, view: await pod.get(signal) };
-      } else {
-        await changed.wait(signal, since);
-      }
-      backoff.reset();
-    } catch (error) {
-      if (signal.aborted) break;
-      logger[levelOf(error)](
-        { err: error, role },
-        `Can't set this pod's labels, retrying: ${messageWithHint(error)}`,
-      );
-      await sleepOrNotified(clock, backoff.nextMs(), { notify: changed, since }, signal);
+    if (!isApplied || (isOther && sinceMs >= conflictMs)) {
+      const isConflict = isApplied && sinceMs < 2 * CONFLICT_MS_MAX;
+      conflictMs = isConflict ? Math.min(CONFLICT_MS_MAX, 2 * conflictMs) : WATCH_LAG_MS;
+      applied = undefined;
+      before = view;
+      await setLabels(deps, wanted, signal);
+      applied = wanted;
+      appliedMs = clock.monotonicMs();
+    } else if (isOther) {
+      await sleepOrNotified(clock, conflictMs - sinceMs, { notify: changed, since }, signal);
+    } else if (role === "Primary" && wanted[SERVING_LABEL] === null) {
+      await sleepOrNotified(clock, UNREADY_READ_MS, { notify: changed, since }, signal);
+      if (changed.count === since)
+        read = { since: watch.changed.count, view: await pod.get(signal) };
+    } else {
+      succeeded();
+      await changed.wait(signal, since);
     }
-  }
+  };
+  const task: Task = {
+    source: "Labels",
+    name: "set this pod's labels",
+    work,
+    pause: async () => undefined,
+    retry: LABEL_BACKOFF,
+    sleep: (ms) => sleepOrNotified(clock, ms, { notify: changed, since }, signal),
+    stalledMs: Infinity,
+  };
+  await runTask(task, deps, signal);
   return applied;
 }
 
@@ -152,11 +149,6 @@ async function setLabels(
   const read = isPrimary ? await pod.get(signal) : undefined;
   if (isPrimary) checkLeads();
   await pod.patch({ labels, resourceVersion: read?.resourceVersion }, signal);
-}
-
-/** Both are usual while the primary changes. */
-export function levelOf(error: unknown): "debug" | "warn" {
-  return hasCode(error, "KubeConflict") || hasCode(error, "NotPrimary") ? "debug" : "warn";
 }
 
 async function removeLabels({ pod, clock, logger }: RoleLabelDeps): Promise<void> {

@@ -3,6 +3,9 @@ import { silent } from "../../base/testing/silent-logger.ts";
 import { World, type Machine } from "../../member/testing/member-world.ts";
 import { podView } from "./own-pod.ts";
 import { ServingCheck } from "./serving-check.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
+import { MetaMasterError } from "../../base/errors.ts";
+import type { FailureCause } from "../../../../api/src/failure-causes.ts";
 
 // The rule: however and whenever a canary fails, its fallback serves again within 10 s, and reports
 // why. No operator takes part.
@@ -93,6 +96,7 @@ async function start(): Promise<
     probeFailure: async () => pod.probeFailure,
     clock: next.clock,
     logger: silent,
+    problems: testProblems(),
   });
   void check.run(over.signal);
   return { old, next, spare, pod, check };
@@ -108,8 +112,18 @@ const faults: Readonly<Record<string, (pod: Pod, machine: Machine) => void>> = {
   "its readiness probe fails": (pod) => void (pod.probeFailure = "its readiness probe fails: 404"),
   "its container is not ready": (pod) => void (pod.ready = false),
   "its files can't be shipped": (_pod, { shipper }) => {
-    if (shipper !== undefined) shipper.lastError = "Can't read a file";
+    shipper?.problems.set(
+      "Shipping",
+      new MetaMasterError("FileSystemFailure", "Can't read a file"),
+    );
   },
+};
+
+/** All other faults are `NotServing`. */
+const causes: Readonly<Record<string, FailureCause>> = {
+  "it exited with code 1": "Exited",
+  "it exited with code 2": "Exited",
+  "opened the database mta, but not meta": "WrongDatabase",
 };
 
 test.each(
@@ -125,12 +139,26 @@ test.each(
   const sinceMs = spare.clock.monotonicMs();
   await world.until(() => spare.role === "Primary");
   expect(spare.clock.monotonicMs() - sinceMs).toBeLessThan(10_000);
-  expect(spare.member.status.failedCanary).toEqual({
+  expect(spare.member.status.failedRollout).toEqual({
     member: "next",
     epoch: 2,
+    cause: causes[reason] ?? "NotServing",
     reason: expect.stringContaining(reason),
   });
 });
+
+test.each([[["Checkpoint"]], [["Retention"]], [["Log", "Shipping"]]] as const)(
+  "a canary stays with problems of %j, for which its template is not to blame",
+  async (sources) => {
+    const { old, next } = await start();
+    await world.settle(old.member.switchover({ to: "next" }, never));
+    const error = new MetaMasterError("BucketUnavailable", "the store is away");
+    for (const source of sources) next.shipper?.problems.until().set(source, error);
+    await world.pass(60_000);
+    expect(next.member.problems.map(({ source }) => source)).toEqual(sources);
+    expect([next.role, next.master.epochs]).toEqual(["Primary", [2]]);
+  },
+);
 
 test.each([{ ready: true }, "NoAnswer"] as const)(
   "a canary stays if only a stale watch calls it unready, and a request finds %j",
@@ -183,7 +211,7 @@ test("a canary that wins an unplanned failover hands over in the same way", asyn
   await world.until(() => next.master.running);
   world.log.cutOff.delete("spare");
   await world.until(() => spare.role === "Primary");
-  expect(spare.member.status.failedCanary?.member).toBe("next");
+  expect(spare.member.status.failedRollout?.member).toBe("next");
 });
 
 test.each<[string, Partial<Pod>]>([

@@ -1,9 +1,11 @@
 import { canarySettingsIn, type CanarySettings } from "../../../../api/src/canary-settings.ts";
-import type { Clock } from "../../base/clock.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
-import { isCheckpointError, messageOf } from "../../base/errors.ts";
-import type { Logger } from "../../base/logger.ts";
+import { messageOf } from "../../base/errors.ts";
+import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
+import type { Failure } from "../../../../api/src/failure-causes.ts";
+import { problemOf } from "../../../../api/src/problems.ts";
+import type { Serving } from "../../../../api/src/status.ts";
 import type { Member } from "../../member/member.ts";
 import type { Gate } from "./gate.ts";
 import type { MasterView, OwnPod } from "./own-pod.ts";
@@ -30,22 +32,8 @@ const DATABASE_CHARS_MAX = 4000;
 
 const NOT_READY = "the kubelet reports that its container is not ready";
 
-/** What a client would find in the pod of a primary. */
-export interface Serving {
-  /** The TCP ports on which other pods can reach this pod. */
-  readonly ports: readonly number[] | undefined;
-  /** Ports on which a connection has waited for 3 s without being accepted. */
-  readonly hungPorts: readonly number[];
-  /** The open databases, relative to the data directory. Undefined: too many to report. */
-  readonly databases: readonly string[] | undefined;
-  /** From the master's start until it served. Undefined: it has not served yet. */
-  readonly startMs: number | undefined;
-  /** Why it doesn't serve. After the start, this is checked only on a canary. */
-  readonly problem: string | undefined;
-}
-
-export interface ServingCheckDeps {
-  readonly member: Pick<Member, "roles" | "status" | "setCanary" | "failCanary">;
+export interface ServingCheckDeps extends TaskDeps {
+  readonly member: Pick<Member, "roles" | "status" | "problems" | "setProbation" | "failTerm">;
   readonly pod: Pick<OwnPod, "get">;
   readonly watch: Pick<PodWatch, "view">;
   readonly gate: Pick<Gate, "isOpen">;
@@ -55,8 +43,6 @@ export interface ServingCheckDeps {
   readonly waitedMs: () => number;
   /** See `MasterProbes.failure`. */
   readonly probeFailure: (host: string, signal: AbortSignal) => Promise<string | undefined>;
-  readonly clock: Clock;
-  readonly logger: Logger;
 }
 
 interface Failing {
@@ -77,7 +63,7 @@ interface Run {
   sample: { readonly unaccepted: Sockets["unaccepted"]; readonly atMs: number } | undefined;
   databases: Serving["databases"];
   ports: Serving["ports"];
-  hungPorts: Serving["hungPorts"];
+  hungPorts: readonly number[];
 }
 
 /**
@@ -91,10 +77,11 @@ export class ServingCheck {
 
   constructor(deps: ServingCheckDeps) {
     this.#deps = deps;
-    deps.member.setCanary(
-      () => this.#canary?.fallback,
-      () => this.#wrongDatabase(),
-    );
+    deps.member.setProbation(() => {
+      const { fallback } = this.#canary ?? {};
+      if (fallback === undefined) return undefined;
+      return { fallback, check: () => this.#wrongDatabase(), isRollout: true };
+    });
   }
 
   /** Undefined unless the master runs as primary. */
@@ -105,13 +92,14 @@ export class ServingCheck {
   }
 
   /** Runs until `signal` aborts, never rejects. */
-  async run(signal: AbortSignal): Promise<void> {
-    const { clock, logger } = this.#deps;
-    do {
-      await this.#check(signal).catch((error: unknown) => {
-        logger.debug({ err: error }, `Can't check whether the master serves: ${messageOf(error)}`);
-      });
-    } while (await pause(clock, this.#intervalMs, signal));
+  run(signal: AbortSignal): Promise<void> {
+    const task: Task = {
+      source: "Pod",
+      name: "check whether the master serves",
+      work: () => this.#check(signal),
+      pause: () => pause(this.#deps.clock, this.#intervalMs, signal),
+    };
+    return runTask(task, this.#deps, signal);
   }
 
   get #intervalMs(): number {
@@ -129,7 +117,7 @@ export class ServingCheck {
   }
 
   async #check(signal: AbortSignal): Promise<void> {
-    const { member, watch, clock } = this.#deps;
+    const { watch, clock } = this.#deps;
     const run = this.#currentRun();
     const master = watch.view?.master;
     if (run === undefined) return;
@@ -150,18 +138,19 @@ export class ServingCheck {
       master.exit !== undefined &&
       master.exit.wallMs >= run.sinceWallMs
     ) {
-      member.failCanary(`it exited with code ${master.exit.code}`);
+      const code = String(master.exit.code);
+      this.#fail({ cause: "Exited", code, reason: `it exited with code ${code}` });
       return;
     }
     const wrong = this.#wrongDatabase();
     // Clients that know the pod's address could write to it.
     if (wrong !== undefined && canary?.ports.some((port) => run.ports?.includes(port)) === true) {
-      member.failCanary(wrong);
+      this.#fail(wrong);
       return;
     }
     const beforeMs = clock.monotonicMs();
     const waitedMs = canary === undefined ? 0 : this.#deps.waitedMs();
-    run.problem = wrong ?? (await this.#problem(master, run, canary, signal));
+    run.problem = wrong?.reason ?? (await this.#problem(master, run, canary, signal));
     const nowMs = clock.monotonicMs();
     if (run.problem === undefined) {
       run.startMs ??= Math.round(nowMs - run.sinceMs);
@@ -180,19 +169,26 @@ export class ServingCheck {
     const fresh = await this.#deps.pod.get(signal);
     if (run.problem === NOT_READY && fresh?.master?.isReady === true)
       run.failing = { sinceMs: nowMs };
-    else if (this.#currentRun() === run)
-      member.failCanary(`it did not serve for ${Math.floor(failingMs / 1000)} s: ${run.problem}`);
+    else if (this.#currentRun() === run) {
+      const reason = `it did not serve for ${Math.floor(failingMs / 1000)} s: ${run.problem}`;
+      this.#fail({ cause: "NotServing", reason });
+    }
+  }
+
+  #fail(failure: Failure): void {
+    this.#deps.member.failTerm({ ...failure, isRollout: true });
   }
 
   /** With a mistyped path, a master creates an empty database next to the right one, and serves. */
-  #wrongDatabase(): string | undefined {
+  #wrongDatabase(): Failure | undefined {
     const before = this.#canary?.databases;
     if (before === undefined) return undefined;
     const open = this.#deps.openDatabases();
     const added = open.find((path) => !before.includes(path));
     const missing = before.find((path) => !open.includes(path));
     if (added === undefined || missing === undefined) return undefined;
-    return `it has opened the database ${added}, but not ${missing} like the master before it. Check its paths. If that is intended, use update.policy OnDelete`;
+    const reason = `it has opened the database ${added}, but not ${missing} like the master before it. Check its paths. If that is intended, use update.policy OnDelete`;
+    return { cause: "WrongDatabase", reason };
   }
 
   #currentRun(): Run | undefined {
@@ -226,11 +222,11 @@ export class ServingCheck {
     const { member, clock, probeFailure } = this.#deps;
     if (member.roles.state.role !== "Primary")
       return "it has opened no database in the data directory, or fails spec.health";
-    const { ship, writeError } = member.status;
-    const unshipped = ship?.lastError;
+    const { problems } = member;
+    const unshipped = problemOf(problems, "Shipping");
     // No template is to blame for a bucket that is away.
-    if (unshipped !== undefined && !isCheckpointError(unshipped) && writeError === undefined)
-      return `its files can't be shipped: ${unshipped}`;
+    if (unshipped !== undefined && problemOf(problems, "Log") === undefined)
+      return `its files can't be shipped: ${unshipped.message}`;
     const isClosed = (port: number): boolean => listening?.includes(port) === false;
     // A container may list a port that its master never opens.
     const closed =

@@ -1,7 +1,8 @@
 import type { Clock } from "../../base/clock.ts";
 import { retry } from "../../base/concurrency/retry.ts";
-import { hasCode, messageWithHint } from "../../base/errors.ts";
+import { hasCode } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
+import type { Problems } from "../../base/problems.ts";
 import type { Master } from "../../member/master.ts";
 
 const KILL_MS = 10_000;
@@ -14,8 +15,7 @@ interface LeftMasterDeps {
   readonly graceMs: number;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** For the status; undefined once the master has ended. */
-  readonly onError: (message: string | undefined) => void;
+  readonly problems: Problems;
 }
 
 /**
@@ -24,16 +24,14 @@ interface LeftMasterDeps {
  * aborts, then rejects with its reason.
  */
 export async function stopLeftMaster(
-  { master, isRunning, graceMs, clock, logger, onError }: LeftMasterDeps,
+  { master, isRunning, graceMs, clock, logger, problems }: LeftMasterDeps,
   signal: AbortSignal,
 ): Promise<void> {
   const locked = "The databases are locked until this member is primary";
   logger.info({}, isRunning ? `${locked}, stopping the running master` : locked);
   const onRetry = (error: unknown): void => {
     if (!hasCode(error, "MasterWillNotDie")) throw error;
-    const message = messageWithHint(error);
-    onError(message);
-    logger.warn({ err: error }, `Can't stop the running master, retrying: ${message}`);
+    problems.set("Sync", error, "Can't stop the running master, retrying");
   };
   const stop = (): Promise<unknown> => master.stop({ graceMs, killWithinMs: KILL_MS });
   try {
@@ -45,5 +43,5 @@ export async function stopLeftMaster(
     await clock.sleep(PAUSE_MS, signal);
     await retry({ clock, signal, pauseMs: () => PAUSE_MS, onError: onRetry }, stop);
   }
-  onError(undefined);
+  problems.clear("Sync");
 }

@@ -1,4 +1,5 @@
 import { MetaMasterError, type ErrorCode } from "../../base/errors.ts";
+import { BUCKET_EXIT_CODE } from "../../../../api/src/problems.ts";
 
 interface ExitCode {
   readonly code: number;
@@ -11,7 +12,10 @@ export const exitCodes = {
   failure: { code: 1, meaning: "Any failure without a code of its own." },
   usage: { code: 2, meaning: "The command line or the configuration is invalid." },
   halted: { code: 3, meaning: "The member is halted and waits for `metamaster resume`." },
-  bucket: { code: 4, meaning: "The bucket is unreachable, denies access, or is not safe to use." },
+  bucket: {
+    code: BUCKET_EXIT_CODE,
+    meaning: "The bucket is unreachable, denies access, or is not safe to use.",
+  },
   corrupt: { code: 5, meaning: "Data in the bucket or on this disk is corrupt." },
   notPrimary: { code: 6, meaning: "This member is not the primary." },
   unreachable: { code: 7, meaning: "No member answers on this machine." },

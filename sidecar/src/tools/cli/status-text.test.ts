@@ -3,6 +3,13 @@ import { MetaMasterError } from "../../base/errors.ts";
 import { haltAdvice, haltFor, haltReasons } from "../../member/failures/halt-reasons.ts";
 import { problem } from "../../member/successor/successor-status.ts";
 import { statusExitCode, statusText } from "./status-text.ts";
+import { problemFrom } from "../../base/testing/test-problems.ts";
+
+const denied = problemFrom("Log", "BucketAccessDenied", "Slot 7 is not durable yet: 403");
+const away = problemFrom("Bucket", "BucketUnavailable", "503");
+const full = problemFrom("Disk", "DiskFull", "The bucket is fine, the disk is full.");
+const missing = problemFrom("Shipping", "DatabaseMissing", "There is no database.");
+const oldCa = problemFrom("Files", "ReloadFailed", "An earlier CA is in use.");
 
 test.each([
   [{ acknowledgedWrites: { reason: "Async", message: "Only" } }, /^durability Async: Only/m],
@@ -10,7 +17,15 @@ test.each([
   [{ acknowledgedWrites: { reason: "NeverSyncs" } }, /^NOT PROTECTED NeverSyncs/m],
   [{ acknowledgedWrites: { durable: true, cautions: ["Look."] } }, /^caution +Look.$/m],
   [{ ship: { durableLagBytes: 0 } }, /^lag +none$/m],
-  [{ ship: { durableLagBytes: 0 }, bucketError: "403" }, /^lag .*the bucket fails$/m],
+  [{ ship: { durableLagBytes: 0 }, problems: [denied] }, /^lag .*the bucket fails$/m],
+  [{ ship: { durableLagBytes: 0 }, problems: [full, away] }, /^lag .*the bucket fails$/m],
+  [{ ship: { durableLagBytes: 0 }, problems: [full] }, /^lag +none$/m],
+  [
+    { problems: [full, denied, oldCa] },
+    /^error +The bucket is .*\nerror +Slot 7 .*\nwarning +An earlier CA/m,
+  ],
+  [{ problems: [{ ...full, source: "OfLaterVersion" }] }, /^error +The bucket is fine/m],
+  [{ ineligibleReason: "LogUnread", problems: [oldCa] }, /^waiting +for the log/m],
   [{ role: "Primary", lastFailover: { epoch: 1 } }, /^promotion +epoch 1/m],
   [{ role: "Standby", lastFailover: { epoch: 1 } }, /last became primary, in epoch 1/],
   [{ ineligibleReason: "AdoptionPending" }, /^waiting .*`metamaster init`/m],
@@ -38,17 +53,18 @@ test.each([
   [primary, 0],
   [standby, 0],
   [{ ...standby, quarantines: { count: 1, newest: "/q/a" } }, 0],
-  [{ ...primary, warning: "An earlier CA is in use." }, 0],
+  [{ ...primary, problems: [oldCa] }, 0],
   [{ ...primary, successor: { problem: problem("NoStandbyConnected") } }, 0],
   [{ ...standby, successor: { problem: problem("PrimaryUnreachable") } }, 0],
   [{ ...primary, successor: { problem: problem("TailFailed") } }, 12],
   [{ ...standby, successor: { waitsFor: ["a"], problem: problem("WaitingForTails") } }, 12],
   [{ ...standby, successor: { waitsFor: [], problem: problem("TailDamaged") } }, 12],
-  [{ role: "Halted", lastError: "It broke." }, 3],
+  [{ role: "Halted", problems: [full] }, 3],
   [{ ...primary, acknowledgedWrites: { reason: "MasterStarting" } }, 11],
-  [{ ...primary, lastError: "There is no database." }, 12],
+  [{ ...primary, problems: [missing, oldCa] }, 12],
   [{ ...primary, masterRunning: false }, 12],
-  [{ ...standby, lastError: "The bucket fails." }, 12],
+  [{ ...standby, problems: [away] }, 12],
+  [{ ...standby, ineligibleReason: "LogUnread" }, 12],
   [{ ...standby, verification: { damaged: ["db/000009.sst"] } }, 12],
   [{ ...standby, position: { slot: -1 } }, 12],
   [{ ...standby, ineligibleReason: "AdoptionPending" }, 12],

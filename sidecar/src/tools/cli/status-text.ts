@@ -1,11 +1,17 @@
+import { bucketFailure, firstError, type Problem } from "../../../../api/src/problems.ts";
+import { statusSchema } from "../../../../api/src/status.ts";
 import { isPlainObject } from "../../runtime/config/document.ts";
 import { approximateDuration, approximateSize } from "../../runtime/config/units.ts";
 import { exitCodes } from "./exit-codes.ts";
 
 type Fields = Record<string, unknown>;
 
-const FOR_FOUNDER =
-  "for the founder's data. If `metamaster init` founded the cluster, start `metamaster run` on that machine.";
+/** By `ineligibleReason`: what a standby without an error waits for before it can take over. */
+const WAITING: Readonly<Record<string, string>> = {
+  AdoptionPending:
+    "for the founder's data. If `metamaster init` founded the cluster, start `metamaster run` on that machine.",
+  LogUnread: "for the log. This member has not completed a read of it for a while.",
+};
 
 /**
  * `metamaster status` as text. The document may come from a member of another version, so no field
@@ -29,9 +35,10 @@ export function statusText(status: Fields): string {
   ];
   const quarantines = quarantinesText(status["quarantines"]);
   if (quarantines !== undefined) rows.push(["quarantine", quarantines]);
-  if (typeof status["lastError"] === "string") rows.push(["error", status["lastError"]]);
-  else if (status["ineligibleReason"] === "AdoptionPending") rows.push(["waiting", FOR_FOUNDER]);
-  if (typeof status["warning"] === "string") rows.push(["warning", status["warning"]]);
+  const problems = problemsOf(status);
+  for (const { severity, message } of problems) rows.push([severity.toLowerCase(), message]);
+  const waiting = WAITING[word(status["ineligibleReason"])];
+  if (waiting !== undefined && firstError(problems) === undefined) rows.push(["waiting", waiting]);
   rows.push(...haltRows(status["halt"]));
   return rows.map(([name, value]) => `${name.padEnd(10)} ${value}`).join("\n");
 }
@@ -42,8 +49,14 @@ export function statusExitCode(status: Fields): number {
   if (lacksProof(status["acknowledgedWrites"])) return exitCodes.unprotected.code;
   const isDamaged = verificationRows(status["verification"]).some(([name]) => name === "DAMAGED");
   const hasError =
-    isDamaged || typeof status["lastError"] === "string" || successorError(status) !== undefined;
+    isDamaged ||
+    firstError(problemsOf(status)) !== undefined ||
+    successorError(status) !== undefined;
   return isWorking(status) && !hasError ? exitCodes.ok.code : exitCodes.notWorking.code;
+}
+
+export function problemsOf({ problems }: Fields): readonly Problem[] {
+  return statusSchema.shape.problems.parse(problems) ?? [];
 }
 
 /** Any other problem of the successor only makes failovers or writes slower. */
@@ -57,16 +70,20 @@ export function successorError({ successor }: Fields): string | undefined {
 function isWorking({ role, masterRunning, position, ineligibleReason }: Fields): boolean {
   if (role === "Primary") return masterRunning === true;
   const hasHistory = isPlainObject(position) && Number(position["slot"]) >= 0;
-  return role === "Standby" && hasHistory && ineligibleReason !== "AdoptionPending";
+  return role === "Standby" && hasHistory && WAITING[word(ineligibleReason)] === undefined;
 }
 
-function positionRows({ position, ship, bucketError }: Fields): [string, string][] {
+function positionRows(status: Fields): [string, string][] {
+  const { position, ship } = status;
   const rows: [string, string][] = [];
   if (isPlainObject(position)) rows.push(["position", `slot ${word(position["slot"])}`]);
   if (!isPlainObject(ship)) return rows;
   const lagBytes = Number(ship["durableLagBytes"] ?? 0);
   const lagSeconds = Number(ship["durableLagSeconds"] ?? 0);
-  const noLag = bucketError === undefined ? "none" : "no writes are waiting, but the bucket fails";
+  const noLag =
+    bucketFailure(problemsOf(status)) === undefined
+      ? "none"
+      : "no writes are waiting, but the bucket fails";
   const lag =
     lagBytes === 0
       ? noLag

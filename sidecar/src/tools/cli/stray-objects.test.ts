@@ -14,6 +14,7 @@ import { BucketStandbyAnswers } from "../../log/standby-answers.ts";
 import { compression, draft, header, won } from "../../log/testing/log-harness.ts";
 import { deadline } from "../../replica/testing/replica-world.ts";
 import { StoredCluster, type OpenedMember } from "./testing/stored-cluster.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
 
 // The table of docs/decisions/0027: where an object is, what it is, and who meets it.
 
@@ -151,7 +152,16 @@ async function lead({ history, logger }: OpenedMember): Promise<void> {
   const image = { ...cluster.snapshots[1], position: writer.position };
   const collector = new Collector(
     { ...collectorDefaults, retention },
-    { bucket, clock, logger, snapshots, writer, image: () => image, pinnedKeys: () => [] },
+    {
+      bucket,
+      clock,
+      logger,
+      problems: testProblems(logger),
+      snapshots,
+      writer,
+      image: () => image,
+      pinnedKeys: () => [],
+    },
   );
   expect(await collector.round(deadline())).toMatchObject({ trimmed: true });
   const answers = new BucketStandbyAnswers(bucket);

@@ -1,6 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { Timeline } from "../ui/timeline.ts";
 import { membersView } from "./ui-members.ts";
+import { problemFrom } from "../../base/testing/test-problems.ts";
 
 /** The slots 11 to 20, one each second. `old` was primary. */
 const timeline = new Timeline();
@@ -36,11 +37,12 @@ test.each([
 });
 
 const primary = { role: "Primary", masterRunning: true };
+const denied = problemFrom("Log", "BucketAccessDenied", "Slot 7 is not durable yet: 403");
 
 test.each([
   ["every member works", "Good", [at("old", primary)]],
   ["a member is unknown", "Warning", [at("a", primary)]],
-  ["the primary has an error", "Warning", [at("old", { ...primary, lastError: "403" })]],
+  ["the primary has an error", "Warning", [at("old", { ...primary, problems: [denied] })]],
   ["another cluster answers", "Unknown", [at("old", { ...primary, clusterUid: "other" })]],
   ["the primary was replaced", "Unknown", [at("old", primary), at("a", { epoch: 3 })]],
 ])("if %s, the level is %s", async (_name, level, addresses) => {

@@ -1,10 +1,11 @@
 import { messageOf } from "../../base/errors.ts";
+import { firstError } from "../../../../api/src/problems.ts";
 import { isPlainObject } from "../../runtime/config/document.ts";
 import type { Timeline } from "../ui/timeline.ts";
 import type { LogEnd } from "../ui/ui-session.ts";
 import type { MemberRow, MembersView } from "../ui/ui-types.ts";
 import { exitCodes } from "./exit-codes.ts";
-import { statusExitCode, successorError } from "./status-text.ts";
+import { statusExitCode, problemsOf, successorError } from "./status-text.ts";
 
 /**
  * The members of a cluster without Kubernetes, for `metamaster ui`. There is no list of them, so it
@@ -99,12 +100,12 @@ function secondsBehind(slot: number, { spans }: Timeline, log: LogEnd): number |
 }
 
 function problemOf(status: Status): string {
-  const { halt, lastError, acknowledgedWrites: writes } = status;
+  const { halt, acknowledgedWrites: writes } = status;
   const unproven = isPlainObject(writes) && writes["state"] !== "Async" && !writes["durable"];
   const text = [
     isPlainObject(halt) && halt["message"],
     successorError(status),
-    lastError,
+    firstError(problemsOf(status))?.message,
     unproven && writes["message"],
   ];
   return (

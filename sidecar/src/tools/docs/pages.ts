@@ -1,5 +1,6 @@
 import { Command, type Option } from "commander";
 import { errorCodesByPart } from "../../base/error-codes.ts";
+import { problemSources } from "../../../../api/src/problems.ts";
 import { haltCodes, haltReasons } from "../../member/failures/halt-reasons.ts";
 import { buildProgram, addCommonOptions } from "../cli/program.ts";
 import { exitCodes } from "../cli/exit-codes.ts";
@@ -13,6 +14,7 @@ export async function referencePages(): Promise<Readonly<Record<string, string>>
     "config.md": configPage(),
     "errors.md": errorsPage(),
     "metrics.md": await metricsPage(),
+    "problems.md": problemsPage(),
   };
 }
 
@@ -27,6 +29,23 @@ function markdownTable(head: readonly string[], rows: readonly (readonly string[
 
 function tableLine(cells: readonly string[]): string {
   return `| ${cells.map((cell) => cell.replaceAll("|", String.raw`\|`)).join(" | ")} |`;
+}
+
+function problemsPage(): string {
+  const rows = Object.entries(problemSources).map(([source, [severity, meaning]]) => [
+    `\`${source}\``,
+    severity,
+    meaning,
+  ]);
+  return page(
+    "Problems",
+    [
+      "A member lists everything that is wrong at the moment: in `metamaster status`, in the field `problems` of `GET /v1/status`, and in the metric `metamaster_problem`. It logs when a problem begins, changes and ends.",
+      "Each problem has a `source`, a `severity`, an [error code](errors.md), a `message` with the remedy, and the time `since` when it lasts. Scripts should read `source` and `code`, because messages change.",
+      "With an `Error` the member doesn't do all of its job, and `metamaster status` exits with 12. With a `Warning` it does, but it needs a person. The list has this order:",
+    ].join("\n\n"),
+    [markdownTable(["source", "severity", "meaning"], rows)],
+  );
 }
 
 function errorsPage(): string {
@@ -179,6 +198,7 @@ async function metricsPage(): Promise<string> {
       status: () => {
         throw new Error("the reference reads no values");
       },
+      problems: () => [],
       followedWalBytes: () => undefined,
       protectsWrites: () => undefined,
       verification: () => undefined,

@@ -7,7 +7,7 @@ import type { Position, WriterId } from "../../../log/format/entry.ts";
 import type { LogWriter } from "../../../log/log-types.ts";
 import type { Grant } from "../deadlines.ts";
 import type { Election, LeadershipEnd } from "../election.ts";
-import { EpochWriter } from "../../epoch-writer.ts";
+import { EpochWriter } from "../../term/epoch-writer.ts";
 import type { Contender, ElectionWorld } from "./election-contract.ts";
 import { sleepOrNotified } from "../../../base/concurrency/notify.ts";
 import { MemoryLog, MemoryWriter, memoryClaim, memoryReader } from "../../testing/memory-log.ts";

@@ -1,6 +1,8 @@
 import { LeaseServer, SimulatedLeases } from "../../../../sim/environment/lease-server.ts";
 import { noFaults, type NetworkFaults, type Route } from "../../../../sim/environment/network.ts";
 import { silent } from "../../../base/testing/silent-logger.ts";
+import { testProblems } from "../../../base/testing/test-problems.ts";
+import type { Problems } from "../../../base/problems.ts";
 import type { LeaseStore } from "../lease-store.ts";
 import { LeaseElection } from "../lease-election.ts";
 import { SimulatedContender, SimulatedElections } from "./contender.ts";
@@ -9,6 +11,7 @@ import { SimulatedContender, SimulatedElections } from "./contender.ts";
 export class LeaseWorld extends SimulatedElections {
   readonly server = new LeaseServer();
   readonly routes = new Map<string, Route>();
+  readonly problems = new Map<string, Problems>();
   readonly faults: NetworkFaults;
   readonly dead = new Set<string>();
   /** The API server answers these requests with an error. */
@@ -40,6 +43,8 @@ export class LeaseWorld extends SimulatedElections {
       create: (...given) => refuse() ?? real.create(...given),
       update: (...given) => refuse() ?? real.update(...given),
     };
+    const problems = testProblems();
+    this.problems.set(name, problems);
     const election = new LeaseElection(
       {
         member: name,
@@ -50,6 +55,7 @@ export class LeaseWorld extends SimulatedElections {
         clock: place.clock,
         random,
         logger: silent,
+        problems,
         store,
         holderCheck: {
           ownMasterEnded: async () => true,

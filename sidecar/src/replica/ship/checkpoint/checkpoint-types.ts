@@ -2,6 +2,7 @@ import type { Clock } from "../../../base/clock.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import type { Logger } from "../../../base/logger.ts";
 import type { Random } from "../../../base/random.ts";
+import type { Problems } from "../../../base/problems.ts";
 import type { Bucket } from "../../../bucket/bucket.ts";
 import type { ImageState } from "../../../log/format/image-state.ts";
 import type { LogWriter } from "../../../log/log-types.ts";
@@ -37,6 +38,7 @@ export interface TransferDeps {
   readonly bucket: Bucket;
   readonly writer: LogWriter;
   readonly logger: Logger;
+  readonly problems: Problems;
   readonly progress: Progress;
   readonly metrics: CheckpointMetrics;
 }

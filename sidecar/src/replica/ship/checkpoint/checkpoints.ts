@@ -7,8 +7,9 @@ import {
   type Served,
   type Waiter,
 } from "../../../base/concurrency/shared-flush.ts";
-import { messageWithHint } from "../../../base/errors.ts";
+import { MetaMasterError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/logger.ts";
+import type { Problems } from "../../../base/problems.ts";
 import type { Position } from "../../../log/format/entry.ts";
 import type { LogWriter } from "../../../log/log-types.ts";
 import { CutOutdated, type Cut } from "../source/cut.ts";
@@ -41,6 +42,7 @@ export interface CheckpointConfig {
 export interface CheckpointDeps extends Omit<CheckpointJobDeps, "kept"> {
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly problems: Problems;
   readonly writer: LogWriter;
   readonly metrics: CheckpointMetrics;
   readonly required: RequiredCheckpoint;
@@ -87,9 +89,10 @@ export class Checkpoints {
   /** Shipped since the last checkpoint. */
   #walBytes = 0;
   #hasChanged = true;
+  /** The last snapshot has failed, so a checkpoint is due also without a change. */
+  #lacksSnapshot = false;
   lastWallMs: number | undefined;
   lastSlot: number | undefined;
-  lastError: string | undefined;
 
   constructor(config: CheckpointConfig, deps: CheckpointDeps) {
     this.#config = config;
@@ -207,9 +210,9 @@ export class Checkpoints {
   async restartBackground(): Promise<void> {
     await this.#kept.release();
     if (this.#background === undefined) return;
-    const message = "the limit wal.maxRetained is reached: the checkpoint in progress starts again";
-    this.lastError = `checkpoint: ${message}`;
-    this.#deps.logger.warn({ reason: this.#background.reason }, message);
+    const message =
+      "The limit wal.maxRetained is reached: the checkpoint in progress starts again.";
+    this.#deps.problems.set("Checkpoint", new MetaMasterError("RetentionExceeded", message));
     await this.#dropBackground();
   }
 
@@ -239,7 +242,7 @@ export class Checkpoints {
     if (this.#callersBeforeCut.length > 0) return this.#requested ?? "OnDemand";
     const atOnce = this.#dueAtOnce;
     if (atOnce !== undefined) return atOnce;
-    if (!this.#hasChanged) return undefined;
+    if (!this.#hasChanged && !this.#lacksSnapshot) return undefined;
     if (this.#walBytes >= walBytes) return "WalBytes";
     return nowMs - this.#lastMs >= intervalMs ? "Interval" : undefined;
   }
@@ -303,7 +306,7 @@ export class Checkpoints {
         return;
       }
       rejectAll(callers, error);
-      this.lastError = `checkpoint: ${messageWithHint(error)}`;
+      this.#deps.problems.set("Checkpoint", error, "A checkpoint has failed");
       throw error;
     } finally {
       await job.close();
@@ -349,8 +352,8 @@ export class Checkpoints {
       this.lastSlot = position.slot;
       this.lastWallMs = clock.wallMs();
       await before;
-      if (isAppended || callers.length > 0) await this.#storeSnapshot();
-      this.lastError = undefined;
+      if (isAppended || callers.length > 0 || this.#lacksSnapshot) await this.#storeSnapshot();
+      this.#deps.problems.clear("Checkpoint");
       const tookMs = clock.monotonicMs() - startedMs;
       metrics.checkpointed(reason, tookMs);
       if (isAppended) {
@@ -367,12 +370,14 @@ export class Checkpoints {
 
   /** Without its snapshot a checkpoint is complete, but restores take longer. */
   async #storeSnapshot(): Promise<void> {
-    const { appendQueue, logger, snapshotter } = this.#deps;
+    const { appendQueue, problems, snapshotter } = this.#deps;
     try {
       await snapshotter.store(appendQueue.signal);
+      this.#lacksSnapshot = false;
+      problems.clear("Retention");
     } catch (error) {
-      this.lastError = `snapshot: ${messageWithHint(error)}`;
-      logger.warn({ err: error }, "Can't store the snapshot of a checkpoint.");
+      this.#lacksSnapshot = true;
+      problems.set("Retention", error, "Can't store the snapshot of a checkpoint");
     }
   }
 }

@@ -1,10 +1,11 @@
 import { DamageFound } from "../source/damage-found.ts";
 import { findTableDamage } from "../../disk/table-damage.ts";
 import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
-import { retry, type FailedAttempt } from "../../../base/concurrency/retry.ts";
-import { MetaMasterError, hasCode, isKind, messageWithHint } from "../../../base/errors.ts";
+import { retry } from "../../../base/concurrency/retry.ts";
+import { MetaMasterError, hasCode, isKind } from "../../../base/errors.ts";
 import type { FileStat } from "../../../base/file-system.ts";
 import { sha256Hex } from "../../../base/sha256.ts";
+import type { Problems } from "../../../base/problems.ts";
 import { bytesSource } from "../../../bucket/byte-source.ts";
 import { putFile } from "../../../bucket/put-file.ts";
 import type { Digest, ImagePath, Operation } from "../../../log/format/entry.ts";
@@ -61,12 +62,13 @@ export class Uploader {
   #chunks = 0;
   readonly #putting = new Set<string>();
   readonly #underWay = new Map<Digest, Promise<void>>();
-  lastError: string | undefined;
+  readonly #problems: Problems;
   uploads = 0;
   #hasWarned = false;
 
   constructor(deps: TransferDeps, digests: FileDigests, shipped: ShippedImage, parallel: number) {
     this.#deps = deps;
+    this.#problems = deps.problems.until();
     this.#digests = digests;
     this.#shipped = shipped;
     this.parallel = parallel;
@@ -144,7 +146,7 @@ export class Uploader {
   chunk(bytes: Uint8Array, signal: AbortSignal): Promise<Uploaded> {
     const content = { folder: "_extra", file: `chunk-${++this.#chunks}`, sha256: sha256Hex(bytes) };
     return this.#store(content, bytes.length, async (key) => {
-      await this.#retry(key, content, signal, () =>
+      await this.#retry(content, signal, () =>
         // A request that was given up may still read its bytes.
         this.#deps.bucket.put(key, bytesSource(bytes.slice()), { signal }),
       );
@@ -156,9 +158,7 @@ export class Uploader {
     const { local: path, stat } = upload;
     const { sha256, size } = await this.#digests.of(path, stat, signal);
     return await this.#store({ ...upload, sha256 }, size, async (key) => {
-      await this.#retry(key, upload, signal, () =>
-        putFile(this.#deps, { key, path, size }, signal),
-      );
+      await this.#retry(upload, signal, () => putFile(this.#deps, { key, path, size }, signal));
       // Otherwise the object may differ from the digest.
       const after = await this.#deps.fs.stat(path);
       if (after === undefined || identityOf(after) !== identityOf(stat))
@@ -229,21 +229,20 @@ export class Uploader {
   }
 
   async #retry(
-    key: string,
     { folder, file }: Pick<Upload, "folder" | "file">,
     signal: AbortSignal,
     put: () => Promise<void>,
   ): Promise<void> {
-    const { bucket, clock, random, logger } = this.#deps;
-    const onError = (error: unknown, { pauseMs }: FailedAttempt): void => {
+    const { bucket, clock, random } = this.#deps;
+    const onError = (error: unknown): void => {
       if (hasCode(error, "SourceChanged") || hasCode(error, "FileNotFound"))
         throw fileChanged(`${folder}/${file}`, error);
       if (!isKind(error, "transient")) throw error;
-      this.lastError = `upload of ${folder}/${file} to ${bucket.url}: ${messageWithHint(error)}`;
-      logger.warn({ key, err: error, pauseMs }, "Can't upload a table, retrying.");
+      const what = `Can't upload ${folder}/${file} to ${bucket.url}, retrying`;
+      this.#problems.set("Checkpoint", error, what);
     };
     await retry({ clock, signal, pauseMs: exponentialBackoff(BACKOFF, random), onError }, put);
-    this.lastError = undefined;
+    this.#problems.clear("Checkpoint");
   }
 }
 

@@ -190,6 +190,10 @@ export class MasterFiles {
     return problem ?? this.#listing?.problem;
   }
 
+  get linkError(): Error | undefined {
+    return this.databases.find(({ wals }) => wals.linkError)?.wals.linkError;
+  }
+
   get absent(): MetaMasterError | undefined {
     return this.#databases.absent;
   }

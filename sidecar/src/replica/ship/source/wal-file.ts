@@ -77,6 +77,8 @@ export class WalFile {
   gone = false;
   /** Why the copy of a recycled WAL can't grow: the copy itself ends before it. */
   copyProblem: MetaMasterError | undefined;
+  /** Why it is not retained yet. */
+  linkError: Error | undefined;
   readonly #deps: WalFileDeps;
   readonly #handle: WalHandle;
   /** Checked records that are in no entry yet. */

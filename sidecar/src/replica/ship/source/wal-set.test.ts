@@ -5,7 +5,6 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { BufferPool } from "../../../base/buffer-pool.ts";
 import { NodeFileSystem } from "../../../base/system/node-file-system.ts";
 import { SystemClock } from "../../../base/system/system-clock.ts";
-import { silent } from "../../../base/testing/silent-logger.ts";
 import { EMPTY_IMAGE } from "../../../log/format/image-state.ts";
 import { SequenceCounter } from "../../../rocksdb/sequence-counter.ts";
 import { Listings } from "../../disk/files/listing.ts";
@@ -33,7 +32,6 @@ test("WALs that only links retain are not given up while a group is open", async
     fs,
     root: "db",
     links,
-    logger: silent,
     listings: new Listings(fs, new SystemClock()),
     shipped: new ShippedImage(EMPTY_IMAGE),
     buffers: new BufferPool(PART_BYTES, 0),
@@ -41,7 +39,6 @@ test("WALs that only links retain are not given up while a group is open", async
     sequenceCounter: new SequenceCounter(),
     onRecords: () => undefined,
     onGap: (message) => void gaps.push(message),
-    onError: () => undefined,
     onSeen: () => undefined,
     onObsolete: () => undefined,
   });

@@ -1,10 +1,9 @@
 import { unreadableEnd } from "../../../rocksdb/record-reader.ts";
 import type { Damage } from "../../disk/known-damage.ts";
-import { type MetaMasterError, hasCode, messageOf } from "../../../base/errors.ts";
+import { explained, type MetaMasterError, hasCode } from "../../../base/errors.ts";
 import { BufferPool } from "../../../base/buffer-pool.ts";
 import { Mutex } from "../../../base/concurrency/mutex.ts";
 import type { DirectoryEntry, FileSystem } from "../../../base/file-system.ts";
-import type { Logger } from "../../../base/logger.ts";
 import type { ImagePath } from "../../../log/format/entry.ts";
 import { parseFileName, walFileName } from "../../../rocksdb/file-names.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
@@ -19,7 +18,6 @@ const COPY_BYTES = 256 * 1024;
 
 export interface WalSetDeps extends WalFileDeps {
   readonly fs: FileSystem;
-  readonly logger: Logger;
   readonly links: Links;
   readonly listings: Listings;
   readonly shipped: ShippedImage;
@@ -27,7 +25,6 @@ export interface WalSetDeps extends WalFileDeps {
   readonly root: string;
   /** WAL went that is in no entry: a checkpoint comes before more WAL. */
   readonly onGap: (message: string) => void;
-  readonly onError: (message: string) => void;
   readonly onSeen: (bytes: number) => void;
   /** Bytes that were seen and need no shipping any more. */
   readonly onObsolete: (bytes: number) => void;
@@ -201,6 +198,11 @@ export class WalSet {
     });
   }
 
+  /** The master could delete such a WAL before it is shipped. */
+  get linkError(): Error | undefined {
+    return [...this.files].find(({ linkError, done }) => linkError && !done)?.linkError;
+  }
+
   /** Damage that WAL can't be shipped past; the master's next flush makes the WAL obsolete. */
   problem(): MetaMasterError | undefined {
     for (const file of this.files) {
@@ -334,7 +336,7 @@ export class WalSet {
    * linked, and probed again in the next round.
    */
   async #retain(file: WalFile): Promise<void> {
-    const { links, fs, logger } = this.#deps;
+    const { links, fs } = this.#deps;
     const original = `${this.directory}/${walFileName(file.number)}`;
     const folder = this.#database.name;
     const name = walFileName(file.number);
@@ -354,15 +356,16 @@ export class WalSet {
       } else if (recycled === false) this.#linked.add(file.number);
       file.copyProblem = this.#copies.get(file.number)?.problem();
       file.moveTo(path);
+      file.linkError = undefined;
     } catch (error) {
+      file.linkError = undefined;
       if (hasCode(error, "FileNotFound")) return;
       if (!hasCode(error, "DiskFull") && !hasCode(error, "FileSystemFailure")) throw error;
       // The size of a recycled WAL says nothing, and its bytes may be written over while they are
       // read: without a copy nothing of it counts. Before the probe has answered it may be one.
       file.copyProblem = recycled === true ? error : undefined;
       if (recycled === undefined) this.#tooShort.add(file.number);
-      logger.warn({ path: original, err: error }, "Can't link a WAL, retrying.");
-      this.#deps.onError(`${original} can't be linked: ${messageOf(error)}`);
+      file.linkError = explained(`${original} can't be linked, retrying`, error);
     }
   }
 

@@ -1,14 +1,16 @@
 import { KnownDamage } from "../../disk/known-damage.ts";
 import type { ShipDeps } from "../ship-config.ts";
 import type { Logger } from "../../../base/logger.ts";
+import { testProblems } from "../../../base/testing/test-problems.ts";
 
 /** For a shipper that has no member around it. No master holds a lock. */
 export function diskDeps(
   logger: Logger,
-): Pick<ShipDeps, "state" | "damage" | "onDiffers" | "isLocked"> {
+): Pick<ShipDeps, "state" | "damage" | "onDiffers" | "isLocked" | "problems"> {
   return {
     state: { save: async () => undefined },
     damage: new KnownDamage(logger),
+    problems: testProblems(logger),
     onDiffers: () => undefined,
     isLocked: (path) => !path.includes("/.metamaster/"),
   };

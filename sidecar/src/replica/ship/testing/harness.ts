@@ -20,6 +20,10 @@ import { ModelDatabase, type ModelOptions } from "./model-database.ts";
 import { prefixLength, replay, rowsOf, type Files } from "./recover.ts";
 import { TestEpochWriter } from "./test-epoch-writer.ts";
 import { silent } from "../../../base/testing/silent-logger.ts";
+import { testProblems } from "../../../base/testing/test-problems.ts";
+import type { ProblemSource } from "../../../../../api/src/problems.ts";
+import type { ErrorCode } from "../../../base/errors.ts";
+import type { Problems } from "../../../base/problems.ts";
 
 export interface BenchOptions {
   readonly config?: Partial<Omit<ShipConfig, "layout">>;
@@ -30,6 +34,7 @@ export interface BenchOptions {
   readonly fs?: FileSystem;
   readonly bucket?: Bucket;
   readonly logger?: Logger;
+  readonly state?: ShipDeps["state"];
 }
 
 /**
@@ -49,6 +54,10 @@ export class Bench {
   readonly snapshots: ImageState[] = [];
   /** The database of every gap that the metrics counted. */
   readonly gaps: string[] = [];
+  /** While it is set, no snapshot can be stored. */
+  snapshotError: Error | undefined;
+  /** Those of the current shipper. */
+  problems!: Problems;
   writer: TestEpochWriter;
   shipper: PrimaryShipper;
   readonly #options: BenchOptions;
@@ -164,6 +173,16 @@ export class Bench {
     }
   }
 
+  hasProblem(source: ProblemSource, code: ErrorCode, text: string): boolean {
+    return this.problems
+      .list()
+      .some((each) => each.source === source && each.code === code && each.message.includes(text));
+  }
+
+  async untilNoProblem(): Promise<void> {
+    await this.until(() => this.problems.list().length === 0);
+  }
+
   /** Every image that the log went through. */
   async replay(onState: (files: Files) => void = () => undefined): Promise<Files> {
     return await replay(this.writer.entries, this.bucket, onState);
@@ -192,8 +211,12 @@ export class Bench {
         exclude: this.#options.exclude ?? [],
       },
     };
+    const { logger = silent, state } = this.#options;
+    this.problems = testProblems(logger);
     const deps: ShipDeps = {
       ...diskDeps(silent),
+      ...(state && { state }),
+      problems: this.problems,
       damage: this.damage,
       onDiffers: (file) => void this.differing.push(file),
       isLocked: (path) => (path.includes("/.metamaster/") ? this.isLocked : !this.closed.has(path)),
@@ -202,13 +225,14 @@ export class Bench {
       random: new SystemRandom(),
       bucket: this.bucket,
       writer: this.writer,
-      logger: this.#options.logger ?? silent,
+      logger,
       progress: { report: () => undefined },
       metrics: { ...noMetrics, gapFound: (database) => void this.gaps.push(database) },
       image,
       snapshots: {
-        put: async (state) => {
-          this.snapshots.push(state);
+        put: async (snapshot) => {
+          if (this.snapshotError !== undefined) throw this.snapshotError;
+          this.snapshots.push(snapshot);
         },
       },
     };

@@ -5,11 +5,11 @@ import type { Position } from "../../../log/format/entry.ts";
 import { RoleBoard } from "../../../member/role-board.ts";
 import type { SwitchoverRequest, SwitchoverResult } from "../../../member/switchover/switchover.ts";
 import type { Gate } from "../../pod/gate.ts";
-import type { Barrier } from "../../../member/acknowledgement.ts";
+import type { Barrier } from "../../../member/term/barrier.ts";
 import type { ServedMember } from "../served-member.ts";
 import { MemberHttp, type HttpConfig } from "../server.ts";
-import type { StatusDocument } from "../status-document.ts";
 import { silent } from "../../../base/testing/silent-logger.ts";
+import type { StatusDocument } from "../../../../../api/src/status.ts";
 
 const clock = new SystemClock();
 const position: Position = { slot: 7, chain: "c0ffee" };
@@ -52,9 +52,9 @@ class StubMember implements ServedMember {
     });
   }
 
-  undo(request: object): Promise<{ replaced: number; successor: string }> {
+  undo(request: object): Promise<{ replaced: number; target: string }> {
     this.asked.push(request);
-    return Promise.resolve({ replaced: 9, successor: "beta" });
+    return Promise.resolve({ replaced: 9, target: "beta" });
   }
 
   planLoss(): never {

@@ -1,7 +1,7 @@
 import { messageOf, MetaMasterError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/logger.ts";
 import { standardError, standardOutput } from "../../../base/output.ts";
-import type { MemberEnd } from "../../../member/member-context.ts";
+import type { MemberEnd } from "../../../member/member-end.ts";
 import type { Master } from "../../../member/master.ts";
 import type { Member } from "../../../member/member.ts";
 import {

@@ -31,7 +31,7 @@ export async function uiCommand(context: CommandContext, options: UiOptions): Pr
     const feed = logFeed({
       clock: system.clock,
       open: (progress) => changesDeps(history, { system, logger, progress }),
-      storeError: history.store.lastError,
+      storeError: () => history.store.problems.list()[0]?.message,
     });
     if (options.feed !== undefined) {
       await feed(

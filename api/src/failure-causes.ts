@@ -1,0 +1,36 @@
+/**
+ * Why a primary gives up its term, so that another member takes over. The term's release has the
+ * cause, and the status passes it on. To add a reason to fail over, add it here and call
+ * `Term.fail` with it, or `Member.failTerm` from outside of the member.
+ */
+export type FailureCause =
+  /** The master has ended by itself. */
+  | "Exited"
+  /** The same, but only the kubelet knows how. */
+  | "Ended"
+  /** Its process could not be started. */
+  | "StartFailed"
+  /** It has not passed a health check in the time for its start. */
+  | "StartTimeout"
+  /** It has failed too many health checks in a row. */
+  | "Unhealthy"
+  /** It has opened a database outside of the data directory, or another one than before. */
+  | "WrongDatabase"
+  /** It runs, but clients can't use it. */
+  | "NotServing"
+  /** The check of the disk before a restart has failed. */
+  | "RestartRefused"
+  /** The disk differs from the log. */
+  | "DiskDamaged"
+  /** The member could not prepare its disk for the master. */
+  | "OpenFailed";
+
+export interface Failure {
+  readonly cause: FailureCause;
+  /** An exit code, a signal or an error code. Two failures are alike if cause and code are equal. */
+  readonly code?: string | undefined;
+  /** It is the verdict on a new pod template, so the operator ends the rollout. */
+  readonly isRollout?: boolean | undefined;
+  /** For people, for example "it exited with code 1: no space is left". */
+  readonly reason: string;
+}

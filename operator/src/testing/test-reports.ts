@@ -1,0 +1,82 @@
+import type { Problem } from "../../../api/src/problems.ts";
+import { problemFrom } from "../../../sidecar/src/base/testing/test-problems.ts";
+import type { MemberReport } from "../members/status-client.ts";
+
+// What a sidecar reports in the usual failures.
+
+const NO_ANSWER = "Could not read log/9 in s3://bucket/meta: no answer within 5000 ms.";
+const NO_SPACE = "Could not write to /data/meta/000012.sst: no space is left on the device.";
+
+export const notDurable = problemFrom(
+  "Log",
+  "BucketTimeout",
+  "Slot 76 is not durable yet: Could not create log/76 in s3://bucket/meta: no answer within 5000 ms.",
+);
+export const bucketTimeout = problemFrom("Bucket", "BucketTimeout", NO_ANSWER);
+export const cantConnect = problemFrom(
+  "Sync",
+  "BucketTimeout",
+  `Can't connect to the bucket, retrying: ${NO_ANSWER}`,
+);
+export const cantRead = problemFrom(
+  "Follow",
+  "BucketTimeout",
+  `Can't follow the log at slot 8, retrying: ${NO_ANSWER}`,
+);
+export const cantRestore = problemFrom(
+  "Sync",
+  "DiskFull",
+  `Can't reconcile the disk with the log, retrying: ${NO_SPACE}`,
+);
+export const cantApply = problemFrom(
+  "Follow",
+  "DiskFull",
+  `Can't follow the log at slot 8, retrying: ${NO_SPACE}`,
+);
+export const cantSave = problemFrom(
+  "Disk",
+  "DiskFull",
+  `Can't save the state of this disk, retrying: ${NO_SPACE}`,
+);
+export const cantShip = problemFrom(
+  "Shipping",
+  "DiskFull",
+  `Can't retain the WALs, retrying: ${NO_SPACE}`,
+);
+export const badCredentials = problemFrom(
+  "Files",
+  "ReloadFailed",
+  "The store rejects the new credentials.",
+);
+export const cantCollect = problemFrom(
+  "Retention",
+  "BucketTimeout",
+  `Can't delete old history, retrying: ${NO_ANSWER}`,
+);
+export const cantWatchPod = problemFrom(
+  "Pod",
+  "KubeUnavailable",
+  "Can't watch this pod, retrying: the connection was refused.",
+);
+export const ledElsewhere = problemFrom(
+  "Takeover",
+  "LedElsewhere",
+  "This member can't become primary: This is a copy. The cluster belongs to the namespace a, where meta-0 of epoch 4 is the last primary. For a trial, use a new prefix.",
+);
+
+export function having(...problems: readonly Problem[]): Partial<MemberReport> {
+  return { problems };
+}
+
+/** A standby, once it has not read the log for 10 s. */
+export const standbyWithoutBucket: Partial<MemberReport> = {
+  problems: [cantRead, bucketTimeout],
+  canTakeOver: false,
+  ineligibleReason: "LogUnread",
+};
+
+export const standbyOfOtherCluster: Partial<MemberReport> = {
+  problems: [ledElsewhere],
+  canTakeOver: false,
+  ineligibleReason: "LedElsewhere",
+};

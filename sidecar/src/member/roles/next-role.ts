@@ -1,0 +1,69 @@
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import type { Position } from "../../log/format/entry.ts";
+import type { Candidacy } from "../election/election.ts";
+import { haltFor, type Halt } from "../failures/halt-reasons.ts";
+import type { Resync } from "../failures/repeated-failures.ts";
+import type { MemberDeps } from "../member-deps.ts";
+import type { MemberEnd } from "../member-end.ts";
+import { afterFollowError } from "../rules/decisions.ts";
+import type { Standby } from "../standby/standby-state.ts";
+import type { StatusRecord } from "../status/status-record.ts";
+import type { Term } from "../term/term.ts";
+
+/** The next state of a member, with what it needs. */
+export type Next =
+  /** It counts as a failure unless `isPlanned`. */
+  | (Resync & { readonly to: "Syncing"; readonly pauseMs?: number; readonly isPlanned?: boolean })
+  | { readonly to: "Standby"; readonly standby: Standby; readonly reason: string }
+  | { readonly to: "Promoting"; readonly standby: Standby; readonly candidacy: Candidacy }
+  | { readonly to: "Primary"; readonly term: Term }
+  | { readonly to: "Fencing"; readonly reason: string; readonly after: Next }
+  | { readonly to: "Halted"; readonly halt: Halt }
+  | { readonly to: "End"; readonly end: MemberEnd }
+  /** The member can't start with its configuration. */
+  | { readonly to: "Failed"; readonly error: unknown };
+
+export function stopped({ masterExit }: StatusRecord, unshipped = false): Next {
+  return { to: "End", end: { reason: "Stopped", masterExit, unshipped } };
+}
+
+/** This is normal after a switchover. With the slot in its kind, only a loop repeats it. */
+export function afterStale({ slot }: Position): Next {
+  const reason = `the log has a new entry in slot ${slot}, and this disk was ahead of it`;
+  return { to: "Syncing", reason, kind: `Ahead of ${slot}` };
+}
+
+/** A resync restores a newer snapshot. If it ends at the same slot again, the log is lost. */
+export function afterTrim({ slot }: Position): Next {
+  const cause = new MetaMasterError(
+    "LogGap",
+    `Slot ${slot + 1} of the log is empty, but the bucket has a snapshot that was made later.`,
+    { details: { slot: slot + 1 } },
+  );
+  return { to: "Syncing", reason: cause.message, cause, haltIfRepeated: "LogGap" };
+}
+
+/** The next state after an error of a standby whose log ends at `end`. Undefined: retry. */
+export function afterPollError(
+  { clock, logger, problems }: Pick<MemberDeps, "clock" | "logger" | "problems">,
+  { slot }: Position,
+  error: unknown,
+): Next | undefined {
+  const decided = afterFollowError(error);
+  switch (decided.action) {
+    case "Halt":
+      return { to: "Halted", halt: haltFor(error, decided.reason, clock.wallMs()) };
+    case "Resync": {
+      const reason = messageOf(error);
+      logger.warn(
+        { err: error, slot },
+        `Can't apply the log, comparing the disk with it again: ${reason}`,
+      );
+      return { to: "Syncing", reason, cause: error, haltIfRepeated: decided.haltIfRepeated };
+    }
+    case "Retry":
+      break;
+  }
+  problems.set("Follow", error, `Can't follow the log at slot ${slot}, retrying`);
+  return undefined;
+}

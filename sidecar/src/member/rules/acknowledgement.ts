@@ -1,0 +1,86 @@
+import { MetaMasterError } from "../../base/errors.ts";
+import type { Placement } from "../master.ts";
+import { barrierFailed } from "../../replica/ship/ship-errors.ts";
+import type { ShippedCut } from "../../replica/ship/ship-types.ts";
+import type { RoleState } from "../role-board.ts";
+
+/**
+ * May this write be acknowledged? `POST /v1/barrier`, `OnSync` and `OnReply` ask `barrier`
+ * (term/barrier.ts):
+ *
+ * 1. It waits until every write that was on the disk at the call is in the log, or in the tails of
+ *    primary and successor (`AppendQueue.acknowledged`). If the disk has not changed, that needs no
+ *    request. After a long silence, an entry counts only if the cluster still exists
+ *    (`DeletionCheck`).
+ * 2. Then `barrierRefusal` decides.
+ *
+ * Two paths don't ask:
+ *
+ * - `hold-replies` repeats the last answer while no file has changed and the leadership lasts
+ *   (cached-barrier.ts).
+ * - Nothing waits during the first upload of adopted databases (adoption.ts). The status then says
+ *   that acknowledged writes are not durable.
+ */
+
+/**
+ * The databases that a barrier covers. With `Configured` it is refused without any database, or
+ * without one that `databases` lists, because the master may write elsewhere.
+ */
+export type BarrierScope = "Configured" | "Existing";
+
+/** What a primary knows at one moment. */
+export interface PrimaryFacts {
+  readonly member: string;
+  readonly role: Pick<RoleState, "role" | "writable">;
+  readonly epoch: number;
+  /** The term has ended, or the log holds another member's entry in the next slot. */
+  readonly isFenced: boolean;
+  /** How much longer no other member can claim; see election/deadlines.ts. */
+  readonly leadershipMs: number;
+  /** `BucketRepair` misses objects that a restore needs, so a new entry would be useless. */
+  readonly bucketProblem: Error | undefined;
+  readonly placement?: Placement | undefined;
+}
+
+export function leads({
+  isFenced,
+  leadershipMs,
+}: Pick<PrimaryFacts, "isFenced" | "leadershipMs">): boolean {
+  return !isFenced && leadershipMs > 0;
+}
+
+/** Why writes that the log has may still not be acknowledged. Undefined: they may. */
+export function barrierRefusal(
+  facts: PrimaryFacts,
+  scope: BarrierScope,
+  { absent }: Pick<ShippedCut, "absent">,
+): unknown {
+  if (!facts.role.writable) return notPrimary(facts.member, facts.role);
+  if (!leads(facts)) return leadershipUnproven(facts.epoch);
+  if (facts.placement?.place === "Outside")
+    return new MetaMasterError(
+      "BarrierFailed",
+      `The master has failed: ${facts.placement.reason}.`,
+    );
+  if (absent !== undefined && scope === "Configured") return barrierFailed(absent);
+  return facts.bucketProblem && barrierFailed(facts.bucketProblem);
+}
+
+/** The answer of a member that has no term in which its master may write. */
+export function notPrimary(member: string, { role }: Pick<RoleState, "role">): MetaMasterError {
+  return new MetaMasterError(
+    "NotPrimary",
+    `Member ${member} is ${role}, not Primary, so it can't make writes durable.`,
+    { details: { role } },
+  );
+}
+
+function leadershipUnproven(epoch: number): MetaMasterError {
+  return new MetaMasterError(
+    "NotPrimary",
+    `This member can't prove that it is still the primary of epoch ${epoch}.`,
+    {
+      hint: "Do not acknowledge the write. Call the barrier again: it succeeds after the next entry reaches the bucket, unless another member has taken over.",
+    },
+  );
+}

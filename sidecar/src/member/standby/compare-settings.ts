@@ -1,0 +1,25 @@
+import type { Logger } from "../../base/logger.ts";
+import type { ReadEntry } from "../../log/format/entry.ts";
+import type { MemberConfig } from "../member-config.ts";
+
+const NAMES = [
+  ["election", "election.type", ""],
+  ["leaseMs", "election.lease", "ms"],
+  ["durability", "durability", ""],
+] as const;
+
+/**
+ * Warns of settings in which this member differs from the primary. It refuses nothing, because they
+ * differ during every rolling change. The election itself is safe with any of them.
+ */
+export function compareSettings(config: MemberConfig, logger: Logger, { header }: ReadEntry): void {
+  const { settings, writer } = header;
+  if (settings === undefined || writer.member === config.member) return;
+  for (const [field, name, unit] of NAMES) {
+    if (settings[field] === config.settings[field]) continue;
+    logger.warn(
+      { setting: name, epoch: header.epoch },
+      `The primary ${writer.member} has \`${name}: ${settings[field]}${unit}\`, and this member has ${config.settings[field]}${unit}. Give all members the same value.`,
+    );
+  }
+}

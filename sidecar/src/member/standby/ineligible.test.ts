@@ -1,0 +1,231 @@
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { LeaseServer } from "../../../sim/environment/lease-server.ts";
+import { SeededRandom } from "../../../sim/environment/seeded-random.ts";
+import { MetaMasterError } from "../../base/errors.ts";
+import { LeaseElection } from "../election/lease-election.ts";
+import { silent } from "../../base/testing/silent-logger.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
+import { World, type Machine } from "../testing/member-world.ts";
+
+let world: World;
+let a: Machine;
+let b: Machine;
+let c: Machine;
+const never = new AbortController().signal;
+const noWatchdog = new MetaMasterError("WatchdogUnavailable", "there is no watchdog.", {
+  hint: "Look.",
+});
+
+beforeEach(() => {
+  world = new World();
+  [a, b, c] = [world.machine("a"), world.machine("b"), world.machine("c")];
+});
+
+afterEach(() => {
+  world.close();
+  for (const { failure } of [a, b, c]) expect(failure).toBeUndefined();
+});
+
+/** Starts a member whose master can't be started. */
+function withoutWatchdog(machine: Machine): void {
+  machine.start();
+  machine.master.ineligibleReason = noWatchdog;
+}
+
+/** Uses a Lease that only the tested members write. */
+function leaseElection(machine: Machine, server: LeaseServer): LeaseElection {
+  const { name } = machine;
+  return new LeaseElection(
+    {
+      member: name,
+      self: { uid: `uid-${name}`, nonce: name },
+      leaseMs: 3000,
+    },
+    {
+      clock: {
+        monotonicMs: () => machine.clock.monotonicMs(),
+        wallMs: () => machine.clock.wallMs(),
+        after: (ms, action) => machine.clock.after(ms, action),
+        sleep: (ms, signal) => machine.clock.sleep(ms, signal),
+      },
+      random: new SeededRandom(1, "lease"),
+      logger: silent,
+      problems: testProblems(),
+      store: {
+        locate: async () => server.location,
+        read: async () => server.stored,
+        create: async (record) => server.create(record),
+        update: async (from, record) => server.update(from, record),
+      },
+      holderCheck: { ownMasterEnded: async () => true, hasEnded: async () => false },
+    },
+  );
+}
+
+test("a standby without a watchdog does not claim, and its status says why", async () => {
+  a.start();
+  await world.until(() => a.role === "Primary");
+  withoutWatchdog(b);
+  await world.until(() => b.role === "Standby");
+  await world.pass(2 * world.leaseMs);
+  // In a pod, the watchdog starts after the sidecar.
+  expect(b.member.status).toMatchObject({ canTakeOver: false });
+  expect(b.problems).toBeUndefined();
+  a.crash();
+  await world.pass(5 * world.leaseMs);
+  expect([b.role, b.master.starts]).toEqual(["Standby", 0]);
+  const reason = "This member can't become primary: there is no watchdog. Look.";
+  expect(b.problems).toBe(reason);
+  expect(b.lines.filter((line) => line === `warn ${reason}`)).toHaveLength(1);
+  c.start();
+  await world.until(() => c.role === "Primary");
+  await world.pass(1000);
+  expect(b.member.status.primary).toMatchObject({ member: "c" });
+});
+
+test("it can claim as soon as the watchdog is back, without waiting for another lease", async () => {
+  withoutWatchdog(a);
+  await world.pass(5 * world.leaseMs);
+  expect(world.log.entries).toEqual([]);
+  a.master.ineligibleReason = undefined;
+  await world.until(() => a.role === "Primary", world.leaseMs / 2);
+  withoutWatchdog(b);
+  await world.until(() => b.role === "Standby");
+  a.crash();
+  await world.pass(6 * world.leaseMs);
+  expect(b.role).toBe("Standby");
+  b.master.ineligibleReason = undefined;
+  await world.until(() => b.role === "Primary", world.leaseMs / 2);
+  expect(b.problems).toBeUndefined();
+  expect(b.lines.join("\n")).toContain("The problem has ended: Takeover (WatchdogUnavailable)");
+});
+
+test("a switchover to it is refused, and the master keeps running", async () => {
+  a.start();
+  await world.until(() => a.role === "Primary");
+  withoutWatchdog(b);
+  c.start();
+  await world.until(() => b.role === "Standby" && c.role === "Standby");
+  await world.pass(500);
+  await expect(world.settle(a.member.switchover({ to: "b" }, never))).rejects.toMatchObject({
+    code: "SwitchoverRefused",
+    message: expect.stringContaining("do: c."),
+  });
+  expect([a.role, a.master.ends.length]).toEqual(["Primary", 0]);
+});
+
+test("writes of its own last epoch are shipped without a master", async () => {
+  a.start();
+  await world.until(() => a.role === "Primary");
+  world.log.cutOff.add("a");
+  a.write("tail");
+  a.crash();
+  world.log.cutOff.delete("a");
+  withoutWatchdog(a);
+  a.master.startError = noWatchdog;
+  await world.until(() => world.rows.includes("tail"), world.leaseMs);
+  // Then another member can take over.
+  b.start();
+  await world.until(() => b.role === "Primary");
+  expect(b.disk.rows).toEqual(["tail"]);
+});
+
+test("it gives back a lease that it has won", async () => {
+  const server = new LeaseServer();
+  a.start({}, { election: leaseElection(a, server) });
+  await world.until(() => server.stored?.record.holder === "uid-a_a");
+  a.master.ineligibleReason = noWatchdog;
+  await world.until(() => server.stored?.record.holder === "", 1000);
+  await world.pass(10_000);
+  expect([world.log.entries, server.stored?.record.holder]).toEqual([[], ""]);
+  a.master.ineligibleReason = undefined;
+  await world.until(() => a.role === "Primary", 2000);
+});
+
+test("a member whose disk rejects writes does not block the others", async () => {
+  const server = new LeaseServer();
+  const full = new MetaMasterError("DiskFull", "no space");
+  const { records } = a;
+  let isFull = true;
+  a.start(
+    {},
+    {
+      election: leaseElection(a, server),
+      makeShipper: () => {
+        throw full;
+      },
+      records: Object.assign(Object.create(records) as typeof records, {
+        writeFailovers: async () => {
+          if (isFull) throw full;
+        },
+      }),
+    },
+  );
+  // It claims once, then waits for its disk.
+  await world.until(() => a.lines.some((line) => line.includes("after claiming it")));
+  await world.pass(10 * world.leaseMs);
+  expect(a.problems).toContain("no space");
+  expect(a.lines.filter((line) => line.includes("Can't follow the log")).length).toBeLessThan(30);
+  expect(world.log.entries.filter(({ header }) => header.kind === "claim")).toHaveLength(1);
+  b.start({}, { election: leaseElection(b, server) });
+  await world.until(() => b.role === "Primary", 3 * world.leaseMs);
+  isFull = false;
+  await world.pass(2 * world.leaseMs);
+  b.crash();
+  await world.until(() => a.lines.some((line) => line.includes("Claimed epoch 3")));
+});
+
+type Fault = (standby: Machine) => () => void;
+
+function failing(
+  method: "poll" | "save",
+  code: "DiskFull" | "FileDenied" | "BucketTimeout",
+): Fault {
+  return ({ follower }) => {
+    Object.assign(follower!, { [method]: () => Promise.reject(new MetaMasterError(code, "No.")) });
+    return () => void Reflect.deleteProperty(follower!, method);
+  };
+}
+
+test.each<[string, string, Fault]>([
+  [
+    "has no watchdog",
+    "WatchdogUnavailable",
+    ({ master }) => {
+      master.ineligibleReason = noWatchdog;
+      return () => (master.ineligibleReason = undefined);
+    },
+  ],
+  ["has no space for an entry", "DiskFull", failing("poll", "DiskFull")],
+  ["has no space for its state", "DiskFull", failing("save", "DiskFull")],
+  ["may not write its state", "FileDenied", failing("save", "FileDenied")],
+  ["can't read the log", "LogUnread", failing("poll", "BucketTimeout")],
+])(
+  "the status, a switchover and the claim agree about a standby that %s",
+  async (_name, code, fault) => {
+    await world.startPair(a, b);
+    expect(b.member.status.canTakeOver).toBe(true);
+    const repair = fault(b);
+    await world.pass(20_000);
+    expect(b.member.status).toMatchObject({ canTakeOver: false, ineligibleReason: code });
+    expect(b.problems).toBeDefined();
+    await expect(world.settle(a.member.switchover({ to: "b" }, never))).rejects.toMatchObject({
+      code: "SwitchoverRefused",
+    });
+    a.crash();
+    await world.pass(5 * world.leaseMs);
+    expect(b.roles).not.toContain("Promoting");
+    repair();
+    await world.until(() => b.role === "Primary");
+    expect(b.problems).toBeUndefined();
+  },
+);
+
+test("one failed poll doesn't make a standby ineligible", async () => {
+  await world.startPair(a, b);
+  const repair = failing("poll", "BucketTimeout")(b);
+  await world.until(() => b.problems !== undefined);
+  expect(b.member.status.canTakeOver).toBe(true);
+  repair();
+  await world.until(() => b.problems === undefined);
+});

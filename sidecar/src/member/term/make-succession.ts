@@ -1,0 +1,40 @@
+import type { Position } from "../../log/format/entry.ts";
+import { Succession, type SuccessionDeps } from "../successor/succession.ts";
+import { problem, type SuccessorStatus } from "../successor/successor-status.ts";
+import type { EpochWriter } from "./epoch-writer.ts";
+import type { MemberConfig } from "../member-config.ts";
+import type { MemberDeps, Replication } from "../member-deps.ts";
+
+interface Context {
+  readonly config: MemberConfig;
+  readonly deps: MemberDeps;
+}
+
+/** Undefined: this primary names no successor. */
+export function makeSuccession(
+  { config, deps, replication }: Context & { readonly replication: Replication },
+  { writer, claim }: { readonly writer: EpochWriter; readonly claim: Position },
+  mayName: SuccessionDeps["mayName"],
+): Succession | undefined {
+  const { peers: network, election } = deps;
+  const { pieces } = writer;
+  if (network === undefined || pieces === undefined || config.successor.detectionMs === 0)
+    return undefined;
+  return new Succession(config.successor, {
+    ...deps,
+    cluster: replication.reader.cluster.uid,
+    network,
+    writer,
+    pieces,
+    mayName,
+    isOfMember: (connection, signal) =>
+      replication.standbyAnswers.takeProof(claim.slot, connection, signal),
+    onGrant: () => election.durable(),
+  });
+}
+
+/** Undefined: this member's settings allow a successor. */
+export function withoutSuccessor({ config, deps }: Context): SuccessorStatus | undefined {
+  if (config.successor.detectionMs === 0) return { problem: problem("Disabled") };
+  return deps.peers === undefined ? { problem: problem("NoPeerAddress") } : undefined;
+}

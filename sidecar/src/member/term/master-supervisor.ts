@@ -1,0 +1,314 @@
+import type { Failure } from "../../../../api/src/failure-causes.ts";
+import { Backoff } from "../../base/concurrency/backoff.ts";
+import { withDeadline } from "../../base/concurrency/deadline.ts";
+import { pause, Scope } from "../../base/concurrency/scope.ts";
+import { codeOf, messageOf, MetaMasterError } from "../../base/errors.ts";
+import type { MasterExit } from "../master.ts";
+import type { MemberConfig } from "../member-config.ts";
+import type { MemberDeps, Replication } from "../member-deps.ts";
+import type { RoleBoard } from "../role-board.ts";
+import { afterMasterFailure } from "../rules/decisions.ts";
+import type { FailedTerms } from "../rules/failed-terms.ts";
+import type { StatusRecord } from "../status/status-record.ts";
+import type { Term } from "./term.ts";
+
+/**
+ * How often the health check runs until the master is open, because every moment of it adds to the
+ * failover. A shorter configured interval wins.
+ */
+const OPEN_CHECK_MS = 50;
+/** A check that can never succeed looks like a slow start, so its result is shown after this time. */
+const OPEN_QUIET_MS = 10_000;
+/**
+ * For shipping the last writes of a crashed master before the restart. If it takes longer, the
+ * checkpoint after the restart includes them.
+ */
+const LAST_WRITES_MS_MAX = 5000;
+
+export interface SupervisorDeps {
+  readonly config: MemberConfig;
+  readonly deps: MemberDeps;
+  readonly board: RoleBoard;
+  readonly status: StatusRecord;
+  readonly failedTerms: FailedTerms;
+  readonly forceStop: AbortSignal;
+}
+
+/** One term of the supervision. */
+interface Supervised {
+  readonly term: Term;
+  readonly replication: Pick<Replication, "checkBeforeRestart">;
+  /** Called each time that the master has become healthy. */
+  readonly onServing: () => void;
+}
+
+interface RunEnd {
+  readonly failure: Failure;
+  readonly healthyForMs: number;
+  /** The master ended by itself. */
+  readonly hasExited: boolean;
+}
+
+/** `isFinal`: this run of the master has failed, and more checks would not change that. */
+type CheckFailure = Failure & { readonly isFinal?: boolean };
+
+/** Starts the primary's master, watches it, and restarts it in place. */
+export class MasterSupervisor {
+  /** Why the master failed last, until it is healthy again. */
+  failure: Failure | undefined;
+  readonly #deps: SupervisorDeps;
+  /** How the master's container ended, as the kubelet reports it. */
+  #containerExit: Failure | undefined;
+
+  constructor(deps: SupervisorDeps) {
+    this.#deps = deps;
+  }
+
+  containerExited(how: Failure): void {
+    this.#containerExit = how;
+    if (this.failure !== undefined) this.failure = how;
+  }
+
+  /**
+   * Ends when `signal` aborts, and then the master keeps running. Or it fails the term, if another
+   * member should take over.
+   */
+  async run(supervised: Supervised, signal: AbortSignal): Promise<void> {
+    const { config, deps, status, failedTerms } = this.#deps;
+    const { clock, logger, problems } = deps;
+    const { term, replication } = supervised;
+    const backoff = new Backoff(config.retry, deps.random);
+    let failingSinceMs: number | undefined;
+    let lastExit: Failure | undefined;
+    let failedStarts = 0;
+    this.failure = undefined;
+    for (;;) {
+      const untilMs =
+        failingSinceMs === undefined
+          ? clock.monotonicMs() + config.failover.openTimeoutMs
+          : failingSinceMs + config.failover.restartGraceMs;
+      const run = await this.#runOnce(supervised, untilMs, signal);
+      if (run === undefined || signal.aborted) return;
+      const nowMs = clock.monotonicMs();
+      const { restartGraceMs } = config.failover;
+      const isFirst = failingSinceMs === undefined || run.healthyForMs >= restartGraceMs;
+      if (failingSinceMs === undefined || isFirst) {
+        failingSinceMs = nowMs;
+        backoff.reset();
+      }
+      if (run.healthyForMs >= restartGraceMs) failedTerms.clear();
+      failedStarts = run.healthyForMs > 0 ? 0 : failedStarts + 1;
+      if (run.healthyForMs > 0 || run.hasExited) lastExit = run.hasExited ? run.failure : undefined;
+      // The exit of an earlier run says more than the health check of one that is starting.
+      const failure = lastExit ?? run.failure;
+      // When a pod is deleted, the kubelet stops the master before the sidecar. That is no failure.
+      this.failure = isFirst && run.healthyForMs > 0 ? undefined : failure;
+      problems.set("Master", masterFailed(failure.reason));
+      const { fallback, isRollout } = term.probation ?? {};
+      const isOnProbation = fallback !== undefined;
+      const hasFailedElsewhere = failedTerms.hasFailedElsewhere(failure);
+      const facts = { nowMs, failingSinceMs, restartGraceMs, failedStarts };
+      if (afterMasterFailure({ ...facts, isOnProbation, hasFailedElsewhere }) === "StepDown")
+        return term.fail({ ...failure, isRollout });
+      const restOfGraceMs = failingSinceMs + restartGraceMs - nowMs;
+      term.enter("Restarting", restOfGraceMs);
+      await this.#stopBeforeRestart(term, Math.min(config.stop.graceMs, restOfGraceMs), signal);
+      if (!(await pause(clock, backoff.nextMs(), signal))) return;
+      try {
+        await replication.checkBeforeRestart(term.shipper.image, term.isShipped, signal);
+        if (deps.damage.error !== undefined) throw deps.damage.error;
+      } catch (error) {
+        if (signal.aborted) return;
+        return term.fail({
+          cause: "RestartRefused",
+          code: codeOf(error),
+          reason: messageOf(error),
+        });
+      }
+      status.restarts += 1;
+      logger.warn(
+        { epoch: term.epoch, restarts: status.restarts },
+        "Restarting the master in place",
+      );
+    }
+  }
+
+  /** Runs the master once. It must be healthy by `untilMs`. Undefined: the term has ended. */
+  async #runOnce(
+    supervised: Supervised,
+    untilMs: number,
+    signal: AbortSignal,
+  ): Promise<RunEnd | undefined> {
+    const { board, deps, config, status } = this.#deps;
+    const { clock, master } = deps;
+    const { term } = supervised;
+    const isRoleAware = config.gate === "RoleAware";
+    term.enter("Starting", untilMs - clock.monotonicMs());
+    try {
+      if (isRoleAware && master.running) term.masterStarting();
+      else await term.startMaster();
+    } catch (error) {
+      const reason = `it could not be started: ${messageOf(error)}`;
+      return { failure: { cause: "StartFailed", reason }, healthyForMs: 0, hasExited: false };
+    }
+    const role = isRoleAware ? "Primary" : board.state.role;
+    if (role !== board.state.role || !board.state.writable) {
+      if (!term.confirmLeads()) return undefined;
+      // A role-aware master keeps this reason while it serves.
+      const what = isRoleAware ? "the master may write" : "opening the databases";
+      board.enter(role, `${what} in epoch ${term.epoch}`, { epoch: term.epoch, writable: true });
+    }
+    // Aborts when this run of the master ends: one listener per run, however often the loops check
+    // it.
+    const life = new Scope(signal);
+    const endOfLife = async (): Promise<void> => {
+      const exit = await master.exited();
+      if (!life.signal.aborted) status.masterExit = exit;
+      life.abort(new Error("the master has ended"));
+    };
+    void endOfLife();
+    try {
+      const late = await this.#untilHealthy(term, untilMs, life.signal);
+      if (late !== undefined) return { failure: late, healthyForMs: 0, hasExited: !master.running };
+      if (term.signal.aborted) return undefined;
+      const sinceMs = clock.monotonicMs();
+      this.#markServing(supervised);
+      const failure = await this.#untilUnhealthy(term, life.signal);
+      // A master that has used the wrong directory was never healthy.
+      const healthyForMs = failure.isFinal === true ? 0 : clock.monotonicMs() - sinceMs;
+      return { failure, healthyForMs, hasExited: !master.running };
+    } finally {
+      life.close();
+    }
+  }
+
+  #markServing({ term, onServing }: Supervised): void {
+    const { board, deps } = this.#deps;
+    const { epoch } = term;
+    if (board.state.role !== "Primary")
+      board.enter("Primary", `serving in epoch ${epoch}`, { epoch, writable: true });
+    deps.problems.clear("Master");
+    this.failure = undefined;
+    this.#containerExit = undefined;
+    onServing();
+    term.opened();
+  }
+
+  /** Undefined once the master is healthy; else why it is not. */
+  async #untilHealthy(
+    term: Term,
+    untilMs: number,
+    life: AbortSignal,
+  ): Promise<Failure | undefined> {
+    const { deps, config } = this.#deps;
+    const { clock, problems } = deps;
+    let showsMs = clock.monotonicMs() + OPEN_QUIET_MS;
+    for (;;) {
+      const failure = await this.#check(term, life);
+      if (failure === undefined || failure.isFinal === true || life.aborted) return failure;
+      const nowMs = clock.monotonicMs();
+      if (nowMs >= untilMs)
+        return {
+          cause: "StartTimeout",
+          reason: `it did not become healthy in time: ${failure.reason}`,
+        };
+      if (nowMs >= showsMs) {
+        const message = `The master is not healthy yet: ${failure.reason}`;
+        problems.set("Master", new MetaMasterError("MasterStarting", message));
+        // A check's output may differ each time, and each change is logged.
+        showsMs = nowMs + OPEN_QUIET_MS;
+      }
+      await pause(clock, Math.min(OPEN_CHECK_MS, config.health.intervalMs), life);
+    }
+  }
+
+  /** Ends when the master has ended or fails too many checks. Only a success renews leadership. */
+  async #untilUnhealthy(term: Term, life: AbortSignal): Promise<CheckFailure> {
+    const { deps, config } = this.#deps;
+    const { intervalMs, failureThreshold, hasNoCheck = false } = config.health;
+    let failures = 0;
+    for (let checks = 1; ; checks++) {
+      const failure = await this.#check(term, life);
+      if (life.aborted || failure?.isFinal === true)
+        return failure ?? { cause: "Exited", reason: "the member is stopping" };
+      failures = failure === undefined ? 0 : failures + 1;
+      if (failure === undefined) term.enter("Serving");
+      else if (failures >= failureThreshold)
+        return {
+          cause: "Unhealthy",
+          reason: `it failed ${failures} health checks in a row: ${failure.reason}`,
+        };
+      // Without a health check, only time shows that the master has survived its start.
+      if (failure === undefined && (!hasNoCheck || checks > 1))
+        term.reportServing(hasNoCheck ? "running" : "healthy");
+      await pause(deps.clock, intervalMs, life);
+    }
+  }
+
+  /** Undefined: healthy. */
+  async #check(term: Term, life: AbortSignal): Promise<CheckFailure | undefined> {
+    const { master, clock } = this.#deps.deps;
+    if (!master.running) return this.#exitOf(await master.exited());
+    try {
+      const { timeoutMs } = this.#deps.config.health;
+      const {
+        ok,
+        reason,
+        isFinal = false,
+      } = await withDeadline(
+        { clock, ms: timeoutMs, signal: life, what: "the health check" },
+        (inner) => master.healthy(inner),
+      );
+      if (!master.running) return this.#exitOf(await master.exited());
+      if (ok) return term.probation?.check?.();
+      return { cause: isFinal ? "WrongDatabase" : "Unhealthy", reason, isFinal };
+    } catch (error) {
+      if (!master.running) return this.#exitOf(await master.exited());
+      return { cause: "Unhealthy", reason: messageOf(error) };
+    }
+  }
+
+  /** Stops what is left of the last run and tries to make its last writes durable. */
+  async #stopBeforeRestart(term: Term, graceMs: number, signal: AbortSignal): Promise<void> {
+    const { deps, config, status, forceStop } = this.#deps;
+    const { clock, logger, master } = deps;
+    if (signal.aborted) return;
+    status.masterExit = await master.stop({
+      graceMs,
+      killWithinMs: config.killWithinMs,
+      forceStop,
+    });
+    try {
+      await withDeadline(
+        {
+          clock,
+          ms: LAST_WRITES_MS_MAX,
+          signal,
+          what: "shipping the last writes before the restart",
+        },
+        (inner) => term.track(term.shipper.beforeRestart(inner)),
+      );
+      term.isShipped = term.facts.bucketProblem === undefined;
+    } catch (error) {
+      term.isShipped = false;
+      if (signal.aborted) return;
+      logger.warn(
+        { err: error },
+        `Can't ship the last writes before the restart, doing it afterwards: ${messageOf(error)}`,
+      );
+    }
+  }
+
+  #exitOf({ code, signal, output = "" }: MasterExit): Failure {
+    // In a pod, only the kubelet knows how the container has ended.
+    if (code === undefined && signal === undefined)
+      return this.#containerExit ?? { cause: "Ended", reason: "its process has ended" };
+    const how = signal === undefined ? `it exited with code ${code}` : `it was ended by ${signal}`;
+    const reason = output === "" ? how : `${how}: ${output}`;
+    return { cause: "Exited", code: signal ?? code?.toString(), reason };
+  }
+}
+
+export function masterFailed(reason: string): MetaMasterError {
+  return new MetaMasterError("MasterFailed", `The master failed: ${reason}`);
+}

@@ -1,0 +1,87 @@
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { MetaMasterError } from "../../base/errors.ts";
+import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import type { Replication } from "../member-deps.ts";
+import { World, type Machine } from "../testing/member-world.ts";
+import { ModelShipper } from "../testing/model-replica.ts";
+
+let world: World;
+let a: Machine;
+let b: Machine;
+
+beforeEach(() => {
+  world = new World();
+  a = world.machine("a");
+  b = world.machine("b");
+});
+
+afterEach(() => {
+  world.close();
+  for (const { failure } of [a, b]) expect(failure).toBeUndefined();
+});
+
+/** The primary `a` starts again with a row that the log lacks, and ships it with this checkpoint. */
+async function restartAhead(
+  checkpointOf: (shipper: ModelShipper) => ModelShipper["checkpoint"],
+): Promise<void> {
+  await world.startPair(a, b);
+  world.log.cutOff.add("a");
+  a.write("tail");
+  a.crash();
+  world.log.cutOff.delete("a");
+  const makeShipper: Replication["makeShipper"] = async (input) => {
+    const shipper = new ModelShipper(a.disk, input.image.files.size, input, a.clock);
+    return { shipper: Object.assign(shipper, { checkpoint: checkpointOf(shipper) }), tasks: [] };
+  };
+  a.start({ failover: { restartGraceMs: 4000, openTimeoutMs: 6000 } }, { makeShipper });
+}
+
+test("if the first upload ends before the master starts, its syncs wait from the start", async () => {
+  const phases: unknown[] = [];
+  const hooks = { masterStarting: () => void phases.push(a.member.adoption) };
+  const settings = { election: "Log", leaseMs: 3000, durability: "OnSync" } as const;
+  a.disk.rows.push("from before the cluster");
+  a.start({ settings }, { hooks, reconcile: async () => ({ state: "Ahead", image: EMPTY_IMAGE }) });
+  await world.until(() => a.role === "Primary");
+  expect(phases).toHaveLength(1);
+  expect(phases).not.toContain("Uploading");
+});
+
+test("an epoch that can't be opened is released after the time limit, and a healthy standby takes over at once", async () => {
+  await restartAhead((shipper) => {
+    shipper.problems.set("Shipping", new Error("the two paths are on different file systems."));
+    shipper.run = () => new Promise<never>(() => {});
+    return () => new Promise<never>(() => {});
+  });
+  await world.until(() => a.roles.includes("Promoting"));
+  const sinceMs = world.scheduler.nowMs;
+  await world.until(() => b.role === "Primary");
+  expect(world.scheduler.nowMs - sinceMs).toBeLessThan(6000 + 500);
+  expect(a.lines.join("\n")).toContain(
+    "could not be opened within 6 s: the two paths are on different",
+  );
+  await world.pass(20_000);
+  expect(world.primaries).toEqual([b]);
+});
+
+test("an epoch is not released while files are uploaded, however long that takes", async () => {
+  await restartAhead((shipper) => {
+    const checkpoint = shipper.checkpoint.bind(shipper);
+    return async (reason, signal) => {
+      for (; shipper.uploads < 4; shipper.uploads++) await a.clock.sleep(40_000, signal);
+      return await checkpoint(reason, signal);
+    };
+  });
+  await world.until(() => world.primaries.length > 0, 200_000);
+  expect(world.primaries).toEqual([a]);
+});
+
+test("an epoch that can't be opened because this disk can't be replicated is released before the member halts", async () => {
+  const refused = new MetaMasterError("CrossDevice", "on another file system");
+  b.start({}, { makeShipper: () => Promise.reject(refused) });
+  await world.until(() => b.role === "Halted");
+  const sinceMs = world.scheduler.nowMs;
+  a.start();
+  await world.until(() => a.role === "Primary");
+  expect(world.scheduler.nowMs - sinceMs).toBeLessThan(world.leaseMs / 2);
+});
