@@ -1,7 +1,9 @@
 /**
  * Why a primary gives up its term, so that another member takes over. The term's release has the
- * cause, and the status passes it on. To add a reason to fail over, add it here and call
- * `Term.fail` with it, or `Member.failTerm` from outside of the member.
+ * cause, and the status passes it on. To add a reason to fail over, add it here. Then:
+ *
+ * - If a restart in place may help, return it from `#check` in member/term/master-supervisor.ts.
+ * - To step down at once, pass it to `Term.fail`, or from runtime/ to `Member.failTerm`.
  */
 export type FailureCause =
   /** The master has ended by itself. */

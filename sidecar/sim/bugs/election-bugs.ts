@@ -187,6 +187,26 @@ export function noWatchdog(): PlantedBug {
   };
 }
 
+/** A switchover releases the epoch while the master is still stopping. */
+export function releaseBeforeStop(): PlantedBug {
+  return {
+    adjust: (profile) => onlyFaults(profile, { switchover: 1 }),
+    master: (master, { clock, leaseMs }) => {
+      let stopping: Promise<void> | undefined;
+      return overriding(master, {
+        stop: async () => {
+          stopping = clock.sleep(leaseMs / 2);
+          return { code: 0, signal: undefined };
+        },
+        kill: async (withinMs) => {
+          await stopping;
+          await master.kill(withinMs);
+        },
+      });
+    },
+  };
+}
+
 /** The Lease is updated without a condition on its version. */
 export function updateLeaseUnconditionally(): PlantedBug {
   return {

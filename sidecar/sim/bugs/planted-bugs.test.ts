@@ -14,7 +14,7 @@ const seedsUsual = 12;
 const startOf: Readonly<Record<string, number>> = {
   appendWithoutPutIfAbsent: 2,
   claimBeforeConformanceCheck: 4,
-  assumeOwnPut: 146,
+  assumeOwnPut: 170,
   continueEveryImage: 268,
   measureDatabasesOnce: 67,
   measureBinlogOnce: 26,

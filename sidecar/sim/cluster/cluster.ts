@@ -291,11 +291,10 @@ export class Cluster {
     return this.machines.every((machine) => {
       const { member, foreign } = machine;
       if (foreign || this.#holdsForeignData(machine)) return true;
-      // After a move, the members in the old namespace are right to say so.
-      const isLeft =
-        this.profile.scenario === "ControlPlanes" &&
-        member?.status.ineligibleReason === "LedElsewhere";
-      if (isLeft) return member.problems.length === 1;
+      // These causes last: a move has left the member behind, or a test has taken its watchdog.
+      const why = member?.status.ineligibleReason;
+      const isLeft = this.profile.scenario === "ControlPlanes" && why === "LedElsewhere";
+      if (isLeft || why === "WatchdogUnavailable") return member?.problems.length === 1;
       if (member === undefined || member.problems.length > 0) return false;
       return member.status.canTakeOver || member.roles.state.role === "Primary";
     });

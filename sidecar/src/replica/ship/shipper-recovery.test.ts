@@ -275,6 +275,7 @@ describe("WALs that the master deletes", () => {
       message: expect.stringContaining("no room"),
     });
     expect(bench.problems.list()).toMatchObject([
+      { source: "Disk", code: "DiskFull", message: expect.stringContaining("can't be linked") },
       { source: "Shipping", code: "DiskFull", message: expect.stringContaining("no room") },
     ]);
     full = false;
