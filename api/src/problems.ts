@@ -13,7 +13,7 @@ export const problemSources = {
   Log: ["Error", "An entry of the log is not durable yet, so no barrier succeeds."],
   Takeover: ["Error", "A standby would not take over."],
   Election: ["Error", "The Kubernetes Lease can't be read, taken or renewed."],
-  Successor: ["Error", "Two standbys connect to the primary under one name."],
+  Successor: ["Error", "Two standbys have one name, or a standby can't check its tail."],
   Resync: ["Error", "The member has failed repeatedly in the same way, and pauses."],
   Proxy: ["Error", "Clients can't reach the master through the proxy of `OnReply`."],
   Bucket: ["Error", "Requests to the bucket fail again and again."],

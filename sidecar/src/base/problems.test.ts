@@ -48,6 +48,21 @@ test("each change is logged once, and a problem keeps the time of its beginning"
   ]);
 });
 
+test("a message that differs at each retry is logged three times, and then once a minute", () => {
+  for (let second = 0; second < 100; second++) {
+    problems.set("Follow", full, `Slot ${second}`);
+    clock.advance(1000);
+  }
+  problems.set("Follow", new Error("Another one."));
+  expect(lines.map((line) => line.split(":")[0])).toEqual([
+    "Slot 0",
+    "Slot 1",
+    "Slot 2",
+    "Slot 62",
+    "Another one.",
+  ]);
+});
+
 test("a watched problem ends with its cause", () => {
   let error: Error | undefined = full;
   problems.watch("Disk", () => error);

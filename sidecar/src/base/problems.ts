@@ -3,6 +3,10 @@ import type { Clock } from "./clock.ts";
 import { codeOf, isKind, messageWithHint } from "./errors.ts";
 import type { Logger } from "./logger.ts";
 
+/** A message may differ at each retry, by a slot or a temporary name. */
+const CHANGES_LOGGED = 3;
+const QUIET_MS = 60_000;
+
 const ORDER: readonly string[] = Object.keys(problemSources);
 
 export interface ProblemsDeps {
@@ -18,6 +22,8 @@ export interface ProblemsDeps {
 export class Problems {
   readonly #deps: ProblemsDeps;
   readonly #problems = new Map<ProblemSource, Problem>();
+  /** For each present problem: how many lines with its code, and when the last one was logged. */
+  readonly #logged = new Map<ProblemSource, { readonly lines: number; readonly wallMs: number }>();
   readonly #watched = new Map<ProblemSource, () => unknown>();
   readonly #children = new Set<Problems>();
   #hasEnded = false;
@@ -33,8 +39,12 @@ export class Problems {
     const message = `${what === undefined ? "" : `${what}: `}${messageWithHint(error)}`;
     if (this.#hasEnded || before?.message === message) return;
     const [severity] = problemSources[source];
-    const since = before?.since ?? new Date(clock.wallMs()).toISOString();
-    this.#problems.set(source, { source, severity, code: codeOf(error), message, since });
+    const [code, wallMs] = [codeOf(error), clock.wallMs()];
+    const since = before?.since ?? new Date(wallMs).toISOString();
+    this.#problems.set(source, { source, severity, code, message, since });
+    const last = before?.code === code ? this.#logged.get(source) : undefined;
+    if (last && last.lines >= CHANGES_LOGGED && Math.abs(wallMs - last.wallMs) < QUIET_MS) return;
+    this.#logged.set(source, { lines: (last?.lines ?? 0) + 1, wallMs });
     const needsPerson = isKind(error, "invalid") || isKind(error, "corrupt");
     logger[severity === "Error" && needsPerson ? "error" : "warn"]({ err: error, source }, message);
   }

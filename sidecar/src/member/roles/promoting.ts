@@ -58,8 +58,14 @@ export async function runPromoting(
   board.enter("Promoting", `won epoch ${writer.epoch}`, { epoch: writer.epoch });
   try {
     // The standby has checked the earlier claims, and a usual failover has no time for a request.
-    if (tracker.epoch !== epochBefore || claimed.isAfterLoss)
-      await quarantineLostTail(context, [...tracker.image.claims, claim.slot], term.signal);
+    if (tracker.epoch !== epochBefore || claimed.isAfterLoss) {
+      const err = await quarantineLostTail(
+        context,
+        [...tracker.image.claims, claim.slot],
+        term.signal,
+      );
+      if (err !== undefined) deps.logger.error({ err }, err.message);
+    }
     await term.open(tracker);
   } catch (error) {
     if (hasCode(error, "AssertionFailed")) throw error;

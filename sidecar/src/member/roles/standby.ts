@@ -24,10 +24,10 @@ export async function runStandby(
   // What the election has seen before a failed promotion no longer counts.
   standby.isInElection = false;
   board.enter("Standby", reason);
-  const duties = new StandbyDuties(context, standby);
-  standby.successor = () => duties.status;
   const scope = new Scope();
   const problems = deps.problems.until(scope.signal);
+  const duties = new StandbyDuties(context, standby, problems);
+  standby.successor = () => duties.status;
   watchTakeover(problems, deps.clock, () => standby.facts);
   try {
     return await follow(context, standby, duties, problems);

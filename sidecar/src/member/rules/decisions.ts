@@ -46,7 +46,7 @@ export function isUnusable(error: unknown): boolean {
 
 /** The disk has rejected a write, for example because it is full. */
 export function isDiskFailure(error: unknown): boolean {
-  return hasCode(error, "DiskFull", "FileSystemFailure");
+  return hasCode(error, "DiskFull", "FileDenied", "FileSystemFailure");
 }
 
 export interface FailureFacts {

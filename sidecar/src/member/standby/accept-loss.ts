@@ -1,4 +1,4 @@
-import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { explained, MetaMasterError } from "../../base/errors.ts";
 import { problemOf } from "../../../../api/src/problems.ts";
 import type { AcceptedLoss } from "../../log/format/entry.ts";
 import { readUnlessDamaged } from "../../log/log-positions.ts";
@@ -98,14 +98,14 @@ export function lossBeforeClaim({ last, isLossAccepted }: Standby): AcceptedLoss
 }
 
 /**
- * `claims`: the slots of all claims. False: it has failed. That must not keep a member from taking
- * over, because the log has all that is still promised.
+ * `claims`: the slots of all claims. Resolves with the error if it fails. That must not keep a
+ * member from taking over, because the log has all that is still promised.
  */
 export async function quarantineLostTail(
   { deps, replication }: { readonly deps: MemberDeps; readonly replication: Replication },
   claims: readonly number[],
   signal: AbortSignal,
-): Promise<boolean> {
+): Promise<Error | undefined> {
   try {
     const directory = await deps.quarantineTail(async (epoch) => {
       const slot = claims[epoch];
@@ -116,12 +116,12 @@ export async function quarantineLostTail(
       return claim?.header;
     });
     if (directory !== undefined) deps.hooks?.quarantined?.(directory);
-    return true;
+    return undefined;
   } catch (error) {
     signal.throwIfAborted();
-    const message = `Can't check the tail for writes that were given up, so this member can't be the successor: ${messageOf(error)}`;
-    deps.logger.error({ err: error }, message);
-    return false;
+    const what =
+      "Can't check the tail for writes that were given up, so this member can't be the successor";
+    return explained(what, error);
   }
 }
 

@@ -198,6 +198,7 @@ test.each<[string, string, Fault]>([
   ],
   ["has no space for an entry", "DiskFull", failing("poll", "DiskFull")],
   ["has no space for its state", "DiskFull", failing("save", "DiskFull")],
+  ["may not write an entry", "FileDenied", failing("poll", "FileDenied")],
   ["may not write its state", "FileDenied", failing("save", "FileDenied")],
   ["can't read the log", "LogUnread", failing("poll", "BucketTimeout")],
 ])(

@@ -1,6 +1,7 @@
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { hasCode, isKind, messageOf } from "../../base/errors.ts";
 import { assert } from "../../base/assert.ts";
+import type { Problems } from "../../base/problems.ts";
 import type { Candidacy } from "../election/election.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
 import type { Draft } from "../../log/log-types.ts";
@@ -39,6 +40,7 @@ interface DutiesDeps {
 export class StandbyDuties {
   readonly #context: DutiesDeps;
   readonly #standby: Standby;
+  readonly #problems: Problems;
   readonly #tracker: LogTracker;
   #dialer: PrimaryDialer | undefined;
   #checkedConnection: string | undefined;
@@ -58,7 +60,8 @@ export class StandbyDuties {
     | { readonly slot: number; readonly pingedMs: number; readonly detectMs: number }
     | undefined;
 
-  constructor(context: DutiesDeps, standby: Standby) {
+  constructor(context: DutiesDeps, standby: Standby, problems: Problems) {
+    this.#problems = problems;
     this.#context = context;
     this.#standby = standby;
     this.#tracker = standby.tracker;
@@ -208,10 +211,15 @@ export class StandbyDuties {
     const { claims } = this.#tracker.image;
     if (claims.length === this.#checkedClaims) return true;
     if (deps.clock.monotonicMs() < this.#checkAgainMs) return false;
-    const isChecked = await quarantineLostTail(this.#context, claims, stop);
-    if (isChecked) this.#checkedClaims = claims.length;
-    else this.#checkAgainMs = deps.clock.monotonicMs() + config.leaseMs;
-    return isChecked;
+    const error = await quarantineLostTail(this.#context, claims, stop);
+    if (error !== undefined) {
+      this.#problems.set("Successor", error);
+      this.#checkAgainMs = deps.clock.monotonicMs() + config.leaseMs;
+      return false;
+    }
+    this.#problems.clear("Successor");
+    this.#checkedClaims = claims.length;
+    return true;
   }
 
   async #reportWaiting(last: EntryHeader | undefined): Promise<void> {

@@ -79,7 +79,7 @@ export async function waitForAnswer(
 function noSuchStandby(to: string, present: readonly string[]): MetaMasterError {
   if (to === ANY_STANDBY) {
     return new MetaMasterError("SwitchoverRefused", "No standby answers that could take over.", {
-      hint: "The master kept running. Start another member, and wait until its `metamaster status` says Standby.",
+      hint: "The master kept running. Start another member, and wait until its `metamaster status` says Standby and shows no error.",
     });
   }
   const known =
@@ -88,7 +88,7 @@ function noSuchStandby(to: string, present: readonly string[]): MetaMasterError 
     "SwitchoverRefused",
     `${to} does not answer as a standby that could take over; ${known}.`,
     {
-      hint: "The master kept running. Name a member whose `metamaster status` says Standby, or no member to let the first standby take over.",
+      hint: "The master kept running. Name a member whose `metamaster status` says Standby and shows no error, or no member to let the first standby take over.",
       details: { to, standbys: present.join(", ") },
     },
   );

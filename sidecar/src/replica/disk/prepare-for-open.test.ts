@@ -1,6 +1,7 @@
 import {
   rename,
   appendFile,
+  chmod,
   link,
   mkdir,
   readFile,
@@ -10,6 +11,7 @@ import {
   unlink,
   writeFile,
 } from "node:fs/promises";
+import { dirname } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { differences, rowCount, World, type Member } from "../testing/replica-world.ts";
@@ -58,6 +60,18 @@ describe("prepareForOpen", () => {
     );
     expect(state).toMatchObject({ role: "primary", epoch: 2, claim, runs: [standby.nonce] });
     expect(rowCount(await standby.disk())).toBe(1011n);
+  });
+
+  test.each([
+    ["gives back a right that a directory has lost", 0o555, false],
+    ["keeps the rights that a kubelet has added", 0o775, true],
+  ])("%s", async (_name, mode, stays) => {
+    const directory = dirname(local(database.manifestFile));
+    const modeNow = async (): Promise<number> => (await stat(directory)).mode & 0o777;
+    const before = await modeNow();
+    await chmod(directory, mode);
+    await prepareForOpen(standby);
+    expect(await modeNow()).toBe(stays ? mode : before);
   });
 
   test("copies WALs and MANIFESTs with a second hard link, and removes old links", async () => {

@@ -1,3 +1,5 @@
+import type { ExtraFileListing } from "./files/extra-files.ts";
+import { EXTRA_FILES } from "../../log/format/database-name.ts";
 import { directoriesOf, type DatabaseLocation } from "./files/layout.ts";
 import { checkExcluded, listDataDirectory, removeExcluded } from "./local-files.ts";
 import { EXACT, TABLES_BEFORE_OPEN_MS, findDamage } from "./damage.ts";
@@ -66,6 +68,7 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   if (matchesImage) await removeLinks(fs, replica.folders);
   await removeExcluded(replica, disk.own, image);
   const { databases, extraFiles } = await listDataDirectory(replica, image);
+  if (matchesImage) await restoreAccess(input, extraFiles);
   for (const database of databases) await breakHardLinks(input, database);
   const found = await store.read();
   const before = found.found === "state" ? found.state : undefined;
@@ -100,6 +103,24 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
     identities: identitiesIn(image, before),
     shippedThroughMs: 0,
   });
+}
+
+/**
+ * If a file has lost a right of its owner on this standby, the master may fail. The term would also
+ * ship that change, and then the master would fail on every member. Rights that were added stay,
+ * because a kubelet adds them for `fsGroup`.
+ */
+async function restoreAccess(
+  { image, disk }: PrepareForOpenInput,
+  extraFiles: ExtraFileListing,
+): Promise<void> {
+  for (const { path, local, stat } of extraFiles) {
+    const file = image.files.get(`${EXTRA_FILES}/${path}`);
+    if (file?.permissions === undefined) continue;
+    const hasLostRights = (file.permissions & ~stat.permissions & 0o700) !== 0;
+    const hasOtherOwner = file.owner !== undefined && file.owner.uid !== stat.owner.uid;
+    if (hasLostRights || hasOtherOwner) await disk.access.apply(local, file);
+  }
 }
 
 /**

@@ -12,7 +12,7 @@ test("a snapshot that fails is a warning, and is stored at the next interval wit
   await bench.checkpoint();
   bench.snapshotError = refused;
   await database.flush();
-  await bench.checkpoint();
+  await expect(bench.checkpoint()).rejects.toMatchObject({ code: "BucketAccessDenied" });
   expect(bench.problems.list()).toMatchObject([
     {
       source: "Retention",
@@ -37,7 +37,7 @@ test("a state that can't be saved is listed beside another problem, and ends wit
   };
   const database = await afterBarrier(1, { state: { save } });
   bench.snapshotError = refused;
-  await bench.checkpoint();
+  await expect(bench.checkpoint()).rejects.toThrow("Can't store the snapshot");
   await bench.until(() =>
     bench.hasProblem("Disk", "DiskFull", "Can't save the state of this disk"),
   );

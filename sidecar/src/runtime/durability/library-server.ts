@@ -75,24 +75,17 @@ export class LibraryServer {
     this.#server = server;
   }
 
-  /** If a cleaner has removed the socket, every question would wait forever. Never rejects. */
+  /** If a cleaner has removed the socket, every question would wait forever. Throws like `listen`. */
   async listenAgainIfGone(): Promise<void> {
     if ((await lstat(this.#socket).catch(() => undefined))?.isSocket() === true) return;
     const { logger } = this.#deps;
     // First, because closing removes the path. Open connections stay.
     this.#server?.close();
     this.#server = undefined;
-    try {
-      // Only the last directory: if the data directory is gone, nothing may replace it.
-      await mkdir(dirname(this.#socket), 0o755).catch(() => undefined);
-      await this.listen();
-      logger.warn(
-        {},
-        `${this.#socket} was removed, and is created again. Find out what removed it.`,
-      );
-    } catch (error) {
-      logger.error({ err: error }, `The master can't reach the sidecar: ${messageOf(error)}`);
-    }
+    // Only the last directory: if the data directory is gone, nothing may replace it.
+    await mkdir(dirname(this.#socket), 0o755).catch(() => undefined);
+    await this.listen();
+    logger.warn({}, `${this.#socket} was removed, and is created again. Find out what removed it.`);
   }
 
   /** Serves until `signal` aborts. Questions that still wait then get no answer. */

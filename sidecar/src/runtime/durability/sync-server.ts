@@ -117,14 +117,19 @@ export class SyncServer {
     const task: Task = {
       source: "Verification",
       name: "check which changes the master syncs",
-      work: async () => {
-        await this.#server.listenAgainIfGone();
-        await this.#tick();
-      },
+      work: () => this.#tick(),
       pause: () => pause(this.#deps.clock, pauseMs(), signal),
       beginsWithPause: true,
     };
-    await runTask(task, { ...this.#deps, problems }, signal);
+    const listening: Task = {
+      source: "Master",
+      name: "listen for the master's syncs",
+      work: () => this.#server.listenAgainIfGone(),
+      pause: TICK_MS,
+      beginsWithPause: true,
+    };
+    const deps = { ...this.#deps, problems };
+    await Promise.all([runTask(listening, deps, signal), runTask(task, deps, signal)]);
     ticking.abort();
     await serving;
   }

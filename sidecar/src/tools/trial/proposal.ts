@@ -13,7 +13,7 @@ const COMMENT_COLUMNS = 94;
 /** Settings that have the same name and form in a resource. */
 const IN_SPEC = ["durability", "exclude", "health"];
 const PEER_HINT =
-  "For a failover in about 2 s instead of 15 s, give each member the address at which the others reach it:";
+  "For a failover in about 5 s instead of 15 s, give each member the address at which the others reach it:";
 const PEER_EXAMPLE = " peer:\n   address: 10.0.0.5:8399";
 
 export interface Proposal {

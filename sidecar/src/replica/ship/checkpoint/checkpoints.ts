@@ -7,7 +7,7 @@ import {
   type Served,
   type Waiter,
 } from "../../../base/concurrency/shared-flush.ts";
-import { MetaMasterError } from "../../../base/errors.ts";
+import { explained, MetaMasterError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/logger.ts";
 import type { Problems } from "../../../base/problems.ts";
 import type { Position } from "../../../log/format/entry.ts";
@@ -352,7 +352,8 @@ export class Checkpoints {
       this.lastSlot = position.slot;
       this.lastWallMs = clock.wallMs();
       await before;
-      if (isAppended || callers.length > 0 || this.#lacksSnapshot) await this.#storeSnapshot();
+      const isDue = isAppended || callers.length > 0 || this.#lacksSnapshot;
+      const snapshotError = isDue ? await this.#storeSnapshot() : undefined;
       this.#deps.problems.clear("Checkpoint");
       const tookMs = clock.monotonicMs() - startedMs;
       metrics.checkpointed(reason, tookMs);
@@ -362,22 +363,26 @@ export class Checkpoints {
           "A checkpoint is durable.",
         );
       }
+      // A person who asks for a checkpoint wants its snapshot. The member itself can do without.
+      if (reason === "OnDemand" && snapshotError !== undefined) throw snapshotError;
       resolveAll(callers, position);
     } catch (error) {
       rejectAll(callers, error);
     }
   }
 
-  /** Without its snapshot a checkpoint is complete, but restores take longer. */
-  async #storeSnapshot(): Promise<void> {
+  /** Resolves with its error: without a snapshot, restores only take longer. */
+  async #storeSnapshot(): Promise<Error | undefined> {
     const { appendQueue, problems, snapshotter } = this.#deps;
+    let failure: Error | undefined;
     try {
       await snapshotter.store(appendQueue.signal);
-      this.#lacksSnapshot = false;
       problems.clear("Retention");
     } catch (error) {
-      this.#lacksSnapshot = true;
-      problems.set("Retention", error, "Can't store the snapshot of a checkpoint");
+      failure = explained("Can't store the snapshot of a checkpoint", error);
+      problems.set("Retention", failure);
     }
+    this.#lacksSnapshot = failure !== undefined;
+    return failure;
   }
 }
