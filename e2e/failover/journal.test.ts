@@ -63,7 +63,7 @@ test("a master with a journal loses no acknowledged row in kills and switchovers
       await leader.ended;
     } else {
       await other.untilRole("Standby");
-      expect(await leader.cli("switchover")).toMatchObject({ code: 0 });
+      expect(await leader.cli("switchover")).toEqual(expect.objectContaining({ code: 0 }));
     }
     await until(
       "the other member's master opens",

@@ -5,6 +5,7 @@ import { MetaMasterError } from "../../base/errors.ts";
 import { LeaseElection } from "../election/lease-election.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { testProblems } from "../../base/testing/test-problems.ts";
+import { LogElection } from "../election/log-election.ts";
 import { World, type Machine } from "../testing/member-world.ts";
 
 let world: World;
@@ -229,4 +230,21 @@ test("one failed poll doesn't make a standby ineligible", async () => {
   expect(b.member.status.canTakeOver).toBe(true);
   repair();
   await world.until(() => b.problems === undefined);
+});
+
+test("a standby that is still reading a busy log answers a switchover", async () => {
+  a.start();
+  await world.until(() => a.role === "Primary");
+  const election = new LogElection(
+    { member: "b", leaseMs: world.leaseMs },
+    { clock: world.log.clock, random: new SeededRandom(1, "b"), logger: silent },
+  );
+  election.locate = () => world.log.clock.sleep(2000);
+  b.start({}, { election });
+  await world.until(() => b.role === "Standby");
+  const switched = a.member.switchover({ to: "b" }, never);
+  await world.until(() => world.log.last?.header.kind === "handover");
+  a.write("row");
+  await world.settle(a.member.barrier(never));
+  expect(await world.settle(switched)).toMatchObject({ primary: "b" });
 });

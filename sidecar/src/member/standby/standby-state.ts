@@ -40,8 +40,8 @@ export class Standby {
   mayHoldLease = false;
   isInElection = false;
   readonly #deps: StandbyDeps;
-  /** To answer after `join`. They survive a failed poll. */
-  readonly #handovers: ReadEntry[] = [];
+  /** The newest one of a running epoch that was read before `join` has ended. */
+  #handover: ReadEntry | undefined;
   #lastHeader: EntryHeader | undefined;
   #readMs = -Infinity;
   #hasJoined = false;
@@ -104,11 +104,8 @@ export class Standby {
     await deps.election.locate(stop);
     let last = (await this.#readToEnd()).at(-1);
     identity.arm(tracker.end.slot);
-    while (!tracker.stale && !(await replication.conformance.within(CONFORMANCE_POLL_MS, stop))) {
-      const entries = await this.#readToEnd();
-      last = entries.at(-1) ?? last;
-      this.#handovers.push(...entries.filter(({ header }) => header.kind === "handover"));
-    }
+    while (!tracker.stale && !(await replication.conformance.within(CONFORMANCE_POLL_MS, stop)))
+      last = (await this.#readToEnd()).at(-1) ?? last;
     if (tracker.stale) return;
     const { slot } = tracker.end;
     last ??= await this.#readIntact(slot);
@@ -130,7 +127,9 @@ export class Standby {
     this.#readMs = atMs;
     // Only now the election knows whether this member may take over from that primary. The last
     // entry may be a handover that came while it was syncing.
-    await this.#answer([...this.#handovers.splice(0), ...(last === undefined ? [] : [last])]);
+    const entries = [this.#handover, last].filter((entry) => entry !== undefined);
+    this.#handover = undefined;
+    await this.#answer(entries);
   }
 
   /** A free Lease tells the operator that the log names no tails, so that volumes may be deleted. */
@@ -200,6 +199,9 @@ export class Standby {
       for (const entry of entries) {
         this.#observeIdentity(entry);
         this.#note(entry);
+        const { kind } = entry.header;
+        if (kind === "handover") this.#handover = entry;
+        else if (kind === "release" || kind === "claim") this.#handover = undefined;
       }
       if (entries.length === 0 || this.tracker.stale) return read;
       read = entries;
