@@ -139,7 +139,7 @@ test("a missing RBAC rule is named in the error, and adding it is enough", async
 test("a wrong token and a wrong CA are reported", async () => {
   const wrong = new KubeLeaseStore(clientOf({ token: "nonsense" }), "codec", {});
   await expect(wrong.read(never)).rejects.toMatchObject({
-    code: "KubeAccessDenied",
+    code: "KubeTokenRejected",
     details: { status: 401 },
   });
   const { ca } = await startedElsewhere();
