@@ -1,4 +1,5 @@
 import { expect, test } from "@jest/globals";
+import { MetaMasterError } from "../src/base/errors.ts";
 import type { PlantedBug } from "./bugs/planted-bug.ts";
 import { overriding } from "./bugs/patching.ts";
 import { simulate } from "./simulation.ts";
@@ -91,7 +92,9 @@ function unreliableWatchdogs(): PlantedBug {
           : Math.floor((clock.monotonicMs() + 1500 * place) / goneMs) % 3 === 0;
       const changes = {
         get ineligibleReason(): Error | undefined {
-          return isGone() ? new Error("there is no watchdog") : undefined;
+          return isGone()
+            ? new MetaMasterError("WatchdogUnavailable", "there is no watchdog")
+            : undefined;
         },
       };
       return overriding(master, changes);

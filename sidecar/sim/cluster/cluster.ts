@@ -294,7 +294,7 @@ export class Cluster {
       // These causes last: a move has left the member behind, or a test has taken its watchdog.
       const why = member?.status.ineligibleReason;
       const isLeft = this.profile.scenario === "ControlPlanes" && why === "LedElsewhere";
-      if (isLeft || why === "WatchdogUnavailable") return member?.problems.length === 1;
+      if (isLeft || why === "WatchdogUnavailable") return (member?.problems.length ?? 0) <= 1;
       if (member === undefined || member.problems.length > 0) return false;
       return member.status.canTakeOver || member.roles.state.role === "Primary";
     });
