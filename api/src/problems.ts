@@ -75,5 +75,12 @@ export function isOfBucket({ source, severity, code }: Problem): boolean {
   return severity === "Error" && code.startsWith("Bucket");
 }
 
+/** The first error that would remain if the bucket worked again. */
+export function errorApartFromBucket(
+  problems: readonly Problem[] | undefined,
+): Problem | undefined {
+  return firstError(problems?.filter((each) => !isOfBucket(each)));
+}
+
 /** The sidecar's exit code if it can't use the bucket at its start. */
 export const BUCKET_EXIT_CODE = 4;

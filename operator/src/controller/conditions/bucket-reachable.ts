@@ -1,5 +1,6 @@
 import {
   bucketFailure,
+  errorApartFromBucket,
   firstError,
   isOfBucket,
   type Problem,
@@ -95,7 +96,7 @@ function lacksOnlyBucket(member: Member): boolean {
   const { report, podFailure, nodeFailure } = member;
   if (bucketErrorOf(member) === undefined) return false;
   if (report === undefined) return true;
-  const other = firstError(report.problems?.filter((each) => !isOfBucket(each)));
+  const other = errorApartFromBucket(report.problems);
   return (other ?? report.halt ?? podFailure ?? nodeFailure) === undefined;
 }
 

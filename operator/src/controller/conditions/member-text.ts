@@ -1,4 +1,4 @@
-import { firstError, isOfBucket, type Problem } from "../../../../api/src/problems.ts";
+import { errorApartFromBucket, firstError, type Problem } from "../../../../api/src/problems.ts";
 import { canTakeOver, isFollowing, type Member } from "../../members/member.ts";
 import { isCrashing, isSidecarReady, noAnswerReason } from "../../members/pod-failure.ts";
 
@@ -67,7 +67,7 @@ export function explain(member: Member): string {
 /** An outage of the bucket must not hide an error that has another cause. */
 function errorText(problems: readonly Problem[] = []): string | undefined {
   const first = firstError(problems);
-  const other = firstError(problems.filter((each) => !isOfBucket(each)));
+  const other = errorApartFromBucket(problems);
   if (first === undefined || other === undefined || other === first) return first?.message;
   return sentences([other.message, first.message]);
 }
