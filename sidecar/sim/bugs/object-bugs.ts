@@ -14,8 +14,8 @@ export function nameByDigest(): PlantedBug {
         TableKeys.prototype,
         "of",
         (real) =>
-          function of(this: TableKeys, file, copy) {
-            return `${real.call(this, file, copy)}-${file.sha256}`;
+          function of(this: TableKeys, file) {
+            return `${real.call(this, file)}-${file.sha256}`;
           },
       ),
   };

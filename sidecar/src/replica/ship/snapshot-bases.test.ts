@@ -145,3 +145,24 @@ test("a base is not used for a file of the same name in a database that was crea
     expect(file.base.size).toBeLessThanOrEqual(file.size);
   }
 });
+
+test("a base never gets the key of an earlier one, which a trim may have named", async () => {
+  await open({ config: { baseAfterSlots: 1 } });
+  const database = await bench.create();
+  bench.start();
+  const keysOfBases = (): string[] =>
+    [...bench.snapshots.at(-1)!.files.values()].flatMap((file) =>
+      file.kind === "append" ? partsOf(file).map(({ key }) => key) : [],
+    );
+  for (let i = 0; i < 3; i++) {
+    await database.put(20);
+    await bench.checkpoint();
+  }
+  const before = keysOfBases();
+  // The MANIFEST is stored with the same name and bytes, as in a database that is created again.
+  bench.shipper.startOver(bench.image().position.slot);
+  await database.put(20);
+  await bench.checkpoint();
+  expect(before.some((key) => key.includes("MANIFEST"))).toBe(true);
+  expect(keysOfBases().filter((key) => before.includes(key))).toEqual([]);
+});

@@ -152,6 +152,7 @@ export class Snapshotter {
       const base = { size: file.size, parts: [...kept, part] };
       this.#bases.set(path, { base, firstSlot: nextSlot, begunAt: file.firstSlot });
       this.#putting.delete(part.key);
+      this.#keys.retire(part.key);
       return { ...file, base, firstSlot: nextSlot };
     } catch (error) {
       signal.throwIfAborted();

@@ -18,9 +18,10 @@ test.each([
   expect(key).not.toContain(sha256.slice(0, 16));
   expect(key).not.toContain("pin");
   expect(keys.of(file)).toBe(key);
+  keys.retire(key);
   const others = [
     key,
-    keys.of(file, 1),
+    keys.of(file),
     keys.of({ ...file, file: "000013.sst" }),
     keys.of({ ...file, sha256: sha256Hex("12346") }),
     new TableKeys(3, new SystemRandom()).of(file),

@@ -22,17 +22,30 @@ export interface StoredFile {
 export class TableKeys {
   readonly #epoch: number;
   readonly #secret: Uint8Array;
+  readonly #retired = new Set<string>();
 
   constructor(epoch: number, random: Random) {
     this.#epoch = epoch;
     this.#secret = random.bytes(32);
   }
 
+  /** The same file gets the same key until `retire`, so a repeated upload leaves no second object. */
+  of(file: StoredFile): string {
+    for (let copy = 0; ; copy++) {
+      const key = this.#keyOf(file, copy);
+      if (!this.#retired.has(key)) return key;
+    }
+  }
+
   /**
-   * The same arguments give the same key, so a repeated upload leaves no second object. `copy`
-   * gives the same content another key.
+   * An entry or a snapshot refers to the key. Once none does, a trim may delete its object at any
+   * time, so it is never given out again.
    */
-  of({ folder, file, sha256 }: StoredFile, copy = 0): string {
+  retire(key: string): void {
+    this.#retired.add(key);
+  }
+
+  #keyOf({ folder, file, sha256 }: StoredFile, copy: number): string {
     const id = createHmac("sha256", this.#secret)
       .update(`${sha256} ${copy} ${folder}/${file}`)
       .digest("hex");

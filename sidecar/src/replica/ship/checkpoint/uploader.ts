@@ -52,11 +52,6 @@ export class Uploader {
   readonly #keys: TableKeys;
   /** Uploaded by this epoch, and no entry refers to it yet. */
   readonly #fresh = new Map<Digest, string>();
-  /**
-   * Keys of this epoch that the image referred to. Once it doesn't, a trim may delete them at any
-   * time, so they are never used again.
-   */
-  readonly #used = new Set<string>();
   /** The chunks among `#fresh`. Each has a key that is never used again. */
   readonly #freshChunks = new Set<Digest>();
   #chunks = 0;
@@ -84,7 +79,7 @@ export class Uploader {
   referenced(sha256: Digest, key: string): void {
     if (this.#fresh.get(sha256) !== key) return;
     this.#fresh.delete(sha256);
-    if (!this.#freshChunks.delete(sha256)) this.#used.add(key);
+    if (!this.#freshChunks.delete(sha256)) this.#keys.retire(key);
   }
 
   /** The extra files are in the log. The other chunks are from plans that were out of date. */
@@ -187,7 +182,7 @@ export class Uploader {
       this.#deps.metrics.tableUploaded(size, true);
       return { sha256, size, key: known };
     }
-    const key = this.#keyFor(content);
+    const key = this.#keys.of(content);
     this.#putting.add(key);
     const put = putAt(key);
     this.#underWay.set(
@@ -219,13 +214,6 @@ export class Uploader {
       { path },
       `Can't verify ${path} before it goes into the log: ${unchecked}. Damage of such a file before its upload stays unnoticed.`,
     );
-  }
-
-  #keyFor(content: StoredFile): string {
-    for (let copy = 0; ; copy++) {
-      const key = this.#keys.of(content, copy);
-      if (!this.#used.has(key)) return key;
-    }
   }
 
   async #retry(
