@@ -8,7 +8,7 @@ PROVIDER ?= local
 NPM_INSTALL = npm install --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
-.PHONY: help demo dev cluster test unit integration sim damage faults kube e2e e2e-full all-tests bench soak models lint words size format docs install.yaml native \
+.PHONY: help demo dev cluster test unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak models lint words size format docs install.yaml native \
   recording screenshot site site-dev install build test-tools images release kube-programs clean
 
 # A comment `##` at a target becomes its line here, `##@` a heading.
@@ -44,6 +44,9 @@ damage: test-tools ## every damaged file with real RocksDB (three hours; CELLS="
 
 faults: test-tools ## lose machines under MariaDB and Kvrocks with `waitFor: Standby` (root, micromamba; FAULTS=100 each)
 	@for server in mariadb kvrocks; do node e2e/failover/tails/main.ts --server $$server --faults $(or $(FAULTS),100) $(ARGS) || exit; done
+
+outages: test-tools ## freeze Kvrocks, and fill, break and freeze its disk (root, micromamba; ARGS="--only=hangs")
+	@node e2e/failover/outages/main.ts $(ARGS)
 
 kube: test-tools ## the tests with a real Kubernetes API server (Go; ten minutes the first time)
 	@node dist/e2e/cluster/main.js kube

@@ -22,11 +22,17 @@ const common = {
 const kube = "[./]kube\\.test\\.ts$";
 const cluster = "[./]cluster\\.test\\.ts$";
 const timing = "/timing\\.cluster\\.test\\.ts$";
-/** The first tests the test cluster itself. The scenarios notice a fault without effect. */
+/** CI leaves these out. e2e/README.md says what covers them there. */
 const slow =
   process.env.METAMASTER_ALL_TESTS === "true"
     ? []
-    : ["/provider\\.cluster\\.test\\.ts$", "/scenarios/full/"];
+    : [
+        "/provider\\.cluster\\.test\\.ts$",
+        "/scenarios/full/",
+        "/third-party\\.cluster\\.test\\.ts$",
+        "/e2e/cli/damaged-history\\.test\\.ts$",
+        "/e2e/failover/binlog\\.test\\.ts$",
+      ];
 
 export default {
   // More clusters that start at once on two CPUs let their leases expire.
@@ -50,7 +56,7 @@ export default {
       ...common,
       displayName: "e2e",
       testMatch: ["<rootDir>/e2e/**/*.test.ts"],
-      testPathIgnorePatterns: ["/node_modules/", kube, cluster],
+      testPathIgnorePatterns: ["/node_modules/", kube, cluster, ...slow],
     },
     { ...common, displayName: "kube", testRegex: kube },
     {

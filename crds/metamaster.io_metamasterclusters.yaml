@@ -593,7 +593,7 @@ spec:
                   default:
                     detection: 5s
                     leaseDuration: 15s
-                    restartGrace: 30s
+                    restartGrace: 10s
                   x-kubernetes-validations:
                     - rule: self.leaseDuration.matches('^([0-9]+[smh]|[0-9]+000ms)$')
                       message: leaseDuration must be whole seconds
@@ -620,11 +620,11 @@ spec:
                         - rule: duration(self) >= duration('1s') && duration(self) <= duration('10m')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 10m
                     restartGrace:
-                      default: 30s
+                      default: 10s
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: restartGrace is how long a crashed master may take to restart in place before another member takes over. Defaults to "30s".
+                      description: restartGrace is for how long after a failure the master is restarted in place. If it fails later, another member takes over. Defaults to "10s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 24h
@@ -649,7 +649,7 @@ spec:
                       maxLength: 512
                       pattern: ^https?:\/\/[!-~]+$
                     tcp:
-                      description: tcp is an address (host:port) that the sidecar connects to. An accepted connection means that the master is healthy.
+                      description: tcp is an address (host:port) that the sidecar connects to. The sidecar closes its sending side, and the master must send a byte or close the connection.
                       type: string
                       maxLength: 253
                       pattern: ^[!-~]+:[0-9]{1,5}$
@@ -682,7 +682,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: startupTimeout is the time that the master has from its start to its first successful check. Defaults to "2m".
+                      description: startupTimeout is how long a start may go without a successful check and without progress, which is use of processor or disk. Defaults to "2m".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 24h
@@ -1626,6 +1626,45 @@ spec:
                     - epoch
                     - generation
                   description: lastRebalance is the latest move for primaryPlacement.rebalance. If its target isn't primary, the next one waits for a day or for a change of the spec.
+                replacement:
+                  type: object
+                  properties:
+                    member:
+                      type: string
+                      maxLength: 63
+                      description: member is the primary that took no writes.
+                    epoch:
+                      type: integer
+                      minimum: 0
+                      description: epoch is its epoch.
+                      format: int64
+                    symptom:
+                      type: string
+                      maxLength: 64
+                      description: symptom is NoBucket, NotAccepting or Unreachable.
+                  required:
+                    - member
+                    - epoch
+                    - symptom
+                  description: replacement is set from when the operator replaces a primary that takes no writes until Ready has been True for ten minutes. In that time it replaces no other one.
+                masterStart:
+                  type: object
+                  properties:
+                    member:
+                      description: member is the member whose master is starting now.
+                      type: string
+                      maxLength: 63
+                    elapsedSeconds:
+                      type: integer
+                      minimum: 0
+                      description: elapsedSeconds is how long that start has run, in steps of 10 seconds.
+                      format: int64
+                    lastSeconds:
+                      type: integer
+                      minimum: 0
+                      description: lastSeconds is how long the last complete start took.
+                      format: int64
+                  description: masterStart describes the starts of the master, and the load of a standby's master.
                 rollout:
                   type: object
                   properties:

@@ -4,6 +4,7 @@
  *
  * - If a restart in place may help, return it from `#check` in member/term/master-supervisor.ts.
  * - To step down at once, pass it to `Term.fail`, or from runtime/ to `Member.failTerm`.
+ * - To step down only if a standby can do better, follow member/switchover/failing-disk.ts.
  */
 export type FailureCause =
   /** The master has ended by itself. */
@@ -12,7 +13,7 @@ export type FailureCause =
   | "Ended"
   /** Its process could not be started. */
   | "StartFailed"
-  /** It has not passed a health check in the time for its start. */
+  /** Its start has made no progress for too long. */
   | "StartTimeout"
   /** It has failed too many health checks in a row. */
   | "Unhealthy"
@@ -24,6 +25,8 @@ export type FailureCause =
   | "RestartRefused"
   /** The disk differs from the log. */
   | "DiskDamaged"
+  /** The disk is full, rejects writes or hangs, and a standby has agreed to take over. */
+  | "DiskFailed"
   /** The member could not prepare its disk for the master. */
   | "OpenFailed";
 

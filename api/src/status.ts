@@ -53,12 +53,28 @@ const quarantines = z.object({
   isComplete: z.boolean(),
 });
 
+/**
+ * From the master's start as primary to its first successful health check. `elapsedMs` also counts
+ * until a pod is ready, and while a role-aware master loads.
+ */
+const masterStart = z.object({
+  /**
+   * Only while a start runs. The member ends one that makes no progress, so a program that waits
+   * for the master needs no time limit of its own while this is set.
+   */
+  elapsedMs: z.number().optional(),
+  /** The last complete start in this run of the member. Missing without a health check. */
+  lastMs: z.number().optional(),
+});
+
 /** What a client would find in the pod of a primary. */
 const serving = z.object({
   /** The TCP ports on which other pods can reach this pod. */
   ports: z.array(z.number()).readonly().optional(),
   /** Ports on which a connection has waited for 3 s without being accepted. */
   hungPorts: z.array(z.number()).readonly().optional(),
+  /** Ports on which this run has accepted a connection. It is checked only while others wait. */
+  usedPorts: z.array(z.number()).readonly().optional(),
   /** The open databases, relative to the data directory. Missing: too many to report. */
   databases: names.optional(),
   /** From the master's start until it served. Missing: it has not served yet. */
@@ -134,7 +150,7 @@ export const statusSchema = z.object({
     .object({
       /** True only with the state `Protected`. */
       durable: z.boolean(),
-      /** `Protected`, `Unprotected`, `Async`, or `Unknown` while there is no proof yet. */
+      /** `Protected`, `Unprotected`, `Async`, `Unknown` (no proof yet) or `Idle` (no write yet). */
       state: z.string().optional(),
       reason: z.string(),
       message: z.string().optional(),
@@ -146,6 +162,11 @@ export const statusSchema = z.object({
   failovers: z.array(failover).readonly().optional(),
   verification: verification.optional(),
   masterRunning: z.boolean().optional(),
+  /** This primary stops its master, so clients are not served. */
+  isStopping: z.boolean().optional(),
+  masterStart: masterStart.optional(),
+  /** Without one, a master that hangs may go unnoticed. */
+  hasHealthCheck: z.boolean().optional(),
   /** This primary's Kubernetes Lease has run out, and only the log keeps it alive. */
   isWithoutLease: z.boolean().optional(),
   /** The standby that takes over within `failover.detection`, or why there is none. */
@@ -168,6 +189,8 @@ export const statusSchema = z.object({
   logReadSecondsAgo: z.number().optional(),
   /** A switchover to this member may still go back, because its master is only starting. */
   isCompletingSwitchover: z.boolean().optional(),
+  /** The last epoch that this member has begun to end for a switchover or an undo. */
+  handedOverEpoch: z.number().optional(),
   /** The newest one that this member has read in the log. `cause` is a `FailureCause`. */
   failedCanary: z
     .object({ member: z.string(), epoch: z.number(), cause: z.string(), reason: z.string() })
@@ -186,6 +209,27 @@ export const statusSchema = z.object({
   version: z.string().optional(),
   pid: z.number().optional(),
   started: z.string().optional(),
+});
+
+/** What a member last said about itself. */
+const clusterMember = z.object({
+  name: z.string(),
+  /** As in the status, or `Stopped`. */
+  role: z.string(),
+  canTakeOver: z.boolean(),
+  /** A primary that reports an error, or whose master is starting. */
+  isFailing: z.boolean().optional(),
+  slot: z.number().optional(),
+  ageSeconds: z.number(),
+  /** Its next record is overdue, so the other fields may be wrong. */
+  isSilent: z.boolean(),
+});
+
+/** The answer of `GET /v1/members`. Empty on Kubernetes, where the resource lists them. */
+export const memberListSchema = z.object({
+  members: z.array(clusterMember).readonly().optional(),
+  /** Why they can't be listed. */
+  error: z.string().optional(),
 });
 
 type Status = z.output<typeof statusSchema>;
@@ -210,5 +254,8 @@ type AlwaysSent =
 
 /** What a member of this version answers. */
 export type StatusDocument = Status & { [Name in AlwaysSent]: NonNullable<Status[Name]> };
+export type ClusterMember = z.output<typeof clusterMember>;
+export type MemberList = z.output<typeof memberListSchema>;
 export type Quarantines = z.output<typeof quarantines>;
+export type MasterStart = z.output<typeof masterStart>;
 export type Serving = z.output<typeof serving>;

@@ -19,6 +19,7 @@ import { changedRows, distantChanges } from "./change-stream.ts";
 import { checkpoint } from "./checkpoint.ts";
 import { nearAndDistant } from "./distant-store.ts";
 import { failover } from "./failover.ts";
+import { hotStandby } from "./hot-standby.ts";
 import { operatorMemory } from "./operator-memory.ts";
 import { promotion } from "./promotion.ts";
 import { raft } from "./raft.ts";
@@ -125,6 +126,13 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
           ? { rounds: 1, roundMs: 300, losses: 1, outageMs: 500 }
           : { rounds: 5, roundMs: 1500, losses: 30, outageMs: 8000 },
       ),
+    ),
+  hot: () =>
+    hotStandby(
+      root,
+      values.quick
+        ? { loadSeconds: 0.5, detectionMs: 1500 }
+        : { loadSeconds: 60, detectionMs: 5000 },
     ),
   restore: () =>
     withMinio(async (createBucket) =>

@@ -7,7 +7,8 @@ export const conditionMeanings = {
   PrimaryElected: "A member is primary.",
   Replicating: "All desired standbys are up to date and can take over.",
   BucketReachable: "The primary can use the bucket. Without a primary, a standby can read it.",
-  AcknowledgedWritesDurable: "`OnSync` or `OnReply` is proven to protect the master's writes.",
+  AcknowledgedWritesDurable:
+    "`OnSync` or `OnReply` protects the master's writes, or it calls the barrier.",
   Progressing: "A change is in progress, or waits.",
   Degraded: "The spec is not applied, or a member or its node has a problem.",
   Spread: "No two members share a node, and one is in the preferred zone.",
@@ -107,7 +108,8 @@ const reasons = {
   MasterNotReady: {
     of: ["Ready"],
     phase: "NotServing",
-    meaning: "The primary's master doesn't run, listen, accept or pass its readiness probe.",
+    meaning:
+      "The primary's master doesn't run, listen, accept or pass its checks, or its disk fails.",
     action: "Correct the template, or switch over to another member.",
   },
   ServiceMisrouted: {
@@ -205,7 +207,7 @@ const reasons = {
   SwitchingOver: {
     of: ["Ready", "Progressing"],
     phase: "SwitchingOver",
-    meaning: "The primary changes as planned. After 30 s, `Ready` counts that as an outage.",
+    meaning: "The primary changes as planned. After 30 s plus the start, that counts as an outage.",
     action: "Wait.",
   },
   Updating: {
@@ -256,7 +258,8 @@ const reasons = {
   },
   Disabled: {
     of: ["AcknowledgedWritesDurable", "SuccessorReady"],
-    meaning: "The spec has `durability: Async`, no `failover.detection`, or only one member.",
+    meaning:
+      "The spec has `durability: Async` and the master doesn't call the barrier. Or it has no `failover.detection`, or only one member.",
     action: "None, if that is intended.",
   },
   AsExpected: {

@@ -112,6 +112,34 @@ const lastRebalance = z
 
 const count = (description: string) => z.int().min(0).meta({ description, format: "int64" });
 
+const replacement = z
+  .object({
+    member: z.string().max(63).meta({ description: "member is the primary that took no writes." }),
+    epoch: count("epoch is its epoch."),
+    symptom: z.string().max(64).meta({
+      description: "symptom is NoBucket, NotAccepting or Unreachable.",
+    }),
+  })
+  .meta({
+    description:
+      "replacement is set from when the operator replaces a primary that takes no writes until Ready has been True for ten minutes. In that time it replaces no other one.",
+  });
+
+const masterStart = z
+  .object({
+    member: z.string().max(63).optional().meta({
+      description: "member is the member whose master is starting now.",
+    }),
+    elapsedSeconds: count(
+      "elapsedSeconds is how long that start has run, in steps of 10 seconds.",
+    ).optional(),
+    lastSeconds: count("lastSeconds is how long the last complete start took.").optional(),
+  })
+  .meta({
+    description:
+      "masterStart describes the starts of the master, and the load of a standby's master.",
+  });
+
 const rollout = z
   .object({
     change: z
@@ -210,6 +238,8 @@ export const status = z
     successor: successor.optional(),
     lastFailover: lastFailover.optional(),
     lastRebalance: lastRebalance.optional(),
+    replacement: replacement.optional(),
+    masterStart: masterStart.optional(),
     rollout: rollout.optional(),
     backup: runStatus.meta({ description: "backup describes the runs of spec.backup." }).optional(),
     drill: runStatus

@@ -24,6 +24,7 @@ const SECTIONS = {
     "guides/unmodified-master",
     "guides/existing-data",
     "guides/reads-on-standbys",
+    "guides/hot-standby",
     "guides/*",
   ],
   Operations: ["guarantees", "operations/failover", "operations/*", "limits"],

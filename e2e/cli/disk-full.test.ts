@@ -67,6 +67,8 @@ test("a primary with a full disk lists that until there is space", async () => {
   expect(await metrics()).toContain(series);
   disk.free();
   await alpha.untilLogs("The problem has ended: Disk (DiskFull)");
+  // The check of the disk and the saving of the state each have their own problem.
+  await alpha.untilNoError();
   expect(await alpha.status()).toMatchObject({ role: "Primary", masterRestarts: 0, problems: [] });
   await until("the metric ends", async () => !(await metrics()).includes("metamaster_problem{"));
   expect(alpha.output.match(/"msg":"Can't save the state of this disk/g)).toHaveLength(1);

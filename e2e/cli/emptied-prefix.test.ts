@@ -19,6 +19,8 @@ test("a standby that sleeps while its prefix is emptied halts, and stores nothin
   // A former primary has finished its conformance check, which the deletion would disturb.
   expect(await alpha.cli("switchover")).toMatchObject({ code: 0 });
   await alpha.untilRole("Standby");
+  // Until then it stores its own status, and a put that has begun would end after the deletion.
+  await beta.untilStatusShows(/alpha +Standby, can take over/);
   alpha.signal("SIGSTOP");
   beta.signal("SIGTERM");
   await beta.ended;

@@ -202,7 +202,7 @@ if (ALL_TESTS)
     const [init, start, handOver] = fences.map(({ text }) => text.replaceAll("/tmp", cluster.root));
     // The guide appends the member's number to each of them.
     for (const prefix of ["950", "840"]) ports.set(prefix, `${await freePort()}`.slice(0, -1));
-    const isStandby = "metamaster status --set dataDirectory=data2 | grep Standby";
+    const isStandby = "metamaster status --set dataDirectory=data2 | grep 'role *Standby'";
     const isServing = "curl -s 127.0.0.1:9501/healthz";
     const script = [
       `metamaster() { ${process.execPath} ${METAMASTER} "$@"; }`,

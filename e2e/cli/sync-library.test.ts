@@ -1,6 +1,15 @@
 import { execFile, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import {
+  chmodSync,
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { promisify } from "node:util";
@@ -52,6 +61,7 @@ beforeEach(async () => {
     },
   });
   await server.listen();
+  await server.listenAbstract(directory);
   running = server.run(stop.signal);
 });
 
@@ -84,7 +94,7 @@ function startAs(
   const args = command.map((each) => each.replaceAll("DIR", directory));
   const [program = "", ...rest] = [...launcher, join(directory, "hold"), "preload", ...args];
   const child = spawn(program, rest, {
-    env: { METAMASTER_SYNC: join(directory, "sync.sock") },
+    env: { METAMASTER_SYNC: join(directory, "sync.sock"), METAMASTER_URL: directory },
     stdio: ["ignore", "pipe", "inherit"],
     detached: true,
     ...user,
@@ -163,16 +173,39 @@ async function expectHeldSyncs(ended: ReturnType<typeof start>): Promise<void> {
 /** CI skips nothing. */
 const testIf = (canRun: boolean): typeof test.skip =>
   canRun || process.env["CI"] === "true" ? test : test.skip;
-const testWithMounts = testIf(
-  onPath("setcap") !== undefined && spawnSync("unshare", ["--mount", "true"]).status === 0,
-);
+const hasMounts = spawnSync("unshare", ["--mount", "true"]).status === 0;
+const testWithMounts = testIf(onPath("setcap") !== undefined && hasMounts);
 
 for (const [libc, compiler] of Object.entries({ glibc: "cc", musl: "musl-gcc" })) {
   testIf(onPath(compiler) !== undefined)(`the syncs of a program with ${libc} wait`, async () => {
     await compile(compiler);
     await expectHeldSyncs(start(...SYNC_WAL));
   });
+
+  testIf(hasMounts && onPath(compiler) !== undefined)(
+    `with ${libc}, a sync waits after a chroot, in a process that never had /proc`,
+    async () => {
+      await compile(compiler, "jailed-program.c");
+      const script = "mount -t tmpfs none /proc && exec ./program data /db/000012.log";
+      const ended = startAs({}, ["sh", "-c", `cd DIR; ${script}`], ["unshare", "--mount"]);
+      await asked(1);
+      expect(questions.map(({ question }) => question)).toEqual(["db/000012.log"]);
+      questions[0]?.confirm();
+      expect(await ended).toEqual({ exit: 0, output: "synced\n" });
+    },
+  );
 }
+
+testWithMounts("a sync that can't reach the sidecar after a chroot says so", async () => {
+  await compile("cc", "jailed-program.c");
+  const script = "exec env -u METAMASTER_URL ./program data /db/000012.log 2>errors";
+  void startAs({}, ["sh", "-c", `cd DIR; ${script}`]);
+  const errors = join(directory, "errors");
+  await until(
+    "the library reports it",
+    () => existsSync(errors) && readFileSync(errors, "utf8").includes("A sync waits"),
+  );
+});
 
 test("the libraries that an image preloads stay", async () => {
   const { output } = await startAs({}, ["printenv", "LD_PRELOAD"], ["env", "LD_PRELOAD=libm.so.6"]);

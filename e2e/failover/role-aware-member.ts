@@ -18,8 +18,10 @@ export class RoleAwareMember {
   /** The master's URL. */
   readonly url: string;
   readonly #cluster: TestCluster;
-  readonly #command: readonly [string, ...string[]];
+  readonly #plainCommand: readonly [string, ...string[]];
   readonly #sidecar: string;
+  /** From the master's next start on it keeps its rows in memory, and loads them for so long. */
+  loadSeconds: number | undefined;
   #container: ChildProcess | undefined;
 
   static async create(
@@ -46,7 +48,26 @@ export class RoleAwareMember {
     this.#sidecar = sidecar;
     this.url = `http://127.0.0.1:${port}`;
     const { database, directory } = this.member;
-    this.#command = [program, database, join(directory, "secondary"), String(port)];
+    this.#plainCommand = [program, database, join(directory, "secondary"), String(port)];
+  }
+
+  get #command(): readonly [string, ...string[]] {
+    return [
+      ...this.#plainCommand,
+      ...(this.loadSeconds === undefined ? [] : [`${this.loadSeconds}`]),
+    ];
+  }
+
+  /** Undefined: it can take over. */
+  async untilIneligible(reason: string | undefined): Promise<void> {
+    await until(
+      `${this.member.name} is a standby with the ineligible reason ${reason}`,
+      async () => {
+        const status = await this.member.status();
+        return status?.["role"] === "Standby" && status["ineligibleReason"] === reason;
+      },
+      { details: () => this.member.output },
+    );
   }
 
   /** `metamaster run` decides when the master runs. */
@@ -112,9 +133,9 @@ export class RoleAwareMember {
   }
 
   async #keepRunning(signal: AbortSignal): Promise<void> {
-    const [program, ...args] = this.#command;
     const env = { ...process.env, METAMASTER_URL: `http://${this.#sidecar}` };
     while (!signal.aborted) {
+      const [program, ...args] = this.#command;
       const log = openSync(this.member.log, "a");
       this.#container = spawn(program, args, { stdio: ["ignore", log, log], env });
       closeSync(log);

@@ -123,6 +123,42 @@ function walsOf({ member: { database } }: RoleAwareMember): string[] {
     await pod.untilReads("row", 503);
   });
 
+  test("with rows in memory takes over only once it has loaded them", async () => {
+    const [old, pod] = [await create("alpha"), await create("beta")];
+    [old.loadSeconds, pod.loadSeconds] = [0, 0.5];
+    old.run();
+    await old.untilPrimary();
+    await old.write("loaded", "first");
+    pod.runAsPod();
+    await pod.untilIneligible(undefined);
+    await old.write("followed", "second");
+    expect(await old.post("flush")).toBe(true);
+    await old.write("loaded", "third");
+    await pod.untilReads("loaded", "third");
+
+    // A sidecar that restarts learns that the master has loaded.
+    await pod.member.stop();
+    pod.member.startSidecar();
+    await pod.untilIneligible(undefined);
+
+    // A load that outlasts the test shows if a master is started again.
+    old.loadSeconds = pod.loadSeconds = 600;
+    await old.write("last", "fourth");
+    await old.member.end();
+    await pod.untilPrimary();
+    const keys = ["loaded", "followed", "last"];
+    expect(await Promise.all(keys.map((key) => pod.read(key)))).toEqual([
+      "third",
+      "second",
+      "fourth",
+    ]);
+
+    old.run();
+    await old.untilIneligible("MasterLoading");
+    await old.untilReads("last", 503);
+    expect(await old.member.status()).toMatchObject({ canTakeOver: false, problems: [] });
+  });
+
   describeStore("versitygw", "of an old primary", () => {
     test("never shows a row that did not become durable, before or after the rewind", async () => {
       const server = await StoreServer.start("versitygw");

@@ -203,8 +203,8 @@ scenario.concurrent(
     const plain = await MetaCluster.create(cluster, store, "plain", options);
     await plain.apply();
     await plain.untilStable(2);
-    expect(await plain.condition("AcknowledgedWritesDurable")).toBe("False Disabled");
     await whileServing(plain, "OnReply, primary killed", async (client) => {
+      await plain.untilCondition("AcknowledgedWritesDurable", "False Disabled", /spec.durability/);
       plain.change({ spec: { durability: "OnReply" } });
       await plain.apply();
       const name = await plain.untilStable(2);

@@ -85,6 +85,8 @@ scenario("draining the node of the primary starts with a switchover", async () =
       const { status } = (await cluster.api.get("pdb", "meta-standby")) as V1PodDisruptionBudget;
       return status?.disruptionsAllowed === 0;
     });
+    await meta.untilCondition("Replicating", "False StandbyMissing", /can't be scheduled/);
+    expect(await meta.condition("Degraded")).not.toContain("MemberFailing");
     for (const [other] of others)
       expect([other, await isEvicted(cluster, other)]).toEqual([other, false]);
   });

@@ -90,6 +90,26 @@ scenario.slow("a primary without the bucket remains primary and reports it", asy
   await meta.untilStable(3);
 });
 
+scenario.slow("the command that the status names ends a primary without the bucket", async () => {
+  const { name, node } = await meta.primaryAndNode();
+  await whileServing(
+    meta,
+    "primary without bucket deleted",
+    (client) =>
+      whileDisconnected(node, ["host"], async () => {
+        const advice = /run: kubectl (delete pod .*)$/;
+        const message = await meta.untilCondition("BucketReachable", "False BucketFailing", advice);
+        const sinceMs = performance.now();
+        await cluster.kubectl([...(advice.exec(message)?.[1]?.split(" ") ?? []), "--wait=false"]);
+        await meta.untilOtherPrimary(name);
+        await client.untilAcknowledged(1);
+        expect(performance.now() - sinceMs).toBeLessThan(2 * LEASE_MS);
+      }),
+    { goalMs: 3 * LEASE_MS },
+  );
+  await meta.untilStable(3);
+});
+
 scenario.slow("no pod restarts while the bucket is down for two minutes", async () => {
   const before = await meta.pods();
   await whileServing(meta, "bucket down", async (client) => {

@@ -101,7 +101,7 @@ scenario("the commands of the quick start create three members, then five", asyn
     cluster.kubectl(["get", "mmc", "meta", "-o", `jsonpath=${CONDITIONS}{"\\n"}${ROLES}`]),
   );
   expect(conditions.split("\n")[0]?.trim()).toBe(
-    "Ready=True PrimaryElected=True Replicating=True BucketReachable=True AcknowledgedWritesDurable=False Progressing=False Degraded=False Spread=False SuccessorReady=True",
+    "Ready=True PrimaryElected=True Replicating=True BucketReachable=True AcknowledgedWritesDurable=Unknown Progressing=False Degraded=False Spread=False SuccessorReady=True",
   );
 });
 

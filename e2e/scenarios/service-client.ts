@@ -14,8 +14,8 @@ const RESULTS_PORT = 8000;
 const RESULTS_MS_MAX = 20_000;
 const PREFIX = "service";
 const GOAL_MS = 10_000;
-/** The operator asks the members every 10 s. The rest is for a busy machine. */
-const DISAGREEMENT_MS_MAX = 20_000;
+/** The operator asks the members every 5 s, and a member needs some seconds to notice a hang. */
+const DISAGREEMENT_MS_MAX = 15_000;
 
 /**
  * Opens a connection for each row, because an open connection would stay with the old primary. It
@@ -146,6 +146,8 @@ export interface ServingOptions {
   readonly clientNode?: string;
   /** The scenario stops the operator, which leaves the status as it was. */
   readonly withoutOperator?: boolean;
+  /** For a master that can't list its rows. */
+  readonly missingRows?: typeof missingRows;
 }
 
 /**
@@ -156,8 +158,10 @@ export async function whileServing(
   meta: MetaCluster,
   name: string,
   body: (client: ServiceClient) => Promise<void>,
-  { goalMs = GOAL_MS, clientNode, withoutOperator = false }: ServingOptions = {},
+  options: ServingOptions = {},
 ): Promise<void> {
+  const { goalMs = GOAL_MS, clientNode, withoutOperator = false } = options;
+  const findMissing = options.missingRows ?? missingRows;
   const client = await ServiceClient.start(meta, clientNode ?? (await nodeWithoutPrimary(meta)));
   const over = new AbortController();
   try {
@@ -173,7 +177,7 @@ export async function whileServing(
       .flatMap((each) => longestDisagreement(each, interruptions) ?? [])
       .toSorted((a, b) => b.ms - a.ms);
     await recordMeasurement(`client: ${name}`, { goalMs, interruptions, disagreement });
-    expect(await missingRows(meta, await client.acknowledged())).toEqual([]);
+    expect(await findMissing(meta, await client.acknowledged())).toEqual([]);
     if ((disagreement?.ms ?? 0) > DISAGREEMENT_MS_MAX)
       throw new Error(`The status disagreed with the client: ${JSON.stringify(disagreement)}`);
   } finally {

@@ -6,6 +6,13 @@ const MOUNT_MS_MAX = 60_000;
 export const FILLER_NAME = "filler";
 const FILLER = `/small/volume/${FILLER_NAME}`;
 
+interface VolumeOptions {
+  readonly nodes: readonly string[];
+  readonly mebibytes: number;
+  /** The block device of each node. Default: the volumes are in memory. */
+  readonly devices?: readonly string[];
+}
+
 /** A storage class with one small volume on each node that a test can fill. */
 export class SmallVolumes {
   readonly storageClass: string;
@@ -21,10 +28,12 @@ export class SmallVolumes {
   static async create(
     cluster: Cluster,
     name: string,
-    { nodes, mebibytes }: { readonly nodes: readonly string[]; readonly mebibytes: number },
+    { nodes, mebibytes, devices }: VolumeOptions,
   ): Promise<SmallVolumes> {
     const volumes = new SmallVolumes(cluster, name, nodes);
-    const mounters = nodes.map((node) => mounter(name, node, mebibytes));
+    const mounters = nodes.map((node, index) =>
+      mounter(name, node, devices?.[index] ?? `-t tmpfs -o size=${mebibytes}m,mode=0777 small`),
+    );
     await cluster.kubectl(["apply", "-f", "-"], listOf(mounters));
     for (const node of nodes) {
       const ready = [
@@ -100,8 +109,8 @@ function folderOf(name: string): string {
 }
 
 /** A pod that mounts the volume on its node and keeps running to fill it. */
-function mounter(name: string, node: string, mebibytes: number): object {
-  const mount = `mkdir -p /small/volume && mount -t tmpfs -o size=${mebibytes}m,mode=0777 small /small/volume`;
+function mounter(name: string, node: string, source: string): object {
+  const mount = `mkdir -p /small/volume && mount ${source} /small/volume`;
   const container = {
     name: "mount",
     image: MASTER_IMAGE,
@@ -109,7 +118,7 @@ function mounter(name: string, node: string, mebibytes: number): object {
     command: ["/bin/sh", "-c", `${mount} && exec sleep 86400`],
     securityContext: { privileged: true, runAsUser: 0, runAsGroup: 0 },
     readinessProbe: {
-      exec: { command: ["/bin/grep", "-q", " /small/volume tmpfs", "/proc/mounts"] },
+      exec: { command: ["/bin/grep", "-q", " /small/volume ", "/proc/mounts"] },
       periodSeconds: 1,
     },
     volumeMounts: [{ name: "small", mountPath: "/small", mountPropagation: "Bidirectional" }],

@@ -1,4 +1,4 @@
-// As much HTTP and JSON as the example needs, on 127.0.0.1 only. A real master uses its libraries.
+// As much HTTP and JSON as the example needs. A real master uses its libraries.
 #pragma once
 #include <arpa/inet.h>
 #include <poll.h>
@@ -74,13 +74,16 @@ inline std::string JsonField(const std::string& json, const std::string& name) {
 
 class Server {
  public:
-  explicit Server(int port) : listener_(socket(AF_INET, SOCK_STREAM, 0)) {
-    const sockaddr_in address = Loopback(port);
+  // `where` is a port on 127.0.0.1, or an IPv4 address and a port.
+  explicit Server(const std::string& where) : listener_(socket(AF_INET, SOCK_STREAM, 0)) {
+    const size_t colon = where.find(':');
+    sockaddr_in address = Loopback(atoi(where.substr(colon + 1).c_str()));
+    if (colon != std::string::npos) inet_aton(where.substr(0, colon).c_str(), &address.sin_addr);
     const int on = 1;
     setsockopt(listener_, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
     if (bind(listener_, reinterpret_cast<const sockaddr*>(&address), sizeof address) < 0 ||
         listen(listener_, SOMAXCONN) < 0) {
-      perror(("Can't listen on port " + std::to_string(port)).c_str());
+      perror(("Can't listen on " + where).c_str());
       exit(1);
     }
   }

@@ -2,7 +2,10 @@
 // RocksDB secondary instance on standbys. See docs/guides/reads-on-standbys.md.
 //
 //   g++ -std=c++17 -o standby-reads main.cc -lrocksdb
-//   standby-reads DATABASE SCRATCH_DIRECTORY PORT
+//   standby-reads DATABASE SCRATCH_DIRECTORY [HOST:]PORT [LOAD_SECONDS]
+//
+// With LOAD_SECONDS it is a hot standby, which keeps its rows in memory (memory.h). Give it to all
+// members or to none.
 //
 //   GET /kv/KEY    PUT /kv/KEY    POST /flush    POST /compact
 //
@@ -12,8 +15,10 @@
 #include <chrono>
 #include <iostream>
 #include <memory>
+#include <optional>
 
 #include "http.h"
+#include "memory.h"
 
 using rocksdb::Status;
 
@@ -34,8 +39,8 @@ struct Role {
 
 class Master {
  public:
-  Master(std::string sidecar, std::string path, std::string scratch)
-      : sidecar_(sidecar), path_(path), scratch_(scratch) {}
+  Master(std::string sidecar, std::string path, std::string scratch, std::optional<Memory> memory)
+      : sidecar_(sidecar), path_(path), scratch_(scratch), memory_(memory) {}
 
   void Follow() {
     if (db_ && !role_.writable && !Check(db_->TryCatchUpWithPrimary())) db_.reset();
@@ -48,8 +53,14 @@ class Master {
     }
   }
 
+  // After `Follow`, which has confirmed the generation or has opened the database for writing.
+  void Apply() {
+    if (db_ && memory_ && !Check(memory_->CatchUp(*db_))) db_.reset();
+  }
+
   http::Response Serve(const http::Request& request) {
     if (!db_) return {503, "The database is closed. Try another member.\n"};
+    if (IsLoading()) return {503, "The rows are being loaded. Try another member.\n"};
     if (request.method != "GET" && !role_.writable) return {409, "This is not the primary.\n"};
     const http::Response response = Run(request);
     // A read on the primary can see a row that is not durable yet, so it waits like a write.
@@ -59,9 +70,12 @@ class Master {
   }
 
  private:
+  bool IsLoading() const { return memory_ && !memory_->IsLoaded(); }
+
   // A sidecar that doesn't answer allows nothing.
   Role GetRole() const {
-    const http::Response response = http::Call(sidecar_, "GET /v1/role", kRoleSeconds);
+    const char* request = IsLoading() ? "GET /v1/role?loading=true" : "GET /v1/role";
+    const http::Response response = http::Call(sidecar_, request, kRoleSeconds);
     if (response.status != 200) return {};
     return {http::JsonField(response.body, "writable") == "true",
             http::JsonField(response.body, "generation")};
@@ -85,13 +99,21 @@ class Master {
     const bool is_row = path.rfind("/kv/", 0) == 0;
     std::string value;
     Status status;
-    if (is_row && method == "GET") status = db_->Get({}, path.substr(4), &value);
-    else if (is_row && method == "PUT") status = db_->Put({}, path.substr(4), body);
+    if (is_row && method == "GET") status = Get(kRowPrefix + path.substr(4), &value);
+    else if (is_row && method == "PUT") status = Put(kRowPrefix + path.substr(4), body);
     else if (method == "POST" && path == "/flush") status = db_->Flush({});
     else if (method == "POST" && path == "/compact") status = db_->CompactRange({}, {}, {});
     else return {400, "Use GET /kv/KEY, PUT /kv/KEY, POST /flush or POST /compact.\n"};
     if (status.ok()) return {200, value};
     return {status.IsNotFound() ? 404 : 500, status.ToString() + "\n"};
+  }
+
+  Status Get(const std::string& key, std::string* value) {
+    return memory_ ? memory_->Get(key, value) : db_->Get({}, key, value);
+  }
+
+  Status Put(const std::string& key, const std::string& value) {
+    return memory_ ? memory_->Put(*db_, key, value) : db_->Put({}, key, value);
   }
 
   // Logs an error once, because `Follow` repeats what has failed.
@@ -103,6 +125,8 @@ class Master {
   }
 
   const std::string sidecar_, path_, scratch_;
+  // It outlasts `db_`: the rows that a standby has read are durable.
+  std::optional<Memory> memory_;
   std::unique_ptr<rocksdb::DB> db_;
   // The role in which `db_` was opened.
   Role role_;
@@ -111,14 +135,18 @@ class Master {
 
 int main(int count, char** arguments) {
   const char* sidecar = getenv("METAMASTER_URL");
-  if (count != 4 || sidecar == nullptr) {
-    std::cerr << "Usage: metamaster run -- standby-reads DATABASE SCRATCH_DIRECTORY PORT\n";
+  if (count < 4 || count > 5 || sidecar == nullptr) {
+    std::cerr << "Usage: metamaster run -- standby-reads DATABASE SCRATCH_DIRECTORY [HOST:]PORT"
+                 " [LOAD_SECONDS]\n";
     return 2;
   }
-  Master master(sidecar, arguments[1], arguments[2]);
-  http::Server server(atoi(arguments[3]));
+  std::optional<Memory> memory;
+  if (count == 5) memory.emplace(std::chrono::duration<double>(atof(arguments[4])));
+  Master master(sidecar, arguments[1], arguments[2], memory);
+  http::Server server(arguments[3]);
   for (;;) {
     master.Follow();
+    master.Apply();
     server.ServeFor(kFollowInterval, [&](const auto& request) { return master.Serve(request); });
   }
 }

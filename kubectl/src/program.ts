@@ -139,7 +139,7 @@ function addChanges(program: Command, invoke: Invoke): void {
     .command("promote")
     .summary("make a standby the primary without losing a write")
     .description(
-      "Sets `spec.switchover` and waits until the new master serves. The old primary uploads its last writes first. If the new master doesn't start, the old primary takes over again and the command fails.",
+      "Sets `spec.switchover` and waits until the new master serves. The old primary uploads its last writes first. It may hang or be unreachable. If it can't reach the bucket, its pod is deleted, but only if no acknowledged write is lost by that. If the new master doesn't start, the old primary takes over again and the command fails.",
     )
     .argument(...name)
     .argument("<member>", "the standby's pod, such as meta-1")
@@ -247,7 +247,7 @@ function addBackups(program: Command, invoke: Invoke): void {
 function timeoutOption(seconds = 120): Option {
   return new Option(
     "--timeout <seconds>",
-    "how long to wait; the operation may still complete later",
+    "how long to wait, apart from the master's start; the operation may still complete later",
   )
     .argParser(waitSeconds)
     .default(seconds);

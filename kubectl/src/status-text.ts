@@ -1,3 +1,5 @@
+import { NO_HEALTH_CHECK } from "../../operator/src/controller/conditions/ready.ts";
+import { startTexts } from "../../operator/src/controller/master-start.ts";
 import { approximateDuration } from "../../sidecar/src/runtime/config/units.ts";
 import { table } from "../../sidecar/src/tools/cli/console.ts";
 import { wrap, wrapMessage, type Colour, type Paint } from "./paint.ts";
@@ -94,7 +96,14 @@ function lagText(seconds: number | undefined): string {
 
 function details(view: StatusView, { nowMs }: TextOptions): [label: string, value: string][] {
   const { bucket, durability, restorable, lastFailover } = view;
+  const master = [
+    ...startTexts(view.masterStart),
+    ...(view.hasHealthCheck ? [] : [NO_HEALTH_CHECK]),
+  ];
   return [
+    ...(master.length === 0
+      ? []
+      : [["Master", `${master.join(". ")}.`] satisfies [string, string]]),
     ["Successor", successorText(view)],
     ["Durability", durabilityText(durability)],
     ...durability.cautions.map((each): [string, string] => ["Caution", each]),
@@ -114,7 +123,8 @@ function successorText({ successor, summary, problems }: StatusView): string {
 }
 
 function durabilityText({ mode, isInForce, message = "" }: StatusView["durability"]): string {
-  if (mode === "Async") return "Async: a write is safe once the master has called the barrier";
+  if (mode === "Async")
+    return `Async: a write is safe once the master has called the barrier${isInForce ? ", which it does" : ""}`;
   return `${mode}${isInForce ? " is proven." : " is set, but not proven."} ${message}`;
 }
 

@@ -15,9 +15,18 @@ import {
 } from "../../operator/src/controller/conditions/member-text.ts";
 import { runReason } from "../../operator/src/controller/backups/run-state.ts";
 import { isPrimaryLost } from "../../operator/src/controller/conditions/outage.ts";
-import { isReady, isStarting } from "../../operator/src/controller/conditions/ready.ts";
+import {
+  hasHealthCheck,
+  isReady,
+  isStarting,
+} from "../../operator/src/controller/conditions/ready.ts";
 import { causeText } from "../../operator/src/controller/failover.ts";
-import { isFollowing, primaryOf, type Member } from "../../operator/src/members/member.ts";
+import {
+  isFollowing,
+  isMasterStarting,
+  primaryOf,
+  type Member,
+} from "../../operator/src/members/member.ts";
 import { podFailure } from "../../operator/src/members/pod-failure.ts";
 import { quarantinesText, verificationRows } from "../../sidecar/src/tools/cli/status-text.ts";
 import type { Observation } from "./observe.ts";
@@ -52,6 +61,9 @@ export interface StatusView {
   readonly primary: string | undefined;
   readonly epoch: number | undefined;
   readonly members: readonly MemberView[];
+  readonly masterStart: Status["masterStart"];
+  /** Without one, a hang may go unnoticed. */
+  readonly hasHealthCheck: boolean;
   /** With the reason and the message of the condition SuccessorReady. */
   readonly successor: Partial<Status["successor"] & Problem>;
   readonly durability: {
@@ -125,6 +137,8 @@ export function statusView(observation: Observation): StatusView {
       node: members[index]?.pod.spec?.nodeName,
       restarts: restartsOf(members[index]?.pod),
     })),
+    masterStart: status.masterStart,
+    hasHealthCheck: hasHealthCheck(spec),
     successor: {
       ...status.successor,
       reason: successor?.reason ?? "",
@@ -190,7 +204,7 @@ function startingMembers({ cluster, members, silent, nowMs }: Observation): read
     const failure = silent.has(name) ? podFailure(pod) : member.podFailure;
     const since = report?.since ?? pod.status?.startTime ?? pod.metadata?.creationTimestamp;
     const isNew = nowMs - Date.parse(String(since)) < STARTING_MS_MAX;
-    return isNew && isStarting({ ...member, podFailure: failure });
+    return (isNew || isMasterStarting(member)) && isStarting({ ...member, podFailure: failure });
   });
 }
 

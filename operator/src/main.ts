@@ -65,6 +65,7 @@ async function main(): Promise<void> {
       namespace: namespace === "" ? undefined : namespace,
       clusterWide: (env["CLUSTER_WIDE"] ?? (namespace === "" ? "true" : "false")) === "true",
       hasCertificate: certificate !== undefined,
+      node: env["NODE_NAME"],
     },
     {
       kubeConfig,

@@ -22,6 +22,8 @@ export interface OperatorConfig {
   readonly clusterWide: boolean;
   /** The operator has a client certificate for members that serve HTTPS. */
   readonly hasCertificate: boolean;
+  /** The node of the operator's pod. */
+  readonly node?: string | undefined;
   /** The memory for the watched objects. Default: a share of the heap. */
   readonly cacheBytes?: number | undefined;
 }
@@ -38,7 +40,8 @@ export interface OperatorDeps {
 /** The rest is for the program, and to parse one object of any size. */
 const CACHE_SHARE = 0.45;
 const QUEUE = { parallel: 8, backoffMsMin: 500, backoffMsMax: 60_000 };
-const INTERVALS = { steadyMs: 10_000, busyMs: 1000 };
+/** A member needs up to 8 s to notice a hang, and the status must show it within 15 s. */
+const INTERVALS = { steadyMs: 5000, busyMs: 1000 };
 
 /** Reconciles all MetaMasterClusters while this process is the leader. */
 export class Operator {

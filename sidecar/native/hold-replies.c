@@ -11,7 +11,8 @@
  * all of it, however this program ends.
  *
  * To the sidecar, each line is the number of a question, "finishing", "alive", "refused: REASON" if
- * a connection to the master failed, or a message to log.
+ * a connection to the master failed, "+PORT" and "-PORT" if one from that port begins and ends, or a
+ * message to log.
  * From the sidecar, each message is a list of strings that end in 0, with an empty one at its end:
  * "finish", "check", or the number of the question that it answers and for how many milliseconds this
  * member stays primary, and then the paths of the master's files if another barrier would only
@@ -116,6 +117,8 @@ struct connection {
   /* When it was accepted; 0: the client has sent something. */
   int64_t silent_ms;
   int address;
+  /* The local port of the connection to the master; 0: there is none. */
+  int port;
   char is_connected, is_fresh, is_requested, is_closed;
   /* A write has reported that the master sent a reset. After that, a read only shows an end. */
   char is_reset;
@@ -233,6 +236,19 @@ static void close_side(struct side *side) {
   side->events = 0;
 }
 
+/* So that the sidecar doesn't take this connection for that of a client. */
+static void tell_port(char sign, int port) {
+  char line[16];
+  snprintf(line, sizeof line, "%c%d\n", sign, port);
+  if (port != 0) tell(line);
+}
+
+static void close_master(struct connection *c) {
+  close_side(&c->master);
+  tell_port('-', c->port);
+  c->port = 0;
+}
+
 static void drop_request(struct connection *c) {
   free(c->request);
   c->request = 0;
@@ -249,7 +265,7 @@ static void end_connection(struct connection *c) {
     setsockopt(c->master.file, SOL_SOCKET, SO_LINGER, &linger, sizeof linger);
   }
   close_side(&c->client);
-  close_side(&c->master);
+  close_master(c);
   drop_request(c);
   for (struct piece *piece = c->first, *next; piece; piece = next) {
     next = piece->next;
@@ -396,7 +412,12 @@ static void connect_master(struct connection *c, int error) {
       setsockopt(file, SOL_SOCKET, SO_LINGER, &linger, sizeof linger);
       setsockopt(file, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
       if (connect(file, address, sizeof addresses[0]) == 0 || errno == EINPROGRESS) {
+        /* IPv4 has the port in the same place. */
+        struct sockaddr_in6 local = {0};
+        getsockname(file, (struct sockaddr *)&local, &(socklen_t){sizeof local});
         c->master.file = file;
+        c->port = ntohs(local.sin6_port);
+        tell_port('+', c->port);
         return;
       }
     }
@@ -419,7 +440,7 @@ static void finish_connecting(struct connection *c) {
     if (is_finished) shutdown(c->master.file, SHUT_WR);
     return;
   }
-  close_side(&c->master);
+  close_master(c);
   c->address++;
   connect_master(c, error);
 }
@@ -580,7 +601,7 @@ static void end_requests(void) {
     char next;
     /* The master must not take a part of a request for all of it. */
     if (c->request || recv(c->client.file, &next, 1, MSG_PEEK) > 0)
-      close_side(&c->master);
+      close_master(c);
     else if (c->is_connected)
       shutdown(c->master.file, SHUT_WR);
     update(c);

@@ -5,6 +5,8 @@
  * everything that was written before is in the bucket. METAMASTER_SYNC has the sidecar's socket.
  * The library asks about every file, because a path doesn't tell what a file is: it may be a second
  * mount or a link. sidecar/src/runtime/durability/sync-request.ts has the format.
+ * After a chroot that path leads nowhere. So the sidecar also listens at an abstract socket. Its
+ * name is METAMASTER_URL, which no other member in this network namespace has.
  *
  * `gate: HoldProcess`: may this process start? It waits before `main` until its member is primary.
  * METAMASTER_HOLD has the sidecar's socket. Programs that the process starts later don't ask again.
@@ -16,8 +18,8 @@
  * A sync never fails because of the sidecar: RocksDB would become read-only. It retries until it
  * succeeds or the process is killed. A sidecar that stops kills its master.
  *
- * Of libc the code needs only __errno_location and the stack protector: the same file works with
- * glibc and musl, and the constructor runs before libc is ready.
+ * Of libc the code needs only __errno_location, environ and the stack protector: the same file works
+ * with glibc and musl, and the constructor runs before libc is ready. It works without /proc.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -29,13 +31,16 @@
 #include <sys/un.h>
 #include <time.h>
 
-enum { PATH_BYTES = 4096, LINE_BYTES = PATH_BYTES + 256, ENVIRONMENT_BYTES = 1 << 20 };
-/* Fields of /proc/self/stat. */
-enum { ENVIRONMENT_START = 50, ENVIRONMENT_END = 51 };
+enum { PATH_BYTES = 4096, LINE_BYTES = PATH_BYTES + 256 };
+/* About two seconds. The sidecar creates a socket again that was removed. */
+enum { HIDDEN_TRIES_MAX = 10 };
 
 static struct sockaddr_un syncs = {.sun_family = AF_UNIX};
+static struct sockaddr_un syncs_anywhere = {.sun_family = AF_UNIX};
 static struct sockaddr_un starts = {.sun_family = AF_UNIX};
+static struct stat first_stderr;
 
+extern char **environ;
 extern int *__errno_location(void);
 
 static long call6(long number, long a, long b, long c, long d, long e, long f) {
@@ -77,22 +82,39 @@ static const char *after(const char *text, const char *start) {
   return text;
 }
 
-/* Ignores a path that is too long. */
-static void set_address(struct sockaddr_un *address, const char *path) {
+/* Ignores a path that is too long. `start` is 1 for an abstract socket, otherwise 0. */
+static void set_address(struct sockaddr_un *address, long start, const char *path) {
   const long size = length(path);
-  if (size >= (long)sizeof address->sun_path) return;
-  for (long i = 0; i <= size; i++) address->sun_path[i] = path[i];
+  if (start + size >= (long)sizeof address->sun_path) return;
+  for (long i = 0; i <= size; i++) address->sun_path[start + i] = path[i];
 }
 
-/* Connects to the sidecar and sends the question. Returns the connection, or a negative number. */
+/*
+ * Connects to the sidecar and sends the question. Returns the connection, or a negative number:
+ * -ENOENT if this process can't see the socket.
+ */
 static long ask(const struct sockaddr_un *address, const char *question, long size) {
   const long connection = CALL(SYS_socket, AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, 0);
   if (connection < 0) return connection;
-  if (CALL(SYS_connect, connection, address, sizeof *address, 0) == 0 &&
-      CALL(SYS_sendto, connection, question, size, MSG_NOSIGNAL) == size)
+  long error = CALL(SYS_connect, connection, address, sizeof *address, 0);
+  const int is_hidden = error == -ENOENT || error == -EACCES || error == -ENOTDIR;
+  if (is_hidden && address == &syncs && syncs_anywhere.sun_path[1])
+    error = CALL(SYS_connect, connection, &syncs_anywhere, sizeof syncs_anywhere, 0);
+  if (error == 0 && CALL(SYS_sendto, connection, question, size, MSG_NOSIGNAL) == size)
     return connection;
   CALL(SYS_close, connection, 0, 0, 0);
-  return -1;
+  return is_hidden && error != 0 ? -ENOENT : -EAGAIN;
+}
+
+/* Only if descriptor 2 is still what it was: a daemon may have reused it for its data. */
+static void report_hidden_socket(void) {
+  static const char text[] =
+      "metamaster: A sync waits, because this process can't reach the socket in METAMASTER_SYNC. "
+      "After a chroot it needs METAMASTER_URL and the sidecar's network namespace.\n";
+  struct stat now;
+  if (CALL(SYS_newfstatat, 2, "", &now, AT_EMPTY_PATH) == 0 && now.st_dev == first_stderr.st_dev &&
+      now.st_ino == first_stderr.st_ino)
+    CALL(SYS_write, 2, text, sizeof text - 1, 0);
 }
 
 /* Waits for the answer, one byte. The sidecar sends it only for a yes. */
@@ -109,7 +131,9 @@ static int is_confirmed(long connection) {
 /* Asks again until the sidecar confirms. `connection` has the first question. */
 static void wait_for(const struct sockaddr_un *address, const char *question, long size,
                      long connection) {
-  for (long ms = 5; !is_confirmed(connection); ms = ms < 500 ? ms * 2 : ms) {
+  for (long ms = 5, hidden = 0; !is_confirmed(connection); ms = ms < 500 ? ms * 2 : ms) {
+    if (connection == -ENOENT && address == &syncs && ++hidden == HIDDEN_TRIES_MAX)
+      report_hidden_socket();
     const struct timespec pause = {ms / 1000, ms % 1000 * 1000000};
     CALL(SYS_nanosleep, &pause, 0, 0, 0);
     connection = ask(address, question, size);
@@ -150,61 +174,10 @@ struct range {
   char *start, *end;
 };
 
-/* The environment's address is from /proc, because libc may not have `environ` yet. */
-static struct range find_environment(void) {
-  char text[2048];
-  const long file = CALL(SYS_openat, AT_FDCWD, "/proc/self/stat", O_RDONLY | O_CLOEXEC, 0);
-  if (file < 0) return (struct range){0, 0};
-  const long size = CALL(SYS_read, file, text, sizeof text - 1, 0);
-  CALL(SYS_close, file, 0, 0, 0);
-  const char *at = text + (size > 0 ? size : 0);
-  /* The name in parentheses may contain spaces. */
-  while (at > text && *at != ')') at--;
-  unsigned long field[2] = {0, 0};
-  text[size > 0 ? size : 0] = 0;
-  for (int number = 2; *at && number <= ENVIRONMENT_END; at++) {
-    if (*at == ' ')
-      number++;
-    else if (number >= ENVIRONMENT_START && *at >= '0' && *at <= '9')
-      field[number - ENVIRONMENT_START] = field[number - ENVIRONMENT_START] * 10 + (*at - '0');
-  }
-  return (struct range){(char *)field[0], (char *)field[1]};
-}
-
-/* Empties METAMASTER_HOLD in this process, and so in all that it starts. */
-static void forget_hold(void) {
-  const struct range environment = find_environment();
-  for (char *line = environment.start; line < environment.end; line += length(line) + 1) {
-    const char *value = after(line, "METAMASTER_HOLD=");
-    if (value) {
-      line[value - line] = 0;
-      return;
-    }
-  }
-}
-
 static void wait_for_start(void) {
   char question[24];
   const long size = write_number(question, CALL(SYS_getpid, 0, 0, 0, 0)) - question + 1;
   wait_for(&starts, question, size, ask(&starts, question, size));
-  forget_hold();
-}
-
-/* The program may change its environment later. Returns the number of bytes. */
-static long copy_environment(char copy[ENVIRONMENT_BYTES]) {
-  const long file = CALL(SYS_openat, AT_FDCWD, "/proc/self/environ", O_RDONLY | O_CLOEXEC, 0);
-  long size = 0, got;
-  if (file >= 0) {
-    while ((got = CALL(SYS_read, file, copy + size, ENVIRONMENT_BYTES - 1 - size, 0)) > 0)
-      size += got;
-    CALL(SYS_close, file, 0, 0, 0);
-    return size;
-  }
-  /* A program with file capabilities can't open /proc/self/environ. */
-  const struct range environment = find_environment();
-  for (const char *at = environment.start; at < environment.end && size < ENVIRONMENT_BYTES - 1;)
-    copy[size++] = *at++;
-  return size;
 }
 
 /* /etc/ld.so.preload also loads the library into `su`, which must not trust its environment. */
@@ -213,18 +186,22 @@ static int is_setuid(void) {
          CALL(SYS_getgid, 0, 0, 0, 0) != CALL(SYS_getegid, 0, 0, 0, 0);
 }
 
-__attribute__((constructor)) static void on_load(void) {
-  static char environment[ENVIRONMENT_BYTES];
+/* glibc passes the environment, and may not have `environ` yet. musl has it, and passes nothing. */
+__attribute__((constructor)) static void on_load(int count, char **arguments, char **passed) {
+  char *hold = 0;
+  (void)count, (void)arguments;
   if (is_setuid()) return;
-  const long size = copy_environment(environment);
-  for (char *line = environment, *next; line < environment + size; line = next) {
-    next = line + length(line) + 1;
-    const char *sync = after(line, "METAMASTER_SYNC=");
-    const char *hold = after(line, "METAMASTER_HOLD=");
-    if (sync) set_address(&syncs, sync);
-    if (hold) set_address(&starts, hold);
+  for (char **line = environ ? environ : passed; *line; line++) {
+    const char *value;
+    if ((value = after(*line, "METAMASTER_SYNC="))) set_address(&syncs, 0, value);
+    if ((value = after(*line, "METAMASTER_URL="))) set_address(&syncs_anywhere, 1, value);
+    if ((value = after(*line, "METAMASTER_HOLD="))) set_address(&starts, 0, hold = (char *)value);
   }
-  if (starts.sun_path[0]) wait_for_start();
+  if (syncs.sun_path[0]) CALL(SYS_newfstatat, 2, "", &first_stderr, AT_EMPTY_PATH);
+  if (!starts.sun_path[0]) return;
+  wait_for_start();
+  /* Programs that this process starts don't ask again. */
+  *hold = 0;
 }
 
 struct identity {

@@ -40,7 +40,7 @@ export function profileOf(
   return random.stream("damage").chance(0.08) ? withDamage(plain) : plain;
 }
 
-function randomScenario(random: SeededRandom): Scenario {
+export function randomScenario(random: SeededRandom): Scenario {
   const family = random.stream("family").weighted({ Cluster: 85, Deletion: 8, Bootstrap: 7 });
   if (family !== "Cluster") return family;
   if (random.stream("retention").chance(0.02)) return "Retention";
@@ -53,6 +53,7 @@ function randomScenario(random: SeededRandom): Scenario {
   if (random.stream("successor family").chance(0.12)) return "Successor";
   if (random.stream("undo family").chance(0.03)) return "Undo";
   if (random.stream("slow claim family").chance(0.02)) return "SlowClaim";
+  if (random.stream("outage family").chance(0.04)) return "Outage";
   return random.stream("clone family").chance(0.02) ? "Clone" : "Cluster";
 }
 

@@ -3,6 +3,7 @@ import type { FaultWeights } from "./cluster/fault-kinds.ts";
 import type { NetworkFaults } from "./environment/network.ts";
 import type { FileSystemTiming } from "./environment/sim-file-system.ts";
 import type { PeerFaults } from "./environment/sim-peer-network.ts";
+import type { OutageCell } from "./outage/outage-table.ts";
 import type { MasterProfile } from "./master/model-profile.ts";
 
 export const dataDirectory = "/data";
@@ -129,6 +130,7 @@ export const scenarios = [
   "ApiOutage",
   "SlowClaim",
   "Successor",
+  "Outage",
 ] as const;
 export type Scenario = (typeof scenarios)[number];
 
@@ -141,6 +143,8 @@ export interface Profile {
   readonly bootstrap: BootstrapPlan | undefined;
   /** Only in scenario `Damage`. */
   readonly cell?: Cell;
+  /** Only in scenario `Outage`. */
+  readonly outage?: OutageCell;
   /** Only in scenario `ApiOutage`. */
   readonly apiFault?: ApiFault;
   /** Undefined: members don't connect to each other. */

@@ -19,7 +19,9 @@ import { BackingStore } from "./environment/object-store.ts";
 import type { BootstrapSource } from "./cluster/machine-deps.ts";
 import { runBootstrapScenario } from "./bootstrap-scenario.ts";
 import { drawLayout, withLayout, type DatabaseLayout } from "./master/database-layouts.ts";
-import { profileOf } from "./draw-profile.ts";
+import { runOutageScenario, withOutage } from "./outage/outage-scenario.ts";
+import { outageCellOf } from "./outage/outage-table.ts";
+import { profileOf, randomScenario } from "./draw-profile.ts";
 import { dataDirectory, type Scenario, type Profile } from "./profile.ts";
 import { epochMs } from "./environment/sim-clock.ts";
 import { SeededRandom } from "./environment/seeded-random.ts";
@@ -117,8 +119,14 @@ class SimulationRun implements ScenarioContext {
       : drawn;
     const choice = random.stream("successor");
     const isDrawn = choice.chance(SUCCESSOR_SHARE) && bug === noBug;
-    const paired = (successor ?? isDrawn) ? withSuccessor(plain, choice) : plain;
-    const keepsElection = bug === noBug || paired.scenario === "Successor";
+    const isOutage =
+      (scenario ?? bugScenario ?? randomScenario(random.stream("profile"))) === "Outage";
+    const paired = isOutage
+      ? withOutage(plain, bug.outage?.(outageCellOf(seed)) ?? outageCellOf(seed), choice)
+      : (successor ?? isDrawn)
+        ? withSuccessor(plain, choice)
+        : plain;
+    const keepsElection = bug === noBug || paired.scenario === "Successor" || isOutage;
     const places = layout ?? (bug === noBug ? drawLayout(random.stream("places")) : "Apart");
     const profile: Profile = {
       ...paired,
@@ -157,6 +165,7 @@ class SimulationRun implements ScenarioContext {
     if (scenario === "SlowClaim") return await runSlowClaimScenario(this);
     if (scenario === "Hanging") return await runHangingScenario(this);
     if (scenario === "Successor") return await runSuccessorScenario(this);
+    if (scenario === "Outage") return await runOutageScenario(this);
     const cluster = this.addCluster("", "m");
     cluster.start();
     cluster.faults.start();
@@ -212,7 +221,8 @@ class SimulationRun implements ScenarioContext {
   }
 
   get recoveryMs(): number {
-    return recoveryLeases * this.profile.leaseMs + recoveryMs;
+    const { leaseMs, master } = this.profile;
+    return recoveryLeases * leaseMs + recoveryMs + (master.process.loadMs ?? 0);
   }
 
   async recover(cluster: Cluster): Promise<void> {

@@ -7,24 +7,26 @@ const PERIOD_MICROSECONDS = 100_000;
 const isVersion1 = existsSync("/sys/fs/cgroup/cpu/cpu.cfs_quota_us");
 const root = isVersion1 ? "/sys/fs/cgroup/cpu" : "/sys/fs/cgroup";
 
-/** A control group that limits CPU time like a container's `limits.cpu`. Needs root. */
+/** In millicores, like a container's `requests.cpu` and `limits.cpu`. */
+export type CpuResources = { readonly request: number } | { readonly limit: number };
+
+/** A control group that divides or limits CPU time as the kubelet does. Needs root. */
 export class CpuLimit {
   readonly #path: string;
 
-  constructor(name: string, millicores: number) {
+  constructor(name: string, resources: CpuResources) {
     this.#path = join(root, `metamaster-soak-${process.pid}-${name}`);
-    const quota = (PERIOD_MICROSECONDS * millicores) / 1000;
     mkdirSync(this.#path);
     try {
-      if (isVersion1) writeFileSync(join(this.#path, "cpu.cfs_quota_us"), `${quota}`);
-      else writeFileSync(join(this.#path, "cpu.max"), `${quota} ${PERIOD_MICROSECONDS}`);
+      const [file, value] = settingOf(resources);
+      writeFileSync(join(this.#path, file), value);
     } catch (error) {
       rmdirSync(this.#path);
       throw error;
     }
   }
 
-  /** A command that leaves the limit of its parent, as a master in its own container would. */
+  /** A command that leaves the group of its parent, as a master in its own container would. */
   static outside(command: readonly string[]): string[] {
     const own = readFileSync("/proc/self/cgroup", "utf8");
     const [, path = ""] = (isVersion1 ? /[:,]cpu\b[^:]*:(.*)/ : /^0::(.*)/m).exec(own) ?? [];
@@ -50,4 +52,16 @@ export class CpuLimit {
     await until(`${this.#path} is empty`, isEmpty);
     rmdirSync(this.#path);
   }
+}
+
+/** A request of one core has the default weight. */
+function settingOf(resources: CpuResources): [file: string, value: string] {
+  if ("request" in resources) {
+    const [file, perCore] = isVersion1 ? ["cpu.shares", 1024] : ["cpu.weight", 100];
+    return [file, `${Math.max(2, Math.floor((perCore * resources.request) / 1000))}`];
+  }
+  const quota = (PERIOD_MICROSECONDS * resources.limit) / 1000;
+  return isVersion1
+    ? ["cpu.cfs_quota_us", `${quota}`]
+    : ["cpu.max", `${quota} ${PERIOD_MICROSECONDS}`];
 }

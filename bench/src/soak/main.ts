@@ -13,9 +13,12 @@ import { StoreServer } from "../../../e2e/servers/server.ts";
 import { newBucket } from "../../../e2e/servers/stores.ts";
 import { SoakRun, type Scenario } from "./soak-run.ts";
 
+/** The operator's default, in millicores. */
+const SIDECAR_REQUEST = 100;
+
 const { values } = parseArgs({
   options: {
-    only: { type: "string", default: "load,limit,kills" },
+    only: { type: "string", default: "node,limit,kills" },
     minutes: { type: "string", default: "120" },
     kills: { type: "string", default: "100" },
     load: { type: "string", default: "5" },
@@ -34,13 +37,15 @@ function numberOf(option: "minutes" | "kills" | "load" | "millicores" | "rate"):
 
 const [minutes, loadPerCore] = [numberOf("minutes"), numberOf("load")];
 const scenarios: Readonly<Record<string, Scenario>> = {
-  load: { minutes, kills: 0, loadPerCore, millicores: undefined },
-  limit: { minutes, kills: 0, loadPerCore: 0, millicores: numberOf("millicores") },
-  kills: { minutes: 0, kills: numberOf("kills"), loadPerCore, millicores: undefined },
+  load: { minutes, kills: 0, loadPerCore, cpu: undefined },
+  node: { minutes, kills: 0, loadPerCore, cpu: { request: SIDECAR_REQUEST } },
+  limit: { minutes, kills: 0, loadPerCore: 0, cpu: { limit: numberOf("millicores") } },
+  kills: { minutes: 0, kills: numberOf("kills"), loadPerCore, cpu: undefined },
 };
 const selected = values.only.split(",").map((name) => {
   const scenario = scenarios[name];
-  if (scenario === undefined) throw new Error(`--only takes load, limit and kills, not ${name}.`);
+  if (scenario === undefined)
+    throw new Error(`--only takes load, node, limit and kills, not ${name}.`);
   return { name, scenario };
 });
 const rate = numberOf("rate");

@@ -1,7 +1,7 @@
 import type { BenchBucket } from "../bench-member.ts";
 import { BenchMember } from "../bench-member.ts";
 import { freePort } from "../../../e2e/tools/free-port.ts";
-import { CpuLimit } from "./cpu-limit.ts";
+import { CpuLimit, type CpuResources } from "./cpu-limit.ts";
 import type { Observation } from "./tally.ts";
 
 export interface SoakClusterConfig {
@@ -11,8 +11,8 @@ export interface SoakClusterConfig {
   readonly program: string;
   /** Rows a second. */
   readonly rate: number;
-  /** For each sidecar. Undefined: no limit. */
-  readonly millicores: number | undefined;
+  /** For each sidecar. Undefined: no control group. */
+  readonly cpu: CpuResources | undefined;
   /** More lines for each member's configuration. */
   readonly settings: readonly string[];
 }
@@ -52,7 +52,7 @@ export class SoakCluster {
 
   /** Call `end` also if this fails. */
   async start(config: SoakClusterConfig): Promise<void> {
-    const { directory, bucket, program, rate, millicores, settings } = config;
+    const { directory, bucket, program, rate, cpu, settings } = config;
     for (const name of ["alpha", "beta", "gamma"]) {
       const port = await freePort();
       const healthUrl = `http://127.0.0.1:${port}/`;
@@ -72,7 +72,7 @@ export class SoakCluster {
       const options = Object.entries(flags).map(([flag, value]) => `--${flag}=${value}`);
       const master = [program, "write", member.database, ...options];
       const quiet = ["sh", "-c", 'exec "$@" > /dev/null', "master", ...master];
-      const limit = millicores === undefined ? undefined : new CpuLimit(name, millicores);
+      const limit = cpu === undefined ? undefined : new CpuLimit(name, cpu);
       const command = limit === undefined ? quiet : CpuLimit.outside(quiet);
       this.#parts.set(member, { command, healthUrl, limit });
       member.wrapper = OWN_SESSION;

@@ -3,6 +3,7 @@ import { availableParallelism } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../../../e2e/tools/wait.ts";
 import type { BenchMember } from "../bench-member.ts";
+import { CpuLimit, type CpuResources } from "./cpu-limit.ts";
 import { OWN_SESSION, SoakCluster, type SoakClusterConfig } from "./soak-cluster.ts";
 import { successorOf, Tally } from "./tally.ts";
 
@@ -12,7 +13,8 @@ export interface Scenario {
   readonly kills: number;
   /** Processes that only compute, for each core. */
   readonly loadPerCore: number;
-  readonly millicores: number | undefined;
+  /** For each sidecar. With a request, the busy processes request the rest of the machine. */
+  readonly cpu: CpuResources | undefined;
 }
 
 const CHECK_MS = 1000;
@@ -32,15 +34,21 @@ export class SoakRun {
   }
 
   /** Prints the report, also after an error or an interrupt. True if it has passed. */
-  async run(config: Omit<SoakClusterConfig, "millicores">): Promise<boolean> {
-    const { minutes, kills, loadPerCore, millicores } = this.#scenario;
+  async run(config: Omit<SoakClusterConfig, "cpu">): Promise<boolean> {
+    const { minutes, kills, loadPerCore, cpu } = this.#scenario;
     const load = new AbortController();
+    let neighbors: CpuLimit | undefined;
     let failure: string | undefined;
     try {
-      await this.#cluster.start({ ...config, millicores });
+      await this.#cluster.start({ ...config, cpu });
       await this.#untilComplete(() => this.#cluster.observe());
       await this.#cluster.applyLimits();
-      for (let count = 0; count < loadPerCore * availableParallelism(); count++) burn(load.signal);
+      const cores = availableParallelism();
+      if (cpu !== undefined && "request" in cpu) {
+        const request = 1000 * cores - cpu.request * this.#cluster.members.length;
+        neighbors = new CpuLimit("neighbors", { request });
+      }
+      for (let count = 0; count < loadPerCore * cores; count++) burn(neighbors, load.signal);
       this.#tally = new Tally();
       for (await this.#check(); this.#tally.kills < kills;) await this.#killSuccessor();
       for (; this.#tally.minutes < minutes; await this.#check())
@@ -52,6 +60,7 @@ export class SoakRun {
     const verdict = failure === undefined ? this.#tally.verdict : `FAILED: ${failure}`;
     this.#report(this.#interrupt.aborted ? `interrupted, so far ${verdict}` : verdict);
     await this.#cluster.end();
+    await neighbors?.remove();
     return verdict === "passed";
   }
 
@@ -104,7 +113,8 @@ export class SoakRun {
 }
 
 /** Keeps a core busy until `signal` aborts or this process ends. */
-function burn(signal: AbortSignal): void {
+function burn(group: CpuLimit | undefined, signal: AbortSignal): void {
   const [program, ...args] = [...OWN_SESSION, "sh", "-c", "while :; do :; done"];
-  spawn(program, args, { stdio: "ignore", signal }).on("error", () => undefined);
+  const { pid } = spawn(program, args, { stdio: "ignore", signal }).on("error", () => undefined);
+  if (pid !== undefined) group?.add(pid);
 }

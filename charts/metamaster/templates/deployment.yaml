@@ -58,6 +58,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
             - name: METAMASTER_IMAGE
               value: {{ default (include "metamaster.image" .) .Values.sidecarImage | quote }}
             - name: WATCH_NAMESPACE

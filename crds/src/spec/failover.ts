@@ -15,10 +15,10 @@ export const failover = section(
       "10m",
     ).default("15s"),
     restartGrace: duration(
-      "restartGrace is how long a crashed master may take to restart in place before another member takes over.",
+      "restartGrace is for how long after a failure the master is restarted in place. If it fails later, another member takes over.",
       "0s",
       "24h",
-    ).default("30s"),
+    ).default("10s"),
   },
   rules(
     {
@@ -61,7 +61,7 @@ export const health = z
       .optional()
       .meta({
         description:
-          "tcp is an address (host:port) that the sidecar connects to. An accepted connection means that the master is healthy.",
+          "tcp is an address (host:port) that the sidecar connects to. The sidecar closes its sending side, and the master must send a byte or close the connection.",
       }),
     interval: duration("interval is the time between two checks.", "100ms", "10m").default("2s"),
     timeout: duration("timeout is the time after which a check fails.", "100ms", "10m").default(
@@ -72,7 +72,7 @@ export const health = z
         "failureThreshold is the number of consecutive failures after which the master is unhealthy.",
     }),
     startupTimeout: duration(
-      "startupTimeout is the time that the master has from its start to its first successful check.",
+      "startupTimeout is how long a start may go without a successful check and without progress, which is use of processor or disk.",
       "1s",
       "24h",
     ).default("2m"),

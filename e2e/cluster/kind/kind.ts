@@ -186,6 +186,8 @@ export class KindCluster implements Cluster {
         `-d ${this.hostAddress} -m conntrack --ctdir ORIGINAL`,
         `-s ${this.hostAddress} -m conntrack --ctdir REPLY`,
       ),
+      // The default pod subnet of kind.
+      pods: "iptables -A CUT -s 10.244.0.0/16 -d 10.244.0.0/16 -m addrtype ! --src-type LOCAL ! --dst-type LOCAL -j DROP",
       members: drop("--dport 8399", "--sport 8399"),
     }[from];
     await this.#docker("exec", node, "sh", "-c", `${chain}; ${rules}`);

@@ -132,8 +132,8 @@ network() {
 }
 
 unplug() { ip link set "$bridge-n$1" down; }
-# unplug_from NODE api-server|host|members: disconnects the node and its pods. `host` stands for
-# servers of the test process, except DNS.
+# unplug_from NODE api-server|host|members|pods: disconnects the node and its pods. `host` stands
+# for servers of the test process, except DNS.
 unplug_from() {
   local table=api_server there="ip daddr $host tcp dport 6443 drop" back="ip saddr $host tcp sport 6443 drop"
   if [ "$2" = host ]; then
@@ -143,6 +143,11 @@ unplug_from() {
     back="ip saddr $host tcp sport != { 53, 6443 } ct direction reply drop"
   elif [ "$2" = members ]; then
     table=members there="tcp dport 8399 drop" back="tcp sport 8399 drop"
+  elif [ "$2" = pods ]; then
+    local own=$net.$((64 + $1)).0/24 all=$net.64.0/18
+    table=pods
+    there="ip saddr $own ip daddr $all ip daddr != $own drop"
+    back="ip daddr $own ip saddr $all ip saddr != $own drop"
   fi
   ip netns exec "$prefix$1" nft -f - <<END
 table inet metamaster_cut_$table {
@@ -155,7 +160,7 @@ END
 plug() {
   local table
   ip link set "$bridge-n$1" up
-  for table in api_server host members; do ip netns exec "$prefix$1" nft delete table inet metamaster_cut_$table 2>/dev/null || true; done
+  for table in api_server host members pods; do ip netns exec "$prefix$1" nft delete table inet metamaster_cut_$table 2>/dev/null || true; done
 }
 # freezer NODE FROZEN|THAWED: suspends or resumes all processes of a node.
 freezer() { echo "$2" >"/sys/fs/cgroup/freezer/$prefix$1/freezer.state"; }

@@ -4,11 +4,8 @@
  *
  * node main.ts --server kvrocks --faults 200 [--only REGEX]
  */
-import { execFileSync, spawnSync } from "node:child_process";
+import { execFileSync } from "node:child_process";
 import { randomInt } from "node:crypto";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { FaultProxy } from "../../servers/fault-proxy.ts";
 import { StoreServer } from "../../servers/server.ts";
@@ -16,6 +13,7 @@ import { newBucket, open } from "../../servers/stores.ts";
 import { cutsPower, machineFaults, type MachineFault } from "./fault-table.ts";
 import { FaultyMachine } from "./faulty-machine.ts";
 import { ownFileSystem, plainFolder } from "./machine-volume.ts";
+import { runInNamespaces } from "./namespaces.ts";
 import { Rests } from "./rests.ts";
 import { rowServers, type RowServer } from "./row-servers.ts";
 import { WrittenCluster } from "./written-cluster.ts";
@@ -85,19 +83,6 @@ async function runFaults(
   await check(0);
   if (saved === 0) throw new Error("No row was only in the tails, so this run proves nothing.");
   console.log(`${values.server} lost none of ${checked} acknowledged rows in ${done} faults.`);
-}
-
-/** Every process, mount and firewall rule ends with the namespaces. Returns the exit code. */
-function runInNamespaces(): number {
-  const root = mkdtempSync(join(tmpdir(), "metamaster-faults-"));
-  const namespaces = ["--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
-  // The shell is process 1, and collects the orphans.
-  const command = ["sh", "-c", '"$@"; exit', "sh", ...process.argv, `--root=${root}`];
-  const env = { ...process.env, TMPDIR: root };
-  const { status } = spawnSync("unshare", [...namespaces, ...command], { stdio: "inherit", env });
-  if (status === 0) rmSync(root, { recursive: true });
-  else console.error(`The members' logs and volumes are kept in ${root}.`);
-  return status ?? 1;
 }
 
 const install = rowServers[values.server];

@@ -6,6 +6,7 @@ import { GeneralAlerts } from "../general-alerts.ts";
 import { recordMeasurement } from "../measurements.ts";
 import { installOperator, MASTER_PORT, MetaCluster } from "../meta-cluster.ts";
 import { whileServing } from "../service-client.ts";
+import { statusesDuring } from "../statuses-during.ts";
 import { setUpTestBed } from "../test-bed.ts";
 import type { StoreServer } from "../../servers/server.ts";
 
@@ -30,23 +31,10 @@ afterAll(async () => {
   await plugin?.close();
 });
 
-/** Everything that the status of the resource has said while `body` ran. */
-async function statusesDuring(body: () => Promise<unknown>): Promise<string> {
-  const seen = new Set<string>();
-  const state = { isOver: false };
-  const done = body().finally(() => (state.isOver = true));
-  const look = async (): Promise<boolean> => {
-    seen.add(JSON.stringify((await meta.get())["status"]));
-    return state.isOver;
-  };
-  await Promise.all([done, eventually("the step ends", look, { timeoutMs: 300_000 })]);
-  return [...seen].join("\n");
-}
-
 scenario("a planned switchover is never NoPrimary, and leaves no alert", async () => {
   const target = (await meta.primary()) === "meta-0" ? "meta-1" : "meta-0";
   await whileServing(meta, "status in a switchover", async () => {
-    const said = await statusesDuring(async () => {
+    const said = await statusesDuring(meta, async () => {
       await meta.apply({ switchover: { target }, retention: { window: "2h" } });
       await eventually(`${target} is primary`, async () => (await meta.primary()) === target);
       await meta.untilStable(2);
@@ -59,14 +47,14 @@ scenario("a planned switchover is never NoPrimary, and leaves no alert", async (
 scenario("a dead node is named, and its member moves to a new volume", async () => {
   const { name, node } = await meta.primaryAndNode();
   await whileServing(meta, "status with a dead node", async () => {
-    const said = await statusesDuring(async () => {
+    const said = await statusesDuring(meta, async () => {
       await node.crash();
       const crashedMs = Date.now();
       await meta.untilCondition("Degraded", "True NodeFailing");
       await recordMeasurement("dead node named", { ms: Date.now() - crashedMs });
       expect(await meta.message("Degraded")).toContain(`${name}: its node ${node.name} `);
     });
-    expect(said).not.toMatch(/NetworkPolicy|starting/);
+    expect(said).not.toMatch(/NetworkPolicy|(sidecar|pod) is starting/);
     await meta.untilOtherPrimary(name);
     expect((await plugin.run("status", "meta")).out).toMatch(/its\s+node\s+\S+\s+(has|is)\s+not/);
     await cluster.kubectl(["delete", "pod", name, "--wait=false"]);

@@ -1,32 +1,67 @@
-import { expect } from "@jest/globals";
+import { afterAll, expect } from "@jest/globals";
 import { setTimeout as sleep } from "node:timers/promises";
 import { whileDisconnected, type Cluster } from "../../cluster/cluster.ts";
+import { KubectlPlugin } from "../../cluster/kubectl-plugin.ts";
 import { eventually } from "../../tools/wait.ts";
 import { signalProcesses } from "../kill-processes.ts";
 import { installOperator, MetaCluster } from "../meta-cluster.ts";
-import { whileServing } from "../service-client.ts";
+import { whileServing, type ServiceClient } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// States that the members don't leave by themselves.
+// States that the members don't leave by themselves. Node 3 has the operator and the client.
 /** A primary that alone is without the bucket would be replaced by then. */
 const OUTAGE_MS = 40_000;
+/** The same for the pod network, whose failure a standby reports later. */
+const CUT_MS = 60_000;
+const GOAL = { goalMs: 90_000 };
+const HOSTNAME = "kubernetes.io/hostname";
 let cluster: Cluster;
 let meta: MetaCluster;
+let plugin: KubectlPlugin;
 
-const scenario = setUpTestBed(2, async (testBed) => {
+const scenario = setUpTestBed(3, async (testBed) => {
   ({ cluster } = testBed);
-  await installOperator(cluster, undefined, ["replicas=1"]);
+  const third = cluster.node(3).name;
+  const selector = `nodeSelector.${HOSTNAME.replace(".", "\\.")}=${third}`;
+  await installOperator(cluster, undefined, ["replicas=1", selector]);
+  const matchExpressions = [{ key: HOSTNAME, operator: "NotIn", values: [third] }];
+  const required = { nodeSelectorTerms: [{ matchExpressions }] };
   const spec = { durability: "OnReply" };
   meta = await MetaCluster.create(cluster, testBed.store, "meta", {
     replicas: 2,
     unmodified: true,
+    pod: {
+      affinity: { nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: required } },
+    },
     spec,
   });
   await meta.apply();
+  plugin = await KubectlPlugin.open(cluster.kubeconfig);
   await meta.untilStable(2);
 });
+afterAll(async () => await plugin?.close());
 
-scenario("a master that hangs is not Ready, also without a health check", async () => {
+/** A scenario reads its rows at the master's own port, which ends the protection for a minute. */
+async function untilProtected(): Promise<void> {
+  await eventually("the direct connection is named", async () =>
+    (await meta.message("AcknowledgedWritesDurable")).includes("DirectClients"),
+  );
+  await meta.untilCondition("AcknowledgedWritesDurable", "True AsExpected");
+}
+
+/** Checks why the operator has replaced a primary, and lets it replace the next one at once. */
+async function forgetReplacement(symptom: string): Promise<void> {
+  await meta.untilStable(2);
+  expect(await meta.get()).toMatchObject({ status: { replacement: { symptom } } });
+  const patch = ["--subresource=status", "--type=merge", '--patch={"status":{"replacement":null}}'];
+  await eventually("the status has no replacement", async () => {
+    await cluster.kubectl(["patch", "mmc", meta.name, ...patch]);
+    await sleep(2000);
+    return !JSON.stringify((await meta.get())["status"]).includes('"replacement"');
+  });
+}
+
+scenario("a master that pauses is not Ready, also without a health check, and stays", async () => {
   const name = await meta.primary();
   await whileServing(meta, "master hangs until it is reported", async () => {
     await signalProcesses(cluster, name, "SIGSTOP", "master");
@@ -34,9 +69,11 @@ scenario("a master that hangs is not Ready, also without a health check", async 
     await signalProcesses(cluster, name, "SIGCONT", "master");
     await meta.untilCondition("Ready", "True AsExpected", /follows? it/);
   });
+  expect(await meta.untilStable(2)).toBe(name);
 });
 
 scenario("the primary stays while no member reaches the bucket", async () => {
+  await untilProtected();
   const before = await meta.pods();
   const outage = (): Promise<void> =>
     whileDisconnected(cluster.node(1), ["host"], () =>
@@ -48,6 +85,7 @@ scenario("the primary stays while no member reaches the bucket", async () => {
 });
 
 scenario("a standby takes over if only the primary can't reach the bucket", async () => {
+  await untilProtected();
   const { name, node } = await meta.primaryAndNode();
   await whileServing(meta, "only the primary without the bucket", async (client) => {
     await whileDisconnected(node, ["host"], async () => {
@@ -55,7 +93,55 @@ scenario("a standby takes over if only the primary can't reach the bucket", asyn
       await client.untilAcknowledged();
     });
   });
+  await forgetReplacement("NoBucket");
+});
+
+scenario("a standby takes over from a frozen master without a health check", async () => {
+  const name = await meta.primary();
+  const freeze = async (): Promise<void> => {
+    // Only after its first minute is a master known to have served.
+    await sleep(CUT_MS);
+    await signalProcesses(cluster, name, "SIGSTOP", "master");
+    await meta.untilOtherPrimary(name);
+  };
+  await whileServing(meta, "master frozen", freeze, GOAL);
+  await forgetReplacement("NotAccepting");
+});
+
+scenario("the primary stays if the standby or the operator has no pod network", async () => {
+  const { name, node } = await meta.primaryAndNode();
+  const standby = cluster.node(node.name === cluster.node(1).name ? 2 : 1);
+  for (const each of [standby, cluster.node(3)]) {
+    await whileDisconnected(each, ["pods"], () => sleep(CUT_MS));
+    expect(await meta.untilStable(2)).toBe(name);
+  }
+  expect(await meta.get()).not.toHaveProperty("status.replacement");
+});
+
+scenario("the operator replaces one primary without a pod network, a person the next", async () => {
+  const first = await meta.primaryAndNode();
+  const untilReplaced = async (client: ServiceClient): Promise<void> => {
+    await meta.untilOtherPrimary(first.name);
+    await client.untilAcknowledged();
+  };
+  await whileServing(
+    meta,
+    "only the primary without the pod network",
+    (client) => whileDisconnected(first.node, ["pods"], () => untilReplaced(client)),
+    GOAL,
+  );
   await meta.untilStable(2);
+  const second = await meta.primaryAndNode();
+  await whileDisconnected(second.node, ["pods"], async () => {
+    const advice = /pod network.*ten minutes.*run: kubectl metamaster (promote .*)$/;
+    const message = await meta.untilCondition("Ready", "Unknown NotObserved", advice);
+    await sleep(CUT_MS);
+    expect((await meta.primaryAndNode()).name).toBe(second.name);
+    const command = advice.exec(message)?.[1]?.split(" ") ?? [];
+    expect(await plugin.run(...command)).toMatchObject({ code: 0 });
+  });
+  expect(await meta.primary()).toBe(first.name);
+  await forgetReplacement("Unreachable");
 });
 
 scenario("all members get new tokens after their ServiceAccount was deleted", async () => {

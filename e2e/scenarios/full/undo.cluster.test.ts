@@ -5,6 +5,7 @@ import type { StoreServer } from "../../servers/server.ts";
 import { eventually } from "../../tools/wait.ts";
 import { installOperator, MASTER_PORT, MetaCluster } from "../meta-cluster.ts";
 import { readRows } from "../read-rows.ts";
+import { statusesDuring } from "../statuses-during.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
 // Follows docs/operations/undo.md.
@@ -87,7 +88,9 @@ scenario("a mistaken deletion is found and undone, and the undo is taken back", 
 
   const again = await plugin.run("restore", "meta", "--slot", slot, "--yes");
   expect(again).toMatchObject({ code: 1, err: expect.stringContaining("already restored") });
-  await run(...(/: kubectl metamaster (.*)/.exec(done)?.[1]?.split(" ") ?? []));
+  await meta.untilStable(3);
+  const takeBack = /: kubectl metamaster (.*)/.exec(done)?.[1]?.split(" ") ?? [];
+  expect(await statusesDuring(meta, () => run(...takeBack))).not.toContain("NoPrimary");
   expect([...(await readRows(meta))]).toEqual(KEYS.slice(0, 10));
   await expectNoQuarantine(3);
 });

@@ -16,6 +16,7 @@ import { exitCodes } from "../exit-codes.ts";
 import { Failure } from "../failure.ts";
 import { findCluster } from "../find-cluster.ts";
 import { ApiError, type KubeApi } from "../kube-api.ts";
+import { TimeLimit } from "../time-limit.ts";
 
 // Only the Jobs' pods have the backups' Secret, so each of these commands starts a Job.
 
@@ -76,7 +77,8 @@ export async function drillCommand(
 ): Promise<number> {
   const api = await context.api();
   const job = jobOf(await cronJobOf(context, cluster, "drill"));
-  const { name, pod } = await runJob(context, { kind: "drill", job }, timeout);
+  const startSeconds = (await findCluster(api, cluster)).status?.masterStart?.lastSeconds;
+  const { name, pod } = await runJob(context, { kind: "drill", job, startSeconds }, timeout);
   const restore = await logOf(api, pod, SIDECAR_CONTAINER, 20);
   const check = await logOf(api, pod, CHECK_CONTAINER, 20);
   context.result(
@@ -135,6 +137,7 @@ function jobOf({ metadata, spec }: V1CronJob) {
 interface JobRequest {
   readonly kind: RunKind;
   readonly job: object;
+  readonly startSeconds?: number | undefined;
 }
 
 /** Resolves only if the Job has succeeded. */
@@ -147,10 +150,10 @@ async function runJob(
   const api = await context.api();
   const name = nameOf(await api.create<V1Job>(`${batchPath(api)}/jobs`, request.job));
   context.note(`Started the Job ${name}.`);
-  const startMs = clock.monotonicMs();
-  let [shown, shownMs] = ["", startMs];
+  const limit = new TimeLimit(clock, timeout);
+  let [shown, shownMs] = ["", clock.monotonicMs()];
   let problem: string | undefined;
-  while (clock.monotonicMs() - startMs < timeout * 1000) {
+  while (limit.remainingMs > 0) {
     const job = await api.get<V1Job>(`${batchPath(api)}/jobs/${name}`);
     const end = endOf(job);
     if (end !== undefined) {
@@ -169,7 +172,10 @@ async function runJob(
       problem =
         pod === undefined
           ? (problem ?? `The Job has no pod. See: kubectl ${api.flags} describe job ${name}`)
-          : podProblem(pod, clock.wallMs());
+          : podProblem(pod, clock.wallMs(), request.startSeconds);
+      // The deadline of the Job ends a start that never does.
+      const isStarting = problem === undefined && isProbed(pod);
+      limit.observe(isStarting ? clock.monotonicMs() : undefined);
       const progress = problem ?? (await progressOf(api, pod));
       if (progress !== shown) context.note(progress);
       [shown, shownMs] = [progress, clock.monotonicMs()];
@@ -180,6 +186,12 @@ async function runJob(
     `The Job ${name} has not ended after ${timeout} s. ${problem ?? ""}`.trim(),
     `It continues. To end it: kubectl ${api.flags} delete job ${name}`,
   );
+}
+
+/** The master of a drill runs, and has not passed its startup probe yet. */
+function isProbed(pod: V1Pod | undefined): boolean {
+  const { initContainerStatuses = [] } = pod?.status ?? {};
+  return initContainerStatuses.some(({ state, started }) => state?.running && started === false);
 }
 
 /** The last line of the container that started last. */

@@ -1,9 +1,12 @@
 import { RESTARTED_ANNOTATION } from "../../../api/src/labels.ts";
 import {
+  findCondition,
   SIDECAR_CONTAINER,
-  type Condition,
   type MetaMasterCluster,
+  type Status,
 } from "../../../crds/src/index.ts";
+import { hasHealthCheck } from "../../../operator/src/controller/conditions/ready.ts";
+import { startTexts } from "../../../operator/src/controller/master-start.ts";
 import { primaryOf } from "../../../operator/src/members/member.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
@@ -11,6 +14,7 @@ import { Failure } from "../failure.ts";
 import { clusterPath, findCluster } from "../find-cluster.ts";
 import type { KubeApi } from "../kube-api.ts";
 import { Observer } from "../observe.ts";
+import { TimeLimit } from "../time-limit.ts";
 
 /** Changes use the fields and annotations that you can also set with kubectl. */
 
@@ -41,8 +45,13 @@ export async function promoteCommand(
     `Requested ${target} as primary${before === undefined ? "" : ` instead of ${before}`}.`,
   );
   let shown = "";
-  while (clock.monotonicMs() - sinceMs < timeout * 1000) {
+  const limit = new TimeLimit(clock, timeout);
+  while (limit.remainingMs > 0) {
     const { status } = await findCluster(api, name);
+    // The load of another standby delays nothing.
+    const isAwaited = [target, status?.primary].includes(status?.masterStart?.member);
+    const masterStart = isAwaited ? status?.masterStart : undefined;
+    limit.observe(masterStart?.elapsedSeconds);
     if (status?.switchover?.requestedAt === requestedAt) {
       const { error } = status.switchover;
       if (error !== undefined)
@@ -54,8 +63,10 @@ export async function promoteCommand(
       );
       return exitCodes.ok;
     }
-    // In the middle of a switchover there is no primary.
-    const progress = status?.primary && progressMessage(status.conditions);
+    const progress =
+      (masterStart?.elapsedSeconds ?? 0) > 0
+        ? `${startTexts(masterStart).join(". ")}.`
+        : progressMessage(status);
     if (progress !== undefined && progress !== shown) context.note((shown = progress));
     await clock.sleep(POLL_MS);
   }
@@ -65,15 +76,17 @@ export async function promoteCommand(
   );
 }
 
-function evidenceText({ spec: { health } }: MetaMasterCluster): string {
-  return (health?.http ?? health?.tcp) === undefined
-    ? "The process of its master runs; set spec.health to check that it serves."
-    : "Its master has passed the health check.";
+function evidenceText({ spec }: MetaMasterCluster): string {
+  return hasHealthCheck(spec)
+    ? "Its master has passed the health check."
+    : "The process of its master runs; set spec.health to check that it serves.";
 }
 
-function progressMessage(conditions: readonly Condition[] = []): string | undefined {
-  const progressing = conditions.find(({ type }) => type === "Progressing");
-  return progressing?.status === "True" ? progressing.message : undefined;
+function progressMessage(status: Status | undefined): string | undefined {
+  const progressing = findCondition(status, "Progressing");
+  // In the middle of a switchover there is no primary.
+  const isChanging = findCondition(status, "PrimaryElected")?.status === "False";
+  return progressing?.status === "True" && !isChanging ? progressing.message : undefined;
 }
 
 /** The operator makes the switchover, so its view of the members counts. */

@@ -8,6 +8,7 @@ import { exitCodes } from "../exit-codes.ts";
 import { Failure } from "../failure.ts";
 import { clusterPath, findCluster } from "../find-cluster.ts";
 import type { KubeApi } from "../kube-api.ts";
+import { TimeLimit } from "../time-limit.ts";
 import { promoteCommand, restartCommand } from "./change-commands.ts";
 
 const POLL_MS = 1000;
@@ -37,7 +38,7 @@ export async function rolloutCommand(
 /** Waits until the rollout is complete, has failed, or needs a person. */
 async function status({ context, api, cluster: first, timeout }: Request): Promise<number> {
   const { clock } = context;
-  const untilMs = clock.monotonicMs() + timeout * 1000;
+  const limit = new TimeLimit(clock, timeout);
   let shown = "";
   for (let cluster = first; ; cluster = await findCluster(api, first.metadata.name)) {
     const { state, message } = progressOf(cluster);
@@ -46,7 +47,8 @@ async function status({ context, api, cluster: first, timeout }: Request): Promi
       return { Complete: exitCodes.ok, Failed: exitCodes.failure, Paused: exitCodes.paused }[state];
     }
     if (message !== shown) context.note((shown = message));
-    if (clock.monotonicMs() >= untilMs)
+    limit.observe(cluster.status?.masterStart?.elapsedSeconds);
+    if (limit.remainingMs <= 0)
       throw new Failure(
         `The rollout is not complete after ${timeout} s. ${message}`,
         `See: kubectl metamaster status ${cluster.metadata.name} ${api.flags}`,

@@ -14,6 +14,7 @@ import { Failure } from "../failure.ts";
 import { readerPod } from "../member-exec.ts";
 import { Observer } from "../observe.ts";
 import { answerFromPod, failureOf, type Answer } from "../pod-answer.ts";
+import { TimeLimit } from "../time-limit.ts";
 
 export interface UndoOptions {
   readonly slot?: number;
@@ -48,23 +49,27 @@ export async function undoCommand(
     return exitCodes.ok;
   }
   if (!context.isJson) context.note(planText(plan));
-  const untilMs = clock.monotonicMs() + timeout * 1000;
+  let limit = new TimeLimit(clock, timeout);
   const attempt = async (): Promise<Answer<Undone>> => {
     const seen = await observer.observe();
     const leader = seen.members.find(({ role }) => role === "Primary" || role === "Promoting");
     const pod = (primaryOf(seen.members) ?? leader)?.name ?? readerPod(seen);
-    const seconds = Math.max(1, Math.ceil((untilMs - clock.monotonicMs()) / 1000));
+    const seconds = Math.max(1, Math.ceil(limit.remainingMs / 1000));
     return await run(context, pod, [`--slot=${plan.slot}`, "--yes", `--timeout=${seconds}`]);
   };
   const wait = async (): Promise<boolean> => {
     await clock.sleep(RETRY_MS);
-    return clock.monotonicMs() < untilMs;
+    return limit.remainingMs > 0;
   };
   const done = await untilDecided(attempt, wait);
   let next = nextOf(done);
+  // The command in the pod may have spent the time on a start that still runs.
+  limit = new TimeLimit(clock, timeout);
   while (next === undefined) {
     // No error may hide that the cluster is restored.
-    const primary = primaryOf((await observer.observe().catch(() => undefined))?.members ?? []);
+    const seen = await observer.observe().catch(() => undefined);
+    const primary = primaryOf(seen?.members ?? []);
+    limit.observe(seen?.status.masterStart?.elapsedSeconds);
     if (primary !== undefined && (primary.report?.epoch ?? 0) > done.epoch)
       next = { primary: primary.name, master: "Serving" };
     else if (!(await wait())) break;

@@ -31,6 +31,8 @@ export interface ClusterState {
   readonly switchoverError?: string | undefined;
   /** A move of the primary that starts once the status has it. */
   readonly rebalance?: Rebalance | undefined;
+  /** A replacement of a stalled primary that starts once the status has it. */
+  readonly replacement?: Status["replacement"];
   /** Undefined: the spec is not applied, so the status keeps what it has. */
   readonly rollout?: { readonly status: RolloutStatus | undefined };
   /** Why the Service doesn't have the ports of the spec. */

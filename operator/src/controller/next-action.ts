@@ -14,6 +14,7 @@ import { replaceVolumes, replicasForVolumes, type VolumeGoal } from "./changes/r
 import { replaceStaleToken } from "./changes/stale-token.ts";
 import { guardVolume } from "./changes/volume-guard.ts";
 import { leaveNode, type NodeGoal } from "./leave-node.ts";
+import { guardStart } from "./master-start.ts";
 import { newVolume } from "./new-volume.ts";
 import type { HoldBack } from "./placement/replacement-check.ts";
 import { rollout, type RolloutGoal } from "./rollout.ts";
@@ -92,12 +93,13 @@ export function nextAction(
     );
   }
   const requested = requestedSwitchover(members, goal.switchover, goal.replicas);
+  const fromCanary = leaveCanary(members, goal);
   const fromNode = leaveNode(members, goal, holdBack);
   const replicas = replicasForVolumes(members, goal);
   const steps: readonly (() => Action)[] = [
     () => markCanaries(members, goal),
     () => replaceStaleToken(members, goal.accounts),
-    () => leaveCanary(members, goal),
+    () => fromCanary,
     () => requested,
     () => fromNode,
     () => newVolume(members),
@@ -107,7 +109,10 @@ export function nextAction(
   ];
   let waiting: Action = nothing;
   for (const step of steps) {
-    const action = holdBack(guardVolume(members, goal.claims ?? [], step()));
+    const wanted = step();
+    const mayEndStart = wanted === requested || wanted === fromCanary;
+    const allowed = mayEndStart ? wanted : guardStart(members, wanted);
+    const action = holdBack(guardVolume(members, goal.claims ?? [], allowed));
     if (action.type === "Nothing") continue;
     if (action.type === "Wait") {
       if (waiting.type === "Nothing") waiting = action;

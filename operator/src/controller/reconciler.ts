@@ -7,13 +7,12 @@ import {
 import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
-import { secondsOf } from "../base/duration.ts";
 import { RejectedError, statusCodeOf } from "../kube/api-errors.ts";
 import type { ApiLookup } from "../kube/api-lookup.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
-import { primaryOf, type Member } from "../members/member.ts";
+import { presumedPrimary, type Member } from "../members/member.ts";
 import { observeMembers } from "../members/observe-members.ts";
 import { NodeCheck, type NodeCheckDeps } from "../members/node-check.ts";
 import { ReplicationLag } from "../members/replication-lag.ts";
@@ -39,9 +38,9 @@ import type { ClusterState } from "./cluster-state.ts";
 import { continueDeletion } from "./delete.ts";
 import { currentPorts, EssentialObjects } from "./essential-objects.ts";
 import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
-import { PrimaryWithoutBucket } from "./placement/primary-without-bucket.ts";
 import { PrimaryPlacement } from "./placement/primary-placement.ts";
 import { ReplacementCheck, type HoldBack } from "./placement/replacement-check.ts";
+import { replaceStalledPrimary, type StallStep } from "./placement/stalled-primary.ts";
 import { strandedCount } from "./placement/stranded-members.ts";
 import { PodCreation } from "./pod-creation.ts";
 import { requeueInterval, type RequeueIntervals } from "./requeue-interval.ts";
@@ -64,6 +63,8 @@ export interface ReconcilerConfig extends RequeueIntervals {
   readonly clusterWide: boolean;
   /** The operator has a client certificate for members that serve HTTPS. */
   readonly hasCertificate: boolean;
+  /** The node of the operator's pod. */
+  readonly node?: string | undefined;
 }
 
 export interface ReconcilerDeps {
@@ -81,7 +82,6 @@ export interface ReconcilerDeps {
 interface Memory {
   readonly lag: ReplicationLag;
   readonly nodes: NodeCheck;
-  readonly withoutBucket: PrimaryWithoutBucket;
   readonly podCreation: PodCreation;
   readonly pods: PodUpdater;
   readonly replacements: ReplacementCheck;
@@ -92,6 +92,7 @@ interface Memory {
   readonly applyBackoff: RetryBackoff;
   readonly essentials: EssentialObjects;
   readonly backups: Backups;
+  stall: StallStep;
   statusUpdatedMs: number;
   /** When something else than the progress of the log changed. */
   statusChangedMs: number;
@@ -169,7 +170,6 @@ export class Reconciler {
     return {
       lag: new ReplicationLag(clock),
       nodes: new NodeCheck(this.#deps.nodes),
-      withoutBucket: new PrimaryWithoutBucket(clock),
       podCreation: new PodCreation(this.#deps),
       pods: new PodUpdater(this.#deps),
       replacements: new ReplacementCheck(this.#deps),
@@ -180,6 +180,7 @@ export class Reconciler {
       applyBackoff: new RetryBackoff(clock),
       essentials: new EssentialObjects(this.#deps),
       backups: new Backups(this.#config.image, this.#deps),
+      stall: {},
       statusUpdatedMs: -Infinity,
       statusChangedMs: -Infinity,
     };
@@ -228,7 +229,7 @@ export class Reconciler {
       return await this.#maintain(context, error.message);
     }
     applyBackoff.reset();
-    const { action, shown } = switchovers.pace(next, primaryOf(members));
+    const { action, shown } = switchovers.pace(next, presumedPrimary(members));
     memory.attempt.note(requested, action, members);
     memory.failedTarget.note(action, members);
     // After a change the next action may be another one.
@@ -270,7 +271,7 @@ export class Reconciler {
     if (set !== undefined)
       await memory.essentials.apply(currentSafePorts(context).cluster, members, specProblem);
     const next = await this.#nextAction(context, maintenanceGoalOf(cluster, set, members));
-    const { action, shown } = memory.switchovers.pace(next, primaryOf(members));
+    const { action, shown } = memory.switchovers.pace(next, presumedPrimary(members));
     await this.#act(context, action, shown);
     await memory.volumes.updateMarks(context, undefined);
     await this.#updateStatus(memory, {
@@ -295,13 +296,12 @@ export class Reconciler {
     goal: Goal,
     canarySet = set,
   ): Promise<Action> {
-    // Every other step needs a primary that reaches the log, and may wait for a pod's successor.
-    const urgent = memory.withoutBucket.actionFor(
-      members,
-      secondsOf(cluster.spec.failover.leaseDuration),
-    );
-    if (urgent !== undefined) return urgent;
-    const { store } = this.#deps;
+    const { store, clock } = this.#deps;
+    const facts = { cluster, members, ...this.#route(cluster), nowMs: clock.monotonicMs() };
+    const own = { requested: goal.switchover?.target, operatorNode: this.#config.node };
+    memory.stall = replaceStalledPrimary({ ...facts, ...own }, memory.stall.timer);
+    // Every other step needs a primary that works, and may wait for a pod's successor.
+    if (memory.stall.action !== undefined) return memory.stall.action;
     const claims = store.listOf("PersistentVolumeClaim", cluster);
     const all = { ...goal, claims, accounts: store.listOf("ServiceAccount", cluster) };
     const choose = (holdBack: HoldBack): Action =>
@@ -311,7 +311,9 @@ export class Reconciler {
 
   #requeueAfterMs({ members, memory }: Context, isBusy: boolean): number {
     const unchangedMs = this.#deps.clock.monotonicMs() - memory.statusChangedMs;
-    return requeueInterval(members, { isBusy, unchangedMs }, this.#config);
+    // The failures of a path that flaps are short.
+    const isWatched = isBusy || memory.stall.timer !== undefined;
+    return requeueInterval(members, { isBusy: isWatched, unchangedMs }, this.#config);
   }
 
   /** The finalizer lets the members stop before Kubernetes deletes their permissions. */
@@ -405,7 +407,7 @@ export class Reconciler {
         return;
       }
       case "Switchover": {
-        const primary = primaryOf(members);
+        const primary = presumedPrimary(members);
         if (primary === undefined) return;
         const isSent = await memory.switchovers.request(action.target, primary);
         if (!isSent || shown.type !== "Switchover") return;
@@ -436,7 +438,8 @@ export class Reconciler {
     const { writer, recorder, clock } = this.#deps;
     const { cluster } = state;
     const runs = await memory.backups.reconcile(cluster);
-    const status = statusOf({ ...state, ...this.#route(cluster), runs, nowMs: clock.wallMs() });
+    const known = { ...state, ...this.#route(cluster), replacement: memory.stall.replacement };
+    const status = statusOf({ ...known, runs, nowMs: clock.wallMs() });
     const change = changeOf(cluster.status, status);
     const nowMs = clock.monotonicMs();
     const isDue = change === "Significant" || nowMs - memory.statusUpdatedMs >= SLOTS_EVERY_MS;

@@ -81,3 +81,16 @@ test("a member that the operator can't read because of certificates is never rep
     });
   }
 });
+
+test("a rollout waits for a master that loads, and says so", () => {
+  const members = testMembers("P0' S1' S2/").map(({ report, ...member }) => ({
+    ...member,
+    report: report && { ...report, ineligibleReason: "MasterLoading" },
+  }));
+  expect(rollout(members, goalFor("P0' S1' S2/"))).toMatchObject({
+    type: "Wait",
+    message: expect.stringMatching(
+      /^Waiting until m-2 can .* before its master has loaded its state\.$/,
+    ),
+  });
+});

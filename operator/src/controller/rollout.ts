@@ -9,7 +9,7 @@ import {
 import { sidecarFailure } from "../members/pod-failure.ts";
 import { successorOf } from "../members/tails.ts";
 import { nothing, wait, type Action } from "./action.ts";
-import { roleText } from "./conditions/member-text.ts";
+import { describeMember, roleText, sentences } from "./conditions/member-text.ts";
 import { bestTarget } from "./switchover.ts";
 
 export interface RolloutGoal {
@@ -78,8 +78,10 @@ export function rollout(members: readonly Member[], goal: RolloutGoal): Action {
   }
   // The previous template may be why an old standby can't take over, so nothing waits for it.
   const unproven = standbys.find((member) => !isOld(member) && !canTakeOver(member));
-  if (unproven !== undefined)
-    return wait("Updating", `Waiting until ${unproven.name} can take over.`);
+  if (unproven !== undefined) {
+    const goalText = `Waiting until ${unproven.name} can take over`;
+    return wait("Updating", sentences([goalText, describeMember(unproven)]));
+  }
   const rank = (member: Member): number =>
     Number(canTakeOver(member)) + Number(member.name === successorOf(members));
   const next = old.toSorted((a, b) => rank(a) - rank(b) || b.ordinal - a.ordinal)[0];

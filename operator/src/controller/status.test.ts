@@ -96,7 +96,8 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
     ],
     {
       BucketReachable: "True AsExpected",
-      Replicating: /^False Consequence meta-0 can't upload its writes\. .* Ready\.$/,
+      Ready: /^False MasterNotReady meta-0 is primary\. Can't save the state of this disk/,
+      Replicating: /^False Consequence meta-0 can't upload its writes: Can't retain .* Ready\.$/,
     },
   ],
   [

@@ -1,11 +1,12 @@
 import {
   conditionTypes,
+  findCondition,
   type Condition,
   type ConditionType,
   type MemberStatus,
   type Status,
 } from "../../../crds/src/index.ts";
-import { primaryOf, type Member } from "../members/member.ts";
+import { presumedPrimary, primaryOf, type Member } from "../members/member.ts";
 import { selectorLabels } from "../objects/metadata.ts";
 import { rolloutStatusOf } from "./canary/rollout-problem.ts";
 import type { ClusterState } from "./cluster-state.ts";
@@ -19,10 +20,13 @@ import { replicating } from "./conditions/replicating.ts";
 import { spread } from "./conditions/spread.ts";
 import { successorReady, successorStatus } from "./conditions/successor-ready.ts";
 import { latestFailover } from "./failover.ts";
+import { masterStartOf } from "./master-start.ts";
 import { phaseOf } from "./phase.ts";
 import { completedSwitchover } from "./switchover.ts";
 
 const MESSAGE_CHARS_MAX = 1024;
+/** If the next primary fails sooner, the cause was not the place of the replaced one. */
+const REPLACEMENT_KEPT_MS = 10 * 60_000;
 
 const conditions: {
   readonly [T in ConditionType]: (state: ClusterState) => ConditionValue<T>;
@@ -46,7 +50,7 @@ export function statusOf(state: ClusterState): Status {
   const ship = primary?.report?.ship;
   const current = conditionTypes.map((type) => conditionOf(type, state));
   const result = {
-    primary: primary?.report?.isCompletingSwitchover === true ? undefined : primary?.name,
+    primary: servingPrimary(members),
     error: state.switchoverError?.slice(0, MESSAGE_CHARS_MAX),
   };
   return {
@@ -71,11 +75,30 @@ export function statusOf(state: ClusterState): Status {
     ...given("lastSnapshot", snapshotOf(ship) ?? before?.lastSnapshot),
     ...given("lastFailover", latestFailover(members, before)),
     ...given("lastRebalance", state.rebalance ?? before?.lastRebalance),
+    ...given("replacement", state.replacement ?? keptReplacement(state, current)),
+    ...given("masterStart", masterStartOf(state)),
     ...given("rollout", rolloutStatusOf(state)),
     ...given("backup", (state.runs ?? before)?.backup),
     ...given("drill", (state.runs ?? before)?.drill),
     ...given("switchover", completedSwitchover(spec.switchover, before?.switchover, result, nowMs)),
   };
+}
+
+/** If the primary doesn't answer, the Service shows whether its master serves. */
+function servingPrimary(members: readonly Member[]): string | undefined {
+  const { name, report, serving } = presumedPrimary(members) ?? {};
+  return (report === undefined ? serving : report.isCompletingSwitchover !== true)
+    ? name
+    : undefined;
+}
+
+function keptReplacement(
+  { cluster, nowMs }: ClusterState,
+  current: Condition[],
+): Status["replacement"] {
+  const { status, lastTransitionTime = "" } = findCondition({ conditions: current }, "Ready") ?? {};
+  const isOver = status === "True" && nowMs - Date.parse(lastTransitionTime) >= REPLACEMENT_KEPT_MS;
+  return isOver ? undefined : cluster.status?.replacement;
 }
 
 /** The previous status with the current `Ready` and phase; undefined: `Ready` is as before. */

@@ -1,5 +1,5 @@
 import { firstError } from "../../../api/src/problems.ts";
-import { primaryOf, type Member } from "../members/member.ts";
+import { newestEpoch, presumedPrimary, primaryOf, type Member } from "../members/member.ts";
 import type { Action } from "./action.ts";
 
 interface Requested {
@@ -16,9 +16,8 @@ export class SwitchoverAttempt {
 
   /** Call it with the action that is carried out. */
   note(requested: Requested | undefined, action: Action, members: readonly Member[]): void {
-    const epoch = primaryOf(members)?.report?.epoch;
-    if (action.type === "Switchover" && action.target === requested?.target && epoch !== undefined)
-      this.#attempt = { ...requested, epoch };
+    if (action.type === "Switchover" && action.target === requested?.target)
+      this.#attempt = { ...requested, epoch: newestEpoch(members) };
   }
 
   /** `requested`: undefined once the status has its result. */
@@ -28,10 +27,10 @@ export class SwitchoverAttempt {
       requested?.requestedAt !== this.#attempt?.requestedAt
     )
       this.#attempt = undefined;
-    const primary = primaryOf(members);
+    const primary = presumedPrimary(members);
     if (this.#attempt === undefined || primary === undefined) return undefined;
     const { target, epoch } = this.#attempt;
-    if (primary.name === target || (primary.report?.epoch ?? 0) <= epoch) return undefined;
+    if (primary.name === target || newestEpoch(members) <= epoch) return undefined;
     const cause = firstError(
       members.find(({ name }) => name === target)?.report?.problems,
     )?.message;

@@ -33,6 +33,10 @@ test.each([
   ["P0 S1/", "m-1", "Wait"],
   ["P0 S1", "m-7", "Wait"],
   ["S0 S1", "m-1", "Wait"],
+  ["U0* S1", "m-1", "Switchover m-1"],
+  ["U0* S1?", "m-1", "Switchover m-1"],
+  ["U0* S1 M2", "m-1", "Wait"],
+  ["S0 U1*", "m-1", "Nothing"],
 ])("%s, with a request for %s: %s", (text, target, expected) => {
   const action = requestedSwitchover(testMembers(text), { target, maxLagSeconds: 10 }, 3);
   expect(actionText(action)).toBe(expected);

@@ -1,7 +1,13 @@
 import type { Spec, Status } from "../../../crds/src/index.ts";
-import { canTakeOver, isCanary, isFollowing, primaryOf, type Member } from "../members/member.ts";
+import {
+  canTakeOver,
+  isCanary,
+  isFollowing,
+  presumedPrimary,
+  type Member,
+} from "../members/member.ts";
 import { nothing, wait, type Action } from "./action.ts";
-import { roleText } from "./conditions/member-text.ts";
+import { describeMember, roleText, sentences } from "./conditions/member-text.ts";
 
 type Requested = NonNullable<Spec["switchover"]>;
 type Completed = NonNullable<Status["switchover"]>;
@@ -52,7 +58,7 @@ export function requestedSwitchover(
 ): Action {
   if (request === undefined) return nothing;
   const { target, maxLagSeconds } = request;
-  const primary = primaryOf(members);
+  const primary = presumedPrimary(members);
   if (primary?.name === target) return nothing;
   const member = members.find(({ name }) => name === target);
   const goal = `Waiting to switch over to ${target}`;
@@ -73,9 +79,9 @@ export function requestedSwitchover(
       `${goal}, because it is ${member.lagSeconds} s behind. switchover.maxLag allows ${maxLagSeconds} s.`,
     );
   }
-  if (!canTakeOver(member))
-    return wait("SwitchingOver", `${goal}, because it can't take over yet.`);
-  if (member.lagSeconds === undefined)
+  if (!canTakeOver(member)) return wait("SwitchingOver", sentences([goal, describeMember(member)]));
+  // Without the primary's report there is no lag, but the target has just read the log to its end.
+  if (member.lagSeconds === undefined && !primary.maybePrimary)
     return wait("SwitchingOver", `${goal}, because its replication lag is not known yet.`);
   return {
     type: "Switchover",

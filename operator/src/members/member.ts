@@ -1,7 +1,7 @@
 import type { V1Pod } from "@kubernetes/client-node";
-import { CANARY_ANNOTATION } from "../../../api/src/labels.ts";
+import { CANARY_ANNOTATION, MASTER_ANNOTATION } from "../../../api/src/labels.ts";
 import type { MemberStatus } from "../../../crds/src/index.ts";
-import { bucketFailure, problemOf, type Problem } from "../../../api/src/problems.ts";
+import { bucketFailure, firstError, problemOf, type Problem } from "../../../api/src/problems.ts";
 import type { MemberReport } from "./status-client.ts";
 
 /** A pod of the cluster and what its sidecar reports. */
@@ -63,6 +63,30 @@ export function canTakeOver(member: Member): boolean {
   return isFollowing(member) && member.report?.canTakeOver !== false;
 }
 
+/** A start is no error, however long it takes. The member reports one if it ends the start. */
+export function reportedError(report: MemberReport | undefined): Problem | undefined {
+  return firstError(report?.problems?.filter(({ code }) => code !== "MasterStarting"));
+}
+
+/** The member's master starts or loads, and its container is not down. */
+export function isMasterStarting({ pod, report }: Member): boolean {
+  const master = pod.metadata?.annotations?.[MASTER_ANNOTATION];
+  const { state } = pod.status?.containerStatuses?.find(({ name }) => name === master) ?? {};
+  const isDown = (state?.waiting ?? state?.terminated) !== undefined;
+  return report?.masterStart?.elapsedMs !== undefined && !isDown;
+}
+
+/** Clients wait for this start. They don't wait for the load of a standby. */
+export function startsAsPrimary(member: Member): boolean {
+  return member.role !== "Standby" && isMasterStarting(member);
+}
+
+/** The primary has acknowledged no write that isn't durable, and its next one waits, too. */
+export function writesWait({ report }: Member): boolean {
+  const { durable, state } = report?.acknowledgedWrites ?? {};
+  return durable === true || state === "Idle";
+}
+
 /** A write that waits for the bucket for less time is not stuck. */
 const STUCK_SECONDS = 5;
 
@@ -94,4 +118,28 @@ export function unreachablePrimary(members: readonly Member[]): Member | undefin
   const possible = members.filter(({ maybePrimary }) => maybePrimary);
   const onReadyNodes = possible.filter(({ nodeNotReady }) => !nodeNotReady);
   return onReadyNodes.length === 1 ? onReadyNodes[0] : possible[0];
+}
+
+/** The member to ask for a switchover. A request needs only the API server, not the pod network. */
+export function presumedPrimary(members: readonly Member[]): Member | undefined {
+  const silent = unreachablePrimary(members);
+  const isOver =
+    silent?.nodeFailure !== undefined || members.some(({ role }) => role === "Promoting");
+  return primaryOf(members) ?? (isOver ? undefined : silent);
+}
+
+/** Standbys report the epoch of the newest claim, so this needs no answer of the primary. */
+export function newestEpoch(members: readonly Member[]): number {
+  const epochs = members.map(({ report }) => report?.epoch ?? 0);
+  return primaryOf(members)?.report?.epoch ?? Math.max(0, ...epochs);
+}
+
+/** This primary doesn't answer, and no standby can connect to it either. */
+export function isCutOff({ report, tlsError }: Member, members: readonly Member[]): boolean {
+  const reports = members.filter(canTakeOver).map((each) => each.report?.successor);
+  // The log also names a successor that doesn't answer the operator.
+  const hasFailed = reports.every(
+    (each) => each?.problem?.reason === "PrimaryUnreachable" && each.member === undefined,
+  );
+  return report === undefined && tlsError === undefined && reports.length > 0 && hasFailed;
 }

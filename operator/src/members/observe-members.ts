@@ -2,10 +2,9 @@ import type { V1EndpointSlice, V1Node, V1Pod } from "@kubernetes/client-node";
 import { ROLE_LABEL, SCHEME_ANNOTATION, TEMPLATE_ANNOTATION } from "../../../api/src/labels.ts";
 import { HTTP_PORT, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf } from "../base/object.ts";
-import { firstError } from "../../../api/src/problems.ts";
 import { nodeState, zoneOf } from "../kube/node-state.ts";
 import { addressesOf, primarySlices, readyAddresses } from "./endpoints.ts";
-import { primaryOf, type Member } from "./member.ts";
+import { primaryOf, reportedError, type Member } from "./member.ts";
 import { masterFailure, podFailure, sidecarFailure } from "./pod-failure.ts";
 import type { ReplicationLag } from "./replication-lag.ts";
 import { TlsError, type ReadMemberReport } from "./status-client.ts";
@@ -101,7 +100,7 @@ function memberOf(
     tlsError,
     role: report?.role ?? "Unknown",
     slot: report?.position?.slot ?? -1,
-    hasError: firstError(report?.problems) !== undefined,
+    hasError: reportedError(report) !== undefined,
     podFailure: masterFailure(pod, masterContainer, report) ?? podFailure(pod),
     maybePrimary: false,
     maybeStandby: false,

@@ -144,7 +144,7 @@ export function noAnswerReason(pod: V1Pod, nodeWorks: boolean): string {
     return `the sidecar is starting on ${node}${nodeWorks ? `; if that lasts, ${check}` : ""}`;
   const what = `the sidecar doesn't answer at ${address}:${HTTP_PORT}`;
   return nodeWorks
-    ? `${what}, although ${node} works; ${check}`
+    ? `${what}, although ${node} works; ${check}. Otherwise the pod network has failed`
     : `${what}, and it is not known yet whether ${node} works`;
 }
 

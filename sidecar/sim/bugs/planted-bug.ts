@@ -17,6 +17,7 @@ import type { clone } from "../../src/replica/restore/clone.ts";
 import type { Follower } from "../../src/replica/follow/follower.ts";
 import type { Shipper } from "../../src/replica/ship/ship-types.ts";
 import type { Scenario, Profile } from "../profile.ts";
+import type { OutageCell } from "../outage/outage-table.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 
 /** Belongs to the process that has the bug. */
@@ -39,6 +40,8 @@ export interface PlantedBug {
   readonly scenario?: Scenario;
   /** Changes the cell of scenario `Damage`. */
   readonly cell?: (cell: Cell) => Cell;
+  /** Changes the cell of scenario `Outage`. */
+  readonly outage?: (cell: OutageCell) => OutageCell;
   /** Patches classes. Returns a function that undoes it. */
   readonly install?: () => () => void;
   readonly fs?: (fs: FileSystem) => FileSystem;

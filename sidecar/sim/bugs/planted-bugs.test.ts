@@ -16,7 +16,7 @@ const startOf: Readonly<Record<string, number>> = {
   claimBeforeConformanceCheck: 4,
   assumeOwnPut: 170,
   continueEveryImage: 268,
-  measureDatabasesOnce: 67,
+  measureDatabasesOnce: 83,
   measureBinlogOnce: 26,
   trimClaims: 2,
   gracePeriodByWallClock: 2,
@@ -25,7 +25,7 @@ const startOf: Readonly<Record<string, number>> = {
   claimInEmptyLog: 39,
   adoptDespiteHistory: 3,
   completeGroupAcrossClaim: 8,
-  compareOnlyWals: 32,
+  compareOnlyWals: 44,
   leaseByWallClock: 21,
   ignoreSuspensions: 4,
   skipFsync: 11,
@@ -68,8 +68,13 @@ async function firstFailure(name: string): Promise<Outcome | undefined> {
   return undefined;
 }
 
+/** All of them take a third of the unit tests' time, so only `make all-tests` searches them all. */
+const searched = Object.keys(plantedBugs).filter(
+  (_name, index) => process.env["METAMASTER_ALL_TESTS"] === "true" || index % 4 === 0,
+);
+
 describe("the simulator finds the planted bug, and the same seed passes without it", () => {
-  test.each(Object.keys(plantedBugs))(
+  test.each(searched)(
     "%s",
     async (name) => {
       const found = await firstFailure(name);

@@ -67,6 +67,7 @@ import {
   trustObjectNames,
 } from "./object-bugs.ts";
 
+import { ignoreProgress, restartHeldMaster, stayOnFailingDisk } from "./outage-bugs.ts";
 import { waitForHungRequests, waitForHungUploads } from "./hanging-bugs.ts";
 import { claimInEmptyLog, restoreDeletedIdentity } from "./deletion-bugs.ts";
 import {
@@ -162,6 +163,9 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   trustListings,
   waitForHungRequests,
   waitForHungUploads,
+  ignoreProgress,
+  restartHeldMaster,
+  stayOnFailingDisk,
   nameByDigest,
   trustObjectNames,
   forgetFailures,

@@ -216,6 +216,7 @@ export class Machine {
       machine: this.clock,
       random: random.stream("master"),
       watchdog: this.#watchdog,
+      cell: this.#deps.profile.outage,
       spawn: (epoch, onExit) => this.#spawn(process, epoch, onExit),
     });
     const sidecar: Sidecar = {
@@ -487,6 +488,7 @@ export class Machine {
       random: random.stream("process"),
       workload,
       quiet,
+      isDiskBroken: () => this.disk.fault !== undefined,
       barriersAlways,
       barrier: async (row) => {
         const member = this.#sidecar?.process === sidecar ? this.member : undefined;

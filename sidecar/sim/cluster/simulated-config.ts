@@ -60,7 +60,7 @@ function memberConfigOf(deps: Simulated): MemberConfig {
   const adopts = profile.adoption !== undefined || deps.bootstrapFrom !== undefined;
   // Only a master that waits for barriers makes the primary track its adoption.
   const durability = adopts ? "OnSync" : "Async";
-  return {
+  const common: MemberConfig = {
     ...defaults,
     bootstrap: adopts ? "Adopt" : "New",
     settings: { ...defaults.settings, election: profile.election, durability },
@@ -73,11 +73,23 @@ function memberConfigOf(deps: Simulated): MemberConfig {
             topology: topologyOf(successor, name),
             pieces: { bodyBytesMax: successor.tailBytes, maxDelayMs: ship.maxDelayMs },
           },
+  };
+  if (profile.outage !== undefined) {
+    const { durability: mode, health } = profile.outage;
+    return {
+      ...common,
+      settings: { ...common.settings, durability: mode === "Standby" ? "OnSync" : mode },
+      health: { ...common.health, hasNoCheck: health === "None" },
+    };
+  }
+  return {
+    ...common,
     health: { intervalMs: leaseMs / 8, timeoutMs: leaseMs / 8, failureThreshold: 3 },
     failover: { restartGraceMs: 2 * leaseMs, openTimeoutMs: 8 * leaseMs },
     stop: { graceMs: leaseMs, shipTimeoutMs: 2 * leaseMs },
     switchover: { reservedMs: leaseMs, answerMs: leaseMs },
     killWithinMs: leaseMs / 2,
+    diskCheckMs: leaseMs / 4,
     saveIntervalMs: leaseMs,
     repeatedFailures: { minMs: leaseMs / 15, maxMs: 4 * leaseMs, forgetAfterMs: 4 * leaseMs },
     retry: { minMs: 20, maxMs: leaseMs },
@@ -86,13 +98,13 @@ function memberConfigOf(deps: Simulated): MemberConfig {
 }
 
 function putConfigOf({ scenario }: Profile): PutConfig {
-  if (scenario === "Hanging") return putDefaults;
+  if (scenario === "Hanging" || scenario === "Outage") return putDefaults;
   return { ...putDefaults, tryMs: 400, backoff: { ...putDefaults.backoff, maxMs: 200 } };
 }
 
 /** Undefined: the run tests the deadlines of production. */
 export function retryPolicyOf({ scenario, leaseMs }: Profile): RetryPolicy | undefined {
-  if (scenario === "Hanging" || scenario === "SlowClaim") return undefined;
+  if (["Hanging", "SlowClaim", "Outage"].includes(scenario)) return undefined;
   return {
     attempt: { callMs: 600, minBytesPerSecond: 1_000_000 },
     totalMs: 2 * leaseMs,

@@ -162,7 +162,7 @@ describe("the file system of a process", () => {
     expect(text(disk.file("/f").data.view())).toBe("1234567");
     await expect(fs.writeFileAtomic("/g", bytes("x"))).rejects.toMatchObject({ code: "DiskFull" });
     await fs.unlink("/f");
-    expect(await fs.freeBytes("/")).toBe(7);
+    expect(await fs.space("/").then(({ freeBytes }) => freeBytes)).toBe(7);
   });
 
   test("a watch reports a burst of changes once", async () => {

@@ -73,6 +73,8 @@ export class Disk {
   #inodes = 1n;
   #usedBytes = 0;
   capacityBytes = Infinity;
+  /** For the sidecar's calls. A master on such a disk stays up and writes nothing. */
+  fault: "Full" | "ReadOnly" | "Failing" | "Hanging" | undefined;
 
   constructor(device: bigint, wallMs: () => number) {
     this.device = device;
@@ -81,7 +83,7 @@ export class Disk {
   }
 
   get freeBytes(): number {
-    return Math.max(0, this.capacityBytes - this.#usedBytes);
+    return this.fault === "Full" ? 0 : Math.max(0, this.capacityBytes - this.#usedBytes);
   }
 
   get usedBytes(): number {

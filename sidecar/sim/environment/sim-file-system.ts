@@ -1,5 +1,6 @@
 import type {
   DirectoryEntry,
+  DiskSpace,
   FileHandle,
   FileStat,
   FileSystem,
@@ -18,6 +19,8 @@ export interface FileSystemTiming {
   /** Share of changes that a watch does not report: a watch is only a hint. */
   readonly watchLostShare: number;
 }
+
+const HANG_CHECK_MS = 250;
 
 /** The disk as seen by one process. The process may crash at any operation. */
 export class SimulatedFileSystem implements FileSystem {
@@ -53,6 +56,7 @@ export class SimulatedFileSystem implements FileSystem {
     permissions?: number,
   ): Promise<FileHandle> {
     return this.#run(() => {
+      if (mode !== "read") this.#checkWritable();
       const create =
         mode === "createExclusive" || (mode === "readWrite" && !this.#disk.exists(path));
       const node = create ? this.#disk.create(path, permissions) : this.#disk.file(path);
@@ -77,11 +81,11 @@ export class SimulatedFileSystem implements FileSystem {
   async writeFileAtomic(path: string, bytes: Uint8Array, permissions?: number): Promise<void> {
     const temporary = `${path}.${this.#temporaries++}.tmp`;
     try {
-      const file = await this.#run(() => {
+      const file = await this.#change(() => {
         if (this.#disk.exists(temporary)) this.#disk.unlink(temporary);
         return this.#disk.create(temporary, permissions);
       });
-      await this.#run(() => this.#disk.write(file, bytes, 0, path));
+      await this.#change(() => this.#disk.write(file, bytes, 0, path));
       await this.#run(() => file.data.sync());
       await this.rename(temporary, path);
     } catch (error) {
@@ -92,35 +96,39 @@ export class SimulatedFileSystem implements FileSystem {
   }
 
   link(existing: string, created: string): Promise<void> {
-    return this.#run(() => this.#disk.link(existing, created));
+    return this.#change(() => this.#disk.link(existing, created));
   }
 
   rename(from: string, to: string): Promise<void> {
-    return this.#run(() => this.#disk.rename(from, to));
+    return this.#change(() => this.#disk.rename(from, to));
   }
 
   unlink(path: string): Promise<void> {
-    return this.#run(() => this.#disk.unlink(path));
+    return this.#change(() => this.#disk.unlink(path));
   }
 
   makeDirectory(path: string, permissions?: number): Promise<void> {
-    return this.#run(() => this.#disk.makeDirectory(path, permissions));
+    return this.#change(() => this.#disk.makeDirectory(path, permissions));
   }
 
   setAccess(path: string, permissions: number): Promise<void> {
-    return this.#run(() => this.#disk.setPermissions(path, permissions));
+    return this.#change(() => this.#disk.setPermissions(path, permissions));
   }
 
   removeTree(path: string): Promise<void> {
-    return this.#run(() => this.#disk.removeTree(path));
+    return this.#change(() => this.#disk.removeTree(path));
   }
 
   syncDirectory(path: string): Promise<void> {
     return this.#run(() => this.#disk.syncDirectory(path));
   }
 
-  freeBytes(_path: string): Promise<number> {
-    return this.#run(() => Math.min(this.#disk.freeBytes, Number.MAX_SAFE_INTEGER));
+  space(_path: string): Promise<DiskSpace> {
+    const { min } = Math;
+    return this.#run(() => ({
+      freeBytes: min(this.#disk.freeBytes, Number.MAX_SAFE_INTEGER),
+      sizeBytes: min(this.#disk.capacityBytes, Number.MAX_SAFE_INTEGER),
+    }));
   }
 
   watch(directories: readonly string[], onChange: () => void): Watch {
@@ -165,12 +173,12 @@ export class SimulatedFileSystem implements FileSystem {
           return part.length;
         }),
       write: (bytes, position) =>
-        this.#run(() => {
+        this.#change(() => {
           check(true);
           this.#disk.write(node, bytes, position, path);
         }),
       truncate: (size) =>
-        this.#run(() => {
+        this.#change(() => {
           check(true);
           this.#disk.truncate(node, size);
         }),
@@ -190,6 +198,17 @@ export class SimulatedFileSystem implements FileSystem {
     };
   }
 
+  #change<T>(effect: () => T): Promise<T> {
+    return this.#run(() => {
+      this.#checkWritable();
+      return effect();
+    });
+  }
+
+  #checkWritable(): void {
+    if (this.#disk.fault === "ReadOnly") throw fileError("FileDenied", "file", "is read-only");
+  }
+
   /**
    * Runs `effect` at once or after a delay, atomically, and never after the process has crashed.
    */
@@ -198,7 +217,10 @@ export class SimulatedFileSystem implements FileSystem {
     const { slowShare, slowMsMax } = this.#timing;
     return new Promise((resolve, reject) => {
       const act = (): void => {
+        const { fault } = this.#disk;
+        if (fault === "Hanging") return void this.#process.after(HANG_CHECK_MS, act);
         try {
+          if (fault === "Failing") throw fileError("FileSystemFailure", "file", "I/O error");
           resolve(effect());
         } catch (error) {
           reject(error);

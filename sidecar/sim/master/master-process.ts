@@ -19,6 +19,8 @@ export interface ProcessConfig {
   readonly stopMsMax: number;
   /** Flushes the memtables before a graceful exit. */
   readonly flushesOnStop: boolean;
+  /** It computes for so long before it opens its databases. */
+  readonly loadMs?: number;
 }
 
 export interface ProcessDeps {
@@ -27,6 +29,8 @@ export interface ProcessDeps {
   readonly workload: Workload;
   /** True: the master stays open, but writes nothing. */
   readonly quiet: () => boolean;
+  /** True: the same, because its disk has failed. It can't open a database either. */
+  readonly isDiskBroken: () => boolean;
   /** True: a barrier follows every write. */
   readonly barriersAlways: () => boolean;
   /** Calls the sidecar's barrier after this row. */
@@ -48,8 +52,12 @@ export class MasterProcess {
   /** A background job is running. Two of them would write to one MANIFEST. */
   #working = true;
   #writing = false;
-  /** The health check fails. With `writes` the master still writes. */
-  hung: "no" | "silent" | "writes" = "no";
+  /** The health check fails. With `writes` the master still writes. `deaf` ignores SIGTERM, too. */
+  hung: "no" | "silent" | "writes" | "deaf" = "no";
+  /** It answers, but writes nothing. */
+  isStalled = false;
+  /** Calls that have not returned. */
+  barriers = 0;
   /**
    * Time until a SIGKILL takes effect, as in uninterruptible sleep. The process writes nothing
    * after the signal.
@@ -59,11 +67,22 @@ export class MasterProcess {
   constructor(config: ProcessConfig, deps: ProcessDeps) {
     this.#config = config;
     this.#deps = deps;
-    this.#drive(deps.workload.open(), () => {
+    if (config.loadMs === undefined) this.#open();
+    else deps.process.after(config.loadMs, () => this.#open());
+  }
+
+  #open(): void {
+    if (this.#deps.isDiskBroken()) return this.crash();
+    this.#drive(this.#deps.workload.open(), () => {
       this.#working = false;
       this.#writeSoon();
       this.#workSoon();
     });
+  }
+
+  crash(): void {
+    this.#deps.process.crash();
+    this.#end({ code: 1, signal: undefined });
   }
 
   get exit(): MasterExit | undefined {
@@ -89,7 +108,8 @@ export class MasterProcess {
   }
 
   get #idle(): boolean {
-    return this.hung === "silent" || this.#deps.quiet();
+    const isStuck = this.hung === "silent" || this.hung === "deaf" || this.isStalled;
+    return isStuck || this.#deps.quiet() || this.#deps.isDiskBroken();
   }
 
   kill(): void {
@@ -102,7 +122,7 @@ export class MasterProcess {
   }
 
   terminate(): void {
-    if (this.#exit !== undefined || this.#ending) return;
+    if (this.#exit !== undefined || this.#ending || this.hung === "deaf") return;
     this.#ending = true;
     const { process, random, workload } = this.#deps;
     const done = (): void => {
@@ -110,7 +130,7 @@ export class MasterProcess {
       this.#end({ code: 0, signal: undefined });
     };
     const stop = (): void => {
-      if (!this.#config.flushesOnStop) done();
+      if (!this.#config.flushesOnStop || this.#deps.isDiskBroken()) done();
       else if (this.#working) process.after(1, stop);
       else this.#drive(workload.close(), done);
     };
@@ -159,7 +179,11 @@ export class MasterProcess {
   #barrier(): void {
     const { process, workload, acknowledged, report } = this.#deps;
     const row = workload.written;
-    this.#deps.barrier(row).then(
+    this.barriers++;
+    const barrier = this.#deps.barrier(row);
+    const returned = (): void => void this.barriers--;
+    void barrier.then(returned, returned);
+    barrier.then(
       () =>
         process.deliver(() => {
           try {
@@ -182,8 +206,7 @@ export class MasterProcess {
         else process.after(random.float() * this.#config.stepMsMax, next);
       } catch (error) {
         if (error instanceof Violation || !hasCode(error, "DiskFull")) report(error);
-        process.crash();
-        this.#end({ code: 1, signal: undefined });
+        this.crash();
       }
     };
     process.after(random.float() * this.#config.stepMsMax, next);

@@ -1,9 +1,10 @@
 import { MetaMasterError } from "../../src/base/errors.ts";
-import type { Master, MasterExit } from "../../src/member/master.ts";
+import type { Master, MasterExit, MasterUsage } from "../../src/member/master.ts";
 import { roundingMs, type MachineClock } from "../environment/sim-clock.ts";
 import { never, type SimulatedProcess } from "../environment/sim-process.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import type { Timer } from "../environment/scheduler.ts";
+import type { OutageCell } from "../outage/outage-table.ts";
 import type { MasterProcess } from "./master-process.ts";
 
 export interface ModelMasterDeps {
@@ -12,6 +13,8 @@ export interface ModelMasterDeps {
   readonly random: SeededRandom;
   /** Belongs to the machine, not to the sidecar. */
   readonly watchdog: SimulatedProcess;
+  /** Undefined: a health check that always answers at once. */
+  readonly cell: Pick<OutageCell, "health" | "durability"> | undefined;
   readonly spawn: (epoch: number, onExit: (exit: MasterExit) => void) => MasterProcess;
 }
 
@@ -27,6 +30,7 @@ export class ModelMaster implements Master {
   #waiting: ((exit: MasterExit) => void)[] = [];
   #timer: Timer | undefined;
   #deadlineMs = -Infinity;
+  #startMs = 0;
 
   constructor(deps: ModelMasterDeps) {
     this.#deps = deps;
@@ -40,7 +44,8 @@ export class ModelMaster implements Master {
     const { sidecar, machine, spawn } = this.#deps;
     if (!sidecar.alive) return never();
     if (this.#master !== undefined) throw new Error("the master runs already");
-    this.#deadlineMs = machine.monotonicMs() + leaseMs;
+    this.#startMs = machine.monotonicMs();
+    this.#deadlineMs = this.#startMs + leaseMs;
     this.#master = spawn(epoch, (exit) => {
       this.#master = undefined;
       this.#exit = exit;
@@ -61,13 +66,24 @@ export class ModelMaster implements Master {
     this.#arm();
   }
 
-  async healthy(_signal: AbortSignal): Promise<{ readonly ok: boolean; readonly reason: string }> {
+  async healthy(signal: AbortSignal): Promise<{ readonly ok: boolean; readonly reason: string }> {
     await this.#after(this.#deps.random.float() * 2);
     const master = this.#master;
     if (master === undefined) return { ok: false, reason: "not running" };
+    const { health, durability } = this.#deps.cell ?? {};
+    if (health === "None") return { ok: true, reason: "runs" };
+    // With `OnSync`, the thread that would answer may be the one that waits in a sync.
+    const isHeld = (): boolean => durability === "OnSync" && master.barriers > 0;
+    while ((master.hung === "deaf" || isHeld()) && !signal.aborted) await this.#after(100);
     return master.healthy
       ? { ok: true, reason: "answers" }
       : { ok: false, reason: "does not answer" };
+  }
+
+  usage(): MasterUsage {
+    const { machine, cell } = this.#deps;
+    const cpuMs = cell === undefined ? 0 : machine.monotonicMs() - this.#startMs;
+    return { cpuMs, diskBytes: 0 };
   }
 
   exited(): Promise<MasterExit> {

@@ -49,14 +49,20 @@ export interface FileSystem {
   removeTree(path: string): Promise<void>;
   /** Makes new, renamed and removed names in the directory survive a power failure. */
   syncDirectory(path: string): Promise<void>;
-  /** Bytes that can still be written by an unprivileged user on the file system of `path`. */
-  freeBytes(path: string): Promise<number>;
+  /** Of the file system that has `path`. */
+  space(path: string): Promise<DiskSpace>;
   /**
    * Calls `onChange` soon after a change directly in one of the directories. It may call without a
    * change, and combines the changes of a burst. It is only a hint: correctness never depends on
    * it. Missing directories are ignored.
    */
   watch(directories: readonly string[], onChange: () => void): Watch;
+}
+
+export interface DiskSpace {
+  /** What an unprivileged user can still write. */
+  readonly freeBytes: number;
+  readonly sizeBytes: number;
 }
 
 export interface Watch {

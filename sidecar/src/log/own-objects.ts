@@ -5,6 +5,7 @@ import {
   CLUSTER_KEY,
   END_HINT_KEY,
   LOG_PREFIX,
+  MEMBER_PREFIX,
   SNAPSHOT_PREFIX,
   STANDBY_PREFIX,
   TABLE_PREFIX,
@@ -24,6 +25,7 @@ const NAMES: Readonly<Record<string, RegExp>> = {
   [SNAPSHOT_PREFIX]: SNAPSHOT_NAME,
   [TABLE_PREFIX]: /^tables\/[0-9]+\/[^/]+\/[^/]+-[0-9a-f]{64}$/,
   [STANDBY_PREFIX]: /^standbys\/[0-9]{20}\/(?!cluster\.json$)[^/]+$/,
+  [MEMBER_PREFIX]: /^members\/[^/]+\.status$/,
   [PROBE_PREFIX]: /^probe\/[0-9a-f]{24}\/.+$/,
   [LOG_PREFIX]: ENTRY_NAME,
 };

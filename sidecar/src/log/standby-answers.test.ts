@@ -38,6 +38,19 @@ test("present returns each member once, for one entry only", async () => {
   expect(await answers.present(70, never)).toEqual(["other"]);
 });
 
+test("a refusal is no answer, and belongs to one entry", async () => {
+  const answers = new BucketStandbyAnswers(bucket);
+  const refusal = { member: "beta-1.x", code: "DiskFull" };
+  expect(await answers.refusals("Newest", never)).toEqual([]);
+  await answers.prove(3, "c0ffee", never);
+  await answers.refuse(7, refusal, never);
+  expect(await answers.present(7, never)).toEqual([]);
+  expect(await answers.refusals("Newest", never)).toEqual([refusal]);
+  await answers.answer(70, "gamma", never);
+  expect(await answers.refusals("Newest", never)).toEqual([]);
+  expect(await answers.refusals(7, never)).toEqual([refusal]);
+});
+
 test("clearBefore keeps the answers to the current entry", async () => {
   const answers = new BucketStandbyAnswers(bucket);
   for (const slot of [7, 9, 100]) await answers.answer(slot, "beta", never);

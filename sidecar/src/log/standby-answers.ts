@@ -1,6 +1,12 @@
 import type { Bucket } from "../bucket/bucket.ts";
 import { STANDBY_PREFIX, standbyFolder } from "./format/entry.ts";
 
+export interface Refusal {
+  readonly member: string;
+  /** Of the error that says why it can't take over. */
+  readonly code: string;
+}
+
 /**
  * Finds the standbys that could take over. There is no list of them: each standby answers a
  * handover entry in the log.
@@ -10,6 +16,10 @@ export interface StandbyAnswers {
   answer(slot: number, member: string, signal: AbortSignal): Promise<void>;
   /** The members that answered the entry in `slot`, in order of name. */
   present(slot: number, signal: AbortSignal): Promise<readonly string[]>;
+  /** Records that a member can't take over. That also withdraws its answer. */
+  refuse(slot: number, refusal: Refusal, signal: AbortSignal): Promise<void>;
+  /** Those of the entry in `slot`, or of the newest entry that any member has answered. */
+  refusals(slot: number | "Newest", signal: AbortSignal): Promise<readonly Refusal[]>;
   /** Removes the answers to entries before `slot`. */
   clearBefore(slot: number, signal: AbortSignal): Promise<void>;
   /** Shows the primary with the claim in `slot` that a member is at the end of this connection. */
@@ -20,6 +30,8 @@ export interface StandbyAnswers {
 
 /** No member's name starts with it. */
 const PROOF = "_";
+const REFUSAL = /^_no\.(\w+)\.(.+)$/;
+const ANSWER_KEY = /^\d{20}\/[^/]+$/;
 
 /**
  * An answer is an empty object `standbys/<slot>/<member>`. The answers since the last handover fit
@@ -47,6 +59,21 @@ export class BucketStandbyAnswers implements StandbyAnswers {
       .filter((name) => !name.startsWith(PROOF));
   }
 
+  refuse(slot: number, { member, code }: Refusal, signal: AbortSignal): Promise<void> {
+    return this.answer(slot, `_no.${code}.${member}`, signal);
+  }
+
+  async refusals(slot: number | "Newest", signal: AbortSignal): Promise<readonly Refusal[]> {
+    const keys = await this.#keys(signal);
+    const folder =
+      slot === "Newest" ? (keys.at(-1) ?? "").replace(/[^/]+$/, "") : standbyFolder(slot);
+    return keys.flatMap((key) => {
+      const [, code, member] =
+        (key.startsWith(folder) && REFUSAL.exec(key.slice(folder.length))) || [];
+      return code === undefined || member === undefined ? [] : [{ member, code }];
+    });
+  }
+
   prove(slot: number, connection: string, signal: AbortSignal): Promise<void> {
     return this.answer(slot, `${PROOF}${connection}`, signal);
   }
@@ -59,10 +86,15 @@ export class BucketStandbyAnswers implements StandbyAnswers {
   }
 
   async clearBefore(slot: number, signal: AbortSignal): Promise<void> {
+    for (const key of await this.#keys(signal))
+      if (key < standbyFolder(slot)) await this.#bucket.delete(key, { signal });
+  }
+
+  /** In order, and without the objects of other programs. */
+  async #keys(signal: AbortSignal): Promise<readonly string[]> {
     const { objects } = await this.#bucket.list(STANDBY_PREFIX, { signal });
-    for (const { key, size } of objects) {
-      const isAnswer = size === 0 && /^\d{20}\/[^/]+$/.test(key.slice(STANDBY_PREFIX.length));
-      if (isAnswer && key < standbyFolder(slot)) await this.#bucket.delete(key, { signal });
-    }
+    return objects
+      .filter(({ key, size }) => size === 0 && ANSWER_KEY.test(key.slice(STANDBY_PREFIX.length)))
+      .map(({ key }) => key);
   }
 }

@@ -10,8 +10,16 @@ export type HealthCheck =
       readonly headers?: Readonly<Record<string, string>>;
       readonly acceptsAnyCertificate?: boolean;
     }
-  /** Healthy: a connection within the time-out. */
-  | { readonly type: "Tcp"; readonly host: string; readonly port: number };
+  | {
+      readonly type: "Tcp";
+      readonly host: string;
+      readonly port: number;
+      /**
+       * The check closes its sending side, and the master has this long to send a byte or to close
+       * the connection. Undefined: a connection is enough, as for Kubernetes' `tcpSocket`.
+       */
+      readonly reactionMs?: number;
+    };
 
 export interface Health {
   readonly ok: boolean;

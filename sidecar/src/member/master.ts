@@ -27,6 +27,8 @@ export interface Master {
   extend(fromMs: number, leaseMs: number): void;
   /** Runs the configured health check once. Never rejects. */
   healthy(signal: AbortSignal): Promise<Health>;
+  /** What its processes have used so far. Counters that can't be read are 0. Never throws. */
+  usage(): MasterUsage;
   /** Absent in a pod, where a master is not healthy before it is `Inside`. Never throws. */
   placement?(): Placement;
   /** The reason of the last `Outside`, until the master is `Inside`. It reads nothing. */
@@ -41,13 +43,17 @@ export interface Master {
    * processes have ended and none holds a `LOCK`. Rejects with `MasterWillNotDie` if one is left
    * `killWithinMs` after the SIGKILL.
    */
-  stop(how: {
-    readonly graceMs: number;
-    readonly killWithinMs: number;
-    readonly forceStop?: AbortSignal;
-  }): Promise<MasterExit>;
+  stop(how: StopOptions): Promise<MasterExit>;
   /** Sends SIGKILL at once; then like `stop`. */
   kill(withinMs: number): Promise<void>;
+}
+
+export interface StopOptions {
+  readonly graceMs: number;
+  readonly killWithinMs: number;
+  readonly forceStop?: AbortSignal;
+  /** Then the stop may resolve once SIGKILL is sent, and a `kill` must follow. */
+  readonly isDiskHanging?: boolean | undefined;
 }
 
 export interface MasterExit {
@@ -55,4 +61,11 @@ export interface MasterExit {
   readonly signal: string | undefined;
   /** The last lines of its standard error, if this process can read them. */
   readonly output?: string | undefined;
+}
+
+/** Counters that only grow, except when a process ends. */
+export interface MasterUsage {
+  readonly cpuMs: number;
+  /** Read from and written to storage. */
+  readonly diskBytes: number;
 }

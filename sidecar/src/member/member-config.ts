@@ -23,9 +23,9 @@ export interface MemberConfig {
   readonly successor: SuccessorConfig;
   readonly health: HealthConfig;
   readonly failover: {
-    /** How long a failing master is restarted in place before another member may take over. */
+    /** For this long after a failure, another start in place may begin. */
     readonly restartGraceMs: number;
-    /** From the master's start to its first successful health check. */
+    /** How long the opening of an epoch, and then the master's start, may make no progress. */
     readonly openTimeoutMs: number;
     /**
      * A new process tries again at once after its master had failed, because a person has restarted
@@ -50,6 +50,8 @@ export interface MemberConfig {
   };
   /** For one attempt to kill the master. After it `MasterWillNotDie` is logged. */
   readonly killWithinMs: number;
+  /** How often the member checks that its disk takes writes. */
+  readonly diskCheckMs: number;
   /** How often a standby saves what it has applied. */
   readonly saveIntervalMs: number;
   /** For the backoff after errors. */
@@ -94,13 +96,14 @@ export function defaultMemberConfig(
       pieces: { bodyBytesMax: ENTRY_BODY_BYTES_MAX, maxDelayMs: 500 },
     },
     health: { intervalMs: 2000, timeoutMs: 2000, failureThreshold: 3 },
-    failover: { restartGraceMs: 30_000, openTimeoutMs: 120_000, triesAfterRestart: true },
+    failover: { restartGraceMs: 10_000, openTimeoutMs: 120_000, triesAfterRestart: true },
     stop: { graceMs: 30_000, shipTimeoutMs: 30_000 },
     switchover: {
       reservedMs: Math.max(5000, leaseMs),
       answerMs: Math.max(5000, 2000 + leaseMs / 5),
     },
     killWithinMs: 5000,
+    diskCheckMs: 2000,
     saveIntervalMs: 10_000,
     repeatedFailures: { minMs: 1000, maxMs: 60_000, forgetAfterMs: 4 * leaseMs },
     retry: { minMs: 100, maxMs: 10_000 },

@@ -1,3 +1,4 @@
+import type { DiskCheck } from "./failures/disk-check.ts";
 import type { DuplicateIdentityDetector } from "./failures/duplicate-identity.ts";
 import type { Halt } from "./failures/halt-reasons.ts";
 import type { RepeatedFailures } from "./failures/repeated-failures.ts";
@@ -18,6 +19,7 @@ export interface MemberContext {
   readonly deps: MemberDeps;
   readonly board: RoleBoard;
   readonly identity: DuplicateIdentityDetector;
+  readonly disk: DiskCheck;
   readonly terms: KnownTerms;
   readonly failures: RepeatedFailures;
   readonly supervisor: MasterSupervisor;
@@ -46,6 +48,4 @@ export interface MemberMemory {
   halt?: Halt | undefined;
   /** This run gave up leadership, so it lets other members go first. */
   steppedDown: boolean;
-  /** The disk has rejected a write, and has accepted none since. */
-  diskError: Error | undefined;
 }

@@ -1,5 +1,6 @@
 import type { KnownDamage } from "../replica/disk/known-damage.ts";
 import type { Clock } from "../base/clock.ts";
+import type { DiskSpace } from "../base/file-system.ts";
 import type { Logger } from "../base/logger.ts";
 import type { PeerNetwork } from "../base/peer-network.ts";
 import type { ClaimAfter } from "./successor/tail-quarantine.ts";
@@ -30,6 +31,8 @@ export interface MemberDeps {
   readonly logger: Logger;
   readonly problems: Problems;
   readonly records: MemberRecords;
+  /** `probeDisk` for the data directory. */
+  readonly probeDisk: () => Promise<DiskSpace>;
   readonly election: Election;
   readonly master: Master;
   /** Undefined without `peer.address`. */
@@ -116,6 +119,8 @@ export interface MemberHooks {
   readonly successorDropped?: () => void;
   /** `isShipped`: everything that an earlier run in this term wrote is in the log. */
   readonly masterStarting?: (isShipped: boolean) => void;
+  /** The master leaves its clients waiting, whatever its health check says. */
+  readonly isMasterHung?: () => boolean;
   /** Before the master is stopped at the planned end of a term, which waits for it. */
   readonly masterStopping?: () => Promise<void>;
 }

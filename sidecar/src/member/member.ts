@@ -17,12 +17,14 @@ import { switchoverRefusal } from "./rules/decisions.ts";
 import { killMaster, runFencing } from "./roles/fencing.ts";
 import { Resumption, resumeRefusal, runHalted } from "./roles/halted.ts";
 import { isClearedByRestart, haltFor, type Halt } from "./failures/halt-reasons.ts";
+import { diskFailure } from "./switchover/failing-disk.ts";
+import { type DiskFault, DiskCheck } from "./failures/disk-check.ts";
 import { DuplicateIdentityDetector } from "./failures/duplicate-identity.ts";
 import { runPromoting } from "./roles/promoting.ts";
 import { runPrimary } from "./roles/primary.ts";
 import { RepeatedFailures } from "./failures/repeated-failures.ts";
 import { RoleBoard, roleText } from "./role-board.ts";
-import { pause, untilAborted } from "../base/concurrency/scope.ts";
+import { CANCELLED, pause, Scope, untilAborted } from "../base/concurrency/scope.ts";
 import type { Failure } from "../../../api/src/failure-causes.ts";
 import type { Problem } from "../../../api/src/problems.ts";
 import { assert } from "../base/assert.ts";
@@ -55,9 +57,10 @@ export class Member {
   readonly #switchovers: Switchovers;
   readonly #resumption = new Resumption();
   readonly #forceStop = new AbortController();
-  readonly #memory: MemberMemory = { steppedDown: false, diskError: undefined };
+  readonly #memory: MemberMemory = { steppedDown: false };
   readonly #status = new StatusRecord();
   readonly #undos = new UndoRequests();
+  readonly #disk: DiskCheck;
   readonly #terms: KnownTerms;
   readonly #failures: RepeatedFailures;
   readonly #supervisor: MasterSupervisor;
@@ -72,6 +75,7 @@ export class Member {
       assertRoleChange(from, to, this.#memory.term?.facts),
     );
     this.#board = board;
+    this.#disk = new DiskCheck(clock, config.diskCheckMs);
     this.#switchovers = new Switchovers(clock);
     this.#terms = new KnownTerms(config, {
       clock,
@@ -90,7 +94,13 @@ export class Member {
       );
     });
     const derived = deps.problems.until();
-    derived.watch("Disk", () => deps.damage.error);
+    const diskFault = (): DiskFault | undefined => {
+      const [disk, { term }] = [this.#disk, this.#memory];
+      return disk.fault && (term ? diskFailure({ ...this.#shared, disk }, term) : disk.fault);
+    };
+    derived.watch("Disk", () => deps.damage.error ?? diskFault()?.error);
+    // The primary's master works in spite of it.
+    derived.watch("Verification", () => (diskFault() ? undefined : this.#disk.fault?.error));
     // A primary that serves has overcome it, for now.
     derived.watch("Resync", () =>
       board.state.role === "Primary" ? undefined : this.#failures.problem,
@@ -135,6 +145,12 @@ export class Member {
       throw new MetaMasterError("AlreadyRunning", "A member can run only once.");
     this.#hasStarted = true;
     const context = await this.#readRecords(signal);
+    const life = new Scope();
+    void this.#disk.run(this.#deps.probeDisk, life.signal);
+    return await this.#runRoles(context).finally(() => life.abort(CANCELLED));
+  }
+
+  async #runRoles(context: MemberContext): Promise<MemberEnd> {
     let next = this.#firstState(context);
     while (next.to !== "End") {
       if (next.to === "Failed") throw next.error;
@@ -172,6 +188,11 @@ export class Member {
     const { term } = this.#memory;
     if (term === undefined || term.writer.released || !leads(term.facts))
       throw new MetaMasterError("NotPrimary", "Another member may have taken over.");
+  }
+
+  /** Whether the master has waited for the bucket since `sinceMs`, monotonic: `Term.isHeld`. */
+  isHeld(sinceMs: number): boolean {
+    return this.#memory.term?.isHeld(sinceMs) === true;
   }
 
   /** Undefined unless databases from before the cluster are being uploaded for the first time. */
@@ -253,9 +274,15 @@ export class Member {
     return acceptLoss(this.#shared, slot, signal);
   }
 
-  /** The kubelet has reported why the master's container ended, which this process can't see. */
-  containerExited(how: Failure): void {
-    this.#supervisor.containerExited(how);
+  /** The master asks for its role. Call the result when the request has ended. */
+  roleAsked(isLoading: boolean): () => void {
+    this.#status.roleAsked(isLoading && this.#board.state.writable, this.#deps.clock.monotonicMs());
+    return this.#memory.standby?.roleAware.asked(isLoading) ?? (() => {});
+  }
+
+  /** The kubelet backs off from the master's container, which has ended so. Undefined: it doesn't. */
+  containerBackOff(how: Failure | undefined): void {
+    this.#supervisor.containerBackOff(how);
   }
 
   /** Each term asks `probation` again and again, so it may begin and end at any time. */
@@ -333,6 +360,7 @@ export class Member {
     return {
       ...this.#shared,
       identity: new DuplicateIdentityDetector({ member, nonce }, earlier, clock.wallMs()),
+      disk: this.#disk,
       failures: this.#failures,
       supervisor: this.#supervisor,
       switchovers: this.#switchovers,

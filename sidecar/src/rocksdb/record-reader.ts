@@ -291,7 +291,8 @@ export class RecordReader {
   /** `total` is the length of the invalid fragment, or 0 if its length is invalid, too. */
   #stop(cause: TornCause, reason: string, total: number): number {
     const offset = this.#offset;
-    if (this.#validRecordFollows(offset, total)) {
+    const endsHole = cause === "zeros" && this.#validRecordEndsZeros(offset);
+    if (endsHole || this.#validRecordFollows(offset, total)) {
       this.#state = {
         kind: "corrupt",
         offset,
@@ -315,6 +316,14 @@ export class RecordReader {
     for (let block = nextBlock; block < chunkEnd; block += BLOCK_BYTES)
       if (this.#validAt(block)) return true;
     return false;
+  }
+
+  /** A writer keeps its offset when its file is cut short, so its next record follows a hole. */
+  #validRecordEndsZeros(offset: number): boolean {
+    let at = Math.max(0, offset - this.#chunkOffset);
+    while (this.#chunk[at] === 0) at++;
+    // The checksum may begin with zeros.
+    return [0, 1, 2, 3, 4].some((zeros) => this.#validAt(this.#chunkOffset + at - zeros));
   }
 
   #validAt(offset: number): boolean {

@@ -203,6 +203,16 @@ describe("tails", () => {
     ]);
   });
 
+  test("zeros before a record in the same block are corruption", () => {
+    const writer = new WalWriter(FILE_NUMBER, {});
+    const [first, lost, last] = [1n, 2n, 3n].map((sequence) =>
+      writer.append(buildBatch(sequence, [{ type: "put", key: "a", value: "b" }])),
+    );
+    const cursor = open();
+    cursor.feed(Buffer.concat([first!, new Uint8Array(lost!.length), last!]));
+    expect(cursor.state).toMatchObject({ kind: "corrupt", offset: first!.length });
+  });
+
   test("the old content of a recycled file is not a record", () => {
     const old = write(31, { recyclable: true }, 60, 8);
     const fresh = write(32, { recyclable: true }, 10);

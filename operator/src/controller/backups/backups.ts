@@ -212,7 +212,9 @@ export class Backups {
     try {
       const pod = await lookup.podOfJob(job);
       const problem =
-        pod === undefined ? await this.#refusal(cluster, run) : podProblem(pod, clock.wallMs());
+        pod === undefined
+          ? await this.#refusal(cluster, run)
+          : podProblem(pod, clock.wallMs(), cluster.status?.masterStart?.lastSeconds);
       return { job: known.job, problem };
     } catch (error) {
       this.#warn(job, error);

@@ -70,12 +70,15 @@ export function crashOf(master: string | undefined, pod: V1Pod | undefined): Cau
   return failure("PodFailed", `The check passed, but the master had crashed before. ${crash}`);
 }
 
-/** Why the pod of a running Job doesn't get ahead; undefined: nothing is known to be wrong. */
-export function podProblem(pod: V1Pod, nowMs: number): string | undefined {
-  return problemOf(pod, nowMs)?.slice(0, MESSAGE_CHARS_MAX);
+/**
+ * Why the pod of a running Job doesn't get ahead; undefined: nothing is known to be wrong.
+ * `startSeconds`: how long the master's last start took on a member.
+ */
+export function podProblem(pod: V1Pod, nowMs: number, startSeconds = 0): string | undefined {
+  return problemOf(pod, nowMs, startSeconds)?.slice(0, MESSAGE_CHARS_MAX);
 }
 
-function problemOf(pod: V1Pod, nowMs: number): string | undefined {
+function problemOf(pod: V1Pod, nowMs: number, startSeconds: number): string | undefined {
   const { conditions, containerStatuses = [], initContainerStatuses = [] } = pod.status ?? {};
   const all = [...initContainerStatuses, ...containerStatuses];
   for (const status of all) {
@@ -84,7 +87,8 @@ function problemOf(pod: V1Pod, nowMs: number): string | undefined {
     if (reason !== undefined && !STARTING.has(reason))
       return `Container ${status.name} can't start: ${reason}: ${message}`;
   }
-  const isLate = (time: unknown): boolean => nowMs - Date.parse(String(time)) > START_MS_MAX;
+  const isLate = (time: unknown, extraMs = 0): boolean =>
+    nowMs - Date.parse(String(time)) > START_MS_MAX + extraMs;
   const scheduled = conditions?.find(({ type }) => type === "PodScheduled");
   // Each drill is unschedulable for a moment, until its volume's claim exists.
   if (scheduled?.status === "False" && nowMs - Date.parse(createdAt(pod)) > START_MS_MAX / 5)
@@ -93,7 +97,7 @@ function problemOf(pod: V1Pod, nowMs: number): string | undefined {
   if (all.every(({ state }) => state?.waiting !== undefined) && isLate(createdAt(pod)))
     return `Its pod has not started. ${describe}`;
   const unready = all.find(({ state, started }) => state?.running && started === false);
-  return unready !== undefined && isLate(unready.state?.running?.startedAt)
+  return unready !== undefined && isLate(unready.state?.running?.startedAt, 2 * startSeconds * 1000)
     ? `Container ${unready.name} has not passed its probe yet. ${describe}`
     : undefined;
 }

@@ -112,6 +112,12 @@ test.each([
   expect(podProblem(pod, nowMs)).toEqual(expected && expect.stringContaining(expected));
 });
 
+test("the master of a drill gets twice as long as its last start, and five minutes", () => {
+  const pod = podWith(running("11:40"), "10:00");
+  expect(podProblem(pod, nowMs, 600)).toBeUndefined();
+  expect(podProblem(pod, nowMs, 300)).toContain("has not passed its probe");
+});
+
 const ended = (name: string, exitCode: number, message = "") => ({
   name,
   state: { terminated: { exitCode, message } },

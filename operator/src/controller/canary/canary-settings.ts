@@ -8,21 +8,26 @@ import { isTcp, masterContainerOf } from "../../objects/user-pod.ts";
 import { isOnGoodNode } from "../switchover.ts";
 import { targetPorts } from "./service-ports.ts";
 
-/** With a switchover before it and one after it, this keeps a mistake below 10 s. */
+/** The canary gets this and two starts. With the way back, a mistake costs three starts. */
 const TIMEOUT_S = 4;
 /** The default of `health.startupTimeout`, which also applies without a health check. */
 const STARTUP_TIMEOUT = "2m";
 
+interface Starts {
+  readonly startMs: number | undefined;
+  readonly lastSeconds?: number | undefined;
+}
+
 /**
  * The settings that the canary should have now. `proven`: the revision of the good members.
- * `startMs`: how long their master took until it served. Undefined: there is no member to go back
- * to.
+ * `startMs`: how long their master took until it served. `lastSeconds`: the same for any earlier
+ * master. Undefined: there is no member to go back to.
  */
 export function canarySettings(
   spec: Spec,
   canary: Member,
   members: readonly Member[],
-  { proven, startMs }: { readonly proven: string; readonly startMs: number | undefined },
+  { proven, ...starts }: Starts & { readonly proven: string },
 ): CanarySettings | undefined {
   const present = canarySettingsIn(canary.pod.metadata?.annotations);
   const good = members.filter(({ revision }) => revision === proven);
@@ -38,14 +43,15 @@ export function canarySettings(
   // A master that starts or stops has only some of them open.
   const isComplete = servedMs !== undefined && open?.length !== 0;
   const databases = (isComplete ? open : undefined) ?? present?.databases;
-  return { fallback, timeoutSeconds: timeoutSeconds(spec, startMs), ports, databases };
+  return { fallback, timeoutSeconds: timeoutSeconds(spec, starts), ports, databases };
 }
 
 /** Without `startMs` the old master has not served, so there is no hurry. */
-function timeoutSeconds(spec: Spec, startMs: number | undefined): number {
+function timeoutSeconds(spec: Spec, { startMs, lastSeconds = 0 }: Starts): number {
   const { update, health, gate } = spec;
   if (update.startTimeout !== undefined) return secondsOf(update.startTimeout);
-  if (startMs === undefined) return secondsOf(health?.startupTimeout ?? STARTUP_TIMEOUT);
+  if (startMs === undefined)
+    return secondsOf(health?.startupTimeout ?? STARTUP_TIMEOUT) + 2 * lastSeconds;
   // Only the kubelet runs these probes, and the old master may have been ready just before one.
   const { startupProbe, readinessProbe } = masterContainerOf(spec) ?? {};
   const probes = gate === "HoldProcess" ? [] : [startupProbe, readinessProbe];

@@ -9,8 +9,9 @@ import { RolloutModel, type Symptom } from "../../testing/rollout-model.ts";
 import { testMember } from "../../testing/test-members.ts";
 import { lostTemplateError } from "./safe-change.ts";
 
-// The rule: any mistake in the spec costs at most 10 s without writes. A field may have any symptom,
-// so one table shows that each field takes the canary's way, and another one tries each symptom.
+// The rule: any mistake in the spec costs up to three starts, which is 10 s with this fast master.
+// A field may have any symptom, so one table shows that each field takes the canary's way, and
+// another one tries each symptom.
 
 const OUTAGE_S_MAX = 10;
 const update = { minReady: "8s" };

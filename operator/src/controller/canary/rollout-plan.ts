@@ -66,6 +66,7 @@ export function planRollout(facts: RolloutFacts): RolloutPlan {
       canarySettings(cluster.spec, member, members, {
         proven: stored.revision,
         startMs: status.startMs,
+        lastSeconds: cluster.status?.masterStart?.lastSeconds,
       }),
     needsReadyMaster: cluster.spec.gate === "HoldProcess",
     isSupervised: policy === "Supervised",

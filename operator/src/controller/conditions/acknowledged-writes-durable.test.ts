@@ -17,6 +17,22 @@ function member(
 
 test.each<[string, object, readonly Member[], string]>([
   ["the default", {}, [member(0, "Primary")], "False Disabled"],
+  ...Object.entries({
+    Async: "False Disabled",
+    Barrier: "True AsExpected",
+    NoWriteYet: "Unknown NotObserved",
+  }).map(([reason, expected]): [string, object, Member[], string] => [
+    `Async and ${reason}`,
+    {},
+    [member(0, "Primary", { acknowledgedWrites: { durable: false, reason } })],
+    expected,
+  ]),
+  [
+    "OnReply and a client at the master's port",
+    { durability: "OnReply" },
+    [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "DirectClients" } })],
+    "False WritesUnprotected .*DirectClients",
+  ],
   [
     "OnReply in force",
     { durability: "OnReply" },

@@ -17,27 +17,39 @@ const STATUS_BY_REASON = {
   WritesOutside: "False",
   ManualWalFlush: "False",
   MappedFile: "False",
+  DirectClients: "False",
   FileTooLarge: "False",
   FileNameUnsupported: "False",
   Adopting: "False",
+  EarlierRun: "False",
 } as const satisfies Record<string, Value["status"]>;
 
 function isInForce(reason: string): reason is keyof typeof STATUS_BY_REASON {
   return Object.hasOwn(STATUS_BY_REASON, reason);
 }
 
+/** With `Async`, only the master's calls of the barrier make writes durable. */
+function withAsync(name: string, reason: string, text: string): Value {
+  const message = `${name} reports ${reason}. ${text}`;
+  if (reason === "Barrier") return { status: "True", reason: "AsExpected", message };
+  if (reason === "NoWriteYet" || reason === "MasterStarting")
+    return { status: "Unknown", reason: "NotObserved", message };
+  return {
+    status: "False",
+    reason: "Disabled",
+    message:
+      "A write that the master acknowledges without calling the barrier can be lost with its machine. To prevent that, set spec.durability to OnSync or OnReply.",
+  };
+}
+
 /** Depends on what the primary reports, not on what the spec says. */
 export function acknowledgedWritesDurable(state: ClusterState): Value {
   const { cluster, members } = state;
-  if (cluster.spec.durability === "Async") {
-    const message =
-      "A write that the master acknowledges without calling the barrier can be lost with its machine. To prevent that, set spec.durability to OnSync or OnReply.";
-    return { status: "False", reason: "Disabled", message };
-  }
   const primary = primaryOf(members);
   if (primary === undefined) return lacksPrimary(state, "Unknown");
   const { name, report } = primary;
   const { reason = "Async", message = "" } = report?.acknowledgedWrites ?? {};
+  if (cluster.spec.durability === "Async") return withAsync(name, reason, message);
   const canBeLost = `Acknowledged writes of the master of ${name} can be lost`;
   if (!isInForce(reason)) {
     const why =

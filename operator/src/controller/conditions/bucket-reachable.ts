@@ -129,6 +129,11 @@ function unreachable(
   return {
     status: "False",
     reason: "BucketFailing",
-    message: `${message} ${readers.map((member) => member.name).join(" and ")} can reach it, so check ${network}. New writes are not durable. To fail over, run: kubectl delete pod ${name}. Writes that are not in the bucket by then are moved to quarantine on its volume.`,
+    message: `${message} ${readers.map((member) => member.name).join(" and ")} can reach it, so check ${network}. New writes are not durable. ${forcedFailoverText(reporter)}`,
   };
+}
+
+/** With its usual grace period, a primary without the bucket keeps its Lease and tries to upload. */
+export function forcedFailoverText({ name }: Member): string {
+  return `A failover moves the writes that the bucket lacks to quarantine on the volume of ${name}. To fail over, run: kubectl delete pod ${name} --grace-period=1`;
 }

@@ -19,7 +19,7 @@ const FAILOVER_RECENT_MS = 5 * 60_000;
 const OUT_OF_MEMORY_RECENT_MS = 60 * 60_000;
 
 /** The most important problem that no other condition reports. */
-export function degraded(state: ClusterState): Value {
+export function degraded(state: ClusterState, owners = otherOwners(state)): Value {
   const { members, specProblem, podCreationError, resize } = state;
   if (specProblem !== undefined) {
     const effect =
@@ -39,8 +39,8 @@ export function degraded(state: ClusterState): Value {
     const message = `Kubernetes can't create pods: ${podCreationError}`;
     return { ...problem("ResourceRefused", message), explains: missingOrdinals(state) };
   }
-  const owners = otherOwners(state);
-  const failing = members.filter((each) => reportsError(each) && !owners.has(each.ordinal));
+  const staying = members.filter((each) => !isEvicted(each));
+  const failing = staying.filter((each) => reportsError(each) && !owners.has(each.ordinal));
   if (failing.length > 0) return problem("MemberFailing", describeFirst(failing, "fail"), failing);
   const unreachable = members.filter((each) => isUnreachable(each) && !owners.has(each.ordinal));
   if (unreachable.length > 0)
@@ -51,7 +51,7 @@ export function degraded(state: ClusterState): Value {
   if (outOfMemory !== undefined) return problem("OutOfMemory", outOfMemory.message);
   if (state.podUpdateError !== undefined) return problem("SpecNotApplied", state.podUpdateError);
   if (resize?.error !== undefined) return problem("ResourceRefused", resize.error);
-  for (const { name, report } of members) {
+  for (const { name, report } of staying) {
     const [warning] = ownWarnings(report?.problems);
     if (warning !== undefined) return problem("MemberFailing", `${name}: ${warning.message}`);
   }
@@ -70,10 +70,19 @@ export function degraded(state: ClusterState): Value {
   return { status: "False", reason: "AsExpected", message };
 }
 
+/**
+ * The pod stops, or waits for a cordoned node, as in each drain. `Replicating` reports that as a
+ * missing standby, with the member's error.
+ */
+function isEvicted({ pod, deleting }: Member): boolean {
+  const scheduled = pod.status?.conditions?.find(({ type }) => type === "PodScheduled");
+  return deleting || (scheduled?.message ?? "").includes("were unschedulable");
+}
+
 /** By ordinal, the condition that reports why a member fails. */
 export function ownersOfFailures(state: ClusterState): ReadonlyMap<number, ConditionType> {
   const owners = otherOwners(state);
-  for (const ordinal of degraded(state).explains ?? []) owners.set(ordinal, "Degraded");
+  for (const ordinal of degraded(state, owners).explains ?? []) owners.set(ordinal, "Degraded");
   return owners;
 }
 

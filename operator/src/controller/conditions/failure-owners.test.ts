@@ -1,6 +1,7 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import { describe, expect, test } from "@jest/globals";
 import { conditionTypes, type Phase } from "../../../../crds/src/index.ts";
+import { problemFrom } from "../../../../sidecar/src/base/testing/test-problems.ts";
 import type { Member } from "../../members/member.ts";
 import type { MemberReport } from "../../members/status-client.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
@@ -36,6 +37,12 @@ const other = (role: MemberReport["role"], report = {}, changes: Partial<Member>
 const silent = (ordinal: number, changes: Partial<Member>): Member =>
   testMember(ordinal, "Unknown", { name: `meta-${ordinal}`, pod: on(`n${ordinal}`), ...changes });
 
+const pending = (message: string): Member => {
+  const conditions = [{ type: "PodScheduled", status: "False", message }];
+  return silent(1, { pod: { status: { conditions } }, podFailure: message });
+};
+
+const unhealthy = problemFrom("Master", "MasterFailed", "It fails its health check.");
 const standby = other("Standby");
 const alone = primary({ successor: {} });
 const noBucket = having(notDurable, bucketTimeout, cantCollect);
@@ -68,10 +75,24 @@ const rows: Row[] = [
   ["only the standby lacks the bucket", [alone, other("Standby", standbyWithoutBucket)], {},
     "- - F>Degraded - - - T:MemberFailing - F>Degraded", "MemberFailing"],
   ["the primary's disk is full", [primary({ problems: [cantSave, cantShip], ship: { durableLagSeconds: 9 } }), standby], {},
+    "F:MasterNotReady - F>Ready - - - T:MemberFailing - -", "NotServing"],
+  ["the primary can't ship", [primary({ problems: [cantShip], ship: { durableLagSeconds: 9 } }), standby], {},
     "F:WritesNotDurable - F>Ready - - - T:MemberFailing - -", "WritesNotDurable"],
+  ["the master fails its health check", [primary(having(unhealthy)), standby], {},
+    "F:MasterNotReady - - - - - T:MemberFailing - -", "NotServing"],
+  ["a drain stops the standby", [alone, other("Standby", having(unhealthy, cantWatchPod), { deleting: true })], {},
+    "- - F:StandbyMissing - - - - - F>Replicating", "StandbyNotReady"],
+  ["the standby waits for its cordoned node", [alone, pending("1 node(s) were unschedulable")], {},
+    "- - F:StandbyMissing - - - - - F>Replicating", "StandbyNotReady"],
+  ["no node has room for the standby", [alone, pending("2 Insufficient cpu")], {},
+    "- - F>Degraded - - - T:MemberFailing - F>Degraded", "MemberFailing"],
   ["the primary can't watch its pod", [primary(having(cantWatchPod)), standby], {},
     "- - - - - - T:MemberFailing - -", "MemberFailing"],
   ["the master doesn't run", [primary({ masterRunning: false }), standby], {},
+    "F:MasterNotReady - - - - - - - -", "NotServing"],
+  ["the master is being stopped", [primary({ isStopping: true }), standby], {},
+    "F:MasterNotReady - - - - - - - -", "NotServing"],
+  ["the master loads as primary", [primary({ masterStart: { elapsedMs: 1 } }), standby], {},
     "F:MasterNotReady - - - - - - - -", "NotServing"],
   ["the Service is missing", [primary(), standby], { service: undefined },
     "F:ServiceMisrouted - - - - - - - -", "NotServing"],

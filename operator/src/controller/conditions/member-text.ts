@@ -1,5 +1,5 @@
 import { errorApartFromBucket, firstError, type Problem } from "../../../../api/src/problems.ts";
-import { canTakeOver, isFollowing, type Member } from "../../members/member.ts";
+import { canTakeOver, isFollowing, reportedError, type Member } from "../../members/member.ts";
 import { isCrashing, isSidecarReady, noAnswerReason } from "../../members/pod-failure.ts";
 
 /** `meta-1 is Syncing: ...` */
@@ -15,6 +15,7 @@ export function whyNotReady({ report }: Member): string {
   const steps: Readonly<Record<string, string>> = {
     MasterNotHeld: "its master's container has started",
     WatchdogUnavailable: "its watchdog has started",
+    MasterLoading: "its master has loaded its state",
     LogUnread: "it has read the log to its end",
     AdoptionPending: "the existing databases are in the bucket",
   };
@@ -50,7 +51,7 @@ export function explain(member: Member): string {
   const { pod, report, podFailure, tlsError, nodeFailure, nodeWorks = false } = member;
   // The pod's status is from before the failure of its node.
   if (report === undefined && nodeFailure !== undefined) return nodeFailure;
-  const { halt, problems, reason } = report ?? {};
+  const { halt, problems, reason, ineligibleReason } = report ?? {};
   if (halt !== undefined)
     return `${(halt.message ?? halt.reason).replace(/\.$/, "")}. ${halt.advice ?? halt.remedy}`;
   // A container that doesn't start is the cause of what the sidecar then reports.
@@ -58,7 +59,7 @@ export function explain(member: Member): string {
     podFailure ??
     errorText(problems) ??
     nodeFailure ??
-    reason ??
+    (ineligibleReason === "MasterLoading" ? "its master still loads its state" : reason) ??
     tlsError ??
     noAnswerReason(pod, nodeWorks)
   );
@@ -73,8 +74,8 @@ function errorText(problems: readonly Problem[] = []): string | undefined {
 }
 
 export function reportsError({ pod, report, podFailure, nodeFailure }: Member): boolean {
-  const { halt, problems } = report ?? {};
-  if ((halt ?? firstError(problems) ?? podFailure ?? nodeFailure) !== undefined) return true;
+  if ((report?.halt ?? reportedError(report) ?? podFailure ?? nodeFailure) !== undefined)
+    return true;
   return report === undefined && isCrashing(pod);
 }
 

@@ -1,4 +1,4 @@
-import { unreachablePrimary, type Member } from "../../members/member.ts";
+import { startsAsPrimary, unreachablePrimary, type Member } from "../../members/member.ts";
 import { tailsOf } from "../../members/tails.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { consequence, type ConditionValue } from "./condition.ts";
@@ -24,7 +24,7 @@ export function explainNoPrimary(state: ClusterState): string {
       "The members here follow a primary outside of this MetaMasterCluster",
       explain(follower),
     ]);
-  const member = members.find(reportsError) ?? members[0];
+  const member = members.find(startsAsPrimary) ?? members.find(reportsError) ?? members[0];
   if (member === undefined) {
     const error = state.specProblem ?? creationError(state)[0];
     const remedy = `If none is created, see: kubectl describe statefulset ${cluster.metadata.name}`;

@@ -3,16 +3,20 @@ import { SERVING_LABEL } from "../../../../api/src/labels.ts";
 import { firstError, problemOf } from "../../../../api/src/problems.ts";
 import { addressesOf, primarySlices, readyAddresses } from "../../members/endpoints.ts";
 import {
+  isCutOff,
   onlyCheckpointsFail,
   uploadProblem,
   primaryOf,
+  startsAsPrimary,
   unreachablePrimary,
+  writesWait,
   type Member,
 } from "../../members/member.ts";
 import { sidecarFailure, whyNotReady } from "../../members/pod-failure.ts";
 import { servedPorts } from "../../objects/served-ports.ts";
 import type { ClusterState } from "../cluster-state.ts";
-import { acknowledgedWritesDurable } from "./acknowledged-writes-durable.ts";
+import { masterStartOf, startTexts } from "../master-start.ts";
+import { bestTarget } from "../switchover.ts";
 import { bucketReachable } from "./bucket-reachable.ts";
 import type { ConditionValue } from "./condition.ts";
 import { describeMember, describeUnreachablePrimary, explain, sentences } from "./member-text.ts";
@@ -30,7 +34,8 @@ const TAILS_SECONDS = 10;
  *
  * Undefined, which means that the write succeeds, needs evidence of each step on its way:
  *
- * 1. A member reports now that it is primary, and that its master runs.
+ * 1. A member reports now that it is primary, that its master runs and passes its health check, and
+ *    that its disk works.
  * 2. The Service exists and leads to that member, with all ports, and to no other address. The master
  *    listens there, and leaves no connection waiting.
  * 3. The member's writes reach the bucket.
@@ -44,11 +49,19 @@ export function outageOf(state: ClusterState): Outage | undefined {
   const outage =
     primary === undefined
       ? withoutPrimary(state)
-      : (masterOutage(primary) ?? routeOutage(state, primary) ?? bucketOutage(state, primary));
-  const needsTime = outage?.reason !== "WritesNotDurable" && !isPrimaryLost(state.members);
-  return outage !== undefined && needsTime && isSwitchingOver(state)
-    ? down("SwitchingOver", `The primary changes as planned. ${outage.message}`)
-    : outage;
+      : (masterOutage(primary) ??
+        routeOutage(state, primary) ??
+        bucketOutage(state, primary) ??
+        startOutage(primary));
+  if (outage === undefined) return undefined;
+  const start = masterStartOf(state);
+  const isAwaited = primary === undefined || startsAsPrimary(primary);
+  const texts = isAwaited && start?.member !== undefined ? [sentences(startTexts(start))] : [];
+  const message = [...texts, outage.message].join(" ");
+  const needsTime = outage.reason !== "WritesNotDurable" && !isPrimaryLost(state.members);
+  return needsTime && isSwitchingOver(state)
+    ? down("SwitchingOver", `The primary changes as planned. ${message}`)
+    : { ...outage, message };
 }
 
 function down(reason: Outage["reason"], message: string): Outage {
@@ -85,18 +98,45 @@ function withoutPrimary(state: ClusterState): Outage {
       members.some(isLedElsewhere) ? "LedElsewhere" : "NoPrimary",
       explainNoPrimary(state),
     );
-  const message = describeUnreachablePrimary(last);
+  const node = last.pod.spec?.nodeName ?? "";
+  const cause = isCutOff(last, members)
+    ? `${last.name} was primary, but answers neither the operator nor a standby. Check the pod network of its node ${node}, and the NetworkPolicies that select its pod`
+    : describeUnreachablePrimary(last);
+  const message = sentences([cause, ...switchoverAdvice(state, "If clients can't write")]);
   return last.serving && service !== undefined
     ? { status: "Unknown", reason: "NotObserved", message }
     : down("ServiceMisrouted", sentences([`${serviceText(state)} leads to no primary`, message]));
 }
 
+/** Empty: no standby can take over. */
+function switchoverAdvice({ cluster, members }: ClusterState, when: string): string[] {
+  const target = bestTarget(members, Infinity);
+  if (target === undefined) return [];
+  const { member } = cluster.status?.replacement ?? {};
+  const brake = `The operator has chosen to replace ${member}, and replaces no other primary until Ready has been True for ten minutes`;
+  return [
+    ...(member === undefined ? [] : [brake]),
+    `${when}, run: kubectl metamaster promote ${cluster.metadata.name} ${target.name}`,
+  ];
+}
+
 function masterOutage(primary: Member): Outage | undefined {
   const { name, report, podFailure } = primary;
-  if (report?.masterRunning !== false) return undefined;
+  if (report?.isStopping === true)
+    return down("MasterNotReady", `${name} is primary, and stops its master.`);
+  if (report?.masterRunning !== false) {
+    const failure = problemOf(report?.problems, "Master", "Disk");
+    return failure && down("MasterNotReady", `${name} is primary. ${failure.message}`);
+  }
   const cause = podFailure ?? firstError(report.problems)?.message;
   const what = `${name} is primary, but its master isn't running`;
   return down("MasterNotReady", sentences([cause === undefined ? what : `${what}: ${cause}`]));
+}
+
+/** A role-aware master can be ready for Kubernetes while it says that it loads. */
+function startOutage(primary: Member): Outage | undefined {
+  if (!startsAsPrimary(primary)) return undefined;
+  return down("MasterNotReady", `${primary.name} is primary, but its master doesn't serve yet.`);
 }
 
 function routeOutage(state: ClusterState, primary: Member): Outage | undefined {
@@ -121,8 +161,10 @@ function routeOutage(state: ClusterState, primary: Member): Outage | undefined {
   if (!primary.serving) {
     const probe = primary.report?.serving?.problem ?? whyNotReady(pod);
     if (probe !== undefined && primary.nodeFailure === undefined) {
-      const message = `${but} sends no clients to its master: ${probe}. See: kubectl describe pod ${name}`;
-      return down("MasterNotReady", message);
+      const what = `${but} sends no clients to its master: ${probe}. See: kubectl describe pod ${name}`;
+      const hasServed = primary.report?.serving?.startMs !== undefined;
+      const advice = hasServed ? switchoverAdvice(state, "If it hangs") : [];
+      return down("MasterNotReady", sentences([what, ...advice]));
     }
     const why = primary.deleting ? "its pod is being deleted" : errorOf(primary);
     const what = `${but} has no ready endpoint`;
@@ -139,25 +181,34 @@ function routeOutage(state: ClusterState, primary: Member): Outage | undefined {
 
 /** One open port is enough, because a container may list a port that its master never opens. */
 function portOutage(state: ClusterState, primary: Member): Outage | undefined {
-  const hung = clientPorts(state, primary)
-    .flat()
-    .find((port) => primary.report?.serving?.hungPorts?.includes(port));
+  const [hung] = hungPorts(state, primary);
   if (hung !== undefined) {
-    const message = `${primary.name} is primary, but its master doesn't accept the connections that wait on port ${hung}. If it hangs, run: kubectl delete pod ${primary.name}. With spec.health, MetaMaster replaces such a master by itself.`;
-    return down("MasterNotReady", message);
+    const what = `${primary.name} is primary, but its master doesn't accept the connections that wait on port ${hung}`;
+    const advice = switchoverAdvice(state, "If it hangs");
+    const remedy =
+      advice.length > 0 ? advice : [`If it hangs, run: kubectl delete pod ${primary.name}`];
+    return down("MasterNotReady", sentences([what, ...remedy]));
   }
   const { closed, isAll } = closedPorts(state, primary);
   if (!isAll) return undefined;
-  // Between two runs of the master, the sidecar waits for the kubelet to start its container.
-  const failure = problemOf(primary.report?.problems, "Master");
-  if (failure !== undefined)
-    return down("MasterNotReady", `${primary.name} is primary. ${failure.message}`);
   const message = `${primary.name} is primary, but nothing listens on port ${closed.join(", ")} of its pod's address. Check the ports in spec.template and spec.primaryService, and that the master doesn't listen on 127.0.0.1 only.`;
   return down("MasterNotReady", message);
 }
 
+type Route = Pick<ClusterState, "cluster" | "slices">;
+
+/** The ports to which clients are sent, and on which their connections are not accepted. */
+export function hungPorts(route: Route, primary: Member): number[] {
+  const [targets = [], proxied = []] = clientPorts(route, primary);
+  // A Service without an endpoint has no ports in its slices, as after a failed readiness probe.
+  const listed = (servedPorts(primary.pod).master ?? []).map((each) => each.containerPort);
+  return [...(targets.length > 0 ? targets : listed), ...proxied].filter((port) =>
+    primary.report?.serving?.hungPorts?.includes(port),
+  );
+}
+
 /** The TCP ports to which the Service sends clients, and those to which the sidecar's proxy does. */
-function clientPorts({ cluster, slices }: ClusterState, { pod }: Member): (readonly number[])[] {
+function clientPorts({ cluster, slices }: Route, { pod }: Member): (readonly number[])[] {
   const targets = primarySlices(cluster, slices)
     .flatMap(({ ports }) => ports ?? [])
     .flatMap(({ port, protocol = "TCP" }) => (protocol === "TCP" ? (port ?? []) : []));
@@ -201,7 +252,7 @@ function bucketOutage(state: ClusterState, primary: Member): Outage | undefined 
   if (error === undefined) return undefined;
   const mayUseTails =
     report?.successor?.hasTails === true && (report.ship?.durableLagSeconds ?? 0) < TAILS_SECONDS;
-  const isBlocked = !mayUseTails && acknowledgedWritesDurable(state).status === "True";
+  const isBlocked = !mayUseTails && writesWait(primary);
   const failing = mayUseTails
     ? `so barriers fail after at most ${TAILS_SECONDS} s`
     : "so barriers fail, and other writes can be lost";

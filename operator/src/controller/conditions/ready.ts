@@ -1,5 +1,7 @@
+import type { Spec } from "../../../../crds/src/index.ts";
 import { canTakeOver, primaryOf, type Member } from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
+import { masterStartOf, startTexts } from "../master-start.ts";
 import type { ConditionValue } from "./condition.ts";
 import { describeMember, isUnreachable, reportsError, sentences } from "./member-text.ts";
 import { keepVolumes, lacksPrimary, waitingForTails } from "./no-primary.ts";
@@ -26,7 +28,15 @@ export function ready(state: ClusterState): ConditionValue<"Ready"> {
     count >= replicas
       ? `${standbyCount(count - 1)} it`
       : `${count} of ${replicas} members are ready`;
-  return { status: "True", reason: "AsExpected", message: `${primaryText(state)}. ${standbys}.` };
+  const caveat = hasHealthCheck(state.cluster.spec) ? [] : [NO_HEALTH_CHECK];
+  const message = sentences([primaryText(state), standbys, ...caveat]);
+  return { status: "True", reason: "AsExpected", message };
+}
+
+export const NO_HEALTH_CHECK = "Without spec.health, a hang of the master may go unnoticed";
+
+export function hasHealthCheck({ health }: Spec): boolean {
+  return (health?.http ?? health?.tcp ?? health?.exec) !== undefined;
 }
 
 function primaryText(state: ClusterState): string {
@@ -55,7 +65,8 @@ function scaledToZero(state: ClusterState): ConditionValue<"Ready"> {
 export function primaryElected(state: ClusterState): ConditionValue<"PrimaryElected"> {
   const primary = primaryOf(state.members);
   if (primary === undefined) return lacksPrimary(state, "False");
-  const message = `${primary.name} is primary in epoch ${primary.report?.epoch ?? 0}.`;
+  const what = `${primary.name} is primary in epoch ${primary.report?.epoch ?? 0}`;
+  const message = sentences([what, ...startTexts(masterStartOf(state))]);
   return { status: "True", reason: "AsExpected", message };
 }
 

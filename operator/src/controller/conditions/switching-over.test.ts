@@ -57,6 +57,21 @@ test.each<[string, Member[][], string]>([
     ],
     "SwitchingOver SwitchingOver SwitchingOver NoPrimary NoPrimary",
   ],
+  [
+    "a switchover with a long start",
+    [
+      [member(0, "Fencing", {}, asked), standby],
+      ...[10, 20, 30, 40].map((seconds) => [
+        member(0, "Standby"),
+        member(1, "Promoting", { masterStart: { elapsedMs: seconds * 1000 } }),
+      ]),
+      [member(1, "Primary", { masterStart: { lastMs: 49_000 } }, { serving: false })],
+      [member(0, "Standby"), standby],
+    ],
+    `${"SwitchingOver ".repeat(6)}NoPrimary`,
+  ],
+  ["an undo", [[member(0, "Syncing", { handedOverEpoch: 4 })]], "SwitchingOver"],
+  ["a failure after an undo", [[member(0, "Syncing", { handedOverEpoch: 3 })]], "NoPrimary"],
   ["a failover", [promoting, unserved("LeaseExpired")], "NoPrimary NotServing"],
   [
     "a request to a primary on a dead node",

@@ -3,7 +3,10 @@ import { findCondition } from "../../../../crds/src/index.ts";
 import { primaryOf, type Member } from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
 
-/** A change of the primary that takes longer is an outage, even if it was planned. */
+/**
+ * A change of the primary that takes longer, apart from the start, is an outage, even if it was
+ * planned.
+ */
 export const HANDOVER_MS_MAX = 30_000;
 
 /**
@@ -15,11 +18,23 @@ export function isSwitchingOver({ cluster, members, replicas, nowMs }: ClusterSt
   const before = cluster.status?.primary;
   const ready = findCondition(cluster.status, "Ready");
   if (ready?.reason === "SwitchingOver")
-    return nowMs - Date.parse(ready.lastTransitionTime) < HANDOVER_MS_MAX;
-  if (ready?.status !== "True" || members.length < 2) return false;
+    return nowMs - Date.parse(ready.lastTransitionTime) < HANDOVER_MS_MAX + startMsOf(members);
+  if (ready?.status !== "True") return false;
+  // An undo needs no request of the operator, and no second member.
+  const epoch = cluster.status?.epoch ?? -1;
+  if (members.some(({ report }) => report?.handedOverEpoch === epoch)) return true;
+  if (members.length < 2) return false;
   const { name, report } = primaryOf(members) ?? {};
   if (name !== undefined && name !== before) return report?.lastFailover?.cause === "Released";
   return members.some((member) => member.name === before && isHandingOver(member));
+}
+
+/** How long the next primary's start has run, or took. */
+function startMsOf(members: readonly Member[]): number {
+  const next = members.find(({ role }) => role === "Promoting") ?? primaryOf(members);
+  const { masterStart, epoch, handedOverEpoch, role } = next?.report ?? {};
+  const hasStarted = role === "Primary" && epoch !== handedOverEpoch;
+  return masterStart?.elapsedMs ?? (hasStarted ? masterStart?.lastMs : undefined) ?? 0;
 }
 
 /** A primary whose pod is deleted hands over, too. */

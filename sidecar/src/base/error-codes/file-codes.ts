@@ -14,6 +14,12 @@ export const fileErrorCodes = {
     remedy:
       "Free some space, or enlarge the volume. A running member then continues by itself; run an interrupted command again.",
   },
+  DiskHangs: {
+    kind: "transient",
+    meaning: "A write to the data directory doesn't return.",
+    remedy:
+      "Check the kernel log and the volume: the device may be detached, frozen or overloaded.",
+  },
   FileDenied: {
     kind: "invalid",
     meaning: "The operating system denied access to a file or directory.",

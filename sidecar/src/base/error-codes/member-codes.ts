@@ -100,6 +100,18 @@ export const memberErrorCodes = {
     meaning: "The master has failed on this member, which waits before it claims again.",
     remedy: "Fix the cause that the master names.",
   },
+  MasterLoadFailed: {
+    kind: "invalid",
+    meaning:
+      "With `gate: RoleAware`, the standby's master has ended while it loaded, is stuck, or doesn't ask for its role.",
+    remedy:
+      "See the master's log, and restart a master that hangs. It must call `GET /v1/role` at least every 10 s, with `?loading=true` while it loads.",
+  },
+  MasterLoading: {
+    kind: "transient",
+    meaning: "The standby's master still loads its state.",
+    remedy: "Wait. The load ends with the master's first `GET /v1/role` without `?loading=true`.",
+  },
   MasterNotHeld: {
     kind: "transient",
     meaning:

@@ -4,6 +4,7 @@ import { basename, dirname, join, resolve } from "node:path";
 import { hasCode, MetaMasterError } from "../errors.ts";
 import type {
   DirectoryEntry,
+  DiskSpace,
   FileHandle,
   FileStat,
   FileSystem,
@@ -167,11 +168,11 @@ export class NodeFileSystem implements FileSystem {
     }
   }
 
-  async freeBytes(path: string): Promise<number> {
-    const { bavail, bsize } = await attempt("get the free space of", path, () =>
+  async space(path: string): Promise<DiskSpace> {
+    const { bavail, blocks, bsize } = await attempt("get the free space of", path, () =>
       native.statfs(path),
     );
-    return bavail * bsize;
+    return { freeBytes: bavail * bsize, sizeBytes: blocks * bsize };
   }
 
   watch(directories: readonly string[], onChange: () => void): Watch {

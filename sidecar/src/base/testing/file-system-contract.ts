@@ -307,7 +307,9 @@ export function fileSystemContract(name: string, make: () => Promise<FileSystemS
     });
 
     test("reports free space", async () => {
-      expect(await fs.freeBytes(root)).toBeGreaterThan(0);
+      const { freeBytes, sizeBytes } = await fs.space(root);
+      expect(freeBytes).toBeGreaterThan(0);
+      expect(sizeBytes).toBeGreaterThanOrEqual(freeBytes);
     });
 
     test("a watch reports creations, growth and removals until it is closed", async () => {

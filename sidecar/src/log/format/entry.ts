@@ -297,6 +297,7 @@ export const IMAGE_PATH_BYTES_MAX = 1024;
 export const CLUSTER_KEY = "cluster.json";
 export const END_HINT_KEY = "end-hint";
 export const LOG_PREFIX = "log/";
+export const MEMBER_PREFIX = "members/";
 export const SNAPSHOT_PREFIX = "snapshots/";
 export const TABLE_PREFIX = "tables/";
 export const STANDBY_PREFIX = "standbys/";

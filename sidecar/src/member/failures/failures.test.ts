@@ -386,6 +386,7 @@ describe("a claim", () => {
     let announced = 0;
     b.start({ gate: "RoleAware" }, { hooks: { masterStarting: () => void announced++ } });
     await world.until(() => b.role === "Standby" && b.master.running);
+    b.member.roleAsked(false);
     a.crash();
     await world.until(() => b.role === "Primary");
     expect(b.master.starts).toBe(1);

@@ -1,13 +1,27 @@
-import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
+import { codeOf, hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { MemberContext } from "../member-context.ts";
 import { stopped, type Next } from "./next-role.ts";
-import { announce, releaseFailed, stopAndRelease, type Handover } from "../switchover/handover.ts";
+import {
+  announce,
+  releaseFailed,
+  releaseUnshipped,
+  stopAndRelease,
+  type Handover,
+} from "../switchover/handover.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import type { Failure } from "../../../../api/src/failure-causes.ts";
+import type { DiskFault } from "../failures/disk-check.ts";
 import type { Resync } from "../failures/repeated-failures.ts";
 import { handOverIfCutOff } from "../switchover/cut-off-primary.ts";
+import {
+  diskFailure,
+  handOverIfDiskFails,
+  leaveFailingDisk,
+  stopWatchingDisk,
+} from "../switchover/failing-disk.ts";
 import { ANY_STANDBY } from "../switchover/switchover-answers.ts";
 import { switchoverFailed, type PendingSwitchover } from "../switchover/switchover.ts";
+import { FAILED_GRACE_MS } from "../rules/decisions.ts";
 import type { Term } from "../term/term.ts";
 import { runUndo } from "../undo/run-undo.ts";
 
@@ -37,12 +51,14 @@ export async function runPrimary(context: MemberContext, term: Term): Promise<Ne
   );
   if (context.config.settings.election === "Lease")
     void term.track(handOverIfCutOff(context, supervision.signal));
+  void term.track(handOverIfDiskFails(context, term, supervision.signal));
   try {
     for (;;) {
       const event = await nextEvent(context, term, supervised);
       const next = await act(context, term, event, async () => {
         supervision.abort(new MetaMasterError("TermEnded", "the term is ending"));
-        await supervised;
+        // It may be checking the disk before a restart.
+        if (context.disk.fault?.kind !== "Hangs") await supervised;
       });
       if (next !== undefined) return next;
     }
@@ -138,16 +154,20 @@ async function stepDown(context: MemberContext, term: Term, failure: Failure): P
     to: term.probation?.fallback ?? "",
     term,
     failed: terms.failed.add(failure),
-    graceMsMax: isRollout ? ROLLOUT_GRACE_MS : undefined,
+    graceMsMax: isRollout ? ROLLOUT_GRACE_MS : FAILED_GRACE_MS,
     lap: () => {},
   };
   const canShip =
     cause === "DiskDamaged"
       ? deps.damage.isOnlyTables && !term.shipper.hasEnded
       : cause !== "RestartRefused";
-  const isReleased = canShip && (await stopAndRelease(context, handover));
+  const fault = diskFailure(context, term);
   // After a release all members take turns, with the growing pauses of `FailedTerms`.
-  const isPlanned = isReleased || (await releaseFailed(context, handover));
+  const isPlanned =
+    canShip && fault !== undefined && fault.kind !== "Low"
+      ? await leaveFailingDisk(context, handover, fault)
+      : (canShip && (await stopAndRelease(context, handover))) ||
+        (await releaseFailed(context, handover));
   return fencing(context, term, { reason, kind: "SteppedDown" }, isPlanned);
 }
 
@@ -172,7 +192,10 @@ async function stop(
     });
   }
   await endSupervision();
-  const shipped = await stopAndRelease(context, handover);
+  const fault = diskFailure(context, term);
+  const isHanging = fault?.kind === "Hangs";
+  const isReleased = await releaseTo(context, handover, isHanging ? fault : undefined);
+  const shipped = isReleased && !isHanging && !deps.master.running;
   const reason = "stopping on request";
   term.abort(reason);
   return { to: "Fencing", reason, after: stopped(context.status, !shipped) };
@@ -207,9 +230,9 @@ async function switchOver(
   endSupervision: () => Promise<void>,
 ): Promise<Next | undefined> {
   const { deps, switchovers, memory } = context;
-  const { to: named = "" } = pending.request;
+  const { to: named = "", ofDisk } = pending.request;
   const to = named === "" ? ANY_STANDBY : named;
-  const handover: Handover = { to, term, lap: (step) => pending.lap(step) };
+  const handover: Handover = { to, except: ofDisk?.except, term, lap: (step) => pending.lap(step) };
   pending.taken = true;
   deps.logger.info(
     { epoch: term.epoch, to },
@@ -230,8 +253,14 @@ async function switchOver(
     switchovers.fail(switchoverFailed(message, error));
     return undefined;
   }
+  const fault = diskFailure(context, term);
+  if (ofDisk !== undefined && fault === undefined) {
+    deps.logger.info({}, "The disk works again, this member stays primary");
+    switchovers.fail(switchoverFailed("The disk works again."));
+    return undefined;
+  }
   await endSupervision();
-  const shipped = await stopAndRelease(context, { ...handover, to: target });
+  const shipped = await releaseTo(context, { ...handover, to: target }, fault);
   if (shipped) {
     pending.release = { epoch: term.epoch, to: target };
     memory.steppedDown = true;
@@ -245,6 +274,21 @@ async function switchOver(
   }
   const reason = shipped ? "handed over to another member" : "the switchover failed";
   return fencing(context, term, { reason, kind: "SwitchoverFailed" }, shipped);
+}
+
+async function releaseTo(
+  context: MemberContext,
+  handover: Handover,
+  known: DiskFault | undefined,
+): Promise<boolean> {
+  const fault = known ?? (await stopWatchingDisk(context, handover));
+  if (typeof fault === "boolean") return fault;
+  const { error } = fault;
+  const failure: Failure = { cause: "DiskFailed", code: codeOf(error), reason: error.message };
+  const failed = { ...handover, failed: context.terms.failed.add(failure) };
+  return await (known
+    ? leaveFailingDisk(context, failed, known)
+    : releaseUnshipped(context, failed));
 }
 
 /**

@@ -1,4 +1,4 @@
-import { codeOf, explained, hasCode, isKind, messageOf } from "../../base/errors.ts";
+import { codeOf, hasCode, isKind, messageOf } from "../../base/errors.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { LogWriter } from "../../log/log-types.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
@@ -74,10 +74,12 @@ export async function runPromoting(
       { err: error, epoch: writer.epoch },
       `Can't open epoch ${writer.epoch} after claiming it: ${reason}`,
     );
-    if (isDiskFailure(error)) memory.diskError = explained("Its disk rejects writes", error);
+    context.disk.note(error);
     const after = afterOpening(context, tracker, error);
     const isHopeless =
-      after.to === "Halted" || hasCode(error, "PromotionStalled") || isKind(error, "corrupt");
+      after.to === "Halted" ||
+      hasCode(error, "PromotionStalled", "DiskHangs") ||
+      isKind(error, "corrupt");
     const isRepeated = after.to === "Syncing" && context.failures.has(after);
     const to = term.switchedOverBy;
     const mustRelease = isHopeless || isRepeated || isDiskFailure(error) || to !== undefined;

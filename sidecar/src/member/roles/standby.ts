@@ -1,12 +1,10 @@
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { CANCELLED, pause, Scope } from "../../base/concurrency/scope.ts";
-import { explained, messageOf } from "../../base/errors.ts";
+import { messageOf } from "../../base/errors.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { MemberContext } from "../member-context.ts";
-import { isDiskFailure } from "../rules/decisions.ts";
 import { standbyStep, wantsToLead, type StandbyStep } from "../rules/takeover.ts";
-import { RoleAwareRunner } from "../standby/role-aware.ts";
 import { StandbyDuties } from "../standby/standby-duties.ts";
 import type { Standby } from "../standby/standby-state.ts";
 import { watchTakeover } from "../standby/takeover-problem.ts";
@@ -44,11 +42,10 @@ async function follow(
   duties: StandbyDuties,
   problems: Problems,
 ): Promise<Next> {
-  const { deps, config, memory, stop } = context;
+  const { deps, config, disk, stop } = context;
   const { clock, election } = deps;
   const { tracker } = standby;
   const backoff = new Backoff(config.retry, deps.random);
-  const roleAware = new RoleAwareRunner(config, { ...deps, problems });
   const handoverRequest = new HandoverRequest(context);
   let savedMs = clock.monotonicMs();
   while (!stop.aborted) {
@@ -56,15 +53,18 @@ async function follow(
     try {
       // The time that a master may take to start counts from here.
       problems.update();
+      await standby.answers.reconsider();
       if (!standby.isInElection) await standby.join();
       if (duties.isTrimmed) return afterTrim(tracker.end);
       const isAtEnd = !tracker.stale && !(await standby.poll());
       if (tracker.stale) return afterStale(tracker.end);
-      await roleAware.keepRunning(tracker);
+      await standby.roleAware.keepRunning(problems);
       const nowMs = clock.monotonicMs();
-      const isSaveDue = nowMs - savedMs >= config.saveIntervalMs;
-      if (isSaveDue || memory.diskError !== undefined) await writeToDisk(context, standby);
-      if (isSaveDue) savedMs = nowMs;
+      if (nowMs - savedMs >= config.saveIntervalMs || disk.error !== undefined) {
+        await tracker.save();
+        disk.saved();
+        savedMs = nowMs;
+      }
       await duties.afterPoll(isAtEnd);
       const step = nextStep(context, standby, duties, isAtEnd);
       if (step.action === "Release") await duties.release(step.as);
@@ -82,7 +82,7 @@ async function follow(
       if (stop.aborted) break;
       const next = afterPollError(deps, tracker.end, error);
       if (next !== undefined) return next;
-      if (isDiskFailure(error)) memory.diskError = explained("Its disk rejects writes", error);
+      disk.note(error);
       await pause(clock, backoff.nextMs(), stop);
     }
   }
@@ -103,24 +103,6 @@ function nextStep(
   if (step.action !== "HangUp") return step;
   duties.hangUp();
   return nextStep(context, standby, duties, isAtEnd);
-}
-
-/**
- * Saves what was applied. A claim that can't be opened blocks all other members for a lease, so
- * after an error the disk must accept a write, even if nothing is new.
- */
-async function writeToDisk(
-  { deps, memory, status }: MemberContext,
-  { tracker }: Standby,
-): Promise<void> {
-  try {
-    await tracker.save();
-    if (memory.diskError !== undefined) await deps.records.writeFailovers(status.failovers);
-    memory.diskError = undefined;
-  } catch (error) {
-    memory.diskError = explained("Its disk rejects writes", error);
-    throw error;
-  }
 }
 
 /** Saves what was applied, so that the next start need not apply it again. */

@@ -1,5 +1,6 @@
 import { MetaMasterError, hasCode, isKind } from "../../base/errors.ts";
 import { haltReasonFor, type HaltReason } from "../failures/halt-reasons.ts";
+import type { MemberConfig } from "../member-config.ts";
 
 /**
  * The member's critical decisions as pure functions. decisions.test.ts has a table of cases for
@@ -59,6 +60,21 @@ export interface FailureFacts {
   readonly failedStarts: number;
   /** The last term of another member has failed in the same way. */
   readonly hasFailedElsewhere: boolean;
+}
+
+/** From SIGTERM to SIGKILL for a master that has failed. It serves no client in that time. */
+export const FAILED_GRACE_MS = 2000;
+
+/**
+ * Whether a master was healthy for so long that its next failure is a new one. Otherwise a master
+ * that starts for longer than it serves would be restarted in place forever.
+ */
+export function hasRecovered(
+  healthyForMs: number,
+  startMs: number,
+  { failover, leaseMs }: Pick<MemberConfig, "failover" | "leaseMs">,
+): boolean {
+  return healthyForMs >= Math.max(failover.restartGraceMs, 2 * leaseMs, startMs);
 }
 
 /** After this many failed starts, a failure that another member had is not retried here. */

@@ -17,6 +17,7 @@ const fit: CandidateFacts = {
   steppedDown: false,
   hasUndo: false,
   masterError: undefined,
+  loadError: undefined,
   diskError: undefined,
   hasJoined: true,
   electionError: undefined,
@@ -25,6 +26,7 @@ const fit: CandidateFacts = {
   leaseMs: 15_000,
 };
 const masterError = new MetaMasterError("MasterNotHeld", "x");
+const loadError = new MetaMasterError("MasterLoading", "x");
 const diskError = new MetaMasterError("DiskFull", "x");
 const electionError = new MetaMasterError("LedElsewhere", "x");
 const pause = new MetaMasterError("MasterKeepsFailing", "x");
@@ -46,6 +48,8 @@ const candidates: [Partial<CandidateFacts>, string | undefined][] = [
   [{ masterError, reconciled: "Ahead" }, undefined],
   [{ masterError, reconciled: "Ahead", steppedDown: true }, "MasterNotHeld"],
   [{ masterError, hasUndo: true }, undefined],
+  [{ loadError }, "MasterLoading"],
+  [{ loadError, diskError }, "DiskFull"],
   [{ diskError }, "DiskFull"],
   [{ diskError, reconciled: "Ahead", hasUndo: true }, "DiskFull"],
   [{ electionError }, "LedElsewhere"],
@@ -62,6 +66,10 @@ const candidates: [Partial<CandidateFacts>, string | undefined][] = [
 test.each(candidates)("a standby with %j: %s", (facts, expected) => {
   const why = whyNotCandidate({ ...fit, ...facts });
   expect(why && codeOf(why)).toBe(expected);
+});
+
+test("a load doesn't hide that the cluster is led elsewhere", () => {
+  expect(whyNotCandidate({ ...fit, loadError, electionError })).toBe(electionError);
 });
 
 test.each([
@@ -104,6 +112,13 @@ describe("the next step", () => {
       { candidate: unfit, mayHoldLease: true },
       true,
       { action: "LeaveElection" },
+    ],
+    ["its master loads", { candidate: { ...fit, loadError } }, true, later],
+    [
+      "its master loads, and it has a tail",
+      { candidate: { ...fit, loadError }, tails: "Own" },
+      true,
+      asCandidate,
     ],
     [
       "only the election objects",

@@ -20,7 +20,9 @@ export interface CandidateFacts {
   readonly hasUndo: boolean;
   /** Why the master can't be started now. */
   readonly masterError: Error | undefined;
-  /** The disk has rejected a write, and has accepted none since. */
+  /** Its role-aware master has not loaded its state. */
+  readonly loadError: Error | undefined;
+  /** `DiskCheck.error` */
   readonly diskError: Error | undefined;
   /** The bucket has passed its check, the disk fits the log, and it has joined the election. */
   readonly hasJoined: boolean;
@@ -44,7 +46,8 @@ export function whyNotCandidate(facts: CandidateFacts): Error | undefined {
   if (!facts.hasJoined)
     return new MetaMasterError("StandbyStarting", "It has not joined the election yet.");
   const limitMs = Math.max(UNREAD_MS_MAX, stopAfterMs(facts.leaseMs));
-  if (facts.unreadMs < limitMs) return undefined;
+  // Last, because a load is no error and must not hide one.
+  if (facts.unreadMs < limitMs) return facts.loadError;
   const seconds = Math.round(limitMs / 1000);
   return new MetaMasterError("LogUnread", `It has not read the log for more than ${seconds} s.`);
 }

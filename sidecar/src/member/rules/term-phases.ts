@@ -4,7 +4,7 @@ import type { MemberConfig } from "../member-config.ts";
 export type Phase =
   /** The disk is prepared, and writes that the log lacks are shipped. Progress repeats it. */
   | "Opening"
-  /** The master runs, and has not passed a health check yet. */
+  /** The master runs, and has not passed a health check yet. Each check repeats it. */
   | "Starting"
   /** Each successful health check repeats it. */
   | "Serving"
@@ -24,16 +24,16 @@ type Limits = Pick<
 
 /**
  * For how many milliseconds a term renews its leadership after it has entered a phase. So a member
- * that hangs in any phase loses it. `startMs`: what is left of the master's time to become
- * healthy.
+ * that hangs in any phase loses it.
  */
-export function phaseLimitMs(phase: Phase, config: Limits, startMs: number): number {
+export function phaseLimitMs(phase: Phase, config: Limits): number {
   const { failover, health, stop, switchover, leaseMs, killWithinMs } = config;
+  const checksMs = (health.failureThreshold + 1) * (health.intervalMs + health.timeoutMs);
   const limits: Readonly<Record<Phase, number>> = {
     Opening: failover.openTimeoutMs,
-    Starting: startMs,
-    Serving: (health.failureThreshold + 1) * (health.intervalMs + health.timeoutMs),
-    Restarting: startMs + stop.graceMs,
+    Starting: checksMs + killWithinMs,
+    Serving: checksMs,
+    Restarting: failover.restartGraceMs + stop.graceMs,
     Undoing: 2 * stop.shipTimeoutMs + Math.max(stop.shipTimeoutMs, 2 * switchover.answerMs),
     Stopping: stop.graceMs + 2 * killWithinMs + 2 * stop.shipTimeoutMs,
     Releasing: Math.min(stop.shipTimeoutMs, leaseMs) + killWithinMs,

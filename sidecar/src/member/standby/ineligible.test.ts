@@ -34,12 +34,12 @@ function withoutWatchdog(machine: Machine): void {
 }
 
 /** Uses a Lease that only the tested members write. */
-function leaseElection(machine: Machine, server: LeaseServer): LeaseElection {
+function leaseElection(machine: Machine, server: LeaseServer, nonce = machine.name): LeaseElection {
   const { name } = machine;
   return new LeaseElection(
     {
       member: name,
-      self: { uid: `uid-${name}`, nonce: name },
+      self: { uid: `uid-${name}`, nonce },
       leaseMs: 3000,
     },
     {
@@ -146,20 +146,15 @@ test("it gives back a lease that it has won", async () => {
 test("a member whose disk rejects writes does not block the others", async () => {
   const server = new LeaseServer();
   const full = new MetaMasterError("DiskFull", "no space");
-  const { records } = a;
-  let isFull = true;
+  const { probeDisk } = a;
   a.start(
     {},
     {
       election: leaseElection(a, server),
       makeShipper: () => {
+        a.probeDisk = () => Promise.reject(full);
         throw full;
       },
-      records: Object.assign(Object.create(records) as typeof records, {
-        writeFailovers: async () => {
-          if (isFull) throw full;
-        },
-      }),
     },
   );
   // It claims once, then waits for its disk.
@@ -170,7 +165,7 @@ test("a member whose disk rejects writes does not block the others", async () =>
   expect(world.log.entries.filter(({ header }) => header.kind === "claim")).toHaveLength(1);
   b.start({}, { election: leaseElection(b, server) });
   await world.until(() => b.role === "Primary", 3 * world.leaseMs);
-  isFull = false;
+  a.probeDisk = probeDisk;
   await world.pass(2 * world.leaseMs);
   b.crash();
   await world.until(() => a.lines.some((line) => line.includes("Claimed epoch 3")));
@@ -197,6 +192,14 @@ test.each<[string, string, Fault]>([
       return () => (master.ineligibleReason = undefined);
     },
   ],
+  [
+    "lacks its master's command",
+    "MasterStartFailed",
+    ({ master }) => {
+      master.ineligibleReason = new MetaMasterError("MasterStartFailed", "No.");
+      return () => (master.ineligibleReason = undefined);
+    },
+  ],
   ["has no space for an entry", "DiskFull", failing("poll", "DiskFull")],
   ["has no space for its state", "DiskFull", failing("save", "DiskFull")],
   ["may not write an entry", "FileDenied", failing("poll", "FileDenied")],
@@ -220,6 +223,65 @@ test.each<[string, string, Fault]>([
     repair();
     await world.until(() => b.role === "Primary");
     expect(b.problems).toBeUndefined();
+  },
+);
+
+const byLease = { settings: { election: "Lease", leaseMs: 3000, durability: "Async" } } as const;
+const lateFaults: [string, Fault][] = [
+  [
+    "WatchdogUnavailable",
+    ({ master }) => {
+      master.ineligibleReason = noWatchdog;
+      return () => {};
+    },
+  ],
+  ["DiskFull", failing("poll", "DiskFull")],
+];
+
+test.each(lateFaults)(
+  "a target that withdraws with %s in time stops no master",
+  async (code, fault) => {
+    await world.startPair(a, b);
+    const checkpoint = a.shipper!.checkpoint.bind(a.shipper);
+    a.shipper!.checkpoint = async (...args) => {
+      fault(b);
+      await a.clock.sleep(1000);
+      return await checkpoint(...args);
+    };
+    await expect(world.settle(a.member.switchover({ to: "b" }, never))).rejects.toMatchObject({
+      code: "SwitchoverRefused",
+      message: expect.stringContaining(`b can't take over (${code})`),
+    });
+    expect([a.role, a.master.ends]).toEqual(["Primary", []]);
+  },
+);
+
+test.each(
+  lateFaults.flatMap(([code, fault]) =>
+    ["Log", "Lease"].flatMap((type) => [2, 3].map((count) => ({ code, fault, type, count }))),
+  ),
+)(
+  "a target that withdraws with $code too late costs no reservation: $type, $count members",
+  async ({ code, fault, type, count }) => {
+    const server = new LeaseServer();
+    for (const each of [a, b, c].slice(0, count)) {
+      if (type === "Log") each.start();
+      else each.start(byLease, { election: leaseElection(each, server, `${each.name}#1`) });
+      await world.until(() => each.role === (each === a ? "Primary" : "Standby"));
+    }
+    await world.pass(1000);
+    a.master.onStop = () => void fault(b);
+    const switched = a.member.switchover({ to: "b" }, never).catch((error: unknown) => error);
+    await world.until(() => world.log.last?.header.kind === "release");
+    // The reservation lasts for 5 s.
+    await world.until(
+      () => world.primaries.some((each) => each.member.status.primary?.epoch === 2),
+      1500,
+    );
+    expect(await world.settle(switched)).toMatchObject({
+      code: "SwitchoverFailed",
+      message: expect.stringContaining(`b can't take over (${code})`),
+    });
   },
 );
 

@@ -8,10 +8,13 @@ import type { MemberDeps, Replication } from "../member-deps.ts";
 import { isOwnEpoch, whyNotCandidate, type CandidateFacts } from "../rules/takeover.ts";
 import { tailOwners } from "../successor/named-tails.ts";
 import type { SuccessorStatus } from "../successor/successor-status.ts";
-import { answerHandover } from "../switchover/switchover-answers.ts";
+import type { DiskCheck } from "../failures/disk-check.ts";
+import { HandoverAnswers } from "../switchover/switchover-answers.ts";
+import type { Switchovers } from "../switchover/switchover.ts";
 import type { UndoRequests } from "../undo/undo-requests.ts";
 import { compareSettings } from "./compare-settings.ts";
 import type { LogTracker } from "./log-tracker.ts";
+import { RoleAwareRunner } from "./role-aware.ts";
 
 /** How often the log is polled until the bucket conformance check has passed. */
 const CONFORMANCE_POLL_MS = 500;
@@ -22,14 +25,18 @@ export interface StandbyDeps {
   readonly replication: Replication;
   readonly identity: DuplicateIdentityDetector;
   readonly terms: KnownTerms;
+  readonly switchovers: Pick<Switchovers, "refused">;
   readonly undos: Pick<UndoRequests, "waiting">;
-  readonly memory: Pick<CandidateFacts, "steppedDown" | "diskError">;
+  readonly memory: Pick<CandidateFacts, "steppedDown">;
+  readonly disk: Pick<DiskCheck, "error" | "doubt">;
   readonly stop: AbortSignal;
 }
 
 /** A disk that follows the log, from the end of Syncing to a claim, and its part in the election. */
 export class Standby {
   readonly tracker: LogTracker;
+  readonly roleAware: RoleAwareRunner;
+  readonly answers: HandoverAnswers;
   /** When the last successful poll of the log was sent, monotonic. */
   polledMs: number | undefined;
   /** A person accepts the loss of the tails, as long as the log ends at this slot. */
@@ -51,6 +58,8 @@ export class Standby {
   constructor(deps: StandbyDeps, tracker: LogTracker) {
     this.#deps = deps;
     this.tracker = tracker;
+    this.roleAware = new RoleAwareRunner(deps.config, deps.deps, tracker);
+    this.answers = new HandoverAnswers(deps, () => this.facts);
   }
 
   /** The entry that a release or a claim would follow. Undefined: there is none, or it is damaged. */
@@ -70,7 +79,7 @@ export class Standby {
   }
 
   get facts(): CandidateFacts {
-    const { config, deps, replication, terms, undos, memory } = this.#deps;
+    const { config, deps, replication, terms, undos, memory, disk } = this.#deps;
     const { reconciled, image, stale } = this.tracker;
     const nowMs = deps.clock.monotonicMs();
     const ofOthers = replication.reader.cluster.hasFounder === true ? undefined : config.bootstrap;
@@ -81,7 +90,8 @@ export class Standby {
       steppedDown: memory.steppedDown,
       hasUndo: undos.waiting !== undefined,
       masterError: deps.master.ineligibleReason,
-      diskError: memory.diskError,
+      loadError: this.roleAware.loadError,
+      diskError: disk.error,
       hasJoined: this.#hasJoined && !stale,
       electionError: deps.election.ineligibleReason ?? this.#electionError,
       pause: terms.failed.pause(nowMs),
@@ -129,7 +139,7 @@ export class Standby {
     // entry may be a handover that came while it was syncing.
     const entries = [this.#handover, last].filter((entry) => entry !== undefined);
     this.#handover = undefined;
-    await this.#answer(entries);
+    await this.answers.answer(entries);
   }
 
   /** A free Lease tells the operator that the log names no tails, so that volumes may be deleted. */
@@ -162,10 +172,11 @@ export class Standby {
       this.#note(entry);
       if (entry.header.kind === "claim") compareSettings(config, deps.logger, entry);
     }
-    await this.#answer(entries);
+    await this.answers.answer(entries);
     if (entries.length === 0) {
       identity.arm(this.tracker.end.slot);
       election.observedEnd(sentMs);
+      await this.#endRefusedReservation();
     }
     this.polledMs = sentMs;
     return entries.length > 0;
@@ -184,11 +195,14 @@ export class Standby {
     }
   }
 
-  /** A switchover that names this member ends its pause, because a person wants it to try. */
-  async #answer(entries: readonly ReadEntry[]): Promise<void> {
-    const isCandidate = (): boolean =>
-      whyNotCandidate({ ...this.facts, pause: undefined }) === undefined;
-    await answerHandover(this.#deps, entries, isCandidate);
+  /** If the target of a switchover can't take over, its release counts as one for any member. */
+  async #endRefusedReservation(): Promise<void> {
+    const { deps, switchovers } = this.#deps;
+    const refused = await this.answers.refusedRelease();
+    if (refused === undefined) return;
+    deps.logger.warn({}, `The switchover failed, any member may take over. ${refused.why}`);
+    switchovers.refused(refused.release.header.epoch, refused.why);
+    deps.election.observed({ ...refused.release, operations: [] }, deps.clock.monotonicMs());
   }
 
   /** Returns only the last batch: a long log would not fit into memory. */
@@ -217,6 +231,7 @@ export class Standby {
   #note(entry: ReadEntry): void {
     this.#lastHeader = entry.header;
     this.#deps.terms.observe(entry);
+    this.answers.observe(entry);
   }
 
   /** The members of a copy in another namespace have the same names. */

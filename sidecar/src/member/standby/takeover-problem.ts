@@ -17,12 +17,12 @@ export function watchTakeover(
     const facts = factsNow();
     const why = whyNotCandidate(facts);
     const nowMs = clock.monotonicMs();
-    const isStarting =
-      why !== undefined && (why === facts.masterError || hasCode(why, "AdoptionPending"));
+    const isStarting = hasCode(why, "MasterNotHeld", "WatchdogUnavailable", "AdoptionPending");
     startingSinceMs = isStarting ? (startingSinceMs ?? nowMs) : undefined;
     if (nowMs - (startingSinceMs ?? -Infinity) < STARTING_MS_MAX) return undefined;
-    // Both may take long with a large database. If they last because of an error, that is listed.
-    if (why === undefined || hasCode(why, "StandbyStarting", "LogUnread")) return undefined;
+    // These may take long with a large database. If they last because of an error, that is listed.
+    if (why === undefined || hasCode(why, "StandbyStarting", "LogUnread", "MasterLoading"))
+      return undefined;
     return why === facts.pause ? why : explained("This member can't become primary", why);
   });
 }

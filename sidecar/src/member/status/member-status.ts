@@ -1,3 +1,4 @@
+import type { MasterStart } from "../../../../api/src/status.ts";
 import { codeOf } from "../../base/errors.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { ShipStatus } from "../../replica/ship/ship-types.ts";
@@ -29,6 +30,9 @@ export interface MemberStatus {
   readonly restarts: number;
   readonly fencedTotal: number;
   readonly masterRunning: boolean;
+  /** This primary stops its master, so clients are not served. */
+  readonly isStopping?: boolean | undefined;
+  readonly masterStart?: MasterStart | undefined;
   /** This primary's Kubernetes Lease has run out, and only the log keeps it alive. */
   readonly isWithoutLease: boolean;
   /** This standby would become primary if the current one ended now: `whyNotCandidate`. */
@@ -37,6 +41,7 @@ export interface MemberStatus {
   readonly logReadSecondsAgo?: number | undefined;
   /** A switchover to this member is not complete, because its master has not shown that it serves. */
   readonly isCompletingSwitchover: boolean;
+  readonly handedOverEpoch?: number | undefined;
   /** The disk was found with writes that the log lacks, and is not rewound yet. */
   readonly isAhead?: boolean;
   readonly failedRollout?: FailedRollout | undefined;
@@ -65,6 +70,9 @@ export function statusOf(shown: Shown): MemberStatus {
   const following = board.state.role === "Standby" ? standby : undefined;
   const whyNot = following && whyNotCandidate(following.facts);
   const { reconciled, image } = standby?.tracker ?? {};
+  const sinceMs =
+    status.startingSinceMs ??
+    (term ? status.loadingSinceMs(deps.clock.monotonicMs()) : following?.roleAware.loadingSinceMs);
   return {
     member: config.member,
     role: board.state,
@@ -77,6 +85,11 @@ export function statusOf(shown: Shown): MemberStatus {
     restarts: status.restarts,
     fencedTotal: status.fencedTotal,
     masterRunning: deps.master.running,
+    isStopping: term?.isStopping === true || undefined,
+    masterStart: {
+      elapsedMs: sinceMs === undefined ? undefined : Math.round(deps.clock.monotonicMs() - sinceMs),
+      lastMs: status.lastStartMs,
+    },
     isWithoutLease: deps.election.isWithoutLease,
     canTakeOver: following !== undefined && whyNot === undefined,
     logReadSecondsAgo:
@@ -84,6 +97,7 @@ export function statusOf(shown: Shown): MemberStatus {
         ? undefined
         : Math.round(deps.clock.monotonicMs() - following.polledMs) / 1000,
     isCompletingSwitchover: term?.switchedOverBy !== undefined,
+    handedOverEpoch: status.handedOverEpoch,
     isAhead: reconciled === "Ahead" || reconciled === "Adoptable",
     failedRollout: terms.failedRollout,
     ineligibleReason: whyNot && codeOf(whyNot),

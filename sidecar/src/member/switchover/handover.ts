@@ -1,14 +1,17 @@
 import { messageOf } from "../../base/errors.ts";
+import type { DiskCheck } from "../failures/disk-check.ts";
 import type { FailedMember } from "../rules/failed-terms.ts";
 import type { MemberDeps } from "../member-deps.ts";
 import type { StatusRecord } from "../status/status-record.ts";
-import { waitForAnswer, type AnswersDeps } from "./switchover-answers.ts";
+import { confirmAnswer, waitForAnswer, type AnswersDeps } from "./switchover-answers.ts";
 import { withDeadline, withGrace } from "../../base/concurrency/deadline.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
+import { FAILED_GRACE_MS } from "../rules/decisions.ts";
 import type { Term } from "../term/term.ts";
 
 export interface HandoverDeps extends AnswersDeps {
   readonly deps: Pick<MemberDeps, "clock" | "logger" | "master" | "election" | "hooks">;
+  readonly disk: Pick<DiskCheck, "error">;
   readonly status: StatusRecord;
   readonly forceStop: AbortSignal;
 }
@@ -21,11 +24,15 @@ export interface Handover {
   readonly failed?: readonly FailedMember[] | undefined;
   /** The master gets at most this long to stop, even if `stop.grace` is longer. */
   readonly graceMsMax?: number | undefined;
+  /** With `ANY_STANDBY`: these may not take over. */
+  readonly except?: readonly string[] | undefined;
   /** Called when everything is shipped. Must not reject. */
   readonly beforeRelease?: () => Promise<void>;
   /** Called at the end of each step, to measure it. */
   readonly lap: (step: "prepareMs" | "stopMs" | "shipMs") => void;
 }
+
+type Release = Pick<Handover, "term" | "to" | "failed">;
 
 /**
  * Tells the standbys that this primary will stop, and ships a checkpoint while the master still
@@ -44,10 +51,15 @@ export async function announce(context: HandoverDeps, handover: Handover): Promi
       { clock, ms, signal: scope.signal, what: "the announcement of the handover" },
       (inner) => term.track(term.writer.announce(to, pollOftenMs, inner)),
     );
-    const target = to === "" ? to : await waitForAnswer(context, to, position.slot, scope.signal);
+    const target =
+      to === "" ? to : await waitForAnswer(context, handover, position.slot, scope.signal);
     await withDeadline(
       { clock, ms, signal: scope.signal, what: "the checkpoint before the handover" },
-      (inner) => term.track(term.shipper.checkpoint("Stop", inner)),
+      async (inner) => {
+        if (context.disk.error === undefined)
+          await term.track(term.shipper.checkpoint("Stop", inner));
+        if (to !== "") await confirmAnswer(context, target, position.slot, inner);
+      },
     );
     return target;
   } finally {
@@ -62,25 +74,52 @@ export async function announce(context: HandoverDeps, handover: Handover): Promi
  * reason if leadership is lost, and with `MasterWillNotDie`.
  */
 export async function stopAndRelease(context: HandoverDeps, handover: Handover): Promise<boolean> {
+  const wasRunning = context.deps.master.running;
+  await stopMaster(context, handover);
+  return await shipAndRelease(context, handover, wasRunning);
+}
+
+export async function stopMaster(
+  context: HandoverDeps,
+  handover: Handover,
+  isDiskHanging = false,
+): Promise<void> {
   const { deps, config, forceStop, status } = context;
   const { term, to, failed } = handover;
   term.enter("Stopping");
-  const wasRunning = deps.master.running;
+  if (to !== "" && failed === undefined) status.handedOverEpoch = term.epoch;
+  const isHung = term.isMasterFailing || deps.hooks?.isMasterHung?.() === true;
+  const hungGraceMs = isHung ? FAILED_GRACE_MS : Infinity;
   const stopNow = new Scope(forceStop, term.signal);
   try {
     await deps.hooks?.masterStopping?.();
     status.masterExit = await deps.master.stop({
-      graceMs: Math.min(config.stop.graceMs, handover.graceMsMax ?? Infinity),
+      graceMs: Math.min(config.stop.graceMs, handover.graceMsMax ?? Infinity, hungGraceMs),
       killWithinMs: config.killWithinMs,
       forceStop: stopNow.signal,
+      isDiskHanging,
     });
   } finally {
     stopNow.close();
     handover.lap("stopMs");
   }
+}
+
+/**
+ * `wasRunning`: the master has not crashed, see `Shipper.finish`. `hurry` shortens the shipping
+ * like a forced stop.
+ */
+export async function shipAndRelease(
+  context: HandoverDeps,
+  handover: Handover,
+  wasRunning: boolean,
+  hurry = context.forceStop,
+): Promise<boolean> {
+  const { deps } = context;
+  const { term, to, failed } = handover;
   term.signal.throwIfAborted();
   try {
-    await inShipTime(context, term, (signal) =>
+    await inShipTime({ ...context, forceStop: hurry }, term, (signal) =>
       term.track(term.shipper.finish(signal, wasRunning)),
     );
     if (handover.beforeRelease !== undefined) await handover.beforeRelease();
@@ -115,18 +154,25 @@ function reservedMs(
  * member could not ship stays on its disk. False: the release failed, because the bucket does not
  * answer or the master still runs.
  */
-export async function releaseFailed(
+export function releaseFailed(context: HandoverDeps, handover: Release): Promise<boolean> {
+  const { deps, config } = context;
+  return releaseUnshipped(context, handover, () => deps.master.kill(config.killWithinMs));
+}
+
+export async function releaseUnshipped(
   context: HandoverDeps,
-  { term, to, failed }: Pick<Handover, "term" | "to" | "failed">,
+  { term, to, failed }: Release,
+  kill?: () => Promise<void>,
 ): Promise<boolean> {
   const { deps, config } = context;
   const { clock, logger } = deps;
   const ms = Math.min(config.stop.shipTimeoutMs, config.leaseMs);
   term.enter("Releasing");
   try {
-    await deps.master.kill(config.killWithinMs);
+    await kill?.();
     await withDeadline({ clock, ms, signal: term.signal, what: "the release" }, async (signal) => {
-      await term.endShipping();
+      // Shipping ends at once, but closing its files takes forever on a disk that hangs.
+      void term.track(term.endShipping());
       await term.track(term.writer.release(to, reservedMs(context, to, failed), signal, failed));
     });
   } catch (error) {

@@ -114,6 +114,7 @@ describe.each([
       "Primary",
       false,
     ]);
+    expect(old.member.status.handedOverEpoch).toBe(1);
     // From now on a crash is no reason to go back.
     machine.master.crash({ code: 1, signal: undefined });
     await world.pass(5000);

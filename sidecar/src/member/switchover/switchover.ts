@@ -6,6 +6,8 @@ import { Notify } from "../../base/concurrency/notify.ts";
 export interface SwitchoverRequest {
   /** Undefined: any standby. */
   readonly to?: string | undefined;
+  /** The primary asks because its disk has failed. None of these members may take over. */
+  readonly ofDisk?: { readonly except: readonly string[] } | undefined;
   /** Refuse the switchover while more bytes than this are not durable. */
   readonly maxLagBytes?: number | undefined;
 }
@@ -87,6 +89,12 @@ export class Switchovers {
     );
   }
 
+  /** The target has withdrawn its answer after the release of this epoch. */
+  refused(epoch: number, why: string): void {
+    if (this.#pending?.release?.epoch === epoch)
+      this.fail(switchoverFailed(`${why} Any member may take over.`));
+  }
+
   /** Leadership was lost before the release was written. */
   failUnreleased(error: Error): void {
     if (this.#pending?.release === undefined) this.fail(error);
@@ -150,16 +158,17 @@ export function switchoverFailed(message: string, cause?: unknown): MetaMasterEr
 
 /**
  * The primary that has switched over to `member` with this entry. A release that lists failures
- * goes back to an earlier primary, which has no member to return to.
+ * goes back to an earlier primary, which has no member to return to, unless a disk has failed.
  */
 export function switchedOverBy(
   { header, operations }: ReadEntry,
   member: string,
 ): string | undefined {
+  const failure = operations.findLast((operation) => operation.type === "failure");
   const isSwitchover =
     header.kind === "release" &&
     header.by === undefined &&
     operations.some((operation) => operation.type === "handover" && operation.to === member) &&
-    !operations.some(({ type }) => type === "failure");
+    (failure === undefined || failure.cause === "DiskFailed");
   return isSwitchover ? header.writer.member : undefined;
 }

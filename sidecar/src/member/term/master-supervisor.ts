@@ -7,16 +7,12 @@ import type { MasterExit } from "../master.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import type { RoleBoard } from "../role-board.ts";
-import { afterMasterFailure } from "../rules/decisions.ts";
+import { afterMasterFailure, FAILED_GRACE_MS, hasRecovered } from "../rules/decisions.ts";
 import type { FailedTerms } from "../rules/failed-terms.ts";
+import { PROGRESS_WINDOW_MS, StartLimit } from "../rules/start-limit.ts";
 import type { StatusRecord } from "../status/status-record.ts";
 import type { Term } from "./term.ts";
 
-/**
- * How often the health check runs until the master is open, because every moment of it adds to the
- * failover. A shorter configured interval wins.
- */
-const OPEN_CHECK_MS = 50;
 /** A check that can never succeed looks like a slow start, so its result is shown after this time. */
 const OPEN_QUIET_MS = 10_000;
 /**
@@ -24,6 +20,9 @@ const OPEN_QUIET_MS = 10_000;
  * checkpoint after the restart includes them.
  */
 const LAST_WRITES_MS_MAX = 5000;
+
+/** A master that has moved nothing on its disk for so long is not in a write stall. */
+const STALL_MS = 5000;
 
 export interface SupervisorDeps {
   readonly config: MemberConfig;
@@ -59,12 +58,16 @@ export class MasterSupervisor {
   readonly #deps: SupervisorDeps;
   /** How the master's container ended, as the kubelet reports it. */
   #containerExit: Failure | undefined;
+  #isInBackOff = false;
 
   constructor(deps: SupervisorDeps) {
     this.#deps = deps;
   }
 
-  containerExited(how: Failure): void {
+  /** `how`: the kubelet waits before it restarts the master's container. Undefined: it doesn't. */
+  containerBackOff(how: Failure | undefined): void {
+    this.#isInBackOff = how !== undefined;
+    if (how === undefined) return;
     this.#containerExit = how;
     if (this.failure !== undefined) this.failure = how;
   }
@@ -83,20 +86,17 @@ export class MasterSupervisor {
     let failedStarts = 0;
     this.failure = undefined;
     for (;;) {
-      const untilMs =
-        failingSinceMs === undefined
-          ? clock.monotonicMs() + config.failover.openTimeoutMs
-          : failingSinceMs + config.failover.restartGraceMs;
-      const run = await this.#runOnce(supervised, untilMs, signal);
+      const run = await this.#runOnce(supervised, signal);
       if (run === undefined || signal.aborted) return;
       const nowMs = clock.monotonicMs();
       const { restartGraceMs } = config.failover;
-      const isFirst = failingSinceMs === undefined || run.healthyForMs >= restartGraceMs;
+      const isNew = hasRecovered(run.healthyForMs, status.lastStartMs ?? 0, config);
+      const isFirst = failingSinceMs === undefined || isNew;
       if (failingSinceMs === undefined || isFirst) {
         failingSinceMs = nowMs;
         backoff.reset();
       }
-      if (run.healthyForMs >= restartGraceMs) failedTerms.clear();
+      if (isNew) failedTerms.clear();
       failedStarts = run.healthyForMs > 0 ? 0 : failedStarts + 1;
       if (run.healthyForMs > 0 || run.hasExited) lastExit = run.hasExited ? run.failure : undefined;
       // The exit of an earlier run says more than the health check of one that is starting.
@@ -110,10 +110,9 @@ export class MasterSupervisor {
       const facts = { nowMs, failingSinceMs, restartGraceMs, failedStarts };
       if (afterMasterFailure({ ...facts, isOnProbation, hasFailedElsewhere }) === "StepDown")
         return term.fail({ ...failure, isRollout });
-      const restOfGraceMs = failingSinceMs + restartGraceMs - nowMs;
-      term.enter("Restarting", restOfGraceMs);
-      await this.#stopBeforeRestart(term, Math.min(config.stop.graceMs, restOfGraceMs), signal);
-      if (!(await pause(clock, backoff.nextMs(), signal))) return;
+      term.enter("Restarting");
+      await this.#stopBeforeRestart(term, signal);
+      if (!(await pause(clock, Math.min(backoff.nextMs(), restartGraceMs / 4), signal))) return;
       try {
         await replication.checkBeforeRestart(term.shipper.image, term.isShipped, signal);
         if (deps.damage.error !== undefined) throw deps.damage.error;
@@ -125,6 +124,7 @@ export class MasterSupervisor {
           reason: messageOf(error),
         });
       }
+      if (signal.aborted) return;
       status.restarts += 1;
       logger.warn(
         { epoch: term.epoch, restarts: status.restarts },
@@ -133,17 +133,13 @@ export class MasterSupervisor {
     }
   }
 
-  /** Runs the master once. It must be healthy by `untilMs`. Undefined: the term has ended. */
-  async #runOnce(
-    supervised: Supervised,
-    untilMs: number,
-    signal: AbortSignal,
-  ): Promise<RunEnd | undefined> {
+  /** Runs the master once. Undefined: the term has ended. */
+  async #runOnce(supervised: Supervised, signal: AbortSignal): Promise<RunEnd | undefined> {
     const { board, deps, config, status } = this.#deps;
     const { clock, master } = deps;
     const { term } = supervised;
     const isRoleAware = config.gate === "RoleAware";
-    term.enter("Starting", untilMs - clock.monotonicMs());
+    term.enter("Starting");
     try {
       if (isRoleAware && master.running) term.masterStarting();
       else await term.startMaster();
@@ -168,10 +164,14 @@ export class MasterSupervisor {
     };
     void endOfLife();
     try {
-      const late = await this.#untilHealthy(term, untilMs, life.signal);
+      const startMs = clock.monotonicMs();
+      status.startingSinceMs = startMs;
+      const late = await this.#untilHealthy(term, life.signal);
+      status.startingSinceMs = undefined;
       if (late !== undefined) return { failure: late, healthyForMs: 0, hasExited: !master.running };
       if (term.signal.aborted) return undefined;
       const sinceMs = clock.monotonicMs();
+      if (config.health.hasNoCheck !== true) status.lastStartMs = Math.round(sinceMs - startMs);
       this.#markServing(supervised);
       const failure = await this.#untilUnhealthy(term, life.signal);
       // A master that has used the wrong directory was never healthy.
@@ -195,30 +195,34 @@ export class MasterSupervisor {
   }
 
   /** Undefined once the master is healthy; else why it is not. */
-  async #untilHealthy(
-    term: Term,
-    untilMs: number,
-    life: AbortSignal,
-  ): Promise<Failure | undefined> {
+  async #untilHealthy(term: Term, life: AbortSignal): Promise<Failure | undefined> {
     const { deps, config } = this.#deps;
-    const { clock, problems } = deps;
+    const { clock, problems, master } = deps;
+    const limit = new StartLimit(() => master.usage(), clock.monotonicMs());
     let showsMs = clock.monotonicMs() + OPEN_QUIET_MS;
-    for (;;) {
+    for (let checkedMs = clock.monotonicMs(); ;) {
       const failure = await this.#check(term, life);
       if (failure === undefined || failure.isFinal === true || life.aborted) return failure;
       const nowMs = clock.monotonicMs();
-      if (nowMs >= untilMs)
-        return {
-          cause: "StartTimeout",
-          reason: `it did not become healthy in time: ${failure.reason}`,
-        };
+      if (term.isHeld(checkedMs)) limit.excuse(nowMs);
+      checkedMs = nowMs;
+      const { openTimeoutMs, restartGraceMs } = config.failover;
+      // The kubelet may wait for five minutes, and no start has begun until then.
+      const backOff = this.#isInBackOff ? this.#containerExit : undefined;
+      const timeoutMs = backOff ? Math.max(restartGraceMs, PROGRESS_WINDOW_MS) : openTimeoutMs;
+      const why = limit.exceeded(nowMs, timeoutMs);
+      if (why !== undefined) {
+        const reason = `it ${why}, and did not become healthy: ${failure.reason}`;
+        return backOff ?? { cause: "StartTimeout", reason };
+      }
+      term.enter("Starting");
       if (nowMs >= showsMs) {
         const message = `The master is not healthy yet: ${failure.reason}`;
         problems.set("Master", new MetaMasterError("MasterStarting", message));
         // A check's output may differ each time, and each change is logged.
         showsMs = nowMs + OPEN_QUIET_MS;
       }
-      await pause(clock, Math.min(OPEN_CHECK_MS, config.health.intervalMs), life);
+      await pause(clock, limit.pauseMs(nowMs, config.health.intervalMs), life);
     }
   }
 
@@ -226,18 +230,28 @@ export class MasterSupervisor {
   async #untilUnhealthy(term: Term, life: AbortSignal): Promise<CheckFailure> {
     const { deps, config } = this.#deps;
     const { intervalMs, failureThreshold, hasNoCheck = false } = config.health;
+    const problems = deps.problems.until(life);
     let failures = 0;
+    let failingSinceMs = 0;
     for (let checks = 1; ; checks++) {
+      const beforeMs = deps.clock.monotonicMs();
       const failure = await this.#check(term, life);
       if (life.aborted || failure?.isFinal === true)
         return failure ?? { cause: "Exited", reason: "the member is stopping" };
-      failures = failure === undefined ? 0 : failures + 1;
-      if (failure === undefined) term.enter("Serving");
-      else if (failures >= failureThreshold)
-        return {
-          cause: "Unhealthy",
-          reason: `it failed ${failures} health checks in a row: ${failure.reason}`,
-        };
+      failures = failure === undefined || term.isHeld(beforeMs) ? 0 : failures + 1;
+      if (failures === 1) failingSinceMs = beforeMs;
+      term.isMasterFailing = failures > 1;
+      // In a write stall, the threads that would answer may wait for a compaction.
+      const mayStall = deps.clock.monotonicMs() - failingSinceMs < config.failover.openTimeoutMs;
+      const isStalled = failures > 0 && mayStall && term.traffic.hasMoved(STALL_MS);
+      if (failures === 0 || isStalled) term.enter("Serving");
+      if (failure === undefined) problems.clear("Master");
+      else if (failures > 0) {
+        const reason = `it failed ${failures} health checks in a row: ${failure.reason}`;
+        if (failures >= failureThreshold && !isStalled) return { cause: "Unhealthy", reason };
+        // A single one is usual.
+        if (failures > 1) problems.set("Master", masterFailed(reason));
+      }
       // Without a health check, only time shows that the master has survived its start.
       if (failure === undefined && (!hasNoCheck || checks > 1))
         term.reportServing(hasNoCheck ? "running" : "healthy");
@@ -269,12 +283,12 @@ export class MasterSupervisor {
   }
 
   /** Stops what is left of the last run and tries to make its last writes durable. */
-  async #stopBeforeRestart(term: Term, graceMs: number, signal: AbortSignal): Promise<void> {
+  async #stopBeforeRestart(term: Term, signal: AbortSignal): Promise<void> {
     const { deps, config, status, forceStop } = this.#deps;
     const { clock, logger, master } = deps;
     if (signal.aborted) return;
     status.masterExit = await master.stop({
-      graceMs,
+      graceMs: Math.min(config.stop.graceMs, FAILED_GRACE_MS),
       killWithinMs: config.killWithinMs,
       forceStop,
     });

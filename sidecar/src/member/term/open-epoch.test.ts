@@ -85,3 +85,18 @@ test("an epoch that can't be opened because this disk can't be replicated is rel
   await world.until(() => a.role === "Primary");
   expect(world.scheduler.nowMs - sinceMs).toBeLessThan(world.leaseMs / 2);
 });
+
+test("a switchover goes back if the target's disk hangs after its claim", async () => {
+  a.start();
+  await world.until(() => a.role === "Primary");
+  const makeShipper = (): Promise<never> => {
+    b.probeDisk = () => Promise.withResolvers<never>().promise;
+    return Promise.withResolvers<never>().promise;
+  };
+  b.start({ failover: { restartGraceMs: 4000, openTimeoutMs: 120_000 } }, { makeShipper });
+  await world.until(() => b.member.status.canTakeOver);
+  void a.member.switchover({ to: "b" }, new AbortController().signal).catch(() => undefined);
+  await world.until(() => b.roles.includes("Promoting"));
+  await world.until(() => a.role === "Primary", 15_000);
+  expect(a.master.starts).toBe(2);
+});

@@ -9,16 +9,19 @@ import type { RoleBoard } from "../role-board.ts";
 import type { StatusRecord } from "../status/status-record.ts";
 import { isClusterGone } from "../../log/deletion-check.ts";
 import { leads, type BarrierScope, type PrimaryFacts } from "../rules/acknowledgement.ts";
+import type { DiskCheck } from "../failures/disk-check.ts";
 import { isEnding, phaseLimitMs, type Phase } from "../rules/term-phases.ts";
 import { watchWriter } from "../status/watch-writer.ts";
 import { barrier, type Barrier, type Primary } from "./barrier.ts";
+import { BarrierWaits } from "./barrier-waits.ts";
 import { Adoption } from "./adoption.ts";
 import type { PrimaryTask } from "./primary-task.ts";
 import type { FailoverRecord, FailoverTimer } from "../status/failover-record.ts";
+import { DiskTraffic } from "./disk-traffic.ts";
 import { EpochWriter } from "./epoch-writer.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import type { Failure } from "../../../../api/src/failure-causes.ts";
-import { problemOf } from "../../../../api/src/problems.ts";
+import { bucketFailure, problemOf } from "../../../../api/src/problems.ts";
 import { assert } from "../../base/assert.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { CachedBarrier } from "../cached-barrier.ts";
@@ -54,6 +57,7 @@ export interface Probation {
 }
 
 interface TermDeps {
+  readonly disk: Pick<DiskCheck, "fault">;
   readonly config: MemberConfig;
   readonly deps: MemberDeps;
   readonly board: RoleBoard;
@@ -79,6 +83,7 @@ export interface TermOrigin {
 export class Term implements Primary {
   readonly writer: EpochWriter;
   readonly claim: Position;
+  readonly traffic: DiskTraffic;
   readonly succession: Succession | undefined;
   readonly #context: TermDeps;
   readonly #origin: TermOrigin;
@@ -99,8 +104,13 @@ export class Term implements Primary {
   #isShippingOver = false;
   /** When data of this epoch became durable last. */
   #progressMs = -Infinity;
+  readonly #waits: BarrierWaits;
+  /** When new WAL became durable last, monotonic. */
+  wroteMs = -Infinity;
   /** Everything that the last run of the master wrote in this term is in the log. */
   isShipped = true;
+  /** The master's last health checks have failed. */
+  isMasterFailing = false;
   /** After a switchover, until the master has shown that it serves: the previous primary. */
   switchedOverBy: string | undefined;
   /** Set if this term begins the history with databases whose master waits for barriers. */
@@ -111,6 +121,8 @@ export class Term implements Primary {
     this.#origin = origin;
     this.claim = origin.claim;
     const { config, deps, board } = context;
+    this.traffic = new DiskTraffic(deps.clock, deps.master);
+    this.#waits = new BarrierWaits(deps.clock, config.health.timeoutMs / 2);
     this.writer = new EpochWriter(writer, (draft, appended) => this.#durable(draft, appended), {
       make: (append) => new PieceQueue(config.successor.pieces, { clock: deps.clock, append }),
       signal: this.signal,
@@ -233,15 +245,21 @@ export class Term implements Primary {
    * a large table takes long, so only an error that lasts counts as soon.
    */
   async #stalled(signal: AbortSignal): Promise<never> {
-    const { clock } = this.#context.deps;
-    const { openTimeoutMs } = this.#context.config.failover;
+    const {
+      deps: { clock },
+      config,
+      disk,
+    } = this.#context;
+    const { openTimeoutMs } = config.failover;
     this.#progressMs = this.#nowMs();
     let withoutErrorMs = this.#progressMs;
     let uploads = 0;
     for (;;) {
-      if (!(await pause(clock, openTimeoutMs / 20, signal))) throw signal.reason;
+      if (!(await pause(clock, Math.min(openTimeoutMs / 20, config.diskCheckMs), signal)))
+        throw signal.reason;
       const nowMs = this.#nowMs();
       const status = this.shipStatus;
+      if (status === undefined && disk.fault?.kind === "Hangs") throw disk.fault.error;
       if (status !== undefined && this.#shipError === undefined) withoutErrorMs = nowMs;
       if (status !== undefined && status.uploads > uploads) {
         uploads = status.uploads;
@@ -277,11 +295,16 @@ export class Term implements Primary {
     await Promise.all(this.#runningTasks);
   }
 
-  /** Leadership is renewed for the phase's time limit from now. See `phaseLimitMs` for `startMs`. */
-  enter(phase: Phase, startMs = 0): void {
+  /** The master is being stopped, or has been. */
+  get isStopping(): boolean {
+    return this.#phase === "Stopping" || this.#phase === "Releasing";
+  }
+
+  /** Leadership is renewed for the phase's time limit from now. */
+  enter(phase: Phase): void {
     assert(isEnding(phase) || !isEnding(this.#phase), `a term is ${phase} after ${this.#phase}`);
     this.#phase = phase;
-    this.#renewUntilMs = this.#nowMs() + phaseLimitMs(phase, this.#context.config, startMs);
+    this.#renewUntilMs = this.#nowMs() + phaseLimitMs(phase, this.#context.config);
   }
 
   /** False: the term has ended, also if only its deadline has passed while this process stalled. */
@@ -309,10 +332,20 @@ export class Term implements Primary {
 
   /** See acknowledgement.ts. */
   async barrier(signal: AbortSignal, scope: BarrierScope): Promise<Barrier> {
-    const answer = await barrier(this, scope, signal);
+    const answer = await this.#waits.during(barrier(this, scope, signal));
     this.#context.deps.hooks?.acknowledged?.(answer.waitedMs);
     this.#wrote();
     return answer;
+  }
+
+  /**
+   * Whether the master has waited for the bucket since `sinceMs`, monotonic. It may answer nothing
+   * then, and a restart would not help.
+   */
+  isHeld(sinceMs: number): boolean {
+    const mustWait = this.#context.config.settings.durability !== "Async";
+    const isAway = mustWait && bucketFailure(this.#context.deps.problems.list()) !== undefined;
+    return isAway || this.#waits.wasSlowSince(sinceMs);
   }
 
   ship(signal: AbortSignal): Promise<ShippedCut> {
@@ -472,12 +505,14 @@ export class Term implements Primary {
       const { config, deps } = this.#context;
       this.#progressMs = this.#nowMs();
       // No master runs while many writes are shipped, so progress replaces the health check.
-      const untilMs = this.#progressMs + phaseLimitMs("Opening", config, 0);
+      const untilMs = this.#progressMs + phaseLimitMs("Opening", config);
       if (this.#record === undefined && !deps.master.running)
         this.#renewUntilMs = Math.max(this.#renewUntilMs, untilMs);
     }
     this.#shipper?.othersStored(draft, appended);
-    if (draft.kind === "wal") this.#wrote();
+    if (draft.kind !== "wal") return;
+    this.wroteMs = this.#nowMs();
+    this.#wrote();
   }
 
   #wrote(): void {

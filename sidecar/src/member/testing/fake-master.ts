@@ -1,6 +1,6 @@
 import type { Clock } from "../../base/clock.ts";
 import { MetaMasterError } from "../../base/errors.ts";
-import type { Master, MasterExit } from "../master.ts";
+import type { Master, MasterExit, MasterUsage } from "../master.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 
 /** A master in memory that fails as a test wants. Its watchdog kills it when the lease runs out. */
@@ -15,6 +15,9 @@ export class FakeMaster implements Master {
   ineligibleReason: Error | undefined;
   crashAfterMs: number | undefined;
   openMs = 100;
+  /** It uses a whole core for so long after each start. */
+  busyMs = 0;
+  bytesPerMs = 0;
   stopMs = 20;
   sick = false;
   immortal = false;
@@ -68,6 +71,11 @@ export class FakeMaster implements Master {
     if (this.#clock.monotonicMs() - this.#startedMs < this.openMs)
       return { ok: false, reason: "opening" };
     return this.sick ? { ok: false, reason: "sick" } : { ok: true, reason: "well" };
+  }
+
+  usage(): MasterUsage {
+    const cpuMs = Math.min(this.busyMs, this.#clock.monotonicMs() - this.#startedMs);
+    return { cpuMs, diskBytes: this.bytesPerMs * this.#clock.monotonicMs() };
   }
 
   exited(): Promise<MasterExit> {

@@ -80,6 +80,7 @@ export class Machine {
   runs = 0;
   connectError: Error | undefined;
   tasks: readonly PrimaryTask[] = [];
+  probeDisk: MemberDeps["probeDisk"] = async () => ({ freeBytes: 1e9, sizeBytes: 1e9 });
 
   constructor(world: World, name: string) {
     this.#world = world;
@@ -121,6 +122,7 @@ export class Machine {
       logger,
       problems: new Problems({ clock: this.clock, logger }),
       records: this.records,
+      probeDisk: () => this.probeDisk(),
       reader,
       claim: memoryClaim(log, this.self, this.clock),
       recoveryWriter: () => Promise.reject(new Error("This model has no successor.")),

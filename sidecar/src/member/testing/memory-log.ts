@@ -17,7 +17,7 @@ import type { StandbyAnswers } from "../../log/standby-answers.ts";
  */
 export class MemoryLog {
   readonly entries: ReadEntry[] = [];
-  readonly answers: { readonly slot: number; readonly name: string }[] = [];
+  readonly answers: { readonly slot: number; readonly name: string; readonly code?: string }[] = [];
   readonly clock: Clock;
   latencyMs = 5;
   /** Members without a connection to the bucket. */
@@ -85,7 +85,18 @@ export function memoryRollCall(log: MemoryLog, member: string, clock: Clock): St
     },
     present: async (slot, signal) => {
       await log.travel(member, clock, signal);
-      return log.answers.filter((answer) => answer.slot === slot).map(({ name }) => name);
+      return log.answers.flatMap((each) => (each.slot === slot && !each.code ? each.name : []));
+    },
+    refuse: async (slot, { member: name, code }, signal) => {
+      await log.travel(member, clock, signal);
+      log.answers.push({ slot, name, code });
+    },
+    refusals: async (which, signal) => {
+      await log.travel(member, clock, signal);
+      const slot = which === "Newest" ? Math.max(...log.answers.map((each) => each.slot)) : which;
+      return log.answers.flatMap(({ name, code, ...each }) =>
+        each.slot === slot && code ? { member: name, code } : [],
+      );
     },
     clearBefore: (_slot, signal) => log.travel(member, clock, signal),
     prove: (_slot, _connection, signal) => log.travel(member, clock, signal),

@@ -328,7 +328,7 @@ describe("a full disk", () => {
     const real = new NodeFileSystem();
     const fs = new Proxy(real, {
       get: (target, name) => {
-        if (name === "freeBytes") return async () => 10;
+        if (name === "space") return async () => ({ freeBytes: 10, sizeBytes: 10 });
         return bound(target, name);
       },
     });

@@ -487,7 +487,7 @@ async function checkSpace({ fs, layout }: ReplicaDeps, image: ImageState): Promi
   }
   for (const [sha256, size] of missing) if (!present.has(sha256)) needed += size;
   const { dataDirectory } = layout.layout;
-  const free = await fs.freeBytes(dataDirectory);
+  const { freeBytes: free } = await fs.space(dataDirectory);
   if (needed <= free) return;
   throw new MetaMasterError(
     "DiskFull",

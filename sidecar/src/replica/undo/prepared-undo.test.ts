@@ -77,7 +77,8 @@ test.each<[string, string, () => unknown]>([
   [
     "a full disk",
     "DiskFull",
-    () => (member.fs = overriding(member.fs, { freeBytes: async () => 9 })),
+    () =>
+      (member.fs = overriding(member.fs, { space: async () => ({ freeBytes: 9, sizeBytes: 9 }) })),
   ],
 ])("an undo with %s is refused and changes nothing", async (_what, code, arrange) => {
   await arrange();

@@ -123,7 +123,7 @@ async function download(
 /** The master must not find its disk full because of an undo. */
 async function checkRoom({ fs, layout }: ReplicaDeps, needed: number): Promise<void> {
   const path = layout.layout.dataDirectory;
-  const free = await fs.freeBytes(path);
+  const { freeBytes: free } = await fs.space(path);
   if (needed <= free * FREE_SHARE_MAX) return;
   throw new MetaMasterError(
     "DiskFull",

@@ -27,6 +27,8 @@ export class UndoWatch {
   undo: Undo | undefined;
   /** The epoch of the request has ended. Without `undo` the request can never take effect. */
   isOver = false;
+  /** The member that has claimed after the epoch of the request. */
+  starting: string | undefined;
   next: NextMaster | undefined;
   readonly #request: UndoRequest;
   readonly #stream: EntryStream;
@@ -61,6 +63,7 @@ export class UndoWatch {
     const undo = epoch === this.#request.epoch ? undoIn(entry) : undefined;
     if (undo?.slot === this.#request.slot) this.undo = undo;
     this.isOver ||= epoch > this.#request.epoch || kind === "release" || undo !== undefined;
+    if (epoch > this.#request.epoch) this.starting = header.writer.member;
     if (epoch > this.#request.epoch) this.next ??= this.#masterIn(entry);
     else if (kind === "release")
       this.#target = operations.find((each) => each.type === "handover")?.to;

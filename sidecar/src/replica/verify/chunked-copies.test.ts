@@ -61,7 +61,9 @@ test("a follower gets a copy of a table back after a small file has had its name
 });
 
 test("a restore doesn't begin with chunks that don't fit on the disk", async () => {
-  const fs = Object.assign(new NodeFileSystem(), { freeBytes: async () => MIB / 2 });
+  const fs = Object.assign(new NodeFileSystem(), {
+    space: async () => ({ freeBytes: MIB / 2, sizeBytes: MIB }),
+  });
   await expect(world.member("b", { fs }).follow()).rejects.toMatchObject({ code: "DiskFull" });
 });
 

@@ -2,6 +2,7 @@ import type { Clock } from "../../base/clock.ts";
 import { LibraryServer } from "../durability/library-server.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { healthProbe } from "../master/health-probes.ts";
+import type { Master } from "../../member/master.ts";
 import type { RoleBoard } from "../../member/role-board.ts";
 import type { Gate } from "../pod/gate.ts";
 import { MasterProbes, probeTypes } from "../pod/master-probes.ts";
@@ -11,10 +12,17 @@ import { readSockets } from "../pod/pod-sockets.ts";
 import { ServingCheck, type ServingCheckDeps } from "../pod/serving-check.ts";
 import type { RunningMember } from "./running-member.ts";
 
+interface ProbesDeps {
+  readonly board: RoleBoard;
+  readonly gate: Gate;
+  readonly clock: Clock;
+  readonly master: Pick<Master, "usage">;
+}
+
 /** The probes of the master's container. */
 export function makeProbes(
   { probes, health }: LoadedConfig["config"],
-  { board, gate, clock }: { readonly board: RoleBoard; readonly gate: Gate; readonly clock: Clock },
+  { board, gate, clock, master }: ProbesDeps,
 ): MasterProbes {
   return new MasterProbes({
     clock,
@@ -22,25 +30,35 @@ export function makeProbes(
     // While the master restarts in place, the role stays `Primary` and only the gate closes.
     isServing: () => board.state.role === "Primary" && gate.isOpen,
     startupTimeoutMs: health.startupTimeout,
+    usage: () => master.usage(),
     probeOf: (check) => healthProbe(check, { env: process.env, cwd: process.cwd() }),
   });
 }
 
 interface ServingDeps extends Pick<
   ServingCheckDeps,
-  "pod" | "watch" | "gate" | "openDatabases" | "waitedMs" | "clock" | "logger" | "problems"
+  | "master"
+  | "pod"
+  | "watch"
+  | "gate"
+  | "openDatabases"
+  | "waitedMs"
+  | "clock"
+  | "logger"
+  | "problems"
 > {
   readonly served: Pick<RunningMember, "member" | "probes">;
 }
 
 export function makeServingCheck(
-  { proxy }: LoadedConfig["config"],
+  { proxy, health }: LoadedConfig["config"],
   { served, ...deps }: ServingDeps,
 ): ServingCheck {
   const proxied = proxy.map(({ master }) => master.port);
   return new ServingCheck({
     ...deps,
     member: served.member,
+    startupTimeoutMs: health.startupTimeout,
     sockets: () => readSockets(proxied),
     probeFailure: async (host, signal) => await served.probes?.failure(host, signal),
   });

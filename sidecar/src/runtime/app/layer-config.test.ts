@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { parseConfig } from "../config/load-config.ts";
-import { bucketConfigOf } from "./layer-config.ts";
+import { bucketConfigOf, healthCheck } from "./layer-config.ts";
 
 test.each([
   ["an emulator", "endpoint: http://localhost:4443", false],
@@ -14,4 +14,16 @@ test.each([
   const text = `cluster: demo\ndataDirectory: data\nbucket:\n  url: gs://bucket/demo\n  ${settings}\n`;
   const { config } = parseConfig(text, { file: "f", assignments: [], environment: {} });
   expect(bucketConfigOf(config).authenticateCustomEndpoint).toBe(expected);
+});
+
+test.each([
+  ["tcp: localhost:80", { host: "127.0.0.2", port: 9000, reactionMs: 1800 }],
+  ["tcp: localhost:81", { host: "localhost", port: 81, reactionMs: 1800 }],
+  ["http: http://store/up?a", { url: "http://127.0.0.2:9000/up?a", headers: { host: "store" } }],
+  ["http: http://localhost:81/up", { url: "http://localhost:81/up" }],
+])("with a proxy on port 80, the check `%s` goes to the master", (check, expected) => {
+  const proxy = `durability: OnReply\nproxy: [{ listen: "*:80", master: "127.0.0.2:9000" }]`;
+  const text = `cluster: demo\ndataDirectory: data\nbucket:\n  url: s3://bucket\n${proxy}\nhealth:\n  ${check}`;
+  const { config } = parseConfig(text, { file: "f", assignments: [], environment: {} });
+  expect(healthCheck(config)).toMatchObject(expected);
 });

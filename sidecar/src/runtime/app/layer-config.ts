@@ -1,6 +1,7 @@
 import { hostname } from "node:os";
 import type { PodPlacement } from "../pod/pod-topology.ts";
 import type { BucketConfig } from "../../bucket/open.ts";
+import { formatAddress, type Address } from "../config/address.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { sourceBucketOf } from "../config/source-bucket.ts";
 import type { ClusterLocation } from "../../log/cluster-location.ts";
@@ -185,9 +186,25 @@ function collectorConfigOf(live: Live): CollectorConfig {
   };
 }
 
-export function healthCheck({ health }: Config): HealthCheck {
+/** Of `health.timeout`. The TCP check must report a silent port before the time-out ends it. */
+const REACTION_SHARE = 0.9;
+
+/** A check of the proxy's port goes to the master, because the proxy's reaction proves nothing. */
+export function healthCheck({ health, proxy }: Config): HealthCheck {
+  const behind = (port: number): Address | undefined =>
+    proxy.find(({ listen }) => listen.port === port)?.master;
   const [command, ...args] = health.exec ?? [];
   if (command !== undefined) return { type: "Exec", command: [command, ...args] };
-  if (health.http !== undefined) return { type: "Http", url: health.http };
-  return health.tcp === undefined ? { type: "None" } : { type: "Tcp", ...health.tcp };
+  if (health.tcp !== undefined) {
+    const address = behind(health.tcp.port) ?? health.tcp;
+    return { type: "Tcp", ...address, reactionMs: REACTION_SHARE * health.timeout };
+  }
+  if (health.http === undefined) return { type: "None" };
+  const url = new URL(health.http);
+  const master = behind(Number(url.port || (url.protocol === "https:" ? 443 : 80)));
+  if (master === undefined) return { type: "Http", url: health.http };
+  // The master's certificate and its virtual hosts have the name that clients use.
+  const headers = { host: url.host };
+  url.host = formatAddress(master);
+  return { type: "Http", url: url.href, headers };
 }

@@ -3,6 +3,7 @@ import { Scope } from "../../base/concurrency/scope.ts";
 import type { Election } from "../../member/election/election.ts";
 import { LeaseElection } from "../../member/election/lease-election.ts";
 import { LogElection } from "../../member/election/log-election.ts";
+import { probeDisk } from "../../member/failures/disk-check.ts";
 import { FileRecords } from "../../member/file-records.ts";
 import type { MemberEnd } from "../../member/member-end.ts";
 import { Member } from "../../member/member.ts";
@@ -40,6 +41,7 @@ export function makeMember(wiring: Wiring): MadeMember {
     logger,
     problems,
     records: new FileRecords(system.fs, folders.root, logger),
+    probeDisk: () => probeDisk(system.fs, folders.root),
     election: wrapped(wiring, "election", makeElection(wiring)),
     master: wiring.master,
     peers: wiring.peers,

@@ -1,16 +1,19 @@
+import { closeSync } from "node:fs";
 import { rm, writeFile } from "node:fs/promises";
 import type { Clock } from "../../base/clock.ts";
+import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import { fileError } from "../../base/system/node-file-errors.ts";
 import type { Random } from "../../base/random.ts";
 import type { Problems } from "../../base/problems.ts";
 import { formatAddress } from "../config/address.ts";
 import type { Config } from "../config/config-schema.ts";
-import { directoryId, httpFile } from "../http/member-client.ts";
+import { directoryId, endpointLabel, httpFile } from "../http/member-client.ts";
 import type { ServedMember } from "../http/served-member.ts";
 import { CertificateFiles } from "../http/certificate-files.ts";
 import { RemoteListener } from "../http/remote-listener.ts";
 import { MemberHttp } from "../http/server.ts";
+import { namelessFile } from "../proc/nameless-file.ts";
 
 const TOKEN_BYTES = 32;
 
@@ -34,6 +37,8 @@ export class MemberListeners {
   readonly #remote: RemoteListener | undefined;
   /** With `http.tlsDirectory`. */
   readonly #certificate: CertificateFiles | undefined;
+  /** The descriptor of the endpoint's copy in memory. */
+  #inMemory: number | undefined;
 
   constructor(config: Config, deps: ListenersDeps) {
     this.#config = config;
@@ -55,6 +60,7 @@ export class MemberListeners {
     const url = `http://${formatAddress(await this.#local.listen())}`;
     const remote = await this.#remote?.listen();
     await this.#writeFile(url);
+    this.#keepInMemory(url);
     const scheme = this.#certificate === undefined ? "http" : "https";
     const also =
       remote === undefined ? "" : ` and, read-only, on ${scheme}://${formatAddress(remote)}`;
@@ -79,7 +85,19 @@ export class MemberListeners {
     }
   }
 
+  #keepInMemory(url: string): void {
+    const label = endpointLabel(this.#config.cluster, this.#config.dataDirectory);
+    try {
+      this.#inMemory = namelessFile(label, JSON.stringify({ url, token: this.#token }));
+    } catch (error) {
+      const what = "Can't keep the token in memory, so commands won't work if the data disk fails";
+      this.#deps.logger.warn({ err: error }, `${what}: ${messageOf(error)}`);
+    }
+  }
+
   async close(): Promise<void> {
+    if (this.#inMemory !== undefined) closeSync(this.#inMemory);
+    this.#inMemory = undefined;
     await Promise.all([this.#local.close(), this.#remote?.close()]);
     await rm(httpFile(this.#config.dataDirectory), { force: true });
   }

@@ -4,6 +4,7 @@ import type { Logger } from "../../base/logger.ts";
 import { readProcFile } from "../../base/system/proc-file.ts";
 import { runTask } from "../../base/concurrency/run-task.ts";
 import { Problems } from "../../base/problems.ts";
+import { DirectConnections } from "../durability/direct-connections.ts";
 import { MasterInspector, type MasterInspectorDeps } from "../durability/master-inspector.ts";
 import { checkReplyProgram, REPLY_PROGRAM } from "../durability/native-replies.ts";
 import { ReplyProxy } from "../durability/reply-proxy.ts";
@@ -33,12 +34,13 @@ import { openKubernetes, type Kubernetes } from "./kubernetes.ts";
 import { syncSocketOf, type MasterMaker } from "./make-master.ts";
 import { makeHoldServer, makeProbes, makeServingCheck } from "./hold-server.ts";
 import { makeMember, type MadeMember } from "./make-member.ts";
+import { ListedMembers } from "./member-list.ts";
 import { MemberListeners } from "./member-listeners.ts";
 import { makePreStop } from "./pre-stop.ts";
 import { ProtectionLogger } from "./protection-logger.ts";
 import { RunningMember } from "./running-member.ts";
 import { sourceBucketOf } from "../config/source-bucket.ts";
-import { holdersOf } from "../proc/lock-holders.ts";
+import { holdersOf, lockHolders } from "../proc/lock-holders.ts";
 import { layerConfigOf } from "./layer-config.ts";
 import { isRetryable, openStore } from "./store.ts";
 import { removeUndoFiles } from "../../replica/disk/files/own-folders.ts";
@@ -114,6 +116,8 @@ interface ServedRun extends RunDeps {
   readonly pod: ReturnType<typeof watchPod> | undefined;
   readonly metrics: MemberMetrics;
   readonly served: RunningMember;
+  /** Of the HTTP API on this machine. */
+  readonly url: string;
   /** Runs until the member has ended. */
   readonly inBackground: (task: (signal: AbortSignal) => Promise<void>) => void;
 }
@@ -137,13 +141,17 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
     master,
     hooks: {
       failover: (record) => metrics.becamePrimary(record),
-      acknowledged: (waitedMs) => metrics.barrierServed(waitedMs),
+      acknowledged: (waitedMs) => {
+        metrics.barrierServed(waitedMs);
+        served.barriers.barrierServed();
+      },
       grantAged: (ageMs) => metrics.grantAged(ageMs, system.clock.wallMs()),
       successorDropped: () => metrics.successorDropped(),
       quarantined: () => metrics.quarantined(),
-      masterStarting: (isShipped) => {
-        served.syncServer?.masterStarting(isShipped);
-        served.inspector?.masterStarting();
+      masterStarting: (isShipped) => served.masterStarting(isShipped),
+      isMasterHung: () => {
+        const { hungPorts = [], usedPorts = [] } = served.servingCheck?.serving ?? {};
+        return hungPorts.some((port) => usedPorts.includes(port));
       },
       masterStopping: async () => {
         await Promise.all(served.proxies.map((proxy) => proxy.quiesce()));
@@ -166,7 +174,7 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
     // Not awaited, because a listing can hang with the disk.
     const { quarantine } = new LocalFolders(config.dataDirectory);
     void watchQuarantines(quarantine, { ...system, logger, problems, served }, ended.signal);
-    return await runMaster({ ...deps, made, pod, metrics, served, inBackground }, master);
+    return await runMaster({ ...deps, made, pod, metrics, served, url, inBackground }, master);
   } finally {
     ended.abort(new Error("the member has ended"));
     await Promise.all(tasks);
@@ -213,11 +221,12 @@ async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
   for (const proxy of proxies) await proxy.checkAddress();
   served.proxies = proxies;
   const syncServer = makeSyncServer(run);
-  await syncServer?.listen();
+  await syncServer?.listen(run.url);
   served.syncServer = syncServer;
   if (syncServer !== undefined) inBackground((signal) => syncServer.run(problems, signal));
   inspectMaster(run);
-  await holdProcesses(run);
+  listMembers(run);
+  await holdProcesses(run, master);
   const isReady = await unlessAborted(scope.signal, () => preparePod(run, master));
   if (isReady === undefined) return stoppedEarly;
   run.onMade(made.member, master);
@@ -258,15 +267,40 @@ function logChanges(
   return runTask(task, { ...system, logger, problems }, signal);
 }
 
-function makeProxies({
-  config,
-  system,
-  logger,
-  problems,
-  served,
-}: ServedRun): readonly ReplyProxy[] {
+/** On Kubernetes, the resource lists the members. */
+function listMembers(run: ServedRun): void {
+  const { config, system, logger, problems, made, served, inBackground } = run;
+  if (run.kubernetes !== undefined || run.master.container !== undefined) return;
+  const leaseMs = config.election.lease;
+  const listed = new ListedMembers({ ...system, logger, problems, made, leaseMs });
+  served.members = listed.list;
+  inBackground((signal) => listed.run(signal));
+}
+
+function watchDirectConnections(run: ServedRun): DirectConnections {
+  const { config, system, logger, problems, served, inBackground } = run;
+  // With `HoldProcess` this process runs the probes that have a port.
+  const kubeletProbes = run.master.container !== undefined && config.gate !== "HoldProcess";
+  const hasCommand =
+    config.health.exec !== undefined || config.probes.some(({ port }) => port === undefined);
+  const direct = new DirectConnections({
+    clock: system.clock,
+    masters: config.proxy.map(({ master }) => master),
+    probes: { isLocal: kubeletProbes || hasCommand, isRemote: kubeletProbes },
+    masterPids: () => lockHolders(lockDirectoriesOf(config)()).map(({ pid }) => pid),
+    isServing: () => served.board.state.writable,
+    durableLagMs: () => 1000 * (served.member.status.ship?.durableLagSeconds ?? 0),
+  });
+  served.direct = direct;
+  inBackground((signal) => direct.run({ ...system, logger, problems }, signal));
+  return direct;
+}
+
+function makeProxies(run: ServedRun): readonly ReplyProxy[] {
+  const { config, system, logger, problems, served } = run;
   if (config.proxy.length === 0) return [];
   checkReplyProgram(REPLY_PROGRAM);
+  const direct = watchDirectConnections(run);
   const barrier = async (signal: AbortSignal): Promise<CachedBarrier> => {
     const { member } = served;
     await member.barrier(signal);
@@ -282,6 +316,7 @@ function makeProxies({
         barrier,
         isAdopting,
         program: REPLY_PROGRAM,
+        onConnection: (port, isOpen) => direct.ownConnection(port, each.master.port, isOpen),
       }),
   );
 }
@@ -303,6 +338,7 @@ function inspectMaster(run: ServedRun): void {
   const { problems, served, inBackground } = run;
   const inspector = new MasterInspector(masterFilesOf(run));
   served.inspector = inspector;
+  served.board.onRole(() => inspector.serving.notify());
   inBackground((signal) => inspector.run(problems, signal));
 }
 
@@ -318,12 +354,12 @@ function masterFilesOf({ config, system, logger, served }: ServedRun): MasterIns
 }
 
 /** `gate: HoldProcess` */
-async function holdProcesses(run: ServedRun): Promise<void> {
+async function holdProcesses(run: ServedRun, master: Master): Promise<void> {
   const { config, system, logger, served, inBackground } = run;
   const { hold, gate } = run.master.container ?? {};
   const { syncDirectory: directory } = config;
   if (hold === undefined || gate === undefined || directory === undefined) return;
-  const probes = makeProbes(config, { ...system, board: served.board, gate });
+  const probes = makeProbes(config, { ...system, board: served.board, gate, master });
   const server = makeHoldServer(hold, probes, { directory, logger });
   served.probes = probes;
   await server.listen();
@@ -360,7 +396,7 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
   const { member } = served;
   if (pod !== undefined && container !== undefined) {
     const { gate, isDatabaseOpen, openDatabases, waitedMs } = container;
-    const checked = { served, gate, openDatabases, waitedMs, ...pod };
+    const checked = { served, master, gate, openDatabases, waitedMs, ...pod };
     const servingCheck = makeServingCheck(run.config, { ...tasks, ...checked });
     served.servingCheck = servingCheck;
     inBackground((signal) => servingCheck.run(signal));

@@ -2,6 +2,8 @@ import type { Clock } from "../../base/clock.ts";
 import { sharedCall } from "../../base/concurrency/shared-call.ts";
 import { type Quarantines, type StatusDocument } from "../../../../api/src/status.ts";
 import type { LiveConfig } from "../config/live-config.ts";
+import { BarrierEvidence } from "../durability/barrier-evidence.ts";
+import type { DirectConnections } from "../durability/direct-connections.ts";
 import type { MasterInspector } from "../durability/master-inspector.ts";
 import { protectionOf, type Verdict } from "../durability/protection.ts";
 import type { ReplyProxy } from "../durability/reply-proxy.ts";
@@ -19,6 +21,7 @@ import type { MemberMetrics } from "../metrics/member-metrics.ts";
 import type { Gate } from "../pod/gate.ts";
 import type { MasterProbes } from "../pod/master-probes.ts";
 import type { ServingCheck } from "../pod/serving-check.ts";
+import { healthCheck } from "./layer-config.ts";
 import type { MadeMember } from "./make-member.ts";
 
 /** Collecting the metrics takes a few milliseconds. */
@@ -41,6 +44,14 @@ export class RunningMember implements ServedMember {
   readonly #facts: ProcessFacts;
   readonly #live: RunningMemberDeps["live"];
   readonly #replica: MadeMember["replica"];
+  readonly #clock: Clock;
+  /** When the master restarted with writes that may be unprotected and not durable. Monotonic. */
+  #unprotectedRestartMs: number | undefined;
+  readonly barriers: BarrierEvidence;
+  /** Set before the member starts, with `durability: OnReply`. */
+  direct: Pick<DirectConnections, "clients" | "masterStarting"> | undefined;
+  /** Set before the member starts, without Kubernetes. */
+  members: ServedMember["members"];
   /** Set before the member starts. */
   inspector: Pick<MasterInspector, "latest" | "masterStarting"> | undefined;
   /** Set before the member starts. */
@@ -52,7 +63,7 @@ export class RunningMember implements ServedMember {
   /** Set before the member starts, with `gate: HoldProcess`. */
   probes: MasterProbes | undefined;
   /** Set before the member starts, in a pod. */
-  servingCheck: Pick<ServingCheck, "serving"> | undefined;
+  servingCheck: Pick<ServingCheck, "serving" | "startingMs"> | undefined;
   quarantines: Quarantines | undefined;
 
   constructor(
@@ -67,6 +78,9 @@ export class RunningMember implements ServedMember {
     this.name = made.member.status.member;
     this.board = made.member.roles;
     this.gate = gate;
+    this.#clock = clock;
+    this.barriers = new BarrierEvidence(clock);
+    metrics.onWalShipped = () => this.barriers.walShipped();
     this.#facts = facts;
     this.#live = deps.live;
     this.#replica = () => made.replica();
@@ -89,8 +103,21 @@ export class RunningMember implements ServedMember {
     });
   }
 
+  /** Evidence counts for one run of the master. */
+  masterStarting(isShipped: boolean): void {
+    const { state = "Idle" } = this.acknowledgedWrites ?? {};
+    const isInDoubt = !isShipped && state !== "Protected" && state !== "Idle";
+    this.#unprotectedRestartMs = isInDoubt ? this.#clock.monotonicMs() : undefined;
+    this.syncServer?.masterStarting(isShipped);
+    for (const each of [this.inspector, this.barriers, this.direct]) each?.masterStarting();
+  }
+
   suspect(files: readonly string[]): void {
     for (const file of files) this.#replica()?.verifier.suspect(file);
+  }
+
+  roleAsked(isLoading: boolean): () => void {
+    return this.member.roleAsked(isLoading);
   }
 
   get control(): Member {
@@ -107,7 +134,10 @@ export class RunningMember implements ServedMember {
 
   status(): StatusDocument {
     const replica = this.#replica();
-    return statusDocument(this.member.status, this.#facts, {
+    const { status } = this.member;
+    const elapsedMs = status.masterStart?.elapsedMs ?? this.servingCheck?.startingMs;
+    const masterStart = { ...status.masterStart, elapsedMs };
+    return statusDocument({ ...status, masterStart }, this.#facts, {
       clusterUid: replica?.bucket.history.cluster.uid,
       problems: this.member.problems,
       excludedFiles: replica?.excludedFiles,
@@ -117,22 +147,29 @@ export class RunningMember implements ServedMember {
       acknowledgedWrites: this.acknowledgedWrites,
       serving: this.servingCheck?.serving,
       quarantines: this.quarantines,
+      hasHealthCheck: healthCheck(this.#live.config).type !== "None",
     });
   }
 
   get #replyVerdict(): Verdict {
     const { proxies } = this;
-    if (proxies.length === 0) return { reason: "Async" };
     if (!proxies.every(({ isListening }) => isListening)) return { reason: "MasterStarting" };
     if (this.member.adoption !== undefined) return { reason: "Adopting" };
+    const clients = this.direct?.clients ?? [];
+    if (clients.length > 0) return { reason: "DirectClients", files: clients };
     return { reason: proxies.some(({ hasReplied }) => hasReplied) ? "OnReply" : "NoReplyYet" };
   }
 
   /** Undefined unless this member is primary. */
   get acknowledgedWrites(): AcknowledgedWrites | undefined {
     if (this.board.state.role !== "Primary") return undefined;
-    const mechanism = this.syncServer?.verdict ?? this.#replyVerdict;
-    const files = this.member.status.ship?.unprotectedFiles;
+    const { unprotectedFiles: files, durableLagSeconds = 0 } = this.member.status.ship ?? {};
+    const durableMs = this.#clock.monotonicMs() - 1000 * durableLagSeconds;
+    const hasEarlierWrites = durableMs < (this.#unprotectedRestartMs ?? -Infinity);
+    const mechanism: Verdict = hasEarlierWrites
+      ? { reason: "EarlierRun" }
+      : (this.syncServer?.verdict ??
+        (this.proxies.length > 0 ? this.#replyVerdict : this.barriers.verdict));
     const { waitFor } = this.#live.config.barrier;
     const protection = protectionOf(mechanism, this.inspector?.latest, files, waitFor);
     return { durable: protection.state === "Protected", ...protection };

@@ -18,10 +18,10 @@ const TAILS_DELAY_MS_MAX = 10_000;
  * Finds mistakes that involve more than one setting. Relative paths start from the directory of the
  * configuration's `file`.
  */
-export function crossCheck(config: Config, file: string): PlainIssue[] {
+export function crossCheck(config: Config, file: string, real: typeof realPath): PlainIssue[] {
   const base = dirname(file);
   return [
-    ...fileIssues(config, file),
+    ...fileIssues(config, file, real),
     ...healthIssues(config),
     ...storeIssues(config, base),
     ...bootstrapIssues(config),
@@ -104,7 +104,7 @@ function waitForIssues({ barrier, peer, failover, wal }: Config): PlainIssue[] {
     .map((each) => ({ path: ["barrier", "waitFor"], message: `\`Standby\` ${each}` }));
 }
 
-function fileIssues(config: Config, file: string): PlainIssue[] {
+function fileIssues(config: Config, file: string, real: typeof realPath): PlainIssue[] {
   const { exclude, databases, bucket, bootstrapFrom, backup, http } = config;
   const invalid = exclude.flatMap((pattern, index) => {
     const fault = globFault(pattern);
@@ -123,7 +123,7 @@ function fileIssues(config: Config, file: string): PlainIssue[] {
     return message === false ? [] : [{ path: ["databases", index], message }];
   });
   // Another member's copy would replace these, and keys don't belong in the bucket.
-  const data = realPath(resolve(dirname(file), config.dataDirectory));
+  const data = real(resolve(dirname(file), config.dataDirectory));
   const own = [
     file,
     ...[bucket, bootstrapFrom, backup?.bucket].flatMap((store) => [
@@ -133,7 +133,7 @@ function fileIssues(config: Config, file: string): PlainIssue[] {
     http.tlsDirectory,
   ];
   for (const path of own.flatMap((each) => each ?? [])) {
-    const local = realPath(resolve(dirname(file), path));
+    const local = real(resolve(dirname(file), path));
     if (!isWithin(data, local) || isExcluded(relative(data, local))) continue;
     const message = `contains ${local}, which must not be replicated; move it, or add it to exclude`;
     issues.push({ path: ["dataDirectory"], message });

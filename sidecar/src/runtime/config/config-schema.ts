@@ -168,8 +168,10 @@ const health = z.strictObject({
     expected: 'a list, like ["./check", "--fast"]',
   }),
   http: webUrl("Health check: a URL that returns 2xx.").optional(),
-  tcp: parsed<Address>("Health check: an address that accepts connections.", "host:port", (value) =>
-    parseAddress(value, 1),
+  tcp: parsed<Address>(
+    "Health check: an address at which the master reacts to a connection.",
+    "host:port",
+    (value) => parseAddress(value, 1),
   ).optional(),
   interval: advanced(
     duration("Time between health checks.", { min: 100, max: 10 * MINUTE }).prefault("2s"),
@@ -184,10 +186,13 @@ const health = z.strictObject({
     }).prefault(3),
   ),
   startupTimeout: advanced(
-    duration("Time limit from the master's start to its first successful check.", {
-      min: SECOND,
-      max: DAY,
-    }).prefault("2m"),
+    duration(
+      "A start fails after this long without a successful check or use of processor or disk.",
+      {
+        min: SECOND,
+        max: DAY,
+      },
+    ).prefault("2m"),
   ),
 });
 
@@ -365,9 +370,9 @@ export const configSchema = z.strictObject({
       ).prefault("5s"),
       restartGrace: advanced(
         duration(
-          "A crashed master is restarted in place for this long before another member takes over.",
+          "For this long after a failure the master is restarted in place, then another member takes over.",
           { min: 0, max: DAY },
-        ).prefault("30s"),
+        ).prefault("10s"),
       ),
     })
     .prefault({}),

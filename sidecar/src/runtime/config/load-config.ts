@@ -20,6 +20,8 @@ export interface ConfigSource {
   /** `path=value`, as given to --set. */
   readonly assignments: readonly string[];
   readonly environment: Readonly<Record<string, string | undefined>>;
+  /** Doesn't resolve the symbolic links in `dataDirectory`, which would wait for its disk. */
+  readonly keepsLinks?: boolean;
 }
 
 export interface LoadedConfig {
@@ -103,9 +105,10 @@ export function parseConfig(text: string, source: ConfigSource): LoadedConfig {
     throw new ConfigInvalid(file, inOrder(problems));
   }
   const base = dirname(resolve(file));
-  problems.push(...locate(crossCheck(result.data, resolve(file))));
+  const real = source.keepsLinks === true ? (path: string): string => path : realPath;
+  problems.push(...locate(crossCheck(result.data, resolve(file), real)));
   if (problems.length > 0) throw new ConfigInvalid(file, inOrder(problems));
-  const config = withAbsolutePaths(result.data, base);
+  const config = withAbsolutePaths(result.data, base, real);
   const warnings = configWarnings(config);
   return { config, file, document, overrides, input, warnings };
 }
@@ -132,7 +135,11 @@ function locateIssue(
 /**
  * Relative paths start from the file's directory. The path of the data has no symbolic links.
  */
-function withAbsolutePaths(config: Config, base: string): Config & { readonly member: string } {
+function withAbsolutePaths(
+  config: Config,
+  base: string,
+  real: typeof realPath,
+): Config & { readonly member: string } {
   const absolute = (path: string | undefined): string | undefined =>
     path === undefined ? undefined : resolve(base, path);
   const { bucket, bootstrapFrom, backup, election, http } = config;
@@ -146,7 +153,7 @@ function withAbsolutePaths(config: Config, base: string): Config & { readonly me
   return {
     ...config,
     member: config.member ?? hostname().slice(0, 63),
-    dataDirectory: realPath(dataDirectory),
+    dataDirectory: real(dataDirectory),
     watchdogSocket: absolute(config.watchdogSocket),
     settingsFile: absolute(config.settingsFile),
     election: { ...election, serviceAccount: resolve(base, election.serviceAccount) },

@@ -11,6 +11,8 @@ import type { Logger } from "../../base/logger.ts";
 const QUESTION_LENGTH_MAX = 8192;
 /** It sends a question with one system call. */
 const READS_MAX = 8;
+/** The library sends an abstract name with all bytes of `sun_path`. */
+const ADDRESS_BYTES = 108;
 
 /** The byte that is sent. */
 const ANSWERS = { Continue: "1", ExitWithSuccess: "0" } as const;
@@ -39,6 +41,7 @@ export class LibraryServer {
   /** Connections whose question is complete. */
   readonly #asking = new WeakSet<Socket>();
   #server: Server | undefined;
+  #abstract: Server | undefined;
 
   /** `socket`: the path of the Unix socket. */
   constructor(socket: string, deps: LibraryServerDeps) {
@@ -51,16 +54,30 @@ export class LibraryServer {
     // A previous run may have left it behind.
     const left = await lstat(this.#socket).catch(() => undefined);
     if (left?.isSocket() === true) await rm(this.#socket, { force: true });
+    this.#server = await this.#listenAt(this.#socket, this.#socket);
+    // In a pod, the master may run as another user.
+    await chmod(this.#socket, 0o666);
+  }
+
+  /**
+   * Also listens at an abstract socket, which a process reaches after a chroot. Throws like
+   * `listen`.
+   */
+  async listenAbstract(name: string): Promise<void> {
+    this.#abstract = await this.#listenAt(`\0${name}`.padEnd(ADDRESS_BYTES, "\0"), `@${name}`);
+  }
+
+  async #listenAt(path: string, name: string): Promise<Server> {
     const server = createServer((socket) => this.#connected(socket));
     const priority = (socket: Socket): number => Number(this.#asking.has(socket));
     void new ConnectionLimit(server, { total: this.#deps.connectionsMax ?? 512, priority });
-    server.listen(this.#socket);
+    server.listen(path);
     try {
       await once(server, "listening");
     } catch (cause) {
       throw new MetaMasterError(
         "SyncSocketInvalid",
-        `Can't listen at ${this.#socket}: ${messageOf(cause)}.`,
+        `Can't listen at ${name}: ${messageOf(cause)}.`,
         { cause },
       );
     }
@@ -70,9 +87,7 @@ export class LibraryServer {
         `The master can't reach the sidecar: ${error.message}`,
       ),
     );
-    // In a pod, the master may run as another user.
-    await chmod(this.#socket, 0o666);
-    this.#server = server;
+    return server;
   }
 
   /** If a cleaner has removed the socket, every question would wait forever. Throws like `listen`. */
@@ -92,6 +107,7 @@ export class LibraryServer {
   async run(signal: AbortSignal): Promise<void> {
     if (!signal.aborted) await once(signal, "abort");
     this.#ended.abort(new Error("the member has ended"));
+    this.#abstract?.close();
     await new Promise((resolve) => this.#server?.close(resolve) ?? resolve(undefined));
   }
 

@@ -3,6 +3,7 @@ import type { Clock } from "../../base/clock.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import { runTask, type Task } from "../../base/concurrency/run-task.ts";
+import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import type { Problems } from "../../base/problems.ts";
 import { newestOptions } from "../../rocksdb/file-names.ts";
 import {
@@ -60,6 +61,8 @@ export class MasterInspector {
   /** By path. RocksDB never changes an OPTIONS file. */
   #options = new Map<string, { readonly isManual: boolean; readonly families: string[] }>();
   #run = 0;
+  /** Notify it when the master begins to serve, so that the status doesn't wait for a tick. */
+  readonly serving = new Notify();
   /** Undefined until this run of the master was inspected. */
   latest: Inspection | undefined;
 
@@ -76,8 +79,11 @@ export class MasterInspector {
 
   /** Until `signal` aborts. */
   run(problems: Problems, signal: AbortSignal): Promise<void> {
-    let ticksLeft = 0;
+    let [ticksLeft, since] = [0, 0];
+    const pause = (): Promise<void> =>
+      sleepOrNotified(this.#deps.clock, TICK_MS, { notify: this.serving, since }, signal);
     const work = async (): Promise<void> => {
+      since = this.serving.count;
       const isDue = --ticksLeft <= 0 || this.latest?.hasDatabase !== true;
       if (!isDue || !this.#deps.isServing()) return;
       const run = this.#run;
@@ -85,7 +91,7 @@ export class MasterInspector {
       if (run === this.#run) this.latest = found;
       ticksLeft = TICKS_BETWEEN_CHECKS;
     };
-    const task: Task = { source: "Verification", name: "inspect the master", work, pause: TICK_MS };
+    const task: Task = { source: "Verification", name: "inspect the master", work, pause };
     return runTask(task, { ...this.#deps, problems }, signal);
   }
 

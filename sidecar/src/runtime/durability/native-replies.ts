@@ -57,6 +57,8 @@ export interface NativeRepliesDeps {
   readonly connectionsMax: number;
   /** A client was reset, because no connection to the master could be opened. */
   readonly onRefused: (reason: string) => void;
+  /** A connection from this local port to the master has begun or ended. */
+  readonly onConnection?: ((port: number, isOpen: boolean) => void) | undefined;
   /** Resolves when the replies that the master has sent may pass. Rejects only with `signal`. */
   readonly durable: (signal: AbortSignal) => Promise<CachedBarrier>;
 }
@@ -151,12 +153,22 @@ export class NativeReplies {
     let text = "";
     connection.setEncoding("utf8");
     connection.on("error", () => undefined);
+    const ports = new Set<number>();
+    const report = (port: number, isOpen: boolean): void => {
+      if (isOpen) ports.add(port);
+      else ports.delete(port);
+      this.#deps.onConnection?.(port, isOpen);
+    };
+    connection.on("close", () => {
+      for (const port of ports) report(port, false);
+    });
     connection.on("data", (more: string) => {
       const lines = `${text}${more}`.split("\n");
       text = lines.pop() ?? "";
       let question: string | undefined;
       for (const line of lines) {
         if (/^\d+$/.test(line)) question = line;
+        else if (/^[+-]\d+$/.test(line)) report(Number(line.slice(1)), line.startsWith("+"));
         else if (line === "finishing") onFinishing();
         else if (line.startsWith(REFUSED)) this.#deps.onRefused(line.slice(REFUSED.length));
         else if (line !== "alive") this.#deps.logger.warn({}, line);

@@ -5,7 +5,7 @@ const FILES_SHOWN_MAX = 5;
 const PATH_SHOWN_MAX = 200;
 
 export type UnprotectedFiles = NonNullable<MemberStatus["ship"]>["unprotectedFiles"];
-type State = "Protected" | "Unknown" | "Unprotected" | "Async";
+type State = "Protected" | "Idle" | "Unknown" | "Unprotected" | "Async";
 
 /** By the setting, not by the present successor: writes from before its drop may be in the tails. */
 const WHERE = {
@@ -15,28 +15,36 @@ const WHERE = {
 
 /** What each reason means, and what to do. `FILES`, `{WHERE}` and `{OR_REPLY}` are replaced. */
 const REASONS = {
-  // A master that calls the barrier is safe with `Async`, which this process can't know.
   Async: ["Async", "Only writes with a barrier are safe."],
+  NoWriteYet: ["Async", "With `Async`, only writes with a barrier are safe. None was seen yet."],
+  Barrier: [
+    "Async",
+    "The master calls the barrier, after which its writes are {WHERE}. This assumes that it calls it before each answer to a write.",
+  ],
   OnSync: [
     "Protected",
     "Synced writes are {WHERE}. This assumes that the master syncs before it answers.",
   ],
   OnReply: [
     "Protected",
-    "Acknowledged writes are {WHERE}. This assumes that the master writes to its files before it answers.",
+    "Acknowledged writes are {WHERE}. This assumes that the master writes to its files before it answers, and that all clients use the proxy.",
   ],
   MasterStarting: [
     "Unknown",
     "The master is starting, or has opened no database in the data directory.",
   ],
-  NoSyncYet: ["Unknown", "No synced write was seen yet. Send the master a write."],
+  NoSyncYet: ["Idle", "The master's syncs reach the sidecar. No write was seen since its start."],
   NoReplyYet: [
-    "Unknown",
-    "No reply has passed the sidecar yet. Send the master a request, and check that clients don't connect to its own port.",
+    "Idle",
+    "No reply has passed the proxy yet. If clients use the master, check that they don't connect to its own port.",
+  ],
+  DirectClients: [
+    "Unprotected",
+    "Clients connect to the master's own port, where no reply is held: FILES. Send them to the port of the proxy, in Kubernetes to the Service. This ends a minute after their last connection.",
   ],
   LibraryNotLoaded: [
     "Unprotected",
-    "No sync of the master has reached the sidecar. If the master is statically linked, use `durability: OnReply`. Otherwise start it directly, or keep LD_PRELOAD in its script. If it has file capabilities, list the library in /etc/ld.so.preload.",
+    "No sync of the master has reached the sidecar. If the master is statically linked, use `durability: OnReply`. Otherwise start it directly, or keep LD_PRELOAD in its script. If it has file capabilities, list the library in /etc/ld.so.preload. If it runs in a chroot, the library must be there, too.",
   ],
   NeverSyncs: [
     "Unprotected",
@@ -62,6 +70,10 @@ const REASONS = {
     "Unprotected",
     "The name of FILES is too long, not UTF-8, or has a control character, so the file is not replicated. Rename it. If a failover doesn't need it, add it to `exclude`.",
   ],
+  EarlierRun: [
+    "Unprotected",
+    "Before its restart, the master may have acknowledged writes that are not in the bucket yet. Keep this member until they are.",
+  ],
   Adopting: [
     "Unprotected",
     "Existing databases, or writes made during their first upload, are not in the bucket yet. Wait for the upload.",
@@ -70,12 +82,16 @@ const REASONS = {
 
 export interface Verdict {
   readonly reason: keyof typeof REASONS;
+  /** With `DirectClients`, the connections. */
   readonly files?: readonly string[];
 }
 
 /** Whether the writes that this primary's master acknowledges are durable. */
 export interface Protection {
-  /** Only `Protected` has proof. With `Async` the user has asked for none. */
+  /**
+   * Only `Protected` has proof. `Idle` has none, and no write that needs it. With `Async` the user
+   * has asked for none.
+   */
   readonly state: State;
   readonly reason: Verdict["reason"];
   /** What was observed, in which files, and what to do. */
@@ -97,14 +113,16 @@ export function protectionOf(
   const named = (why: string): string[] =>
     unprotected.filter((file) => file.reason === why).map(({ path }) => path);
   const { reason, files = [] } = verdictOf(mechanism, inspection, named("TooLarge"), named("Name"));
-  const [state, text] = REASONS[reason];
-  const message =
-    reason === "NoSyncYet" && files.length > 0
-      ? `No synced write was seen since the master changed ${listOf(files)} without protection. If it does that repeatedly, the status will say what to do.`
-      : text
-          .replace("{WHERE}", WHERE[waitFor])
-          .replace("{OR_REPLY}", replyAdvice(inspection))
-          .replace("FILES", () => listOf(files));
+  const [usual, text] = REASONS[reason];
+  const hasLapsed = reason === "NoSyncYet" && files.length > 0;
+  const isUnknown = hasLapsed || (usual === "Idle" && inspection?.hasDatabase !== true);
+  const state = isUnknown ? "Unknown" : usual;
+  const message = hasLapsed
+    ? `No synced write was seen since the master changed ${listOf(files)} without protection. If it does that repeatedly, the status will say what to do.`
+    : text
+        .replace("{WHERE}", WHERE[waitFor])
+        .replace("{OR_REPLY}", replyAdvice(inspection))
+        .replace("FILES", () => listOf(files));
   const causes = reason === "NeverSyncs" && inspection ? unheldSyncs(inspection) : [];
   const cautions = inspection === undefined ? [] : cautionsOf(inspection);
   for (const [why, caution] of Object.entries(cautionsFor(reason))) {
@@ -144,6 +162,9 @@ function verdictOf(
   const { reason } = mechanism;
   const [state] = REASONS[reason];
   if (state === "Async" && inspection?.hasDatabase === false) return { reason: "MasterStarting" };
+  // A barrier doesn't cover these files.
+  const uncovered = [...tooLarge, ...misnamed, ...(inspection?.outsideDatabases ?? [])];
+  if (reason === "Barrier" && uncovered.length > 0) return { reason: "Async" };
   if (state === "Async" || state === "Unprotected") return mechanism;
   if (tooLarge.length > 0) return { reason: "FileTooLarge", files: tooLarge };
   if (misnamed.length > 0) return { reason: "FileNameUnsupported", files: misnamed };

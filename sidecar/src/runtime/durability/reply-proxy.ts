@@ -10,7 +10,7 @@ import type { RoleBoard } from "../../member/role-board.ts";
 import type { CachedBarrier } from "../../member/cached-barrier.ts";
 import { BarrierRetry } from "./barrier-retry.ts";
 import { MasterRefusals } from "./master-refusals.ts";
-import { NativeReplies } from "./native-replies.ts";
+import { NativeReplies, type NativeRepliesDeps } from "./native-replies.ts";
 
 /** Two sockets each. */
 const CONNECTIONS_MAX = 4096;
@@ -39,7 +39,7 @@ export interface ReplyProxyConfig {
   readonly master: Address;
 }
 
-export interface ReplyProxyDeps {
+export interface ReplyProxyDeps extends Pick<NativeRepliesDeps, "onConnection"> {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly problems: Problems;
@@ -86,6 +86,7 @@ export class ReplyProxy {
       master: config.master,
       connectionsMax: deps.connectionsMax ?? CONNECTIONS_MAX,
       onRefused: (reason) => this.#refusals?.refused(reason),
+      onConnection: deps.onConnection,
       durable: (signal) => this.#durable(signal),
     });
   }

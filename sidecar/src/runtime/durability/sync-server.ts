@@ -104,9 +104,13 @@ export class SyncServer {
     this.#manifestsAtStart = this.#manifests();
   }
 
-  /** Throws `SyncSocketInvalid`. Call it before the master starts, and then `run`. */
-  async listen(): Promise<void> {
+  /**
+   * Throws `SyncSocketInvalid`. Call it before the master starts, and then `run`. `url`: the
+   * master's METAMASTER_URL.
+   */
+  async listen(url?: string): Promise<void> {
     await this.#server.listen();
+    if (url !== undefined) await this.#server.listenAbstract(url);
   }
 
   /** Serves until `signal` aborts, and checks once per second which changes were synced. */

@@ -100,10 +100,12 @@ export class SyncedFiles {
     const isCertain = !mayBeInside || (known === undefined && this.#searched.has(key));
     if (!isCertain && !(isDeleted && links === 0)) {
       const found = await this.#searching.runExclusive(() => this.#search(request));
-      remember(this.#searched, key, found);
+      // Without a path, nothing shows that a file has moved into the data directory.
+      if (found !== undefined || path !== "") remember(this.#searched, key, found);
       if (found !== undefined) return this.#placed(found, request);
     }
-    return isDeleted ? { place: "Removed" } : { place: "Outside", path, isCertain };
+    if (isDeleted) return { place: "Removed" };
+    return { place: "Outside", path: path === "" ? `inode ${inode}` : path, isCertain };
   }
 
   #placed(path: string, { kind }: SyncRequest): SyncedFile {
@@ -147,7 +149,7 @@ export class SyncedFiles {
       const { place } = this.#placed(path, request);
       if (place !== "Excluded" || found === undefined) found = path;
       if (place !== "Replicated") continue;
-      this.#learnMount(request.path, path);
+      if (request.path !== "") this.#learnMount(request.path, path);
       return path;
     }
     this.#devices = devices;

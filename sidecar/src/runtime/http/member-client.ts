@@ -3,13 +3,20 @@ import type { IncomingMessage, RequestOptions } from "node:http";
 import { join } from "node:path";
 import { text as readText } from "node:stream/consumers";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { sha256Hex } from "../../base/sha256.ts";
 import { http } from "../../base/system/node-http.ts";
 import { isErrorCode } from "../../base/error-codes.ts";
 import { formatAddress, type Address } from "../config/address.ts";
 import { isPlainObject } from "../config/document.ts";
+import { realPath } from "../config/real-path.ts";
+import { readNamelessFiles } from "../proc/nameless-file.ts";
 
-/** An undo first downloads its target, which may be large. */
-export const UNDO_SECONDS_MAX = 86_400;
+/**
+ * The default wait for a switchover or an undo. It outlasts the hour that a start with progress may
+ * take, and the checkpoint or download before it.
+ */
+export const START_WAIT_SECONDS = 7200;
+export const START_WAIT_SECONDS_MAX = 86_400;
 
 /** How to call the member on this machine. */
 export interface MemberEndpoint {
@@ -23,33 +30,54 @@ export function httpFile(dataDirectory: string): string {
   return join(dataDirectory, ".metamaster", "http.json");
 }
 
+/** The label of the copy of that file in the member's memory, which works without the disk. */
+export function endpointLabel(cluster: string, dataDirectory: string): string {
+  return sha256Hex(`${cluster}\0${dataDirectory}`);
+}
+
 /** Differs between a data directory and its copy, but not between two paths to one directory. */
 export async function directoryId(dataDirectory: string): Promise<string> {
   const { dev, ino } = await stat(dataDirectory, { bigint: true });
   return `${dev}:${ino}`;
 }
 
-/**
- * Without the member's file, which only its user can read: the configured address. A copy of the
- * file doesn't count, because a command in a copy of the directory would change the original.
- */
-export async function memberEndpoint(
-  dataDirectory: string,
-  configured: Address,
-): Promise<MemberEndpoint> {
-  try {
-    const value: unknown = JSON.parse(await readFile(httpFile(dataDirectory), "utf8"));
-    const { url, token, directory } = isPlainObject(value) ? value : {};
-    const isOwn = directory === (await directoryId(dataDirectory));
-    if (isOwn && typeof url === "string" && URL.canParse(url))
-      return { url, token: typeof token === "string" ? token : undefined };
-  } catch {
-    // The member is not running, or has another data directory. It may still use the address.
-  }
-  if (configured.port !== 0) return { url: `http://${formatAddress(configured)}` };
+interface EndpointConfig {
+  readonly cluster: string;
+  readonly dataDirectory: string;
+  readonly http: { readonly address: Address };
+}
+
+/** Without the member's endpoint, which only its user and root can read: the configured address. */
+export async function memberEndpoint(config: EndpointConfig): Promise<MemberEndpoint> {
+  const {
+    dataDirectory,
+    http: { address },
+  } = config;
+  // The member may not be running, or have another data directory. It may still use the address.
+  const { url, token } = (await storedEndpoint(config).catch(() => undefined)) ?? {};
+  if (typeof url === "string" && URL.canParse(url))
+    return { url, token: typeof token === "string" ? token : undefined };
+  if (address.port !== 0) return { url: `http://${formatAddress(address)}` };
   throw new MetaMasterError("MemberUnreachable", `No member runs on ${dataDirectory}.`, {
     details: { path: httpFile(dataDirectory) },
   });
+}
+
+/** Touches the disk only if it must, because a process that waits for a disk can't even exit. */
+async function storedEndpoint({
+  cluster,
+  dataDirectory,
+}: EndpointConfig): Promise<Record<string, unknown> | undefined> {
+  const inMemory = (path: string): string | undefined => {
+    const [first, ...others] = readNamelessFiles(endpointLabel(cluster, path));
+    // Root also sees the processes of other users and containers. Then the disk decides.
+    return others.length === 0 ? first : undefined;
+  };
+  const text = inMemory(dataDirectory) ?? inMemory(realPath(dataDirectory));
+  if (text !== undefined) return parse(text);
+  const stored = parse(await readFile(httpFile(dataDirectory), "utf8"));
+  // A command in a copy of the directory must not change the original.
+  return stored?.["directory"] === (await directoryId(dataDirectory)) ? stored : undefined;
 }
 
 /** Calls the HTTP API of the member on this machine. */

@@ -38,8 +38,8 @@ async function get(path: string, url = `http://127.0.0.1:${port}`): Promise<stri
 
 test("other machines get the same answers as this one, and never older ones", async () => {
   const { member } = local;
-  const paths = Object.entries(routes).flatMap(([path, { method }]) =>
-    method === "GET" ? [path] : [],
+  const paths = Object.entries(routes).flatMap(([path, { method, needs }]) =>
+    method === "GET" && needs === undefined ? [path] : [],
   );
   const query: Record<string, string> = {
     "/v1/gate": "?waitSeconds=0",
@@ -60,6 +60,10 @@ test("other machines get the same answers as this one, and never older ones", as
     for (const path of paths.map((each) => `${each}${query[each] ?? ""}`))
       expect(await get(path)).toBe(await get(path, local.url));
   }
+});
+
+test("other machines can't list the members, which costs requests to the bucket", async () => {
+  expect(await get("/v1/members")).toMatch(/^403 /);
 });
 
 test("long polls return when the role changes and when the gate opens", async () => {

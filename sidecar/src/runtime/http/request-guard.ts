@@ -10,7 +10,7 @@ export type Need = "SameMachine" | "Token";
 /** Who can connect to a listener. Calls from anywhere can only read. */
 export type Access =
   | { readonly from: "Anywhere" }
-  /** Only the member's user can read the token, from `http.json` in the data directory. */
+  /** Only the member's user and root can read the token, see `memberEndpoint`. */
   | { readonly from: "SameMachine"; readonly token: string };
 
 /**

@@ -3,7 +3,7 @@ import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import { probeTypes } from "../pod/master-probes.ts";
 import { readJson, refuseUnknown } from "./body.ts";
 import { localAddressOf } from "../../base/serving/guarded-connections.ts";
-import { UNDO_SECONDS_MAX } from "./member-client.ts";
+import { START_WAIT_SECONDS, START_WAIT_SECONDS_MAX } from "./member-client.ts";
 import { requestInvalid } from "./problem.ts";
 import type { Need } from "./request-guard.ts";
 import type { ServedMember } from "./served-member.ts";
@@ -40,6 +40,7 @@ export interface Route {
 const TIMEOUT = ["timeoutSeconds"];
 const WAIT_SECONDS_MAX = 600;
 const BARRIER_SECONDS = 30;
+const MEMBERS_SECONDS = 10;
 const ROLE_SECONDS = 30;
 const GATE_SECONDS = 25;
 /** The kubelet disconnects after the time-out of its probe. */
@@ -47,18 +48,19 @@ const PROBE_SECONDS = 600;
 /** Kubernetes reports a deletion to the sidecar and to the kubelet at the same time. */
 const PRE_STOP_SECONDS = 0.5;
 const CHECKPOINT_SECONDS = 600;
-const SWITCHOVER_SECONDS = 300;
+const RELEASE_SECONDS = 300;
 
 export const routes: Readonly<Record<string, Route>> = {
   "/v1/barrier": { method: "POST", needs: "SameMachine", parameters: TIMEOUT, handle: barrier },
   "/v1/checkpoint": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: checkpoint },
   "/v1/gate": { method: "GET", isProbe: true, parameters: ["waitSeconds"], handle: gate },
+  "/v1/members": { method: "GET", needs: "SameMachine", parameters: [], handle: members },
   "/v1/pre-stop": { method: "GET", isProbe: true, parameters: [], handle: preStop },
   "/v1/probe": { method: "GET", isProbe: true, parameters: ["type"], handle: probe },
   "/v1/release": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: release },
   "/v1/restore": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: restore },
   "/v1/resume": { method: "POST", needs: "Token", parameters: [], handle: resume },
-  "/v1/role": { method: "GET", parameters: ["version", "waitSeconds"], handle: role },
+  "/v1/role": { method: "GET", parameters: ["version", "waitSeconds", "loading"], handle: role },
   "/v1/status": { method: "GET", handle: async ({ member }) => json(200, await member.status()) },
   "/v1/switchover": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: switchover },
   "/v1/verify": { method: "POST", needs: "Token", parameters: [], handle: verify },
@@ -84,6 +86,14 @@ async function barrier({ member, query, within }: RouteCall): Promise<Answer> {
   return json(200, { slot: position.slot, chain: position.chain, waitedMs });
 }
 
+/** Each call costs requests to the bucket. */
+async function members({ member, within }: RouteCall): Promise<Answer> {
+  return json(
+    200,
+    (await within(MEMBERS_SECONDS, async (signal) => member.members?.(signal))) ?? {},
+  );
+}
+
 async function checkpoint({ member, query, within }: RouteCall): Promise<Answer> {
   const seconds = secondsOf(query, "timeoutSeconds", CHECKPOINT_SECONDS);
   const position = await within(seconds, (signal) => member.control.checkpoint("OnDemand", signal));
@@ -97,7 +107,7 @@ async function switchover({ member, request, query, within }: RouteCall): Promis
   if (maxLagBytes !== undefined && (typeof maxLagBytes !== "number" || !(maxLagBytes >= 0))) {
     throw requestInvalid("`maxLagBytes` must be a number of bytes");
   }
-  const seconds = secondsOf(query, "timeoutSeconds", SWITCHOVER_SECONDS);
+  const seconds = secondsOf(query, "timeoutSeconds", START_WAIT_SECONDS, START_WAIT_SECONDS_MAX);
   const done = await within(seconds, (signal) =>
     member.control.switchover({ to, maxLagBytes }, signal),
   );
@@ -108,7 +118,7 @@ async function restore({ member, request, query, within }: RouteCall): Promise<A
   const { slot, epoch } = await readJson(request, ["slot", "epoch"]);
   if (!isWholeNumber(slot) || !isWholeNumber(epoch))
     throw requestInvalid("`slot` and `epoch` must be the whole numbers of the plan");
-  const seconds = secondsOf(query, "timeoutSeconds", WAIT_SECONDS_MAX, UNDO_SECONDS_MAX);
+  const seconds = secondsOf(query, "timeoutSeconds", START_WAIT_SECONDS, START_WAIT_SECONDS_MAX);
   return json(200, await within(seconds, (signal) => member.control.undo({ slot, epoch }, signal)));
 }
 
@@ -117,7 +127,7 @@ async function release({ member, request, query, within }: RouteCall): Promise<A
   const { acceptLossAfter: slot } = await readJson(request, ["acceptLossAfter"]);
   if (slot === undefined) return json(200, member.control.planLoss());
   if (!isWholeNumber(slot)) throw requestInvalid("`acceptLossAfter` must be the slot of the plan");
-  const seconds = secondsOf(query, "timeoutSeconds", SWITCHOVER_SECONDS);
+  const seconds = secondsOf(query, "timeoutSeconds", RELEASE_SECONDS);
   return json(200, await within(seconds, (signal) => member.control.acceptLoss(slot, signal)));
 }
 
@@ -143,11 +153,23 @@ async function resume({ member, request }: RouteCall): Promise<Answer> {
   return json(200, { resumed: reason });
 }
 
+async function role(call: RouteCall): Promise<Answer> {
+  const loading = call.query.get("loading") ?? "false";
+  if (loading !== "true" && loading !== "false")
+    throw requestInvalid("`loading` must be true or false");
+  const ended = call.member.roleAsked?.(loading === "true");
+  try {
+    return await nextRole(call);
+  } finally {
+    ended?.();
+  }
+}
+
 /**
  * With `version`, a long poll: answers as soon as the role has a newer version, or after
  * `waitSeconds` with the current one.
  */
-async function role({ member, query, within }: RouteCall): Promise<Answer> {
+async function nextRole({ member, query, within }: RouteCall): Promise<Answer> {
   const text = query.get("version");
   if (text === null) return json(200, roleBody(member));
   if (!/^\d{1,15}$/.test(text))

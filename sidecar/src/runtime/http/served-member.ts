@@ -1,4 +1,4 @@
-import type { StatusDocument } from "../../../../api/src/status.ts";
+import type { MemberList, StatusDocument } from "../../../../api/src/status.ts";
 import type { Member } from "../../member/member.ts";
 import type { RoleBoard } from "../../member/role-board.ts";
 import type { Gate } from "../pod/gate.ts";
@@ -28,6 +28,10 @@ export interface ServedMember {
   >;
   /** Only in the member's thread. Compares these files with the log before all others. */
   readonly suspect?: (files: readonly string[]) => void;
+  /** Only in the member's thread, and without Kubernetes. */
+  readonly members?: ((signal: AbortSignal) => Promise<MemberList>) | undefined;
+  /** Only in the member's thread, because a caller from another machine is not the master. */
+  readonly roleAsked?: Member["roleAsked"];
   status(): StatusDocument | Promise<StatusDocument>;
   /** In Prometheus' text format. */
   metrics(): Promise<{ readonly contentType: string; readonly text: string }>;

@@ -110,6 +110,13 @@ describe("role", () => {
     });
   });
 
+  test("tells the member whether the master loads, and when the request has ended", async () => {
+    for (const query of ["?loading=true", "", "?loading=false"])
+      await server.call(`/v1/role${query}`);
+    expect(await server.call("/v1/role?loading=1")).toMatchObject({ status: 400 });
+    expect(server.member.roleRequests.join(" ")).toBe("loading ended loaded ended loaded ended");
+  });
+
   test("a long poll returns on the next change", async () => {
     const polling = server.call("/v1/role?version=1&waitSeconds=60");
     await clock.sleep(20);

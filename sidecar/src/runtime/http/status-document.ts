@@ -16,8 +16,8 @@ export interface ProcessFacts {
 export interface AcknowledgedWrites {
   /** True only with the state `Protected`. */
   readonly durable: boolean;
-  /** `Unknown`: nothing speaks against it, but there is no proof yet. */
-  readonly state: "Protected" | "Unknown" | "Unprotected" | "Async";
+  /** `Unknown`: there is no proof yet. `Idle`: nor was there a write that needs it. */
+  readonly state: "Protected" | "Idle" | "Unknown" | "Unprotected" | "Async";
   /** sidecar/src/runtime/durability/protection.ts lists them. */
   readonly reason: string;
   /** What was observed, in which files, and what to do. */
@@ -35,6 +35,7 @@ interface StartedFacts extends Pick<
   | "oldestSnapshotWallMs"
   | "settings"
   | "serving"
+  | "hasHealthCheck"
   | "quarantines"
 > {
   readonly verification: Verification | undefined;
@@ -54,6 +55,7 @@ export function statusDocument(
     acknowledgedWrites,
     serving,
     quarantines,
+    hasHealthCheck,
   }: StartedFacts,
 ): StatusDocument {
   const { role, primary, failovers } = status;
@@ -87,11 +89,15 @@ export function statusDocument(
       lastLoss: verification.lastLoss && lossDocument(verification.lastLoss),
     },
     masterRunning: status.masterRunning,
+    isStopping: status.isStopping,
+    masterStart: status.masterStart,
+    hasHealthCheck,
     isWithoutLease: status.isWithoutLease,
     successor: status.successor,
     canTakeOver: status.canTakeOver,
     logReadSecondsAgo: status.logReadSecondsAgo,
     isCompletingSwitchover: status.isCompletingSwitchover,
+    handedOverEpoch: status.handedOverEpoch,
     failedCanary: status.failedRollout,
     serving,
     quarantines,

@@ -196,6 +196,13 @@ describe("a child", () => {
     });
   });
 
+  test("is ineligible until its command exists", async () => {
+    const master = makeMaster("", { command: "./late", args: [] });
+    expect(master.ineligibleReason).toMatchObject({ code: "MasterStartFailed" });
+    writeFileSync(file("late"), "", { mode: 0o755 });
+    await until(() => master.ineligibleReason === undefined);
+  });
+
   test("never runs if it is killed during the start", async () => {
     const master = makeMaster(`echo ran > ran.txt`);
     const starting = master.start(1, 60_000);

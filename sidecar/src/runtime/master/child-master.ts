@@ -13,10 +13,10 @@ import { lockHolders, type LockHolder } from "../proc/lock-holders.ts";
 import { heldElsewhere, lockedByAnyProcess } from "./lock-probe.ts";
 import { MasterOutput } from "./master-output.ts";
 import { databaseLocation } from "./database-location.ts";
-import type { Master, MasterExit, Placement } from "../../member/master.ts";
+import type { Master, MasterExit, MasterUsage, Placement } from "../../member/master.ts";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { isMasterOf } from "./master-variables.ts";
-import { groupOf, livingMembers } from "../proc/processes.ts";
+import { groupOf, livingMembers, usageOf } from "../proc/processes.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 
@@ -57,6 +57,8 @@ export interface ChildMasterSystem {
 
 const startMsMax = 5000;
 const checkIntervalMs = 20;
+/** A standby asks many times a second whether it could start its master. */
+const commandCheckMs = 1000;
 /** The watchdog counts hundredths of a second, so it may kill this much too early. */
 const uptimeSlackMs = 20;
 /** A master may open a database elsewhere just before those in the data directory. */
@@ -83,13 +85,12 @@ interface Run {
  * watchdog can't kill a process that leaves the group (setsid). Linux only: reads /proc.
  */
 export class ChildMaster implements Master {
-  /** The watchdog starts together with the master. */
-  readonly ineligibleReason = undefined;
   readonly #config: ChildMasterConfig;
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #probe: HealthProbe;
   readonly #system: ChildMasterSystem;
+  #checked: { readonly atMs: number; readonly error: Error | undefined } | undefined;
   #run: Run | undefined;
   /** The last run after its first process has ended, until its whole group is gone. */
   #leftover: Run | undefined;
@@ -115,6 +116,15 @@ export class ChildMaster implements Master {
     return this.#run !== undefined;
   }
 
+  /** The watchdog starts together with the master, so only the command can be missing. */
+  get ineligibleReason(): Error | undefined {
+    if (this.running) return undefined;
+    const atMs = this.#clock.monotonicMs();
+    if (this.#checked === undefined || atMs - this.#checked.atMs >= commandCheckMs)
+      this.#checked = { atMs, error: commandError(this.#config) };
+    return this.#checked.error;
+  }
+
   get pid(): number | undefined {
     return this.#run?.group;
   }
@@ -123,7 +133,8 @@ export class ChildMaster implements Master {
     if (this.#run !== undefined || this.#leftover !== undefined) {
       throw new MetaMasterError("MasterStillRunning", "The master has not ended yet.");
     }
-    this.#checkCommand();
+    const missing = commandError(this.#config);
+    if (missing !== undefined) throw missing;
     const deadlineMs = this.#clock.monotonicMs() + leaseMs;
     const output = new MasterOutput();
     const child = this.#launch(epoch, output);
@@ -187,6 +198,10 @@ export class ChildMaster implements Master {
     if (found.place !== "Outside") return health;
     const isFinal = nowMs - (run.outsideSinceMs ?? nowMs) >= outsideMsMax;
     return { ok: false, reason: found.reason, isFinal };
+  }
+
+  usage(): MasterUsage {
+    return usageOf(() => (this.#run === undefined ? [] : this.#living(this.#run)));
   }
 
   placement(): Placement {
@@ -295,19 +310,6 @@ export class ChildMaster implements Master {
     return child;
   }
 
-  /** The launcher's `exec` would report it only on the master's stderr. */
-  #checkCommand(): void {
-    const { command, cwd, env } = this.#config;
-    const places = command.includes("/")
-      ? [resolve(cwd, command)]
-      : (env["PATH"] ?? "")
-          .split(delimiter)
-          .map((directory) => join(resolve(cwd, directory), command));
-    if (!places.some(isExecutable))
-      throw startFailed(command, "the command does not exist or is not executable");
-    if (!existsSync(cwd)) throw startFailed(command, `the directory ${cwd} does not exist`);
-  }
-
   async #withinStart(work: Promise<void>): Promise<void> {
     const never = new AbortController().signal;
     await withDeadline(
@@ -403,6 +405,16 @@ function spawnError(child: ChildProcess, command: string): Promise<MetaMasterErr
   return new Promise((resolveWith) => {
     child.once("error", (error) => resolveWith(startFailed(command, error.message)));
   });
+}
+
+/** The launcher's `exec` would report it only on the master's stderr. */
+function commandError({ command, cwd, env }: ChildMasterConfig): Error | undefined {
+  const places = command.includes("/")
+    ? [resolve(cwd, command)]
+    : (env["PATH"] ?? "").split(delimiter).map((directory) => resolve(cwd, directory, command));
+  if (!places.some(isExecutable))
+    return startFailed(command, "the command does not exist or is not executable");
+  return existsSync(cwd) ? undefined : startFailed(command, `the directory ${cwd} does not exist`);
 }
 
 function isExecutable(path: string): boolean {

@@ -1,11 +1,9 @@
 import { spawn, type ChildProcess } from "node:child_process";
-import { randomUUID } from "node:crypto";
-import { closeSync, openSync, unlinkSync, writeSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { closeSync, writeSync } from "node:fs";
 import type { Clock } from "../../base/clock.ts";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { uptimeHundredths } from "../../base/system/uptime.ts";
+import { namelessFile } from "../proc/nameless-file.ts";
 import { deadlineRecord, watchdogScript } from "./child-watchdog-script.ts";
 
 /** The watchdog of one run of `ChildMaster`: a shell that survives this process. */
@@ -23,7 +21,7 @@ export class ChildWatchdog {
   constructor(clock: Clock, group: number, deadlineMs: number, shell = ["/bin/sh"]) {
     this.#clock = clock;
     this.#deadlineMs = deadlineMs;
-    this.#file = namelessFile(this.#record());
+    this.#file = deadlineFile(this.#record());
     const [command = "", ...args] = shell;
     // Its own session, so that no signal from a terminal or to the sidecar's group reaches it.
     this.#child = spawn(
@@ -112,23 +110,13 @@ export class ChildWatchdog {
   }
 }
 
-/** Returns its descriptor. Prefers memory, where a write can't hang with a disk. */
-function namelessFile(content: string): number {
-  const errors: string[] = [];
-  for (const directory of ["/dev/shm", tmpdir()]) {
-    const path = join(directory, `metamaster-watchdog-${randomUUID()}`);
-    let file: number | undefined;
-    try {
-      file = openSync(path, "wx+", 0o600);
-      unlinkSync(path);
-      writeSync(file, content, 0);
-      return file;
-    } catch (error) {
-      if (file !== undefined) closeSync(file);
-      errors.push(messageOf(error));
-    }
+/** Returns its descriptor. */
+function deadlineFile(content: string): number {
+  try {
+    return namelessFile("watchdog", content);
+  } catch (error) {
+    throw unavailable(messageOf(error));
   }
-  throw unavailable(`it needs a file in /dev/shm or in TMPDIR (${errors.join("; ")})`);
 }
 
 function unavailable(message: string): MetaMasterError {

@@ -1,10 +1,12 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
 import { createServer, type Server } from "node:http";
 import { createServer as createTcpServer, type AddressInfo } from "node:net";
 import { afterEach, describe, expect, test } from "@jest/globals";
 import type { HealthProbe } from "../../member/health.ts";
 import { healthProbe } from "./health-probes.ts";
-import { livingMembers, parseStat } from "../proc/processes.ts";
+import { livingMembers, livingStatOf, parseStat } from "../proc/processes.ts";
 
 const environment = { env: process.env, cwd: undefined };
 const signal = new AbortController().signal;
@@ -76,7 +78,7 @@ test("http: status 200 to 399 is healthy, a silent server is not", async () => {
   });
 });
 
-test("tcp: a connection is healthy", async () => {
+test("tcp: for a container's probe, a connection is healthy", async () => {
   const listener = createTcpServer();
   await new Promise<void>((resolve) => listener.listen(0, "127.0.0.1", resolve));
   const { port } = listener.address() as AddressInfo;
@@ -84,6 +86,35 @@ test("tcp: a connection is healthy", async () => {
   expect((await ask(signal)).ok).toBe(true);
   await new Promise((resolve) => listener.close(resolve));
   expect((await ask(signal)).ok).toBe(false);
+});
+
+describe("tcp with a reaction", () => {
+  const silent = { ok: false, reason: expect.stringContaining("is open but silent") };
+
+  test.each([
+    ["greets", "socket.write('hello')", { ok: true }],
+    ["closes when its client does", "socket.resume().on('end', () => socket.end())", { ok: true }],
+    ["resets", "socket.resume().on('end', () => socket.resetAndDestroy())", { ok: true }],
+    ["keeps a half-closed connection", "socket.resume()", silent],
+  ])("a server that %s fails the check while it is frozen", async (_what, reaction, expected) => {
+    const script = `const server = net.createServer({ allowHalfOpen: true }, (socket) => {
+      socket.on("error", () => {});
+      ${reaction};
+    }).listen(0, "127.0.0.1", () => process.stdout.write(String(server.address().port)));`;
+    const child = spawn(process.execPath, ["-e", script], { stdio: ["ignore", "pipe", "inherit"] });
+    try {
+      const port = Number(String(await once(child.stdout, "data")));
+      const ask = (limit: { reactionMs?: number }) =>
+        healthProbe({ type: "Tcp", host: "127.0.0.1", port, ...limit }, environment)(signal);
+      expect(await ask({ reactionMs: expected.ok ? 60_000 : 200 })).toMatchObject(expected);
+      child.kill("SIGSTOP");
+      while (livingStatOf(child.pid ?? 0)?.state !== "T") await new Promise(setImmediate);
+      expect(await ask({ reactionMs: 200 })).toMatchObject(silent);
+      expect(await ask({})).toMatchObject({ ok: true });
+    } finally {
+      child.kill("SIGKILL");
+    }
+  });
 });
 
 test("none: always healthy; an aborted check answers, too", async () => {

@@ -2,10 +2,13 @@ import { spawn } from "node:child_process";
 import { request as requestHttps } from "node:https";
 import { connect } from "node:net";
 import { messageOf } from "../../base/errors.ts";
+import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { http } from "../../base/system/node-http.ts";
 import type { Health, HealthCheck, HealthProbe } from "../../member/health.ts";
 
 const reasonCharsMax = 300;
+const SILENT =
+  " is open but silent: the master neither sent a byte nor closed the connection. If it works, use health.http or health.exec";
 
 export interface ProbeEnvironment {
   /** The environment of `Exec` commands. */
@@ -25,7 +28,7 @@ export function healthProbe(check: HealthCheck, environment: ProbeEnvironment): 
     case "Tcp":
       break;
   }
-  return (signal) => answer(signal, (report) => askTcp(check.host, check.port, report));
+  return (signal) => answer(signal, (report) => askTcp(check, report));
 }
 
 type Report = (health: Health) => void;
@@ -123,9 +126,22 @@ function askHttp(
   return () => request.destroy();
 }
 
-function askTcp(host: string, port: number, report: Report): () => void {
+/** The kernel accepts connections for a frozen process, so only a reaction shows that it runs. */
+function askTcp(
+  { host, port, reactionMs }: HealthCheck & { readonly type: "Tcp" },
+  report: Report,
+): () => void {
   const socket = connect({ host, port });
-  socket.on("connect", () => report({ ok: true, reason: `${host}:${port} accepts connections` }));
-  socket.on("error", (error) => report({ ok: false, reason: `${host}:${port}: ${error.message}` }));
+  const end = (ok: boolean, what: string): void => report({ ok, reason: `${host}:${port}${what}` });
+  const reacted = (): void => end(true, " answers");
+  socket.on("connect", () => {
+    if (reactionMs === undefined) return end(true, " accepts connections");
+    socket.on("data", reacted).on("end", reacted).end();
+    socket.setTimeout(reactionMs, () => end(false, SILENT));
+  });
+  socket.on("error", (error) =>
+    // Some servers close each connection with a reset.
+    errnoOf(error) === "ECONNRESET" ? reacted() : end(false, `: ${error.message}`),
+  );
   return () => socket.destroy();
 }

@@ -329,7 +329,11 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     this.#bucketRepeats.inc({ operation });
   }
 
+  /** For the evidence of barriers. */
+  onWalShipped: (() => void) | undefined;
+
   walShipped(database: string, bytes: number): void {
+    this.onWalShipped?.();
     this.#walBytes.inc({ database }, bytes);
     this.#walSinceCheckpoint.bytes += bytes;
   }

@@ -20,7 +20,7 @@ export function masterProcesses(
 }
 
 /** Sends SIGKILL to each process and returns the last error. */
-function killAll(processes: readonly ProcessInfo[], table: ProcessTable): unknown {
+export function killAll(processes: readonly ProcessInfo[], table: ProcessTable): unknown {
   let lastError: unknown;
   for (const each of processes) {
     try {

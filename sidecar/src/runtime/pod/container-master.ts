@@ -2,15 +2,21 @@ import type { Clock } from "../../base/clock.ts";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { WatchdogClient } from "./watchdog-client.ts";
-import { errorOf, lockOutAndKill, masterProcesses } from "./container-kill.ts";
-import { rootProcesses, stillRunning } from "./container-processes.ts";
+import { errorOf, killAll, lockOutAndKill, masterProcesses } from "./container-kill.ts";
+import {
+  containerProcesses,
+  inOtherContainers,
+  rootProcesses,
+  stillRunning,
+} from "./container-processes.ts";
+import { usageOf } from "../proc/processes.ts";
 import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 import type { Gate } from "./gate.ts";
 import type { Health, HealthProbe } from "../../member/health.ts";
 import type { DatabaseLockout } from "./database-lockout.ts";
 import type { LockHolder } from "../proc/lock-holders.ts";
 import { heldElsewhere } from "../master/lock-probe.ts";
-import type { Master, MasterExit } from "../../member/master.ts";
+import type { Master, MasterExit, MasterUsage, StopOptions } from "../../member/master.ts";
 import type { ProcessHold } from "./process-hold.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { runTask, type Task } from "../../base/concurrency/run-task.ts";
@@ -141,16 +147,32 @@ export class ContainerMaster implements Master {
     }
   }
 
+  usage(): MasterUsage {
+    const { hold, table } = this.#deps;
+    const known = [...(this.#run?.processes ?? []), ...(hold?.released ?? [])];
+    // Without a hold, the master's container is unknown until it has opened a database.
+    const isUnknown = hold === undefined && known.length === 0;
+    const find = (): ProcessInfo[] =>
+      isUnknown ? inOtherContainers(table) : containerProcesses(known, () => [], table);
+    return usageOf(() => find().map(({ pid }) => pid));
+  }
+
   exited(): Promise<MasterExit> {
     return this.#run?.exit.promise ?? Promise.resolve(unknownExit);
   }
 
-  async stop(how: {
-    readonly graceMs: number;
-    readonly killWithinMs: number;
-    readonly forceStop?: AbortSignal;
-  }): Promise<MasterExit> {
-    const { clock } = this.#deps;
+  async stop(how: StopOptions): Promise<MasterExit> {
+    const { clock, table, hold } = this.#deps;
+    // The lockout writes to the disk, and blocks this thread if that hangs.
+    if (how.graceMs === 0) killAll(this.#lastProcesses, table);
+    if (how.isDiskHanging === true && hold !== undefined) {
+      // The gate alone holds a restarted container, until `kill` or the watchdog locks it out.
+      this.#closeGate();
+      if (killAll(this.#findProcesses(), table) === undefined) {
+        this.#markStopped(false);
+        return unknownExit;
+      }
+    }
     this.#lockOut();
     const untilMs = clock.monotonicMs() + how.graceMs;
     const forceStop = how.forceStop ?? new AbortController().signal;
@@ -216,19 +238,23 @@ export class ContainerMaster implements Master {
 
   /** From here on no process can open a database. False: the lockout failed. */
   #lockOut(): boolean {
-    const { lockout, gate, hold } = this.#deps;
+    this.#closeGate();
+    return errorOf(() => this.#deps.lockout.engage()) === undefined;
+  }
+
+  #closeGate(): void {
+    const { gate, hold } = this.#deps;
     this.#stopCount += 1;
     this.#isStarting = false;
     gate.close();
     // Released processes may not have opened a database yet.
     if (hold !== undefined) this.#lastProcesses = [...this.#lastProcesses, ...hold.released];
-    return errorOf(() => lockout.engage()) === undefined;
   }
 
-  #markStopped(): void {
+  #markStopped(isIdle = true): void {
     const run = this.#run;
     this.#run = undefined;
-    this.#isIdle = true;
+    this.#isIdle = isIdle;
     run?.exit.resolve(unknownExit);
   }
 

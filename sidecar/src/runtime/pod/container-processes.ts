@@ -41,6 +41,13 @@ export function containerProcesses(
   return withDescendants([...running, ...lockers, ...containers], others);
 }
 
+/** All processes outside of the containers of sidecar, watchdog and sandbox. Not for signals. */
+export function inOtherContainers(table: ProcessTable): ProcessInfo[] {
+  const all = table.all();
+  const ours = new Set(all.filter(({ pid }) => isOurs(pid, table)).map(({ cgroup }) => cgroup));
+  return all.filter(({ cgroup }) => !ours.has(cgroup));
+}
+
 /** Compares start times too, because the kernel reuses process IDs. */
 export function stillRunning(
   processes: readonly ProcessInfo[],

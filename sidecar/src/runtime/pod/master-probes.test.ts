@@ -18,12 +18,14 @@ const probes: readonly MasterProbe[] = [
 ];
 
 let nowMs: number;
+let cpuMs: number;
 let isServing: boolean;
 let isHealthy: boolean;
 let asked: HealthCheck[];
 let master: MasterProbes;
 beforeEach(() => {
   nowMs = 0;
+  cpuMs = 0;
   isServing = false;
   isHealthy = false;
   asked = [];
@@ -32,6 +34,7 @@ beforeEach(() => {
     probes,
     isServing: () => isServing,
     startupTimeoutMs: 60_000,
+    usage: () => ({ cpuMs, diskBytes: 0 }),
     probeOf: (check) => async () => {
       asked.push(check);
       return { ok: isHealthy, reason: "asked" };
@@ -77,5 +80,15 @@ test("a master that starts slowly isn't killed by its liveness probe", async () 
   nowMs += 60_000;
   expect(await succeeds("liveness")).toBe(true);
   nowMs += 30_000;
+  expect(await succeeds("liveness")).toBe(false);
+});
+
+test("a liveness probe that has never succeeded waits for a start that makes progress", async () => {
+  isServing = true;
+  for (; nowMs < 600_000; nowMs += 10_000) {
+    cpuMs += 1000;
+    expect(await succeeds("liveness")).toBe(true);
+  }
+  nowMs += 60_000;
   expect(await succeeds("liveness")).toBe(false);
 });

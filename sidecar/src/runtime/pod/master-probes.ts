@@ -1,5 +1,7 @@
 import type { Clock } from "../../base/clock.ts";
 import type { Health, HealthCheck, HealthProbe } from "../../member/health.ts";
+import type { MasterUsage } from "../../member/master.ts";
+import { StartLimit } from "../../member/rules/start-limit.ts";
 
 export const probeTypes = ["startup", "liveness", "readiness"] as const;
 export type ProbeType = (typeof probeTypes)[number];
@@ -23,6 +25,7 @@ interface MasterProbesDeps {
   readonly isServing: () => boolean;
   /** The least time that a master gets before its startup and liveness probes may fail. */
   readonly startupTimeoutMs: number;
+  readonly usage: () => MasterUsage;
   readonly probeOf: (check: HealthCheck) => HealthProbe;
 }
 
@@ -32,12 +35,12 @@ const starting: Health = { ok: true, reason: "the master is not running or still
  * `gate: HoldProcess`: the probes of the master's container. All of them succeed until the master
  * serves. When it starts, the kubelet has long finished the startup probe and
  * `initialDelaySeconds`. So startup and liveness probes can fail only after one has succeeded, or
- * after the time that they give a new container.
+ * after the time that they give a new container and the limit of a start.
  */
 export class MasterProbes {
   readonly #deps: MasterProbesDeps;
-  /** Monotonic ms: when a probe first found the master serving; undefined: it isn't. */
-  #servingSinceMs: number | undefined;
+  /** From when a probe first found the master serving, in monotonic ms. Undefined: it isn't. */
+  #serving: { readonly sinceMs: number; readonly limit: StartLimit } | undefined;
   #hasStarted = false;
 
   constructor(deps: MasterProbesDeps) {
@@ -50,7 +53,7 @@ export class MasterProbes {
     const probe = probes.find((each) => each.type === type);
     if (probe?.port === undefined) return undefined;
     const mayFail = this.mayFail(type);
-    if (this.#servingSinceMs === undefined) return starting;
+    if (this.#serving === undefined) return starting;
     const health = await probeOf(checkOf({ ...probe, port: probe.port }, host))(signal);
     if (health.ok && type !== "readiness") this.#hasStarted = true;
     return health.ok || mayFail ? health : starting;
@@ -71,16 +74,20 @@ export class MasterProbes {
 
   /** False: a failure of the probe means nothing yet. */
   mayFail(type: ProbeType): boolean {
-    const { clock, isServing, startupTimeoutMs, probes } = this.#deps;
+    const { clock, isServing, startupTimeoutMs, probes, usage } = this.#deps;
     if (!isServing()) {
-      this.#servingSinceMs = undefined;
+      this.#serving = undefined;
       this.#hasStarted = false;
       return false;
     }
     const nowMs = clock.monotonicMs();
-    this.#servingSinceMs ??= nowMs;
+    this.#serving ??= { sinceMs: nowMs, limit: new StartLimit(usage, nowMs) };
     const graceMs = Math.max(startupTimeoutMs, ...probes.map(({ grace }) => grace));
-    this.#hasStarted ||= nowMs - this.#servingSinceMs >= graceMs;
+    // The sidecar doesn't see a command succeed, so a master's work would look like its start.
+    const mayStart = (limit: StartLimit): boolean =>
+      probes.some((probe) => probe.type === "liveness" && probe.port !== undefined) &&
+      limit.exceeded(nowMs, startupTimeoutMs) === undefined;
+    this.#hasStarted ||= !mayStart(this.#serving.limit) && nowMs - this.#serving.sinceMs >= graceMs;
     return type === "readiness" || this.#hasStarted;
   }
 }

@@ -177,7 +177,7 @@ async function watchPod(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<
   let handled: string | undefined;
   for await (const view of watch.views(signal)) {
     const isPrimary = member.roles.state.role === "Primary";
-    if (view.backOff !== undefined) member.containerExited(view.backOff);
+    member.containerBackOff(view.backOff);
     if (view.backOff !== undefined && gateType !== "RoleAware" && isPrimary && !isDatabaseOpen()) {
       logger.warn(
         {},

@@ -22,6 +22,29 @@ const server = require("node:net").createServer((socket) => {
   socket.end();
 }).listen(0, "127.0.0.1", () => require("node:fs").writeSync(1, String(server.address().port)));`;
 
+/** Answers one connection if it has an argument, and then hangs. */
+const ONCE = `
+const { readFileSync, writeSync } = require("node:fs");
+const hang = (text) => (writeSync(1, text), readFileSync(0));
+const server = require("node:net").createServer((socket) => socket.resume().end().on("close", () => hang("closed")));
+server.listen(0, "127.0.0.1", () => (process.argv[1] ? writeSync.bind(null, 1) : hang)(String(server.address().port)));`;
+
+test.each([[["serves"]], [[]]])("a port is used once it has served a client: %j", async (args) => {
+  const child = spawn(process.execPath, ["-e", ONCE, ...args], { stdio: "pipe" });
+  const port = Number(String(await once(child.stdout, "data")));
+  const open = () => connect(port, "127.0.0.1").on("error", () => undefined);
+  const sockets = [open().resume()];
+  try {
+    if (args.length > 0) await once(child.stdout, "data");
+    sockets.push(open());
+    await once(sockets[1]!, "connect");
+    expect(readSockets([port])?.used?.includes(port)).toBe(args.length > 0);
+  } finally {
+    child.kill("SIGKILL");
+    for (const socket of sockets) socket.destroy();
+  }
+});
+
 test("only connections that wait to be accepted are listed, also if the client has given up", async () => {
   const child = spawn(process.execPath, ["-e", SERVER], { stdio: ["pipe", "pipe", "inherit"] });
   const port = Number(String(await once(child.stdout, "data")));
@@ -36,6 +59,7 @@ test("only connections that wait to be accepted are listed, also if the client h
     await Promise.all(sockets.slice(1).map((socket) => once(socket, "connect")));
     const before = waiting();
     expect(before).toHaveLength(2);
+    expect(readSockets([port])?.used).toContain(port);
     await once(sockets[1]!.end(), "finish");
     expect(waiting()).toEqual(before);
     sockets.push(...Array.from({ length: 20 }, open));

@@ -1,6 +1,5 @@
-import { hostOf, tcpSockets, type TcpSocket } from "../proc/sockets.ts";
+import { hostOf, isLoopback, tcpSockets, type TcpSocket } from "../proc/sockets.ts";
 
-const LOOPBACK = /^(127\.|::1$)/;
 /** A shorter queue may have been emptied between two reads. */
 const RESET_MIN = 16;
 /** About 7,000 sockets. The member's thread waits for the kernel while it reads them. */
@@ -14,6 +13,8 @@ export interface Sockets {
    * it waits.
    */
   readonly unaccepted: ReadonlyMap<string, number>;
+  /** Those of these ports that have an accepted connection, or had one in the last minute. */
+  readonly used?: readonly number[];
 }
 
 /**
@@ -27,10 +28,11 @@ export function readSockets(proxied: readonly number[]): Sockets | undefined {
   // The sidecar itself listens.
   if (listeners.length === 0) return undefined;
   const reachable = listeners.filter(
-    ({ address, port }) => !LOOPBACK.test(hostOf(address)) || proxied.includes(port),
+    ({ address, port }) => !isLoopback(hostOf(address)) || proxied.includes(port),
   );
   const queues = reachable.filter(({ queued }) => queued > 0);
-  const waiting = queues.length === 0 ? [] : tcpSockets(limits).filter(isUnaccepted);
+  const all = queues.length === 0 ? [] : tcpSockets(limits);
+  const waiting = all.filter(isUnaccepted);
   // A connection that its client has reset is not listed, but keeps its place in the queue.
   const reset = queues.filter(
     ({ port, queued }) => queued >= RESET_MIN && !waiting.some((each) => each.port === port),
@@ -41,11 +43,21 @@ export function readSockets(proxied: readonly number[]): Sockets | undefined {
       ...waiting.map((each) => [keyOf(each), each.port] as const),
       ...reset.map(({ port, queued }) => [`${port} ${queued}`, port] as const),
     ]),
+    used: queues
+      .map(({ port }) => port)
+      .filter((port) => all.some((each) => wasAccepted(each, port))),
   };
 }
 
 function isUnaccepted({ state, inode }: TcpSocket): boolean {
   return (state === "Established" || state === "CloseWait") && inode === "0";
+}
+
+/** `TimeWait` needs a close by both sides, and stays on the side that closed first. */
+function wasAccepted(socket: TcpSocket, listener: number): boolean {
+  const { state, inode, port, remoteAddress, remotePort } = socket;
+  if (state !== "TimeWait") return port === listener && state !== "Listen" && inode !== "0";
+  return port === listener || (remotePort === listener && isLoopback(hostOf(remoteAddress)));
 }
 
 function keyOf({ address, port, remoteAddress, remotePort }: TcpSocket): string {

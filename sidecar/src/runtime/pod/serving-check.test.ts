@@ -35,6 +35,7 @@ interface Pod {
   ready: boolean;
   /** The share of the time in which the master waits for a processor. */
   waitRatio?: number;
+  cpuMs?: () => number;
   /** What a request finds, if the watch is dead. */
   fresh?: Partial<Pod> | "NoAnswer";
   terminated: object | undefined;
@@ -74,6 +75,8 @@ async function start(): Promise<
   };
   const check = new ServingCheck({
     member: next.member,
+    master: { usage: () => ({ cpuMs: pod.cpuMs?.() ?? 0, diskBytes: 0 }) },
+    startupTimeoutMs: 120_000,
     pod: {
       get: async () => {
         if (pod.fresh === "NoAnswer") throw new Error("the API server is away");
@@ -91,7 +94,7 @@ async function start(): Promise<
       },
     },
     openDatabases: () => pod.databases,
-    sockets: () => ({ ports: pod.ports, unaccepted: new Map(pod.unaccepted?.()) }),
+    sockets: () => ({ ports: pod.ports, unaccepted: new Map(pod.unaccepted?.()), used: [8080] }),
     waitedMs: () => next.clock.monotonicMs() * (pod.waitRatio ?? 0),
     probeFailure: async () => pod.probeFailure,
     clock: next.clock,
@@ -247,6 +250,10 @@ test("a port hangs while the same connection waits, and not while the master is 
   expect(await hungAfter(7000)).toEqual([8080]);
   pod.unaccepted = () => [];
   expect(await hungAfter(4000)).toEqual([]);
+  // In the first minute, a closed connection may be of the run before.
+  expect(check.serving?.usedPorts).toBeUndefined();
+  await world.pass(35_000);
+  expect(check.serving?.usedPorts).toEqual([8080]);
 });
 
 test.each([
@@ -262,3 +269,18 @@ test.each([
   expect(next.member.roles.history.some(({ role }) => role === "Primary")).toBe(isPrimary);
   expect(next.role === "Primary").toBe(isPrimary);
 });
+
+test.each(["serves", "stops working"])(
+  "a start that only a probe shows lasts until the master %s",
+  async (end) => {
+    const { old, next, pod, check } = await start();
+    const cpuMs = (): number => next.clock.monotonicMs();
+    Object.assign(pod, { annotation: undefined, ready: false, cpuMs });
+    await world.settle(old.member.switchover({ to: "next" }, never));
+    await world.pass(600_000);
+    expect(check.startingMs).toBeGreaterThan(599_000);
+    Object.assign(pod, end === "serves" ? { ready: true } : { cpuMs: () => 0 });
+    await world.pass(end === "serves" ? 2000 : 125_000);
+    expect(check.startingMs).toBeUndefined();
+  },
+);

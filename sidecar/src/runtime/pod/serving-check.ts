@@ -6,7 +6,9 @@ import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-ta
 import type { Failure } from "../../../../api/src/failure-causes.ts";
 import { problemOf } from "../../../../api/src/problems.ts";
 import type { Serving } from "../../../../api/src/status.ts";
+import type { Master } from "../../member/master.ts";
 import type { Member } from "../../member/member.ts";
+import { StartLimit } from "../../member/rules/start-limit.ts";
 import type { Gate } from "./gate.ts";
 import type { MasterView, OwnPod } from "./own-pod.ts";
 import type { Sockets } from "./pod-sockets.ts";
@@ -21,7 +23,8 @@ const MEASURE_MS_MAX = 3_600_000;
 const PROBE_MS_MAX = 2000;
 /** A master hangs if the same connection waits to be accepted in two samples this far apart. */
 const SAMPLE_MS = 3000;
-const HELD_SECONDS = 2;
+/** The kernel lists the closed connections of an earlier run for this long. */
+const TIME_WAIT_MS = 60_000;
 /**
  * Waits for a processor stretch a canary's time by at most this factor. The template may be their
  * cause, with too low a limit or with threads that spin.
@@ -33,7 +36,12 @@ const DATABASE_CHARS_MAX = 4000;
 const NOT_READY = "the kubelet reports that its container is not ready";
 
 export interface ServingCheckDeps extends TaskDeps {
-  readonly member: Pick<Member, "roles" | "status" | "problems" | "setProbation" | "failTerm">;
+  readonly member: Pick<
+    Member,
+    "roles" | "status" | "isHeld" | "problems" | "setProbation" | "failTerm"
+  >;
+  readonly master: Pick<Master, "usage">;
+  readonly startupTimeoutMs: number;
   readonly pod: Pick<OwnPod, "get">;
   readonly watch: Pick<PodWatch, "view">;
   readonly gate: Pick<Gate, "isOpen">;
@@ -59,11 +67,15 @@ interface Run {
   /** Undefined: the last check succeeded. */
   failing: Failing | undefined;
   startMs: number | undefined;
+  readonly limit: StartLimit;
+  /** It has not served yet, but makes progress. Undefined until a check has found out. */
+  isStarting?: boolean;
   problem: string | undefined;
   sample: { readonly unaccepted: Sockets["unaccepted"]; readonly atMs: number } | undefined;
   databases: Serving["databases"];
   ports: Serving["ports"];
   hungPorts: readonly number[];
+  usedPorts?: readonly number[];
 }
 
 /**
@@ -87,8 +99,15 @@ export class ServingCheck {
   /** Undefined unless the master runs as primary. */
   get serving(): Serving | undefined {
     if (this.#run === undefined) return undefined;
-    const { ports, hungPorts, databases, startMs, problem } = this.#run;
-    return { ports, hungPorts, databases, startMs, problem };
+    const { ports, hungPorts, usedPorts, databases, startMs, problem } = this.#run;
+    return { ports, hungPorts, usedPorts, databases, startMs, problem };
+  }
+
+  /** How long a start has run, also if only the container's probes show it. */
+  get startingMs(): number | undefined {
+    const run = this.#run;
+    if (run?.isStarting !== true) return undefined;
+    return Math.round(this.#deps.clock.monotonicMs() - run.sinceMs);
   }
 
   /** Runs until `signal` aborts, never rejects. */
@@ -130,6 +149,7 @@ export class ServingCheck {
     if (isSettled) {
       run.problem = undefined;
       run.failing = undefined;
+      run.isStarting = false;
       return;
     }
     // The sidecar itself notices only the end of a master that has opened a database.
@@ -152,6 +172,10 @@ export class ServingCheck {
     const waitedMs = canary === undefined ? 0 : this.#deps.waitedMs();
     run.problem = wrong?.reason ?? (await this.#problem(master, run, canary, signal));
     const nowMs = clock.monotonicMs();
+    run.isStarting =
+      run.isStarting !== false &&
+      run.problem !== undefined &&
+      run.limit.exceeded(nowMs, this.#deps.startupTimeoutMs) === undefined;
     if (run.problem === undefined) {
       run.startMs ??= Math.round(nowMs - run.sinceMs);
       run.failing = undefined;
@@ -192,7 +216,7 @@ export class ServingCheck {
   }
 
   #currentRun(): Run | undefined {
-    const { member, gate, clock } = this.#deps;
+    const { member, master, gate, clock } = this.#deps;
     const { epoch } = member.roles.state;
     if (!gate.isOpen) this.#run = undefined;
     else if (this.#run === undefined || this.#run.epoch !== epoch) {
@@ -203,6 +227,7 @@ export class ServingCheck {
         sinceWallMs: Math.floor((clock.wallMs() - CHECK_MS) / 1000) * 1000,
         failing: { sinceMs },
         startMs: undefined,
+        limit: new StartLimit(() => master.usage(), sinceMs),
         problem: "it is starting",
         sample: undefined,
         databases: undefined,
@@ -220,7 +245,8 @@ export class ServingCheck {
     signal: AbortSignal,
   ): Promise<string | undefined> {
     const { member, clock, probeFailure } = this.#deps;
-    if (member.roles.state.role !== "Primary")
+    // With `gate: RoleAware`, the role comes before the first health check.
+    if (member.roles.state.role !== "Primary" || member.status.masterStart?.elapsedMs !== undefined)
       return "it has opened no database in the data directory, or fails spec.health";
     const { problems } = member;
     const unshipped = problemOf(problems, "Shipping");
@@ -249,11 +275,13 @@ export class ServingCheck {
     if (isSettled && !isDue) return;
     const open = this.#deps.openDatabases();
     run.databases = open.join("").length <= DATABASE_CHARS_MAX ? open : undefined;
-    const { ports, unaccepted = new Map<string, number>() } = this.#deps.sockets() ?? {};
+    const { ports, unaccepted = new Map<string, number>(), used = [] } = this.#deps.sockets() ?? {};
     run.ports = ports;
+    if (atMs - run.sinceMs > TIME_WAIT_MS)
+      run.usedPorts = [...new Set([...(run.usedPorts ?? []), ...used])];
     if (!isDue) return;
     // A master whose sync waits for the bucket may accept nothing, through no fault of its own.
-    const isHeld = (this.#deps.member.status.ship?.durableLagSeconds ?? 0) >= HELD_SECONDS;
+    const isHeld = this.#deps.member.isHeld(run.sample?.atMs ?? atMs);
     const hung = [...unaccepted].filter(([key]) => !isHeld && run.sample?.unaccepted.has(key));
     run.hungPorts = [...new Set(hung.map(([, port]) => port))];
     run.sample = { unaccepted, atMs };

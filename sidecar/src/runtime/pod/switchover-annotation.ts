@@ -3,14 +3,11 @@ import {
   ROLE_LABEL,
   SWITCHOVER_ANNOTATION,
 } from "../../../../api/src/labels.ts";
-import type { Clock } from "../../base/clock.ts";
-import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { hasCode, messageOf, messageWithHint } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Member } from "../../member/member.ts";
 import type { OwnPod, PodView } from "./own-pod.ts";
 
-const SWITCHOVER_MS_MAX = 300_000;
 const REASON_LENGTH_MAX = 500;
 
 interface SwitchoverDeps {
@@ -18,7 +15,6 @@ interface SwitchoverDeps {
   readonly pod: OwnPod;
   /** The pod is deleted after a switchover, and its annotations with it. */
   readonly isPodReplaced: boolean;
-  readonly clock: Clock;
   readonly logger: Logger;
 }
 
@@ -72,15 +68,14 @@ async function whyNotStandby(
 
 /** Undefined: done, or this member has stopped; otherwise why it failed. */
 async function switchOver(
-  { member, clock, logger }: SwitchoverDeps,
+  { member, logger }: SwitchoverDeps,
   to: string,
   signal: AbortSignal,
 ): Promise<string | undefined> {
   try {
     logger.info({ to }, `Switching over to ${to}, as this pod's annotation requests`);
-    await withDeadline({ clock, ms: SWITCHOVER_MS_MAX, signal, what: "the switchover" }, (inner) =>
-      member.switchover({ to, maxLagBytes: undefined }, inner),
-    );
+    // No time limit here: the new primary ends a start that makes no progress.
+    await member.switchover({ to, maxLagBytes: undefined }, signal);
     return undefined;
   } catch (error) {
     signal.throwIfAborted();

@@ -1,6 +1,6 @@
 import { clearTimeout, setImmediate, setTimeout } from "node:timers";
 import type { Duplex } from "node:stream";
-import { lockOutAndKill, masterProcesses } from "./container-kill.ts";
+import { killAll, lockOutAndKill, masterProcesses } from "./container-kill.ts";
 import { readLines } from "./socket-lines.ts";
 import type { ProcessTable } from "./process-table.ts";
 import type { DatabaseLockout } from "./database-lockout.ts";
@@ -158,8 +158,12 @@ export class Watchdog {
     try {
       // If the databases were never opened here, leave the volume alone: it may still be in use by
       // another pod, which our sidecar waits for.
-      if (!this.#mayBeOpen && masterProcesses([], lockout, table).length === 0) return true;
-      const { killed, killError, lockoutError } = lockOutAndKill([], lockout, table);
+      const running = masterProcesses([], lockout, table);
+      if (!this.#mayBeOpen && running.length === 0) return true;
+      // First, because the lockout writes to a disk that may hang.
+      killAll(running, table);
+      const { killed: left, killError, lockoutError } = lockOutAndKill(running, lockout, table);
+      const killed = left.length > 0 ? left : running;
       if (killed.length > 0) {
         const pids = killed.map(({ pid }) => pid).join(", ");
         logError(`Killed the master (processes ${pids}): ${reason}`, killError ?? lockoutError);

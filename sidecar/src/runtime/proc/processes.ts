@@ -18,13 +18,14 @@ export interface ProcessStat {
 
 const PF_EXITING = 0x4;
 
-/**
- * Parses /proc/<pid>/stat (proc(5)). The name in parentheses may contain spaces and parentheses, so
- * the fields are counted from the last one.
- */
+/** The name in parentheses may contain spaces and parentheses, so fields count from the last one. */
+function fieldsOf(stat: string): string[] {
+  return stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+}
+
+/** Parses /proc/<pid>/stat (proc(5)). */
 export function parseStat(text: string): ProcessStat | undefined {
-  const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
-  const { 0: state, 1: parent, 2: group, 6: flags, 19: startTime } = fields;
+  const { 0: state, 1: parent, 2: group, 6: flags, 19: startTime } = fieldsOf(text);
   if (state === undefined || group === undefined) return undefined;
   return {
     state,
@@ -80,6 +81,30 @@ export function waitsByThread(pid: number): [thread: string, ms: number][] {
     const waitedNs = /^\d+ (\d+)/.exec(line ?? "")?.[1];
     return waitedNs === undefined ? [] : [[thread, Number(waitedNs) / 1e6]];
   });
+}
+
+/** Linux reports times in hundredths of a second on all platforms that we support (USER_HZ). */
+const TICK_MS = 10;
+
+/**
+ * The sum for these processes, and for the children that they have waited for (proc(5)). Never
+ * throws: counters that can't be read are 0.
+ */
+export function usageOf(findPids: () => readonly number[]): { cpuMs: number; diskBytes: number } {
+  const sum = { cpuMs: 0, diskBytes: 0 };
+  try {
+    for (const pid of findPids()) {
+      const stat = unlessGone(() => readProcFile(`/proc/${pid}/stat`)) ?? "";
+      // utime, stime, cutime and cstime.
+      for (const ticks of fieldsOf(stat).slice(11, 15)) sum.cpuMs += Number(ticks) * TICK_MS;
+      const io = unlessGone(() => readProcFile(`/proc/${pid}/io`)) ?? "";
+      for (const [, bytes] of io.matchAll(/^(?:read|write)_bytes: (\d+)/gm))
+        sum.diskBytes += Number(bytes);
+    }
+  } catch {
+    // This process lacks descriptors or memory, which its other tasks report.
+  }
+  return sum;
 }
 
 /** The PID namespace of this process. */

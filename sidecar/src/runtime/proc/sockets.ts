@@ -1,4 +1,5 @@
 import { closeSync, openSync, readSync } from "node:fs";
+import { open } from "node:fs/promises";
 import { isIPv4, SocketAddress } from "node:net";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { readProcFile } from "../../base/system/proc-file.ts";
@@ -7,6 +8,7 @@ import { readProcFile } from "../../base/system/proc-file.ts";
 
 const TCP_STATES: Readonly<Record<string, TcpSocket["state"]>> = {
   "01": "Established",
+  "06": "TimeWait",
   "08": "CloseWait",
   "0A": "Listen",
 };
@@ -21,11 +23,13 @@ export interface TcpSocket {
   readonly port: number;
   readonly remoteAddress: string;
   readonly remotePort: number;
-  readonly state: "Listen" | "Established" | "CloseWait" | "Other";
+  readonly state: "Listen" | "Established" | "CloseWait" | "TimeWait" | "Other";
   /** For a listener, the number of connections that wait to be accepted. */
   readonly queued: number;
   /** "0" until the connection is accepted, and for the minute after it is closed. */
   readonly inode: string;
+  /** The user of its process, as long as it has an inode. */
+  readonly uid: string;
 }
 
 /** The calling thread waits for the kernel while it reads a table. */
@@ -47,6 +51,29 @@ export function tcpSockets(limits: TableLimits = {}): TcpSocket[] {
   return limits.onlyListeners === true ? all.filter(({ state }) => state === "Listen") : all;
 }
 
+/** All sockets with one of these ports at either end. The calling thread doesn't wait. */
+export async function tcpSocketsAt(ports: readonly number[]): Promise<TcpSocket[]> {
+  const marks = ports.map((port) => `:${port.toString(16).toUpperCase().padStart(4, "0")} `);
+  const sockets: TcpSocket[] = [];
+  for (const name of ["tcp", "tcp6"]) {
+    const file = await open(`/proc/net/${name}`).catch((error: unknown) => {
+      if (!isUnlisted(error)) throw error;
+    });
+    for await (const line of file?.readLines() ?? [])
+      if (marks.some((mark) => line.includes(mark)))
+        sockets.push(...parseTcpSockets(`\n${line}\n`));
+  }
+  return sockets;
+}
+
+function isUnlisted(error: unknown): boolean {
+  return errnoOf(error) === "ENOENT" || errnoOf(error) === "EACCES";
+}
+
+export function isLoopback(host: string): boolean {
+  return /^(127\.|::1$)/.test(host);
+}
+
 export function parseTcpSockets(text: string): TcpSocket[] {
   return rowsOf(text).map(([, local = "", remote = "", state = "", queues = "", ...rest]) => {
     const [address = "", port = ""] = local.split(":");
@@ -59,6 +86,7 @@ export function parseTcpSockets(text: string): TcpSocket[] {
       state: TCP_STATES[state] ?? "Other",
       queued: parseInt(queues.split(":")[1] ?? "0", 16),
       inode: rest[4] ?? "0",
+      uid: rest[2] ?? "0",
     };
   });
 }
@@ -68,7 +96,7 @@ function readTable(name: string, { bytesMax = Infinity, onlyListeners }: TableLi
   try {
     fd = openSync(`/proc/net/${name}`, "r");
   } catch (error) {
-    if (errnoOf(error) === "ENOENT" || errnoOf(error) === "EACCES") return "";
+    if (isUnlisted(error)) return "";
     throw error;
   }
   try {

@@ -35,12 +35,17 @@ export const exitCodes = {
   unprotected: {
     code: 11,
     meaning:
-      "`status`: writes are not proven to be protected, or the master has opened no database yet.",
+      "`status`: writes are not protected, a write has no proof of it, or the master has opened no database yet.",
   },
   notWorking: {
     code: 12,
     meaning:
-      "`status`: the member shows an error, waits for tails, or is neither a serving primary nor a standby with data. `restore --in-place`: restored, but no master serves. `release`: released, but no member takes over.",
+      "`status`: the member shows an error, starts its master, waits for tails, or is neither a serving primary nor a standby with data. `restore --in-place`: restored, but no master serves. `release`: released, but no member takes over.",
+  },
+  noStandby: {
+    code: 13,
+    meaning:
+      "`status` without Kubernetes: this member works, but the cluster has no standby that could take over, or no primary that serves.",
   },
   defect: { code: 70, meaning: "An unexpected error: please report it with the log." },
   hungUp: { code: 129, meaning: "`run` stopped, because its terminal was closed (SIGHUP)." },

@@ -1,5 +1,6 @@
 import { Command, Option } from "commander";
 import { productVersion } from "../../runtime/app/system.ts";
+import { START_WAIT_SECONDS } from "../../runtime/http/member-client.ts";
 import { addChanges, listenOption } from "./changes-options.ts";
 import { addBackup, backupSelector } from "./backup-program.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
@@ -133,7 +134,11 @@ function addInit(program: Command, invoke: Invoke, signals: RunSignals): void {
     .argument("[command...]", "the master's command line, after --")
     .requiredOption("--data <directory>", "the directory with all of the master's state")
     .requiredOption("--bucket <url>", "an empty prefix, e.g. s3://my-bucket/meta")
-    .option("--duration <time>", "stop the master after this time, e.g. 30s", duration)
+    .option(
+      "--duration <time>",
+      "stop the master after this time, which includes its start",
+      duration,
+    )
     .action((command: string[], { output, ...flags }: InitFlags) =>
       invoke({ ...flags, output: output === "yaml" ? "text" : output }, async (context) => {
         const options = { ...flags, printsResource: output === "yaml" };
@@ -196,9 +201,9 @@ function addMemberCommands(program: Command, invoke: Invoke): void {
   const action = actionOf(invoke);
   program
     .command("status")
-    .summary("show the member's role, position and errors")
+    .summary("show this member, its errors, and the other members")
     .description(
-      "Shows the role, position and last error of the member on this machine. A primary also shows its lag and durability.",
+      "Shows the role, position and errors of the member on this machine. A primary also shows its lag and durability. Without Kubernetes it lists all members, which costs a few requests to the bucket.",
     )
     .action(action<object>(async (context) => (await commands.member()).statusCommand(context)));
   program
@@ -221,7 +226,7 @@ function addMemberCommands(program: Command, invoke: Invoke): void {
     )
     .option("--to <member>", "the standby to hand over to; default: the first one that is ready")
     .option("--max-lag <size>", "refuse if more than this is not uploaded yet, e.g. 16MiB", size)
-    .addOption(timeoutOption(300))
+    .addOption(timeoutOption(START_WAIT_SECONDS).argParser(count))
     .action(
       action<SwitchoverOptions>(async (context, options) =>
         (await commands.member()).switchoverCommand(context, options),
@@ -332,7 +337,10 @@ function addRestore(program: Command, invoke: Invoke): void {
     )
     .addOption(new Option("--yes", "with --in-place: carry out the plan").conflicts("to"))
     .addOption(
-      new Option("--timeout <seconds>", "with --in-place: how long to wait (default: 600)")
+      new Option(
+        "--timeout <seconds>",
+        `with --in-place: how long to wait (default: ${START_WAIT_SECONDS})`,
+      )
         .argParser(count)
         .conflicts("to"),
     )

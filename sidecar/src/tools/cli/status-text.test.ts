@@ -10,9 +10,14 @@ const away = problemFrom("Bucket", "BucketUnavailable", "503");
 const full = problemFrom("Disk", "DiskFull", "The bucket is fine, the disk is full.");
 const missing = problemFrom("Shipping", "DatabaseMissing", "There is no database.");
 const oldCa = problemFrom("Files", "ReloadFailed", "An earlier CA is in use.");
+const leads = { name: "a", role: "Primary", canTakeOver: false, ageSeconds: 0, isSilent: false };
+const follows = { name: "b", role: "Standby", canTakeOver: true, ageSeconds: 50, isSilent: false };
 
 test.each([
-  [{ acknowledgedWrites: { reason: "Async", message: "Only" } }, /^durability Async: Only/m],
+  [
+    { acknowledgedWrites: { state: "Async", reason: "Async", message: "Only" } },
+    /^durability Async: Only/m,
+  ],
   [{ acknowledgedWrites: { state: "Unknown", reason: "NoSyncYet" } }, /^UNPROVEN +NoSyncYet/m],
   [{ acknowledgedWrites: { reason: "NeverSyncs" } }, /^NOT PROTECTED NeverSyncs/m],
   [{ acknowledgedWrites: { durable: true, cautions: ["Look."] } }, /^caution +Look.$/m],
@@ -28,10 +33,15 @@ test.each([
   [{ ineligibleReason: "LogUnread", problems: [oldCa] }, /^waiting +for the log/m],
   [{ role: "Primary", lastFailover: { epoch: 1 } }, /^promotion +epoch 1/m],
   [{ role: "Standby", lastFailover: { epoch: 1 } }, /last became primary, in epoch 1/],
+  [{ ineligibleReason: "MasterLoading" }, /^waiting +for the master to load/m],
   [{ ineligibleReason: "AdoptionPending" }, /^waiting .*`metamaster init`/m],
   [{ verification: { repaired: 1 } }, /damaged files repaired: 1$/m],
   [{ quarantines: { count: 1, newest: "/q/a" } }, /^quarantine data .* in \/q\/a$/m],
   [{ quarantines: { count: 3, newest: "/q/c" } }, /in \/q\/c and 2 more$/m],
+  [{ acknowledgedWrites: { state: "Idle", reason: "NoSyncYet" } }, /^durability NoSyncYet/m],
+  [{ masterStart: { elapsedMs: 45_000, lastMs: 2000 } }, /starting for 45 s, .* took 2.0 s$/m],
+  [{ members: [{ ...follows, isSilent: true }] }, /^members +b +silent for 50 s, last reported/m],
+  [{ membersError: "403" }, /^members +unknown: 403$/m],
   [{ successor: { hasTails: false } }, /^successor +none$/m],
   [{ successor: { member: "b" } }, /^successor +b$/m],
   [{ successor: { member: "b", hasTails: true } }, /^successor +b, whose disk/m],
@@ -59,6 +69,19 @@ test.each([
   [{ ...primary, successor: { problem: problem("TailFailed") } }, 12],
   [{ ...standby, successor: { waitsFor: ["a"], problem: problem("WaitingForTails") } }, 12],
   [{ ...standby, successor: { waitsFor: [], problem: problem("TailDamaged") } }, 12],
+  [{ ...primary, hasHealthCheck: false, masterStart: { lastMs: 5 } }, 0],
+  [{ ...primary, acknowledgedWrites: { state: "Idle" } }, 0],
+  [{ ...primary, masterStart: { elapsedMs: 0 } }, 12],
+  [{ ...primary, problems: [full] }, 12],
+  [{ ...primary, problems: [problemFrom("Master", "MasterUnreachable", "It hangs.")] }, 12],
+  [{ ...primary, members: [leads, follows] }, 0],
+  [{ ...primary, members: [leads] }, 13],
+  [{ ...primary, members: [leads, { ...follows, isSilent: true }] }, 13],
+  [{ ...primary, members: [leads, { ...follows, canTakeOver: false }] }, 13],
+  [{ ...standby, members: [{ ...leads, isSilent: true }, follows] }, 13],
+  [{ ...standby, members: [{ ...leads, isFailing: true }, follows] }, 13],
+  [{ ...primary, isStopping: true }, 12],
+  [{ ...primary, membersError: "403" }, 13],
   [{ role: "Halted", problems: [full] }, 3],
   [{ ...primary, acknowledgedWrites: { reason: "MasterStarting" } }, 11],
   [{ ...primary, problems: [missing, oldCa] }, 12],

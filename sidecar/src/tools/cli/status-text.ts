@@ -1,5 +1,10 @@
 import { bucketFailure, firstError, type Problem } from "../../../../api/src/problems.ts";
-import { statusSchema } from "../../../../api/src/status.ts";
+import {
+  memberListSchema,
+  statusSchema,
+  type ClusterMember,
+  type MasterStart,
+} from "../../../../api/src/status.ts";
 import { isPlainObject } from "../../runtime/config/document.ts";
 import { approximateDuration, approximateSize } from "../../runtime/config/units.ts";
 import { exitCodes } from "./exit-codes.ts";
@@ -11,14 +16,19 @@ const WAITING: Readonly<Record<string, string>> = {
   AdoptionPending:
     "for the founder's data. If `metamaster init` founded the cluster, start `metamaster run` on that machine.",
   LogUnread: "for the log. This member has not completed a read of it for a while.",
+  MasterLoading: "for the master to load its state. Until then this member can't take over.",
 };
+
+const NO_STANDBY: [string, string] = [
+  "NO STANDBY",
+  "No member could take over from the primary. If one is listed, its own status says why. Otherwise start `metamaster run` on another machine.",
+];
 
 /**
  * `metamaster status` as text. The document may come from a member of another version, so no field
  * is taken for granted.
  */
 export function statusText(status: Fields): string {
-  const running = status["masterRunning"] === true ? "running" : "not running";
   // The rows of a halt have its reason.
   const reason = isPlainObject(status["halt"]) ? "" : `: ${word(status["reason"])}`;
   const rows: [name: string, value: string][] = [
@@ -26,10 +36,10 @@ export function statusText(status: Fields): string {
     ["member", word(status["member"])],
     ["role", `${word(status["role"])} since ${word(status["since"])}${reason}`],
     ["primary", `${word(status["primary"])}, epoch ${word(status["epoch"])}`],
-    ["master", `${running}, ${word(status["masterRestarts"])} restarts`],
+    ...masterRows(status),
     ...positionRows(status),
     ...protectionRows(status),
-    ...successorRows(status),
+    ...memberRows(status),
     ...promotionRows(status),
     ...verificationRows(status["verification"]),
   ];
@@ -43,16 +53,101 @@ export function statusText(status: Fields): string {
   return rows.map(([name, value]) => `${name.padEnd(10)} ${value}`).join("\n");
 }
 
-/** 0 only for a member that does its job and shows no error. */
+/** 0 only for a member that does its job and shows no error, in a cluster that can fail over. */
 export function statusExitCode(status: Fields): number {
   if (status["role"] === "Halted") return exitCodes.halted.code;
+  if (startOf(status).elapsedMs !== undefined) return exitCodes.notWorking.code;
   if (lacksProof(status["acknowledgedWrites"])) return exitCodes.unprotected.code;
   const isDamaged = verificationRows(status["verification"]).some(([name]) => name === "DAMAGED");
   const hasError =
     isDamaged ||
     firstError(problemsOf(status)) !== undefined ||
     successorError(status) !== undefined;
-  return isWorking(status) && !hasError ? exitCodes.ok.code : exitCodes.notWorking.code;
+  if (hasError || !isWorking(status)) return exitCodes.notWorking.code;
+  return lackOf(status) === undefined ? exitCodes.ok.code : exitCodes.noStandby.code;
+}
+
+function startOf({ masterStart }: Fields): MasterStart {
+  return statusSchema.shape.masterStart.parse(masterStart) ?? {};
+}
+
+function masterRows(status: Fields): [string, string][] {
+  const { elapsedMs, lastMs } = startOf(status);
+  const alive = status["isStopping"] === true ? "stopping" : "running";
+  const running = status["masterRunning"] === true ? alive : "not running";
+  const restarts = word(status["masterRestarts"]);
+  const parts = [
+    elapsedMs === undefined ? running : `starting for ${approximateDuration(elapsedMs / 1000)}`,
+    `${restarts} ${restarts === "1" ? "restart" : "restarts"}`,
+    ...(lastMs === undefined ? [] : [`its last start took ${approximateDuration(lastMs / 1000)}`]),
+  ];
+  const rows: [string, string][] = [["master", parts.join(", ")]];
+  if (status["hasHealthCheck"] === false)
+    rows.push(["health", "no check is set, so a hang of the master may go unnoticed"]);
+  return rows;
+}
+
+/** Undefined on Kubernetes, and if they can't be listed. */
+function membersOf({ members }: Fields): readonly ClusterMember[] | undefined {
+  return memberListSchema.shape.members.parse(members);
+}
+
+/** What the cluster lacks, as a row. */
+function lackOf(status: Fields): [string, string] | undefined {
+  const { membersError, successor } = status;
+  if (membersError !== undefined) return ["members", `unknown: ${word(membersError)}`];
+  const present = membersOf(status)?.filter(({ isSilent }) => !isSilent);
+  if (present === undefined) return undefined;
+  if (!present.some(({ role }) => role === "Primary")) {
+    const next = present.find(({ role }) => role === "Promoting");
+    return [
+      "NO PRIMARY",
+      next === undefined
+        ? "No member reports that it is primary. Check the status of each one."
+        : `${next.name} takes over, and its master doesn't serve yet.`,
+    ];
+  }
+  const failing = present.find((each) => each.isFailing === true && !isReplaced(each, present));
+  if (failing !== undefined)
+    return ["PRIMARY", `${failing.name} may not serve. Run \`metamaster status\` there.`];
+  // A successor has just answered a ping, which may be before its record is stored.
+  const isPinged = isPlainObject(successor) && successor["grantAgeSeconds"] !== undefined;
+  return isPinged || present.some(({ canTakeOver }) => canTakeOver) ? undefined : NO_STANDBY;
+}
+
+/** The last record of a lost primary stays for a while. */
+function isReplaced({ role, slot = -1 }: ClusterMember, all: readonly ClusterMember[]): boolean {
+  return role === "Primary" && all.some((each) => each.role === role && (each.slot ?? -1) > slot);
+}
+
+function memberRows(status: Fields): [string, string][] {
+  const members = membersOf(status) ?? [];
+  const width = Math.max(...members.map(({ name }) => name.length));
+  const rows = members.map((each, index): [string, string] => [
+    index === 0 ? "members" : "",
+    `${each.name.padEnd(width)}  ${memberText(each, each.name === status["member"], members)}`,
+  ]);
+  const lack = lackOf(status);
+  // Why a failover would be slow doesn't matter if none can happen.
+  const isAlone = lack === NO_STANDBY && successorError(status) === undefined;
+  return [
+    ...rows,
+    ...(lack === undefined ? [] : [lack]),
+    ...(isAlone ? [] : successorRows(status)),
+  ];
+}
+
+function memberText(member: ClusterMember, isSelf: boolean, all: readonly ClusterMember[]): string {
+  const { role, canTakeOver, slot = -1, ageSeconds, isSilent } = member;
+  const age = approximateDuration(ageSeconds);
+  if (isSilent) return `silent for ${age}, last reported ${role}`;
+  if (!isSelf && isReplaced(member, all)) return `replaced as primary, reported ${age} ago`;
+  return [
+    role,
+    ...(role === "Standby" ? [canTakeOver ? "can take over" : "can't take over"] : []),
+    ...(slot < 0 ? [] : [`slot ${slot}`]),
+    isSelf ? "this member" : `reported ${age} ago`,
+  ].join(", ");
 }
 
 export function problemsOf({ problems }: Fields): readonly Problem[] {
@@ -67,8 +162,9 @@ export function successorError({ successor }: Fields): string | undefined {
   return isError ? word(message) : undefined;
 }
 
-function isWorking({ role, masterRunning, position, ineligibleReason }: Fields): boolean {
-  if (role === "Primary") return masterRunning === true;
+function isWorking(status: Fields): boolean {
+  const { role, masterRunning, isStopping, position, ineligibleReason } = status;
+  if (role === "Primary") return masterRunning === true && isStopping !== true;
   const hasHistory = isPlainObject(position) && Number(position["slot"]) >= 0;
   return role === "Standby" && hasHistory && WAITING[word(ineligibleReason)] === undefined;
 }
@@ -109,10 +205,11 @@ function protectionRows({ acknowledgedWrites: writes }: Fields): [string, string
   ];
 }
 
-/** False on a standby, and with `Async`, where the user has asked for no protection. */
-function lacksProof(acknowledgedWrites: unknown): boolean {
+/** False on a standby, before the first write, and with `Async`, which asks for no protection. */
+export function lacksProof(acknowledgedWrites: unknown): boolean {
   if (!isPlainObject(acknowledgedWrites)) return false;
-  return acknowledgedWrites["durable"] !== true && acknowledgedWrites["reason"] !== "Async";
+  const { durable, state } = acknowledgedWrites;
+  return durable !== true && state !== "Async" && state !== "Idle";
 }
 
 function successorRows({ successor }: Fields): [string, string][] {

@@ -5,10 +5,10 @@ import type { Timeline } from "../ui/timeline.ts";
 import type { LogEnd } from "../ui/ui-session.ts";
 import type { MemberRow, MembersView } from "../ui/ui-types.ts";
 import { exitCodes } from "./exit-codes.ts";
-import { statusExitCode, problemsOf, successorError } from "./status-text.ts";
+import { lacksProof, statusExitCode, problemsOf, successorError } from "./status-text.ts";
 
 /**
- * The members of a cluster without Kubernetes, for `metamaster ui`. There is no list of them, so it
+ * The members of a cluster without Kubernetes, for `metamaster ui`. It asks them directly, so it
  * shows those whose address it has, and the primaries that the log names.
  */
 
@@ -101,7 +101,7 @@ function secondsBehind(slot: number, { spans }: Timeline, log: LogEnd): number |
 
 function problemOf(status: Status): string {
   const { halt, acknowledgedWrites: writes } = status;
-  const unproven = isPlainObject(writes) && writes["state"] !== "Async" && !writes["durable"];
+  const unproven = isPlainObject(writes) && lacksProof(writes);
   const text = [
     isPlainObject(halt) && halt["message"],
     successorError(status),

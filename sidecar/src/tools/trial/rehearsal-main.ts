@@ -9,13 +9,15 @@ import { SystemClock } from "../../base/system/system-clock.ts";
 import type { Health } from "../../member/health.ts";
 import { lockHolders } from "../../runtime/proc/lock-holders.ts";
 import type { Master } from "../../member/master.ts";
+import { StartLimit } from "../../member/rules/start-limit.ts";
 import { addToLoopback, PrivateRoot } from "./private-root.ts";
 import type { RehearsalAnswer, RehearsalRequest, RehearsalResult } from "./rehearsal.ts";
 import { exitText, TrialMaster } from "./trial-master.ts";
 
 /** Process 1 in the namespaces of rehearsal.ts. When it exits, the kernel ends all others. */
 
-const CHECK_MS = 250;
+const CHECK_MS_MAX = 1000;
+const NOTE_EVERY_MS = 10_000;
 /** A master may open its port first, and fail on its data a moment later. */
 const STEADY_MS = 2000;
 
@@ -28,7 +30,9 @@ type Outcome = Pick<RehearsalResult, "failure" | "checkFailure" | "opened" | "he
 async function untilServing(master: Master, request: RehearsalRequest): Promise<Outcome> {
   const { dataDirectory, databases, healthTimeoutMs, startupTimeoutMs } = request;
   const startMs = clock.monotonicMs();
+  const limit = new StartLimit(() => master.usage(), startMs);
   let servingMs: number | undefined;
+  let notedMs = startMs;
   for (;;) {
     const { ok, reason, isFinal } = await withDeadline(
       { clock, ms: healthTimeoutMs, what: "the health check" },
@@ -44,14 +48,19 @@ async function untilServing(master: Master, request: RehearsalRequest): Promise<
     if (!master.running) return { ...seen, failure: `it ${exitText(await master.exited())}` };
     if (isFinal === true) return { ...seen, failure: reason };
     if (servingMs !== undefined && nowMs - servingMs >= STEADY_MS) return seen;
-    if (servingMs === undefined && nowMs - startMs >= startupTimeoutMs) {
-      const failure =
+    if (servingMs === undefined) {
+      const lacks =
         opened.length === 0
           ? `it has opened no database in ${dataDirectory}`
           : `its health check fails: ${reason}`;
-      return { ...seen, failure: `after \`health.startupTimeout\` ${failure}` };
+      const why = limit.exceeded(nowMs, startupTimeoutMs);
+      if (why !== undefined) return { ...seen, failure: `it ${why}, and ${lacks}` };
+      if (nowMs - notedMs >= NOTE_EVERY_MS) {
+        notedMs = nowMs;
+        logger.info({}, `Waiting for the master. After ${Math.round(seen.seconds)} s ${lacks}`);
+      }
     }
-    await clock.sleep(CHECK_MS);
+    await clock.sleep(limit.pauseMs(nowMs, CHECK_MS_MAX));
   }
 }
 

@@ -1,4 +1,4 @@
-import { lstatSync, readdirSync, type BigIntStats } from "node:fs";
+import { lstatSync, readdirSync, type BigIntStats, type Dirent } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { errnoOf, fileError } from "../../base/system/node-file-errors.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
@@ -19,13 +19,16 @@ export type Survey = ReadonlyMap<string, SurveyEntry>;
 
 const NOT_THE_MASTERS: ReadonlySet<string> = new Set([".metamaster", "lost+found"]);
 
-/** Follows no link. A directory that doesn't exist is empty. */
-export function survey(root: string): Survey {
+/** Follows no link. A directory that doesn't exist is empty. `isWanted` selects regular files. */
+export function survey(root: string, isWanted = (_path: string): boolean => true): Survey {
   const entries = new Map<string, SurveyEntry>();
   const visit = (directory: string): void => {
-    const names = unlessGone(join(root, directory), (path) => readdirSync(path)) ?? [];
+    const prefix = directory === "." ? "" : `${directory}/`;
+    const names = (unlessGone(join(root, directory), list) ?? [])
+      .filter((entry) => !entry.isFile() || isWanted(prefix + entry.name))
+      .map(({ name }) => name);
     for (const name of names.toSorted()) {
-      const path = join(directory, name);
+      const path = prefix + name;
       if (NOT_THE_MASTERS.has(path)) continue;
       const stat = unlessGone(join(root, path), (each) => lstatSync(each, { bigint: true }));
       if (stat === undefined) continue;
@@ -40,6 +43,10 @@ export function survey(root: string): Survey {
   };
   visit(".");
   return entries;
+}
+
+function list(path: string): Dirent[] {
+  return readdirSync(path, { withFileTypes: true });
 }
 
 function versionOf({ ino, size, mtimeNs }: BigIntStats): string {

@@ -38,10 +38,7 @@ export class TrialMaster {
       request.resume();
       response.writeHead(isBarrier ? 200 : 404, { "content-type": "application/json" }).end("{}");
     });
-    const url = (): string => {
-      const address = this.#server.address();
-      return `http://127.0.0.1:${typeof address === "object" ? address?.port : address}`;
-    };
+    const url = (): string => this.#url;
     const cwd = process.cwd();
     const find = findLockDirectories(config.dataDirectory, []);
     const lockDirectories = (): string[] => find().map((path) => join(config.dataDirectory, path));
@@ -51,8 +48,15 @@ export class TrialMaster {
     );
   }
 
-  async start(): Promise<void> {
+  get #url(): string {
+    const address = this.#server.address();
+    return `http://127.0.0.1:${typeof address === "object" ? address?.port : address}`;
+  }
+
+  /** `prepare` gets the master's METAMASTER_URL before the master starts. */
+  async start(prepare?: (url: string) => Promise<void>): Promise<void> {
     await once(this.#server.listen(0, "127.0.0.1").unref(), "listening");
+    await prepare?.(this.#url);
     await this.master.start(1, Infinity);
   }
 

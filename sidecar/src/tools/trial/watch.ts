@@ -1,12 +1,11 @@
-import { chmodSync, closeSync, mkdtempSync, openSync } from "node:fs";
-import { existsSync, readSync, rmSync } from "node:fs";
-import { hostname, tmpdir } from "node:os";
+import { chmodSync, existsSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join, relative } from "node:path";
+import { isDeepStrictEqual } from "node:util";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
-import { excludedBy } from "../../base/glob.ts";
 import { MasterInspector } from "../../runtime/durability/master-inspector.ts";
 import { openFilesOf } from "../../runtime/proc/open-files.ts";
 import { SYNC_LIBRARY, withSyncLibrary } from "../../runtime/durability/preload.ts";
@@ -20,19 +19,18 @@ import { DataDirectory } from "../../replica/disk/files/data-directory.ts";
 import { Listings } from "../../replica/disk/files/listing.ts";
 import { shipDefaults } from "../../replica/ship/ship-config.ts";
 import { COMPARED_CHUNKS_MAX } from "../../replica/ship/source/extra-file-changes.ts";
-import { exclusionOf, mayBeDiagnostic, type Exclusion } from "./diagnostic-files.ts";
+import { DiagnosticFiles, type Exclusion } from "./diagnostic-files.ts";
 import { FileActivity, SAMPLE_MS } from "./file-activity.ts";
 import { Listeners, type Port } from "./listeners.ts";
 import { hasTraffic, isOfThisMachine, localAddress } from "./recommendation.ts";
 import type { Behavior, Clients } from "./recommendation.ts";
-import { databasesIn, isDatabaseFile, isWithin, survey } from "./survey.ts";
+import { isWithin } from "./survey.ts";
 import { exitText, TrialMaster, type TrialConfig, type TrialDeps } from "./trial-master.ts";
 
 /** A change is judged one tick after it is seen, and the next tick may restore the proof. */
 const TICKS_AFTER_END = 3;
 const HEALTH_PATHS = ["/healthz", "/health"];
 const HEALTH_MS = 1000;
-const START_BYTES = 16 * 1024;
 
 export interface WatchConfig extends Pick<TrialConfig, "command" | "member" | "cluster"> {
   readonly dataDirectory: string;
@@ -90,7 +88,7 @@ export async function watchMaster(
   const ended = new AbortController();
   const serving = server.run(ended.signal);
   try {
-    await trial.start();
+    await trial.start((url) => server.listenAbstract(url));
     await watch.sampleUntil(AbortSignal.any([done, signal]));
     if (watch.hasTraffic && trial.master.running && !signal.aborted) await watch.finish(signal);
     signal.throwIfAborted();
@@ -113,6 +111,7 @@ class Watch {
   readonly #deps: WatchDeps;
   readonly #trial: TrialMaster;
   readonly #activity: FileActivity;
+  readonly #diagnostics: DiagnosticFiles;
   readonly #listeners = new Listeners();
   readonly #outside = new Set<string>();
   /** Files with a sync are never suggested for `exclude`. */
@@ -125,6 +124,7 @@ class Watch {
     this.#config = config;
     this.#deps = deps;
     this.#trial = trial;
+    this.#diagnostics = new DiagnosticFiles(config.dataDirectory, config.exclude);
     this.#isReplicated = replicatedPaths(config.exclude);
     this.#activity = new FileActivity({
       fs: deps.fs,
@@ -169,8 +169,11 @@ class Watch {
     const pids = livingMembers(this.#trial.master.pid ?? -1);
     this.#listeners.sample(new Set(pids.flatMap(socketsOf)));
     for (const pid of pids) await this.#sampleOpenFiles(pid);
-    this.#exclusions = this.#findExclusions();
-    this.#isReplicated = replicatedPaths(this.#exclude);
+    const exclusions = this.#diagnostics.find(this.#synced);
+    if (!isDeepStrictEqual(exclusions, this.#exclusions)) {
+      this.#exclusions = exclusions;
+      this.#isReplicated = replicatedPaths(this.#exclude);
+    }
     const { ports, hasClients } = this.#listeners;
     const traffic = { isListening: ports.length > 0, hasClients };
     await this.#activity.sample(traffic, this.#deps.clock.monotonicMs());
@@ -235,18 +238,6 @@ class Watch {
       if (!isWithin(this.#config.dataDirectory, path)) this.#outside.add(path);
   }
 
-  #findExclusions(): Exclusion[] {
-    const entries = survey(this.#config.dataDirectory);
-    const databases = databasesIn(entries);
-    const isExcluded = excludedBy(this.#config.exclude);
-    const found = [...entries].flatMap(([path, { kind }]) => {
-      if (kind !== "file" || !mayBeDiagnostic(path) || isDatabaseFile(path, databases)) return [];
-      if (isExcluded(path) || (this.#synced.has(path) && !path.endsWith(".pid"))) return [];
-      return exclusionOf(path, startOf(join(this.#config.dataDirectory, path)), hostname()) ?? [];
-    });
-    return [...new Map(found.map((each) => [each.glob, each])).values()];
-  }
-
   /** A check that succeeds now, on a port that clients use if there is one. */
   async #health(ports: readonly Port[]): Promise<Observation["health"]> {
     const usable = ports.filter((port) => !isOfThisMachine(port));
@@ -260,22 +251,12 @@ class Watch {
       if ((await withDeadline(deadline, probe).catch(() => undefined))?.ok) return { http: url };
     }
     const host = address.replace(/:\d+$/, "").replaceAll(/[[\]]/g, "");
-    const probe = healthProbe({ type: "Tcp", host, port: port.port }, environment);
-    const answer = await withDeadline(deadline, probe).catch(() => undefined);
+    const check = { type: "Tcp", host, port: port.port, reactionMs: HEALTH_MS } as const;
+    const probe = healthProbe(check, environment);
+    const answer = await withDeadline({ ...deadline, ms: 2 * HEALTH_MS }, probe).catch(
+      () => undefined,
+    );
+    if (answer?.ok === false) this.#note(`A TCP check would fail: ${answer.reason}.`);
     return answer?.ok ? { tcp: address } : undefined;
-  }
-}
-
-/** Empty if the file is gone or can't be read, so that it stays replicated. */
-function startOf(path: string): string {
-  try {
-    const [file, bytes] = [openSync(path, "r"), Buffer.alloc(START_BYTES)];
-    try {
-      return bytes.toString("latin1", 0, readSync(file, bytes));
-    } finally {
-      closeSync(file);
-    }
-  } catch {
-    return "";
   }
 }

@@ -1,5 +1,6 @@
 import type {
   DirectoryEntry,
+  DiskSpace,
   FileHandle,
   FileStat,
   FileSystem,
@@ -79,8 +80,8 @@ export class HookedFileSystem implements FileSystem {
     await this.#fs.syncDirectory(path);
   }
 
-  async freeBytes(path: string): Promise<number> {
-    return await this.#fs.freeBytes(path);
+  async space(path: string): Promise<DiskSpace> {
+    return await this.#fs.space(path);
   }
 
   watch(directories: readonly string[], onChange: () => void): Watch {

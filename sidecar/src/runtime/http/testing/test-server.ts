@@ -26,6 +26,13 @@ class StubMember implements ServedMember {
   barrierWork: (signal: AbortSignal) => Promise<Barrier> = () =>
     Promise.resolve({ position, waitedMs: 1.5 });
 
+  readonly roleRequests: string[] = [];
+
+  roleAsked(isLoading: boolean): () => void {
+    this.roleRequests.push(isLoading ? "loading" : "loaded");
+    return () => void this.roleRequests.push("ended");
+  }
+
   get control(): this {
     return this;
   }

@@ -1,4 +1,12 @@
-import { memberEndpoint, MemberClient } from "../../../runtime/http/member-client.ts";
+import { pause, Scope, untilAborted } from "../../../base/concurrency/scope.ts";
+import { messageOf } from "../../../base/errors.ts";
+import { loadConfig } from "../../../runtime/config/load-config.ts";
+import { approximateDuration } from "../../../runtime/config/units.ts";
+import {
+  memberEndpoint,
+  MemberClient,
+  START_WAIT_SECONDS_MAX,
+} from "../../../runtime/http/member-client.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { statusExitCode, statusText } from "../status-text.ts";
@@ -8,14 +16,19 @@ import { statusExitCode, statusText } from "../status-text.ts";
 const STATUS_SECONDS = 10;
 /** Added to the timeout that the member gets, so that the member answers first. */
 const GRACE_SECONDS = 10;
+const NOTE_EVERY_MS = 10_000;
 
+/** Avoids the data disk, because a person needs these commands when that disk fails or hangs. */
 async function client(context: CommandContext): Promise<MemberClient> {
-  const { config } = await context.config();
-  return new MemberClient(await memberEndpoint(config.dataDirectory, config.http.address));
+  const { config } = await loadConfig({ ...context.configSource, keepsLinks: true });
+  return new MemberClient(await memberEndpoint(config));
 }
 
 export async function statusCommand(context: CommandContext): Promise<number> {
-  const status = await (await client(context)).get("/v1/status", STATUS_SECONDS);
+  const member = await client(context);
+  const { members, error } = await member.get("/v1/members", STATUS_SECONDS);
+  const own = await member.get("/v1/status", STATUS_SECONDS);
+  const status = { ...own, members, membersError: error };
   context.console.result(status, () => statusText(status));
   return statusExitCode(status);
 }
@@ -40,16 +53,40 @@ export async function switchoverCommand(
   context: CommandContext,
   options: SwitchoverOptions,
 ): Promise<number> {
-  const { to, maxLag, timeout } = options;
+  const { to, maxLag } = options;
+  const timeout = Math.min(options.timeout, START_WAIT_SECONDS_MAX);
   const request = {
     ...(to === undefined ? {} : { to }),
     ...(maxLag === undefined ? {} : { maxLagBytes: maxLag }),
   };
-  const done = await (
-    await client(context)
-  ).post(`/v1/switchover?timeoutSeconds=${timeout}`, request, timeout + GRACE_SECONDS);
+  const member = await client(context);
+  const path = `/v1/switchover?timeoutSeconds=${timeout}`;
+  const waiting = new Scope(context.signal);
+  void noteSwitchover(context, member, waiting.signal);
+  const answer = member.post(path, request, timeout + GRACE_SECONDS);
+  const done = await untilAborted(answer, context.signal).finally(() => waiting.abort("done"));
   context.console.result(done, () => switchoverText(done));
   return exitCodes.ok.code;
+}
+
+/** Says what the switchover waits for, until `signal` aborts. Never rejects. */
+async function noteSwitchover(
+  { console, system: { clock } }: CommandContext,
+  member: MemberClient,
+  signal: AbortSignal,
+): Promise<void> {
+  const sinceMs = clock.monotonicMs();
+  while (await pause(clock, NOTE_EVERY_MS, signal)) {
+    const what = await member.get("/v1/status", STATUS_SECONDS).then(stageText, messageOf);
+    const time = approximateDuration((clock.monotonicMs() - sinceMs) / 1000);
+    if (!signal.aborted) console.note(`Waiting for the switchover (${time}). ${what}`);
+  }
+}
+
+function stageText({ member, role, reason, primary }: Record<string, unknown>): string {
+  return typeof primary === "string" && primary !== member
+    ? `${primary} has taken over, and its master is starting.`
+    : `${String(member)} is ${String(role)}: ${String(reason)}.`;
 }
 
 function switchoverText(done: Record<string, unknown>): string {

@@ -64,7 +64,7 @@ export async function rehearseCommand(
       });
     }
     context.console.note(
-      `Starting the master on the copy. It has ${approximateDuration(health.startupTimeout / 1000)} to serve from it.`,
+      `Starting the master on the copy. It fails after ${approximateDuration(health.startupTimeout / 1000)} without progress.`,
     );
     const result = await rehearse(
       {
@@ -153,10 +153,10 @@ function makeScratch(parent: string, dataDirectory: string, data: Survey): strin
   throw refuse(`a copy of ${approximateSize(needed)} would leave too little free space`);
 }
 
-/** Only a member that has left its address in the data directory counts. */
-async function isPrimaryHere({ dataDirectory, http }: Config): Promise<boolean> {
+/** Only a member on this data directory counts, not another one at the configured address. */
+async function isPrimaryHere(config: Config): Promise<boolean> {
   try {
-    const endpoint = await memberEndpoint(dataDirectory, { ...http.address, port: 0 });
+    const endpoint = await memberEndpoint({ ...config, http: { address: { host: "", port: 0 } } });
     const status = await new MemberClient(endpoint).get("/v1/status", STATUS_SECONDS);
     return status["role"] === "Primary";
   } catch {

@@ -15,7 +15,7 @@ export async function releaseCommand(
 ): Promise<number> {
   const { console, system } = context;
   const { config } = await context.config();
-  const client = new MemberClient(await memberEndpoint(config.dataDirectory, config.http.address));
+  const client = new MemberClient(await memberEndpoint(config));
   const plan = planOf(await client.post("/v1/release", {}, GRACE_SECONDS));
   if (yes !== true) {
     console.result(plan, () => dryRunText("metamaster release --accept-loss", plan));
@@ -54,8 +54,8 @@ async function next(
   untilMs: number,
 ): Promise<string | undefined> {
   for (;;) {
-    const role = await client.get("/v1/role", GRACE_SECONDS).catch(() => undefined);
-    if (Number(role?.["epoch"]) > plan.epoch) return String(role?.["primary"]);
+    const status = await client.get("/v1/status", GRACE_SECONDS).catch(() => undefined);
+    if (Number(status?.["epoch"]) > plan.epoch) return String(status?.["primary"]);
     if (clock.monotonicMs() >= untilMs || signal.aborted) return undefined;
     await clock.sleep(POLL_MS);
   }

@@ -68,8 +68,7 @@ function sourceOf(
   const addresses: MemberAddress[] = [
     {
       name: config.member,
-      status: async () =>
-        statusAt((await memberEndpoint(config.dataDirectory, config.http.address)).url),
+      status: async () => statusAt((await memberEndpoint(config)).url),
     },
     ...(options.member ?? []).map((url) => ({ name: url, status: () => statusAt(url) })),
   ];

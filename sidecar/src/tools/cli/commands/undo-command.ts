@@ -8,7 +8,8 @@ import { databaseNames, type ImageState } from "../../../log/format/image-state.
 import {
   MemberClient,
   memberEndpoint,
-  UNDO_SECONDS_MAX,
+  START_WAIT_SECONDS,
+  START_WAIT_SECONDS_MAX,
 } from "../../../runtime/http/member-client.ts";
 import { readUnlessDamaged } from "../../../log/log-positions.ts";
 import type { Undo } from "../../../log/undos.ts";
@@ -30,7 +31,6 @@ export interface UndoOptions extends Omit<RestoreOptions, "to"> {
 
 /** Each poll is a request to the bucket, so they are frequent only while the master is stopped. */
 const POLL_MS = { preparing: 1000, answered: 50, starting: 250 };
-const TIMEOUT_SECONDS = 600;
 const NOTE_EVERY_MS = 10_000;
 /** The member answers first. */
 const GRACE_SECONDS = 10;
@@ -60,7 +60,7 @@ export async function undoCommand(context: CommandContext, options: UndoOptions)
     const { dataDirectory, exclude, databases } = config;
     const layout = { dataDirectory, exclude, databases };
     const replica = replicaDeps(history, layout, { system, logger, progress });
-    const untilMs = system.clock.monotonicMs() + (options.timeout ?? TIMEOUT_SECONDS) * 1000;
+    const untilMs = system.clock.monotonicMs() + (options.timeout ?? START_WAIT_SECONDS) * 1000;
     const undoing = { context, config, replica, snapshots: history.snapshots, untilMs };
     if (options.yes === true) return await undo(undoing, target);
     const { plan } = await makePlan(undoing, target);
@@ -111,7 +111,7 @@ function pathsOf(image: ImageState): string[] {
 
 async function undo(undoing: Undoing, target: UndoTarget): Promise<number> {
   const { context, config, replica } = undoing;
-  const client = new MemberClient(await memberEndpoint(config.dataDirectory, config.http.address));
+  const client = new MemberClient(await memberEndpoint(config));
   for (let attempt = 1; ; attempt++) {
     const { plan, end } = await makePlan(undoing, target);
     // A request that fails on its way leaves the outcome open, so that case is ruled out first.
@@ -142,7 +142,7 @@ async function request(
   const { context, replica, untilMs } = undoing;
   const { clock } = replica;
   const leftSeconds = Math.ceil((untilMs - clock.monotonicMs()) / 1000);
-  const seconds = Math.max(1, Math.min(leftSeconds, UNDO_SECONDS_MAX));
+  const seconds = Math.max(1, Math.min(leftSeconds, START_WAIT_SECONDS_MAX));
   const path = `/v1/restore?timeoutSeconds=${seconds}`;
   const answer: { isIn: boolean; error?: unknown } = { isIn: false };
   const answered = client.post(path, { slot, epoch }, seconds + GRACE_SECONDS).then(
@@ -211,12 +211,22 @@ async function report(
   const takeBack = takeBackText("metamaster restore --in-place", plan, replaced);
   console.note(`Restored in slot ${at}, waiting for the master. Slot ${replaced} takes it back.`);
   const sinceMs = clock.monotonicMs();
+  let notedMs = sinceMs;
   let next: NextMaster | undefined;
-  while (next === undefined && clock.monotonicMs() < untilMs && !signal.aborted) {
+  while (clock.monotonicMs() < untilMs && !signal.aborted) {
     await readOn(context, watch, () => watch.next !== undefined);
     ({ next } = watch);
     const isSlow = clock.monotonicMs() - sinceMs > POLL_MS.preparing;
-    if (next === undefined) await clock.sleep(isSlow ? POLL_MS.starting : POLL_MS.answered);
+    if (next !== undefined) break;
+    if (clock.monotonicMs() - notedMs >= NOTE_EVERY_MS) {
+      notedMs = clock.monotonicMs();
+      const what =
+        watch.starting === undefined
+          ? "the next primary"
+          : `the master of ${watch.starting} to start`;
+      console.note(`Waiting for ${what} (${approximateDuration((notedMs - sinceMs) / 1000)}).`);
+    }
+    await clock.sleep(isSlow ? POLL_MS.starting : POLL_MS.answered);
   }
   console.result(
     { ...plan, primary: undefined, at, replaced, ...next },

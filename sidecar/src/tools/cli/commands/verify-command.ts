@@ -68,9 +68,7 @@ async function reportToMember(
   if (files.length === 0) return false;
   const { config } = await context.config();
   try {
-    const client = new MemberClient(
-      await memberEndpoint(config.dataDirectory, config.http.address),
-    );
+    const client = new MemberClient(await memberEndpoint(config));
     await client.post("/v1/verify", { files }, REPORT_SECONDS);
     return true;
   } catch (error) {

@@ -1,0 +1,60 @@
+import type { Status } from "../../../crds/src/index.ts";
+import {
+  isMasterStarting,
+  presumedPrimary,
+  primaryOf,
+  startsAsPrimary,
+  type Member,
+} from "../members/member.ts";
+import { wait, type Action } from "./action.ts";
+import type { ClusterState } from "./cluster-state.ts";
+
+type MasterStart = NonNullable<Status["masterStart"]>;
+
+/** Each change of the status is a write to the API server. */
+export const START_STEP_SECONDS = 10;
+/** A pod may report any number, and the API server would refuse a status with it. */
+const SECONDS_MAX = 86_400;
+
+/** The start that runs, and the last one. The status keeps that while no primary answers. */
+export function masterStartOf({
+  cluster,
+  members,
+}: Pick<ClusterState, "cluster" | "members">): MasterStart | undefined {
+  const { masterStart, serving } = primaryOf(members)?.report ?? {};
+  // Only the second one is known without a health check, and only the first after some restarts.
+  const measured = [masterStart?.lastMs, serving?.startMs].filter((ms) => ms !== undefined);
+  const lastSeconds =
+    measured.length === 0
+      ? cluster.status?.masterStart?.lastSeconds
+      : Math.ceil(secondsIn(Math.max(...measured)));
+  const last = lastSeconds === undefined ? undefined : { lastSeconds };
+  const starting = members.find(startsAsPrimary) ?? members.find(isMasterStarting);
+  if (starting === undefined) return last;
+  const steps = secondsIn(starting.report?.masterStart?.elapsedMs ?? 0) / START_STEP_SECONDS;
+  return { member: starting.name, elapsedSeconds: Math.floor(steps) * START_STEP_SECONDS, ...last };
+}
+
+function secondsIn(ms: number): number {
+  return Math.min(SECONDS_MAX, Math.max(0, ms / 1000));
+}
+
+/** Sentences without their full stop. */
+export function startTexts({ member, elapsedSeconds, lastSeconds }: MasterStart = {}): string[] {
+  const time = elapsedSeconds === 0 ? "is starting" : `has been starting for ${elapsedSeconds} s`;
+  return [
+    ...(member === undefined ? [] : [`The master of ${member} ${time}`]),
+    ...(lastSeconds === undefined ? [] : [`The last start took ${lastSeconds} s`]),
+  ];
+}
+
+/** Holds back a step that would end a start. The member itself ends one that makes no progress. */
+export function guardStart(members: readonly Member[], action: Action): Action {
+  const affected =
+    action.type === "Switchover"
+      ? presumedPrimary(members)
+      : members.find(({ name }) => action.type === "DeletePod" && name === action.pod);
+  return affected !== undefined && startsAsPrimary(affected)
+    ? wait("Updating", `Waiting until the master of ${affected.name} has started.`)
+    : action;
+}

@@ -1,0 +1,155 @@
+import { bucketFailure, problemOf } from "../../../../api/src/problems.ts";
+import type { Status } from "../../../../crds/src/index.ts";
+import { secondsOf } from "../../base/duration.ts";
+import {
+  canTakeOver,
+  isCanary,
+  isCutOff,
+  newestEpoch,
+  presumedPrimary,
+  startsAsPrimary,
+  writesWait,
+  type Member,
+} from "../../members/member.ts";
+import { wait, type Action } from "../action.ts";
+import type { ClusterState } from "../cluster-state.ts";
+import { forcedFailoverText } from "../conditions/bucket-reachable.ts";
+import { hungPorts } from "../conditions/outage.ts";
+import { masterStartOf } from "../master-start.ts";
+import { bestTarget } from "../switchover.ts";
+
+// The operator replaces a primary that alone takes no writes (docs/decisions/0057).
+
+/** An idle standby reads the log at least twice in this part of a lease. */
+const READ_OF_LEASE = 1 / 3;
+/** After an outage of the whole bucket, the primary's next attempt ends within this time. */
+const WAIT_SECONDS_MIN = 15;
+
+/** Failures of a path add up unless it works for `forgetMs` in between. A master's pauses don't. */
+const SYMPTOMS = {
+  NoBucket: { text: "can't reach the bucket", forgetMs: 60_000 },
+  NotAccepting: { text: "accepts no connections", forgetMs: 0 },
+  Unreachable: { text: "answers neither the operator nor a standby", forgetMs: 60_000 },
+} as const;
+
+export interface StallFacts extends Pick<ClusterState, "cluster" | "members" | "slices"> {
+  /** The target of a pending `spec.switchover`. */
+  readonly requested: string | undefined;
+  readonly operatorNode: string | undefined;
+  /** Monotonic, like the times of the timer. */
+  readonly nowMs: number;
+}
+
+export interface StallTimer {
+  readonly symptom: keyof typeof SYMPTOMS;
+  readonly epoch: number;
+  /** Undefined while the symptom is absent. */
+  readonly sinceMs: number | undefined;
+  readonly seenMs: number;
+  readonly totalMs: number;
+}
+
+export interface StallStep {
+  /** For the next call. */
+  readonly timer?: StallTimer;
+  /** Undefined: the other steps may continue. */
+  readonly action?: Action;
+  /** The replacement starts once the status has it, so that a restarted operator knows of it. */
+  readonly replacement?: Status["replacement"];
+}
+
+/** Call it once in each reconciliation, with the timer of the previous step. */
+export function replaceStalledPrimary(facts: StallFacts, before?: StallTimer): StallStep {
+  const { cluster, members, requested, nowMs } = facts;
+  const primary = presumedPrimary(members) ?? members.find(startsAsPrimary);
+  const symptom = primary && symptomOf(primary, facts);
+  if (primary === undefined || symptom === undefined) {
+    const isKept = before && nowMs - before.seenMs < SYMPTOMS[before.symptom].forgetMs;
+    return isKept === true ? { timer: { ...before, sinceMs: undefined } } : {};
+  }
+  const witness = witnessOf(facts);
+  // The failure may not be the primary's alone, so none of its time counts.
+  if (witness === undefined) return {};
+  const epoch = newestEpoch(members);
+  const last = before?.symptom === symptom && before.epoch === epoch ? before : undefined;
+  const sinceMs = last?.sinceMs ?? nowMs;
+  const totalMs = (last?.totalMs ?? 0) + (last?.sinceMs === undefined ? 0 : nowMs - last.seenMs);
+  const timer = { symptom, epoch, sinceMs, seenMs: nowMs, totalMs };
+  const isRequested = witness.name === requested;
+  const state = `${primary.name} ${SYMPTOMS[symptom].text}, and ${witness.name} can take over`;
+  if (symptom === "NoBucket" && !losesNoWrite(primary, facts)) {
+    const message = `${state}, but a switchover needs the bucket. ${forcedFailoverText(primary)}`;
+    return isRequested ? { action: wait("ChangeBlocked", message) } : {};
+  }
+  const recorded = cluster.status?.replacement;
+  if (!isRequested && recorded !== undefined && recorded.epoch !== epoch) return {};
+  // Waiting as long as the cure takes at most doubles the outage.
+  const runningSeconds = Math.floor(
+    ((primary.report?.masterStart?.elapsedMs ?? 0) - totalMs) / 1000,
+  );
+  const startSeconds = Math.max(masterStartOf(facts)?.lastSeconds ?? 0, runningSeconds);
+  // After a short failure of the bucket, a person's request can still be a clean switchover.
+  const requestedSeconds = symptom === "NoBucket" ? WAIT_SECONDS_MIN : 0;
+  const seconds = isRequested ? requestedSeconds : Math.max(WAIT_SECONDS_MIN, startSeconds);
+  const hasReadSince = logReadSeconds(witness) * 1000 < nowMs - sinceMs;
+  const waiting = wait("Updating", `${state}. It is replaced if that lasts for ${seconds} s.`);
+  if (totalMs < seconds * 1000 || !hasReadSince) return { timer, action: waiting };
+  if (!isRequested && recorded === undefined)
+    return { timer, action: waiting, replacement: { member: primary.name, epoch, symptom } };
+  if (symptom !== "NoBucket") {
+    const message = `${state}. Switching over.`;
+    return { timer, action: { type: "Switchover", target: witness.name, message } };
+  }
+  // It keeps the Lease while it tries to upload. Without a kubelet, it stops once its pod is gone.
+  const graceSeconds = primary.nodeFailure === undefined ? 1 : 0;
+  const message = `${state}. Replacing the pod of ${primary.name}.`;
+  return { timer, action: { type: "DeletePod", pod: primary.name, graceSeconds, message } };
+}
+
+function symptomOf(primary: Member, facts: StallFacts): StallTimer["symptom"] | undefined {
+  const { report } = primary;
+  if (report === undefined)
+    return isCutOff(primary, facts.members) && isThirdObserver(primary, facts)
+      ? "Unreachable"
+      : undefined;
+  // A start that waits for the bucket has no limit of its own.
+  if (bucketFailure(report.problems) !== undefined) return "NoBucket";
+  if (report.masterStart?.elapsedMs !== undefined) return undefined;
+  // The member acts on a failing health check itself, with the limits of `spec.health`.
+  if (problemOf(report.problems, "Master") !== undefined) return undefined;
+  // Some masters open their port long before they serve.
+  const hasServed = (port: number): boolean => report.serving?.usedPorts?.includes(port) === true;
+  return hungPorts(facts, primary).some(hasServed) ? "NotAccepting" : undefined;
+}
+
+/** A master that starts has no proof yet, but the member knows if its last run left a doubt. */
+function losesNoWrite(primary: Member, { cluster }: StallFacts): boolean {
+  if (writesWait(primary)) return true;
+  const { state = "Unknown" } = primary.report?.acknowledgedWrites ?? {};
+  return startsAsPrimary(primary) && cluster.spec.durability !== "Async" && state === "Unknown";
+}
+
+/** If the operator reaches only pods on its own node, that node may be the one that is cut off. */
+function isThirdObserver(primary: Member, { members, operatorNode }: StallFacts): boolean {
+  const isLocal = ({ pod }: Member): boolean =>
+    operatorNode !== undefined && pod.spec?.nodeName === operatorNode;
+  return isLocal(primary) || members.some((each) => each.report !== undefined && !isLocal(each));
+}
+
+/** A standby reports an error only after several timeouts, so only a recent read counts. */
+function witnessOf({ cluster, members, requested }: StallFacts): Member | undefined {
+  const readSeconds = secondsOf(cluster.spec.failover.leaseDuration) * READ_OF_LEASE;
+  const all = members.filter(
+    (each) => canTakeOver(each) && !each.hasError && logReadSeconds(each) <= readSeconds,
+  );
+  return (
+    all.find(({ name }) => name === requested) ??
+    bestTarget(all, Infinity) ??
+    // A node that is being drained is better than none.
+    all.find((each) => !isCanary(each))
+  );
+}
+
+function logReadSeconds({ report }: Member): number {
+  return report?.logReadSecondsAgo ?? Infinity;
+}

@@ -1,0 +1,53 @@
+import { DiskCheck } from "../../src/member/failures/disk-check.ts";
+import { StartLimit } from "../../src/member/rules/start-limit.ts";
+import { Term } from "../../src/member/term/term.ts";
+import { patched, patchedGetter } from "./patching.ts";
+import type { PlantedBug } from "./planted-bug.ts";
+
+/** A primary takes its disk for fine while its master runs. */
+export function stayOnFailingDisk(): PlantedBug {
+  return {
+    scenario: "Outage",
+    outage: (cell) => ({ ...cell, fault: "DiskReadOnly", place: "Primary" }),
+    install: () => patchedGetter(DiskCheck.prototype, "fault", () => undefined),
+  };
+}
+
+/** A start has a constant time limit. */
+export function ignoreProgress(): PlantedBug {
+  return {
+    scenario: "Outage",
+    adjust: ({ master, ...profile }) => ({
+      ...profile,
+      master: { ...master, process: { ...master.process, loadMs: 130_000 } },
+    }),
+    outage: (cell) => ({ ...cell, health: "Check" }),
+    install: () => {
+      const starts = new WeakMap<StartLimit, number>();
+      return patched(
+        StartLimit.prototype,
+        "exceeded",
+        () =>
+          function (this: StartLimit, nowMs, timeoutMs) {
+            starts.set(this, starts.get(this) ?? nowMs);
+            return nowMs - (starts.get(this) ?? nowMs) < timeoutMs ? undefined : "took too long";
+          },
+      );
+    },
+  };
+}
+
+/** A master that waits for the bucket counts as hung. */
+export function restartHeldMaster(): PlantedBug {
+  return {
+    scenario: "Outage",
+    outage: () => ({
+      fault: "NoBucket",
+      place: "All",
+      health: "Check",
+      durability: "OnSync",
+      platform: "Kubernetes",
+    }),
+    install: () => patched(Term.prototype, "isHeld", () => () => false),
+  };
+}

@@ -1,0 +1,82 @@
+/**
+ * The rule: if the primary can't serve and a standby can, the standby serves. Otherwise the primary
+ * stays. Scenario `Outage` runs one cell for each seed, with the times of production.
+ */
+const dimensions = {
+  fault: [
+    "MasterFrozen",
+    "MasterSpins",
+    "MasterExits",
+    "DiskFull",
+    "DiskReadOnly",
+    "DiskFails",
+    "DiskHangs",
+    "NoBucket",
+    "NoPeers",
+    "FlappingBucket",
+    "ShortPause",
+    "WriteStall",
+    "SlowDisk",
+  ],
+  place: ["Primary", "Standby", "All"],
+  /** TCP and HTTP differ only on real sockets. */
+  health: ["None", "Check"],
+  /** `Standby`: `OnSync` with `barrier.waitFor: Standby`. */
+  durability: ["Async", "OnSync", "OnReply", "Standby"],
+  /** The simulator has no operator. Where only that can decide, the scenario deletes the pod. */
+  platform: ["Kubernetes", "Machines"],
+} as const;
+
+export type OutageCell = {
+  readonly [Name in keyof typeof dimensions]: (typeof dimensions)[Name][number];
+};
+
+const OF_MASTER: ReadonlySet<OutageCell["fault"]> = new Set([
+  "MasterFrozen",
+  "MasterSpins",
+  "MasterExits",
+  "ShortPause",
+  "WriteStall",
+]);
+
+const outageCells: readonly OutageCell[] = dimensions.platform
+  .flatMap((platform) =>
+    dimensions.durability.flatMap((durability) =>
+      dimensions.health.flatMap((health) =>
+        dimensions.place.flatMap((place) =>
+          dimensions.fault.map((fault) => ({ fault, place, health, durability, platform })),
+        ),
+      ),
+    ),
+  )
+  // Only the primary has a master.
+  .filter(({ fault, place }) => place === "Primary" || !OF_MASTER.has(fault));
+
+/** A prime that doesn't divide the number of cells, so that consecutive seeds run them all. */
+const STEP = 131;
+
+export function outageCellOf(seed: number): OutageCell {
+  return outageCells[(seed * STEP) % outageCells.length] as OutageCell;
+}
+
+export type Outcome =
+  /** Writes return within 20 s and one start. */
+  | "Recovers"
+  /** The primary and its master stay, however long the fault lasts. */
+  | "Stays"
+  /** No member can decide. A switchover must work. */
+  | "NeedsSwitchover"
+  /** Only a third observer can decide. */
+  | "NeedsOperator"
+  /** The log is the only proof of leadership, so the master stops until the bucket is back. */
+  | "Stops";
+
+export function outcomeOf({ fault, place, health, platform }: OutageCell): Outcome {
+  if (place === "Standby") return "Stays";
+  if (fault === "NoBucket" && place === "All") return platform === "Machines" ? "Stops" : "Stays";
+  if (place === "All") return "Stays";
+  if (fault === "NoBucket") return platform === "Machines" ? "Recovers" : "NeedsOperator";
+  if (fault === "MasterFrozen" || fault === "MasterSpins")
+    return health === "None" ? "NeedsSwitchover" : "Recovers";
+  return fault === "MasterExits" || fault.startsWith("Disk") ? "Recovers" : "Stays";
+}

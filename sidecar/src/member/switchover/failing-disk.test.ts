@@ -1,0 +1,142 @@
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { MetaMasterError } from "../../base/errors.ts";
+import { World, type Machine } from "../testing/member-world.ts";
+
+// The simulator's scenario `Outage` has the table. These cases need more than one fault.
+
+const never = new AbortController().signal;
+const fine = async () => ({ freeBytes: 1e9, sizeBytes: 1e10 });
+const low = async () => ({ freeBytes: 30e6, sizeBytes: 1e10 });
+const full = () => Promise.reject(new MetaMasterError("DiskFull", "No space is left."));
+
+let world: World;
+let a: Machine;
+let b: Machine;
+
+beforeEach(async () => {
+  world = new World(15_000);
+  [a, b] = [world.machine("a"), world.machine("b")];
+  await world.startPair(a, b);
+});
+
+afterEach(() => {
+  world.close();
+  for (const { failure } of [a, b]) expect(failure).toBeUndefined();
+});
+
+test("a primary with a nearly full disk stays while its master writes", async () => {
+  a.probeDisk = low;
+  for (let row = 0; row < 30; row++) {
+    a.write(`row ${row}`);
+    await world.settle(a.member.barrier(never));
+    await world.pass(1000);
+  }
+  expect([a.role, a.problems]).toEqual(["Primary", expect.stringContaining("29 MiB free")]);
+  expect(a.member.problems.map(({ severity }) => severity)).toEqual(["Warning"]);
+  await world.until(() => b.role === "Primary", 10_000);
+  expect(world.rows).toHaveLength(30);
+});
+
+test("a nearly full standby doesn't relieve the primary, but replaces a lost one", async () => {
+  a.probeDisk = b.probeDisk = low;
+  await world.pass(120_000);
+  expect([a.role, a.master.starts]).toEqual(["Primary", 1]);
+  a.crash();
+  await world.until(() => b.role === "Primary", 20_000);
+});
+
+test("the role goes back once in ten minutes if each disk fails only under a master", async () => {
+  for (const each of [a, b]) each.probeDisk = () => (each.master.running ? full() : fine());
+  await world.until(() => b.role === "Primary", 20_000);
+  await world.until(() => a.role === "Primary", 20_000);
+  await world.pass(590_000);
+  expect([a.role, a.master.starts, b.master.starts]).toEqual(["Primary", 2, 1]);
+  await world.until(() => b.role === "Primary", 90_000);
+});
+
+test("a person's switchover works at once, and reports the new master", async () => {
+  a.probeDisk = full;
+  await world.until(() => a.problems !== undefined);
+  const result = await world.settle(a.member.switchover({ to: "b" }, never));
+  expect(result).toMatchObject({ primary: "b", master: "Healthy" });
+});
+
+test("a fault of all disks costs at most five announcements a minute", async () => {
+  a.probeDisk = b.probeDisk = full;
+  await world.pass(900_000);
+  const announcements = world.log.entries.filter(({ header }) => header.kind === "handover");
+  expect(announcements.length).toBeLessThanOrEqual(75);
+  b.probeDisk = fine;
+  await world.until(() => b.role === "Primary", 20_000);
+});
+
+const hangs = () => new Promise<never>(() => {});
+
+test("a disk that is slow because the master keeps it busy has not failed", async () => {
+  a.master.bytesPerMs = 1000;
+  a.probeDisk = hangs;
+  await world.pass(120_000);
+  expect([a.role, a.master.starts]).toEqual(["Primary", 1]);
+  a.master.bytesPerMs = 0;
+  await world.until(() => b.role === "Primary", 10_000);
+});
+
+test("a start continues on a nearly full disk", async () => {
+  Object.assign(a.master, { openMs: 300_000, busyMs: Infinity });
+  a.master.crash({ code: 1, signal: undefined });
+  await world.until(() => a.master.starts === 2);
+  a.probeDisk = low;
+  await world.pass(290_000);
+  expect([a.master.running, a.master.starts, b.master.starts]).toEqual([true, 2, 0]);
+});
+
+test("a hang of all disks changes nothing, also if the standby notices it later", async () => {
+  a.probeDisk = hangs;
+  await world.pass(4000);
+  b.probeDisk = hangs;
+  await world.pass(60_000);
+  expect([a.role, a.master.running]).toEqual(["Primary", true]);
+});
+
+test("a primary stays if its disk recovers before a standby has answered", async () => {
+  a.probeDisk = full;
+  await world.until(() => a.lines.some((line) => line.includes("Asking a standby")));
+  a.probeDisk = fine;
+  b.process.freeze();
+  await world.pass(2500);
+  b.process.thaw();
+  await world.pass(30_000);
+  expect([a.role, a.master.starts]).toEqual(["Primary", 1]);
+});
+
+test("a nearly full primary doesn't try a standby whose master fails again and again", async () => {
+  a.probeDisk = low;
+  b.master.crashAfterMs = 10;
+  await world.pass(500_000);
+  expect([a.role, a.master.starts, b.master.starts]).toEqual(["Primary", 2, 1]);
+});
+
+test("a stop doesn't wait for a disk that hangs", async () => {
+  a.probeDisk = hangs;
+  b.probeDisk = full;
+  await world.until(() => a.problems !== undefined);
+  a.master.stopMs = Infinity;
+  b.probeDisk = fine;
+  a.stop.abort();
+  await world.until(() => b.role === "Primary", 10_000);
+});
+
+test("a master that fails its checks gets no long grace in a switchover", async () => {
+  a.master.sick = true;
+  a.master.stopMs = Infinity;
+  await world.until(() => a.problems !== undefined);
+  void a.member.switchover({ to: "b" }, never).catch(() => undefined);
+  await world.until(() => b.role === "Primary", 8000);
+});
+
+test("a stop hands over if the disk begins to hang during it", async () => {
+  Object.assign(a.master, { stopMs: Infinity, immortal: true });
+  a.probeDisk = hangs;
+  a.stop.abort();
+  await world.until(() => b.role === "Primary", 20_000);
+});

@@ -1,0 +1,129 @@
+import { Backoff } from "../../base/concurrency/backoff.ts";
+import { pause, Scope } from "../../base/concurrency/scope.ts";
+import { codeOf, hasCode, messageOf } from "../../base/errors.ts";
+import type { DiskCheck, DiskFault } from "../failures/disk-check.ts";
+import type { KnownTerms } from "../known-terms.ts";
+import { FAILED_GRACE_MS } from "../rules/decisions.ts";
+import type { Term } from "../term/term.ts";
+import { releaseUnshipped, shipAndRelease, stopAndRelease, stopMaster } from "./handover.ts";
+import type { Handover, HandoverDeps } from "./handover.ts";
+import type { Switchovers } from "./switchover.ts";
+
+// A primary whose disk fails hands over, but only to a standby that answers. So the same fault on
+// all members changes nothing, and the master can still serve reads.
+
+/** Each attempt costs requests to the bucket, but a repaired standby waits for the next one. */
+const RETRY = { minMs: 2000, maxMs: 8000 };
+/** Within this time, the role goes back to a repaired disk only once. */
+const NO_RETURN_MS = 600_000;
+
+interface FailingDiskDeps extends HandoverDeps {
+  readonly disk: DiskCheck;
+  readonly terms: KnownTerms;
+  readonly switchovers: Switchovers;
+}
+
+/** The fault of this primary's disk, unless the master works in spite of it. */
+export function diskFailure(
+  { deps, config, disk, status }: Pick<FailingDiskDeps, "deps" | "config" | "disk" | "status">,
+  term: Term,
+): DiskFault | undefined {
+  if (disk.doubt === undefined) return undefined;
+  const quietMs = 2 * config.diskCheckMs;
+  // Asked from the first doubt on, so that there is an answer by the time of the fault.
+  const isBusy = term.traffic.hasMoved(quietMs);
+  const { fault } = disk;
+  if (fault === undefined || fault.kind === "Rejects") return fault;
+  const isWriting = deps.clock.monotonicMs() - term.wroteMs < quietMs;
+  const works = fault.kind === "Hangs" ? isBusy : status.startingSinceMs !== undefined;
+  return isWriting || works ? undefined : fault;
+}
+
+/** On the primary, until `signal` aborts. Costs no request while the disk works. Never rejects. */
+export async function handOverIfDiskFails(
+  context: FailingDiskDeps,
+  term: Term,
+  signal: AbortSignal,
+): Promise<void> {
+  const { deps, config, disk, terms, switchovers } = context;
+  const { clock, logger } = deps;
+  const backoff = new Backoff(RETRY);
+  const startMs = clock.monotonicMs();
+  let nextMs = -Infinity;
+  while (await pause(clock, config.diskCheckMs / 4, signal)) {
+    const [fault, nowMs] = [diskFailure(context, term), clock.monotonicMs()];
+    if (disk.fault === undefined) backoff.reset();
+    if (fault?.isLasting !== true) continue;
+    if (switchovers.pending !== undefined || nowMs < nextMs) continue;
+    if (nowMs - startMs >= NO_RETURN_MS) terms.failed.clear();
+    const hasReturned = terms.failed.members.some(({ member }) => member === config.member);
+    // A member whose master fails would hand the role back to a disk that is only nearly full.
+    const except = terms.failed.members.flatMap(({ member, cause }) =>
+      (cause === "DiskFailed" ? hasReturned : fault.kind === "Low") ? [member] : [],
+    );
+    logger.warn({ err: fault.error }, `Asking a standby to take over: ${fault.error.message}`);
+    const { result } = switchovers.begin({ ofDisk: { except } });
+    void result.catch(() => (nextMs = clock.monotonicMs() + backoff.nextMs()));
+  }
+}
+
+/**
+ * Ends the term like `stopAndRelease`, but waits for nothing that the disk can't do. Writes that
+ * can't be shipped stay there. False: the epoch is not released.
+ */
+export async function leaveFailingDisk(
+  context: HandoverDeps,
+  handover: Handover,
+  { kind, error }: DiskFault,
+): Promise<boolean> {
+  if (kind === "Low") return await stopAndRelease(context, handover);
+  const { term } = handover;
+  const { logger, master } = context.deps;
+  try {
+    const graceMsMax = kind === "Hangs" ? 0 : FAILED_GRACE_MS;
+    await stopMaster(context, { ...handover, graceMsMax }, kind === "Hangs");
+  } catch (cause) {
+    if (!hasCode(cause, "MasterWillNotDie")) throw cause;
+    // A killed process runs no more code. Waiting for the lease to run out would prove no more.
+    logger.error({ err: cause }, `Releasing the epoch of a killed master: ${messageOf(cause)}`);
+  }
+  if (kind !== "Hangs" && !master.running && !term.shipper.hasEnded) {
+    // The last checkpoint may need to write. A backlog is worth the wait, if it can be read.
+    const isReadable = codeOf(error) !== "FileSystemFailure";
+    const waits = isReadable && term.shipper.status.durableLagBytes > 0;
+    const hurry = waits ? context.forceStop : AbortSignal.abort(error);
+    const isReleased = await shipAndRelease(context, handover, false, hurry);
+    if (isReleased || term.writer.released) return isReleased;
+  }
+  return await releaseUnshipped(context, handover);
+}
+
+/**
+ * Like `stopAndRelease`, but the master's grace ends if the disk begins to hang during it. Returns
+ * that fault if the killed master can't end, and then the epoch is not released yet.
+ */
+export async function stopWatchingDisk(
+  context: FailingDiskDeps,
+  handover: Handover,
+): Promise<boolean | DiskFault> {
+  const { deps, config } = context;
+  const wasRunning = deps.master.running;
+  const watch = new Scope(context.forceStop);
+  let hang: DiskFault | undefined;
+  const watchDisk = async (): Promise<void> => {
+    while (await pause(deps.clock, config.diskCheckMs / 4, watch.signal)) {
+      const fault = diskFailure(context, handover.term);
+      if (fault?.kind === "Hangs") watch.abort((hang = fault).error);
+    }
+  };
+  void watchDisk();
+  try {
+    await stopMaster({ ...context, forceStop: watch.signal }, handover);
+  } catch (error) {
+    if (hang !== undefined && hasCode(error, "MasterWillNotDie")) return hang;
+    throw error;
+  } finally {
+    watch.abort(new Error("the master has stopped"));
+  }
+  return await shipAndRelease(context, handover, wasRunning);
+}

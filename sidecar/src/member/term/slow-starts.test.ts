@@ -1,0 +1,100 @@
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { World, type Machine } from "../testing/member-world.ts";
+
+/** The default of `health.startupTimeout`. */
+const LIMIT_MS = 120_000;
+const HOUR_MS = 3_600_000;
+const never = new AbortController().signal;
+
+let world: World;
+let a: Machine;
+let b: Machine;
+
+beforeEach(() => {
+  world = new World(15_000);
+  [a, b] = [world.machine("a"), world.machine("b")];
+});
+
+afterEach(() => {
+  world.close();
+  for (const { failure } of [a, b]) expect(failure).toBeUndefined();
+});
+
+/** Each returns the member on which a master is about to start. */
+const occasions: Readonly<Record<string, () => Promise<Machine>>> = {
+  "first start": async () => a.start(),
+  restart: async () => {
+    await world.startPair(a, b);
+    a.master.crash({ code: 1, signal: undefined });
+    return a;
+  },
+  failover: async () => {
+    await world.startPair(a, b);
+    a.crash();
+    return b;
+  },
+  switchover: async () => {
+    await world.startPair(a, b);
+    a.member.switchover({ to: "b" }, never).catch(() => undefined);
+    return b;
+  },
+};
+
+const starts = [
+  { does: "works for three times the limit", openMs: 3 * LIMIT_MS, busyMs: 3 * LIMIT_MS },
+  { does: "is idle", openMs: Infinity, busyMs: 0, endsMs: LIMIT_MS },
+  { does: "becomes idle", openMs: Infinity, busyMs: 200_000, endsMs: 200_000 + LIMIT_MS },
+  { does: "spins", openMs: Infinity, busyMs: Infinity, endsMs: HOUR_MS + LIMIT_MS },
+];
+
+test.each(Object.keys(occasions).flatMap((name) => starts.map((start) => ({ name, ...start }))))(
+  "a $name that $does",
+  async ({ name, openMs, busyMs, endsMs }) => {
+    const { master, member } = await occasions[name]!();
+    Object.assign(master, { openMs, busyMs });
+    const before = master.starts;
+    await world.until(() => master.starts > before);
+    await world.pass(LIMIT_MS / 2);
+    expect(member.status.masterStart?.elapsedMs).toBeCloseTo(LIMIT_MS / 2, -1);
+    await world.pass((endsMs ?? openMs) - LIMIT_MS / 2 - 3000);
+    expect([master.running, master.starts]).toEqual([true, before + 1]);
+    await world.pass(8000);
+    if (endsMs !== undefined) expect(master.ends).toHaveLength(before + 1);
+    else {
+      expect([master.starts, member.roles.state.role, member.problems]).toEqual([
+        before + 1,
+        "Primary",
+        [],
+      ]);
+      expect(member.status.masterStart?.elapsedMs).toBeUndefined();
+      expect(member.status.masterStart?.lastMs).toBeLessThan(1.01 * openMs);
+    }
+  },
+);
+
+test("a master that serves for less time than it starts is not restarted in place forever", async () => {
+  await world.startPair(a, b);
+  Object.assign(a.master, { openMs: 200_000, busyMs: Infinity, crashAfterMs: 300_000 });
+  a.master.crash({ code: 1, signal: undefined });
+  await world.until(() => b.role === "Primary", 310_000);
+});
+
+test("a start that the kubelet holds back fails after `restartGrace`", async () => {
+  await world.startPair(a, b);
+  a.master.openMs = Infinity;
+  a.master.crash({ code: 1, signal: undefined });
+  a.member.containerBackOff({ cause: "Exited", code: "1", reason: "it exited with code 1" });
+  await world.until(() => b.role === "Primary", 15_000);
+});
+
+test("a master that fails its checks while it works on its disk gets `startupTimeout`", async () => {
+  await world.startPair(a, b);
+  Object.assign(a.master, { sick: true, bytesPerMs: 1000 });
+  await world.pass(LIMIT_MS - 5000);
+  expect([a.master.starts, a.role, a.problems]).toEqual([
+    1,
+    "Primary",
+    expect.stringContaining("in a row"),
+  ]);
+  await world.until(() => a.master.starts === 2, 15_000);
+});

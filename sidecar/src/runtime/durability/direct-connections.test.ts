@@ -1,0 +1,87 @@
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { createServer, type AddressInfo } from "node:net";
+import { promisify } from "node:util";
+import { afterEach, expect, test } from "@jest/globals";
+import { ManualClock } from "../../base/testing/test-clock.ts";
+import { healthProbe } from "../master/health-probes.ts";
+import { DirectConnections } from "./direct-connections.ts";
+
+const cleanUps: (() => void)[] = [];
+
+afterEach(() => {
+  for (const cleanUp of cleanUps.splice(0)) cleanUp();
+});
+
+const script = (port: number, then: string): string[] => [
+  "-c",
+  `exec 3<>/dev/tcp/127.0.0.1/${port}; read -r <&3; ${then}`,
+];
+
+type Client = (port: number, direct: DirectConnections) => Promise<number | void>;
+
+const brief: Client = async (port) => void (await promisify(execFile)("bash", script(port, "")));
+const lasting: Client = async (port) => {
+  const child = spawn("bash", script(port, "echo; read -r"));
+  cleanUps.push(() => child.kill());
+  await once(child.stdout, "data");
+  return child.pid;
+};
+const clients = {
+  "a closed connection": brief,
+  "an open connection": async (port, direct) => void (await lasting(port, direct)),
+  "a connection of the master": lasting,
+  "a connection from before the master's start": async (port, direct) => {
+    await brief(port, direct);
+    direct.masterStarting();
+  },
+  "a TCP check": async (port) => {
+    const probe = healthProbe({ type: "Tcp", host: "127.0.0.1", port }, { env: {}, cwd: "/" });
+    await probe(new AbortController().signal);
+  },
+} satisfies Record<string, Client>;
+
+test.each<[keyof typeof clients, hasProbes: boolean, isNamed: boolean]>([
+  ["a closed connection", false, true],
+  ["an open connection", false, true],
+  ["a closed connection", true, false],
+  ["an open connection", true, true],
+  ["a connection of the master", false, false],
+  ["a connection from before the master's start", false, false],
+  ["a TCP check", false, false],
+])("%s, with probes of other programs: %s, is named: %s", async (client, hasProbes, isNamed) => {
+  const master = createServer((socket) =>
+    socket
+      .on("error", () => undefined)
+      .resume()
+      .write("\n"),
+  );
+  await once(master.listen(0, "127.0.0.1"), "listening");
+  const { port } = master.address() as AddressInfo;
+  const clock = new ManualClock();
+  const pids = [process.pid];
+  let lagMs = 0;
+  const direct = new DirectConnections({
+    clock,
+    masters: [{ host: "127.0.0.1", port }],
+    probes: { isLocal: hasProbes, isRemote: hasProbes },
+    masterPids: () => pids,
+    isServing: () => true,
+    durableLagMs: () => lagMs,
+  });
+  cleanUps.push(direct.watchOwnConnections(), () => master.close());
+  const pid = await clients[client](port, direct);
+  if (typeof pid === "number") pids.push(pid);
+  const checkAfter = async (ms: number): Promise<readonly string[]> => {
+    clock.advance(ms);
+    await direct.check();
+    return direct.clients;
+  };
+  await checkAfter(0);
+  expect(await checkAfter(10_000)).toEqual(isNamed ? [`127.0.0.1 to 127.0.0.1:${port}`] : []);
+  // Its writes may be on this disk only.
+  lagMs = 71_000;
+  expect(await checkAfter(61_000)).toHaveLength(isNamed ? 1 : 0);
+  lagMs = 0;
+  expect(await checkAfter(0)).toHaveLength(client === "an open connection" ? 1 : 0);
+});
