@@ -195,7 +195,8 @@ function noSuchStandby(
     .map((refusal) => ` ${refusalText(refusal)}`)
     .join("");
   if (to !== ANY_STANDBY && why !== "") {
-    return new MetaMasterError("SwitchoverRefused", why.trim(), {
+    const others = present.length === 0 ? "" : ` These standbys would do: ${present.join(", ")}.`;
+    return new MetaMasterError("SwitchoverRefused", `${why.trim()}${others}`, {
       hint: `The master kept running. Try again when \`metamaster status\` on ${to} exits with 0.`,
       details: { to, standbys: present.join(", ") },
     });
