@@ -271,7 +271,7 @@ suite("a live WAL", () => {
     async () => {
       const directory = join(base, "live-recycled");
       const handles = new OpenFiles(directory);
-      const twice = new Map<string, number>();
+      const damaged = new Set<string>();
       let records = 0;
       let recycled = false;
       const tail = new LiveTail(
@@ -282,8 +282,11 @@ suite("a live WAL", () => {
           records += feed.records.length;
           const cursor = tail.cursors.get(name);
           recycled ||= cursor?.recycled === true;
-          twice.set(name, cursor?.state.kind === "corrupt" ? (twice.get(name) ?? 0) + 1 : 0);
-          expect(twice.get(name)).toBeLessThan(2);
+          if (cursor?.state.kind !== "corrupt") return;
+          // The next read may meet the writer again, but only at a later record.
+          const place = `${name} ${cursor.state.offset}`;
+          expect(damaged).not.toContain(place);
+          damaged.add(place);
         },
       );
       const child = spawn(
