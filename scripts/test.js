@@ -28,6 +28,8 @@ import { cells } from "../sidecar/sim/damage-table.ts";
 
 const RESULTS = ".cache/test-results";
 const SEEDS = 480;
+/** The suite `e2e` is the longest, and leaves time for so many. */
+const FIRST_SEEDS = 360;
 const FAILURE_CHARACTERS_MAX = 1500;
 const SLOWEST_MAX = 8;
 
@@ -42,9 +44,9 @@ const suites = {
   // With three, so many steps run out of time and are repeated that it takes longer.
   cluster: jest("cluster", "--maxWorkers=2"),
   sim: simulator("sim", 1, SEEDS),
-  // Each has half of the seeds, and runs in the background of a suite that leaves CPU time.
-  "sim-1": simulator("sim-1", 1, SEEDS / 2),
-  "sim-2": simulator("sim-2", SEEDS / 2 + 1, SEEDS / 2),
+  // Each has a part of the seeds, and runs in the background of a suite that leaves CPU time.
+  "sim-1": simulator("sim-1", 1, FIRST_SEEDS),
+  "sim-2": simulator("sim-2", FIRST_SEEDS + 1, SEEDS - FIRST_SEEDS),
   damage: simulator("damage", 1, cells.length, "--scenario=Damage"),
   bench: {
     command: ["dist/bench/src/main.js", "--quick", `--summary=${RESULTS}/bench.json`],
