@@ -30,6 +30,7 @@ const slow =
         "/provider\\.cluster\\.test\\.ts$",
         "/scenarios/full/",
         "/third-party\\.cluster\\.test\\.ts$",
+        "/outages\\.cluster\\.test\\.ts$",
         "/e2e/cli/damaged-history\\.test\\.ts$",
         "/e2e/failover/binlog\\.test\\.ts$",
       ];
