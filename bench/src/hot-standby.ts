@@ -1,7 +1,7 @@
 import { mkdtempSync } from "node:fs";
 import { Agent } from "node:http";
-import { join, resolve } from "node:path";
-import { buildProgram } from "../../e2e/rocksdb/build-program.ts";
+import { join } from "node:path";
+import { buildStandbyReads } from "../../e2e/rocksdb/build-program.ts";
 import { rocksdbTools } from "../../e2e/rocksdb/rocksdb-tools.ts";
 import { until } from "../../e2e/tools/wait.ts";
 import { BenchMember, metamaster } from "./bench-member.ts";
@@ -56,11 +56,7 @@ class HotCluster {
   static async create(root: string, sizes: HotStandbySizes): Promise<HotCluster> {
     const found = await rocksdbTools();
     if ("missing" in found) throw new Error(found.missing);
-    const program = await buildProgram(
-      found.tools,
-      resolve("examples/standby-reads"),
-      "standby-reads",
-    );
+    const program = await buildStandbyReads(found.tools);
     const folder = mkdtempSync(join(root, "hot-"));
     const bucket = { url: `file://${mkdtempSync(join(root, "hot-bucket-"))}` };
     const members: BenchMember[] = [];

@@ -1,13 +1,13 @@
 /** Real RocksDB secondary instances on standbys, with the example of the guide. */
 import { existsSync, readdirSync, readFileSync, rmSync } from "node:fs";
-import { join, resolve } from "node:path";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { beforeAll, describe, expect } from "@jest/globals";
 import { podTest as test } from "../tools/pod-test.ts";
 import { tryPut } from "../cli/key-value.ts";
 import type { MemberOptions } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
-import { buildProgram } from "../rocksdb/build-program.ts";
+import { buildStandbyReads } from "../rocksdb/build-program.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
 import { describeStore } from "../servers/describe-store.ts";
 import { FaultProxy } from "../servers/fault-proxy.ts";
@@ -28,8 +28,7 @@ function walsOf({ member: { database } }: RoleAwareMember): string[] {
   let program: string;
 
   beforeAll(async () => {
-    if (tools !== undefined)
-      program = await buildProgram(tools, resolve("examples/standby-reads"), "standby-reads");
+    if (tools !== undefined) program = await buildStandbyReads(tools);
   }, 600_000);
 
   const create = (name: string, store?: MemberOptions["store"]): Promise<RoleAwareMember> =>

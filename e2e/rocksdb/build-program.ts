@@ -27,6 +27,11 @@ export function buildStaticTestMaster(tools: RocksdbTools): Promise<string> {
   return buildProgram(tools, join(folder, "master"), "static-master", STATIC_LIBRARIES);
 }
 
+/** Returns the path of the compiled example `standby-reads`. */
+export function buildStandbyReads(tools: RocksdbTools): Promise<string> {
+  return buildProgram(tools, join(root, "examples/standby-reads"), "standby-reads");
+}
+
 /** Compiles a C++ program if its sources have changed. Returns the path of the binary. */
 export async function buildProgram(
   tools: RocksdbTools,

@@ -1,10 +1,10 @@
 import { copyFile, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
+import { join } from "node:path";
 import { expect } from "@jest/globals";
 import { whileDisconnected, type Cluster } from "../../cluster/cluster.ts";
 import { addLibraries, busyboxRoot, writeImages } from "../../cluster/image.ts";
-import { buildProgram } from "../../rocksdb/build-program.ts";
+import { buildStandbyReads } from "../../rocksdb/build-program.ts";
 import { rocksdbTools } from "../../rocksdb/rocksdb-tools.ts";
 import { eventually } from "../../tools/wait.ts";
 import { installOperator, MASTER_PORT, MetaCluster } from "../meta-cluster.ts";
@@ -37,11 +37,7 @@ const scenario = setUpTestBed(NODES, async (testBed) => {
 async function loadHotImage(): Promise<void> {
   const found = await rocksdbTools();
   if ("missing" in found) throw new Error(found.missing);
-  const program = await buildProgram(
-    found.tools,
-    resolve("examples/standby-reads"),
-    "standby-reads",
-  );
+  const program = await buildStandbyReads(found.tools);
   const folder = await mkdtemp(join(tmpdir(), "metamaster-images-"));
   try {
     const [root, archive] = [join(folder, "root"), join(folder, "image.tar")];

@@ -1,5 +1,5 @@
 import { MetaMasterError } from "../../src/base/errors.ts";
-import type { Master, MasterExit, MasterUsage } from "../../src/member/master.ts";
+import type { Master, MasterExit, MasterUsage, StopOptions } from "../../src/member/master.ts";
 import { roundingMs, type MachineClock } from "../environment/sim-clock.ts";
 import { never, type SimulatedProcess } from "../environment/sim-process.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
@@ -92,11 +92,7 @@ export class ModelMaster implements Master {
     return new Promise((resolve) => this.#waiting.push(resolve));
   }
 
-  async stop(how: {
-    readonly graceMs: number;
-    readonly killWithinMs: number;
-    readonly forceStop?: AbortSignal;
-  }): Promise<MasterExit> {
+  async stop(how: StopOptions): Promise<MasterExit> {
     if (!this.#deps.sidecar.alive) return never();
     const master = this.#master;
     if (master === undefined) return this.#exit;

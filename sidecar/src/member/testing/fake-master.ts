@@ -1,6 +1,6 @@
 import type { Clock } from "../../base/clock.ts";
 import { MetaMasterError } from "../../base/errors.ts";
-import type { Master, MasterExit, MasterUsage } from "../master.ts";
+import type { Master, MasterExit, MasterUsage, StopOptions } from "../master.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 
 /** A master in memory that fails as a test wants. Its watchdog kills it when the lease runs out. */
@@ -82,11 +82,7 @@ export class FakeMaster implements Master {
     return this.#exited.promise;
   }
 
-  async stop(how: {
-    readonly graceMs: number;
-    readonly killWithinMs: number;
-    readonly forceStop?: AbortSignal;
-  }): Promise<MasterExit> {
+  async stop(how: StopOptions): Promise<MasterExit> {
     if (!this.running) return await this.#exited.promise;
     const rest = new Scope(...(how.forceStop === undefined ? [] : [how.forceStop]));
     const unforced = await pause(this.#clock, Math.min(this.stopMs, how.graceMs), rest.signal);

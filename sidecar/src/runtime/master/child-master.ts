@@ -13,7 +13,13 @@ import { lockHolders, type LockHolder } from "../proc/lock-holders.ts";
 import { heldElsewhere, lockedByAnyProcess } from "./lock-probe.ts";
 import { MasterOutput } from "./master-output.ts";
 import { databaseLocation } from "./database-location.ts";
-import type { Master, MasterExit, MasterUsage, Placement } from "../../member/master.ts";
+import type {
+  Master,
+  MasterExit,
+  MasterUsage,
+  Placement,
+  StopOptions,
+} from "../../member/master.ts";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { isMasterOf } from "./master-variables.ts";
 import { groupOf, livingMembers, usageOf } from "../proc/processes.ts";
@@ -233,11 +239,7 @@ export class ChildMaster implements Master {
     return this.#run?.exit ?? this.#lastExit;
   }
 
-  async stop(how: {
-    readonly graceMs: number;
-    readonly killWithinMs: number;
-    readonly forceStop?: AbortSignal;
-  }): Promise<MasterExit> {
+  async stop(how: StopOptions): Promise<MasterExit> {
     const run = this.#run;
     if (run !== undefined) {
       run.stopping = true;
