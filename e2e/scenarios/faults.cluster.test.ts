@@ -5,7 +5,13 @@ import { eventually } from "../tools/wait.ts";
 import { CAPABILITY_IMAGE, loadCapabilityImage } from "./capability-image.ts";
 import { MASTER_IMAGE } from "./images.ts";
 import { killProcesses } from "./kill-processes.ts";
-import { installOperator, LEASE_MS, MASTER_PORT, MetaCluster } from "./meta-cluster.ts";
+import {
+  installOperator,
+  LEASE_MS,
+  MASTER_PORT,
+  MetaCluster,
+  operatorNode,
+} from "./meta-cluster.ts";
 import { untilEndpoints } from "./primary-endpoints.ts";
 import { missingRows, readRows } from "./read-rows.ts";
 import { whileServing, writeRows, type ServiceClient } from "./service-client.ts";
@@ -42,6 +48,7 @@ scenario("scaling from one to three members does not restart the primary", async
 });
 
 scenario("a primary without the bucket and the API server stops its master", async () => {
+  await switchOverToOperator();
   const { name, address, node } = await meta.primaryAndNode();
   await whileServing(meta, "without bucket and API server", async (client) => {
     await whileDisconnected(node, ["api-server", "host"], async () => {
@@ -55,6 +62,18 @@ scenario("a primary without the bucket and the API server stops its master", asy
       await expect(request.then(({ status }) => status)).rejects.toThrow();
     });
   });
+  await meta.untilStable(3);
+});
+
+scenario.slow("a primary is replaced although the operator loses the pod network too", async () => {
+  await switchOverToOperator();
+  const { name, node } = await meta.primaryAndNode();
+  const disconnect = (client: ServiceClient): Promise<void> =>
+    whileDisconnected(node, ["pods"], async () => {
+      await meta.untilOtherPrimary(name);
+      await client.untilAcknowledged();
+    });
+  await whileServing(meta, "operator without the pod network", disconnect, { goalMs: 90_000 });
   await meta.untilStable(3);
 });
 
@@ -119,6 +138,14 @@ async function switchOverTo(name: string): Promise<void> {
   const requestedAt = `${performance.now()}`;
   await meta.apply({ switchover: { target: name, maxLag: "10s", requestedAt } });
   await eventually(`${name} is primary`, async () => (await meta.primaryAndNode()).name === name);
+}
+
+/** The hardest place for a fault of the node: the operator's other replica must take over first. */
+async function switchOverToOperator(): Promise<void> {
+  const node = await operatorNode(cluster);
+  const [name = ""] = [...(await meta.pods())].find(([, pod]) => pod.node === node) ?? [];
+  if (name !== (await meta.primary())) await switchOverTo(name);
+  await meta.untilStable(3);
 }
 
 async function findStandby(): Promise<string> {

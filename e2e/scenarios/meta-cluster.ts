@@ -44,6 +44,14 @@ export async function installOperator(
   ]);
 }
 
+/** Returns the node of the operator's leader. */
+export async function operatorNode(cluster: Cluster): Promise<string> {
+  const get = (object: string, field: string): Promise<string> =>
+    cluster.kubectl(["get", "-n", OPERATOR_NAMESPACE, object, `-o=jsonpath={.spec.${field}}`]);
+  const [pod] = (await get("lease/metamaster-operator", "holderIdentity")).split("_");
+  return await get(`pod/${pod}`, "nodeName");
+}
+
 /** Returns the metrics of the operator's leader by series, for example `name{label="value"}`. */
 export async function operatorMetrics(cluster: Cluster): Promise<ReadonlyMap<string, number>> {
   const addresses = await cluster.kubectl([

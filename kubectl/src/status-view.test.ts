@@ -347,3 +347,12 @@ describe("a backup", () => {
     expect(textOf(observed({ store: "s3://old/meta" }))).toMatch(/^Last backup +unknown/m);
   });
 });
+
+test("the status is Unknown if the operator reaches only the primary on its own node", () => {
+  const members = [primary(), standby(1), standby(2)];
+  const ready = { type: "Ready", status: "Unknown", reason: "NotObserved", message: "" } as const;
+  const conditions = [{ ...ready, lastTransitionTime: "2026-05-04T11:00:00Z" }];
+  const seen = [{ name: primary().name, role: "Primary" as const, slot: 9 }];
+  const view = statusView(observe(members, {}, { epoch: 3, conditions, members: seen }));
+  expect(view.health).toBe("Unknown");
+});

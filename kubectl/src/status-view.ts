@@ -183,12 +183,14 @@ function isOnlyCutOff({ cluster, members }: Observation): boolean {
   return isPrimaryLost(members) && isServed && !isConfirmed && !members.some(isPromoting);
 }
 
-/** The reverse: only the operator uses the same network as clients, and it gets no answer. */
+/**
+ * The reverse: only the operator uses the same network as clients. It gets no answer from the
+ * primary, or shares its node and gets none from other nodes.
+ */
 function isHiddenFromPods({ cluster, members }: Observation): boolean {
   const seen = cluster.status?.members?.find(({ name }) => name === primaryOf(members)?.name);
-  return (
-    findCondition(cluster.status, "Ready")?.reason === "NotObserved" && seen?.role === "Unknown"
-  );
+  const isDoubted = findCondition(cluster.status, "Ready")?.reason === "NotObserved";
+  return isDoubted && (seen?.role === "Unknown" || seen?.role === "Primary");
 }
 
 function isPromoting({ role }: Member): boolean {

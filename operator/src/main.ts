@@ -15,7 +15,12 @@ import { Operator } from "./operator.ts";
 // The operator's process. README.md lists the environment variables.
 
 const env = process.env;
-const LEASE = { leaseMs: 15_000, renewDeadlineMs: 10_000, retryMs: 2000 };
+/**
+ * A failed node may have had a primary too, and the status must show that within 15 s. A leader
+ * writes nothing after `leaseMs`, but continues if it renews before `renewDeadlineMs`.
+ */
+const LEASE = { leaseMs: 6000, renewDeadlineMs: 10_000, retryMs: 1000 };
+const CUT_OFF = new Error("the pod network has failed");
 const clock = new SystemClock();
 const logger = pino(
   {
@@ -85,6 +90,10 @@ async function main(): Promise<void> {
     logger.info({}, "This operator is the leader");
     operator.metrics.leader.set(1);
     const lost = election.renew(stop.signal);
+    void operator.reach.lost.then(() => {
+      logger.warn({}, "This operator reaches no other node. Leaving the work to another replica.");
+      return stop.abort(CUT_OFF);
+    });
     await Promise.race([operator.start(), lost]);
     await lost;
     if (!stop.signal.aborted)
@@ -92,6 +101,8 @@ async function main(): Promise<void> {
     await operator.stop();
     if (stop.signal.aborted) await election.release();
     else process.exitCode = 1;
+    // Otherwise the next process of this pod could win the Lease.
+    if (stop.signal.reason === CUT_OFF) await clock.sleep(LEASE.leaseMs + 3 * LEASE.retryMs);
   } catch (error) {
     if (!stop.signal.aborted) throw error;
   } finally {

@@ -10,6 +10,7 @@ import { EventRecorder } from "./kube/event-recorder.ts";
 import { ObjectStore } from "./kube/object-store.ts";
 import { Writer } from "./kube/writer.ts";
 import { nodeReader } from "./members/node-reader.ts";
+import { OperatorReach } from "./members/operator-reach.ts";
 import type { ReadMemberReport } from "./members/status-client.ts";
 import { OperatorMetrics } from "./metrics/operator-metrics.ts";
 
@@ -47,6 +48,7 @@ const INTERVALS = { steadyMs: 5000, busyMs: 1000 };
 export class Operator {
   readonly metrics: OperatorMetrics;
   readonly writer: Writer;
+  readonly reach: OperatorReach;
   readonly #deps: OperatorDeps;
   readonly #queue: WorkQueue;
   readonly #store: ObjectStore;
@@ -64,6 +66,7 @@ export class Operator {
     const { clusterWide } = config;
     this.#deps = deps;
     this.writer = new Writer(kubeConfig, deps.isLeader);
+    this.reach = new OperatorReach(config.node, clock);
     this.#store = new ObjectStore({ ...deps, namespace, clusterWide, cacheBytes }, (key) =>
       this.#add(key),
     );
@@ -73,6 +76,7 @@ export class Operator {
         ...deps,
         store: this.#store,
         writer: this.writer,
+        reach: this.reach,
         lookup: new ApiLookup(kubeConfig),
         nodes: nodeReader(this.#store, { kubeConfig, clock, clusterWide }),
         recorder: new EventRecorder(this.writer, clock, logger),
@@ -96,7 +100,8 @@ export class Operator {
     this.metrics = new OperatorMetrics({
       depth: () => this.#queue.depth,
       writes: () => this.writer.writes,
-      clusters: () => this.#store.summaries(),
+      // A leader that is cut off from the API server would report an outdated status.
+      clusters: () => (deps.isLeader?.() === false ? [] : this.#store.summaries()),
       cacheUsed: () => this.#store.usedShare,
     });
   }

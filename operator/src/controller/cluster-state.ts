@@ -15,6 +15,8 @@ export interface ClusterState {
   readonly slices: readonly V1EndpointSlice[];
   /** The zones of all nodes, if they can be read. */
   readonly nodeZones?: () => readonly (string | undefined)[];
+  /** The node from which the members were asked, if it is known. */
+  readonly operatorNode?: string | undefined;
   readonly action: Action;
   /** The number of members that should run. While the spec can't be applied, the previous one. */
   readonly replicas: number;

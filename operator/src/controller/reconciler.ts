@@ -15,6 +15,7 @@ import type { Writer } from "../kube/writer.ts";
 import { presumedPrimary, type Member } from "../members/member.ts";
 import { observeMembers } from "../members/observe-members.ts";
 import { NodeCheck, type NodeCheckDeps } from "../members/node-check.ts";
+import type { OperatorReach } from "../members/operator-reach.ts";
 import { ReplicationLag } from "../members/replication-lag.ts";
 import type { ReadMemberReport } from "../members/status-client.ts";
 import { clusterObjects, render } from "../objects/cluster-objects.ts";
@@ -74,6 +75,7 @@ export interface ReconcilerDeps {
   readonly nodes: NodeCheckDeps;
   readonly recorder: EventRecorder;
   readonly readReport: ReadMemberReport;
+  readonly reach: Pick<OperatorReach, "observe">;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -146,6 +148,7 @@ export class Reconciler {
       readReport,
     });
     const members = await memory.nodes.examine(observed);
+    this.#deps.reach.observe(members);
     const set = store.get("StatefulSet", name, namespace);
     const context: Context = { cluster, members, set, memory };
     try {
@@ -298,8 +301,8 @@ export class Reconciler {
   ): Promise<Action> {
     const { store, clock } = this.#deps;
     const facts = { cluster, members, ...this.#route(cluster), nowMs: clock.monotonicMs() };
-    const own = { requested: goal.switchover?.target, operatorNode: this.#config.node };
-    memory.stall = replaceStalledPrimary({ ...facts, ...own }, memory.stall.timer);
+    const requested = goal.switchover?.target;
+    memory.stall = replaceStalledPrimary({ ...facts, requested }, memory.stall.timer);
     // Every other step needs a primary that works, and may wait for a pod's successor.
     if (memory.stall.action !== undefined) return memory.stall.action;
     const claims = store.listOf("PersistentVolumeClaim", cluster);
@@ -459,12 +462,15 @@ export class Reconciler {
     if (status !== undefined) await writer.updateStatus(cluster, status);
   }
 
-  #route(cluster: MetaMasterCluster): Pick<ClusterState, "service" | "slices" | "nodeZones"> {
+  #route(
+    cluster: MetaMasterCluster,
+  ): Pick<ClusterState, "service" | "slices" | "nodeZones" | "operatorNode"> {
     const { store } = this.#deps;
     const service = store.get("Service", `${cluster.metadata.name}-primary`, namespaceOf(cluster));
     const nodeZones = () =>
       store.list("Node").map(({ metadata }) => metadata?.labels?.[ZONE_LABEL]);
-    return { service, slices: store.listOf("EndpointSlice", cluster), nodeZones };
+    const slices = store.listOf("EndpointSlice", cluster);
+    return { service, slices, nodeZones, operatorNode: this.#config.node };
   }
 
   async #delete({ cluster, members, memory }: Context): Promise<number | undefined> {

@@ -12,6 +12,7 @@ import {
   writesWait,
   type Member,
 } from "../../members/member.ts";
+import { unreachedMembers } from "../../members/operator-reach.ts";
 import { sidecarFailure, whyNotReady } from "../../members/pod-failure.ts";
 import { servedPorts } from "../../objects/served-ports.ts";
 import type { ClusterState } from "../cluster-state.ts";
@@ -39,6 +40,7 @@ const TAILS_SECONDS = 10;
  * 2. The Service exists and leads to that member, with all ports, and to no other address. The master
  *    listens there, and leaves no connection waiting.
  * 3. The member's writes reach the bucket.
+ * 4. The pod network leads to its node.
  *
  * The status is False if a step is known to fail, and otherwise Unknown.
  */
@@ -52,7 +54,8 @@ export function outageOf(state: ClusterState): Outage | undefined {
       : (masterOutage(primary) ??
         routeOutage(state, primary) ??
         bucketOutage(state, primary) ??
-        startOutage(primary));
+        startOutage(primary) ??
+        networkOutage(state, primary));
   if (outage === undefined) return undefined;
   const start = masterStartOf(state);
   const isAwaited = primary === undefined || startsAsPrimary(primary);
@@ -137,6 +140,17 @@ function masterOutage(primary: Member): Outage | undefined {
 function startOutage(primary: Member): Outage | undefined {
   if (!startsAsPrimary(primary)) return undefined;
   return down("MasterNotReady", `${primary.name} is primary, but its master doesn't serve yet.`);
+}
+
+/** An answer to an operator on the same node doesn't use the pod network. A successor does. */
+function networkOutage(
+  { members, operatorNode }: ClusterState,
+  primary: Member,
+): Outage | undefined {
+  const names = unreachedMembers(members, operatorNode).map(({ name }) => name);
+  if (names.length === 0 || primary.report?.successor?.member !== undefined) return undefined;
+  const message = `${primary.name} is primary, but the operator shares its node ${operatorNode} and doesn't reach ${names.join(" or ")}. Check the pod network of that node. If clients can't write, run: kubectl delete pod ${primary.name}`;
+  return { status: "Unknown", reason: "NotObserved", message };
 }
 
 function routeOutage(state: ClusterState, primary: Member): Outage | undefined {

@@ -32,10 +32,12 @@ const SYMPTOMS = {
   Unreachable: { text: "answers neither the operator nor a standby", forgetMs: 60_000 },
 } as const;
 
-export interface StallFacts extends Pick<ClusterState, "cluster" | "members" | "slices"> {
+export interface StallFacts extends Pick<
+  ClusterState,
+  "cluster" | "members" | "slices" | "operatorNode"
+> {
   /** The target of a pending `spec.switchover`. */
   readonly requested: string | undefined;
-  readonly operatorNode: string | undefined;
   /** Monotonic, like the times of the timer. */
   readonly nowMs: number;
 }

@@ -1,0 +1,69 @@
+import { expect, test } from "@jest/globals";
+import { setTimeout as sleep } from "node:timers/promises";
+import { conditions, member } from "../testing/test-status.ts";
+import type { Member } from "./member.ts";
+import { OperatorReach } from "./operator-reach.ts";
+
+function on(node: string, each: Member, changes: Partial<Member> = {}): Member {
+  return { ...each, pod: { ...each.pod, spec: { nodeName: node, containers: [] } }, ...changes };
+}
+
+const primary = on("n0", member(0, "Primary"));
+const standby = on("n1", member(1, "Standby"));
+const silent = (changes: Partial<Member> = {}): Member =>
+  on("n1", standby, { report: undefined, role: "Unknown", maybeStandby: true, ...changes });
+const pair = [primary, silent({ nodeWorks: true })];
+const withThird = (changes: Partial<Member>): Member[] => [...pair, on("n2", silent(changes))];
+const cutOff = withThird({ nodeWorks: true });
+
+/** Each step has the clusters that an operator on `n0` observes, 5 s after the step before. */
+async function givesUp(steps: readonly (readonly (readonly Member[])[])[]): Promise<boolean> {
+  let nowMs = 0;
+  const reach = new OperatorReach("n0", { monotonicMs: () => nowMs });
+  for (const clusters of steps) {
+    for (const members of clusters) reach.observe(members);
+    nowMs += 5000;
+  }
+  return await Promise.race([reach.lost.then(() => true), sleep(0, false)]);
+}
+
+const healthy = [[primary, standby]];
+const repeat = (count: number, ...clusters: Member[][]): Member[][][] =>
+  Array.from({ length: count }, () => clusters);
+
+test("an operator that has lost all other nodes for 15 s leaves the work to another", async () => {
+  expect(await givesUp([healthy, ...repeat(2, cutOff)])).toBe(false);
+  expect(await givesUp([healthy, ...repeat(3, cutOff)])).toBe(true);
+});
+
+test.each([
+  ["it has never reached another node", repeat(20, cutOff)],
+  ["another cluster answers", repeat(20, [primary, standby], cutOff)],
+  ["only one other node has a member", [healthy, ...repeat(20, pair)]],
+  ["the third node may be dead", [healthy, ...repeat(20, withThird({}))]],
+  [
+    "the third pod is down",
+    [healthy, ...repeat(20, withThird({ nodeWorks: true, maybeStandby: false }))],
+  ],
+  [
+    "a certificate is wrong",
+    [healthy, ...repeat(20, withThird({ nodeWorks: true, tlsError: "no" }))],
+  ],
+])("an operator stays if %s", async (_, steps) => {
+  expect(await givesUp(steps)).toBe(false);
+});
+
+test.each([
+  ["Unknown NotObserved", "the only standby is silent", pair, "n0"],
+  ["True AsExpected", "the operator is on a third node", pair, "n2"],
+  [
+    "True AsExpected",
+    "the standby's node has failed",
+    [primary, silent({ nodeFailure: "f" })],
+    "n0",
+  ],
+  ["True AsExpected", "another standby answers", [...pair, on("n2", member(2, "Standby"))], "n0"],
+  ["True AsExpected", "there is no other member", [primary], "n0"],
+])("Ready is %s if %s", (ready, _, members, operatorNode) => {
+  expect(conditions(members, { operatorNode })["Ready"]).toBe(ready);
+});
