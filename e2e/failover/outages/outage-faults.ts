@@ -1,5 +1,6 @@
 import { execFile } from "node:child_process";
-import { readFileSync, rmSync, statfsSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, statfsSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import type { MemberProcess } from "../../cli/member-process.ts";
 import type { FaultProxy } from "../../servers/fault-proxy.ts";
@@ -49,6 +50,14 @@ export const outageFaults: Readonly<Record<string, Fault>> = {
   "the disk is read-only": async ({ member }) =>
     void (await run("mount", ["-o", "remount,abort", member.data])),
   "the disk answers EIO": ({ volume }) => volume.cutPower(),
+  "the disk rejects writes for 3 s": async ({ member }) => {
+    const names = readdirSync(member.data, { recursive: true, encoding: "utf8" });
+    const wals = names.filter((name) => /\/\d+\.log$/.test(name));
+    const paths = [...wals, ".metamaster"].map((name) => `${member.data}/${name}`);
+    await run("chattr", ["+i", ...paths]);
+    await sleep(3000);
+    await run("chattr", ["-i", ...paths]);
+  },
   "the disk hangs": async ({ member }) => {
     await run("fsfreeze", ["--freeze", member.data]);
     return () => run("fsfreeze", ["--unfreeze", member.data]);

@@ -83,7 +83,7 @@ export class ModelMaster implements Master {
   usage(): MasterUsage {
     const { machine, cell } = this.#deps;
     const cpuMs = cell === undefined ? 0 : machine.monotonicMs() - this.#startMs;
-    return { cpuMs, diskBytes: 0 };
+    return { cpuMs, diskBytes: 0, readBytes: 0 };
   }
 
   exited(): Promise<MasterExit> {

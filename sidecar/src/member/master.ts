@@ -68,4 +68,6 @@ export interface MasterUsage {
   readonly cpuMs: number;
   /** Read from and written to storage. */
   readonly diskBytes: number;
+  /** The part of `diskBytes` that was read. */
+  readonly readBytes: number;
 }

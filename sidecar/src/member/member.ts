@@ -85,7 +85,12 @@ export class Member {
     const { failed: failedTerms } = this.#terms;
     this.#failures = new RepeatedFailures(config, clock, failedTerms);
     const forceStop = this.#forceStop.signal;
-    this.#supervisor = new MasterSupervisor({ ...this.#shared, failedTerms, forceStop });
+    this.#supervisor = new MasterSupervisor({
+      ...this.#shared,
+      disk: this.#disk,
+      failedTerms,
+      forceStop,
+    });
     board.onRole((state, previous) => {
       this.#failures.entered(state.role);
       logger.info(

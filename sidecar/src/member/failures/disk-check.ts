@@ -46,6 +46,7 @@ export class DiskCheck {
   readonly #intervalMs: number;
   #fault: DiskFault | undefined;
   #failedChecks = 0;
+  #rejectedMs = -Infinity;
   #noted: Error | undefined;
   /** The intervals for which the present check has run. Undefined: none runs. */
   #waited: number | undefined;
@@ -68,6 +69,14 @@ export class DiskCheck {
   /** Why no master could write here. */
   get error(): Error | undefined {
     return this.#noted ?? (this.#fault?.kind === "Low" ? undefined : this.#fault?.error);
+  }
+
+  /**
+   * When the disk last returned an error after which RocksDB rejects all writes until it is opened
+   * again, monotonic (`ErrorHandler::SetBGError`).
+   */
+  get rejectedMs(): number {
+    return this.#rejectedMs;
   }
 
   /** Takes any error of a standby's work, which may need more than a check does. */
@@ -104,6 +113,7 @@ export class DiskCheck {
       // A folder that is gone is no fault of the disk, and has its own check.
       if (!isDiskFailure(error)) return;
       this.#failedChecks += 1;
+      if (stopsRocksDb(error)) this.#rejectedMs = this.#clock.monotonicMs();
       this.#set("Rejects", rejected(error));
     }
   }
@@ -118,6 +128,12 @@ export class DiskCheck {
     const isLasting = kind === "Hangs" || this.#failedChecks >= LASTING_CHECKS;
     this.#fault = { kind, error, isLasting };
   }
+}
+
+/** RocksDB resumes by itself only after a full disk. It doesn't share our own limits. */
+function stopsRocksDb(error: unknown): boolean {
+  const errno = error instanceof MetaMasterError ? error.details["errno"] : undefined;
+  return errno !== "ENOSPC" && errno !== "EMFILE" && errno !== "ENOMEM";
 }
 
 function rejected(error: unknown): Error {

@@ -7,7 +7,10 @@ import { World, type Machine } from "../testing/member-world.ts";
 const never = new AbortController().signal;
 const fine = async () => ({ freeBytes: 1e9, sizeBytes: 1e10 });
 const low = async () => ({ freeBytes: 30e6, sizeBytes: 1e10 });
-const full = () => Promise.reject(new MetaMasterError("DiskFull", "No space is left."));
+const full = () =>
+  Promise.reject(
+    new MetaMasterError("DiskFull", "No space is left.", { details: { errno: "ENOSPC" } }),
+  );
 
 let world: World;
 let a: Machine;
@@ -139,4 +142,89 @@ test("a stop hands over if the disk begins to hang during it", async () => {
   a.probeDisk = hangs;
   a.stop.abort();
   await world.until(() => b.role === "Primary", 20_000);
+});
+
+const failing = (code: "FileSystemFailure" | "FileDenied" | "DiskFull", errno: string) => () =>
+  Promise.reject(new MetaMasterError(code, "It failed.", { details: { errno } }));
+
+const shortFaults = [
+  ["EIO", failing("FileSystemFailure", "EIO"), true],
+  ["EROFS", failing("FileDenied", "EROFS"), true],
+  ["EDQUOT", failing("DiskFull", "EDQUOT"), true],
+  ["ENOSPC", failing("DiskFull", "ENOSPC"), false],
+  ["EMFILE", failing("FileSystemFailure", "EMFILE"), false],
+] as const;
+
+for (const [errno, probe, stopsRocksDb] of shortFaults)
+  for (const [where, ms] of [
+    ["the primary", 2500],
+    ["all members", 60_000],
+  ] as const)
+    for (const writes of [true, false]) {
+      const isRestarted = stopsRocksDb && !writes;
+      const what = `${writes ? "writes" : "is silent"} is ${isRestarted ? "restarted" : "left alone"}`;
+      test(`after ${errno} on ${where} for ${ms} ms, a master that ${what}`, async () => {
+        for (const each of where === "the primary" ? [a] : [a, b]) each.probeDisk = probe;
+        await world.pass(ms);
+        a.probeDisk = fine;
+        await world.pass(2000);
+        b.probeDisk = fine;
+        for (let second = 0; second < 10; second++) {
+          if (writes) a.write(`row ${second}`);
+          await world.pass(1000);
+        }
+        expect(a.master.starts).toBe(isRestarted ? 2 : 1);
+        await world.pass(120_000);
+        expect([a.role, a.master.starts, a.problems]).toEqual([
+          "Primary",
+          isRestarted ? 2 : 1,
+          undefined,
+        ]);
+      });
+    }
+
+test("a silent master that starts slowly gets as long to write, and is not green", async () => {
+  Object.assign(a.master, { openMs: 300_000, busyMs: Infinity });
+  a.master.crash({ code: 1, signal: undefined });
+  await world.pass(310_000);
+  a.probeDisk = failing("FileSystemFailure", "EIO");
+  await world.pass(2500);
+  a.probeDisk = fine;
+  await world.pass(10_000);
+  expect(a.problems).toContain("may be read-only");
+  await world.pass(280_000);
+  a.write("row");
+  await world.pass(60_000);
+  expect([a.master.starts, a.problems]).toEqual([2, undefined]);
+});
+
+test("repeated short faults of all disks don't move the role", async () => {
+  for (let round = 0; round < 10; round++) {
+    a.probeDisk = b.probeDisk = failing("FileSystemFailure", "EIO");
+    await world.pass(2500);
+    a.probeDisk = b.probeDisk = fine;
+    await world.pass(15_000);
+  }
+  expect([a.role, a.master.starts, b.master.starts]).toEqual(["Primary", 11, 0]);
+});
+
+test("a master that wrote until the fault is restarted soon, however long it starts", async () => {
+  Object.assign(a.master, { openMs: 300_000, busyMs: Infinity });
+  a.master.crash({ code: 1, signal: undefined });
+  await world.pass(310_000);
+  a.write("row");
+  a.probeDisk = failing("FileSystemFailure", "EIO");
+  await world.pass(3000);
+  a.probeDisk = fine;
+  await world.until(() => a.master.starts === 3, 12_000);
+});
+
+test("further faults don't delay the restart", async () => {
+  for (let round = 0; round < 3; round++) {
+    a.probeDisk = failing("FileSystemFailure", "EIO");
+    await world.pass(2500);
+    a.probeDisk = fine;
+    await world.pass(4000);
+  }
+  expect(a.master.starts).toBeGreaterThan(1);
 });

@@ -3,6 +3,7 @@ import { Backoff } from "../../base/concurrency/backoff.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { codeOf, messageOf, MetaMasterError } from "../../base/errors.ts";
+import type { DiskCheck } from "../failures/disk-check.ts";
 import type { MasterExit } from "../master.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
@@ -11,7 +12,9 @@ import { afterMasterFailure, FAILED_GRACE_MS, hasRecovered } from "../rules/deci
 import type { FailedTerms } from "../rules/failed-terms.ts";
 import { PROGRESS_WINDOW_MS, StartLimit } from "../rules/start-limit.ts";
 import type { StatusRecord } from "../status/status-record.ts";
+import { SilenceAfterFault } from "./silence-after-fault.ts";
 import type { Term } from "./term.ts";
+import { watchWriteStall } from "./write-stall.ts";
 
 /** A check that can never succeed looks like a slow start, so its result is shown after this time. */
 const OPEN_QUIET_MS = 10_000;
@@ -21,13 +24,16 @@ const OPEN_QUIET_MS = 10_000;
  */
 const LAST_WRITES_MS_MAX = 5000;
 
-/** A master that has moved nothing on its disk for so long is not in a write stall. */
-const STALL_MS = 5000;
+const READ_ONLY: Failure = {
+  cause: "NotServing",
+  reason: "it has written nothing since its disk rejected a write, so RocksDB may be read-only",
+};
 
 export interface SupervisorDeps {
   readonly config: MemberConfig;
   readonly deps: MemberDeps;
   readonly board: RoleBoard;
+  readonly disk: Pick<DiskCheck, "fault" | "rejectedMs">;
   readonly status: StatusRecord;
   readonly failedTerms: FailedTerms;
   readonly forceStop: AbortSignal;
@@ -108,8 +114,9 @@ export class MasterSupervisor {
       const isOnProbation = fallback !== undefined;
       const hasFailedElsewhere = failedTerms.hasFailedElsewhere(failure);
       const facts = { nowMs, failingSinceMs, restartGraceMs, failedStarts };
-      if (afterMasterFailure({ ...facts, isOnProbation, hasFailedElsewhere }) === "StepDown")
-        return term.fail({ ...failure, isRollout });
+      const next = afterMasterFailure({ ...facts, isOnProbation, hasFailedElsewhere });
+      // That is no failure of the master, and the disks of the standbys may be no better.
+      if (next === "StepDown" && failure !== READ_ONLY) return term.fail({ ...failure, isRollout });
       term.enter("Restarting");
       await this.#stopBeforeRestart(term, signal);
       if (!(await pause(clock, Math.min(backoff.nextMs(), restartGraceMs / 4), signal))) return;
@@ -173,7 +180,7 @@ export class MasterSupervisor {
       const sinceMs = clock.monotonicMs();
       if (config.health.hasNoCheck !== true) status.lastStartMs = Math.round(sinceMs - startMs);
       this.#markServing(supervised);
-      const failure = await this.#untilUnhealthy(term, life.signal);
+      const failure = await this.#untilUnhealthy(term, startMs, life.signal);
       // A master that has used the wrong directory was never healthy.
       const healthyForMs = failure.isFinal === true ? 0 : clock.monotonicMs() - sinceMs;
       return { failure, healthyForMs, hasExited: !master.running };
@@ -227,26 +234,35 @@ export class MasterSupervisor {
   }
 
   /** Ends when the master has ended or fails too many checks. Only a success renews leadership. */
-  async #untilUnhealthy(term: Term, life: AbortSignal): Promise<CheckFailure> {
-    const { deps, config } = this.#deps;
+  async #untilUnhealthy(term: Term, startMs: number, life: AbortSignal): Promise<CheckFailure> {
+    const { deps, config, status } = this.#deps;
     const { intervalMs, failureThreshold, hasNoCheck = false } = config.health;
     const problems = deps.problems.until(life);
+    const silence = new SilenceAfterFault(this.#deps, term, startMs);
     let failures = 0;
     let failingSinceMs = 0;
+    let isBusy: (() => boolean) | undefined;
     for (let checks = 1; ; checks++) {
       const beforeMs = deps.clock.monotonicMs();
       const failure = await this.#check(term, life);
       if (life.aborted || failure?.isFinal === true)
         return failure ?? { cause: "Exited", reason: "the member is stopping" };
       failures = failure === undefined || term.isHeld(beforeMs) ? 0 : failures + 1;
-      if (failures === 1) failingSinceMs = beforeMs;
+      if (failures === 1) [failingSinceMs, isBusy] = [beforeMs, watchWriteStall(deps, term)];
       term.isMasterFailing = failures > 1;
       // In a write stall, the threads that would answer may wait for a compaction.
       const mayStall = deps.clock.monotonicMs() - failingSinceMs < config.failover.openTimeoutMs;
-      const isStalled = failures > 0 && mayStall && term.traffic.hasMoved(STALL_MS);
+      const isStalled = failures > 0 && mayStall && isBusy?.() === true;
       if (failures === 0 || isStalled) term.enter("Serving");
-      if (failure === undefined) problems.clear("Master");
-      else if (failures > 0) {
+      if (failure === undefined) {
+        const { sinceMs = Infinity, isSudden = false } = silence.check() ?? {};
+        const silentMs = deps.clock.monotonicMs() - sinceMs - config.diskCheckMs;
+        // An idle master looks the same. Waiting as long as a start at most doubles an outage.
+        const waitMs = isSudden ? 0 : (status.lastStartMs ?? 0);
+        if (silentMs > Math.max(config.diskCheckMs, waitMs)) return READ_ONLY;
+        if (silentMs > 0) problems.set("Master", masterFailed(READ_ONLY.reason));
+        else problems.clear("Master");
+      } else if (failures > 0) {
         const reason = `it failed ${failures} health checks in a row: ${failure.reason}`;
         if (failures >= failureThreshold && !isStalled) return { cause: "Unhealthy", reason };
         // A single one is usual.

@@ -87,9 +87,13 @@ test("a start that the kubelet holds back fails after `restartGrace`", async () 
   await world.until(() => b.role === "Primary", 15_000);
 });
 
-test("a master that fails its checks while it works on its disk gets `startupTimeout`", async () => {
+test.each([
+  ["reads from its disk", () => Object.assign(a.master, { bytesPerMs: 1000, isReading: true })],
+  ["writes tables", () => Object.assign(a.shipper ?? {}, { isCompacting: true })],
+])("a master that fails its checks while it %s gets `startupTimeout`", async (_, work) => {
   await world.startPair(a, b);
-  Object.assign(a.master, { sick: true, bytesPerMs: 1000 });
+  a.master.sick = true;
+  work();
   await world.pass(LIMIT_MS - 5000);
   expect([a.master.starts, a.role, a.problems]).toEqual([
     1,
@@ -97,4 +101,23 @@ test("a master that fails its checks while it works on its disk gets `startupTim
     expect.stringContaining("in a row"),
   ]);
   await world.until(() => a.master.starts === 2, 15_000);
+});
+
+test("a master that fails its checks and writes only a text log is restarted", async () => {
+  await world.startPair(a, b);
+  Object.assign(a.master, { sick: true, bytesPerMs: 1000 });
+  await world.until(() => a.master.starts === 2, 15_000);
+});
+
+test.each([
+  ["much WAL is left alone", 1 << 20, 1],
+  ["a text log and a heartbeat is restarted", 100, 2],
+])("a master that fails its checks and writes %s", async (_, bytes, runs) => {
+  await world.startPair(a, b);
+  Object.assign(a.master, { sick: true, bytesPerMs: 1000 });
+  for (let second = 0; second < 15; second++) {
+    a.write(`row ${second}`, bytes);
+    await world.pass(1000);
+  }
+  expect(a.master.starts).toBe(runs);
 });

@@ -121,7 +121,7 @@ export class Term implements Primary {
     this.#origin = origin;
     this.claim = origin.claim;
     const { config, deps, board } = context;
-    this.traffic = new DiskTraffic(deps.clock, deps.master);
+    this.traffic = new DiskTraffic(deps.clock, () => deps.master.usage().diskBytes);
     this.#waits = new BarrierWaits(deps.clock, config.health.timeoutMs / 2);
     this.writer = new EpochWriter(writer, (draft, appended) => this.#durable(draft, appended), {
       make: (append) => new PieceQueue(config.successor.pieces, { clock: deps.clock, append }),

@@ -18,6 +18,8 @@ export class FakeMaster implements Master {
   /** It uses a whole core for so long after each start. */
   busyMs = 0;
   bytesPerMs = 0;
+  /** Otherwise it writes these bytes. */
+  isReading = false;
   stopMs = 20;
   sick = false;
   immortal = false;
@@ -75,7 +77,8 @@ export class FakeMaster implements Master {
 
   usage(): MasterUsage {
     const cpuMs = Math.min(this.busyMs, this.#clock.monotonicMs() - this.#startedMs);
-    return { cpuMs, diskBytes: this.bytesPerMs * this.#clock.monotonicMs() };
+    const diskBytes = this.bytesPerMs * this.#clock.monotonicMs();
+    return { cpuMs, diskBytes, readBytes: this.isReading ? diskBytes : 0 };
   }
 
   exited(): Promise<MasterExit> {

@@ -186,9 +186,10 @@ export class Machine {
     this.master.crash({ code: undefined, signal: "SIGKILL" });
   }
 
-  write(row: string): void {
+  write(row: string, bytes = row.length): void {
     if (!this.master.running) throw new Error(`${this.name}'s master does not run`);
     this.disk.rows.push(row);
+    this.disk.wal = { wallMs: this.clock.wallMs(), bytes: this.disk.wal.bytes + bytes };
   }
 
   #logger(): Logger {

@@ -7,6 +7,7 @@ import type { Position, ReadEntry } from "../../log/format/entry.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
 import type { Appended, Draft, LogReader, LogWriter } from "../../log/log-types.ts";
 import type {
+  NewestFiles,
   ShippedCut,
   CheckpointReason,
   Shipper,
@@ -21,6 +22,7 @@ import type { Reconciled } from "../../replica/reconcile/reconciled.ts";
  */
 export class ModelDisk {
   rows: string[] = [];
+  wal: NewestFiles = { wallMs: -Infinity, bytes: 0 };
   position: Position = EMPTY_IMAGE.position;
   epoch = 0;
   claims: readonly number[] = [];
@@ -145,6 +147,7 @@ export class ModelShipper implements Shipper {
   readonly checkpoints: CheckpointReason[] = [];
   readonly image = EMPTY_IMAGE;
   hasEnded = false;
+  isCompacting = false;
 
   constructor(disk: ModelDisk, shipped: number, { writer, problems }: ShipperInput, clock: Clock) {
     this.writer = writer;
@@ -170,6 +173,11 @@ export class ModelShipper implements Shipper {
   }
 
   fileSynced(): void {}
+
+  async measureNewest(types: readonly string[]): Promise<NewestFiles> {
+    if (types.includes("wal")) return this.#disk.wal;
+    return { wallMs: this.isCompacting ? this.#clock.wallMs() : -Infinity, bytes: 0 };
+  }
 
   changingFiles(): readonly ChangingFile[] {
     return [];

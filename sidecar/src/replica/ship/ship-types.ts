@@ -5,8 +5,9 @@ import type { UnprotectedFile } from "./source/shipped-extra-files.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { Appended, Draft, LogWriter } from "../../log/log-types.ts";
 import type { CheckpointReason } from "./checkpoint/checkpoint-types.ts";
+import type { MeasuredType, NewestFiles } from "./newest-files.ts";
 
-export type { CheckpointReason };
+export type { CheckpointReason, NewestFiles };
 
 export interface ShipStatus {
   readonly durable: Position;
@@ -47,6 +48,8 @@ export interface Shipper {
   fileSynced(inode: bigint, isMapping: boolean): void;
   /** The files of a `CachedBarrier` (member/cached-barrier.ts). */
   changingFiles(): readonly ChangingFile[];
+  /** What the master has written to its databases. It needs no bucket, and no round. */
+  measureNewest(types: readonly MeasuredType[]): Promise<NewestFiles>;
   checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position>;
   /**
    * The master has ended and will start again: makes its last writes durable. If it then only

@@ -28,6 +28,7 @@ import { LastDurableCut, type DurableCut } from "./durable-cut.ts";
 import { Image } from "../../log/format/image.ts";
 import { GroupCommit } from "./group-commit.ts";
 import { Lag } from "./lag.ts";
+import { measureNewest, type MeasuredType, type NewestFiles } from "./newest-files.ts";
 import { Pacer, type Outcome } from "./pacer.ts";
 import type { ShipConfig, ShipDeps } from "./ship-config.ts";
 import { barrierFailed } from "./ship-errors.ts";
@@ -225,6 +226,10 @@ export class PrimaryShipper implements Shipper {
 
   changingFiles(): readonly ChangingFile[] {
     return this.#files.changingFiles(this.#durableCut.value?.cut);
+  }
+
+  measureNewest(types: readonly MeasuredType[]): Promise<NewestFiles> {
+    return measureNewest(this.#deps.fs, this.#files.databaseDirectories(), types);
   }
 
   async checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position> {

@@ -34,7 +34,7 @@ beforeEach(() => {
     probes,
     isServing: () => isServing,
     startupTimeoutMs: 60_000,
-    usage: () => ({ cpuMs, diskBytes: 0 }),
+    usage: () => ({ cpuMs, diskBytes: 0, readBytes: 0 }),
     probeOf: (check) => async () => {
       asked.push(check);
       return { ok: isHealthy, reason: "asked" };

@@ -75,7 +75,7 @@ async function start(): Promise<
   };
   const check = new ServingCheck({
     member: next.member,
-    master: { usage: () => ({ cpuMs: pod.cpuMs?.() ?? 0, diskBytes: 0 }) },
+    master: { usage: () => ({ cpuMs: pod.cpuMs?.() ?? 0, diskBytes: 0, readBytes: 0 }) },
     startupTimeoutMs: 120_000,
     pod: {
       get: async () => {

@@ -90,16 +90,22 @@ const TICK_MS = 10;
  * The sum for these processes, and for the children that they have waited for (proc(5)). Never
  * throws: counters that can't be read are 0.
  */
-export function usageOf(findPids: () => readonly number[]): { cpuMs: number; diskBytes: number } {
-  const sum = { cpuMs: 0, diskBytes: 0 };
+export function usageOf(findPids: () => readonly number[]): {
+  cpuMs: number;
+  diskBytes: number;
+  readBytes: number;
+} {
+  const sum = { cpuMs: 0, diskBytes: 0, readBytes: 0 };
   try {
     for (const pid of findPids()) {
       const stat = unlessGone(() => readProcFile(`/proc/${pid}/stat`)) ?? "";
       // utime, stime, cutime and cstime.
       for (const ticks of fieldsOf(stat).slice(11, 15)) sum.cpuMs += Number(ticks) * TICK_MS;
       const io = unlessGone(() => readProcFile(`/proc/${pid}/io`)) ?? "";
-      for (const [, bytes] of io.matchAll(/^(?:read|write)_bytes: (\d+)/gm))
+      for (const [, kind, bytes] of io.matchAll(/^(read|write)_bytes: (\d+)/gm)) {
         sum.diskBytes += Number(bytes);
+        if (kind === "read") sum.readBytes += Number(bytes);
+      }
     }
   } catch {
     // This process lacks descriptors or memory, which its other tasks report.

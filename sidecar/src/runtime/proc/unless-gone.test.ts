@@ -13,5 +13,5 @@ test("a process without a free descriptor takes no running process for ended", (
   const node = [process.execPath, "--input-type=module", "-e", script];
   const out = execFileSync("sh", ["-c", 'ulimit -n 64; exec "$@"', "sh", ...node]);
   const unknown = Array.from({ length: 4 }, () => "EMFILE");
-  expect(JSON.parse(String(out))).toEqual([...unknown, { cpuMs: 0, diskBytes: 0 }]);
+  expect(JSON.parse(String(out))).toEqual([...unknown, { cpuMs: 0, diskBytes: 0, readBytes: 0 }]);
 });
