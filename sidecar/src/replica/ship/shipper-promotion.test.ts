@@ -234,3 +234,23 @@ test("rows that were ingested between two starts are not taken for recovered one
   expect(kindsSince(length)).toEqual(["checkpoint"]);
   expect(await bench.prefixes()).toBe(12n);
 });
+
+test("a shipped WAL that the starting master deletes just after a listing is no gap", async () => {
+  const database = await afterBarrier(10);
+  await bench.die();
+  bench.restart();
+  await bench.shipper.diskEqualsImage();
+  bench.shipper.masterStarting();
+  const { fs } = bench;
+  const list = fs.list.bind(fs);
+  const formerWal = walFileName(database.walNumber);
+  const entry = (await list(bench.location("db").path)).filter(({ name }) => name === formerWal);
+  await database.reopen();
+  fs.list = async (path) => [...(await list(path)), ...(path.endsWith("/db") ? entry : [])];
+  bench.start();
+  await bench.barrier();
+  fs.list = list;
+  await database.put(5);
+  await bench.barrier();
+  expect([bench.shipper.status.gaps, await bench.prefixes()]).toEqual([0, 15n]);
+});

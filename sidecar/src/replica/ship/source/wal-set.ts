@@ -310,8 +310,9 @@ export class WalSet {
     const path = `${this.directory}/${name}`;
     const stat = await this.#deps.fs.stat(path);
     if (stat === undefined) {
-      // The master flushed its rows before it deleted it, but none of them was shipped.
-      this.#deps.onGap(`WAL ${number} was deleted before it was read`);
+      // The master flushed its rows before it deleted it. A start also deletes those of the image.
+      if (number > this.#settledThrough)
+        this.#deps.onGap(`WAL ${number} was deleted before it was read`);
       return;
     }
     const file = this.#create(number, path, stat.inode);
