@@ -1,5 +1,5 @@
 import { execFile } from "node:child_process";
-import { createHash } from "node:crypto";
+import { createHash, randomUUID } from "node:crypto";
 import { existsSync } from "node:fs";
 import { mkdir, readFile, readdir, rename } from "node:fs/promises";
 import { dirname, join } from "node:path";
@@ -46,7 +46,8 @@ export async function buildProgram(
   const binary = join(cache, `${program}-${hash.digest("hex").slice(0, 16)}`);
   if (existsSync(binary)) return binary;
   await mkdir(cache, { recursive: true });
-  const temporary = `${binary}.${process.pid}`;
+  // Two runs of the tests have the same pids, each in its own namespace.
+  const temporary = `${binary}.${randomUUID()}`;
   const inputs = names.filter((name) => name.endsWith(".cc")).map((name) => join(sources, name));
   await run(tools.compiler, [...FLAGS, "-o", temporary, ...inputs, ...libraries], {
     timeout: COMPILE_MS_MAX,
