@@ -54,6 +54,11 @@ export function isCanary({ pod }: Member): boolean {
   return pod.metadata?.annotations?.[CANARY_ANNOTATION] !== undefined;
 }
 
+/** A refusal of a certificate is an answer. */
+export function isSilent({ report, tlsError }: Member): boolean {
+  return report === undefined && tlsError === undefined;
+}
+
 export function isFollowing(member: Member): boolean {
   return member.role === "Standby" && !member.deleting;
 }
@@ -135,11 +140,11 @@ export function newestEpoch(members: readonly Member[]): number {
 }
 
 /** This primary doesn't answer, and no standby can connect to it either. */
-export function isCutOff({ report, tlsError }: Member, members: readonly Member[]): boolean {
+export function isCutOff(primary: Member, members: readonly Member[]): boolean {
   const reports = members.filter(canTakeOver).map((each) => each.report?.successor);
   // The log also names a successor that doesn't answer the operator.
   const hasFailed = reports.every(
     (each) => each?.problem?.reason === "PrimaryUnreachable" && each.member === undefined,
   );
-  return report === undefined && tlsError === undefined && reports.length > 0 && hasFailed;
+  return isSilent(primary) && reports.length > 0 && hasFailed;
 }

@@ -1,7 +1,7 @@
 import type { V1Lease, V1Node, V1Pod } from "@kubernetes/client-node";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import { hasJustTurnedNotReady, nodeState } from "../kube/node-state.ts";
-import type { Member } from "./member.ts";
+import { isSilent, type Member } from "./member.ts";
 
 /** The namespace of the Leases that the kubelets renew. */
 export const NODE_LEASES = "kube-node-lease";
@@ -97,10 +97,6 @@ export class NodeCheck {
 
 function failed(node: string, how: string): Verdict {
   return { nodeFailure: `its node ${node} ${how}`, nodeWorks: false };
-}
-
-function isSilent({ report, tlsError }: Member): boolean {
-  return report === undefined && tlsError === undefined;
 }
 
 function keyOf({ name, pod }: Member): string {

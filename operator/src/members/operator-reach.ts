@@ -1,5 +1,5 @@
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
-import type { Member } from "./member.ts";
+import { isSilent, type Member } from "./member.ts";
 
 /** Each cluster is reconciled several times in this time. */
 const SILENCE_MS = 15_000;
@@ -13,7 +13,7 @@ export function unreachedMembers(
   operatorNode: string | undefined,
 ): Member[] {
   const remote = remoteMembers(members, operatorNode);
-  if (remote.some(hasAnswered)) return [];
+  if (!remote.every(isSilent)) return [];
   return remote.filter(
     (each) => (each.maybePrimary || each.maybeStandby) && each.nodeFailure === undefined,
   );
@@ -39,7 +39,7 @@ export class OperatorReach {
 
   observe(members: readonly Member[]): void {
     const nowMs = this.#clock.monotonicMs();
-    if (remoteMembers(members, this.#node).some(hasAnswered)) this.#reachedMs = nowMs;
+    if (!remoteMembers(members, this.#node).every(isSilent)) this.#reachedMs = nowMs;
     if (nowMs - (this.#reachedMs ?? nowMs) < SILENCE_MS) return;
     const working = unreachedMembers(members, this.#node).filter(({ nodeWorks }) => nodeWorks);
     // With one other node, the failure may be there, and so may the other replica.
@@ -49,8 +49,4 @@ export class OperatorReach {
 
 function remoteMembers(members: readonly Member[], node: string | undefined): Member[] {
   return node === undefined ? [] : members.filter(({ pod }) => pod.spec?.nodeName !== node);
-}
-
-function hasAnswered({ report, tlsError }: Member): boolean {
-  return (report ?? tlsError) !== undefined;
 }
