@@ -87,6 +87,10 @@ export class BenchMember {
     this.#ended = new Promise((resolve) => child.once("close", () => resolve()));
   }
 
+  get isRunning(): boolean {
+    return this.#child?.exitCode === null && this.#child.signalCode === null;
+  }
+
   startKeyValueMaster(): void {
     this.start(
       process.execPath,
@@ -158,14 +162,13 @@ export class BenchMember {
   }
 
   async kill(): Promise<void> {
-    if (this.#child?.pid !== undefined) killTree(this.#child.pid);
+    if (this.isRunning && this.#child?.pid !== undefined) killTree(this.#child.pid);
     await this.#ended;
   }
 
   async stop(): Promise<void> {
-    const child = this.#child;
-    if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
-    child.kill("SIGTERM");
+    if (!this.isRunning) return;
+    this.#child?.kill("SIGTERM");
     const timer = setTimeout(() => void this.kill(), 60_000);
     await this.#ended;
     clearTimeout(timer);

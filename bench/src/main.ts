@@ -12,11 +12,13 @@ import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { StoreServer } from "../../e2e/servers/server.ts";
 import { newBucket } from "../../e2e/servers/stores.ts";
 import { TlsProxy } from "../../e2e/servers/tls-proxy.ts";
+import { adoption } from "./adoption.ts";
 import { backlog, encryption } from "./backlog.ts";
 import { backup } from "./backup.ts";
 import { barrier, shards, slowPuts, synced } from "./barrier.ts";
 import { changedRows, distantChanges } from "./change-stream.ts";
 import { checkpoint } from "./checkpoint.ts";
+import { compaction } from "./compaction.ts";
 import { nearAndDistant } from "./distant-store.ts";
 import { failover } from "./failover.ts";
 import { hotStandby } from "./hot-standby.ts";
@@ -34,6 +36,7 @@ const { values } = parseArgs({
   options: {
     only: { type: "string" },
     quick: { type: "boolean", default: false },
+    events: { type: "string" },
     summary: { type: "string" },
     "restore-gib": { type: "string", default: "5" },
   },
@@ -109,6 +112,27 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
   checkpoint: () =>
     withMinio(async (createBucket) =>
       checkpoint(root, await createBucket(), (values.quick ? 16 : 512) << 20),
+    ),
+  compaction: () =>
+    withMinio(async (createBucket) =>
+      compaction(
+        root,
+        await createBucket(),
+        values.quick
+          ? { tables: 4, tableBytes: 250_000, bytesPerSecond: 20e6, detectionMs: 1500 }
+          : { tables: 20, tableBytes: 8e6, bytesPerSecond: 8e6, detectionMs: 3000 },
+        values.events?.split(",") ?? (values.quick ? ["ingest", "switchover"] : undefined),
+      ),
+    ),
+  adoption: () =>
+    withMinio(async (createBucket) =>
+      adoption(
+        root,
+        await createBucket(),
+        values.quick
+          ? { tables: 20, tableBytes: 250_000, bytesPerSecond: 10e6 }
+          : { tables: 100, tableBytes: 4e6, bytesPerSecond: 20e6 },
+      ),
     ),
   write: () => writeRate(root, rounds, values.quick ? 1 : 15),
   lag: () => lagAndMemory(root, values.quick ? 3 : 60),

@@ -5,11 +5,11 @@ import { setTimeout as sleep } from "node:timers/promises";
 const LANES = 16;
 const REQUEST_MS_MAX = 5000;
 
-function rowKey(n: number): string {
+export function rowKey(n: number): string {
   return `row-${String(n).padStart(10, "0")}`;
 }
 
-function rowValue(n: number): string {
+export function rowValue(n: number): string {
   return `${n} ${createHash("sha256").update(rowKey(n)).digest("hex")}`;
 }
 
@@ -21,6 +21,7 @@ function rowValue(n: number): string {
 export class Writer {
   readonly acknowledged = new Set<number>();
   readonly #masters: () => readonly string[];
+  readonly #intervalMs: number | undefined;
   readonly #agent = new Agent({ keepAlive: true, maxSockets: LANES * 2 });
   readonly #lanes: Promise<void>[] = [];
   #next = 0;
@@ -30,12 +31,15 @@ export class Writer {
   /** Longest time between two acknowledgements since `takeGapMs`. */
   #gapMs = 0;
 
-  constructor(masters: () => readonly string[]) {
+  /** With `intervalMs` it writes one row at a time, and waits that long after each. */
+  constructor(masters: () => readonly string[], intervalMs?: number) {
     this.#masters = masters;
+    this.#intervalMs = intervalMs;
   }
 
   start(): void {
-    for (let lane = 0; lane < LANES; lane += 1) this.#lanes.push(this.#lane());
+    const lanes = this.#intervalMs === undefined ? LANES : 1;
+    for (let lane = 0; lane < lanes; lane += 1) this.#lanes.push(this.#lane());
   }
 
   async stop(): Promise<void> {
@@ -62,6 +66,7 @@ export class Writer {
       const now = performance.now();
       this.#gapMs = Math.max(this.#gapMs, now - this.#lastMs);
       this.#lastMs = now;
+      if (this.#intervalMs !== undefined) await sleep(this.#intervalMs);
     }
   }
 
