@@ -132,6 +132,7 @@ export const publicFiles = {
     "pem",
     "problems",
     "random",
+    "recent-maximum",
     "self-signed",
     "serving/connection-limit",
     "serving/guarded-connections",

@@ -117,6 +117,43 @@ describe("a round", () => {
     expect(primary.image.state().trims.at(-1)?.slot).toBe(primary.image.position.slot);
   });
 
+  test("deletes the snapshots and tables of all trims before the entries of the first", async () => {
+    const { store, clock, primary } = setUp();
+    await primary.claim();
+    for (let count = 0; count < 50; count++) await primary.append(draft("heartbeat"));
+    const collector = primary.collector({ deletesPerRound: 20 });
+    for (const _trim of [1, 2]) {
+      await grow(primary, 3);
+      expect((await collector.round(never)).trimmed).toBe(true);
+    }
+    clock.spend(graceMs);
+    await collector.round(never);
+    expect(keys(store, "snapshots/")).toHaveLength(2);
+    // Each `grow` leaves its last table.
+    expect(keys(store, "tables/")).toHaveLength(3);
+    expect(keys(store, "log/")).toContain(logKey(50));
+    await expectWhole(store, primary, 2);
+  });
+
+  test("executes the trims before a refused one, and none after it", async () => {
+    const { store, clock, primary } = setUp();
+    await primary.claim();
+    await grow(primary);
+    const collector = primary.collector();
+    await collector.round(never);
+    const state = primary.image.state();
+    const { trimmedThrough, position } = state;
+    const wrong = { slot: position.slot + 1, throughSlot: 0, keys: [...objectKeysOf(state)] };
+    const later = { slot: position.slot + 2, throughSlot: 0, keys: ["tables/1/later"] };
+    store.poke("tables/1/later", Buffer.from("table"));
+    primary.image.state = () => ({ ...state, trims: [...state.trims, wrong, later] });
+    await collector.round(never);
+    clock.spend(graceMs);
+    await expect(collector.round(never)).rejects.toMatchObject({ code: "TrimRefused" });
+    expect(keys(store, "log/")[1]).toBe(logKey(trimmedThrough + 1));
+    expect(keys(store, "tables/")).toEqual(expect.arrayContaining([...wrong.keys, ...later.keys]));
+  });
+
   test("an object that can't be deleted does not keep the others", async () => {
     const { store, clock, primary } = setUp();
     await primary.claim();
@@ -234,6 +271,21 @@ describe("a round", () => {
     expect(left.some((key) => key.includes("orphan"))).toBe(false);
     expect(left.some((key) => key.includes("fresh"))).toBe(true);
   });
+});
+
+test("run makes no pause while objects are left to delete", async () => {
+  const { store, clock, primary } = setUp();
+  await primary.claim();
+  await grow(primary, 6);
+  const stop = new AbortController();
+  const deletedMs: number[] = [];
+  primary.side.bucket.fate = (call) => {
+    if (call === "delete") deletedMs.push(clock.monotonicMs());
+    else if (clock.monotonicMs() - (deletedMs[0] ?? Infinity) >= graceMs) stop.abort();
+    return "right";
+  };
+  await primary.collector({ deletesPerRound: 3, intervalMs: graceMs }).run(stop.signal);
+  expect(keys(store, "log/")[1]).toBe(logKey(16));
 });
 
 test("run retries after errors, and ends when aborted or fenced", async () => {

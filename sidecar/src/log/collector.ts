@@ -26,12 +26,13 @@ import {
 
 export interface CollectorConfig {
   readonly retention: Retention;
-  /** Pause between two rounds. */
+  /** Pause after a round that has left nothing to delete, or has failed. */
   readonly intervalMs: number;
   /** Time between two listings of uploads that no entry refers to. */
   readonly sweepIntervalMs: number;
-  /** The most objects that one round deletes. The next round continues. */
+  /** The most objects that one round deletes. The next round continues at once. */
   readonly deletesPerRound: number;
+  /** The log has one put in flight, so deleting is about this many times faster than writing. */
   readonly parallelDeletes: number;
 }
 
@@ -98,11 +99,15 @@ export class Collector {
 
   /** Runs until `signal` aborts. Rejects if the writer is fenced. */
   run(signal: AbortSignal): Promise<void> {
+    let isBehind = false;
     const task: Task = {
       source: "Retention",
       name: "delete old history",
-      work: async () => void (await this.round(signal)),
-      pause: () => this.#deps.clock.sleep(this.#config.intervalMs, signal),
+      work: async () => {
+        isBehind = false;
+        isBehind = (await this.round(signal)).deleted >= this.#config.deletesPerRound;
+      },
+      pause: () => this.#deps.clock.sleep(isBehind ? 0 : this.#config.intervalMs, signal),
       beginsWithPause: true,
       stalledMs: Infinity,
       isFatal: (error) => isKind(error, "fenced"),
@@ -298,25 +303,31 @@ export class Collector {
   }
 
   /**
-   * Executes the trims whose grace period is over, in order. Returns the number of deleted objects.
+   * Executes the trims whose grace period is over. Returns the number of deleted objects. Throws
+   * `TrimRefused` (conflict) after those before a refused one.
    */
   async #executeTrims(signal: AbortSignal): Promise<number> {
+    const { trims, refusal } = this.#allowedTrims(this.#dueTrims());
+    const keys = await this.#keysLeft(trims, signal);
+    await this.#delete(keys, signal);
+    if (keys.length >= this.#config.deletesPerRound) return keys.length;
+    this.#executedThrough = trims.at(-1)?.slot ?? this.#executedThrough;
+    if (refusal !== undefined) throw refusal;
+    return keys.length;
+  }
+
+  /** In order, up to the first one that has to wait. */
+  #dueTrims(): readonly PendingTrim[] {
     const { clock } = this.#deps;
-    let deleted = 0;
+    const due: PendingTrim[] = [];
     for (const trim of this.#pendingTrims()) {
       const seenMs = this.#seenMs.get(trim.slot) ?? clock.monotonicMs();
       if (trim.slot <= this.#executedThrough) continue;
       if (clock.monotonicMs() - seenMs < this.#config.retention.gracePeriodMs) break;
       if (this.#isPostponed(trim)) break;
-      const room = this.#config.deletesPerRound - deleted;
-      const keys = await this.#deletableKeys(trim, room, signal);
-      await this.#delete(keys, signal);
-      deleted += keys.length;
-      // The limit is reached. The next round deletes the rest.
-      if (keys.length >= room) break;
-      this.#executedThrough = trim.slot;
+      due.push(trim);
     }
-    return deleted;
+    return due;
   }
 
   /**
@@ -337,42 +348,52 @@ export class Collector {
     if (errors.length > 0) throw errors[0];
   }
 
-  /**
-   * The keys that the trim still has to delete, at most `room`. Throws `TrimRefused` (conflict) if
-   * any of them is in use now.
-   */
-  async #deletableKeys(
-    trim: PendingTrim,
-    room: number,
-    signal: AbortSignal,
-  ): Promise<readonly string[]> {
+  /** The trims before the first one that names a slot or an object which is in use now. */
+  #allowedTrims(due: readonly PendingTrim[]): {
+    trims: readonly PendingTrim[];
+    refusal?: MetaMasterError;
+  } {
+    if (due.length === 0) return { trims: due };
     const now = this.#deps.image();
     const known = this.#snapshotLists();
     const kept = keptSnapshots(
       { image: now, snapshots: known.snapshots, now: this.#now() },
       this.#config.retention,
     );
-    const oldest = kept[0];
-    if (oldest === undefined || slotsNeededFrom(kept) <= trim.throughSlot) {
-      throw refused(trim, `a snapshot needs slots up to ${trim.throughSlot}`);
-    }
     const inUse = objectKeysOf(now);
     for (const { bases } of kept) for (const key of bases) inUse.add(key);
     for (const { slot } of kept) inUse.add(snapshotKey(slot));
-    const used = trim.keys.find((key) => inUse.has(key));
-    if (used !== undefined) throw refused(trim, `${used} is in use`);
-    const claims = new Set(now.claims);
-    const keys: string[] = [];
+    for (const [index, trim] of due.entries()) {
+      const used = trim.keys.find((key) => inUse.has(key));
+      const isNeeded = kept.length === 0 || slotsNeededFrom(kept) <= trim.throughSlot;
+      if (!isNeeded && used === undefined) continue;
+      const why = isNeeded
+        ? `a snapshot needs slots up to ${trim.throughSlot}`
+        : `${used} is in use`;
+      return { trims: due.slice(0, index), refusal: refused(trim, why) };
+    }
+    return { trims: due };
+  }
+
+  /**
+   * What the trims still have to delete, up to the limit of a round. Entries come last, because
+   * they are many and small: a million of them must not keep the tables.
+   */
+  async #keysLeft(trims: readonly PendingTrim[], signal: AbortSignal): Promise<readonly string[]> {
+    if (trims.length === 0) return [];
+    const room = this.#config.deletesPerRound;
+    const throughSlot = Math.max(...trims.map((trim) => trim.throughSlot));
+    const claims = new Set(this.#deps.image().claims);
+    const named = trims.flatMap((trim) => trim.keys);
+    const keys = (await this.#existingKeys(named, signal)).slice(0, room);
     await this.#list(LOG_PREFIX, signal, (page) => {
       for (const key of page) {
         const slot = slotOfLogKey(key, this.#deps.bucket.url);
-        if (slot > trim.throughSlot || keys.length >= room) return false;
+        if (slot > throughSlot || keys.length >= room) return false;
         if (!claims.has(slot)) keys.push(key);
       }
       return true;
     });
-    for (const key of await this.#existingKeys(trim.keys, signal))
-      if (keys.length < room) keys.push(key);
     return keys;
   }
 

@@ -131,6 +131,22 @@ describe("reading on", () => {
     expect(log.bucket.calls).toHaveLength(10);
   });
 
+  test("wastes few requests while it follows a busy log, and still catches up in parallel", async () => {
+    const log = await setUp(1);
+    const most = mostInFlight(log);
+    let end = START;
+    const getsAfter = async (entries: number): Promise<number> => {
+      for (let count = 0; count < entries; count++) await extend(log);
+      log.bucket.calls.length = 0;
+      for (let entry; (entry = await log.reader.next(end, never));) end = entry.position;
+      return log.bucket.calls.length;
+    };
+    await getsAfter(0);
+    expect([await getsAfter(8), await getsAfter(16)]).toEqual([9, 18]);
+    await getsAfter(100);
+    expect(most()).toBeGreaterThan(4);
+  });
+
   test("prefetches for a caller that reads slot after slot by number", async () => {
     const log = await setUp(40);
     const most = mostInFlight(log);

@@ -23,6 +23,11 @@ const PARALLEL_READS = 8;
 /** Further ahead only small entries are prefetched, because large ones may follow a small one. */
 const NEAR_SLOTS = 8;
 const FAR_BYTES_MAX = MIB / 2;
+/**
+ * A reader that was at the end of the log is soon there again, and each prefetch past the end costs
+ * a request. So it prefetches one more slot only after this many entries.
+ */
+const ENTRIES_PER_PREFETCH = 8;
 
 export interface LogReaderConfig {
   /** The most entries that are prefetched while catching up. */
@@ -55,6 +60,8 @@ export class BucketLogReader implements LogReader {
   readonly #large = new Set<number>();
   #lastFound = -2;
   #foundInARow = 0;
+  /** The last slot that was the end of the log. */
+  #lastEmpty = -2;
   /** The last slot that `read` has found. */
   #lastRead = -2;
 
@@ -88,6 +95,7 @@ export class BucketLogReader implements LogReader {
     const entry = await this.#read(slot, await this.#takePrefetched(slot), signal);
     if (entry === undefined) {
       this.#foundInARow = 0;
+      this.#lastEmpty = slot;
       return undefined;
     }
     this.#foundInARow = slot === this.#lastFound + 1 ? this.#foundInARow + 1 : 1;
@@ -171,10 +179,11 @@ export class BucketLogReader implements LogReader {
 
   #prefetch(last: ReadEntry, signal: AbortSignal): void {
     const { readAhead, readAheadBytes } = this.#config;
-    // A follower at the end finds one entry at a time. Prefetching would be wasted on it.
+    const before = this.#foundInARow - 1;
+    const wasAtEnd = last.position.slot - before === this.#lastEmpty;
     const count = Math.min(
       readAhead,
-      this.#foundInARow - 1,
+      wasAtEnd ? Math.floor(before / ENTRIES_PER_PREFETCH) : before,
       Math.floor(readAheadBytes / last.size),
     );
     for (let slot = last.position.slot + 1; slot <= last.position.slot + count; slot++) {

@@ -123,6 +123,35 @@ test("an unconfirmed piece is put after 20 ms, and later ones gather behind that
   ]);
 });
 
+test.each([
+  [15, 30],
+  [100, 200],
+  [450, 400],
+])(
+  "after tails took %i ms, a piece is late after %i ms, for up to two minutes",
+  async (ms, lateMs) => {
+    const { clock, puts, sent, queue, witnessed, store } = world();
+    await witnessed();
+    const msUntilPut = async (offset: number): Promise<number> => {
+      const [before, sinceMs] = [puts.length, clock.monotonicMs()];
+      queue.offer(wal(offset));
+      while (puts.length === before) clock.advance(1);
+      const waitedMs = clock.monotonicMs() - sinceMs;
+      await store(before);
+      return waitedMs;
+    };
+    const slow = queue.offer(wal(0));
+    clock.advance(ms);
+    sent.at(-1)?.confirm();
+    await slow?.synced;
+    queue.flush();
+    await store(0);
+    expect(await msUntilPut(1)).toBe(lateMs);
+    clock.advance(120_000);
+    expect(await msUntilPut(2)).toBe(20);
+  },
+);
+
 test.each(["heartbeat", "checkpoint", "successor", "release", "trim"] as const)(
   "an entry of kind %s doesn't overtake a piece",
   async (kind) => {

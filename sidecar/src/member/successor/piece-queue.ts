@@ -1,4 +1,5 @@
 import type { Clock, Timer } from "../../base/clock.ts";
+import { RecentMaximum } from "../../base/recent-maximum.ts";
 import type { Successor } from "../../log/format/entry.ts";
 import type { Appended, Draft, PieceWriter, SentPiece, StoredDraft } from "../../log/log-types.ts";
 import {
@@ -11,8 +12,14 @@ import {
 } from "./piece.ts";
 import type { Piece } from "./tail.ts";
 
-/** If the tails haven't confirmed a piece by then, the bucket may be faster. */
-const UNCONFIRMED_MS_MAX = 20;
+/**
+ * A piece is late, and the bucket may be faster, after twice the longest time that the tails have
+ * needed recently. Each put costs money, so tails that are often slow must not cause one each
+ * time.
+ */
+const LATE_FACTOR = 2;
+const LATE_MS_MIN = 20;
+const LATE_MS_MAX = 400;
 /** Bounds what `release --accept-loss` can lose. */
 const OUTSIDE_LOG_MS_MAX = 10_000;
 
@@ -50,6 +57,8 @@ interface Naming {
   sent: number;
   synced: number;
   logged: number;
+  /** How long both tails took for a piece. */
+  readonly syncMs: RecentMaximum;
   /**
    * Set until the log says that both tails have synced a piece. Before that, a tail that was rolled
    * back to any earlier time would look like one without pieces, so no piece counts.
@@ -126,11 +135,12 @@ export class PieceQueue implements PieceWriter {
     for (const { database } of draft.sequences) this.#databases.add(database);
     const { clock } = this.#deps;
     const sentMs = clock.monotonicMs();
-    const late = clock.after(UNCONFIRMED_MS_MAX, () => this.#due(batch));
+    const late = clock.after(lateMsOf(naming, sentMs), () => this.#due(batch));
     const synced = naming.send(piece, naming.logged).then(() => {
       late.cancel();
       naming.synced = Math.max(naming.synced, piece.number);
       const ms = clock.monotonicMs() - sentMs;
+      naming.syncMs.add(ms, sentMs + ms);
       if (naming.unwitnessed === undefined) return ms;
       this.#due(batch);
       return naming.unwitnessed.promise.then(() => ms);
@@ -213,7 +223,12 @@ export class PieceQueue implements PieceWriter {
 
 function newNaming(successor: Successor): Naming {
   const unwitnessed = Promise.withResolvers<void>();
-  return { successor, send: undefined, sent: 0, synced: 0, logged: 0, unwitnessed };
+  const syncMs = new RecentMaximum();
+  return { successor, send: undefined, sent: 0, synced: 0, logged: 0, syncMs, unwitnessed };
+}
+
+function lateMsOf({ syncMs }: Naming, nowMs: number): number {
+  return Math.min(LATE_MS_MAX, Math.max(LATE_MS_MIN, LATE_FACTOR * (syncMs.at(nowMs) ?? 0)));
 }
 
 function hasData({ kind }: Draft): boolean {

@@ -62,7 +62,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
   #image: ImageState;
   #savedSlot: number;
   #hasDownloads = true;
-  #hasReachedEnd = false;
+  /** Where the log last ended. */
+  #endSlot: number | undefined;
   #manifestChanges = 0;
   /** Why this follower can't be used any more. */
   #broken: unknown;
@@ -89,7 +90,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
   }
 
   get generation(): number | undefined {
-    return this.#hasReachedEnd ? this.#manifestChanges + this.#disk.appends.copies : undefined;
+    if (this.#endSlot === undefined) return undefined;
+    return this.#manifestChanges + this.#disk.appends.copies;
   }
 
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
@@ -182,8 +184,9 @@ export class DiskFollower implements Follower, VerifiedDisk {
       this.#unreported.push(entry);
       bytes += entry.size;
       await this.#applyEntry(entry, signal);
-      // A heartbeat is written only if there is nothing else, so the next read would find nothing.
-      if (entry.header.kind === "heartbeat") return;
+      // The first entry after the end is often the last one. The caller polls until it gets none, so
+      // the empty slot after it would be read twice.
+      if (entry.position.slot - 1 === this.#endSlot) return;
     }
   }
 
@@ -233,7 +236,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
 
   /** At the end of the log unused downloads belong to a discarded group. */
   async #atEnd(): Promise<void> {
-    this.#hasReachedEnd = true;
+    this.#endSlot = this.#stream.position.slot;
     if (!this.#hasDownloads || this.#stream.position.slot !== this.#builder.image.position.slot)
       return;
     await this.#disk.fetcher.clear();

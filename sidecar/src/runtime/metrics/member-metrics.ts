@@ -8,7 +8,7 @@ import type { MemberStatus } from "../../member/status/member-status.ts";
 import type { CheckpointReason } from "../../replica/ship/ship-types.ts";
 import type { ShipMetrics } from "../../replica/ship/ship-config.ts";
 import { failoverParts } from "./failover-parts.ts";
-import { RecentMaximum } from "./recent-maximum.ts";
+import { RecentMaximum } from "../../base/recent-maximum.ts";
 
 const ROLES = ["Syncing", "Standby", "Promoting", "Primary", "Fencing", "Halted"] as const;
 

@@ -1,6 +1,6 @@
 const PERIOD_MS = 60_000;
 
-/** The greatest value of this minute and the one before, so that no scrape misses a peak. */
+/** The greatest value of this minute and the one before, so that no reader misses a peak. */
 export class RecentMaximum {
   readonly #byPeriod = new Map<number, number>();
 
