@@ -32,6 +32,8 @@ const { values } = parseArgs({
     bug: { type: "string" },
     scenario: { type: "string" },
     successor: { type: "boolean" },
+    "large-compactions": { type: "boolean" },
+    cell: { type: "string" },
     layout: { type: "string" },
     "without-bug": { type: "boolean", default: false },
     parallel: { type: "string", default: "2" },
@@ -54,6 +56,8 @@ const usage = `Runs whole clusters in a simulation with faults, one per seed, an
   --twice         run it twice and compare the traces
   --scenario NAME run only this scenario: ${scenarios.join(", ")}
   --successor     give every seed a successor
+  --large-compactions  limit the links and rewrite many tables, in every scenario that allows it
+  --cell A,B      in scenario Compaction: only the cells with these values, such as Drain,Later
   --layout NAME   where the databases are: ${layoutNames.join(", ")}
   --summary FILE  write {"passed": n, "failed": n} to FILE
   --minutes N     start no seed after N minutes (no limit)
@@ -92,6 +96,8 @@ async function runSeed(seed: number, print?: (line: string) => void): Promise<Ou
       ...(print === undefined ? {} : { print }),
       scenario,
       successor: values.successor,
+      largeCompactions: values["large-compactions"],
+      cell: values.cell?.split(","),
       layout,
     });
     await new Promise((resolve) => setImmediate(resolve));
@@ -287,6 +293,8 @@ function bugArguments(): string[] {
     ...(bug === undefined ? [] : ["--bug", bug]),
     ...(scenario === undefined ? [] : ["--scenario", scenario]),
     ...(values.successor ? ["--successor"] : []),
+    ...(values["large-compactions"] ? ["--large-compactions"] : []),
+    ...(values.cell === undefined ? [] : ["--cell", values.cell]),
     ...(layout === undefined ? [] : ["--layout", layout]),
     ...(withoutTheBug ? ["--without-bug"] : []),
   ];

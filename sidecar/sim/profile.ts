@@ -1,4 +1,5 @@
 import type { Cell } from "./damage-table.ts";
+import type { CompactionCell } from "./compaction/compaction-table.ts";
 import type { FaultWeights } from "./cluster/fault-kinds.ts";
 import type { NetworkFaults } from "./environment/network.ts";
 import type { FileSystemTiming } from "./environment/sim-file-system.ts";
@@ -131,6 +132,7 @@ export const scenarios = [
   "SlowClaim",
   "Successor",
   "Outage",
+  "Compaction",
 ] as const;
 export type Scenario = (typeof scenarios)[number];
 
@@ -145,6 +147,8 @@ export interface Profile {
   readonly cell?: Cell;
   /** Only in scenario `Outage`. */
   readonly outage?: OutageCell;
+  /** Only in scenario `Compaction`. */
+  readonly compaction?: CompactionCell;
   /** Only in scenario `ApiOutage`. */
   readonly apiFault?: ApiFault;
   /** Undefined: members don't connect to each other. */
@@ -181,6 +185,8 @@ export interface Profile {
    */
   readonly listingDelayMsMax: number;
   readonly network: NetworkFaults;
+  /** Of each machine's link to the bucket, in each direction. Undefined: unlimited. */
+  readonly linkBytesPerSecond?: number;
   readonly files: FileSystemTiming;
   readonly master: MasterProfile;
   readonly ship: {

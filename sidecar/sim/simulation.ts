@@ -7,6 +7,10 @@ import { withDamageCell, runDamageScenario } from "./damage-scenario.ts";
 import { cells } from "./damage-table.ts";
 import { Cluster, type Environment } from "./cluster/cluster.ts";
 import { runCloneScenario } from "./clone-scenario.ts";
+import { withCompactionCell } from "./compaction/compaction-profile.ts";
+import { runCompactionScenario } from "./compaction/compaction-scenario.ts";
+import { compactionCellOf } from "./compaction/compaction-table.ts";
+import { mayHaveLargeCompactions, withLargeCompactions } from "./compaction/large-compactions.ts";
 import { runControlPlanesScenario } from "./control-planes-scenario.ts";
 import { runLossScenario } from "./loss-scenario.ts";
 import { runHangingScenario } from "./hanging-scenario.ts";
@@ -40,6 +44,10 @@ export interface SimulationOptions {
   readonly scenario?: Scenario | undefined;
   /** Overrides whether the seed has a successor. Scenario `Successor` always has one. */
   readonly successor?: boolean | undefined;
+  /** Overrides whether the seed has limited links and large compactions, if its scenario may. */
+  readonly largeCompactions?: boolean | undefined;
+  /** Values that the cell of scenario `Compaction` must have. */
+  readonly cell?: readonly string[] | undefined;
   /** Overrides where the databases are. */
   readonly layout?: DatabaseLayout | undefined;
 }
@@ -64,6 +72,7 @@ export interface Outcome {
 
 /** Of the seeds of other scenarios than `Successor`. */
 const SUCCESSOR_SHARE = 0.1;
+const LARGE_COMPACTIONS_SHARE = 0.15;
 const stepsMax = 3_000_000;
 /** A prime that doesn't divide the number of cells. */
 const CELL_STEP = 331;
@@ -104,7 +113,8 @@ class SimulationRun implements ScenarioContext {
   readonly #clusters: Cluster[] = [];
   #failure: Error | undefined;
 
-  constructor({ seed, bug = noBug, print, scenario, successor, layout }: SimulationOptions) {
+  constructor(options: SimulationOptions) {
+    const { seed, bug = noBug, print, scenario, successor, layout } = options;
     this.#seed = seed;
     const random = new SeededRandom(seed, "simulation");
     const scheduler = this.#scheduler;
@@ -119,14 +129,22 @@ class SimulationRun implements ScenarioContext {
       : drawn;
     const choice = random.stream("successor");
     const isDrawn = choice.chance(SUCCESSOR_SHARE) && bug === noBug;
-    const isOutage =
-      (scenario ?? bugScenario ?? randomScenario(random.stream("profile"))) === "Outage";
-    const paired = isOutage
-      ? withOutage(plain, bug.outage?.(outageCellOf(seed)) ?? outageCellOf(seed), choice)
-      : (successor ?? isDrawn)
-        ? withSuccessor(plain, choice)
-        : plain;
-    const keepsElection = bug === noBug || paired.scenario === "Successor" || isOutage;
+    const chosen = scenario ?? bugScenario ?? randomScenario(random.stream("profile"));
+    let paired = plain;
+    if (chosen === "Outage")
+      paired = withOutage(plain, bug.outage?.(outageCellOf(seed)) ?? outageCellOf(seed), choice);
+    else if (chosen === "Compaction")
+      paired = withCompactionCell(
+        plain,
+        compactionCellOf(seed, options.cell ?? bug.compaction),
+        choice,
+      );
+    else if (successor ?? isDrawn) paired = withSuccessor(plain, choice);
+    const large = random.stream("large compactions");
+    const isLarge = large.chance(LARGE_COMPACTIONS_SHARE) && bug === noBug;
+    if ((options.largeCompactions ?? isLarge) && mayHaveLargeCompactions(paired))
+      paired = withLargeCompactions(paired, large);
+    const keepsElection = bug === noBug || ["Successor", "Outage", "Compaction"].includes(chosen);
     const places = layout ?? (bug === noBug ? drawLayout(random.stream("places")) : "Apart");
     const profile: Profile = {
       ...paired,
@@ -166,6 +184,7 @@ class SimulationRun implements ScenarioContext {
     if (scenario === "Hanging") return await runHangingScenario(this);
     if (scenario === "Successor") return await runSuccessorScenario(this);
     if (scenario === "Outage") return await runOutageScenario(this);
+    if (scenario === "Compaction") return await runCompactionScenario(this);
     const cluster = this.addCluster("", "m");
     cluster.start();
     cluster.faults.start();

@@ -42,6 +42,8 @@ export interface PlantedBug {
   readonly cell?: (cell: Cell) => Cell;
   /** Changes the cell of scenario `Outage`. */
   readonly outage?: (cell: OutageCell) => OutageCell;
+  /** Values that the cell of scenario `Compaction` must have. */
+  readonly compaction?: readonly string[];
   /** Patches classes. Returns a function that undoes it. */
   readonly install?: () => () => void;
   readonly fs?: (fs: FileSystem) => FileSystem;
@@ -87,10 +89,11 @@ export interface PlantedBug {
 export const noBug: PlantedBug = {};
 
 /** The profile that shows the bug, without the bug itself. */
-export function withoutBug({ adjust, scenario, cell }: PlantedBug): PlantedBug {
+export function withoutBug({ adjust, scenario, cell, compaction }: PlantedBug): PlantedBug {
   return {
     ...(adjust === undefined ? {} : { adjust }),
     ...(cell === undefined ? {} : { cell }),
+    ...(compaction === undefined ? {} : { compaction }),
     ...(scenario === undefined ? {} : { scenario }),
   };
 }

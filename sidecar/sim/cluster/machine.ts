@@ -11,6 +11,7 @@ import type { Holder } from "../../src/member/election/lease-record.ts";
 import { SimulatedLeases } from "../environment/lease-server.ts";
 import { callOver, type NetworkEnd, type Route } from "../environment/network.ts";
 import { MachineClock, processClock, wallOffsetMs } from "../environment/sim-clock.ts";
+import { linkOf } from "../environment/link.ts";
 import { Disk } from "../environment/disk.ts";
 import { checkDisk, type DiskCheck } from "../checks/disk-checker.ts";
 import { SimulatedFileSystem } from "../environment/sim-file-system.ts";
@@ -97,7 +98,8 @@ export class Machine {
     this.disk = new Disk(BigInt(this.#random.between(1, 1000)), () => this.clock.wallMs());
     this.disk.makeDirectory(dataDirectory);
     this.disk.syncDirectory("/");
-    this.route = { faults: profile.network, state: "open" };
+    const link = linkOf(scheduler, profile.linkBytesPerSecond);
+    this.route = { faults: profile.network, state: "open", link };
     this.apiRoute = { faults: { ...profile.network, deadlineMs: profile.leaseMs }, state: "open" };
     this.peer = new PeerHost(name, deps.fabric);
     this.#watchdog = new SimulatedProcess(scheduler, `${name}.watch`);

@@ -201,7 +201,9 @@ export class SimulatedMember {
   #probe(): (signal: AbortSignal) => Promise<void> {
     const { clock, profile } = this.#deps;
     const random = this.#deps.random.stream("proof");
-    const ms = random.chance(0.3) ? 2 * profile.leaseMs * random.float() : 0;
+    // That scenario compares the times of two starts.
+    const isSlow = random.chance(0.3) && profile.scenario !== "Compaction";
+    const ms = isSlow ? 2 * profile.leaseMs * random.float() : 0;
     return async (signal) => {
       await clock.sleep(ms, signal);
       this.#isConformant = true;

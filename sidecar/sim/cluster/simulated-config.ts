@@ -1,5 +1,5 @@
 import type { LayerConfig } from "../../src/runtime/app/layer-config.ts";
-import type { RetryPolicy } from "../../src/bucket/retrying-bucket.ts";
+import { retryDefaults, type RetryPolicy } from "../../src/bucket/retrying-bucket.ts";
 import { putDefaults, type PutConfig } from "../../src/log/slot-put.ts";
 import { defaultMemberConfig, type MemberConfig } from "../../src/member/member-config.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
@@ -21,6 +21,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
   const { profile, layout } = deps;
   const { ship, retention, leaseMs } = profile;
   const { snapshots, windowMs, graceMs, intervalMs } = retention;
+  const passMs = profile.scenario === "Compaction" ? 3_600_000 : 2 * leaseMs;
   return {
     cluster: "simulated",
     member: memberConfigOf(deps),
@@ -39,7 +40,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
     put: putConfigOf(profile),
     // That store stays slow. With 16 KiB in each round trip, a standby may never catch up.
     fetch:
-      profile.scenario === "SlowClaim"
+      profile.scenario === "SlowClaim" || profile.scenario === "Compaction"
         ? fetchDefaults
         : { rangeBytes: 4096, parallelRanges: 4, parallelFiles: 2 },
     collector: {
@@ -49,7 +50,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
       deletesPerRound: 20,
       parallelDeletes: 2,
     },
-    verifier: { bytesPerSecond: 50_000, passMsMin: 2 * leaseMs, passMsMax: 2 * leaseMs },
+    verifier: { bytesPerSecond: 50_000, passMsMin: passMs, passMsMax: passMs },
   };
 }
 
@@ -74,6 +75,7 @@ function memberConfigOf(deps: Simulated): MemberConfig {
             pieces: { bodyBytesMax: successor.tailBytes, maxDelayMs: ship.maxDelayMs },
           },
   };
+  if (profile.compaction !== undefined) return common;
   if (profile.outage !== undefined) {
     const { durability: mode, health } = profile.outage;
     return {
@@ -97,16 +99,30 @@ function memberConfigOf(deps: Simulated): MemberConfig {
   };
 }
 
-function putConfigOf({ scenario }: Profile): PutConfig {
-  if (scenario === "Hanging" || scenario === "Outage") return putDefaults;
-  return { ...putDefaults, tryMs: 400, backoff: { ...putDefaults.backoff, maxMs: 200 } };
+/** The slowest transfer that a member waits for shrinks with its link. */
+function slowestOf({ linkBytesPerSecond }: Profile, unlimited: number): number {
+  return linkBytesPerSecond === undefined ? unlimited : linkBytesPerSecond / 50;
+}
+
+function putConfigOf(profile: Profile): PutConfig {
+  if (["Hanging", "Outage", "Compaction"].includes(profile.scenario)) return putDefaults;
+  return {
+    ...putDefaults,
+    tryMs: 400,
+    minBytesPerSecond: slowestOf(profile, putDefaults.minBytesPerSecond),
+    backoff: { ...putDefaults.backoff, maxMs: 200 },
+  };
 }
 
 /** Undefined: the run tests the deadlines of production. */
-export function retryPolicyOf({ scenario, leaseMs }: Profile): RetryPolicy | undefined {
+export function retryPolicyOf(profile: Profile): RetryPolicy | undefined {
+  const { scenario, leaseMs } = profile;
   if (["Hanging", "SlowClaim", "Outage"].includes(scenario)) return undefined;
+  const minBytesPerSecond = slowestOf(profile, 1_000_000);
+  if (scenario === "Compaction")
+    return { ...retryDefaults, attempt: { ...retryDefaults.attempt, minBytesPerSecond } };
   return {
-    attempt: { callMs: 600, minBytesPerSecond: 1_000_000 },
+    attempt: { callMs: 600, minBytesPerSecond },
     totalMs: 2 * leaseMs,
     backoff: { minMs: 10, maxMs: 300, jitter: 1 },
   };

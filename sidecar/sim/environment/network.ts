@@ -1,4 +1,5 @@
 import { MetaMasterError } from "../../src/base/errors.ts";
+import type { Link } from "./link.ts";
 import { never, type SimulatedProcess } from "./sim-process.ts";
 import type { MachineClock } from "./sim-clock.ts";
 import type { SeededRandom } from "./seeded-random.ts";
@@ -49,6 +50,8 @@ export interface Route {
   faults: NetworkFaults;
   /** `cut`: requests are lost. `mute`: responses are lost. `refused`: calls fail at once. */
   state: "open" | "cut" | "mute" | "refused";
+  /** Undefined: the bandwidth is unlimited. */
+  link?: Link | undefined;
   /** If set, the next large upload is lost. It is called then, and removed. */
   onHungUpload?: (() => void) | undefined;
 }

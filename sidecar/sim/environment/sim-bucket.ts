@@ -1,3 +1,4 @@
+import { withDeadline } from "../../src/base/concurrency/deadline.ts";
 import { MetaMasterError } from "../../src/base/errors.ts";
 import { SLICE_BYTES } from "../../src/base/sliced-body.ts";
 import type {
@@ -8,8 +9,11 @@ import type {
   ListOptions,
   ListPage,
 } from "../../src/bucket/bucket.ts";
+import { bucketTimeout, type ErrorContext } from "../../src/bucket/bucket-errors.ts";
 import { bytesSource, readExactly } from "../../src/bucket/byte-source.ts";
 import { ProgressWatch } from "../../src/bucket/progress-watch.ts";
+import { transferDefaults, transferMs } from "../../src/bucket/transfer.ts";
+import type { Link } from "./link.ts";
 import { callOver, type NetworkEnd } from "./network.ts";
 import { SimulatedClock } from "./sim-clock.ts";
 import type { ObjectStore, StoreView } from "./object-store.ts";
@@ -18,26 +22,34 @@ export interface SimBucketDeps extends NetworkEnd {
   readonly store: ObjectStore;
 }
 
+type Request = Pick<ErrorContext, "operation"> & { readonly key: string };
 type Effect<T> = (store: StoreView) => T;
+
+/** How often a transfer checks whether its route is open again. */
+const STALLED_CHECK_MS = 100;
 
 /**
  * The store as seen by one process over an unreliable network. Requests take effect even if the
- * caller crashed in the meantime.
+ * caller crashed in the meantime, once their body has passed the link.
  */
 export class SimulatedBucket implements Bucket {
   readonly url: string;
   readonly #deps: SimBucketDeps;
+  readonly #clock: SimulatedClock;
+  readonly #watch: ProgressWatch;
   #closed = false;
 
   constructor(deps: SimBucketDeps) {
     this.url = deps.store.url;
     this.#deps = deps;
+    this.#clock = new SimulatedClock(deps.machine, deps.process);
+    this.#watch = new ProgressWatch(this.#clock);
   }
 
   putIfAbsent(key: string, body: Uint8Array, call: CallOptions): Promise<"created" | "exists"> {
     // Copied when it is sent, like in a real client. This finds callers that reuse the buffer too
     // early.
-    return this.#call(`putIfAbsent ${key}`, call, (store) =>
+    return this.#upload({ operation: "putIfAbsent", key }, body.length, call, (store) =>
       store.putIfAbsent(key, new Uint8Array(body)),
     );
   }
@@ -45,21 +57,21 @@ export class SimulatedBucket implements Bucket {
   async put(key: string, source: ByteSource, call: CallOptions): Promise<void> {
     call.signal?.throwIfAborted();
     const bytes = new Uint8Array(await readExactly(source, 0, source.size));
-    const { route, machine, process } = this.#deps;
+    const { route } = this.#deps;
     const { onHungUpload } = route;
     if (onHungUpload === undefined || bytes.length <= SLICE_BYTES)
-      return await this.#call(`put ${key}`, call, (store) => store.put(key, bytesSource(bytes)));
+      return await this.#upload({ operation: "put", key }, bytes.length, call, (store) =>
+        store.put(key, bytesSource(bytes)),
+      );
     route.onHungUpload = undefined;
     onHungUpload();
     // As in a real store, only the watch or the deadline ends it.
     const context = { url: this.url, operation: "put" as const, key };
-    await new ProgressWatch(new SimulatedClock(machine, process)).run(
-      { context, signal: call.signal },
-      (signal) =>
-        callOver(
-          { ...this.#deps, route: { ...route, state: "cut" } },
-          { what: `put ${key}`, codes: "Bucket", ...call, signal, effect: async () => undefined },
-        ),
+    await new ProgressWatch(this.#clock).run({ context, signal: call.signal }, (signal) =>
+      callOver(
+        { ...this.#deps, route: { ...route, state: "cut" } },
+        { what: `put ${key}`, codes: "Bucket", ...call, signal, effect: async () => undefined },
+      ),
     );
   }
 
@@ -68,9 +80,19 @@ export class SimulatedBucket implements Bucket {
     const flips = random.chance(route.faults.flippedShare);
     const at = random.float();
     const { maxBytes, range } = call;
-    return this.#call(`get ${key}`, call, (store) =>
+    const startMs = this.#clock.monotonicMs();
+    const response = this.#call(`get ${key}`, call, (store) =>
       store.get(key, { maxBytes, range, ...(flips ? { flipAt: at } : {}) }),
     );
+    const { link } = route;
+    if (link === undefined) return response;
+    return response.then(async (bytes) => {
+      if (bytes === undefined) return undefined;
+      call.onBody?.(bytes.length);
+      const rest = this.#restOf(call, startMs);
+      await this.#transfer(link, { operation: "get", key }, bytes.length, rest);
+      return bytes;
+    });
   }
 
   head(key: string, call: CallOptions): Promise<number | undefined> {
@@ -93,6 +115,54 @@ export class SimulatedBucket implements Bucket {
 
   async close(): Promise<void> {
     this.#closed = true;
+  }
+
+  #upload<T>(
+    request: Request,
+    bytes: number,
+    call: CallOptions,
+    effect: Effect<Promise<T>>,
+  ): Promise<T> {
+    const { link } = this.#deps.route;
+    const what = `${request.operation} ${request.key}`;
+    if (link === undefined) return this.#call(what, call, effect);
+    const startMs = this.#clock.monotonicMs();
+    return this.#transfer(link, request, bytes, call).then(() =>
+      this.#call(what, this.#restOf(call, startMs), effect),
+    );
+  }
+
+  #restOf<Call extends CallOptions>(call: Call, startMs: number): Call {
+    if (call.deadlineMs === undefined) return call;
+    const spentMs = this.#clock.monotonicMs() - startMs;
+    return { ...call, deadlineMs: Math.max(1, call.deadlineMs - spentMs) };
+  }
+
+  /** Moves a body over the link. As in a real store, the deadline or the watch may end it. */
+  #transfer(link: Link, request: Request, bytes: number, call: Partial<GetOptions>): Promise<void> {
+    const { route } = this.#deps;
+    const clock = this.#clock;
+    const context = { url: this.url, ...request };
+    const isDownload = request.operation === "get";
+    const move = async (signal: AbortSignal, onProgress: () => void): Promise<void> => {
+      for (let left = bytes; left > 0;) {
+        if (route.state === "refused")
+          throw new MetaMasterError("BucketUnavailable", `${request.key}: the connection broke.`);
+        if (route.state === "cut" || (isDownload && route.state === "mute")) {
+          await clock.sleep(STALLED_CHECK_MS, signal);
+          continue;
+        }
+        const turn = (isDownload ? link.down : link.up).takeTurn(left);
+        await clock.sleep(turn.ms, signal);
+        left -= turn.bytes;
+        onProgress();
+      }
+    };
+    const ms = call.deadlineMs ?? transferMs(transferDefaults, bytes);
+    const timeoutError = (): Error => bucketTimeout(context, ms);
+    return withDeadline({ clock, ms, signal: call.signal, timeoutError }, (signal) =>
+      this.#watch.run({ context, part: call.range?.offset ?? "", signal }, move),
+    );
   }
 
   #call<T>(what: string, call: CallOptions, effect: Effect<Promise<T>>, slow = false): Promise<T> {

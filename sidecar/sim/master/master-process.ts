@@ -112,6 +112,17 @@ export class MasterProcess {
     return isStuck || this.#deps.quiet() || this.#deps.isDiskBroken();
   }
 
+  /** Runs a job of a scenario, after the job that is running. */
+  runJob(job: (workload: Workload) => Step, onDone?: () => void): void {
+    if (this.#ending || this.#deps.isDiskBroken()) return;
+    if (this.#working) return void this.#deps.process.after(1, () => this.runJob(job, onDone));
+    this.#working = true;
+    this.#drive(job(this.#deps.workload), () => {
+      this.#working = false;
+      onDone?.();
+    });
+  }
+
   kill(): void {
     if (this.#exit !== undefined || !this.#deps.process.alive) return;
     const { process } = this.#deps;
@@ -164,7 +175,7 @@ export class MasterProcess {
     const { process, random } = this.#deps;
     process.after(random.float() * 2 * this.#config.jobEveryMs, () => {
       if (this.#ending) return;
-      if (this.#idle) this.#workSoon();
+      if (this.#idle || this.#working) this.#workSoon();
       else {
         this.#working = true;
         this.#drive(this.#deps.workload.job(), () => {

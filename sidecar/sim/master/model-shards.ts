@@ -73,8 +73,17 @@ export class ModelShards {
       yield;
     }
     if (random.chance(0.3)) yield* shard.database.flush();
-    if (!random.chance(0.3)) return;
-    yield* note("");
+    if (random.chance(0.3)) yield* this.#drop(shard);
+  }
+
+  /** Removes the current shard, and writes to a new one. */
+  *replace(): Step {
+    if (this.#current !== undefined) yield* this.#drop(this.#current);
+    yield* this.job();
+  }
+
+  *#drop(shard: Shard): Step {
+    yield* this.#deps.note("");
     [this.#current, this.lock] = [undefined, undefined];
     yield* this.#remove(shard.name);
   }

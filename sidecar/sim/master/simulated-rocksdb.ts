@@ -4,7 +4,8 @@ import { RecordWriter } from "../../src/rocksdb/testing/record-writer.ts";
 import { WalWriter } from "../../src/rocksdb/testing/wal-writer.ts";
 import type { Disk, FileNode } from "../environment/disk.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
-import { oldestWalOf, type Family, type Table, byKey } from "./column-family.ts";
+import { byKey, mergedRows, oldestWalOf, tableOf } from "./column-family.ts";
+import type { CompactionSize, Family, Table } from "./column-family.ts";
 import type { DatabaseConfig } from "./database-config.ts";
 import {
   names,
@@ -149,7 +150,7 @@ export class SimulatedRocksDb {
     this.#disk.syncDirectory(this.config.walPath);
   }
 
-  *put(rows: readonly Pick<FamilyRow, "family" | "key" | "value">[]): Step {
+  *put(rows: readonly Pick<FamilyRow, "family" | "key" | "value">[], skipsWal = false): Step {
     this.#writing = true;
     const numbered = rows.map((row, index) => ({
       ...row,
@@ -158,7 +159,7 @@ export class SimulatedRocksDb {
     // With two-phase commit a WAL with a torn tail stays, and the next one must continue where
     // recovery stopped. So no edit may name the sequence of a record that is still being written.
     if (!this.config.twoPhase) this.#lastSequence += rows.length;
-    yield* this.#log(encodeBatch(numbered[0]?.sequence ?? 0, numbered));
+    if (!skipsWal) yield* this.#log(encodeBatch(numbered[0]?.sequence ?? 0, numbered));
     if (this.config.twoPhase) this.#lastSequence += rows.length;
     for (const row of numbered) this.#families.get(row.family)?.memtable.push(row);
     this.#writing = false;
@@ -244,31 +245,22 @@ export class SimulatedRocksDb {
     yield* this.#deleteObsolete();
   }
 
-  /** Merges all tables of one column family. Rows that `keep` rejects are dropped. */
-  *compact(keep: (key: string) => boolean): Step {
-    const many = [...this.#families].filter(([, { tables }]) => tables.size > 1);
+  /**
+   * Merges all tables of one column family into one, or with `size` those of the first into many.
+   * Rows that `keep` rejects are dropped.
+   */
+  *compact(keep: (key: string) => boolean, size?: CompactionSize): Step {
+    const many = [...this.#families].filter(([, { tables }]) => tables.size > (size ? 0 : 1));
     if (many.length === 0) return;
-    const [id, family] = this.#random.pick(many);
-    const old = [...family.tables.values()];
-    const newest = new Map<string, Row>();
-    for (const { rows } of old) {
-      for (const row of rows) {
-        if (keep(row.key) && (newest.get(row.key)?.sequence ?? -1) < row.sequence)
-          newest.set(row.key, row);
-      }
-    }
+    const [id, family] = this.#random.pick(size ? many.slice(0, 1) : many);
+    const old = [...family.tables.values()].slice(0, size?.inputs);
+    const added: Table[] = [];
     yield;
-    const table = newest.size === 0 ? undefined : yield* this.#writeTable([...newest.values()], 1);
-    yield* this.#logEdits([
-      {
-        family: id,
-        deleted: old,
-        ...(table === undefined ? {} : { added: [table] }),
-        nextFile: this.#nextFile,
-      },
-    ]);
+    for (const rows of mergedRows(old, keep, size?.outputs ?? 1))
+      added.push(yield* this.#writeTable(rows, 1, size?.tableBytes));
+    yield* this.#logEdits([{ family: id, deleted: old, added, nextFile: this.#nextFile }]);
     for (const { number } of old) family.tables.delete(number);
-    if (table !== undefined) family.tables.set(table.number, table);
+    for (const table of added) family.tables.set(table.number, table);
     yield;
     yield* this.#deleteObsolete();
   }
@@ -300,7 +292,7 @@ export class SimulatedRocksDb {
     yield* this.#logEdits([{ family: id, addFamily: name, logNumber, maxFamily: this.#maxFamily }]);
     this.#families.set(id, { name, logNumber, tables: new Map(), memtable: [], immutable: [] });
     yield;
-    this.#writeOptions();
+    this.writeOptions();
   }
 
   /** Creates a RocksDB checkpoint: links to the tables, and a MANIFEST that lists them. */
@@ -333,7 +325,7 @@ export class SimulatedRocksDb {
   *#openForWriting(flushes: boolean): Step {
     // RocksDB 6 begins a MANIFEST before it replays the WALs, too.
     if (this.#disk.exists(`${this.config.path}/CURRENT`) && this.#random.chance(0.3)) {
-      yield* this.#beginManifest([], this.#snapshotEdits());
+      yield* this.beginManifest([], this.#snapshotEdits());
       yield;
     }
     const recovered = [...this.#families.values()].filter(({ memtable }) => memtable.length > 0);
@@ -357,10 +349,10 @@ export class SimulatedRocksDb {
       if (!this.config.twoPhase && snapshot[0]?.minLogToKeep !== undefined)
         edits.push({ family: 0, minLogToKeep: (this.#minLogToKeep = walNumber) });
     }
-    yield* this.#beginManifest(edits, snapshot);
+    yield* this.beginManifest(edits, snapshot);
     yield;
     this.#beginWal(walNumber);
-    this.#writeOptions();
+    this.writeOptions();
     yield;
     yield* this.#deleteObsolete();
   }
@@ -384,10 +376,12 @@ export class SimulatedRocksDb {
     this.#wal = { number, file, records };
   }
 
-  *#writeTable(rows: readonly Row[], level: number): Generator<void, Table, void> {
+  *#writeTable(rows: readonly Row[], level: number, padBytes = 0): Generator<void, Table, void> {
     const number = this.#nextFile++;
     const sorted = rows.toSorted(byKey);
-    const bytes = encodeTable(sorted);
+    // A real table has the id of its session, so no two are equal.
+    const padding = padBytes === 0 ? undefined : Buffer.alloc(padBytes, this.#random.hex(8));
+    const bytes = encodeTable(sorted, padding);
     const file = this.#disk.create(`${this.config.path}/${names.table(number)}`);
     yield* writeInPieces(this.#disk, file, 0, bytes, this.#split());
     file.data.sync();
@@ -395,24 +389,13 @@ export class SimulatedRocksDb {
     if (blob !== undefined)
       writeWhole(this.#disk, `${this.config.path}/${names.blob(blob)}`, encodeBlobFile(blob));
     this.#disk.syncDirectory(this.config.path);
-    const sequences = rows.map(({ sequence }) => sequence);
-    return {
-      number,
-      level,
-      size: bytes.length,
-      smallest: sorted[0]?.key ?? "",
-      largest: sorted.at(-1)?.key ?? "",
-      firstSequence: Math.min(...sequences),
-      lastSequence: Math.max(...sequences),
-      rows: sorted,
-      blob,
-    };
+    return tableOf({ number, level, size: bytes.length, blob }, sorted);
   }
 
   *#logEdits(edits: readonly VersionEdit[]): Step {
     const manifest = this.#manifest;
     if (manifest === undefined || manifest.records.offset > this.config.manifestBytesMax) {
-      yield* this.#beginManifest(edits);
+      yield* this.beginManifest(edits);
       return;
     }
     for (const edit of edits) {
@@ -432,7 +415,7 @@ export class SimulatedRocksDb {
    * Starts a new MANIFEST with the complete state. The old one is deleted once CURRENT has the new
    * name.
    */
-  *#beginManifest(edits: readonly VersionEdit[], snapshot = this.#snapshotEdits()): Step {
+  *beginManifest(edits: readonly VersionEdit[], snapshot = this.#snapshotEdits()): Step {
     const { path } = this.config;
     const number = this.#nextFile++;
     const inSnapshot = new Set(
@@ -486,7 +469,7 @@ export class SimulatedRocksDb {
     }));
   }
 
-  #writeOptions(): void {
+  writeOptions(): void {
     const { path, twoPhase } = this.config;
     const number = this.#nextFile++;
     const file = `${path}/${names.options(number)}`;

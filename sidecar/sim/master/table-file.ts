@@ -21,8 +21,9 @@ const PUT = 1;
 /**
  * A minimal block-based table (table/format.h): data blocks, index, properties, metaindex and
  * footer. It does not share code with the product's reader, so a bug there can't hide here.
+ * `padding` becomes a meta block. It stands for the rows of a real table, and costs far less time.
  */
-export function encodeTable(rows: readonly Row[]): Uint8Array {
+export function encodeTable(rows: readonly Row[], padding?: Uint8Array): Uint8Array {
   const parts: Uint8Array[] = [];
   let size = 0;
   /** Returns the handle of the block. */
@@ -45,7 +46,10 @@ export function encodeTable(rows: readonly Row[]): Uint8Array {
     [Buffer.from("rocksdb.format.version"), FOOTER_END.subarray(0, 1)],
     [Buffer.from("rocksdb.num.entries"), new Encoder().varint(rows.length).done()],
   ]);
-  const metaindex = append([[Buffer.from("rocksdb.properties"), properties]]);
+  const meta: Entry[] = [[Buffer.from("rocksdb.properties"), properties]];
+  const name = Buffer.from("simulated.padding");
+  if (padding !== undefined) meta.push([name, append([[name, padding]])]);
+  const metaindex = append(meta);
   const handles = Buffer.concat(
     [Buffer.of(CRC32C), metaindex, index],
     FOOTER_BYTES - FOOTER_END.length,

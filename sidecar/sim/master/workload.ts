@@ -6,6 +6,7 @@ import { ModelBinlog } from "./model-binlog.ts";
 import { ModelRing } from "./model-ring.ts";
 import { ModelShards } from "./model-shards.ts";
 import { ModelExtraFiles } from "./model-extra-files.ts";
+import type { CompactionSize } from "./column-family.ts";
 import type { DatabaseConfig } from "./database-config.ts";
 import { SimulatedRocksDb } from "./simulated-rocksdb.ts";
 import type { Step } from "./model-files.ts";
@@ -43,6 +44,8 @@ export interface WorkloadConfig {
    * repair tools do. New rows get their numbers.
    */
   readonly losesTailOnReopen: boolean;
+  /** `share` of the jobs are such compactions. */
+  readonly largeCompactions?: CompactionSize & { readonly share: number };
 }
 
 export interface WorkloadDeps {
@@ -74,7 +77,7 @@ const rowsXid = "rows-";
 export class Workload {
   readonly #config: WorkloadConfig;
   readonly #deps: WorkloadDeps;
-  readonly #journal: SimulatedRocksDb;
+  readonly journal: SimulatedRocksDb;
   /** Has no WAL. After a flush the journal is trimmed. */
   readonly #state: SimulatedRocksDb | undefined;
   /** Rows with a number; `#written` of them are in the files. */
@@ -107,7 +110,7 @@ export class Workload {
     );
     const [journal, state] = databases;
     if (journal === undefined) throw new Error("a workload needs a database");
-    this.#journal = journal;
+    this.journal = journal;
     this.#state = state;
     this.#extraFiles = new ModelExtraFiles({
       disk: deps.disk,
@@ -149,7 +152,7 @@ export class Workload {
     this.#ring?.open();
     for (const opening of openings) yield* opening;
     if (this.shards !== undefined) yield* this.shards.open();
-    this.#families = this.#journal.families.length;
+    this.#families = this.journal.families.length;
     yield* this.#replayJournal();
     yield* this.#resolvePrepared();
     this.#opened = true;
@@ -163,15 +166,15 @@ export class Workload {
 
   /** Writes some rows, unless writes are blocked. */
   *write(): Step {
-    if (this.#journal.busy) return;
+    if (this.journal.busy) return;
     const { random } = this.#deps;
     const count = random.chance(0.3) ? random.between(2, 5) : 1;
     const rows = Array.from({ length: count }, () => this.#nextRow());
-    const placed = rows.map((row) => ({ ...row, family: random.pick(this.#journal.families) }));
+    const placed = rows.map((row) => ({ ...row, family: random.pick(this.journal.families) }));
     if (this.#twoPhase) yield* this.#writeInTwoPhases(placed);
     else {
       this.#binlog?.write(rows.map(({ value }) => value));
-      yield* this.#journal.put(placed);
+      yield* this.journal.put(placed);
     }
     this.#wrote();
     if (this.#state === undefined) return;
@@ -181,14 +184,15 @@ export class Workload {
 
   /** Called before a graceful exit. */
   *close(): Step {
-    while (this.#journal.busy) yield;
-    yield* this.#journal.flush();
+    while (this.journal.busy) yield;
+    yield* this.journal.flush();
   }
 
   /** A random background job. */
   job(): Step {
     const { random } = this.#deps;
-    const { ingests, addsFamilies } = this.#config;
+    const { ingests, addsFamilies, largeCompactions: large } = this.#config;
+    if (large !== undefined && random.chance(large.share)) return this.#compactLarge(large);
     const state = this.#state;
     const jobs: Record<string, number> = {
       flush: 4,
@@ -202,20 +206,27 @@ export class Workload {
     if (this.shards !== undefined && random.chance(0.6)) return this.shards.job();
     switch (random.weighted(jobs)) {
       case "flush":
-        return this.#journal.flush();
+        return this.journal.flush();
       case "compact":
-        return this.#journal.compact((key) => !isTrimmed(key, this.#trimmed));
+        return this.journal.compact((key) => !isTrimmed(key, this.#trimmed));
       case "ingest":
-        return this.#ingest();
+        return this.ingest();
       case "note":
-        return this.#writeNote();
+        return this.writeNote();
       case "hold":
         return this.#hold();
       case "addFamily":
-        return this.#journal.addFamily(`family-${++this.#families}`);
+        return this.journal.addFamily(`family-${++this.#families}`);
       default:
-        return state === undefined ? this.#journal.flush() : this.#stateJob(state);
+        return state === undefined ? this.journal.flush() : this.#stateJob(state);
     }
+  }
+
+  /** After a flush, so that even a young database has rows for many tables. */
+  *#compactLarge(size: CompactionSize): Step {
+    const database = this.#state && this.#deps.random.chance(0.5) ? this.#state : this.journal;
+    yield* database.flush();
+    yield* database.compact(() => true, size);
   }
 
   /** Flushes the state, then trims the journal. */
@@ -242,12 +253,12 @@ export class Workload {
     }
     yield;
     if (!takes) return;
-    this.#journal.syncWal();
+    this.journal.syncWal();
     this.#extraFiles.dropCheckpointsBut(name);
   }
 
   get #twoPhase(): boolean {
-    return this.#journal.config.twoPhase;
+    return this.journal.config.twoPhase;
   }
 
   /** Other jobs may flush between the two phases, so that they are in different WALs. */
@@ -263,8 +274,8 @@ export class Workload {
   }
 
   *#transact(...step: Parameters<SimulatedRocksDb["transact"]>): Step {
-    while (this.#journal.busy) yield;
-    yield* this.#journal.transact(...step);
+    while (this.journal.busy) yield;
+    yield* this.journal.transact(...step);
   }
 
   /**
@@ -273,7 +284,7 @@ export class Workload {
    */
   *#hold(): Step {
     const { random, who, epoch } = this.#deps;
-    const [held] = this.#journal.prepared.xids.filter((xid) => !xid.startsWith(rowsXid));
+    const [held] = this.journal.prepared.xids.filter((xid) => !xid.startsWith(rowsXid));
     if (held === undefined) {
       const xid = `held-${who}-${epoch}-${random.hex(4)}`;
       yield* this.#transact({ step: "prepare", xid }, [{ family: 0, key: "held-row", value: xid }]);
@@ -289,7 +300,7 @@ export class Workload {
   /** Ends the transactions that a crash left between the two phases. */
   *#resolvePrepared(): Step {
     const { random, rowChecker, who, epoch } = this.#deps;
-    const { prepared } = this.#journal;
+    const { prepared } = this.journal;
     for (const xid of prepared.xids.filter((each) => each.startsWith(rowsXid))) {
       const rows = prepared.rowsOf(xid);
       // A full disk may leave only some rows of a transaction in the binlog.
@@ -308,15 +319,15 @@ export class Workload {
 
   /** Recovers both databases before either of them changes its disk. */
   #recover(): Step[] {
-    const openings = [this.#journal, this.#state].flatMap((database) =>
+    const openings = [this.journal, this.#state].flatMap((database) =>
       database === undefined ? [] : [database.open(({ tornTail }) => this.#checkTail(tornTail))],
     );
     for (const opening of openings) opening.next();
     return openings;
   }
 
-  *#ingest(): Step {
-    yield* this.#journal.ingest(() => {
+  *ingest(): Step {
+    yield* this.journal.ingest(() => {
       const rows = [this.#nextRow(), this.#nextRow()];
       this.#binlog?.write(rows.map(({ value }) => value));
       return rows;
@@ -327,7 +338,7 @@ export class Workload {
   /** Restores the rows that the state had only in memory. */
   *#replayJournal(): Step {
     if (this.#state === undefined) return;
-    const journal = this.#journal.contents();
+    const journal = this.journal.contents();
     const first = lastRow(this.#state.contents(), 0) + 1;
     for (let number = first; number <= this.#rows; number++) {
       const key = rowKey(number);
@@ -340,10 +351,10 @@ export class Workload {
    * The file is written after the rows that it counts, and the marker after the file. An image
    * without this order is not a consistent cut.
    */
-  *#writeNote(): Step {
-    while (this.#journal.busy) yield;
+  *writeNote(): Step {
+    while (this.journal.busy) yield;
     const [rows, lastValue] = [this.#written, this.#lastValue];
-    this.#journal.syncWal();
+    this.journal.syncWal();
     yield;
     this.#extraFiles.writeNote(rows, lastValue);
     yield;
@@ -351,13 +362,13 @@ export class Workload {
   }
 
   *#putMarker(key: string, value: string): Step {
-    while (this.#journal.busy) yield;
-    yield* this.#journal.put([{ family: 0, key, value }]);
+    while (this.journal.busy) yield;
+    yield* this.journal.put([{ family: 0, key, value }]);
   }
 
   *#putSynced(key: string, value: string): Step {
     yield* this.#putMarker(key, value);
-    this.#journal.syncWal();
+    this.journal.syncWal();
   }
 
   #wrote(): void {
@@ -381,8 +392,8 @@ export class Workload {
   /** Returns whether rows were lost. */
   #loseTail(): boolean {
     const { disk, random, rowChecker, who } = this.#deps;
-    const { walPath } = this.#journal.config;
-    const { path } = this.#journal.config;
+    const { walPath } = this.journal.config;
+    const { path } = this.journal.config;
     if (!disk.exists(`${path}/CURRENT`) || !disk.exists(walPath)) return false;
     const wals = disk.list(walPath).filter(({ name }) => name.endsWith(".log"));
     const newest = wals
@@ -405,7 +416,7 @@ export class Workload {
       kept--;
     }
     disk.truncate(file, ends[kept - 1] ?? 0);
-    this.#journal.flushesNextOpen = true;
+    this.journal.flushesNextOpen = true;
     return kept < payloads.length;
   }
 
@@ -424,7 +435,7 @@ export class Workload {
    */
   #check(): string[] {
     const { who, epoch, disk } = this.#deps;
-    const journal = this.#journal.contents();
+    const journal = this.journal.contents();
     const state = this.#state?.contents() ?? new Map<string, string>();
     const trimmed = Number(journal.get(trimKey) ?? 0);
     const rows: string[] = [];
@@ -446,7 +457,7 @@ export class Workload {
       recover({ disk, path, walPath: path, twoPhase: false, who: `${who}, epoch ${epoch}` });
     }
     const held = journal.get(heldKey) ?? "";
-    if (held !== "" && !this.#journal.prepared.xids.includes(held)) {
+    if (held !== "" && !this.journal.prepared.xids.includes(held)) {
       throw new Violation(
         "PreparedTransactionsAreKept",
         `${who}, epoch ${epoch}: the prepared transaction "${held}" is missing`,

@@ -21,12 +21,30 @@ const FAULT_MS = 60_000;
 const SWITCHOVER_MS = 40_000;
 const TICK_MS = 250;
 
-export function withOutage(profile: Profile, outage: OutageCell, random: SeededRandom): Profile {
+export function withOutage(plain: Profile, outage: OutageCell, random: SeededRandom): Profile {
+  const waitFor = outage.durability === "Standby" ? "Standby" : "Bucket";
+  const election = outage.platform === "Kubernetes" ? "Lease" : "Log";
+  const { master, ...profile } = withProductionTimes(plain, { waitFor, election }, random);
+  const loadMs = Number(random.weighted({ 1000: 6, 45_000: 2, 130_000: 1.5, 600_000: 0.5 }));
+  return {
+    ...profile,
+    scenario: "Outage",
+    outage,
+    members: random.pick([2, 3]),
+    master: { ...master, process: { ...master.process, loadMs } },
+  };
+}
+
+/** A cluster without faults, whose master calls a barrier after every write. */
+export function withProductionTimes(
+  profile: Profile,
+  { waitFor, election }: Pick<SuccessorPlan, "waitFor"> & Pick<Profile, "election">,
+  random: SeededRandom,
+): Profile {
   const { master, ship, retention } = profile;
-  const { durability, platform } = outage;
   const successor: SuccessorPlan = {
     detectionMs: 5000,
-    waitFor: durability === "Standby" ? "Standby" : "Bucket",
+    waitFor,
     placement: "Nodes",
     tailBytes: 16_384,
     network: noPeerFaults,
@@ -34,16 +52,12 @@ export function withOutage(profile: Profile, outage: OutageCell, random: SeededR
     tailFault: "Flip",
     checkedShare: 0.05,
   };
-  const hasPeers = platform === "Kubernetes" || durability === "Standby" || random.chance(0.5);
-  const loadMs = Number(random.weighted({ 1000: 6, 45_000: 2, 130_000: 1.5, 600_000: 0.5 }));
+  const hasPeers = election === "Lease" || waitFor === "Standby" || random.chance(0.5);
   return {
     ...profile,
     ...(hasPeers ? { successor } : {}),
-    scenario: "Outage",
-    outage,
-    members: random.pick([2, 3]),
     leaseMs: 15_000,
-    election: platform === "Kubernetes" ? "Lease" : "Log",
+    election,
     foreignMember: false,
     strayObjects: false,
     adoption: undefined,
@@ -57,13 +71,7 @@ export function withOutage(profile: Profile, outage: OutageCell, random: SeededR
       ...master,
       // Such a master ends its term when it is restarted.
       workload: { ...master.workload, losesTailOnReopen: false },
-      process: {
-        ...master.process,
-        writeEveryMs: 400,
-        jobEveryMs: 10_000,
-        barrierShare: 1,
-        loadMs,
-      },
+      process: { ...master.process, writeEveryMs: 400, jobEveryMs: 10_000, barrierShare: 1 },
     },
   };
 }

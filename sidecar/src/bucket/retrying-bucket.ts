@@ -18,7 +18,7 @@ export interface RetryPolicy {
   readonly backoff: BackoffPolicy;
 }
 
-const retryDefaults: RetryPolicy = {
+export const retryDefaults: RetryPolicy = {
   attempt: transferDefaults,
   totalMs: 60_000,
   backoff: { minMs: 50, maxMs: 5_000, jitter: 1 },

@@ -1,0 +1,76 @@
+/**
+ * The rule: writes never wait for tables that a compaction has rewritten. Scenario `Compaction`
+ * runs one cell for each seed.
+ */
+const dimensions = {
+  event: [
+    "Nothing",
+    "Switchover",
+    /** The old primary takes over again at once, as at the end of a rollout. */
+    "SwitchoverAndBack",
+    /** SIGTERM, and the member stays away. */
+    "Drain",
+    "MachineLost",
+    "MasterKeepsFailing",
+    "DiskFails",
+    "SidecarCrash",
+    "SidecarCrashAlone",
+    "SidecarRestartAlone",
+    "RebootAlone",
+    "MasterRestart",
+    "StandbysRestart",
+    "Ingestion",
+    "FlushWithoutWal",
+    "NewFamily",
+    "NewDatabase",
+    "NewManifest",
+    "NewOptions",
+    "ExtraFile",
+  ],
+  moment: [
+    /** Right after the compaction. */
+    "AtOnce",
+    /** A checkpoint was requested, and a part of the tables is uploaded. */
+    "Uploading",
+    /** That checkpoint has just become durable. */
+    "Checkpointed",
+    /** There was time to upload and download all tables, but no checkpoint was due. */
+    "Later",
+    /** Compactions continue all the time, at a part of the link's rate. */
+    "Steady",
+  ],
+  waitFor: ["Bucket", "Standby"],
+  election: ["Log", "Lease"],
+} as const;
+
+export type CompactionCell = {
+  readonly [Name in keyof typeof dimensions]: (typeof dimensions)[Name][number];
+};
+
+export function isAlone({ event }: CompactionCell): boolean {
+  return event.endsWith("Alone");
+}
+
+const compactionCells: readonly CompactionCell[] = dimensions.election
+  .flatMap((election) =>
+    dimensions.waitFor.flatMap((waitFor) =>
+      dimensions.moment.flatMap((moment) =>
+        dimensions.event.map((event) => ({ event, moment, waitFor, election })),
+      ),
+    ),
+  )
+  .filter((cell) => cell.waitFor === "Bucket" || !isAlone(cell));
+
+/** A prime above the number of cells, so that consecutive seeds run them all. */
+const STEP = 1021;
+
+/** One of the cells that have all of `values`. */
+export function compactionCellOf(seed: number, values: readonly string[] = []): CompactionCell {
+  const cells = compactionCells.filter((cell) =>
+    values.every((value) => Object.values<string>(cell).includes(value)),
+  );
+  const cell = cells[(seed * STEP) % cells.length];
+  if (cell === undefined)
+    throw new Error(`no cell has ${values.join(" and ")}; see compaction-table.ts`);
+  return cell;
+}
