@@ -68,6 +68,12 @@ test("a MANIFEST without the log's rows is not shipped after a power failure bri
   }
 }, 120_000);
 
+test("writes continue while the tables of a large compaction are uploaded", async () => {
+  const cell = ["Nothing", "AtOnce"];
+  const { violation } = await simulate({ seed: 1, scenario: "Compaction", cell });
+  expect(violation).toBeUndefined();
+}, 60_000);
+
 const goneMs = 4000;
 
 /**

@@ -4,7 +4,7 @@ import type { Scheduler } from "./scheduler.ts";
 const TURN_MS = 20;
 
 /** One direction of a machine's link. Concurrent transfers get equal shares of it. */
-export class Channel {
+class Channel {
   /** All bytes that were sent, or are being sent. */
   sentBytes = 0;
   readonly #scheduler: Scheduler;

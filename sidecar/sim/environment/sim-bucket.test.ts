@@ -1,4 +1,5 @@
 import { describe, expect, test } from "@jest/globals";
+import { linkOf } from "./link.ts";
 import { SimulatedBucket } from "./sim-bucket.ts";
 import { noFaults, type NetworkFaults, type Route } from "./network.ts";
 import { MachineClock } from "./sim-clock.ts";
@@ -130,5 +131,46 @@ describe("the simulated bucket", () => {
     expect(at.changes).toHaveLength(1);
     expect(await outcome(at, at.bucket.putIfAbsent("b", body, {}))).toBe("no answer");
     expect(at.changes).toHaveLength(1);
+  });
+});
+
+describe("a limited link", () => {
+  /** It takes a second. */
+  const large = new Uint8Array(100_000);
+
+  function limited(): Bench {
+    const at = bench({ delayMsMax: 0 });
+    at.route.link = linkOf(at.scheduler, large.length);
+    return at;
+  }
+
+  test("transfers share their direction equally, and a small one doesn't wait for large ones", async () => {
+    const at = limited();
+    await at.store.as("y").putIfAbsent("old", large);
+    const calls = [
+      at.bucket.putIfAbsent("a", large, {}),
+      at.bucket.putIfAbsent("b", large, {}),
+      at.bucket.putIfAbsent("small", body, {}),
+      at.bucket.get("old", { maxBytes: large.length }),
+    ];
+    const seconds = calls.map((call) => call.then(() => Math.round(at.scheduler.nowMs / 100) / 10));
+    expect(await outcome(at, Promise.all(seconds))).toEqual([2, 2, 0, 1]);
+  });
+
+  test("an upload has no effect if its deadline or a crash comes before its end", async () => {
+    const at = limited();
+    const late = at.bucket.putIfAbsent("a", large, { deadlineMs: 500 });
+    expect(await outcome(at, late)).toBe("BucketTimeout");
+    at.scheduler.after(500, () => at.process.crash());
+    expect(await outcome(at, at.bucket.putIfAbsent("a", large, {}))).toBe("no answer");
+    expect(at.changes).toEqual([]);
+  });
+
+  test("a transfer that stands still is aborted long before its deadline", async () => {
+    const at = limited();
+    at.scheduler.after(500, () => (at.route.state = "cut"));
+    const call = at.bucket.putIfAbsent("a", large, { deadlineMs: 60_000 });
+    expect(await outcome(at, call)).toBe("BucketTimeout");
+    expect(at.scheduler.nowMs).toBeLessThan(5000);
   });
 });

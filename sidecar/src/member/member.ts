@@ -217,7 +217,9 @@ export class Member {
 
   async checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position> {
     const term = this.#writingTerm();
-    return await untilAborted(term.track(term.shipper.checkpoint(reason, signal)), term.signal);
+    // The next role waits for tracked work, so the wait must end with the term.
+    const both = AbortSignal.any([signal, term.signal]);
+    return await untilAborted(term.track(term.shipper.checkpoint(reason, both)), term.signal);
   }
 
   /**
