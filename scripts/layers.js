@@ -237,6 +237,7 @@ export const publicFiles = {
     "ship/ship-types",
     "ship/source/cut",
     "ship/source/extra-file-changes",
+    "ship/source/write-list",
     "undo/prepared-undo",
     "undo/sequence-target",
     "undo/undo-plan",

@@ -91,6 +91,11 @@ export class BenchMember {
     return this.#child?.exitCode === null && this.#child.signalCode === null;
   }
 
+  /** The sidecar's. */
+  get pid(): number | undefined {
+    return this.#child?.pid;
+  }
+
   startKeyValueMaster(): void {
     this.start(
       process.execPath,

@@ -22,6 +22,7 @@ import { compaction } from "./compaction.ts";
 import { nearAndDistant } from "./distant-store.ts";
 import { failover } from "./failover.ts";
 import { hotStandby } from "./hot-standby.ts";
+import { journal } from "./journal.ts";
 import { operatorMemory } from "./operator-memory.ts";
 import { promotion } from "./promotion.ts";
 import { raft } from "./raft.ts";
@@ -85,6 +86,16 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
   failover: () => failover(root, rounds),
   barrier: () => nearAndDistantMinio((directory, bucket) => barrier(directory, bucket, samples)),
   synced: () => nearAndDistantMinio((directory, bucket) => synced(directory, bucket, samples)),
+  journal: () =>
+    withMinio(async (createBucket) =>
+      journal(
+        root,
+        await createBucket(),
+        values.quick
+          ? { bytes: 160 << 20, dataBytes: 1 << 20, writes: 10 }
+          : { bytes: 1 << 30, dataBytes: 1 << 30, writes: 500 },
+      ),
+    ),
   reply: () => nearAndDistantMinio((directory, bucket) => reply(directory, bucket, samples)),
   shards: () =>
     withMinio((createBucket) =>

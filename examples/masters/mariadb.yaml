@@ -15,8 +15,8 @@
 #
 # --sync_binlog=1
 #     With 0, the default, OnSync doesn't protect the writes, and the status names the binlog.
-# --max_binlog_size=16M
-#     Each sync reads the whole binlog. Above 128 MiB it can't, and the status names the binlog.
+# --max_binlog_size=16M, unless the data is on ext4, XFS or Btrfs
+#     Elsewhere each sync reads the whole binlog. Above 128 MiB the status names the binlog.
 cluster: mariadb
 dataDirectory: /data
 bucket:

@@ -18,16 +18,25 @@
  * A sync never fails because of the sidecar: RocksDB would become read-only. It retries until it
  * succeeds or the process is killed. A sidecar that stops kills its master.
  *
+ * With `OnSync` it also lists the writes to large extra files, so that a barrier reads only those
+ * ranges. sidecar/src/replica/ship/source/write-list.ts has the format.
+ *
  * Of libc the code needs only __errno_location, environ and the stack protector: the same file works
  * with glibc and musl, and the constructor runs before libc is ready. It works without /proc.
  */
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/magic.h>
+#include <signal.h>
+#include <sys/file.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <sys/syscall.h>
+#include <sys/uio.h>
 #include <sys/un.h>
 #include <time.h>
 
@@ -42,6 +51,14 @@ static struct stat first_stderr;
 
 extern char **environ;
 extern int *__errno_location(void);
+/* Before glibc 2.34, only a program that is linked with libdl has it. */
+#pragma weak dlsym
+
+/* The functions of libc, or of another preloaded library, that ours hide. Null if unknown. */
+typedef long (*function)(long, long, long, long);
+static struct {
+  function write, writev, pwrite, pwritev, ftruncate, fallocate, posix_fallocate;
+} next;
 
 static long call6(long number, long a, long b, long c, long d, long e, long f) {
 #if defined(__x86_64__)
@@ -186,10 +203,17 @@ static int is_setuid(void) {
          CALL(SYS_getgid, 0, 0, 0, 0) != CALL(SYS_getegid, 0, 0, 0, 0);
 }
 
+static void find_next_functions(void) {
+#define FIND(name) next.name = (function)dlsym(RTLD_NEXT, #name)
+  FIND(write), FIND(writev), FIND(pwrite), FIND(pwritev);
+  FIND(ftruncate), FIND(fallocate), FIND(posix_fallocate);
+}
+
 /* glibc passes the environment, and may not have `environ` yet. musl has it, and passes nothing. */
 __attribute__((constructor)) static void on_load(int count, char **arguments, char **passed) {
   char *hold = 0;
   (void)count, (void)arguments;
+  if (dlsym) find_next_functions();
   if (is_setuid()) return;
   for (char **line = environ ? environ : passed; *line; line++) {
     const char *value;
@@ -297,8 +321,8 @@ static int wait_for_mappings(struct range synced) {
 }
 
 /* Turns the result of a system call into that of libc. */
-static int finish(long result) {
-  if (result >= 0) return 0;
+static long finish(long result) {
+  if (result >= 0) return result;
   *__errno_location() = (int)-result;
   return -1;
 }
@@ -334,3 +358,147 @@ int msync(void *start, size_t size, int flags) {
     wait_for_sync("All", &UNKNOWN, "");
   return finish(result);
 }
+
+enum { RECORDS = 8192, NS_PER_MS = 1000000, NS_PER_SECOND = 1000000000 };
+
+/* The times are the file's modification times, in nanoseconds. */
+struct record {
+  long before, start, end, after;
+};
+
+static const long END_OF_FILE = __LONG_MAX__;
+
+/* Opens the list of writes to this file. Negative if the sidecar has not created one. */
+static long open_list(int file) {
+  char path[sizeof syncs.sun_path + 64], *at = path;
+  struct stat status;
+  struct statfs system;
+  if (!syncs.sun_path[0] || CALL(SYS_fstat, file, &status, 0, 0) < 0 || !S_ISREG(status.st_mode))
+    return -1;
+  for (at = write_text(path, syncs.sun_path); at > path && at[-1] != '/';) at--;
+  at = write_number(write_text(at, "writes/"), status.st_dev);
+  write_number(write_text(at, "-"), status.st_ino);
+  const long list = CALL(SYS_openat, AT_FDCWD, path, O_RDWR | O_CLOEXEC | O_NOFOLLOW, 0);
+  if (list < 0) return list;
+  /* These move the time at each write, and at the first write to a mapped page after a sync. */
+  if (CALL(SYS_fstatfs, file, &system, 0, 0) == 0 &&
+      (system.f_type == EXT4_SUPER_MAGIC || system.f_type == XFS_SUPER_MAGIC ||
+       system.f_type == BTRFS_SUPER_MAGIC))
+    return list;
+  CALL(SYS_close, list, 0, 0, 0);
+  return -1;
+}
+
+/* Makes the system call, and sets the range that it may have changed. `size` is the file's. */
+static long call_with_range(long number, int file, long a, long b, long c, long size,
+                            struct record *record) {
+  const int has_position = number == SYS_write || number == SYS_writev;
+  long start = has_position ? CALL(SYS_lseek, file, 0, SEEK_CUR, 0) : c;
+  const long result = CALL(number, file, a, b, c);
+  record->start = 0;
+  record->end = END_OF_FILE;
+  if (number == SYS_ftruncate) {
+    record->start = a;
+  } else if (number == SYS_fallocate) {
+    /* These two modes only reserve space. Others may move all later bytes. */
+    record->start = a == 0 || a == FALLOC_FL_KEEP_SIZE ? END_OF_FILE : b;
+  } else if (result >= 0) {
+    const long end = has_position ? CALL(SYS_lseek, file, 0, SEEK_CUR, 0) : start + result;
+    /* O_APPEND ignores the position. Otherwise another thread has moved it. */
+    if (end != start + result && (CALL(SYS_fcntl, file, F_GETFL, 0, 0) & O_APPEND)) start = size;
+    if (end == start + result) record->start = start, record->end = end;
+  }
+  return result;
+}
+
+/*
+ * Makes the system call and adds it to the list, which the caller has locked. Then it gives the file
+ * a modification time just before the kernel's clock, which no later write can give it. So each
+ * write that is not listed shows. After any error here, the sidecar finds a time that is not listed.
+ */
+static long call_and_list(long list, long number, int file, long a, long b, long c) {
+  struct stat status;
+  struct timespec now = {0, 0};
+  struct record record;
+  unsigned long steps = 0;
+  if (CALL(SYS_pread64, list, &steps, sizeof steps, 0) < 0) return CALL(number, file, a, b, c);
+  steps |= 1;
+  if (CALL(SYS_pwrite64, list, &steps, sizeof steps, 0) != sizeof steps ||
+      CALL(SYS_fstat, file, &status, 0, 0) < 0)
+    return CALL(number, file, a, b, c);
+  const long result = call_with_range(number, file, a, b, c, status.st_size, &record);
+  const unsigned long count = steps++ / 2;
+  CALL(SYS_clock_gettime, CLOCK_REALTIME_COARSE, &now, 0, 0);
+  record.before = status.st_mtim.tv_sec * NS_PER_SECOND + status.st_mtim.tv_nsec;
+  /* That clock stands still for at least a millisecond, and each write needs a time of its own. */
+  record.after = now.tv_sec * NS_PER_SECOND + now.tv_nsec - NS_PER_MS + count % NS_PER_MS;
+  const struct timespec times[] = {{0, UTIME_OMIT},
+                                   {record.after / NS_PER_SECOND, record.after % NS_PER_SECOND}};
+  const long position = sizeof steps + count % RECORDS * sizeof record;
+  if (CALL(SYS_pwrite64, list, &record, sizeof record, position) != sizeof record) return result;
+  CALL(SYS_utimensat, file, 0, times, 0);
+  CALL(SYS_pwrite64, list, &steps, sizeof steps, 0);
+  return result;
+}
+
+/* The lock holds for all threads and processes. Closes the list. */
+static long call_locked(long list, long number, int file, long a, long b, long c) {
+  const unsigned long all = ~0ul;
+  unsigned long blocked = 0;
+  /* A signal handler that writes to this file would wait for the lock forever. */
+  CALL(SYS_rt_sigprocmask, SIG_BLOCK, &all, &blocked, sizeof all);
+  const long result = CALL(SYS_flock, list, LOCK_EX, 0, 0) == 0
+                          ? call_and_list(list, number, file, a, b, c)
+                          : CALL(number, file, a, b, c);
+  /* A child that was forked in the meantime shares the descriptor, so closing doesn't unlock. */
+  CALL(SYS_flock, list, LOCK_UN, 0, 0);
+  CALL(SYS_close, list, 0, 0, 0);
+  CALL(SYS_rt_sigprocmask, SIG_SETMASK, &blocked, 0, sizeof all);
+  return result;
+}
+
+/* Without a list the call goes to libc, where a thread that waits for a socket can be cancelled. */
+static long change(function hidden, long number, int file, long a, long b, long c) {
+  const long list = open_list(file);
+  if (list >= 0) return finish(call_locked(list, number, file, a, b, c));
+  return hidden ? hidden(file, a, b, c) : finish(CALL(number, file, a, b, c));
+}
+
+ssize_t write(int file, const void *bytes, size_t size) {
+  return change(next.write, SYS_write, file, (long)bytes, size, 0);
+}
+
+ssize_t writev(int file, const struct iovec *parts, int count) {
+  return change(next.writev, SYS_writev, file, (long)parts, count, 0);
+}
+
+ssize_t pwrite(int file, const void *bytes, size_t size, off_t offset) {
+  return change(next.pwrite, SYS_pwrite64, file, (long)bytes, size, offset);
+}
+
+ssize_t pwritev(int file, const struct iovec *parts, int count, off_t offset) {
+  return change(next.pwritev, SYS_pwritev, file, (long)parts, count, offset);
+}
+
+int ftruncate(int file, off_t size) {
+  return change(next.ftruncate, SYS_ftruncate, file, size, 0, 0);
+}
+
+int fallocate(int file, int mode, off_t offset, off_t size) {
+  return change(next.fallocate, SYS_fallocate, file, mode, offset, size);
+}
+
+/* It returns the error number. Where the file system can't reserve space, glibc writes zeros. */
+int posix_fallocate(int file, off_t offset, off_t size) {
+  const long list = open_list(file);
+  if (list >= 0 && call_locked(list, SYS_fallocate, file, 0, offset, size) == 0) return 0;
+  if (next.posix_fallocate) return next.posix_fallocate(file, offset, size, 0);
+  return -CALL(SYS_fallocate, file, 0, offset, size);
+}
+
+#define WITH_64(name) extern __typeof__(name) name##64 __attribute__((alias(#name)))
+WITH_64(pwrite);
+WITH_64(pwritev);
+WITH_64(ftruncate);
+WITH_64(fallocate);
+WITH_64(posix_fallocate);

@@ -25,7 +25,8 @@ export function hasCommand({ command }: V1Container): boolean {
 
 export function syncVolumes(spec: Spec): readonly V1Volume[] {
   if (!isShared(spec)) return [];
-  return [{ name: VOLUME, emptyDir: { medium: "Memory", sizeLimit: "4Mi" } }];
+  // The library's lists of writes take up to 8.2 MiB of it.
+  return [{ name: VOLUME, emptyDir: { medium: "Memory", sizeLimit: "16Mi" } }];
 }
 
 export function syncMounts(spec: Spec): readonly V1VolumeMount[] {

@@ -3,6 +3,7 @@ import { DataDirectory, type DataListing } from "../../src/replica/disk/files/da
 import { EXTRA_FILES } from "../../src/replica/disk/files/extra-files.ts";
 import { CutTaker } from "../../src/replica/ship/source/take-cut.ts";
 import { FileChanges } from "../../src/replica/ship/source/extra-file-changes.ts";
+import { WriteList } from "../../src/replica/ship/source/write-list.ts";
 import { AppendFiles } from "../../src/replica/disk/append-files.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
 import { overriding, patched } from "./patching.ts";
@@ -90,6 +91,14 @@ export function compareOnlyEdges(): PlantedBug {
             return true;
           },
       ),
+  };
+}
+
+/** The library's list counts, although the file has changed since its last write. */
+export function trustListOfWrites(): PlantedBug {
+  return {
+    adjust: withRing,
+    install: () => patched(WriteList.prototype, "endsWith", () => () => true),
   };
 }
 

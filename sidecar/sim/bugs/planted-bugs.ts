@@ -41,6 +41,7 @@ import {
   shipExtraFilesLate,
   measureBinlogOnce,
   compareOnlyEdges,
+  trustListOfWrites,
   dropLastHole,
 } from "./extra-file-bugs.ts";
 import {
@@ -110,6 +111,7 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   shipExtraFilesLate,
   measureBinlogOnce,
   compareOnlyEdges,
+  trustListOfWrites,
   dropLastHole,
   measureDatabasesOnce,
   trimClaims,

@@ -7,6 +7,7 @@ import type { CloneSource } from "../../src/replica/restore/clone.ts";
 import { fetchDefaults } from "../../src/replica/disk/table-fetch.ts";
 import type { Profile } from "../profile.ts";
 import { topologyOf } from "../successor/successor-profile.ts";
+import { writeListsIn } from "../master/model-ring.ts";
 
 interface Simulated {
   readonly name: string;
@@ -34,6 +35,8 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
       transfer: { parallel: ship.parallel },
       entryBodyBytesMax: ship.entryBodyBytesMax,
       chunkBytes: ship.chunkBytes,
+      writeListDirectory:
+        profile.master.workload.ringBytes > 0 ? writeListsIn(layout.dataDirectory) : undefined,
       baseAfterSlots: ship.baseAfterSlots,
       baseAfterBytes: ship.baseAfterBytes,
     },

@@ -31,6 +31,8 @@ export interface ShipConfig {
   readonly entryBodyBytesMax: number;
   /** The size of the chunks of extra files, a multiple of 64. All their limits scale with it. */
   readonly chunkBytes: number;
+  /** With `durability: OnSync`: where the library in the master lists its writes. */
+  readonly writeListDirectory?: string | undefined;
   /**
    * The next snapshot stores a WAL or MANIFEST as a base object if it began more than this many
    * slots ago. Then the log can be trimmed.

@@ -106,9 +106,8 @@ export class PrimaryShipper implements Shipper {
     this.#barriers = new SharedFlush(clock);
     this.#groupCommit = new GroupCommit(clock, this.#barriers);
     this.#required = new RequiredCheckpoint(logger);
-    this.#files = new MasterFiles(layout, {
+    this.#files = new MasterFiles(config, {
       ...shared,
-      chunkBytes: config.chunkBytes,
       master: () => (this.#isMasterRunning ? "Running" : this.#wasStopped ? "Stopped" : "Unknown"),
       partBytesMax: EntryBatcher.operationBytesMax(bodyBytesMax),
       requireCheckpoint: (cause) => this.#required.require(cause),

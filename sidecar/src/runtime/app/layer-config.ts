@@ -18,6 +18,8 @@ import {
   type DiskVerifierConfig,
 } from "../../replica/verify/disk-verifier.ts";
 import { shipDefaults, type ShipConfig } from "../../replica/ship/ship-config.ts";
+import { writeListDirectoryOf } from "../../replica/ship/source/write-list.ts";
+import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 
 const MIN_ROUND_MS = 5000;
 
@@ -140,10 +142,24 @@ function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): Me
   };
 }
 
+/** The socket at which the sidecar answers the master's syncs. */
+export function syncSocketOf({
+  dataDirectory,
+  syncDirectory,
+}: Pick<Config, "dataDirectory" | "syncDirectory">): string {
+  return syncDirectory === undefined
+    ? new LocalFolders(dataDirectory).syncSocket
+    : `${syncDirectory}/sync.sock`;
+}
+
 function shipConfigOf(live: Live): ShipConfig {
   return {
     ...shipDefaults,
     layout: layoutOf(live.config),
+    writeListDirectory:
+      live.config.durability === "OnSync"
+        ? writeListDirectoryOf(syncSocketOf(live.config))
+        : undefined,
     wal: {
       get maxDelayMs() {
         return live.config.wal.maxDelay;

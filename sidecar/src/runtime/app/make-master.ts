@@ -21,8 +21,7 @@ import { DatabaseLockout } from "../pod/database-lockout.ts";
 import { Gate } from "../pod/gate.ts";
 import { ProcessHold } from "../pod/process-hold.ts";
 import { WatchdogClient } from "../pod/watchdog-client.ts";
-import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
-import { healthCheck, lockDirectoriesOf } from "./layer-config.ts";
+import { healthCheck, lockDirectoriesOf, syncSocketOf } from "./layer-config.ts";
 import type { System } from "./system.ts";
 
 export interface MakeMasterDeps {
@@ -89,16 +88,6 @@ export function childMaster(
         { clock: system.clock, logger, probe },
       ),
   };
-}
-
-/** The socket at which the sidecar answers the master's syncs. */
-export function syncSocketOf({
-  dataDirectory,
-  syncDirectory,
-}: Pick<MakeMasterDeps["config"], "dataDirectory" | "syncDirectory">): string {
-  return syncDirectory === undefined
-    ? new LocalFolders(dataDirectory).syncSocket
-    : `${syncDirectory}/sync.sock`;
 }
 
 /**

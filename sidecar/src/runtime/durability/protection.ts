@@ -64,7 +64,7 @@ const REASONS = {
   ],
   FileTooLarge: [
     "Unprotected",
-    "The master writes to FILES, too large to compare at each barrier. Appended bytes and changes right after the previous ones are durable at once, others only after minutes. Configure files of at most 128 MiB. If a failover doesn't need a file, add it to `exclude`.",
+    "The master writes to FILES, too large to compare at each barrier, and the library of `durability: OnSync` doesn't see all these writes. Appended bytes and changes right after the previous ones are durable at once, others only after minutes. Configure files of at most 128 MiB. If a failover doesn't need a file, add it to `exclude`.",
   ],
   FileNameUnsupported: [
     "Unprotected",

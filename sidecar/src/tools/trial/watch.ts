@@ -17,10 +17,10 @@ import { socketsOf } from "../../runtime/proc/descriptors.ts";
 import { ephemeralPorts } from "../../runtime/proc/sockets.ts";
 import { DataDirectory } from "../../replica/disk/files/data-directory.ts";
 import { Listings } from "../../replica/disk/files/listing.ts";
-import { shipDefaults } from "../../replica/ship/ship-config.ts";
-import { COMPARED_CHUNKS_MAX } from "../../replica/ship/source/extra-file-changes.ts";
+import { writeListDirectoryOf } from "../../replica/ship/source/write-list.ts";
 import { DiagnosticFiles, type Exclusion } from "./diagnostic-files.ts";
 import { FileActivity, SAMPLE_MS } from "./file-activity.ts";
+import { LargeFiles } from "./large-files.ts";
 import { Listeners, type Port } from "./listeners.ts";
 import { hasTraffic, isOfThisMachine, localAddress } from "./recommendation.ts";
 import type { Behavior, Clients } from "./recommendation.ts";
@@ -77,7 +77,7 @@ export async function watchMaster(
   const socket = join(folder, "sync.sock");
   const env = withSyncLibrary(process.env, { library: SYNC_LIBRARY, socket });
   const trial = new TrialMaster({ ...config, env, health: { type: "None" } }, deps);
-  const watch = new Watch(config, deps, trial);
+  const watch = new Watch(config, deps, trial, socket);
   const server = syncListener(socket, {
     ...deps,
     dataDirectory: config.dataDirectory,
@@ -112,6 +112,7 @@ class Watch {
   readonly #trial: TrialMaster;
   readonly #activity: FileActivity;
   readonly #diagnostics: DiagnosticFiles;
+  readonly #largeFiles: LargeFiles;
   readonly #listeners = new Listeners();
   readonly #outside = new Set<string>();
   /** Files with a sync are never suggested for `exclude`. */
@@ -120,7 +121,8 @@ class Watch {
   #exclusions: readonly Exclusion[] = [];
   #isReplicated: ReturnType<typeof replicatedPaths>;
 
-  constructor(config: WatchConfig, deps: WatchDeps, trial: TrialMaster) {
+  constructor(config: WatchConfig, deps: WatchDeps, trial: TrialMaster, socket: string) {
+    this.#largeFiles = new LargeFiles(deps, config.dataDirectory, writeListDirectoryOf(socket));
     this.#config = config;
     this.#deps = deps;
     this.#trial = trial;
@@ -177,6 +179,7 @@ class Watch {
     const { ports, hasClients } = this.#listeners;
     const traffic = { isListening: ports.length > 0, hasClients };
     await this.#activity.sample(traffic, this.#deps.clock.monotonicMs());
+    await this.#largeFiles.unlisted(this.#activity.writes.files.map(({ path }) => path));
     for (const port of ports) this.#note(`The master listens on ${localAddress(port)}.`);
     if (this.hasTraffic && this.#activity.writes.syncs.reason !== "NoSyncYet")
       this.#note("Writes are arriving. Continue until you have sent each kind of write.");
@@ -202,10 +205,9 @@ class Watch {
       directories: () => directories,
       isServing: () => true,
     }).inspect();
-    const tooLarge = listing.extraFiles.filter(
-      ({ path, stat }) =>
-        stat.size > COMPARED_CHUNKS_MAX * shipDefaults.chunkBytes &&
-        writes.files.some((file) => file.path === path),
+    const written = new Set(writes.files.map(({ path }) => path));
+    const tooLarge = await this.#largeFiles.unlisted(
+      listing.extraFiles.map(({ path }) => path).filter((path) => written.has(path)),
     );
     return {
       ...writes,
@@ -213,7 +215,7 @@ class Watch {
       inspection,
       unprotected: [
         ...listing.skipped,
-        ...tooLarge.map(({ path }) => ({ path, reason: "TooLarge" }) as const),
+        ...tooLarge.map((path) => ({ path, reason: "TooLarge" }) as const),
       ],
       barriers: this.#trial.barriers,
       databases: directories.map((path) => relative(dataDirectory, path) || "."),

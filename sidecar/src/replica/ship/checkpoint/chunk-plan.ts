@@ -13,6 +13,7 @@ import type { ChunkChange, Patch } from "../../../log/format/entry.ts";
 import type { ChunkedFile } from "../../../log/format/image-state.ts";
 import { CutOutdated } from "../source/cut.ts";
 import type { FileChanges } from "../source/extra-file-changes.ts";
+import type { ChunkRange, ListedFile, WriteList } from "../source/write-list.ts";
 import type { Uploader } from "./uploader.ts";
 
 /** So many ends of data before a hole are compared: a preallocated journal continues there. */
@@ -28,6 +29,7 @@ export interface ChunkPlanInput {
   readonly changes: FileChanges;
   /** What may have happened since the file was shipped. `replaced`: nothing is known of it. */
   readonly state: "unchanged" | "changed" | "replaced";
+  readonly list: WriteList | undefined;
   /** Chunks that must become objects. */
   readonly folded: ReadonlySet<number>;
   /** How many more bytes of patches the image may get. */
@@ -51,6 +53,8 @@ export class ChunkPlan {
   /** The chunks that were compared, or will be. */
   readonly #chosen = new Set<number>();
   readonly #buffers: Uint8Array[] = [];
+  /** Of these chunks, only a part can have changed. */
+  readonly #parts = new Map<number, ChunkRange>();
   #wanted: number[] = [];
   #wantsAll = false;
 
@@ -62,18 +66,23 @@ export class ChunkPlan {
 
   /** The changes, with their objects uploaded. Throws `CutOutdated` if the file has shrunk. */
   async run(signal: AbortSignal): Promise<ChunkChange[]> {
-    const { known, changes, uploader } = this.#input;
-    this.#choose();
+    const { handle, known, changes, state, list, uploader } = this.#input;
+    const size = Math.max(known.size, this.#file.size);
+    const listed = { handle, chunkBytes: known.chunkBytes, size };
+    const written = state === "unchanged" ? undefined : await list?.plan(listed);
+    if (state !== "unchanged") changes.listed(written !== undefined);
+    this.#choose(written);
     while (this.#wanted.length > 0) {
       const wanted = this.#wanted;
       this.#wanted = [];
       await eachParallel(wanted, uploader.parallel, signal, async (index, inner) => {
         const bytes = this.#buffers.pop()?.fill(0) ?? new Uint8Array(known.chunkBytes);
-        await this.#compare(index, bytes, inner);
+        await this.#compare(index, bytes, this.#parts.get(index), inner);
         this.#buffers.push(bytes);
       });
     }
     const found = this.#found.toSorted((left, right) => left.index - right.index);
+    if (changes.isListed && state !== "replaced") await this.#checkList(listed);
     if (changes.blocks.size > 2 * (known.chunks.size + found.length)) {
       const used = new Set([...known.chunks.values(), ...found].map(({ digest }) => digest));
       for (const digest of changes.blocks.keys())
@@ -82,13 +91,34 @@ export class ChunkPlan {
     return found;
   }
 
-  #choose(): void {
+  /** Throws `CutOutdated` if a chunk has changed without a listed write. */
+  async #checkList(listed: ListedFile): Promise<void> {
+    const { local, known, changes, list } = this.#input;
+    const differing = this.#found
+      .filter(({ index, digest }) => digest !== (known.chunks.get(index) ?? HOLE).digest)
+      .map(({ index }) => index);
+    const isOld = (index: number): boolean => index < this.#firstResized;
+    const overwritten = new Set(differing.filter(isOld));
+    if (overwritten.size > 0 && (await list?.explains([...overwritten], listed)) !== true) {
+      changes.listed(false);
+      throw new CutOutdated(`${local} changed where the library saw no write`);
+    }
+    list?.foundEqual([...this.#chosen].filter((index) => isOld(index) && !overwritten.has(index)));
+  }
+
+  /** The chunk in which the file ends in the image or at the cut, whichever is first. */
+  get #firstResized(): number {
+    return Math.floor(Math.min(this.#file.size, this.#input.known.size) / this.#file.chunkBytes);
+  }
+
+  #choose(written: ReadonlyMap<number, ChunkRange> | undefined): void {
     const { known, changes, state, folded } = this.#input;
     const { size, chunkBytes } = this.#file;
     const { due } = changes;
     for (const index of [...folded, ...(due?.chunks ?? [])]) this.#want(index);
     if (state === "replaced" || due?.isWhole === true) return this.#wantAll();
     if (state === "unchanged") return;
+    if (written !== undefined) return this.#wantWritten(written);
     if (!changes.isTooLarge(chunkCount(this.#file))) return this.#wantAll();
     const last = Math.floor(Math.max(0, Math.min(size, known.size) - 1) / chunkBytes);
     const ends = [...known.chunks.keys()].filter((index) => !known.chunks.has(index + 1));
@@ -99,8 +129,23 @@ export class ChunkPlan {
     for (let index = last; index < chunkCount(this.#file); index++) this.#want(index);
   }
 
-  #want(index: number): void {
+  /** The listed ranges, and all bytes between the old and the new end. */
+  #wantWritten(written: ReadonlyMap<number, ChunkRange>): void {
+    const { known } = this.#input;
+    const { size, chunkBytes } = this.#file;
+    const first = this.#firstResized;
+    if (size > known.size) {
+      const from = Math.min(known.size % chunkBytes, written.get(first)?.from ?? chunkBytes);
+      this.#want(first, { from, to: chunkBytes });
+    }
+    if (size !== known.size)
+      for (let index = first; index < chunkCount(this.#file); index++) this.#want(index);
+    for (const [index, range] of written) this.#want(index, range);
+  }
+
+  #want(index: number, part?: ChunkRange): void {
     if (index >= chunkCount(this.#file) || this.#chosen.has(index)) return;
+    if (part !== undefined) this.#parts.set(index, part);
     this.#chosen.add(index);
     this.#wanted.push(index);
   }
@@ -111,19 +156,28 @@ export class ChunkPlan {
     for (let index = 0; index < chunkCount(this.#file); index++) this.#want(index);
   }
 
-  async #compare(index: number, bytes: Uint8Array, signal: AbortSignal): Promise<void> {
+  /** Reads only the blocks of `part`, if the digests of the others are known. */
+  async #compare(
+    index: number,
+    bytes: Uint8Array,
+    part: ChunkRange | undefined,
+    signal: AbortSignal,
+  ): Promise<void> {
     const { known, changes, state, folded, room, uploader } = this.#input;
     const old = known.chunks.get(index) ?? HOLE;
     const cached = old === HOLE ? NO_BLOCKS : changes.blocks.get(old.digest);
     const [length, oldLength] = [chunkLength(this.#file, index), chunkLength(known, index)];
     const kept = Math.min(length, oldLength);
-    const blocks = Math.ceil(length / this.#blockBytes);
+    const [from, to] = cached && part ? [part.from, Math.min(part.to, length)] : [0, length];
+    const [first, last] = [Math.floor(from / this.#blockBytes), Math.ceil(to / this.#blockBytes)];
+    const [start, end] = [first * this.#blockBytes, Math.min(length, last * this.#blockBytes)];
+    const isPart = start > 0 || end < length;
     // First without the new bytes at the end, to see whether the file has only grown.
-    await this.#read(index, bytes, 0, kept);
-    const before = NO_BLOCKS.with(bytes, 0, blocks);
-    await this.#read(index, bytes, kept, length);
+    await this.#read(index, bytes, start, Math.min(kept, end));
+    const before = (isPart && cached ? cached : NO_BLOCKS).with(bytes, first, last);
+    await this.#read(index, bytes, kept, end);
     const now =
-      length > kept ? before.with(bytes, Math.floor(kept / this.#blockBytes), blocks) : before;
+      length > kept ? before.with(bytes, Math.floor(kept / this.#blockBytes), last) : before;
     const { digest } = now;
     const isIntact = before.digest === old.digest;
     // The master has not written to the file, so this disk is damaged.
@@ -145,7 +199,9 @@ export class ChunkPlan {
       (folded.has(index) ||
         added > Math.min(bytes.length / 4, room.bytes) ||
         (!replaces && patchBytes(old) + added >= bytes.length));
-    if (isObject) {
+    if (isObject && isPart) {
+      await this.#compare(index, bytes.fill(0), undefined, signal);
+    } else if (isObject) {
       const object = await uploader.chunk(bytes.subarray(0, length), signal);
       this.#found.push({ index, digest, replaces: true, object, patches: [] });
     } else {
@@ -159,10 +215,12 @@ export class ChunkPlan {
   #overwritten(index: number): void {
     const { known, changes, state } = this.#input;
     this.isOverwritten = true;
-    if (state === "replaced" || this.#file.size < known.size) return this.#wantAll();
-    if (changes.isOverwritten) this.#want(index + 1);
-    else this.#wantAll();
-    changes.isOverwritten = true;
+    const isRewritten = state === "replaced" || this.#file.size < known.size;
+    if (!changes.isListed) {
+      if (changes.isOverwritten && !isRewritten) this.#want(index + 1);
+      else this.#wantAll();
+    }
+    changes.isOverwritten ||= !isRewritten;
   }
 
   /** The runs of blocks that differ from `base`. Of a block that only grew, the new bytes. */

@@ -65,6 +65,7 @@ export async function planExtraFiles(
   const wanted = new Set(listing.map(({ path }) => imagePath(path)));
   const plan: MutablePlan = { operations: removals(wanted, deps), tables: [], ...folding(deps) };
   if (listing.length > 0) await deps.extraFiles.reading();
+  await deps.extraFiles.lists.keepOnly(listing);
   deps.extraFiles.missed.clear();
   const chunked: ExtraFile[] = [];
   for (const extraFile of listing) {
@@ -191,7 +192,10 @@ async function planChunks(
   const handle = await openOf(extraFile, fs);
   try {
     if (!isLastTry && changes.isOverwritten && !sameFile(stat, await handle.stat())) return false;
-    const input = { local, handle, stat, known, changes, state, room, uploader };
+    const list = await (state === "unchanged"
+      ? extraFiles.lists.get(extraFile)
+      : extraFiles.listOf(extraFile));
+    const input = { local, handle, stat, known, changes, state, list, room, uploader };
     const plan = new ChunkPlan({ ...input, folded: folded.get(file) ?? new Set() });
     const chunks = await plan.run(signal);
     const after = await handle.stat();

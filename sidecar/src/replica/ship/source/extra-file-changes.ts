@@ -33,6 +33,8 @@ export class FileChanges {
   isOverwritten = false;
   /** A copy in the log may have bytes that are newer than its cut. */
   wasMixed = false;
+  /** At the file's last change, the library's list had all writes to it. */
+  isListed = false;
   due: Due | undefined;
   /** The last change made the file larger, and the sweeps since then have not ended. */
   #hasGrown = false;
@@ -55,7 +57,13 @@ export class FileChanges {
    * Growth doesn't show that the other bytes are the same: a B-tree grows and changes at once.
    */
   isTooLarge(count: number): boolean {
-    return count > COMPARED_CHUNKS_MAX && (this.#hasGrown || this.isOverwritten);
+    return !this.isListed && count > COMPARED_CHUNKS_MAX && (this.#hasGrown || this.isOverwritten);
+  }
+
+  /** The first plan without a list compares everything: the status doesn't name the file yet. */
+  listed(isListed: boolean): void {
+    if (this.isListed && !isListed) this.require().isWhole = true;
+    this.isListed = isListed;
   }
 
   changed(index: number): void {

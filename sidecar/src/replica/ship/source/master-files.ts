@@ -25,6 +25,13 @@ export interface DependentChanges {
   readonly extraFiles: boolean;
 }
 
+/** See `ShipConfig`. */
+export interface MasterFilesConfig {
+  readonly layout: Layout;
+  readonly chunkBytes: number;
+  readonly writeListDirectory?: string | undefined;
+}
+
 /** All files of the master that are shipped: its databases, and the extra files beside them. */
 export class MasterFiles {
   readonly extraFiles: ShippedExtraFiles;
@@ -37,11 +44,17 @@ export class MasterFiles {
   #listing: DataListing | undefined;
   #isPrepared = false;
 
-  constructor(layout: Layout, deps: DatabaseSetDeps & { readonly chunkBytes: number }) {
+  constructor(config: MasterFilesConfig, deps: DatabaseSetDeps) {
+    const { layout, chunkBytes, writeListDirectory } = config;
     this.#layout = layout;
     this.#deps = deps;
     this.#databases = new DatabaseSet(layout, deps);
-    this.extraFiles = new ShippedExtraFiles({ ...deps, dataDirectory: layout.dataDirectory });
+    this.extraFiles = new ShippedExtraFiles({
+      ...deps,
+      chunkBytes,
+      writeListDirectory,
+      dataDirectory: layout.dataDirectory,
+    });
     this.#directory = new DataDirectory(deps.fs, deps.listings, layout);
     this.#cuts = new CutTaker({
       clock: deps.clock,

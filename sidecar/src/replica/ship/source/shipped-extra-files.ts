@@ -1,5 +1,6 @@
 import type { Clock } from "../../../base/clock.ts";
 import type { FileStat, FileSystem } from "../../../base/file-system.ts";
+import { CHUNK_BLOCKS } from "../../../log/format/chunks.ts";
 import type { ImagePath } from "../../../log/format/entry.ts";
 import {
   EXTRA_FILES,
@@ -14,9 +15,12 @@ import { FileClock, isSettledAt } from "./file-clock.ts";
 import { FileChanges } from "./extra-file-changes.ts";
 import type { Links } from "./links.ts";
 import { hasAccess, type ShippedImage } from "./shipped-image.ts";
+import { WriteLists, type WriteList } from "./write-list.ts";
 
 /** At most once in this time, a round also compares so many chunks of files that were written. */
 const SWEEP = { everyMs: 1_000, chunks: 32 };
+/** The same for files whose writes are listed. That only checks the lists. */
+const LISTED_SWEEP = { everyMs: 10_000, chunks: 1 };
 
 /** A file for which a barrier promises less than usual. See docs/decisions/0030 and 0031. */
 export interface UnprotectedFile {
@@ -45,6 +49,7 @@ export interface ShippedExtraFilesDeps {
   readonly links: Links;
   readonly dataDirectory: string;
   readonly chunkBytes: number;
+  readonly writeListDirectory: string | undefined;
   /** So many more bytes on the disk are not in the log. */
   readonly onSeen: (bytes: number) => void;
 }
@@ -56,6 +61,7 @@ export class ShippedExtraFiles {
   outdatedPlans = 0;
   /** The files of the last plan that were gone before they were read. */
   readonly missed = new Set<string>();
+  readonly lists: WriteLists;
   readonly #deps: ShippedExtraFilesDeps;
   #listing: ExtraFileListing | undefined;
   #seen: ReadonlyMap<string, Seen> = new Map();
@@ -75,13 +81,14 @@ export class ShippedExtraFiles {
   #isPlanWanted = false;
   #isAllWanted = false;
   #isPlanDue = false;
-  #sweptMs = -Infinity;
+  readonly #sweptMs = new Map<typeof SWEEP, number>();
   #lagBytes = 0;
 
   constructor(deps: ShippedExtraFilesDeps) {
     this.#deps = deps;
     this.#fileClock = new FileClock(deps.fs, deps.links.pathOf(EXTRA_FILES, "clock"));
     this.chunkBytes = deps.chunkBytes;
+    this.lists = new WriteLists(deps, deps.writeListDirectory);
   }
 
   /** The disk holds exactly the image, and the master has not started yet. */
@@ -98,6 +105,14 @@ export class ShippedExtraFiles {
     this.shipped(listing);
     this.#remember(listing);
     this.#listing = undefined;
+    const newestFirst = listing.toSorted((a, b) => Number(b.stat.modifiedNs - a.stat.modifiedNs));
+    for (const file of newestFirst) await this.listOf(file, this.#seen.get(file.path)?.isSettled);
+  }
+
+  /** A file of one chunk gets no list. See `WriteList.create` for `equalsImage`. */
+  async listOf(file: ExtraFile, equalsImage = false): Promise<WriteList | undefined> {
+    if (file.stat.size <= this.chunkBytes) return this.lists.get(file);
+    return await this.lists.getOrCreate(file, equalsImage);
   }
 
   /** Undefined if it is not an extra file. */
@@ -134,7 +149,7 @@ export class ShippedExtraFiles {
     this.#isPlanWanted = true;
   }
 
-  /** The master has ended. The next plan compares all that it has written. */
+  /** The master has ended. The next plan compares all files that it wrote without a list. */
   compareAll(): void {
     this.#isAllWanted = true;
   }
@@ -143,18 +158,21 @@ export class ShippedExtraFiles {
   noticed(listing: ExtraFileListing): void {
     const nowMs = this.#deps.clock.monotonicMs();
     if (!sameListing(this.#noticed, listing)) this.#noticeChanges(listing, nowMs);
-    for (const { path, stat } of this.#synced.size > 0 ? listing : []) {
-      const isMapping = this.#synced.get(stat.inode);
+    for (const file of this.#synced.size > 0 ? listing : []) {
+      const isMapping = this.#synced.get(file.stat.inode);
       if (isMapping === undefined) continue;
-      const changes = this.changesOf(path);
+      const changes = this.changesOf(file.path);
       changes.require().isSynced = true;
-      if (isMapping) changes.written(nowMs, false);
+      if (!isMapping) continue;
+      changes.written(nowMs, false);
+      this.lists.get(file)?.refute();
     }
     this.#synced.clear();
-    if (nowMs - this.#sweptMs >= SWEEP.everyMs) this.#sweep(nowMs);
+    for (const isListed of [false, true]) this.#sweep(isListed, nowMs);
     for (const changes of this.#isAllWanted ? this.#changes.values() : []) {
-      if (changes.isWritten) changes.require().isWhole = true;
-      this.#isPlanDue ||= changes.isWritten;
+      if (!changes.isWritten || changes.isListed) continue;
+      changes.require().isWhole = true;
+      this.#isPlanDue = true;
     }
     this.#isPlanDue ||= this.#isPlanWanted;
     this.#isAllWanted = false;
@@ -167,9 +185,8 @@ export class ShippedExtraFiles {
     for (const { path, stat } of listing) {
       if (stat.kind !== "file") continue;
       const [before, shipped] = [gone.get(path), this.#seen.get(path)?.stat];
-      // Until a file is compared, all of it may have changed.
       if (shipped === undefined || !sameFile(shipped, stat))
-        lagBytes += stat.size - (shipped && mayHaveGrown(shipped, stat) ? shipped.size : 0);
+        lagBytes += this.#changedBytes(path, shipped, stat);
       if (before?.kind !== "file" || before.inode !== stat.inode) continue;
       gone.delete(path);
       if (before.size === stat.size && before.modifiedNs === stat.modifiedNs) continue;
@@ -181,17 +198,27 @@ export class ShippedExtraFiles {
     this.#remember(listing);
   }
 
+  /** An estimate. Until a file without a list is compared, all of it may have changed. */
+  #changedBytes(path: string, shipped: FileStat | undefined, stat: FileStat): number {
+    if (shipped !== undefined && mayHaveGrown(shipped, stat)) return stat.size - shipped.size;
+    const isListed = shipped?.inode === stat.inode && this.#changes.get(path)?.isListed === true;
+    return isListed ? this.chunkBytes / CHUNK_BLOCKS : stat.size;
+  }
+
   #remember(listing: ExtraFileListing): void {
     this.#noticed = listing;
     const files = listing.filter(({ stat }) => stat.kind === "file");
     this.#noticedInodes = new Set(files.map(({ stat }) => stat.inode));
   }
 
-  #sweep(nowMs: number): void {
-    this.#sweptMs = nowMs;
-    let left = SWEEP.chunks;
+  #sweep(isListed: boolean, nowMs: number): void {
+    const pace = isListed ? LISTED_SWEEP : SWEEP;
+    if (nowMs - (this.#sweptMs.get(pace) ?? -Infinity) < pace.everyMs) return;
+    this.#sweptMs.set(pace, nowMs);
+    let left = pace.chunks;
     for (const [path, changes] of Array.from(this.#changes)) {
       if (left <= 0) return;
+      if (changes.isListed !== isListed) continue;
       left -= changes.sweep(this.#chunksOf(path), left, nowMs);
       this.#isPlanDue ||= changes.due !== undefined;
       this.#changes.delete(path);
@@ -229,6 +256,7 @@ export class ShippedExtraFiles {
     if (this.has(listing)) return;
     this.#isPlanDue = false;
     for (const changes of this.#changes.values()) changes.due = undefined;
+    this.lists.shipped(this.missed);
     const nowMs = this.#deps.clock.monotonicMs();
     const seen = new Map<string, Seen>();
     for (const { path, stat } of listing) {

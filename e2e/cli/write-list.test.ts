@@ -1,0 +1,248 @@
+import { execFileSync, spawn, type ChildProcessWithoutNullStreams } from "node:child_process";
+import { randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { mkdtempSync, readdirSync, readFileSync, renameSync, rmSync } from "node:fs";
+import { statfsSync, statSync, utimesSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "@jest/globals";
+import { SeededRandom } from "../../sidecar/sim/environment/seeded-random.ts";
+import type { FileHandle } from "../../sidecar/src/base/file-system.ts";
+import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
+import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
+import { shipDefaults } from "../../sidecar/src/replica/ship/ship-config.ts";
+import { LIST_FORMAT } from "../../sidecar/src/replica/ship/source/write-list.ts";
+import { Bench } from "../../sidecar/src/replica/ship/testing/harness.ts";
+import { HookedFileSystem } from "../../sidecar/src/replica/ship/testing/hooked-file-system.ts";
+import { withSyncLibrary } from "../../sidecar/src/runtime/durability/preload.ts";
+import { LargeFiles } from "../../sidecar/src/tools/trial/large-files.ts";
+import { onPath } from "../tools/apt.ts";
+
+/** Small chunks make a small journal too large to compare. */
+const CHUNK = 4096;
+const BLOCK = CHUNK / 64;
+const SIZE = 200 * CHUNK;
+const NAMED = [{ path: "journal", reason: "TooLarge" }];
+/** ext4, XFS and Btrfs. */
+const LISTING_FILE_SYSTEMS = [0xef53, 0x58465342, 0x9123683e];
+
+let root: string;
+let journal: string;
+let bench: Bench;
+let program: ChildProcessWithoutNullStreams;
+let readBytes = 0;
+
+class CountingFileSystem extends HookedFileSystem {
+  override async open(...call: Parameters<HookedFileSystem["open"]>): Promise<FileHandle> {
+    const handle = await super.open(...call);
+    if (call[0] !== journal) return handle;
+    const read = handle.read.bind(handle);
+    return Object.assign(handle, {
+      read: (target: Uint8Array, position: number) => {
+        readBytes += target.length;
+        return read(target, position);
+      },
+    });
+  }
+}
+
+beforeAll(() => {
+  root = mkdtempSync(join(tmpdir(), "mm-lists-"));
+  for (const compiler of ["cc", "musl-gcc"].filter((each) => onPath(each)))
+    execFileSync(compiler, ["-pthread", "-o", join(root, compiler), "e2e/cli/journal-program.c"]);
+}, 60_000);
+
+afterAll(() => rmSync(root, { recursive: true }));
+
+function startProgram(compiler = "cc"): void {
+  const library = resolve("dist/sidecar/app/sync-barrier.so");
+  const env = withSyncLibrary({}, { library, socket: join(root, "sync.sock") });
+  program = spawn(join(root, compiler), [journal], { env });
+  program.stderr.pipe(process.stderr);
+}
+
+/** A primary that ships only when a barrier waits, and whose journal has a complete list. */
+async function start(compiler = "cc"): Promise<void> {
+  const wal = { ...shipDefaults.wal, maxDelayMs: 60_000 };
+  const config = { wal, chunkBytes: CHUNK, writeListDirectory: join(root, "writes") };
+  bench = await Bench.open({ fs: new CountingFileSystem(new NodeFileSystem()), config });
+  journal = join(bench.directory, "journal");
+  await bench.create();
+  writeFileSync(journal, randomBytes(SIZE));
+  bench.start();
+  await bench.barrier();
+  startProgram(compiler);
+  await change("pwrite", 0, 10);
+  await synced();
+}
+
+async function change(how: string, offset: number, size = 0): Promise<void> {
+  program.stdin.write(`${how} ${offset} ${size}\n`);
+  await once(program.stdout, "data");
+}
+
+/** Like a sync of the journal. Expects that the log has it, and returns the bytes read of it. */
+async function synced(): Promise<number> {
+  readBytes = 0;
+  bench.shipper.fileSynced(statSync(journal, { bigint: true }).ino, false);
+  await bench.barrier();
+  const bytes = readBytes;
+  await expectShipped();
+  return bytes;
+}
+
+async function expectShipped(): Promise<void> {
+  const shipped = (await bench.replay()).get("@extra/journal") ?? new Uint8Array(0);
+  expect(readFileSync(journal).equals(shipped)).toBe(true);
+}
+
+const named = (): unknown => bench.shipper.status.unprotectedFiles;
+const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
+
+(isListing ? describe : describe.skip)("a large journal with the library", () => {
+  afterEach(async () => {
+    program.kill("SIGKILL");
+    await bench.close();
+  });
+
+  test.each(["cc", "musl-gcc"].filter((each) => onPath(each)))(
+    "a barrier reads only the blocks that were written (%s)",
+    async (compiler) => {
+      await start(compiler);
+      const ways = "write writev pwrite pwritev dup O_APPEND O_DSYNC threads child punch";
+      for (const [index, how] of ways.split(" ").entries()) {
+        await change(how, (190 + index) * CHUNK + 10, 40);
+        const bytesMax = how === "punch" ? 2 * CHUNK : BLOCK;
+        expect([how, (await synced()) <= bytesMax, named()]).toEqual([how, true, []]);
+      }
+      await change("cancel", 0);
+    },
+  );
+
+  test("the log has the journal after any listed changes", async () => {
+    const random = new SeededRandom(1, "changes");
+    const ways = ["pwrite", "write", "O_APPEND", "ftruncate", "punch", "posix_fallocate"];
+    await start();
+    for (let round = 0; round < 25; round++) {
+      for (let left = random.between(1, 4); left > 0; left--) {
+        const size = random.pick([2, BLOCK, CHUNK, 2 * CHUNK]) + random.between(-1, 1);
+        await change(random.pick(ways), SIZE - random.between(-2 * CHUNK, 4 * CHUNK), size);
+      }
+      expect(await synced()).toBeLessThan(SIZE / 4);
+      expect(named()).toEqual([]);
+    }
+  });
+
+  test.each([
+    ["stdio", "before"],
+    ["stdio", "after"],
+    ["syscall", "after"],
+    ["mmap", "before"],
+    ["mmap", "after"],
+  ])("a write with %s %s a listed one is shipped, and the journal is named", async (how, when) => {
+    await start();
+    const [listed, unlisted] = [`pwrite ${50 * CHUNK} 10`, `${how} ${100 * CHUNK} 10`];
+    // At once, so that both writes are within one step of the kernel's clock.
+    program.stdin.end(when === "before" ? `${unlisted} ${listed}` : `${listed} ${unlisted}`);
+    await once(program, "exit");
+    await synced();
+    expect(named()).toEqual(NAMED);
+    startProgram();
+    await change("pwrite", 0, 20);
+    await synced();
+    expect(named()).toEqual(NAMED);
+  });
+
+  test("a page that was mapped and dirty before the list began hides no write", async () => {
+    await start();
+    await bench.die();
+    await change("mmap", 100 * CHUNK, 10);
+    bench.restart();
+    bench.start();
+    await bench.barrier();
+    await change("pwrite", 0, 10);
+    await synced();
+    await change("mmap", 100 * CHUNK, 10);
+    await synced();
+    expect(named()).toEqual(NAMED);
+  });
+
+  test("a write that the time doesn't show is shipped and named once its chunk is read", async () => {
+    await start();
+    for (const chunk of [100, 150]) await change("hidden", chunk * CHUNK, 10);
+    const file = bench.image().files.get("@extra/journal");
+    const key = file?.kind === "chunked" ? file.chunks.get(100)?.object?.key : undefined;
+    // A sweep would take minutes to get there.
+    bench.shipper.startOver(0, new Set([key ?? ""]));
+    await bench.barrier();
+    await expectShipped();
+    expect(named()).toEqual(NAMED);
+  });
+
+  test("with more writes than the list holds, the journal is named until the next one", async () => {
+    await start();
+    await change("threads", 100 * CHUNK, LIST_FORMAT.records + 1);
+    await synced();
+    expect(named()).toEqual(NAMED);
+    await change("pwrite", 0, 10);
+    await synced();
+    expect(named()).toEqual([]);
+  });
+
+  test("barriers that run during the writes miss none", async () => {
+    await start();
+    for (let round = 0; round < 2; round++) {
+      const writing = { isDone: false };
+      void change("threads", (100 + round) * CHUNK, CHUNK).then(() => (writing.isDone = true));
+      while (!writing.isDone) await bench.barrier();
+      expect(await synced()).toBeLessThan(SIZE / 4);
+    }
+    expect(named()).not.toEqual(NAMED);
+  });
+
+  test("a takeover, a checkpoint and the end of the master don't read the journal", async () => {
+    await start();
+    utimesSync(journal, 1000, 1000);
+    await bench.die();
+    bench.restart();
+    await bench.shipper.diskEqualsImage();
+    readBytes = 0;
+    bench.start();
+    await change("pwrite", 100 * CHUNK, 10);
+    await bench.barrier();
+    await bench.checkpoint();
+    await change("pwrite", 100 * CHUNK, 10);
+    await bench.shipper.finish(AbortSignal.timeout(60_000));
+    expect(readBytes).toBeLessThan(3 * CHUNK);
+    await expectShipped();
+  });
+
+  test("`init` accepts a file above 128 MiB only while all its writes are listed", async () => {
+    await start();
+    await bench.die();
+    await change("ftruncate", 129 * 1024 ** 2);
+    const deps = { fs: new NodeFileSystem(), clock: new SystemClock() };
+    const files = new LargeFiles(deps, bench.directory, join(root, "writes"));
+    expect(await files.unlisted(["journal"])).toEqual(["journal"]);
+    await change("pwrite", 0, 10);
+    expect(await files.unlisted(["journal"])).toEqual([]);
+    await change("stdio", 0, 10);
+    expect(await files.unlisted(["journal"])).toEqual(["journal"]);
+  });
+
+  test("a renamed journal gets a new list, and a removed one loses its list", async () => {
+    await start();
+    renameSync(journal, `${journal}.old`);
+    await bench.barrier();
+    await change("pwrite", 100 * CHUNK, 10);
+    renameSync(`${journal}.old`, journal);
+    await synced();
+    for (const bytesMax of [SIZE, BLOCK]) {
+      await change("pwrite", 50 * CHUNK, 10);
+      expect(await synced()).toBeLessThanOrEqual(bytesMax);
+    }
+    rmSync(journal);
+    await bench.barrier();
+    expect(readdirSync(join(root, "writes"))).toEqual([]);
+  });
+});
