@@ -707,7 +707,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: shipTimeout is the time that the sidecar has to upload the remaining WAL after the master has exited. Defaults to "30s".
+                      description: shipTimeout is how long the sidecar's last uploads may make no progress after the master has exited. Defaults to "30s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 24h

@@ -36,12 +36,16 @@ export const shipSchema = z.object({
   durable: position.optional(),
   durableLagSeconds: z.number(),
   durableLagBytes: z.number().optional(),
+  tableLagBytes: z.number().optional(),
+  tableSecondsLeft: z.number().optional(),
+  /** Only while the bucket has no database yet, so that no barrier returns. */
+  firstUpload: z.object({ doneBytes: z.number(), totalBytes: z.number() }).optional(),
   unprotectedFiles: z.array(z.unknown()).readonly().optional(),
   retainedBytes: z.number().optional(),
   lastCheckpointSlot: z.number().optional(),
   lastCheckpointWallMs: z.number().optional(),
   gaps: z.number().optional(),
-  uploads: z.number().optional(),
+  uploadedBytes: z.number().optional(),
 });
 
 /** Data on this disk that the log lacks. It stays until a person removes it. */
@@ -186,6 +190,8 @@ export const statusSchema = z.object({
   canTakeOver: z.boolean().optional(),
   /** The code of the error that says why it would not. */
   ineligibleReason: z.string().optional(),
+  /** A standby: the size of the tables that it downloads in advance, and doesn't have yet. */
+  downloadLagBytes: z.number().optional(),
   logReadSecondsAgo: z.number().optional(),
   /** A switchover to this member may still go back, because its master is only starting. */
   isCompletingSwitchover: z.boolean().optional(),

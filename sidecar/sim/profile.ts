@@ -190,6 +190,8 @@ export interface Profile {
   readonly files: FileSystemTiming;
   readonly master: MasterProfile;
   readonly ship: {
+    /** Undefined: tables move only with checkpoints, as in a small database. */
+    readonly backlogBytesMax?: number;
     readonly maxDelayMs: number;
     readonly maxRetainedBytes: number;
     readonly checkpointIntervalMs: number;

@@ -94,7 +94,7 @@ export const stop = section("stop configures a graceful stop of a member.", {
     "24h",
   ).default("30s"),
   shipTimeout: duration(
-    "shipTimeout is the time that the sidecar has to upload the remaining WAL after the master has exited.",
+    "shipTimeout is how long the sidecar's last uploads may make no progress after the master has exited.",
     "0s",
     "24h",
   ).default("30s"),

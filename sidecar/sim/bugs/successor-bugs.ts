@@ -198,7 +198,8 @@ function keptOpen(connection: PeerConnection, clock: Clock): PeerConnection {
   let isClosed = false;
   const answer = (bytes: Uint8Array): void => {
     const message = decodeMessage(bytes);
-    if (message?.type !== "Piece") connection.send(encodeMessage({ type: "Grant" }));
+    if (message?.type !== "Piece")
+      connection.send(encodeMessage({ type: "Grant", slot: -1, receivedBytes: 0 }));
     else
       clock.after(5, () =>
         connection.send(encodeMessage({ type: "Synced", number: message.piece.number })),

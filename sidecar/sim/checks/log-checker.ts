@@ -341,6 +341,9 @@ function describe(entry: Entry): string {
           return `${operation.file}@${operation.offset}+${operation.bytes.length}`;
         case "handover":
           return `to ${operation.to === "" ? "any member" : operation.to}`;
+        case "upload":
+        case "discard":
+          return `${operation.type} ${operation.key}`;
         case "undo":
           return `undo to slot ${operation.slot}, replacing slot ${operation.replaced}`;
         case "failure":

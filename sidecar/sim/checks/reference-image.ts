@@ -143,6 +143,8 @@ export class ReferenceImage {
       case "handover":
       case "failure":
       case "undo":
+      case "upload":
+      case "discard":
       case "trim":
     }
   }

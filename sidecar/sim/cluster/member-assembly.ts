@@ -270,6 +270,9 @@ function withDiskChecks(deps: AssemblyDeps, follower: Follower): Follower {
     get seen() {
       return follower.seen;
     },
+    get downloads() {
+      return follower.downloads;
+    },
     get generation() {
       return follower.generation;
     },

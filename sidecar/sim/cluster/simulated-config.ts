@@ -33,6 +33,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
       wal: { maxDelayMs: ship.maxDelayMs, maxRetainedBytes: ship.maxRetainedBytes },
       checkpoint: { intervalMs: ship.checkpointIntervalMs, walBytes: ship.checkpointWalBytes },
       transfer: { parallel: ship.parallel },
+      backlogBytesMax: ship.backlogBytesMax ?? Infinity,
       entryBodyBytesMax: ship.entryBodyBytesMax,
       chunkBytes: ship.chunkBytes,
       writeListDirectory:

@@ -32,6 +32,7 @@ export function withCompactionCell(
       checkpointIntervalMs: 300_000,
       checkpointWalBytes: 1e9,
       parallel: 4,
+      backlogBytesMax: TABLE_BYTES / 16,
       entryBodyBytesMax: 8 * 1024 * 1024,
       chunkBytes: 65_536,
       baseAfterSlots: 4096,

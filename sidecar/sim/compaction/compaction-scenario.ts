@@ -10,7 +10,7 @@ import { every, type ScenarioContext } from "../scenario.ts";
 import { isNamed } from "../successor/successor-scenario.ts";
 import { errorOf, events, runJob, type Stage } from "./compaction-events.ts";
 import { TABLE_BYTES, TABLES } from "./compaction-profile.ts";
-import { isAlone, type CompactionCell } from "./compaction-table.ts";
+import { isAlone, waitsForUploads, type CompactionCell } from "./compaction-table.ts";
 
 /** A backlog may add this share of its time on the link to a pause. */
 const PAUSE_SHARE = 0.2;
@@ -37,7 +37,8 @@ export async function runCompactionScenario(context: ScenarioContext): Promise<v
   const text = `${cell}: a pause of ${pause} ms instead of ${usual} ms, which adds ${share.toFixed(2)} of the backlog's ${backlog} ms`;
   context.environment.trace.line("world", text);
   await context.recover(cluster);
-  if (share > PAUSE_SHARE) throw new Violation("WritesDoNotWaitForCompactions", text);
+  if (share > PAUSE_SHARE + (waitsForUploads(run.cell) ? 1 : 0))
+    throw new Violation("WritesDoNotWaitForCompactions", text);
   if (run.wrongLag !== undefined)
     throw new Violation("LagCountsTables", `${cell}: ${run.wrongLag}`);
 }
@@ -47,9 +48,13 @@ function tablesOf({ disk, databases }: Machine): string[] {
   return names.filter((name) => name.endsWith(".sst"));
 }
 
-function* rewrite({ journal }: Workload, inputs: number, outputs: number): Step {
-  yield* journal.flush();
-  yield* journal.compact(() => true, { inputs, outputs, tableBytes: TABLE_BYTES });
+function compact({ journal }: Workload, inputs: number, outputs: number): Step {
+  return journal.compact(() => true, { inputs, outputs, tableBytes: TABLE_BYTES });
+}
+
+function* rewrite(workload: Workload, inputs: number, outputs: number): Step {
+  yield* workload.journal.flush();
+  yield* compact(workload, inputs, outputs);
 }
 
 const rewriteAll = (workload: Workload): Step => rewrite(workload, Infinity, TABLES);
@@ -124,7 +129,10 @@ class CompactionRun {
     }
     const sentBytes = (): number => primary.route.link?.up.sentBytes ?? 0;
     const before = sentBytes();
-    await runJob(stage, rewriteAll);
+    // A real compaction ends seconds after the flush that has caused it.
+    await runJob(stage, ({ journal }) => journal.flush());
+    await this.#pass(1000);
+    await runJob(stage, (workload) => compact(workload, Infinity, TABLES));
     if (tablesOf(primary).length < TABLES) throw new Error("the compaction had too few rows");
     if (moment === "AtOnce") return;
     const { scheduler } = this.#context.environment;

@@ -51,6 +51,15 @@ export function isAlone({ event }: CompactionCell): boolean {
   return event.endsWith("Alone");
 }
 
+/**
+ * The known exception (docs/decisions/0060): an edit that WAL can't replace follows the
+ * compaction's in the MANIFEST. It waits for the tables that are in flight, but for nothing else.
+ */
+export function waitsForUploads({ event, moment }: CompactionCell): boolean {
+  const isDependent = ["Ingestion", "FlushWithoutWal", "NewFamily"].includes(event);
+  return isDependent && (moment === "AtOnce" || moment === "Uploading");
+}
+
 const compactionCells: readonly CompactionCell[] = dimensions.election
   .flatMap((election) =>
     dimensions.waitFor.flatMap((waitFor) =>

@@ -29,6 +29,7 @@ export function withLargeCompactions(profile: Profile, random: SeededRandom): Pr
   return {
     ...profile,
     linkBytesPerSecond,
+    ship: { ...profile.ship, backlogBytesMax: random.pick([0, 0, tableBytes]) },
     master: { ...master, workload: { ...master.workload, largeCompactions } },
   };
 }

@@ -5,18 +5,22 @@ interface FileUpload {
   readonly key: string;
   readonly path: string;
   readonly size: number;
+  /** The put has read the file up to this offset. A repeated attempt begins again. */
+  readonly onRead?: (end: number) => void;
 }
 
 /** Puts a file. Throws the errors of `FileSystem.open` and `Bucket.put`. */
 export async function putFile(
   { fs, bucket }: { readonly fs: FileSystem; readonly bucket: Pick<Bucket, "put"> },
-  { key, path, size }: FileUpload,
+  { key, path, size, onRead }: FileUpload,
   signal: AbortSignal,
 ): Promise<void> {
   const file = await fs.open(path, "read");
   const read: ByteSource["read"] = async (offset, length, buffer) => {
     const bytes = buffer?.subarray(0, length) ?? new Uint8Array(length);
-    return bytes.subarray(0, await file.read(bytes, offset));
+    const got = await file.read(bytes, offset);
+    onRead?.(offset + got);
+    return bytes.subarray(0, got);
   };
   try {
     await bucket.put(key, { size, read }, { signal });

@@ -122,7 +122,7 @@ describe("a round", () => {
     await primary.claim();
     for (let count = 0; count < 50; count++) await primary.append(draft("heartbeat"));
     const collector = primary.collector({ deletesPerRound: 20 });
-    for (const _trim of [1, 2]) {
+    for (let trim = 0; trim < 2; trim++) {
       await grow(primary, 3);
       expect((await collector.round(never)).trimmed).toBe(true);
     }

@@ -103,6 +103,8 @@ export interface ShipperInput {
   readonly signal: AbortSignal;
   /** They end with the term. */
   readonly problems: Problems;
+  /** See `ShipDeps`. */
+  readonly untilDownloaded: (slot: number, signal: AbortSignal) => Promise<void>;
 }
 
 export interface Shipping {

@@ -14,9 +14,14 @@ export class SequenceCoverage {
   readonly #wals = new Map<number, Range[]>();
   /** The last sequence number in the WALs that were forgotten. */
   #forgottenEnd = 0n;
+  #end: bigint | undefined;
+  /** The newest WAL with a record that doesn't adjoin the one before. */
+  #lastGapWal = -1;
 
   add(wal: number, first: bigint, last: bigint): void {
     if (last < first) return;
+    if (this.#end !== undefined && first > this.#end + 1n) this.#lastGapWal = wal;
+    if (last > (this.#end ?? -1n)) this.#end = last;
     const ranges = this.#wals.get(wal) ?? [];
     this.#wals.set(wal, ranges);
     let at = ranges.length;
@@ -48,6 +53,11 @@ export class SequenceCoverage {
     return next > last;
   }
 
+  /** Do the WALs from number `oldestWal` on, also forgotten ones, skip no number up to `last`? */
+  isGapless(oldestWal: number, last: bigint): boolean {
+    return this.#lastGapWal < oldestWal && (this.#end ?? -1n) >= last;
+  }
+
   /** No column family needs WALs with smaller numbers any more. */
   forgetBelow(oldestWal: number): void {
     this.#forgottenEnd = this.#endBelow(oldestWal);
@@ -60,6 +70,8 @@ export class SequenceCoverage {
   clear(): void {
     this.#wals.clear();
     this.#forgottenEnd = 0n;
+    this.#end = undefined;
+    this.#lastGapWal = -1;
   }
 
   /** The last sequence number in WALs with smaller numbers, 0 if none is known. */

@@ -1,4 +1,4 @@
-import type { Clock } from "../clock.ts";
+import type { Clock, Timer } from "../clock.ts";
 import { MetaMasterError } from "../errors.ts";
 import { Scope } from "./scope.ts";
 
@@ -7,6 +7,8 @@ export type Deadline = {
   readonly ms: number;
   /** The caller's; its reason is thrown unchanged. */
   readonly signal?: AbortSignal | undefined;
+  /** Asked ten times in `ms`. If it returns true, the time begins again. */
+  readonly hasProgressed?: (() => boolean) | undefined;
 } & (
   | {
       /** Names the work in `DeadlineExceeded` (transient), which is thrown when time is up. */
@@ -28,18 +30,29 @@ export async function withDeadline<T>(
   deadline: Deadline,
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const { clock, ms, signal } = deadline;
+  const { clock, ms, signal, hasProgressed } = deadline;
   signal?.throwIfAborted();
   const scope = new Scope(...(signal === undefined ? [] : [signal]));
   const { promise: cut, reject } = Promise.withResolvers<never>();
   // Before `work` adds its own listener: its error on an abort must not come first.
   scope.signal.addEventListener("abort", () => reject(scope.signal.reason), { once: true });
-  scope.abortAfter(clock, ms, () =>
-    "what" in deadline ? exceeded(deadline.what, Math.round(ms)) : deadline.timeoutError(),
-  );
+  const begin = (): void =>
+    scope.abortAfter(clock, ms, () =>
+      "what" in deadline ? exceeded(deadline.what, Math.round(ms)) : deadline.timeoutError(),
+    );
+  let timer: Timer | undefined;
+  const watch = (): void => {
+    timer = clock.after(ms / 10, () => {
+      if (hasProgressed?.() === true) begin();
+      watch();
+    });
+  };
+  begin();
+  if (hasProgressed !== undefined) watch();
   try {
     return await Promise.race([work(scope.signal), cut]);
   } finally {
+    timer?.cancel();
     scope.close();
   }
 }

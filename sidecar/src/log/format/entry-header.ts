@@ -24,6 +24,7 @@ const KINDS: ReadonlySet<string> = new Set<EntryKind>([
   "release",
   "healthy",
   "running",
+  "upload",
   "trim",
 ]);
 const HEX_DIGEST = /^[0-9a-f]{64}$/;

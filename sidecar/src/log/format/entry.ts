@@ -95,6 +95,8 @@ export type EntryKind =
   | "healthy"
   /** After a switchover, without a health check: the process of the master has kept running. */
   | "running"
+  /** Names tables that a later entry will probably add, so that standbys download them now. */
+  | "upload"
   /** Schedules slots and objects for deletion after a grace period. */
   | "trim";
 
@@ -231,6 +233,10 @@ export type Operation =
       readonly permissions: number;
       readonly owner?: Owner | undefined;
     }
+  /** In `upload` entries: the bucket has this table, and no file uses it yet. */
+  | ({ readonly type: "upload" } & StoredPart)
+  /** In `upload` entries: no file will use this upload. */
+  | { readonly type: "discard"; readonly key: string }
   /** Removes a file or an empty directory. */
   | { readonly type: "remove"; readonly file: ImagePath }
   /**

@@ -10,7 +10,7 @@ import {
   type StoredPart,
 } from "./entry.ts";
 import { imagePathFault } from "./image-path.ts";
-import type { Base, ImageFile, ImageState, PendingTrim } from "./image-state.ts";
+import type { Base, ImageFile, ImageState, PendingTrim, PendingUpload } from "./image-state.ts";
 
 type Fail = (reason: string) => MetaMasterError;
 type Raw = Readonly<Record<string, unknown>>;
@@ -43,6 +43,7 @@ export function imageToJson(image: ImageState): object {
     trims: image.trims.map(({ slot, throughSlot, keys }) => ({ slot, throughSlot, keys })),
     sequences: [...image.sequences].toSorted(byName),
     garbage: [...image.garbage].toSorted(byName),
+    uploads: [...image.uploads.values()].map((each) => ({ ...partToJson(each), slot: each.slot })),
     files: files.map(([path, file]) => fileToJson(path, file)),
   };
 }
@@ -146,6 +147,9 @@ export async function imageFromJson(value: unknown, fail: Fail): Promise<ImageSt
     garbage: pairs(raw["garbage"], "garbage", check, (item, what) =>
       check.count(item, what, 0, slot),
     ),
+    uploads: new Map(
+      check.list(raw["uploads"], "uploads").map((item) => uploadFromJson(item, check, slot)),
+    ),
     claims: claimsFromJson(raw["claims"], check, slot),
     trimmedThrough: check.count(raw["trimmedThrough"], "trimmedThrough", -1, slot),
     trims: check.list(raw["trims"], "trims").map((item) => trimFromJson(item, check, slot)),
@@ -177,6 +181,12 @@ function claimsFromJson(value: unknown, check: Check, slot: number): number[] {
     before = check.count(item, "claims[]", before + 1, slot);
     return before;
   });
+}
+
+function uploadFromJson(value: unknown, check: Check, last: number): [string, PendingUpload] {
+  const part = partFromJson(value, "uploads[]", check);
+  const slot = check.count(check.object(value, "uploads[]")["slot"], "uploads[].slot", 0, last);
+  return [part.key, { ...part, slot }];
 }
 
 function trimFromJson(value: unknown, check: Check, last: number): PendingTrim {

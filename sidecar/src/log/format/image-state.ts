@@ -74,6 +74,8 @@ export interface ImageState {
    * `trim` removes them from this list.
    */
   readonly garbage: ReadonlyMap<string, number>;
+  /** Tables in the bucket that no file uses yet, by key and oldest first. No restore needs them. */
+  readonly uploads: ReadonlyMap<string, PendingUpload>;
   /** The slots of all claims, ascending. Claims are never deleted. */
   readonly claims: readonly number[];
   /** All slots up to this one, except claims, are deleted or scheduled for deletion; -1: none. */
@@ -83,6 +85,11 @@ export interface ImageState {
    * again.
    */
   readonly trims: readonly PendingTrim[];
+}
+
+export interface PendingUpload extends StoredPart {
+  /** The slot of the `upload` entry. */
+  readonly slot: number;
 }
 
 export interface PendingTrim {
@@ -98,6 +105,7 @@ export const EMPTY_IMAGE: ImageState = {
   files: new Map(),
   sequences: new Map(),
   garbage: new Map(),
+  uploads: new Map(),
   claims: [],
   trimmedThrough: -1,
   trims: [],

@@ -4,6 +4,7 @@ import { chunkCount, chunksFault, patchedChunks } from "./chunks.ts";
 import type {
   Access,
   Chunk,
+  EntryKind,
   ImagePath,
   Operation,
   PatchOperation,
@@ -11,7 +12,13 @@ import type {
   ReadEntry,
   StoredPart,
 } from "./entry.ts";
-import { databaseWith, type ImageFile, type ImageState, type PendingTrim } from "./image-state.ts";
+import {
+  databaseWith,
+  type ImageFile,
+  type ImageState,
+  type PendingTrim,
+  type PendingUpload,
+} from "./image-state.ts";
 
 type OperationOf<T extends Operation["type"]> = Extract<Operation, { readonly type: T }>;
 
@@ -38,11 +45,12 @@ export class Image {
   readonly #files: Map<ImagePath, ImageFile>;
   readonly #sequences: Map<string, string>;
   readonly #garbage: Map<string, number>;
+  readonly #uploads: Map<string, PendingUpload>;
   /** How many files use an object. */
   readonly #users = new Map<string, number>();
   readonly #trimmedKeys = new Set<string>();
   readonly #group = new GroupAssembler();
-  /** Trims inside an open group. They take effect with the group, because `position` is before it. */
+  /** Trims and uploads inside an open group take effect with it, because `position` is before it. */
   #waiting: ReadEntry[] = [];
   #undo: (() => void)[] = [];
   /** The files for which `#undo` has the state before a patch. */
@@ -58,6 +66,7 @@ export class Image {
     this.#files = new Map(state.files);
     this.#sequences = new Map(state.sequences);
     this.#garbage = new Map(state.garbage);
+    this.#uploads = new Map(state.uploads);
     for (const { keys } of state.trims) for (const key of keys) this.#trimmedKeys.add(key);
     for (const { key } of [...this.#files.values()].flatMap(trackedObjectsOf))
       this.#users.set(key, (this.#users.get(key) ?? 0) + 1);
@@ -76,6 +85,10 @@ export class Image {
     return this.#files;
   }
 
+  get uploads(): ReadonlyMap<string, PendingUpload> {
+    return this.#uploads;
+  }
+
   /** A copy that later entries don't change. */
   state(): ImageState {
     return {
@@ -84,6 +97,7 @@ export class Image {
       files: new Map(this.#files),
       sequences: new Map(this.#sequences),
       garbage: new Map(this.#garbage),
+      uploads: new Map(this.#uploads),
       claims: this.#claims,
       trimmedThrough: this.#trimmedThrough,
       trims: this.#trims,
@@ -104,7 +118,7 @@ export class Image {
     const effective = this.#group.push(entry);
     this.#seen = slot;
     if (this.#group.open) {
-      if (kind === "trim") this.#waiting.push(entry);
+      if (isAboutObjects(kind)) this.#waiting.push(entry);
       return effective;
     }
     const due = [...this.#waiting, ...effective].toSorted((a, b) => a.header.slot - b.header.slot);
@@ -156,6 +170,10 @@ export class Image {
         if (!this.#files.has(operation.file))
           throw invalid(slot, `it removes ${operation.file}, which does not exist`);
         return this.#remove(operation.file, slot);
+      case "upload":
+        return this.#upload(operation, slot);
+      case "discard":
+        return this.#put(this.#uploads, operation.key, undefined);
       case "trim":
         return this.#trim(operation, slot);
       case "handover":
@@ -222,11 +240,18 @@ export class Image {
     this.#patched.add(path);
   }
 
+  /** An entry of the same group may have used the key already. */
+  #upload({ key, size, sha256 }: StoredPart, slot: number): void {
+    if (this.#users.has(key) || this.#garbage.has(key) || this.#trimmedKeys.has(key)) return;
+    this.#put(this.#uploads, key, { key, size, sha256, slot });
+  }
+
   #use(key: string, slot: number): void {
     if (this.#trimmedKeys.has(key))
       throw invalid(slot, `it refers to ${key}, which is scheduled for deletion`);
     this.#put(this.#users, key, (this.#users.get(key) ?? 0) + 1);
     this.#put(this.#garbage, key, undefined);
+    this.#put(this.#uploads, key, undefined);
   }
 
   #replace(path: ImagePath, file: ImageFile, slot: number): void {
@@ -263,6 +288,7 @@ export class Image {
     for (const key of keys) {
       if (this.#users.has(key)) throw invalid(slot, `it deletes ${key}, which is in use`);
       this.#put(this.#garbage, key, undefined);
+      this.#put(this.#uploads, key, undefined);
     }
     const executed = trims.filter((each) => each.slot <= executedThrough);
     this.#undo.push(() => {
@@ -287,6 +313,11 @@ export class Image {
     if (value === undefined) map.delete(key);
     else map.set(key, value);
   }
+}
+
+/** Such an entry changes the image, but none of its files. */
+export function isAboutObjects(kind: EntryKind): boolean {
+  return kind === "trim" || kind === "upload";
 }
 
 /** An image can apply the result after the memory of its bytes was used again. */

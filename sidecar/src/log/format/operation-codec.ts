@@ -26,6 +26,8 @@ const TAG = {
   failure: 8,
   patch: 9,
   undo: 10,
+  upload: 11,
+  discard: 12,
 } as const;
 const STRING_BYTES_MAX = 0xffff;
 /** In one `trim` operation. */
@@ -154,6 +156,12 @@ function encodeOne(writer: Writer, operation: Operation): void {
       break;
     case "remove":
       writer.text(operation.file);
+      break;
+    case "upload":
+      writer.object(operation);
+      break;
+    case "discard":
+      writer.text(operation.key);
       break;
     case "handover":
       writer.text(operation.to).count(operation.untilMs);
@@ -350,6 +358,10 @@ function decodeOne(reader: Reader): Operation {
       return { type: "directory", file: reader.file(), ...reader.fullAccess() };
     case TAG.remove:
       return { type: "remove", file: reader.file() };
+    case TAG.upload:
+      return { type: "upload", ...reader.object() };
+    case TAG.discard:
+      return { type: "discard", key: reader.text() };
     case TAG.handover:
       return { type: "handover", to: reader.text(), untilMs: reader.count() };
     case TAG.failure:
@@ -381,6 +393,7 @@ const ALLOWED: Readonly<Record<EntryKind, ReadonlySet<Operation["type"]>>> = {
   checkpoint: new Set(["append", "write", "table", "patch", "directory", "remove", "undo"]),
   handover: new Set(["handover"]),
   release: new Set(["handover", "failure"]),
+  upload: new Set(["upload", "discard"]),
   trim: new Set(["trim"]),
 };
 

@@ -48,6 +48,9 @@ const snapshot: Snapshot = {
   sequences: new Map([["meta", "18446744073709551615"]]),
   garbage: new Map([["tables/1/meta/8-x", 40]]),
   claims: [0, 17],
+  uploads: new Map([
+    ["tables/2/db/9-x", { key: "tables/2/db/9-x", size: 7, sha256: "c".repeat(64), slot: 39 }],
+  ]),
   trimmedThrough: 9,
   trims: [{ slot: 12, throughSlot: 9, keys: ["tables/1/meta/7-x", "snapshots/1.json"] }],
 };

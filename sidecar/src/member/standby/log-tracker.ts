@@ -1,8 +1,8 @@
 import type { Position, ReadEntry } from "../../log/format/entry.ts";
-import { Image } from "../../log/format/image.ts";
+import { Image, isAboutObjects } from "../../log/format/image.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import type { LogReader } from "../../log/log-types.ts";
-import type { Follower } from "../../replica/follow/follower.ts";
+import type { Downloads, Follower } from "../../replica/follow/follower.ts";
 import type { Reconciled } from "../../replica/reconcile/reconciled.ts";
 
 /**
@@ -21,6 +21,8 @@ export interface LogTracker {
   readonly stale: boolean;
   /** See `Follower`. Undefined if the disk has writes that are not durable. */
   readonly generation: number | undefined;
+  /** Undefined if the disk applies no entries. */
+  readonly downloads?: Downloads;
   /** The new entries in order; empty: the end of the log has not moved. */
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]>;
   save(): Promise<void>;
@@ -55,6 +57,10 @@ export class FollowingTracker implements LogTracker {
 
   get generation(): number | undefined {
     return this.#follower.generation;
+  }
+
+  get downloads(): Downloads {
+    return this.#follower.downloads;
   }
 
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
@@ -94,8 +100,8 @@ export class AheadTracker implements LogTracker {
   readonly #reader: LogReader;
   readonly #image: ImageState;
   readonly #prepareForOpen: PrepareAhead;
-  /** Trims after the image. One inside an unfinished group takes effect with the claim. */
-  readonly #trims: ReadEntry[] = [];
+  /** After the image. Those inside an unfinished group take effect with the claim. */
+  readonly #aboutObjects: ReadEntry[] = [];
   /** Read, but not returned yet because of an error. */
   readonly #entries: ReadEntry[] = [];
   #end: Position;
@@ -141,7 +147,7 @@ export class AheadTracker implements LogTracker {
       if (entry === undefined) return entries.splice(0);
       entries.push(entry);
       this.#end = entry.position;
-      if (entry.header.kind === "trim") this.#trims.push(entry);
+      if (isAboutObjects(entry.header.kind)) this.#aboutObjects.push(entry);
       if (changesImage(entry) || entry.header.epoch !== this.#image.epoch) {
         this.#stale = true;
         return entries.splice(0);
@@ -155,7 +161,7 @@ export class AheadTracker implements LogTracker {
 
   prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState> {
     const image = new Image(this.#image);
-    for (const trim of this.#trims) image.push(trim);
+    for (const entry of this.#aboutObjects) image.push(entry);
     return this.#prepareForOpen(image.state(), claim, epoch, signal);
   }
 }

@@ -324,6 +324,8 @@ export class StandbyDuties {
       self: { cluster: last.cluster, epoch: last.epoch, member, nonce },
       prove: (connection, signal) => replication.standbyAnswers.prove(claim, connection, signal),
       isReady: () => config.successor.isLeaving !== true && this.#standby.canTakeOver,
+      downloads: () =>
+        this.#tracker.downloads ?? { slot: this.#tracker.end.slot, receivedBytes: 0 },
       onSilent: () => election.changed.notify(),
     });
   }

@@ -39,6 +39,7 @@ export interface MemberStatus {
   readonly canTakeOver: boolean;
   /** Since a standby last read the log with success. */
   readonly logReadSecondsAgo?: number | undefined;
+  readonly downloadLagBytes?: number | undefined;
   /** A switchover to this member is not complete, because its master has not shown that it serves. */
   readonly isCompletingSwitchover: boolean;
   readonly handedOverEpoch?: number | undefined;
@@ -92,6 +93,7 @@ export function statusOf(shown: Shown): MemberStatus {
     },
     isWithoutLease: deps.election.isWithoutLease,
     canTakeOver: following !== undefined && whyNot === undefined,
+    downloadLagBytes: following?.tracker.downloads?.lagBytes,
     logReadSecondsAgo:
       following?.polledMs === undefined
         ? undefined

@@ -22,7 +22,13 @@ function world() {
     close: () => void (state.receiver = undefined),
   };
   const tail = { append: () => sync.promise } as unknown as Tail;
-  const deps = { clock, logger: silent, tail, isReady: () => state.isReady };
+  const deps = {
+    clock,
+    logger: silent,
+    downloads: () => ({ slot: 4, receivedBytes: 9 }),
+    tail,
+    isReady: () => state.isReady,
+  };
   const primary = new ConnectedPrimary(connection, 500, { ...deps, onSilent: () => undefined });
   const arrive = (message: PeerMessage): void => state.receiver?.message(encodeMessage(message));
   const ping = (): void => arrive({ type: "Ping", detectionMs: named.detectionMs });
@@ -72,7 +78,7 @@ test.each([
 });
 
 test("bytes that no member has sent are no message", () => {
-  const hello = encodeMessage({ type: "Grant" }).fill(0);
+  const hello = encodeMessage({ type: "Grant", slot: 4, receivedBytes: 9 }).fill(0);
   for (const bytes of [Buffer.alloc(0), Buffer.alloc(13, 200), hello])
     expect(decodeMessage(bytes)).toBeUndefined();
 });

@@ -3,6 +3,7 @@ import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { PeerConnection } from "../../base/peer-network.ts";
 import type { Successor } from "../../log/format/entry.ts";
+import type { Downloads } from "../../replica/follow/follower.ts";
 import { decodeMessage, encodeMessage, type PeerMessage } from "./peer-messages.ts";
 import type { Piece, Tail } from "./tail.ts";
 
@@ -15,6 +16,7 @@ export interface ConnectedPrimaryDeps {
   readonly tail: Tail;
   /** This standby could take over now. */
   readonly isReady: () => boolean;
+  readonly downloads: () => Pick<Downloads, "slot" | "receivedBytes">;
   /** Called when `silentSinceMs` is set. */
   readonly onSilent: () => void;
 }
@@ -82,7 +84,7 @@ export class ConnectedPrimary {
     this.pingedMs = this.#deps.clock.monotonicMs();
     this.#timer.cancel();
     this.#timer = this.#silentAfter(detectionMs);
-    if (this.#deps.isReady()) this.#send({ type: "Grant" });
+    if (this.#deps.isReady()) this.#send({ type: "Grant", ...this.#deps.downloads() });
     else this.leave();
   }
 

@@ -20,6 +20,8 @@ export class ConnectedStandby {
   readonly #pieces: Unconfirmed[] = [];
   /** When the newest ping with an answer was SENT. Infinity once the standby has left. */
   grantedMs = -Infinity;
+  /** See `Downloads`. `changedMs`: when an answer first had these numbers. */
+  downloads = { slot: -1, receivedBytes: 0, changedMs: -Infinity };
   /** Why nothing more arrives. */
   closedReason: string | undefined;
 
@@ -64,12 +66,17 @@ export class ConnectedStandby {
 
   received(message: PeerMessage | undefined): void {
     if (message?.type === "Leave") this.grantedMs = Infinity;
-    else if (message?.type === "Grant")
-      this.grantedMs = Math.max(this.grantedMs, this.#pings.shift() ?? -Infinity);
+    else if (message?.type === "Grant") this.#granted(message);
     else if (message?.type === "Synced")
       while ((this.#pieces[0]?.number ?? Infinity) <= message.number)
         this.#pieces.shift()?.resolve();
     else this.close("it has sent an invalid message");
+  }
+
+  #granted({ slot, receivedBytes }: Extract<PeerMessage, { type: "Grant" }>): void {
+    this.grantedMs = Math.max(this.grantedMs, this.#pings.shift() ?? -Infinity);
+    if (slot !== this.downloads.slot || receivedBytes !== this.downloads.receivedBytes)
+      this.downloads = { slot, receivedBytes, changedMs: this.#clock.monotonicMs() };
   }
 
   close(reason: string): void {

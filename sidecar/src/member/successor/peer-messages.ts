@@ -23,8 +23,8 @@ export type Hello = z.output<typeof helloSchema>;
 export type PeerMessage =
   // From the standby. The first one is `Hello`.
   | { readonly type: "Hello"; readonly hello: Hello }
-  /** Answers the oldest ping without an answer. */
-  | { readonly type: "Grant" }
+  /** Answers the oldest ping without an answer. The numbers are those of `Downloads`. */
+  | { readonly type: "Grant"; readonly slot: number; readonly receivedBytes: number }
   /** Its tail has all pieces up to this one. */
   | { readonly type: "Synced"; readonly number: number }
   /** It will never release the primary because of this connection. */
@@ -50,6 +50,8 @@ export function encodeMessage(message: PeerMessage): Uint8Array {
 
 function fieldsOf(message: PeerMessage): readonly [number?, number?, Uint8Array?] {
   if (message.type === "Hello") return [0, 0, Buffer.from(JSON.stringify(message.hello))];
+  if (message.type === "Grant")
+    return [message.slot + 1, message.receivedBytes % 2 ** (8 * NUMBER_BYTES)];
   if (message.type === "Synced") return [message.number];
   if (message.type === "Ping") return [message.detectionMs];
   if (message.type !== "Piece") return [];
@@ -62,13 +64,14 @@ export function decodeMessage(message: Uint8Array): PeerMessage | undefined {
   const bytes = Buffer.from(message.buffer, message.byteOffset, message.length);
   const type = TYPES[bytes.readUInt8()];
   const number = bytes.readUIntLE(1, NUMBER_BYTES);
+  const second = bytes.readUIntLE(1 + NUMBER_BYTES, NUMBER_BYTES);
   const body = bytes.subarray(HEAD_BYTES);
+  if (type === "Grant") return { type, slot: number - 1, receivedBytes: second };
   if (type === "Hello") return helloIn(body);
   if (type === "Synced") return { type, number };
   if (type === "Ping") return { type, detectionMs: number };
   if (type !== "Piece") return type && { type };
-  const logged = bytes.readUIntLE(1 + NUMBER_BYTES, NUMBER_BYTES);
-  return { type, piece: { number, bytes: body }, logged };
+  return { type, piece: { number, bytes: body }, logged: second };
 }
 
 function helloIn(body: Buffer): PeerMessage | undefined {

@@ -74,6 +74,10 @@ export class Succession {
     return this.#named && { sentMs: this.#named.standby.grantedMs, detectionMs };
   }
 
+  get standbys(): readonly ConnectedStandby[] {
+    return this.#pool.standbys;
+  }
+
   get status(): SuccessorStatus {
     const drops = this.#drops;
     // The log may name the tails while the entry that names or drops them is on its way.

@@ -1,6 +1,7 @@
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { codeOf, hasCode, messageOf } from "../../base/errors.ts";
+import { writeLagBytes } from "../../replica/ship/ship-types.ts";
 import type { DiskCheck, DiskFault } from "../failures/disk-check.ts";
 import type { KnownTerms } from "../known-terms.ts";
 import { FAILED_GRACE_MS } from "../rules/decisions.ts";
@@ -90,7 +91,7 @@ export async function leaveFailingDisk(
   if (kind !== "Hangs" && !master.running && !term.shipper.hasEnded) {
     // The last checkpoint may need to write. A backlog is worth the wait, if it can be read.
     const isReadable = codeOf(error) !== "FileSystemFailure";
-    const waits = isReadable && term.shipper.status.durableLagBytes > 0;
+    const waits = isReadable && writeLagBytes(term.shipper.status) > 0;
     const hurry = waits ? context.forceStop : AbortSignal.abort(error);
     const isReleased = await shipAndRelease(context, handover, false, hurry);
     if (isReleased || term.writer.released) return isReleased;

@@ -1,4 +1,4 @@
-import { messageOf } from "../../base/errors.ts";
+import { hasCode, messageOf } from "../../base/errors.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
 import type { FailedMember } from "../rules/failed-terms.ts";
 import type { MemberDeps } from "../member-deps.ts";
@@ -37,35 +37,83 @@ type Release = Pick<Handover, "term" | "to" | "failed">;
 /**
  * Tells the standbys that this primary will stop, and ships a checkpoint while the master still
  * runs. So little is left to ship afterwards. Unless `to` is empty, it waits for the answer of a
- * standby. Returns the member that takes over.
+ * standby before and after that. Returns the member that takes over.
  */
 export async function announce(context: HandoverDeps, handover: Handover): Promise<string> {
   const { deps, config } = context;
-  const { term, to } = handover;
+  const { term, to, except } = handover;
   const { clock } = deps;
-  const pollOftenMs = config.stop.graceMs + 2 * config.stop.shipTimeoutMs;
-  const ms = config.stop.shipTimeoutMs;
+  const { graceMs, shipTimeoutMs: ms } = config.stop;
+  const { answerMs } = config.switchover;
   const scope = new Scope(term.signal, context.forceStop);
-  try {
+  const { signal } = scope;
+  const ask = async (member: string): Promise<number> => {
     const { position } = await withDeadline(
-      { clock, ms, signal: scope.signal, what: "the announcement of the handover" },
-      (inner) => term.track(term.writer.announce(to, pollOftenMs, inner)),
+      { clock, ms, signal, what: "the announcement of the handover" },
+      (inner) => term.track(term.writer.announce(member, graceMs + 2 * ms, inner)),
     );
+    return position.slot;
+  };
+  try {
+    const slot = await ask(to);
     const target =
-      to === "" ? to : await waitForAnswer(context, handover, position.slot, scope.signal);
-    await withDeadline(
-      { clock, ms, signal: scope.signal, what: "the checkpoint before the handover" },
-      async (inner) => {
-        if (context.disk.error === undefined)
-          await term.track(term.shipper.checkpoint("Stop", inner));
-        if (to !== "") await confirmAnswer(context, target, position.slot, inner);
-      },
+      to === "" ? to : await waitForAnswer(context, { to, except, slot, ms: answerMs }, signal);
+    const sinceMs = clock.monotonicMs();
+    const canShip = context.disk.error === undefined;
+    if (canShip) await shipCheckpoint(context, handover, signal);
+    if (to === "") return to;
+    await withDeadline({ clock, ms, signal, what: `the answer of ${target}` }, (inner) =>
+      confirmAnswer(context, target, slot, inner),
     );
-    return target;
+    if (!canShip) return target;
+    // A standby answers when it has applied all earlier entries. It downloads while this member
+    // uploads, so it needs at most as long again.
+    const limitMs = answerMs + clock.monotonicMs() - sinceMs;
+    return await waitForAnswer(
+      context,
+      { to: target, slot: await ask(target), ms: limitMs },
+      signal,
+    );
   } finally {
     scope.close();
     handover.lap("prepareMs");
   }
+}
+
+/**
+ * The checkpoint only saves work for the next master, so one that takes long is left out. A
+ * switchover still waits for the writes that are not durable, for as long as they make progress.
+ */
+async function shipCheckpoint(
+  { deps, config }: HandoverDeps,
+  { term, to }: Handover,
+  signal: AbortSignal,
+): Promise<void> {
+  const limit = { clock: deps.clock, ms: config.stop.shipTimeoutMs, signal };
+  const isUploading = watchUploads(term);
+  try {
+    await withDeadline({ ...limit, what: "the checkpoint before the handover" }, (inner) =>
+      term.track(term.shipper.checkpoint("Stop", inner)),
+    );
+  } catch (error) {
+    if (!hasCode(error, "DeadlineExceeded") || !isUploading()) throw error;
+    deps.logger.info({}, "Handing over without a checkpoint, because its tables take too long");
+    if (to === "") return;
+    await withDeadline(
+      { ...limit, hasProgressed: isUploading, what: "shipping before the handover" },
+      (inner) => term.ship(inner),
+    );
+  }
+}
+
+/** The result says whether an upload has advanced since it was last called. */
+function watchUploads(term: Term): () => boolean {
+  let bytes = term.shipStatus?.uploadedBytes;
+  return () => {
+    const before = bytes;
+    bytes = term.shipStatus?.uploadedBytes;
+    return bytes !== before;
+  };
 }
 
 /**
@@ -118,10 +166,16 @@ export async function shipAndRelease(
   const { deps } = context;
   const { term, to, failed } = handover;
   term.signal.throwIfAborted();
+  const isUploading = watchUploads(term);
+  const hasProgressed = (): boolean => {
+    if (!isUploading()) return false;
+    term.enter("Stopping");
+    return true;
+  };
   try {
-    await inShipTime({ ...context, forceStop: hurry }, term, (signal) =>
-      term.track(term.shipper.finish(signal, wasRunning)),
-    );
+    const finish = (signal: AbortSignal): Promise<unknown> =>
+      term.track(term.shipper.finish(signal, wasRunning));
+    await inShipTime({ ...context, forceStop: hurry }, term, finish, hasProgressed);
     if (handover.beforeRelease !== undefined) await handover.beforeRelease();
     await inShipTime(context, term, (signal) =>
       term.track(term.writer.release(to, reservedMs(context, to, failed), signal, failed)),
@@ -194,12 +248,13 @@ export async function inShipTime(
   context: HandoverDeps,
   term: Term,
   work: (signal: AbortSignal) => Promise<unknown>,
+  hasProgressed?: () => boolean,
 ): Promise<void> {
   const { deps, config, forceStop } = context;
   const { clock } = deps;
   const ms = config.stop.shipTimeoutMs;
   await withDeadline(
-    { clock, ms, signal: term.signal, what: "shipping the last writes" },
+    { clock, ms, signal: term.signal, hasProgressed, what: "shipping the last writes" },
     (signal) => withGrace({ clock, signal, stop: forceStop, graceMs: forcedGraceMs }, work),
   );
 }

@@ -24,6 +24,16 @@ interface StandbyAnswersDeps extends AnswersDeps {
   readonly disk: Pick<DiskCheck, "doubt">;
 }
 
+interface Question {
+  readonly to: string;
+  /** With `ANY_STANDBY`: these may not take over. */
+  readonly except?: readonly string[] | undefined;
+  /** Of the handover entry. */
+  readonly slot: number;
+  /** How long the answer may take. */
+  readonly ms: number;
+}
+
 const pollMs = 100;
 /** Following the log waits for the answer, and a later one would be useless. */
 const answerWithinMs = 2000;
@@ -159,14 +169,11 @@ export async function confirmAnswer(
  */
 export async function waitForAnswer(
   context: AnswersDeps,
-  { to, except = [] }: { readonly to: string; readonly except?: readonly string[] | undefined },
-  slot: number,
+  { to, except = [], slot, ms }: Question,
   signal: AbortSignal,
 ): Promise<string> {
-  const { deps, config } = context;
-  const { clock } = deps;
+  const { clock } = context.deps;
   const { standbyAnswers } = context.replication;
-  const ms = config.switchover.answerMs;
   const untilMs = clock.monotonicMs() + ms;
   const what = `the answer of ${to === ANY_STANDBY ? "a standby" : to}`;
   return await withDeadline({ clock, ms: 2 * ms, signal, what }, async (inner) => {

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, test } from "@jest/globals";
-import { MetaMasterError } from "../../base/errors.ts";
+import { codeOf, MetaMasterError } from "../../base/errors.ts";
 import { KnownDamage } from "../../replica/disk/known-damage.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 import type { MemberConfig } from "../member-config.ts";
@@ -23,9 +23,14 @@ interface Successor {
 const hasEntry = (kind: string, epoch: number) => (): boolean =>
   world.log.entries.some(({ header }) => header.kind === kind && header.epoch === epoch);
 
+const handovers = (): number[] =>
+  world.log.entries.flatMap(({ header }) => (header.kind === "handover" ? [header.slot] : []));
+
 const moments: Record<string, (successor: Machine) => () => boolean> = {
   "before the request": () => () => true,
-  "after its answer": () => () => world.log.answers.length > 0,
+  "after its first answer": () => () => world.log.answers.length > 0,
+  "after its last answer": () => () =>
+    world.log.answers.some(({ slot }) => slot === handovers()[1]),
   "after the release": () => hasEntry("release", 1),
   "after its claim": () => hasEntry("claim", 2),
   "while its master opens": (successor) => () => successor.master.running,
@@ -134,7 +139,7 @@ describe.each([
     switchover.catch(() => undefined);
     await world.until(moment(successor.machine));
     if (!isEarly) fault.inject(successor);
-    const isRefused = isEarly && fault.isInMaster !== true;
+    const isRefused = (isEarly || when === "after its first answer") && fault.isInMaster !== true;
     await expect(world.settle(switchover)).rejects.toMatchObject({
       code: isRefused ? "SwitchoverRefused" : "SwitchoverFailed",
     });
@@ -149,6 +154,34 @@ describe.each([
 function failToOpen(): never {
   throw new MetaMasterError("FileSystemFailure", "EIO in 000004.log");
 }
+
+test.each([
+  ["is left out while its upload advances", 1, undefined],
+  ["fails the switchover if nothing advances", 0, "SwitchoverFailed"],
+])("a checkpoint that takes too long %s", async (_, bytes, code) => {
+  const [old] = await start(false);
+  const { shipper } = old;
+  if (shipper === undefined) throw new Error("no shipper");
+  shipper.checkpoint = async (_reason, signal) => {
+    for (;;) await old.clock.sleep(1000, signal).then(() => (shipper.uploadedBytes += bytes));
+  };
+  const outcome = old.member.switchover({}, never).then(() => undefined, codeOf);
+  expect(await world.settle(outcome)).toBe(code);
+});
+
+test("the last writes are shipped for as long as that makes progress", async () => {
+  const [old] = await start(false);
+  const { shipper } = old;
+  if (shipper === undefined) throw new Error("no shipper");
+  const finish = shipper.finish.bind(shipper);
+  shipper.finish = async (signal) => {
+    for (; shipper.uploadedBytes < 10; shipper.uploadedBytes++)
+      await old.clock.sleep(20_000, signal);
+    return await finish(signal);
+  };
+  const result = await world.settle(old.member.switchover({}, never), 300_000);
+  expect(result).toMatchObject({ primary: "new" });
+});
 
 test("a standby that joins after the announcement still answers it", async () => {
   world = new World(LEASE_MS);

@@ -30,9 +30,10 @@ import type { LeadershipEnd } from "../election/election.ts";
 import { PieceQueue } from "../successor/piece-queue.ts";
 import type { Succession } from "../successor/succession.ts";
 import { makeSuccession } from "./make-succession.ts";
+import { waitForDownloads } from "./wait-for-downloads.ts";
 
 /**
- * After this many time limits without an entry or an uploaded file, an epoch can't be opened, even
+ * After this many time limits without an entry or uploaded bytes, an epoch can't be opened, even
  * without an error.
  */
 const silentTimeouts = 10;
@@ -218,7 +219,13 @@ export class Term implements Primary {
     const hasMoreThanLog = ahead || tracker.reconciled === "Adoptable";
     const { writer, signal } = this;
     const input = { writer, image, ahead: hasMoreThanLog, signal, problems: this.#problems };
-    const { shipper, tasks } = await this.#context.replication.makeShipper(input);
+    const standbys = (): Succession["standbys"] => this.succession?.standbys ?? [];
+    const stalledMs = config.stop.shipTimeoutMs / 2;
+    const { shipper, tasks } = await this.#context.replication.makeShipper({
+      ...input,
+      untilDownloaded: (slot, inner) =>
+        waitForDownloads({ clock: deps.clock, standbys }, { slot, stalledMs }, inner),
+    });
     this.#shipper = shipper;
     this.#checkShipping();
     if (hasMoreThanLog && image.files.size === 0 && config.settings.durability !== "Async")
@@ -230,7 +237,7 @@ export class Term implements Primary {
         { epoch: this.epoch },
         "Shipping writes that the log lacks before the master starts",
       );
-      await this.track(this.#shipper.checkpoint("Start", this.signal));
+      await this.track(shipper.catchUp(this.signal));
     }
   }
 
@@ -253,7 +260,7 @@ export class Term implements Primary {
     const { openTimeoutMs } = config.failover;
     this.#progressMs = this.#nowMs();
     let withoutErrorMs = this.#progressMs;
-    let uploads = 0;
+    let uploadedBytes = 0;
     for (;;) {
       if (!(await pause(clock, Math.min(openTimeoutMs / 20, config.diskCheckMs), signal)))
         throw signal.reason;
@@ -261,8 +268,8 @@ export class Term implements Primary {
       const status = this.shipStatus;
       if (status === undefined && disk.fault?.kind === "Hangs") throw disk.fault.error;
       if (status !== undefined && this.#shipError === undefined) withoutErrorMs = nowMs;
-      if (status !== undefined && status.uploads > uploads) {
-        uploads = status.uploads;
+      if (status !== undefined && status.uploadedBytes > uploadedBytes) {
+        ({ uploadedBytes } = status);
         this.#progressMs = nowMs;
       }
       if (nowMs - Math.max(this.#progressMs, withoutErrorMs) >= openTimeoutMs) break;

@@ -13,7 +13,7 @@ import type {
   Shipper,
   ShipStatus,
 } from "../../replica/ship/ship-types.ts";
-import type { Follower } from "../../replica/follow/follower.ts";
+import type { Downloads, Follower } from "../../replica/follow/follower.ts";
 import type { Reconciled } from "../../replica/reconcile/reconciled.ts";
 
 /**
@@ -68,6 +68,10 @@ export class ModelFollower implements Follower {
 
   get image(): ImageState {
     return this.#disk.image;
+  }
+
+  get downloads(): Downloads {
+    return { slot: this.seen.slot, lagBytes: 0, receivedBytes: 0 };
   }
 
   get seen(): Position {
@@ -142,7 +146,7 @@ export class ModelShipper implements Shipper {
   #ended: unknown;
   /** Of the term. */
   readonly problems: Problems;
-  uploads = 0;
+  uploadedBytes = 0;
   masterStarts = 0;
   readonly checkpoints: CheckpointReason[] = [];
   readonly image = EMPTY_IMAGE;
@@ -189,6 +193,10 @@ export class ModelShipper implements Shipper {
     return this.writer.position;
   }
 
+  async catchUp(signal: AbortSignal): Promise<void> {
+    await this.checkpoint("Start", signal);
+  }
+
   async beforeRestart(signal: AbortSignal): Promise<void> {
     await this.barrier(signal);
   }
@@ -215,7 +223,8 @@ export class ModelShipper implements Shipper {
       lastCheckpointSlot: undefined,
       lastCheckpointWallMs: undefined,
       gaps: 0,
-      uploads: this.uploads,
+      tableLagBytes: 0,
+      uploadedBytes: this.uploadedBytes,
     };
   }
 

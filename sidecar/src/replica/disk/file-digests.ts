@@ -24,6 +24,11 @@ export class FileDigests {
     this.#fs = fs;
   }
 
+  /** Undefined if it was not read yet. */
+  known(stat: FileStat): Digest | undefined {
+    return this.#known.get(identityOf(stat));
+  }
+
   /**
    * `expected` is the file when the caller chose it. Throws `FileChanged` (transient) if it changed
    * since or changes during the read, and `FileNotFound` if it is gone.

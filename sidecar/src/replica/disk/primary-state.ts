@@ -1,3 +1,5 @@
+import type { Position } from "../../log/format/entry.ts";
+import { saveCoveredManifests, type ManifestPositions } from "./database/covered-manifests.ts";
 import { fileIdentity } from "./disk-image.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import { StateStore, type LocalState, identitiesIn } from "./local-state.ts";
@@ -8,13 +10,21 @@ import type { ReplicaDeps } from "./replica-deps.ts";
  * then compares the disk with the log from there on, and reads only the entries after it.
  */
 export class PrimaryState {
-  readonly #replica: Pick<ReplicaDeps, "fs" | "layout">;
+  readonly #replica: Pick<ReplicaDeps, "fs" | "layout" | "folders">;
   readonly #store: StateStore;
   #saved: LocalState | undefined;
 
-  constructor(replica: Pick<ReplicaDeps, "fs" | "layout">, store: StateStore) {
+  constructor(replica: Pick<ReplicaDeps, "fs" | "layout" | "folders">, store: StateStore) {
     this.#replica = replica;
     this.#store = store;
+  }
+
+  /** See `saveCoveredManifests`. Throws the errors of the file system. One call at a time. */
+  saveCovered(
+    at: { readonly claim: Position; readonly slot: number },
+    manifests: ManifestPositions,
+  ): Promise<void> {
+    return saveCoveredManifests(this.#replica, at, manifests);
   }
 
   /** Throws the errors of the file system. One call at a time. */

@@ -1,8 +1,8 @@
 import { MetaMasterError, hasCode } from "../../base/errors.ts";
 import type { FileStat, FileSystem } from "../../base/file-system.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
-import { checkBlobFile } from "../../rocksdb/table/check-blob-file.ts";
-import { checkTable } from "../../rocksdb/table/check-table.ts";
+import { checkBlobFile, hasBlobMagic } from "../../rocksdb/table/check-blob-file.ts";
+import { checkTable, FOOTER_BYTES, hasTableMagic } from "../../rocksdb/table/check-table.ts";
 import { READ_BYTES_MAX, type TableCheck } from "../../rocksdb/table/table-check.ts";
 import { identityOf } from "./file-digests.ts";
 
@@ -21,9 +21,9 @@ export interface TableDamage {
 }
 
 /**
- * Verifies a table or blob file against RocksDB's own checksums. A MANIFEST must name the file:
- * before that it may be unfinished. EIO counts as damage. Throws `FileNotFound` if the file is
- * gone, and `FileChanged` (transient) if it changes during the check.
+ * Verifies a table or blob file against RocksDB's own checksums. An unfinished one counts as
+ * damaged. EIO counts as damage. Throws `FileNotFound` if the file is gone, and `FileChanged`
+ * (transient) if it changes during the check.
  */
 export async function findTableDamage(
   fs: FileSystem,
@@ -44,6 +44,19 @@ export async function findTableDamage(
   if (check.kind === "unchecked") return { unchecked: check.reason };
   const reason = "the file doesn't end with a magic number of RocksDB";
   return isBlockBased ? { damage: reason } : { unchecked: reason };
+}
+
+/** RocksDB writes the footer of a table or blob file last. Throws `FileNotFound`. */
+export async function hasFooter(fs: FileSystem, path: string, size: number): Promise<boolean> {
+  if (size < FOOTER_BYTES) return false;
+  const file = await fs.open(path, "read");
+  try {
+    const tail = new Uint8Array(FOOTER_BYTES);
+    await file.read(tail, size - FOOTER_BYTES);
+    return path.endsWith(".blob") ? hasBlobMagic(tail) : hasTableMagic(tail);
+  } finally {
+    await file.close();
+  }
 }
 
 async function checkFile(

@@ -60,6 +60,8 @@ export class TableFetcher {
   readonly #running = new Map<Digest, Promise<string>>();
   /** The identities of the files that this object has verified. */
   readonly #downloaded = new Map<Digest, string>();
+  /** It grows while any download advances. */
+  receivedBytes = 0;
 
   constructor(deps: FetchDeps, config: FetchConfig = fetchDefaults) {
     this.#deps = deps;
@@ -112,10 +114,14 @@ export class TableFetcher {
     });
   }
 
-  /** Removes all downloads, complete or not. */
-  async clear(): Promise<void> {
-    this.#downloaded.clear();
-    await removeNamed(this.#deps.fs, this.#deps.folders.incoming, DOWNLOAD_NAME);
+  /** Removes the downloads, complete or not, except those that are running or `kept`. */
+  async clear(kept: ReadonlySet<Digest> = new Set()): Promise<void> {
+    for (const sha256 of this.#downloaded.keys())
+      if (!kept.has(sha256)) this.#downloaded.delete(sha256);
+    const isNeeded = (sha256: Digest): boolean => kept.has(sha256) || this.#running.has(sha256);
+    await removeNamed(this.#deps.fs, this.#deps.folders.incoming, {
+      test: (name) => DOWNLOAD_NAME.test(name) && !isNeeded(name.replace(/\.part$/, "")),
+    });
   }
 
   async #fetch(
@@ -239,6 +245,7 @@ export class TableFetcher {
         hash.update(bytes);
         await written;
         offset += bytes.length;
+        this.receivedBytes += bytes.length;
         onBytes(bytes.length);
         freeMemory(bytes);
         await ahead.shift();

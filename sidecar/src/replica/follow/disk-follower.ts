@@ -14,7 +14,8 @@ import { parseFileName } from "../../rocksdb/file-names.ts";
 import { DiskImage } from "../disk/disk-image.ts";
 import { EntryStream } from "../../log/entry-stream.ts";
 import { ImageBuilder, type EffectiveEntry } from "../disk/image-builder.ts";
-import type { Follower } from "./follower.ts";
+import type { Downloads, Follower } from "./follower.ts";
+import { Prefetcher } from "./prefetcher.ts";
 import { claimedImage, prepareForOpen } from "../disk/prepare-for-open.ts";
 import { Mutex } from "../../base/concurrency/mutex.ts";
 import type { FileIdentity, StateStore } from "../disk/local-state.ts";
@@ -53,6 +54,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
   readonly #stream: EntryStream;
   readonly #builder: ImageBuilder;
   readonly #disk: DiskImage;
+  readonly #prefetcher: Prefetcher;
   readonly #identities: Map<ImagePath, FileIdentity>;
   readonly #mutex = new Mutex();
   /** Applied to the image in memory, but not to the disk yet. More than one only after an error. */
@@ -74,6 +76,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
     this.#stream = new EntryStream(replica.reader, replica.clock, image.position);
     this.#builder = new ImageBuilder(replica, image);
     this.#disk = new DiskImage(replica, image.files);
+    this.#prefetcher = new Prefetcher(replica, this.#disk.fetcher, this.#builder.image);
     this.#identities = new Map(deps.identities);
     this.#image = image;
     this.#savedSlot = image.position.slot;
@@ -94,10 +97,15 @@ export class DiskFollower implements Follower, VerifiedDisk {
     return this.#manifestChanges + this.#disk.appends.copies;
   }
 
+  get downloads(): Downloads {
+    return this.#prefetcher.downloads;
+  }
+
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
     return this.#mutex.runExclusive(async () => {
       try {
         await this.#advance(signal);
+        this.#prefetcher.update(signal);
       } catch (error) {
         // A table may be deleted long before the entry that names it, if no kept snapshot needs the
         // table. And the primary stores a snapshot that doesn't need a damaged object.
@@ -128,8 +136,18 @@ export class DiskFollower implements Follower, VerifiedDisk {
   }
 
   /** Closes the files, for a follower that is no longer used. Saves nothing. */
-  close(): Promise<void> {
-    return this.#disk.close();
+  async close(): Promise<void> {
+    await this.#prefetcher.stop();
+    await this.#disk.close();
+  }
+
+  /** After `prepareForOpen`, while the master starts. Never rejects. */
+  async removeDownloads(): Promise<void> {
+    await this.#prefetcher.stop();
+    await this.#disk.fetcher.clear().catch((error: unknown) => {
+      const message = `Can't remove the tables that were downloaded in advance: ${messageOf(error)}`;
+      this.#deps.replica.logger.warn({ err: error }, message);
+    });
   }
 
   prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState> {
@@ -142,6 +160,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
         );
       }
 
+      void this.#prefetcher.stop();
       await this.#save();
       await this.#disk.close();
       // The disk belongs to the master now.
@@ -201,6 +220,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
     if (effective.length > 0) this.#batches.push(effective);
     else if (entry.header.more) await this.#prefetch(entry, signal);
     await this.#applyPending(signal);
+    // A busy standby may never see the end of the log.
+    if (entry.operations.some(({ type }) => type === "discard")) await this.#removeUnused();
   }
 
   /** Also repeats a save that was due and has failed, before another entry is read. */
@@ -234,12 +255,17 @@ export class DiskFollower implements Follower, VerifiedDisk {
     }
   }
 
-  /** At the end of the log unused downloads belong to a discarded group. */
   async #atEnd(): Promise<void> {
     this.#endSlot = this.#stream.position.slot;
+    await this.#removeUnused();
+  }
+
+  /** Outside a group, downloads that are no uploads were discarded, or their group was. */
+  async #removeUnused(): Promise<void> {
     if (!this.#hasDownloads || this.#stream.position.slot !== this.#builder.image.position.slot)
       return;
-    await this.#disk.fetcher.clear();
+    const { uploads } = this.#builder.image;
+    await this.#disk.fetcher.clear(new Set([...uploads.values()].map(({ sha256 }) => sha256)));
     this.#hasDownloads = false;
   }
 

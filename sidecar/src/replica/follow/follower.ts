@@ -1,6 +1,16 @@
 import type { Position, ReadEntry } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 
+/** How far a standby is with the tables that `upload` entries name. */
+export interface Downloads {
+  /** It has those of the entries up to this slot. */
+  readonly slot: number;
+  /** The size of the others. */
+  readonly lagBytes: number;
+  /** It grows while any download advances. */
+  readonly receivedBytes: number;
+}
+
 /** Applies the log to this member's disk. */
 export interface Follower {
   /** The image on the disk. */
@@ -14,6 +24,7 @@ export interface Follower {
    * because the disk may be older than what was read from it before.
    */
   readonly generation: number | undefined;
+  readonly downloads: Downloads;
   /**
    * Reads and applies new entries. Returns them in order, including those of an open group. [] at
    * the end of the log.

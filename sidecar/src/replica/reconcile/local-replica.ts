@@ -1,3 +1,7 @@
+import {
+  readCoveredManifests,
+  type ManifestPositions,
+} from "../disk/database/covered-manifests.ts";
 import { identitiesIn } from "../disk/local-state.ts";
 import { TABLES_BEFORE_OPEN_MS, findDamage } from "../disk/damage.ts";
 import type { Position } from "../../log/format/entry.ts";
@@ -39,6 +43,8 @@ export class LocalReplica {
    * snapshot.
    */
   #snapshotRequired = false;
+  /** Of the epoch before `prepareAhead`. If the new one can't be opened, the next one has none. */
+  coveredManifests: ManifestPositions = new Map();
 
   constructor(deps: ReconcileDeps, config: ReconcileConfig) {
     this.#deps = deps;
@@ -100,6 +106,11 @@ export class LocalReplica {
     return this.#follower;
   }
 
+  /** A primary has no use for the tables that it has downloaded in advance. Never rejects. */
+  async removeDownloads(): Promise<void> {
+    await this.#follower?.removeDownloads();
+  }
+
   /**
    * Prepares an `Ahead` or `Adoptable` disk for the master, after this member's claim. What the
    * disk has beyond `image` is shipped first.
@@ -113,6 +124,10 @@ export class LocalReplica {
     const { replica, store, run } = this.#deps;
     const disk = new DiskImage(replica, new Map());
     await disk.staging.clear();
+    const found = await store.read();
+    const before = found.found === "state" ? found.state.claim : undefined;
+    const { slot } = image.position;
+    this.coveredManifests = await readCoveredManifests(replica, { claim: before, slot });
     const claimed = claimedImage(new Image(image), claim, epoch);
     await prepareForOpen({
       replica,

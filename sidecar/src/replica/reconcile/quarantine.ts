@@ -13,6 +13,7 @@ import type { QuarantineReport } from "./reconciled.ts";
 import { faultOf } from "../disk/file-fault.ts";
 import { FileDigests } from "../disk/file-digests.ts";
 import { holdsBytes, listLocalFiles, type LocalFile } from "../disk/local-files.ts";
+import type { ManifestPositions } from "../disk/database/covered-manifests.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { readWal } from "../disk/database/read-wal.ts";
 import { relativeTo } from "../disk/files/layout.ts";
@@ -36,6 +37,8 @@ export interface Diverged {
   readonly different: ReadonlySet<ImagePath>;
   /** If false, tables are compared by digest, not only by size. */
   readonly trustTables: boolean;
+  /** See `saveCoveredManifests`. */
+  readonly coveredManifests?: ManifestPositions | undefined;
 }
 
 interface UnshippedFile extends LocalFile {
@@ -69,11 +72,27 @@ export class Quarantine {
     const listed = await listLocalFiles(this.#replica, diverged.image);
     const files = listed.filter(({ kind }) => kind === "file");
     const kept = await this.#findUnshipped(files, diverged, signal);
-    const report = kept.some((file) => holdsData(file, diverged.image))
+    const covered = await this.#findCovered(files, diverged);
+    const report = kept.some((file) => !covered.has(file.path) && holdsData(file, diverged.image))
       ? ((await this.#findEarlier(diverged, kept)) ?? (await this.#save(diverged, kept, signal)))
       : undefined;
     await new OwnFiles(this.#replica).recordLeft(files.map(({ local }) => local));
     return report;
+  }
+
+  /** The MANIFESTs whose edits beyond the image add no rows, each with its CURRENT. */
+  async #findCovered(
+    files: readonly LocalFile[],
+    { coveredManifests, different }: Diverged,
+  ): Promise<ReadonlySet<ImagePath>> {
+    const covered = new Set<ImagePath>();
+    for (const [database, { name, inode, end }] of coveredManifests ?? []) {
+      const manifest = files.find(({ path }) => path === `${database}/${name}`);
+      if (manifest?.size !== end || different.has(manifest.path)) continue;
+      if (String((await this.#replica.fs.stat(manifest.local))?.inode) !== inode) continue;
+      covered.add(manifest.path).add(`${database}/CURRENT`);
+    }
+    return covered;
   }
 
   async #save(

@@ -29,6 +29,7 @@ import type { Reconciled } from "./reconciled.ts";
 import { imageAt } from "../restore/image-at.ts";
 import { restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
 import { findSequenceGap } from "./sequence-gap.ts";
+import { readCoveredManifests } from "../disk/database/covered-manifests.ts";
 import { RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-state.ts";
 
 export interface ReconcileConfig {
@@ -406,6 +407,7 @@ export class Reconciler {
     signal: AbortSignal,
   ): Promise<ReconcileResult> {
     const { image, forkedAt, state, how, trustTables, isOwn = false } = input;
+    const claim = isOwn && trustTables ? state?.claim : undefined;
     const diverged: Diverged = {
       image,
       forkedAt,
@@ -413,6 +415,10 @@ export class Reconciler {
       run: state?.runs.at(-1) ?? "unknown",
       different: await findDifferentFiles(this.#deps, image, isOwn, signal),
       trustTables,
+      coveredManifests: await readCoveredManifests(this.#deps.replica, {
+        claim,
+        slot: forkedAt.slot,
+      }),
     };
     const quarantine = await this.#quarantine.keep(diverged, signal);
     const result = await this.#restore(how, signal);

@@ -127,7 +127,7 @@ test.each([
 
 test("holes are not uploaded", async () => {
   await start(100 * CHUNK);
-  expect(bench.shipper.status.uploads).toBe(0);
+  expect(bench.shipper.status.uploadedBytes).toBe(0);
   expect(bench.image().files.get("@extra/journal")).toMatchObject({ chunks: new Map() });
 });
 

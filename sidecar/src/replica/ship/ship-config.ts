@@ -27,6 +27,11 @@ export interface ShipConfig {
   };
   /** Tables uploaded at a time. */
   readonly transfer: { readonly parallel: number };
+  /**
+   * Writes may wait for so many bytes of new tables. More are uploaded before a checkpoint needs
+   * them, and standbys download them before it takes effect (docs/decisions/0060).
+   */
+  readonly backlogBytesMax: number;
   /** The most bytes in an entry's body before compression, up to ENTRY_BODY_BYTES_MAX. */
   readonly entryBodyBytesMax: number;
   /** The size of the chunks of extra files, a multiple of 64. All their limits scale with it. */
@@ -49,6 +54,7 @@ export const shipDefaults: Omit<ShipConfig, "layout"> = {
   wal: { maxDelayMs: 500, maxRetainedBytes: 8 * 1024 ** 3 },
   checkpoint: { intervalMs: 300_000, walBytes: 256 * 1024 ** 2 },
   transfer: { parallel: 4 },
+  backlogBytesMax: 4 * 1024 ** 2,
   entryBodyBytesMax: 8 * 1024 ** 2,
   chunkBytes: 1024 ** 2,
   baseAfterSlots: 4096,
@@ -75,10 +81,12 @@ export interface ShipDeps extends TransferDeps {
   /** The state of the log at this epoch's claim. */
   readonly image: ImageState;
   readonly snapshots: SnapshotStore;
-  readonly state: Pick<PrimaryState, "save">;
+  readonly state: Pick<PrimaryState, "save" | "saveCovered">;
   readonly damage: KnownDamage;
   /** A file differs from the image, but the master may have replaced it. */
   readonly onDiffers: (file: ImagePath) => void;
+  /** Resolves when the standbys have the uploads up to this slot, or make no progress. */
+  readonly untilDownloaded?: ((slot: number, signal: AbortSignal) => Promise<void>) | undefined;
   /** Does a process hold RocksDB's lock on this file? */
   readonly isLocked: (path: string) => boolean;
 }

@@ -4,23 +4,27 @@ import type { ChangingFile } from "./source/cut.ts";
 import type { UnprotectedFile } from "./source/shipped-extra-files.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { Appended, Draft, LogWriter } from "../../log/log-types.ts";
-import type { CheckpointReason } from "./checkpoint/checkpoint-types.ts";
+import type { CheckpointReason, UploadStatus } from "./checkpoint/checkpoint-types.ts";
 import type { MeasuredType, NewestFiles } from "./newest-files.ts";
 
 export type { CheckpointReason, NewestFiles };
 
-export interface ShipStatus {
+export interface ShipStatus extends UploadStatus {
   readonly durable: Position;
   /** Age of the oldest byte seen on disk that is not yet durable; 0 if none. */
   readonly durableLagSeconds: number;
+  /** All bytes that are not uploaded yet, including `tableLagBytes`. */
   readonly durableLagBytes: number;
   readonly unprotectedFiles: readonly UnprotectedFile[];
   readonly retainedBytes: number;
   readonly lastCheckpointSlot: number | undefined;
   readonly lastCheckpointWallMs: number | undefined;
   readonly gaps: number;
-  /** Files that this epoch has uploaded. */
-  readonly uploads: number;
+}
+
+/** Bytes of WALs and extra files that are not durable. */
+export function writeLagBytes(status: ShipStatus | undefined): number {
+  return status === undefined ? 0 : status.durableLagBytes - status.tableLagBytes;
 }
 
 /** The log has everything that was on the disk at one moment. */
@@ -51,6 +55,8 @@ export interface Shipper {
   /** What the master has written to its databases. It needs no bucket, and no round. */
   measureNewest(types: readonly MeasuredType[]): Promise<NewestFiles>;
   checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position>;
+  /** Before the master first starts on a disk that is ahead: makes all of its writes durable. */
+  catchUp(signal: AbortSignal): Promise<void>;
   /**
    * The master has ended and will start again: makes its last writes durable. If it then only
    * recovers its databases, new WAL need not wait for a checkpoint. Rejects like `barrier`.
@@ -59,8 +65,9 @@ export interface Shipper {
   /** The master is started: a checkpoint may be required before more WAL. */
   masterStarting(): void;
   /**
-   * The master has ended: ships its last records and a checkpoint. Resolves with the last durable
-   * position. `wasStopped`: it has not crashed, so it may have removed a database on its way out.
+   * The master has ended: ships its last records, and a checkpoint unless that has many new tables.
+   * Resolves with the last durable position. `wasStopped`: it has not crashed, so it may have
+   * removed a database on its way out.
    */
   finish(signal: AbortSignal, wasStopped?: boolean): Promise<Position>;
   /**

@@ -35,7 +35,7 @@ test("a state that can't be saved is listed beside another problem, and ends wit
   const save = async (): Promise<void> => {
     if (isFull) throw new MetaMasterError("DiskFull", "no space is left");
   };
-  const database = await afterBarrier(1, { state: { save } });
+  const database = await afterBarrier(1, { state: { save, saveCovered: async () => undefined } });
   bench.snapshotError = refused;
   await expect(bench.checkpoint()).rejects.toThrow("Can't store the snapshot");
   await bench.until(() =>

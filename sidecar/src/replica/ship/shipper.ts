@@ -1,10 +1,8 @@
-import { CutShipper } from "./cut-shipper.ts";
 import { DamageFound } from "./source/damage-found.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
-import { untilAborted } from "../../base/concurrency/scope.ts";
+import { Scope, untilAborted } from "../../base/concurrency/scope.ts";
 import { StateSaver } from "./state-saver.ts";
 import { Suspicion } from "./suspicion.ts";
-import { BufferPool } from "../../base/buffer-pool.ts";
 import {
   rejectAll,
   resolveAll,
@@ -15,15 +13,8 @@ import { MetaMasterError, hasCode } from "../../base/errors.ts";
 import type { Position, ImagePath } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import type { Appended, Draft, LogWriter, NewestSnapshot } from "../../log/log-types.ts";
-import { FileDigests } from "../disk/file-digests.ts";
-import { Listings } from "../disk/files/listing.ts";
-import { AppendQueue } from "./append/append-queue.ts";
-import { EntryBatcher } from "./append/entry-batcher.ts";
-import { type ShipWalDeps } from "./append/ship-wal.ts";
-import { Checkpoints } from "./checkpoint/checkpoints.ts";
-import { RequiredCheckpoint } from "./checkpoint/required-checkpoint.ts";
-import { Snapshotter } from "./checkpoint/snapshotter.ts";
-import { Uploader } from "./checkpoint/uploader.ts";
+import type { ManifestPositions } from "../disk/database/covered-manifests.ts";
+import { CoveredSaver } from "./covered-saver.ts";
 import { LastDurableCut, type DurableCut } from "./durable-cut.ts";
 import { Image } from "../../log/format/image.ts";
 import { GroupCommit } from "./group-commit.ts";
@@ -31,13 +22,10 @@ import { Lag } from "./lag.ts";
 import { measureNewest, type MeasuredType, type NewestFiles } from "./newest-files.ts";
 import { Pacer, type Outcome } from "./pacer.ts";
 import type { ShipConfig, ShipDeps } from "./ship-config.ts";
+import { makeShipParts, type ShipParts } from "./ship-parts.ts";
 import { barrierFailed } from "./ship-errors.ts";
 import type { CheckpointReason, ShippedCut, Shipper, ShipStatus } from "./ship-types.ts";
 import { type ChangingFile, type Cut } from "./source/cut.ts";
-import { Links } from "./source/links.ts";
-import { MasterFiles } from "./source/master-files.ts";
-import { ShippedImage } from "./source/shipped-image.ts";
-import { WalRetention } from "./wal-retention.ts";
 
 /** Less than this is encoded and cut in a fraction of the time that a put takes. */
 const GATHER_BYTES_MAX = 256 * 1024;
@@ -56,21 +44,23 @@ export class PrimaryShipper implements Shipper {
   readonly #deps: ShipDeps;
   /** Ends everything of this epoch. */
   readonly #life = new AbortController();
-  readonly #files: MasterFiles;
+  readonly #files: ShipParts["files"];
   /** As the stored entries make it. */
   readonly #image: Image;
-  readonly #required: RequiredCheckpoint;
-  readonly #cuts: CutShipper;
-  readonly #appendQueue: AppendQueue;
-  readonly #uploader: Uploader;
-  readonly #snapshotter: Snapshotter;
-  readonly #checkpoints: Checkpoints;
+  readonly #required: ShipParts["required"];
+  readonly #cuts: ShipParts["cuts"];
+  readonly #appendQueue: ShipParts["appendQueue"];
+  readonly #uploader: ShipParts["uploader"];
+  readonly #newTables: ShipParts["newTables"];
+  readonly #snapshotter: ShipParts["snapshotter"];
+  readonly #checkpoints: ShipParts["checkpoints"];
   readonly #barriers: SharedFlush<Shipped>;
   readonly #groupCommit: GroupCommit;
   readonly #pacer: Pacer;
-  readonly #walRetention: WalRetention;
+  readonly #walRetention: ShipParts["walRetention"];
   readonly #suspicion: Suspicion;
   readonly #saver: StateSaver;
+  readonly #coveredSaver: CoveredSaver;
   readonly #lag = new Lag();
   readonly #startedMs: number;
   #shippedBytes = 0;
@@ -82,88 +72,56 @@ export class PrimaryShipper implements Shipper {
   #restart: object | undefined;
   /** The master starts with exactly the image. */
   #startsWithImage = false;
+  /** The disk was ahead of the image only by WAL. */
+  #isResumed = false;
   #hasMasterStarted = false;
   /** The master has ended because this member asked it to. */
   #wasStopped = false;
   #running: Promise<void> | undefined;
-  #saving: Promise<void> | undefined;
+  #saving: Promise<unknown> | undefined;
 
   constructor(config: ShipConfig, deps: ShipDeps) {
     this.#deps = deps;
-    const { fs, clock, writer, image, logger, metrics } = deps;
+    const { fs, clock, writer } = deps;
+    const { signal } = this.#life;
     this.#startedMs = clock.monotonicMs();
-    const { entryBodyBytesMax: bodyBytesMax, layout, wal } = config;
-    const [links, shipped] = [new Links(fs, layout), new ShippedImage(image)];
-    const buffers = new BufferPool(bodyBytesMax);
-    const shared = { ...deps, links, shipped, buffers, listings: new Listings(fs, clock) };
-    const problems = deps.problems.until(this.#life.signal);
+    const problems = deps.problems.until(signal);
     problems.watch("Shipping", () => this.#absentError);
     problems.watch("Disk", () => this.#files.linkError);
     this.writer = writer;
-    this.#image = new Image(image);
+    this.#image = new Image(deps.image);
     this.#saver = new StateSaver({ ...deps, image: this.#image });
+    this.#coveredSaver = new CoveredSaver(deps);
     this.#suspicion = new Suspicion(fs, clock, () => this.#files.databaseDirectories());
     this.#barriers = new SharedFlush(clock);
     this.#groupCommit = new GroupCommit(clock, this.#barriers);
-    this.#required = new RequiredCheckpoint(logger);
-    this.#files = new MasterFiles(config, {
-      ...shared,
+    ({
+      required: this.#required,
+      files: this.#files,
+      appendQueue: this.#appendQueue,
+      uploader: this.#uploader,
+      newTables: this.#newTables,
+      snapshotter: this.#snapshotter,
+      checkpoints: this.#checkpoints,
+      cuts: this.#cuts,
+      walRetention: this.#walRetention,
+    } = makeShipParts(config, deps, {
+      signal,
+      image: this.#image,
+      lag: this.#lag,
       master: () => (this.#isMasterRunning ? "Running" : this.#wasStopped ? "Stopped" : "Unknown"),
-      partBytesMax: EntryBatcher.operationBytesMax(bodyBytesMax),
-      requireCheckpoint: (cause) => this.#required.require(cause),
-      onSeen: (bytes) => this.#lag.saw(bytes, clock.monotonicMs()),
-      onObsolete: (bytes) => this.#lag.settled(bytes),
-    });
-    const databases = (): MasterFiles["databases"] => this.#files.databases;
-    this.#appendQueue = new AppendQueue(writer, shipped, {
-      signal: this.#life.signal,
+      isFinishing: () => this.#isFinishing,
       onStored: (draft, appended) => this.#stored(draft, appended),
       onSynced: (ms) => this.#groupCommit.putTook(ms),
-    });
-    const shipWalDeps: ShipWalDeps = {
-      appendQueue: this.#appendQueue,
-      bodyBytesMax,
-      onShipped: (database, bytes) => {
-        this.#shippedBytes += bytes;
-        this.#checkpoints.walShipped(bytes);
-        metrics.walShipped(database, bytes);
-      },
-    };
-    this.#uploader = new Uploader(deps, new FileDigests(fs), shipped, config.transfer.parallel);
-    const toLocal = (file: ImagePath): string | undefined => this.#files.toLocal(file);
-    this.#snapshotter = new Snapshotter(config, { ...deps, image: this.#image, toLocal });
-    this.#checkpoints = new Checkpoints(config.checkpoint, {
-      ...shared,
-      ...shipWalDeps,
-      databases,
-      extraFiles: this.#files.extraFiles,
-      required: this.#required,
-      uploader: this.#uploader,
-      snapshotter: this.#snapshotter,
+      onShipped: (bytes) => (this.#shippedBytes += bytes),
       onUploaded: () => this.#pacer.wake(),
-    });
-    this.#cuts = new CutShipper({
-      ...shipWalDeps,
-      clock,
-      files: this.#files,
-      checkpoints: this.#checkpoints,
-      required: this.#required,
-      signal: this.#life.signal,
-      isFinishing: () => this.#isFinishing,
-    });
+    }));
     this.#pacer = new Pacer(fs, clock, {
-      wal,
+      wal: config.wal,
       directories: () => this.#files.directories(),
       peek: () => this.#files.peek(),
       dueInMs: () => this.#saver.roundDueInMs(),
       isUrgent: () => this.#isUrgent,
-    });
-    this.#walRetention = new WalRetention(clock, wal, {
-      databases,
-      links,
-      problems: deps.problems,
-      isGroupOpen: () => this.#appendQueue.isGroupOpen,
-      restartCheckpoint: () => this.#checkpoints.restartBackground(),
     });
     this.#required.require({ reason: "Start", message: `epoch ${writer.epoch} begins` });
   }
@@ -178,6 +136,23 @@ export class PrimaryShipper implements Shipper {
     this.#startsWithImage = true;
   }
 
+  /**
+   * Call it before the master starts, if the disk is ahead of the image. If only by WAL and
+   * compactions, writes wait for no table. `manifests`: what the last run has saved.
+   */
+  async diskIsAhead(manifests: ManifestPositions): Promise<void> {
+    const { version } = this.#required;
+    // The first round meets the same error, and reports it.
+    this.#isResumed = await this.#files
+      .resume(this.#deps.image, manifests, this.#life.signal)
+      .catch(() => false);
+    if (this.#isResumed) this.#required.satisfy(version);
+  }
+
+  async catchUp(signal: AbortSignal): Promise<void> {
+    await (this.#isResumed ? this.#shipBeforeStart(signal) : this.checkpoint("Start", signal));
+  }
+
   async run(signal: AbortSignal): Promise<void> {
     const onAbort = (): void => this.#life.abort(signal.reason);
     if (signal.aborted) onAbort();
@@ -185,7 +160,9 @@ export class PrimaryShipper implements Shipper {
     try {
       if (this.#lastCut !== undefined) return;
       await this.#files.prepare();
-      this.#saving = this.#saver.run(this.#life.signal);
+      this.#saving = Promise.all(
+        [this.#saver, this.#coveredSaver].map((each) => each.run(this.#life.signal)),
+      );
       this.#running = this.#loop();
       await this.#running;
     } catch (error) {
@@ -239,12 +216,17 @@ export class PrimaryShipper implements Shipper {
   }
 
   async beforeRestart(signal: AbortSignal): Promise<void> {
+    const { absent } = await this.#shipBeforeStart(signal);
+    if (absent !== undefined) throw barrierFailed(absent);
+  }
+
+  async #shipBeforeStart(signal: AbortSignal): Promise<ShippedCut> {
     this.#restart = {};
     this.#files.extraFiles.compareAll();
-    const { absent } = await this.barrier(signal);
-    if (absent !== undefined) throw barrierFailed(absent);
+    const shipped = await this.barrier(signal);
     // The disk is compared with the image next.
     await untilAborted(this.#appendQueue.stored(), signal);
+    return shipped;
   }
 
   masterStarting(): void {
@@ -269,6 +251,7 @@ export class PrimaryShipper implements Shipper {
       await this.#running;
       await this.#shipTheRest();
       this.#lastCut = { position: this.writer.position, absent: this.#files.absent };
+      this.#coveredSaver.covered(this.#files.coveredManifests);
       resolveAll(this.#barriers.take(), this.#lastCut);
       const error = new MetaMasterError(
         "ShippingEnded",
@@ -276,6 +259,7 @@ export class PrimaryShipper implements Shipper {
       );
       await this.#end(error);
       this.#saver.shippedThrough(Infinity, []);
+      await this.#coveredSaver.save();
       await this.#saver.save().catch((cause: unknown) => {
         this.#deps.problems.set("Disk", cause, "Can't save the state of this disk");
       });
@@ -289,16 +273,17 @@ export class PrimaryShipper implements Shipper {
   }
 
   get status(): ShipStatus {
+    const tables = this.#newTables.status;
     return {
       durable: this.writer.position,
       durableLagSeconds: this.#lag.seconds(this.#deps.clock.monotonicMs()),
-      durableLagBytes: this.#lag.bytes,
+      durableLagBytes: this.#lag.bytes + tables.tableLagBytes,
+      ...tables,
       unprotectedFiles: this.#files.unprotected,
       retainedBytes: this.#walRetention.retainedBytes,
       lastCheckpointSlot: this.#checkpoints.lastSlot,
       lastCheckpointWallMs: this.#checkpoints.lastWallMs,
       gaps: this.#required.gaps,
-      uploads: this.#uploader.uploads,
     };
   }
 
@@ -308,7 +293,7 @@ export class PrimaryShipper implements Shipper {
     return isStarting ? undefined : absent;
   }
 
-  /** A trim changes what the image counts as garbage. */
+  /** Trims and uploads change the image's lists of objects. */
   othersStored(draft: Draft, appended: Appended): void {
     if (draft.kind !== "wal" && draft.kind !== "checkpoint") this.#apply(draft, appended);
     this.#uploader.forgetTrimmed(draft.operations);
@@ -373,11 +358,19 @@ export class PrimaryShipper implements Shipper {
     const { signal } = this.#life;
     const walRetention = this.#walRetention.run(signal);
     walRetention.catch(() => undefined);
-    while (!this.#isFinishing) {
-      const startedMs = this.#deps.clock.monotonicMs();
-      const outcome = await this.#round();
-      if (this.#isFinishing) break;
-      await this.#pacer.pause(outcome, startedMs, signal);
+    const ended = new Scope(signal);
+    const newTables = this.#newTables.run(ended.signal);
+    try {
+      while (!this.#isFinishing) {
+        const startedMs = this.#deps.clock.monotonicMs();
+        const outcome = await this.#round();
+        if (this.#isFinishing) break;
+        if (outcome !== "failed") this.#newTables.roundEnded();
+        await this.#pacer.pause(outcome, startedMs, signal);
+      }
+    } finally {
+      ended.abort(new Error("the master has ended"));
+      await newTables;
     }
     this.#walRetention.stop();
     await walRetention;
@@ -446,6 +439,7 @@ export class PrimaryShipper implements Shipper {
     round: { readonly wallMs: number; readonly remember: (cut: DurableCut) => void },
   ): Promise<void> {
     const extraBytes = this.#files.extraFiles.takeLag();
+    const manifests = this.#required.cause ? undefined : this.#files.coveredManifests;
     try {
       // Both now, so that neither waits for the entries of later rounds.
       const stored = this.#appendQueue.stored("Eventually").then(
@@ -459,6 +453,7 @@ export class PrimaryShipper implements Shipper {
       resolveAll(callers, { position: this.writer.position, absent: shipped.absent });
       if (!(await stored)) return;
       this.#saver.shippedThrough(round.wallMs, shipped.cut.extraFiles);
+      if (manifests !== undefined) this.#coveredSaver.covered(manifests);
       await this.#files.releaseShipped();
     } catch (error) {
       rejectAll(callers, barrierFailed(error));
@@ -478,6 +473,7 @@ export class PrimaryShipper implements Shipper {
     await this.#appendQueue.stored();
     if (this.#checkpoints.hasChanged) await this.#lastCheckpoint();
     await this.#appendQueue.stored();
+    await this.#uploader.entries.written();
     await this.#checkpoints.snapshotsStored();
     await this.#files.releaseShipped();
   }

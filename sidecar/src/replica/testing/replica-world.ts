@@ -156,6 +156,8 @@ export class World {
 export interface MemberOptions {
   readonly fs?: FileSystem;
   readonly bucket?: Bucket;
+  /** For the shipper's uploads. */
+  readonly tableBucket?: Bucket;
   readonly separateWal?: boolean;
   readonly exclude?: readonly string[];
   readonly databases?: readonly string[];
@@ -163,6 +165,7 @@ export interface MemberOptions {
   readonly directory?: string;
   readonly snapshots?: boolean;
   readonly baseAfterSlots?: number;
+  readonly backlogBytesMax?: number;
   /** Until writes are shipped without a barrier. */
   readonly maxDelayMs?: number;
 }
@@ -319,8 +322,11 @@ export class Member {
             deadline(),
           )
         : await this.follower.prepareForOpen(position, epoch + 1, deadline());
-    this.#ship(image);
-    if (reconciled.state === "Ahead" || reconciled.state === "Adoptable") await this.checkpoint();
+    const shipper = this.#makeShipper(image);
+    const isAhead = this.follower === undefined;
+    if (isAhead) await shipper.diskIsAhead(this.localReplica.coveredManifests);
+    this.#running = shipper.run(this.#abort.signal).catch((error: unknown) => error);
+    if (isAhead) await shipper.catchUp(deadline());
   }
 
   async claim(end: Position, epoch: number): Promise<LogWriter> {
@@ -341,7 +347,7 @@ export class Member {
     return claimed.writer;
   }
 
-  #ship(image: ImageState): void {
+  #makeShipper(image: ImageState): PrimaryShipper {
     const { world } = this;
     const writer = this.writer;
     if (writer === undefined) throw new Error("no epoch");
@@ -350,13 +356,14 @@ export class Member {
         ...shipDefaults,
         wal: { ...shipDefaults.wal, maxDelayMs: this.#options.maxDelayMs ?? 5 },
         layout: this.layout,
+        backlogBytesMax: this.#options.backlogBytesMax ?? shipDefaults.backlogBytesMax,
         baseAfterSlots: this.#options.baseAfterSlots ?? shipDefaults.baseAfterSlots,
       },
       {
         fs: this.fs,
         clock: world.clock,
         random: world.random,
-        bucket: world.bucket,
+        bucket: this.#options.tableBucket ?? world.bucket,
         writer,
         logger: this.logged,
         progress: { report: () => undefined },
@@ -370,7 +377,7 @@ export class Member {
         },
       },
     );
-    this.#running = this.shipper.run(this.#abort.signal).catch((error: unknown) => error);
+    return this.shipper;
   }
 
   async create(name = "db"): Promise<ModelDatabase> {

@@ -31,6 +31,11 @@ export function checkBlobFile(source: TableSource, signal: AbortSignal): Promise
   return resultOf(verifyBlobFile(abortable(source, signal)));
 }
 
+/** `tail` is the end of a file, at least 32 bytes of it. */
+export function hasBlobMagic(tail: Uint8Array): boolean {
+  return readUint32(tail, tail.length - Footer.bytes) === MAGIC;
+}
+
 async function verifyBlobFile(source: TableSource): Promise<void> {
   const end = source.size - Footer.bytes;
   if (end < Header.bytes) throw damaged(`the file has only ${source.size} bytes`);

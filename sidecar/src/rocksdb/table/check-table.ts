@@ -21,6 +21,8 @@ import {
 import { FOOTER_BYTES, isNewerFormat, knownNeighbors, parseFooter } from "./table-footer.ts";
 import { readProperties, type TableProperties } from "./table-properties.ts";
 
+export { FOOTER_BYTES, hasTableMagic } from "./table-footer.ts";
+
 const PROPERTIES = "rocksdb.properties";
 const INDEX = "rocksdb.index";
 const PARTITIONED_FILTER_PREFIX = "partitionedfilter.";

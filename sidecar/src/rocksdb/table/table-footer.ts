@@ -42,6 +42,11 @@ const otherFormats: ReadonlyMap<bigint | undefined, string> = new Map([
 ]);
 
 /** `tail` is the last `FOOTER_BYTES` of the file, or all of a smaller file, here and below. */
+export function hasTableMagic(tail: Uint8Array): boolean {
+  const magic = magicOf(tail);
+  return magic === MAGIC || magic === LEGACY_MAGIC || otherFormats.has(magic);
+}
+
 export function isNewerFormat(tail: Uint8Array): boolean {
   if (magicOf(tail) !== MAGIC || tail.length < FOOTER_BYTES) return false;
   return (

@@ -121,7 +121,7 @@ export class WiredReplica {
       checkNotDeleted: (signal) => checkNotDeleted(replica.bucket, history.cluster, signal),
       prepareAhead: (...given) => local.prepareAhead(...given),
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
-      makeShipper: (input) => this.#makeShipper(input),
+      makeShipper: (input) => this.#makeShipper(input, local),
       prepareUndo: (slot, current, signal) => prepareUndo(deps, { slot, current }, signal),
     };
   }
@@ -155,7 +155,8 @@ export class WiredReplica {
     };
   }
 
-  async #makeShipper({ writer, image, ahead, signal, problems }: ShipperInput): Promise<Shipping> {
+  async #makeShipper(input: ShipperInput, local: LocalReplica): Promise<Shipping> {
+    const { writer, image, ahead, signal, problems, untilDownloaded } = input;
     const { config, system, metrics, isLocked } = this.#wiring;
     const replica = this.#replica;
     const { fs, bucket, clock, logger, progress, damage } = replica;
@@ -177,6 +178,7 @@ export class WiredReplica {
       state: new PrimaryState(replica, new StateStore(fs, replica.folders)),
       damage,
       onDiffers: this.#onDiffers,
+      untilDownloaded,
       isLocked,
     });
     this.#follower = undefined;
@@ -189,12 +191,13 @@ export class WiredReplica {
       pinnedKeys: () => shipper.pinnedKeys(),
       abandonedKeys: () => shipper.abandonedKeys(),
     });
-    if (!ahead) await shipper.diskEqualsImage();
+    await (ahead ? shipper.diskIsAhead(local.coveredManifests) : shipper.diskEqualsImage());
     this.#collector = new Collector(config.collector, collectorDeps);
     const endHint = {
       run: (ended: AbortSignal) => keepEndHint(config.member.leaseMs, shared, ended),
     };
-    const tasks = [this.#collector, this.#bucketRepair.of(shipper, problems), endHint];
+    const downloads = { run: () => local.removeDownloads() };
+    const tasks = [this.#collector, this.#bucketRepair.of(shipper, problems), endHint, downloads];
     return { shipper, tasks };
   }
 }

@@ -386,10 +386,13 @@ export const configSchema = z.strictObject({
         }).prefault("30s"),
       ),
       shipTimeout: advanced(
-        duration("Time limit for uploading the remaining WAL once the master has stopped.", {
-          min: 0,
-          max: DAY,
-        }).prefault("30s"),
+        duration(
+          "How long the last uploads of a stopped master may make no progress. The checkpoint before a stop or a switchover is left out after this time.",
+          {
+            min: 0,
+            max: DAY,
+          },
+        ).prefault("30s"),
       ),
     })
     .prefault({}),

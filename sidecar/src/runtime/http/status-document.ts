@@ -95,6 +95,7 @@ export function statusDocument(
     isWithoutLease: status.isWithoutLease,
     successor: status.successor,
     canTakeOver: status.canTakeOver,
+    downloadLagBytes: status.downloadLagBytes,
     logReadSecondsAgo: status.logReadSecondsAgo,
     isCompletingSwitchover: status.isCompletingSwitchover,
     handedOverEpoch: status.handedOverEpoch,

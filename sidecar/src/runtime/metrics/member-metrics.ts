@@ -141,24 +141,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       [],
       (gauge) => gauge.set(status().position?.slot ?? -1),
     );
-    this.#read(
-      "durable_lag_seconds",
-      "Age of the oldest byte that is not uploaded yet",
-      [],
-      (gauge) => gauge.set(status().ship?.durableLagSeconds ?? 0),
-    );
-    this.#read(
-      "durable_lag_bytes",
-      "Bytes of WALs and other files that are not uploaded yet",
-      [],
-      (gauge) => gauge.set(status().ship?.durableLagBytes ?? 0),
-    );
-    this.#read(
-      "retained_bytes",
-      "Bytes of files that are kept on disk only until they are uploaded",
-      [],
-      (gauge) => gauge.set(status().ship?.retainedBytes ?? 0),
-    );
+    this.#watchLag(deps);
     this.#readIfKnown(
       "acknowledged_writes_durable",
       "1 if `durability: OnSync` or `OnReply` is proven on this primary, 0 if it is not in force; absent until a write was seen",
@@ -201,6 +184,32 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       "master_restarts_total",
       "Number of times the master was restarted in place",
       () => status().restarts,
+    );
+  }
+
+  #watchLag({ status }: MemberMetricsDeps): void {
+    this.#read(
+      "durable_lag_seconds",
+      "Age of the oldest write that is not uploaded yet",
+      [],
+      (gauge) => gauge.set(status().ship?.durableLagSeconds ?? 0),
+    );
+    this.#read(
+      "durable_lag_bytes",
+      "Bytes of WALs, tables and other files that are not uploaded yet",
+      [],
+      (gauge) => gauge.set(status().ship?.durableLagBytes ?? 0),
+    );
+    this.#readIfKnown(
+      "download_lag_bytes",
+      "Bytes of uploaded tables that this standby has not downloaded yet",
+      () => status().downloadLagBytes,
+    );
+    this.#read(
+      "retained_bytes",
+      "Bytes of files that are kept on disk only until they are uploaded",
+      [],
+      (gauge) => gauge.set(status().ship?.retainedBytes ?? 0),
     );
   }
 

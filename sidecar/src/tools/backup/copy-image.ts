@@ -63,7 +63,14 @@ export async function copyImage(
       path,
       file.kind === "append" ? appends.finished(path, slot + 1) : moved(file, copies),
     );
-  return { ...image, files, garbage: new Map(), trims: [], trimmedThrough: slot };
+  return {
+    ...image,
+    files,
+    garbage: new Map(),
+    uploads: new Map(),
+    trims: [],
+    trimmedThrough: slot,
+  };
 }
 
 async function copyAppends(

@@ -57,7 +57,8 @@ export function statusText(status: Fields): string {
 export function statusExitCode(status: Fields): number {
   if (status["role"] === "Halted") return exitCodes.halted.code;
   if (startOf(status).elapsedMs !== undefined) return exitCodes.notWorking.code;
-  if (lacksProof(status["acknowledgedWrites"])) return exitCodes.unprotected.code;
+  if (lacksProof(status["acknowledgedWrites"]) || isUploadingFirst(status))
+    return exitCodes.unprotected.code;
   const isDamaged = verificationRows(status["verification"]).some(([name]) => name === "DAMAGED");
   const hasError =
     isDamaged ||
@@ -173,8 +174,10 @@ function positionRows(status: Fields): [string, string][] {
   const { position, ship } = status;
   const rows: [string, string][] = [];
   if (isPlainObject(position)) rows.push(["position", `slot ${word(position["slot"])}`]);
+  const downloadBytes = Number(status["downloadLagBytes"] ?? 0);
+  if (downloadBytes > 0) rows.push(["tables", `${approximateSize(downloadBytes)} to download`]);
   if (!isPlainObject(ship)) return rows;
-  const lagBytes = Number(ship["durableLagBytes"] ?? 0);
+  const lagBytes = Number(ship["durableLagBytes"] ?? 0) - Number(ship["tableLagBytes"] ?? 0);
   const lagSeconds = Number(ship["durableLagSeconds"] ?? 0);
   const noLag =
     bucketFailure(problemsOf(status)) === undefined
@@ -186,11 +189,32 @@ function positionRows(status: Fields): [string, string][] {
       : `${approximateSize(lagBytes)} not uploaded yet, for ${approximateDuration(lagSeconds)}`;
   const retainedBytes = Number(ship["retainedBytes"] ?? 0);
   const checkpoint = ship["lastCheckpointSlot"];
-  rows.push(["lag", lag]);
+  if (lagBytes > 0 || !isUploadingFirst(status)) rows.push(["lag", lag]);
+  rows.push(...tableRows(ship));
   if (retainedBytes > 0)
     rows.push(["retained", `${approximateSize(retainedBytes)} on disk until uploaded`]);
   rows.push(["checkpoint", checkpoint === undefined ? "none yet" : `slot ${word(checkpoint)}`]);
   return rows;
+}
+
+function isUploadingFirst({ ship }: Fields): boolean {
+  return isPlainObject(ship) && isPlainObject(ship["firstUpload"]);
+}
+
+function tableRows({ firstUpload, tableLagBytes, tableSecondsLeft }: Fields): [string, string][] {
+  const left =
+    typeof tableSecondsLeft === "number"
+      ? `, about ${approximateDuration(tableSecondsLeft)} left`
+      : "";
+  if (isPlainObject(firstUpload)) {
+    const [done, total] = [firstUpload["doneBytes"], firstUpload["totalBytes"]].map((bytes) =>
+      approximateSize(Number(bytes)),
+    );
+    const effect = "Until the first upload ends, no write is durable and no barrier returns.";
+    return [["UPLOADING", `${done} of ${total}${left}. ${effect}`]];
+  }
+  const bytes = Number(tableLagBytes ?? 0);
+  return bytes === 0 ? [] : [["tables", `${approximateSize(bytes)} to upload${left}`]];
 }
 
 function protectionRows({ acknowledgedWrites: writes }: Fields): [string, string][] {

@@ -3,6 +3,8 @@ export class LocalFolders {
   readonly root: string;
   /** The local state (local-state.ts). */
   readonly state: string;
+  /** How much of a primary's MANIFESTs the log covers (covered-manifests.ts). */
+  readonly covered: string;
   /** Files of MetaMaster that the state doesn't name (own-files.ts). */
   readonly ownFiles: string;
   /** The uid of the cluster that was founded for this directory. */
@@ -30,6 +32,7 @@ export class LocalFolders {
   constructor(dataDirectory: string) {
     this.root = `${dataDirectory}/.metamaster`;
     this.state = `${this.root}/state.json`;
+    this.covered = `${this.root}/covered`;
     this.ownFiles = `${this.root}/own-files`;
     this.founder = `${this.root}/founder`;
     this.alive = `${this.root}/alive`;

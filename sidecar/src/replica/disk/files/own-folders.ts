@@ -29,7 +29,11 @@ export async function removeOwn(
 }
 
 /** Removes the entries with a matching name. Only in `staging/` can they be directories. */
-export async function removeNamed(fs: FileSystem, directory: string, names: RegExp): Promise<void> {
+export async function removeNamed(
+  fs: FileSystem,
+  directory: string,
+  names: Pick<RegExp, "test">,
+): Promise<void> {
   if ((await fs.stat(directory))?.kind !== "directory") return;
   for (const { name } of await fs.list(directory))
     if (names.test(name)) await fs.removeTree(`${directory}/${name}`);

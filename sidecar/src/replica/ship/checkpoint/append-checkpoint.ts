@@ -16,7 +16,7 @@ import type { ExtraFilePlan } from "./extra-file-plan.ts";
 import type { Uploaded, Uploader } from "./uploader.ts";
 
 /**
- * - `blocking`: WAL waits for it. Carries everything of the cut.
+ * - `blocking`: WAL waits for it. Carries all WAL of the cut, and the MANIFESTs that must be there.
  * - `background`: made while WAL is shipped. Carries no WAL, because more than the cut's was shipped
  *   in the meantime.
  * - `dependent`: carries the MANIFESTs with dependent edits, and the WAL of the cut. Removes nothing

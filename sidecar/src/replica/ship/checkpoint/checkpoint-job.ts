@@ -46,6 +46,7 @@ export class CheckpointJob {
     this.plan = plan;
     this.#links = links;
     this.#deps = deps;
+    deps.uploader.planned.add(this.#uploaded);
   }
 
   /**
@@ -117,6 +118,7 @@ export class CheckpointJob {
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;
+    this.#deps.uploader.planned.delete(this.#uploaded);
     await closePlan(this.plan);
     await this.#links.release();
   }

@@ -19,6 +19,17 @@ export type CheckpointReason =
   | "Repair"
   | "Stop";
 
+export interface UploadStatus {
+  /** Tables that are not uploaded. A write waits for these only if WAL can't replace it. */
+  readonly tableLagBytes: number;
+  /** How long they will take at the rate so far. */
+  readonly tableSecondsLeft?: number | undefined;
+  /** Set while the bucket has no database yet, so that no barrier returns. */
+  readonly firstUpload?: { readonly doneBytes: number; readonly totalBytes: number } | undefined;
+  /** Of files in this epoch, also of those that the bucket had already. It shows progress. */
+  readonly uploadedBytes: number;
+}
+
 /** Every method returns at once. */
 export interface CheckpointMetrics {
   tableUploaded(bytes: number, reused: boolean): void;

@@ -7,6 +7,7 @@ import {
   type Served,
   type Waiter,
 } from "../../../base/concurrency/shared-flush.ts";
+import { untilAborted } from "../../../base/concurrency/scope.ts";
 import { explained, MetaMasterError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/logger.ts";
 import type { Problems } from "../../../base/problems.ts";
@@ -37,6 +38,8 @@ export interface CheckpointConfig {
   readonly intervalMs: number;
   /** A checkpoint is due once this much WAL was shipped since the last one. */
   readonly walBytes: number;
+  /** See `ShipConfig`. */
+  readonly backlogBytesMax: number;
 }
 
 export interface CheckpointDeps extends Omit<CheckpointJobDeps, "kept"> {
@@ -47,6 +50,7 @@ export interface CheckpointDeps extends Omit<CheckpointJobDeps, "kept"> {
   readonly metrics: CheckpointMetrics;
   readonly required: RequiredCheckpoint;
   readonly snapshotter: Snapshotter;
+  readonly untilDownloaded?: ((slot: number, signal: AbortSignal) => Promise<void>) | undefined;
   /** A background checkpoint is uploaded: the next round appends it. */
   readonly onUploaded: () => void;
 }
@@ -135,8 +139,36 @@ export class Checkpoints {
     this.#hasChanged = true;
   }
 
-  /** A checkpoint of everything, while WAL waits. Throws `CutOutdated`. */
+  /**
+   * A checkpoint while WAL waits. It leaves out the databases whose WAL can replace a backlog of
+   * tables. Throws `CutOutdated`.
+   */
   async blocking(
+    followed: FollowedCut,
+    reason: CheckpointReason,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { databases, required } = this.#deps;
+    const deferred = databases().filter((each) => !required.concerns(each.name) && each.mayDefer);
+    const backlogBytes = deferred.reduce((sum, each) => sum + each.newTableBytes, 0);
+    if (backlogBytes <= this.#config.backlogBytesMax)
+      return await this.#blockingOfAll(followed, reason, signal);
+    await this.#dropBackground();
+    const others = databases().filter((each) => !deferred.includes(each));
+    const request = { ...followed, kind: "blocking", databases: others, extraFiles: true } as const;
+    const job = await CheckpointJob.plan(request, this.#deps);
+    try {
+      await job.upload(signal);
+      await job.append();
+      await dropObsoleteWals(job);
+    } finally {
+      await job.close();
+    }
+    this.#hasChanged = true;
+    required.satisfy(followed.requirement);
+  }
+
+  async #blockingOfAll(
     { cut, requirement }: FollowedCut,
     reason: CheckpointReason,
     signal: AbortSignal,
@@ -200,7 +232,7 @@ export class Checkpoints {
       { reason, tries: this.#outdated },
       "The master changes its files faster than a checkpoint is uploaded: WAL waits for this one.",
     );
-    await this.blocking(cut, reason, signal);
+    await this.#blockingOfAll(cut, reason, signal);
   }
 
   /**
@@ -284,6 +316,9 @@ export class Checkpoints {
   ): Promise<void> {
     try {
       await job.upload(signal);
+      // Otherwise a standby could take over only after this download.
+      const slot = await untilAborted(this.#deps.uploader.entries.written(), signal);
+      if (slot >= 0) await this.#deps.untilDownloaded?.(slot, signal);
       onEnd("uploaded");
     } catch (error) {
       onEnd({ error });
@@ -330,8 +365,7 @@ export class Checkpoints {
 
   async #append(job: CheckpointJob, request: Request): Promise<void> {
     const isAppended = await job.append();
-    for (const { database, minimumWal } of job.plan.databases)
-      await database.wals.dropBelow(minimumWal);
+    await dropObsoleteWals(job);
     this.#outdated = 0;
     this.#lastMs = this.#deps.clock.monotonicMs();
     this.#walBytes = Math.max(0, this.#walBytes - request.walBytes);
@@ -385,4 +419,8 @@ export class Checkpoints {
     this.#lacksSnapshot = failure !== undefined;
     return failure;
   }
+}
+
+async function dropObsoleteWals({ plan }: CheckpointJob): Promise<void> {
+  for (const { database, minimumWal } of plan.databases) await database.wals.dropBelow(minimumWal);
 }

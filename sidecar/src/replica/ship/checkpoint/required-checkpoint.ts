@@ -5,6 +5,8 @@ import type { CheckpointCause } from "../source/shipped-database.ts";
 export class RequiredCheckpoint {
   readonly #logger: Logger;
   #cause: CheckpointCause | undefined;
+  /** The `database` of each cause. */
+  readonly #databases = new Set<string | undefined>();
   #version = 0;
   #gaps = 0;
 
@@ -26,7 +28,12 @@ export class RequiredCheckpoint {
     return this.#gaps;
   }
 
+  concerns(database: string): boolean {
+    return this.#databases.has(database) || this.#databases.has(undefined);
+  }
+
   require(cause: CheckpointCause): void {
+    this.#databases.add(cause.database);
     this.#version++;
     const { reason, message } = cause;
     const isGap = reason === "Gap";
@@ -40,6 +47,8 @@ export class RequiredCheckpoint {
 
   /** A checkpoint that was planned at `version` is in the log. */
   satisfy(version: number): void {
-    if (version === this.#version) this.#cause = undefined;
+    if (version !== this.#version) return;
+    this.#cause = undefined;
+    this.#databases.clear();
   }
 }

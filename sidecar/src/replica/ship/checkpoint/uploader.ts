@@ -8,17 +8,18 @@ import { sha256Hex } from "../../../base/sha256.ts";
 import type { Problems } from "../../../base/problems.ts";
 import { bytesSource } from "../../../bucket/byte-source.ts";
 import { putFile } from "../../../bucket/put-file.ts";
-import type { Digest, ImagePath, Operation } from "../../../log/format/entry.ts";
-import { identityOf, type FileDigests } from "../../disk/file-digests.ts";
+import type { Digest, ImagePath, Operation, StoredPart } from "../../../log/format/entry.ts";
+import type { ImageState } from "../../../log/format/image-state.ts";
+import { identityOf, FileDigests } from "../../disk/file-digests.ts";
 import type { TransferDeps } from "./checkpoint-types.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
 import { TableKeys, type StoredFile } from "./table-keys.ts";
+import { UploadEntries } from "./upload-entries.ts";
+import { UploadProgress } from "./upload-progress.ts";
 
 const BACKOFF = { minMs: 200, maxMs: 15_000 };
 
-/**
- * A file to upload. `local` is a link, so it stays until it is uploaded.
- */
+/** A file to upload. For a checkpoint `local` is a link, so it stays until it is uploaded. */
 export interface Upload {
   /** In the key: the database's name, or `_extra`. */
   readonly folder: string;
@@ -29,67 +30,110 @@ export interface Upload {
   readonly checked?: { readonly path: ImagePath; readonly isBlockBased: boolean };
 }
 
-export interface Uploaded {
-  readonly sha256: Digest;
-  readonly size: number;
-  readonly key: string;
+export type Uploaded = StoredPart;
+
+export interface UploaderConfig {
+  readonly parallel: number;
+  readonly backlogBytesMax: number;
+}
+
+export interface UploaderDeps extends TransferDeps {
+  /** At this epoch's claim. */
+  readonly image: Pick<ImageState, "uploads">;
+  readonly shipped: ShippedImage;
+  /** Aborts when the epoch ends. */
+  readonly signal: AbortSignal;
 }
 
 /**
  * Uploads immutable files, some in parallel, each content at most once: neither what the image
- * refers to nor what this epoch uploaded for an abandoned checkpoint is uploaded again. The key
- * depends on the digest, so each file is read twice, the second time from the page cache.
+ * refers to nor what is uploaded and not used yet is uploaded again. The key depends on the digest,
+ * so each file is read twice, the second time from the page cache.
  */
 export class Uploader {
   readonly parallel: number;
+  readonly entries: UploadEntries;
+  readonly progress: UploadProgress;
+  /** The objects of the checkpoints in progress. */
+  readonly planned = new Set<ReadonlyMap<unknown, Uploaded>>();
+  /** What `all` uploads now. */
+  running: { doneBytes: number; totalBytes: number } | undefined;
   /** Keys of the image that the bucket has lost. */
   lost = new Set<string>();
-  /** Keys of chunks that no entry will ever refer to, until a trim names them. */
+  /** Keys that no entry will ever refer to, until a trim names them. */
   readonly abandoned = new Set<string>();
   readonly #deps: TransferDeps;
   readonly #digests: FileDigests;
   readonly #shipped: ShippedImage;
   readonly #keys: TableKeys;
-  /** Uploaded by this epoch, and no entry refers to it yet. */
-  readonly #fresh = new Map<Digest, string>();
+  /** Uploaded, and no file uses it yet. */
+  readonly #fresh = new Map<Digest, Uploaded>();
+  /** The keys among `#fresh` that an earlier epoch has uploaded, until they are found. */
+  readonly #inherited = new Set<string>();
   /** The chunks among `#fresh`. Each has a key that is never used again. */
   readonly #freshChunks = new Set<Digest>();
+  /** All that `chunk` has returned since `abandonChunks`. One may be an uploaded table. */
+  readonly #plannedChunks = new Set<Digest>();
   #chunks = 0;
   readonly #putting = new Set<string>();
   readonly #underWay = new Map<Digest, Promise<void>>();
   readonly #problems: Problems;
-  uploads = 0;
   #hasWarned = false;
 
-  constructor(deps: TransferDeps, digests: FileDigests, shipped: ShippedImage, parallel: number) {
+  constructor({ parallel, backlogBytesMax }: UploaderConfig, deps: UploaderDeps) {
     this.#deps = deps;
     this.#problems = deps.problems.until();
-    this.#digests = digests;
-    this.#shipped = shipped;
+    this.#digests = new FileDigests(deps.fs);
+    this.#shipped = deps.shipped;
     this.parallel = parallel;
+    this.entries = new UploadEntries(deps.writer, backlogBytesMax, deps.signal);
+    this.progress = new UploadProgress(deps.clock);
     this.#keys = new TableKeys(deps.writer.epoch, deps.random);
+    for (const { key, size, sha256 } of deps.image.uploads.values()) {
+      this.#fresh.set(sha256, { key, size, sha256 });
+      this.#inherited.add(key);
+    }
   }
 
   /** Objects that an entry will refer to soon: the garbage collection must not delete them. */
   pinnedKeys(): readonly string[] {
-    return [...this.#putting, ...this.#fresh.values()];
+    return [...this.#putting, ...[...this.#fresh.values()].map(({ key }) => key)];
   }
 
   /** An entry refers to the key. */
   referenced(sha256: Digest, key: string): void {
-    if (this.#fresh.get(sha256) !== key) return;
+    if (this.#fresh.get(sha256)?.key !== key) return;
     this.#fresh.delete(sha256);
+    this.entries.used(key);
     if (!this.#freshChunks.delete(sha256)) this.#keys.retire(key);
   }
 
   /** The extra files are in the log. The other chunks are from plans that were out of date. */
   abandonChunks(): void {
     for (const sha256 of this.#freshChunks) {
-      const key = this.#fresh.get(sha256);
+      const key = this.#fresh.get(sha256)?.key;
       if (key !== undefined) this.abandoned.add(key);
       this.#fresh.delete(sha256);
     }
     this.#freshChunks.clear();
+    this.#plannedChunks.clear();
+  }
+
+  /** Is this file known to be in the bucket? */
+  has(stat: FileStat): boolean {
+    const sha256 = this.#digests.known(stat);
+    return sha256 !== undefined && this.#keyOf(sha256) !== undefined;
+  }
+
+  /** Gives up the uploads that belong neither to a checkpoint nor to one of these files. */
+  keepOnly(files: readonly FileStat[]): void {
+    const kept = new Set<Digest | number>([...this.#plannedChunks, ...this.#freshChunks]);
+    // A file that was not read yet may be any upload of its size.
+    for (const stat of files) kept.add(this.#digests.known(stat) ?? stat.size);
+    for (const plan of this.planned) for (const { sha256 } of plan.values()) kept.add(sha256);
+    this.#discard(
+      [...this.#fresh.values()].filter(({ sha256, size }) => !kept.has(sha256) && !kept.has(size)),
+    );
   }
 
   forgetTrimmed(operations: readonly Operation[]): void {
@@ -101,7 +145,7 @@ export class Uploader {
    * May an entry still refer to it? Not after the image has removed the last file that did.
    */
   valid({ sha256, key }: Uploaded): boolean {
-    return this.#fresh.get(sha256) === key || this.#shipped.keyOf(sha256) === key;
+    return this.#fresh.get(sha256)?.key === key || this.#shipped.keyOf(sha256) === key;
   }
 
   /**
@@ -115,18 +159,19 @@ export class Uploader {
     done: (upload: Upload, uploaded: Uploaded) => void,
   ): Promise<void> {
     const total = uploads.reduce((sum, { stat }) => sum + stat.size, 0);
-    let finished = 0;
+    const running = { doneBytes: 0, totalBytes: total };
     let next = 0;
     const failure = new AbortController();
     const both = AbortSignal.any([signal, failure.signal]);
     const work = async (): Promise<void> => {
       for (let upload = uploads[next++]; upload !== undefined; upload = uploads[next++]) {
-        const uploaded = await this.#one(upload, both);
-        finished += upload.stat.size;
-        this.#deps.progress.report("upload", finished, total);
+        const uploaded = await this.one(upload, both);
+        running.doneBytes += upload.stat.size;
+        this.#deps.progress.report("upload", running.doneBytes, total);
         done(upload, uploaded);
       }
     };
+    this.running ??= running;
     const workers = Array.from({ length: Math.min(this.parallel, uploads.length) }, work);
     try {
       await Promise.all(workers);
@@ -134,12 +179,15 @@ export class Uploader {
       failure.abort(error);
       await Promise.allSettled(workers);
       throw error;
+    } finally {
+      if (this.running === running) this.running = undefined;
     }
   }
 
   /** Uploads a chunk of an extra file. Retries like `all`. */
   chunk(bytes: Uint8Array, signal: AbortSignal): Promise<Uploaded> {
     const content = { folder: "_extra", file: `chunk-${++this.#chunks}`, sha256: sha256Hex(bytes) };
+    this.#plannedChunks.add(content.sha256);
     return this.#store(content, bytes.length, async (key) => {
       await this.#retry(content, signal, () =>
         // A request that was given up may still read its bytes.
@@ -149,17 +197,50 @@ export class Uploader {
     });
   }
 
-  async #one(upload: Upload, signal: AbortSignal): Promise<Uploaded> {
+  /** Retries and throws like `all`. */
+  async one(upload: Upload, signal: AbortSignal): Promise<Uploaded> {
     const { local: path, stat } = upload;
     const { sha256, size } = await this.#digests.of(path, stat, signal);
+    await this.#findInherited(upload, sha256, signal);
     return await this.#store({ ...upload, sha256 }, size, async (key) => {
-      await this.#retry(upload, signal, () => putFile(this.#deps, { key, path, size }, signal));
+      await this.progress.during((onRead) =>
+        this.#retry(upload, signal, () => putFile(this.#deps, { key, path, size, onRead }, signal)),
+      );
       // Otherwise the object may differ from the digest.
       const after = await this.#deps.fs.stat(path);
       if (after === undefined || identityOf(after) !== identityOf(stat))
         throw fileChanged(path, undefined);
       await this.#check(upload, signal);
     });
+  }
+
+  /** No check has covered such an object, and the earlier epoch may be long ago. */
+  async #findInherited(upload: Upload, sha256: Digest, signal: AbortSignal): Promise<void> {
+    const object = this.#fresh.get(sha256);
+    if (object === undefined || !this.#inherited.has(object.key)) return;
+    await this.#retry(upload, signal, async () => {
+      const size = await this.#deps.bucket.head(object.key, { signal });
+      // Another caller may have come first.
+      if (this.#inherited.delete(object.key) && size !== object.size) this.#discard([object]);
+    });
+  }
+
+  #discard(objects: readonly Uploaded[]): void {
+    for (const { sha256, key } of objects) {
+      this.#fresh.delete(sha256);
+      this.#abandon(key);
+    }
+    this.entries.discard(objects.map(({ key }) => key));
+  }
+
+  #abandon(key: string): void {
+    this.#inherited.delete(key);
+    this.#keys.retire(key);
+    this.abandoned.add(key);
+  }
+
+  #keyOf(sha256: Digest): string | undefined {
+    return this.#shipped.keyOf(sha256) ?? this.#fresh.get(sha256)?.key;
   }
 
   async #store(
@@ -175,11 +256,12 @@ export class Uploader {
       other = this.#underWay.get(sha256)
     )
       await other;
-    const known = this.#shipped.keyOf(sha256) ?? this.#fresh.get(sha256);
+    const known = this.#keyOf(sha256);
     if (known !== undefined) {
       if (this.lost.has(known)) await putAt(known);
       this.lost.delete(known);
-      this.#deps.metrics.tableUploaded(size, true);
+      this.progress.add(size);
+      if (!this.#fresh.has(sha256)) this.#deps.metrics.tableUploaded(size, true);
       return { sha256, size, key: known };
     }
     const key = this.#keys.of(content);
@@ -191,12 +273,17 @@ export class Uploader {
     );
     try {
       await put;
-      this.#fresh.set(sha256, key);
+      this.#fresh.set(sha256, { sha256, size, key });
+    } catch (error) {
+      // The put may have succeeded before the master deleted the file.
+      if (hasCode(error, "FileChanged", "FileNotFound")) this.#abandon(key);
+      throw error;
     } finally {
       this.#underWay.delete(sha256);
       this.#putting.delete(key);
     }
-    this.uploads++;
+    if (this.#freshChunks.has(sha256)) this.progress.add(size);
+    else this.entries.uploaded({ sha256, size, key });
     this.#deps.metrics.tableUploaded(size, false);
     return { sha256, size, key };
   }

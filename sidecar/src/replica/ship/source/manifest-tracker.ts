@@ -1,3 +1,5 @@
+import { isDeepStrictEqual } from "node:util";
+import type { ManifestPosition } from "../../disk/database/covered-manifests.ts";
 import { unreadableEnd } from "../../../rocksdb/record-reader.ts";
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
 import type { FileHandle, FileSystem } from "../../../base/file-system.ts";
@@ -38,6 +40,7 @@ export class ManifestTracker {
   #cursor = new ManifestCursor("");
   #state = new ManifestState("");
   #lastDependentEnd = 0;
+  #lastFlushEnd = 0;
   /** What the next MANIFEST must begin with, so that its edits can be classified. */
   #expected: ManifestState | undefined;
   /** While the beginning of a MANIFEST is compared with it. */
@@ -166,6 +169,8 @@ export class ManifestTracker {
         const isKnown = this.#continuesFormer || (!isNew && wal?.isManifestShipped === true);
         const isUnknown = wal === undefined || isCompared || !isKnown;
         if (isUnknown || (await this.#isDependent(unit, wal))) this.#lastDependentEnd = unit.end;
+        if (unit.edits.some(({ logNumber }) => logNumber !== undefined))
+          this.#lastFlushEnd = unit.end;
         this.#state.apply(unit);
         // The old MANIFEST got another edit, which the image may lack.
         if (this.#expected === this.#state) this.#expected = undefined;
@@ -178,9 +183,26 @@ export class ManifestTracker {
     }
   }
 
+  /** For a MANIFEST that the master has left, and may have deleted. False if it can't be read. */
+  async readToEnd(wal: CutWal, signal: AbortSignal): Promise<boolean> {
+    try {
+      const stat = await this.#handle?.stat();
+      if (stat === undefined) return false;
+      await this.follow({ ...stat, name: this.#name }, wal, signal);
+      return this.wholeEnd === stat.size;
+    } catch (error) {
+      if (error instanceof MetaMasterError && !signal.aborted) return false;
+      throw error;
+    }
+  }
+
   /** Is there an edit after `offset` that must commit together with the WAL? */
   hasDependentAfter(offset: number): boolean {
     return this.#lastDependentEnd > offset;
+  }
+
+  hasFlushAfter(offset: number): boolean {
+    return this.#lastFlushEnd > offset;
   }
 
   /** Throws `FilesElsewhere` (invalid) if tables lie in other directories. */
@@ -193,6 +215,42 @@ export class ManifestTracker {
     for (const { number, size } of this.#state.blobFiles())
       files.push({ name: blobFileName(number), size });
     return files;
+  }
+
+  /** Those of the tables and blob files. */
+  liveNumbers(): Set<number> {
+    return new Set(
+      [...this.#state.tables(), ...this.#state.blobFiles()].map(({ number }) => number),
+    );
+  }
+
+  get position(): ManifestPosition {
+    const lastSequence = String(this.#state.lastSequence);
+    return { name: this.#name, inode: String(this.#inode), end: this.wholeEnd, lastSequence };
+  }
+
+  /**
+   * Reads a MANIFEST of which an earlier run has found that it has no dependent edit up to `known`.
+   * True if it has only compactions after that. A flush counts as dependent, because its WAL is
+   * gone. `isShipped`: the image has a part of this MANIFEST, not only an earlier one.
+   */
+  async resume(
+    stat: ManifestStat,
+    { known, isShipped }: { readonly known: ManifestPosition; readonly isShipped: boolean },
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    if (stat.name !== known.name || stat.size < known.end) return false;
+    await this.follow({ ...stat, size: known.end }, undefined, signal);
+    if (!isDeepStrictEqual(this.position, known)) return false;
+    const minimum = this.#state.oldestWalToKeep();
+    this.#lastDependentEnd = 0;
+    const wal = { isManifestShipped: true, covers: () => false, readAhead: async () => {} };
+    await this.follow(stat, wal, signal);
+    const hasFlushed = this.hasFlushAfter(known.end) || this.#state.oldestWalToKeep() !== minimum;
+    const isResumed = this.#lastDependentEnd === 0 && !hasFlushed;
+    if (isResumed) this.#continuesFormer = !isShipped;
+    else this.#lastDependentEnd = this.wholeEnd;
+    return isResumed;
   }
 
   async close(): Promise<void> {
@@ -216,6 +274,7 @@ export class ManifestTracker {
     this.#cursor = new ManifestCursor(path);
     this.#state = new ManifestState(path);
     this.#lastDependentEnd = 0;
+    this.#lastFlushEnd = 0;
     this.#comparedWith = this.#expected;
     this.#expected = undefined;
     this.#continuesFormer = false;

@@ -6,6 +6,7 @@ import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { DataDirectory, type DataListing } from "../../disk/files/data-directory.ts";
 import { sameListing, type ExtraFileListing } from "../../disk/files/extra-files.ts";
 import { directoriesOf, type Layout } from "../../disk/files/layout.ts";
+import type { ManifestPositions } from "../../disk/database/covered-manifests.ts";
 import type { ChangingFile, Cut, DatabaseCut } from "./cut.ts";
 import { DatabaseSet, type DatabaseSetDeps } from "./database-set.ts";
 import type { ShippedDatabase } from "./shipped-database.ts";
@@ -90,6 +91,28 @@ export class MasterFiles {
       const last = sequences.get(database.name);
       await database.diskEqualsImage(last === undefined ? undefined : BigInt(last), signal);
     }
+  }
+
+  /** See `ShippedDatabase.resume`. Throws like `takeCut`. */
+  async resume(
+    { sequences }: ImageState,
+    manifests: ManifestPositions,
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    await this.prepare();
+    for (const database of this.databases) {
+      const last = sequences.get(database.name);
+      const known = manifests.get(database.name);
+      if (!(await database.resume(known, last === undefined ? undefined : BigInt(last), signal)))
+        return false;
+    }
+    return this.databases.length > 0;
+  }
+
+  /** Call it when the last cut is with the log writer. */
+  get coveredManifests(): ManifestPositions {
+    const covered = this.databases.filter(({ isCovered }) => isCovered);
+    return new Map(covered.map(({ name, manifest }) => [name, manifest.position]));
   }
 
   /**

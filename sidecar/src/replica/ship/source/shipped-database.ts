@@ -9,6 +9,7 @@ import { MetaMasterError, isKind } from "../../../base/errors.ts";
 import type { ImagePath } from "../../../log/format/entry.ts";
 import { newestOptions, parseFileName, tableFileName } from "../../../rocksdb/file-names.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
+import type { ManifestPosition } from "../../disk/database/covered-manifests.ts";
 import { CurrentFile } from "./current-file.ts";
 import {
   sameManifest,
@@ -17,7 +18,7 @@ import {
   type WalSizes,
   type ChangingFile,
 } from "./cut.ts";
-import { ManifestTracker } from "./manifest-tracker.ts";
+import { ManifestTracker, type CutWal } from "./manifest-tracker.ts";
 import { findOpenTransactions } from "./open-transactions.ts";
 import type { WalChunk } from "./wal-file.ts";
 import { WalSet, type WalSetDeps } from "./wal-set.ts";
@@ -27,6 +28,8 @@ import { WalStream } from "./wal-stream.ts";
 export interface CheckpointCause {
   readonly reason: "Gap" | "Reopen" | "Start";
   readonly message: string;
+  /** Undefined: it concerns all databases. */
+  readonly database?: string;
   /** The gap is only possible, and not reported as one. */
   readonly isPrecaution?: true;
 }
@@ -37,6 +40,8 @@ export interface ShippedDatabaseDeps
   /** `Stopped`: it has ended because this member asked it to. */
   readonly master: () => "Running" | "Stopped" | "Unknown";
   readonly requireCheckpoint: (cause: CheckpointCause) => void;
+  /** See `ShipConfig`. */
+  readonly backlogBytesMax: number;
   readonly metrics: { gapFound(database: string): void; databaseRemoved(database: string): void };
 }
 
@@ -78,7 +83,10 @@ export class ShippedDatabase implements CutDatabase {
   readonly #guard: HistoryGuard;
   readonly #deps: ShippedDatabaseDeps;
 
-  constructor(location: DatabaseLocation, deps: ShippedDatabaseDeps) {
+  constructor(location: DatabaseLocation, given: ShippedDatabaseDeps) {
+    const requireCheckpoint = (cause: CheckpointCause): void =>
+      given.requireCheckpoint({ ...cause, database: location.name });
+    const deps = { ...given, requireCheckpoint };
     const onGap = (message: string): void => {
       this.#stream.forgetTransactions();
       deps.metrics.gapFound(location.name);
@@ -189,13 +197,61 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /**
+   * The disk is ahead of the image, whose WAL ends with sequence number `last`, and the master has
+   * not started yet. True if the image lacks only WAL, so that no checkpoint must come first.
+   */
+  async resume(
+    known: ManifestPosition | undefined,
+    last: bigint | undefined,
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    const manifest = await this.manifestStat();
+    if (manifest === undefined || known === undefined || last === undefined) return false;
+    const isShipped = manifest.name === this.shippedManifest();
+    if (!(await this.manifest.resume(manifest, { known, isShipped }, signal))) return false;
+    this.#stream.continueImage(this.#newestShipped("wal")?.number ?? 0, last);
+    return true;
+  }
+
+  /**
+   * The image with the WAL of the cut has every row of the disk. A flush can hide a rare write with
+   * `disableWAL` (docs/guarantees.md), but that leaves a gap in the sequence numbers.
+   */
+  get isCovered(): boolean {
+    const { manifest } = this;
+    const mayHideRows =
+      manifest.hasFlushAfter(this.manifestShipped) &&
+      !this.#stream.isGapless(this.#passedBelow, manifest.state.lastSequence);
+    return this.#needsOnlyWal && !mayHideRows;
+  }
+
+  /** A checkpoint that writes wait for may leave this database out. */
+  get mayDefer(): boolean {
+    // Each start writes new OPTIONS. Any others may have a new column family.
+    if (this.hasNewOptions && !this.continuesImage) return false;
+    return this.isCovered && this.wals.problem() === undefined;
+  }
+
+  get #needsOnlyWal(): boolean {
+    const isKnown = this.continuesImage || this.manifest.name === this.shippedManifest();
+    return isKnown && !this.replaced && !this.isGone && !this.hasDependentEdits;
+  }
+
+  /** Bytes of the live tables and blob files that the image lacks. */
+  get newTableBytes(): number {
+    const { files } = this.#deps.shipped;
+    const lacking = this.manifest
+      .liveFiles()
+      .filter(({ name }) => !files.has(this.imagePath(name)));
+    return lacking.reduce((sum, { size }) => sum + size, 0);
+  }
+
+  /**
    * The master has ended, and the last cut is shipped. If it only recovers the database when it
    * starts again, new WAL need not wait for a checkpoint. False if that can't be found out.
    */
   expectRestart(): boolean {
-    const isKnown = this.continuesImage || this.manifest.name === this.shippedManifest();
-    if (this.replaced || this.isGone || !isKnown || this.hasDependentEdits) return false;
-    if (!this.#stream.expectRestart()) return false;
+    if (!this.#needsOnlyWal || !this.#stream.expectRestart()) return false;
     this.manifest.expectSuccessor();
     return true;
   }
@@ -259,15 +315,16 @@ export class ShippedDatabase implements CutDatabase {
       options !== undefined &&
       !this.#deps.shipped.files.has(this.imagePath(options));
     const isNew = this.manifest.isNew(manifest);
-    // RocksDB 6 writes one MANIFEST before it replays the WALs, and another one after that.
-    if (isNew && this.manifest.continuesFormer && this.#stream.isAtImageEnd && !this.replaced)
-      this.manifest.expectSuccessor();
     const wal = {
       isManifestShipped: manifest.name === shipped,
       covers: (oldestWal: number, first: bigint, last: bigint) =>
         this.#stream.covers(oldestWal, first, last),
       readAhead: () => this.#stream.readAhead(this.#walsOf(cut), signal),
     };
+    const hasRolledOver = isNew && (await this.#expectRollover(wal, signal));
+    // RocksDB 6 writes one MANIFEST before it replays the WALs, and another one after that.
+    if (isNew && this.manifest.continuesFormer && this.#stream.isAtImageEnd && !this.replaced)
+      this.manifest.expectSuccessor();
     await this.manifest.follow(manifest, wal, signal).catch((error: unknown) => {
       throw asDamage(this.imagePath(manifest.name), error);
     });
@@ -284,7 +341,9 @@ export class ShippedDatabase implements CutDatabase {
     // The image's MANIFEST may be gone. Only prepared transactions need a WAL that is flushed.
     if (this.#passedBelow === Infinity && !(await hasTwoPhaseCommit(fs, this.location.path)))
       this.#passedBelow = this.manifest.state.oldestWalToReplay(false);
-    if (this.continuesImage || manifest.name === this.#announced) return;
+    const mayContinue =
+      this.continuesImage && (!hasRolledOver || this.newTableBytes > this.#deps.backlogBytesMax);
+    if (mayContinue || manifest.name === this.#announced) return;
     this.#announced = manifest.name;
     const message =
       shipped === undefined
@@ -294,6 +353,21 @@ export class ShippedDatabase implements CutDatabase {
       reason: shipped === undefined ? "Start" : "Reopen",
       message,
     });
+  }
+
+  /**
+   * A running master has begun another MANIFEST. That one continues the image if it begins with the
+   * end of the former one, which has no dependent edit.
+   */
+  async #expectRollover(wal: CutWal, signal: AbortSignal): Promise<boolean> {
+    if (this.#deps.master() !== "Running" || this.#stream.isAtImageEnd || !this.#needsOnlyWal)
+      return false;
+    const isShipped = this.manifest.name === this.shippedManifest();
+    this.#stream.mustAdjoin = true;
+    const isRead = await this.manifest.readToEnd({ ...wal, isManifestShipped: isShipped }, signal);
+    if (!isRead || !this.#needsOnlyWal) return false;
+    this.manifest.expectSuccessor();
+    return true;
   }
 
   /** The disk's MANIFEST begins with the image's. */
@@ -385,6 +459,7 @@ export class ShippedDatabase implements CutDatabase {
     readonly manifest: { readonly name: string };
   }): void {
     this.manifestCommits++;
+    if (plan.manifest.name === this.manifest.name) this.#stream.mustAdjoin = false;
     const known = this.#passedBelow === Infinity ? 0 : this.#passedBelow;
     this.#passedBelow = Math.max(known, plan.minimumWal);
     for (const [name, inode] of plan.inodes) this.smallInodes.set(name, inode);

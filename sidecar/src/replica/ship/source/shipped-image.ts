@@ -122,6 +122,8 @@ export class ShippedImage {
       case "handover":
       case "failure":
       case "undo":
+      case "upload":
+      case "discard":
       case "trim":
         break;
     }

@@ -30,6 +30,8 @@ export interface WalStreamDeps {
 export class WalStream {
   /** For the cursors of all WALs. */
   readonly sequenceCounter = new SequenceCounter();
+  /** A MANIFEST that is not in the image may be that of a database that was opened again. */
+  mustAdjoin = false;
   readonly #deps: WalStreamDeps;
   readonly #coverage = new SequenceCoverage();
   /** The last batch that was read: its first and its last sequence number. */
@@ -94,6 +96,11 @@ export class WalStream {
     return this.sequenceCounter.isReliable && this.#coverage.covers(oldestWal, first, last);
   }
 
+  /** `SequenceCoverage.isGapless` for the records that were read so far. */
+  isGapless(oldestWal: number, last: bigint): boolean {
+    return this.#coverage.isGapless(oldestWal, last);
+  }
+
   /**
    * The MANIFEST of the cut needs no WAL below `minimum`. Two WALs whose sequences don't adjoin are
    * a gap only if a WAL between them came and went unseen, and the master deletes none before the
@@ -112,7 +119,7 @@ export class WalStream {
 
   /**
    * The image has everything up to `last`, which is in WAL `newestWal` or before it. The first
-   * record that is read must continue it.
+   * record that is read must continue it, unless the image has that record.
    */
   continueImage(newestWal: number, last: bigint): void {
     this.#coverage.add(newestWal, 1n, last);
@@ -161,7 +168,8 @@ export class WalStream {
     if (records.length === 0) return;
     // After a read error, the end of a WAL is read later than the next WAL.
     if (file.number < (this.#last?.file.number ?? 0)) this.forgetTransactions();
-    if (file.cursor.batches === records.length) this.#begin(file, records.sequence(0));
+    if (file.cursor.batches === records.length)
+      this.#begin(file, records.sequence(0), records.end(0) <= file.shipped);
     // After `#begin`, which may clear it.
     cover(this.#coverage, file.number, records);
     const index = records.length - 1;
@@ -171,7 +179,7 @@ export class WalStream {
   }
 
   /** The first batch of a WAL: does it continue the one before? */
-  #begin(file: WalFile, first: bigint): void {
+  #begin(file: WalFile, first: bigint, isShipped: boolean): void {
     this.#finalize(false);
     // A WAL that only ends and prepares transactions uses no numbers, so they can't show its loss.
     if (this.#openThrough !== undefined) {
@@ -183,7 +191,7 @@ export class WalStream {
     const imageEnd = this.#imageEnd;
     this.#imageEnd = undefined;
     if (last === undefined) {
-      if (imageEnd === undefined || first === imageEnd + 1n) return;
+      if (imageEnd === undefined || isShipped || first === imageEnd + 1n) return;
       // The master may use numbers again whose rows it has lost.
       this.#forgetSequences();
       this.#deps.onReopen(
@@ -193,6 +201,8 @@ export class WalStream {
     }
     if (first < last.sequence) return this.#wentBack(file);
     if (first === last.upTo + 1n) return;
+    if (this.mustAdjoin)
+      this.#deps.onReopen(`WAL ${file.number} doesn't continue WAL ${last.file.number}`);
     const message = `between WAL ${last.file.number} (to sequence ${last.upTo}) and WAL ${file.number} (from ${first}) one may be missing`;
     const report = (): void => this.#report(message, last.isCounted);
     this.#suspectedGaps.push({ after: last.file.number, report });

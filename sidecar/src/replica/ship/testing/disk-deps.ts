@@ -8,7 +8,7 @@ export function diskDeps(
   logger: Logger,
 ): Pick<ShipDeps, "state" | "damage" | "onDiffers" | "isLocked" | "problems"> {
   return {
-    state: { save: async () => undefined },
+    state: { save: async () => undefined, saveCovered: async () => undefined },
     damage: new KnownDamage(logger),
     problems: testProblems(logger),
     onDiffers: () => undefined,

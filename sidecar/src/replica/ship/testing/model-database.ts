@@ -251,6 +251,11 @@ export class ModelDatabase {
     for (const { number } of old) await this.#fs.unlink(`${this.path}/${tableFileName(number)}`);
   }
 
+  /** Like a write with `disableWAL` that leaves no row, and whose number only the MANIFEST has. */
+  async skipSequence(): Promise<void> {
+    this.#sequence++;
+  }
+
   /** Rows that no WAL has, in a table of their own. */
   async ingest(count = 1): Promise<void> {
     const rows = Array.from({ length: count }, () => ++this.#sequence);

@@ -74,6 +74,8 @@ async function apply(files: Files, operation: Operation, bucket: Bucket): Promis
     case "handover":
     case "failure":
     case "undo":
+    case "upload":
+    case "discard":
     case "trim":
   }
 }

@@ -181,6 +181,10 @@ function operationText(operation: Operation): string {
     case "directory":
     case "remove":
       return `${operation.type.padEnd(9)} ${operation.file}`;
+    case "upload":
+      return `upload    ${operation.size} bytes, ${operation.key}`;
+    case "discard":
+      return `discard   ${operation.key}`;
     case "handover":
       return `handover  to ${["", "*"].includes(operation.to) ? "any member" : operation.to}, for ${operation.untilMs} ms`;
     case "undo":

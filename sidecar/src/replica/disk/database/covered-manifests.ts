@@ -1,0 +1,67 @@
+import * as z from "zod";
+import { hasCode } from "../../../base/errors.ts";
+import type { FileSystem } from "../../../base/file-system.ts";
+import { sha256Hex } from "../../../base/sha256.ts";
+import type { Position } from "../../../log/format/entry.ts";
+import type { LocalFolders } from "../files/local-folders.ts";
+
+const BYTES_MAX = 16 * 1024 * 1024;
+
+/** The end of an edit in a MANIFEST on this disk. */
+const positionSchema = z.object({
+  name: z.string(),
+  /** In decimal digits, like `lastSequence`. Another database may use the same name. */
+  inode: z.string(),
+  end: z.number(),
+  lastSequence: z.string(),
+});
+
+const fileSchema = z.object({
+  /** The chain digest of the epoch's claim. */
+  claim: z.string(),
+  slot: z.number(),
+  manifests: z.array(z.tuple([z.string(), positionSchema])),
+});
+
+export type ManifestPosition = z.output<typeof positionSchema>;
+
+/** By the database's name. */
+export type ManifestPositions = ReadonlyMap<string, ManifestPosition>;
+
+interface Disk {
+  readonly fs: FileSystem;
+  readonly folders: LocalFolders;
+}
+
+/**
+ * Records that the image at `slot` has all rows of the MANIFESTs up to these positions: it lacks
+ * only flushes and compactions. It is no part of the state, which takes longer to save.
+ */
+export async function saveCoveredManifests(
+  { fs, folders }: Disk,
+  { claim, slot }: { readonly claim: Position; readonly slot: number },
+  manifests: ManifestPositions,
+): Promise<void> {
+  const text = JSON.stringify({ claim: claim.chain, slot, manifests: [...manifests] });
+  const digest = sha256Hex(Buffer.from(text));
+  await fs.writeFileAtomic(folders.covered, Buffer.from(`${text}\n${digest}\n`));
+}
+
+/**
+ * Empty unless the file is intact, is of the epoch that began with `claim`, and the log reaches its
+ * slot. Without it a member only does more work.
+ */
+export async function readCoveredManifests(
+  { fs, folders }: Disk,
+  { claim, slot }: { readonly claim: Position | undefined; readonly slot: number },
+): Promise<ManifestPositions> {
+  const bytes = await fs.readFile(folders.covered, BYTES_MAX).catch((error: unknown) => {
+    if (!hasCode(error, "FileNotFound", "FileTooLarge")) throw error;
+    return new Uint8Array(0);
+  });
+  const [text = "", digest] = Buffer.from(bytes).toString().split("\n");
+  if (digest !== sha256Hex(Buffer.from(text))) return new Map();
+  const { data } = fileSchema.safeParse(JSON.parse(text));
+  const applies = data !== undefined && data.claim === claim?.chain && data.slot <= slot;
+  return new Map(applies ? data.manifests : []);
+}

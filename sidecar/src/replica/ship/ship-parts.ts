@@ -1,0 +1,119 @@
+import { BufferPool } from "../../base/buffer-pool.ts";
+import type { ImagePath } from "../../log/format/entry.ts";
+import type { Image } from "../../log/format/image.ts";
+import { Listings } from "../disk/files/listing.ts";
+import { AppendQueue, type AppendQueueDeps } from "./append/append-queue.ts";
+import { EntryBatcher } from "./append/entry-batcher.ts";
+import type { ShipWalDeps } from "./append/ship-wal.ts";
+import { Checkpoints } from "./checkpoint/checkpoints.ts";
+import { NewTables } from "./checkpoint/new-tables.ts";
+import { RequiredCheckpoint } from "./checkpoint/required-checkpoint.ts";
+import { Snapshotter } from "./checkpoint/snapshotter.ts";
+import { Uploader } from "./checkpoint/uploader.ts";
+import { CutShipper } from "./cut-shipper.ts";
+import type { Lag } from "./lag.ts";
+import type { ShipConfig, ShipDeps } from "./ship-config.ts";
+import { Links } from "./source/links.ts";
+import { MasterFiles } from "./source/master-files.ts";
+import type { ShippedDatabaseDeps } from "./source/shipped-database.ts";
+import { ShippedImage } from "./source/shipped-image.ts";
+import { WalRetention } from "./wal-retention.ts";
+
+export interface ShipParts {
+  readonly required: RequiredCheckpoint;
+  readonly files: MasterFiles;
+  readonly appendQueue: AppendQueue;
+  readonly uploader: Uploader;
+  readonly newTables: NewTables;
+  readonly snapshotter: Snapshotter;
+  readonly checkpoints: Checkpoints;
+  readonly cuts: CutShipper;
+  readonly walRetention: WalRetention;
+}
+
+/** What the parts need of the shipper. */
+interface Owner extends AppendQueueDeps, Pick<ShippedDatabaseDeps, "master"> {
+  /** As the stored entries make it. */
+  readonly image: Image;
+  readonly lag: Lag;
+  readonly isFinishing: () => boolean;
+  readonly onShipped: (walBytes: number) => void;
+  /** A background checkpoint is uploaded. */
+  readonly onUploaded: () => void;
+}
+
+/** Connects the parts that the rounds of one epoch use. */
+export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner): ShipParts {
+  const { fs, clock, writer, logger, metrics } = deps;
+  const { entryBodyBytesMax: bodyBytesMax, layout, backlogBytesMax } = config;
+  const { signal, lag, master, isFinishing, onUploaded } = owner;
+  const [links, shipped] = [new Links(fs, layout), new ShippedImage(deps.image)];
+  const buffers = new BufferPool(bodyBytesMax);
+  const shared = { ...deps, links, shipped, buffers, listings: new Listings(fs, clock) };
+  const required = new RequiredCheckpoint(logger);
+  const files = new MasterFiles(config, {
+    ...shared,
+    backlogBytesMax,
+    master,
+    partBytesMax: EntryBatcher.operationBytesMax(bodyBytesMax),
+    requireCheckpoint: (cause) => required.require(cause),
+    onSeen: (bytes) => lag.saw(bytes, clock.monotonicMs()),
+    onObsolete: (bytes) => lag.settled(bytes),
+  });
+  const databases = (): MasterFiles["databases"] => files.databases;
+  const appendQueue = new AppendQueue(writer, shipped, owner);
+  const shipWalDeps: ShipWalDeps = {
+    appendQueue,
+    bodyBytesMax,
+    onShipped: (database, bytes) => {
+      owner.onShipped(bytes);
+      checkpoints.walShipped(bytes);
+      metrics.walShipped(database, bytes);
+    },
+  };
+  const uploader = new Uploader({ ...config.transfer, backlogBytesMax }, { ...shared, signal });
+  const newTables = new NewTables(backlogBytesMax, { ...shared, uploader, databases });
+  const toLocal = (file: ImagePath): string | undefined => files.toLocal(file);
+  const snapshotter = new Snapshotter(config, { ...deps, image: owner.image, toLocal });
+  const { extraFiles } = files;
+  const checkpoints: Checkpoints = new Checkpoints(
+    { ...config.checkpoint, backlogBytesMax },
+    {
+      ...shared,
+      ...shipWalDeps,
+      databases,
+      extraFiles,
+      required,
+      uploader,
+      snapshotter,
+      onUploaded,
+    },
+  );
+  const cuts = new CutShipper({
+    ...shipWalDeps,
+    clock,
+    files,
+    checkpoints,
+    required,
+    signal,
+    isFinishing,
+  });
+  const walRetention = new WalRetention(clock, config.wal, {
+    databases,
+    links,
+    problems: deps.problems,
+    isGroupOpen: () => appendQueue.isGroupOpen,
+    restartCheckpoint: () => checkpoints.restartBackground(),
+  });
+  return {
+    required,
+    files,
+    appendQueue,
+    uploader,
+    newTables,
+    snapshotter,
+    checkpoints,
+    cuts,
+    walRetention,
+  };
+}
