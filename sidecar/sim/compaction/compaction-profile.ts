@@ -18,8 +18,9 @@ export function withCompactionCell(
 ): Profile {
   const { waitFor, election } = cell;
   const profile = withProductionTimes(plain, { waitFor, election }, random);
-  // The longer one exceeds every fixed time limit of a switchover.
-  const backlogSeconds = random.pick([20, 20, 45]);
+  // 45 s exceed every fixed time limit of a switchover. The time to detect a failed disk varies by
+  // about as much as 20 s would allow.
+  const backlogSeconds = cell.event === "DiskFails" ? 45 : random.pick([20, 20, 45]);
   return {
     ...profile,
     scenario: "Compaction",
