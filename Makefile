@@ -8,7 +8,7 @@ PROVIDER ?= local
 NPM_INSTALL = npm install --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
-.PHONY: help demo dev cluster test unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak models lint words size format docs install.yaml native \
+.PHONY: help demo dev cluster test unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak scale models lint words size format docs install.yaml native \
   recording screenshot site site-dev install build test-tools images release kube-programs clean
 
 # A comment `##` at a target becomes its line here, `##@` a heading.
@@ -69,6 +69,9 @@ bench: test-tools ## measure the figures of docs/performance.md
 
 soak: test-tools ## look for needless failovers under load (over four hours, root; bench/README.md)
 	@node dist/bench/src/soak/main.js $(ARGS)
+
+scale: test-tools ## Kvrocks with 10 GB through switchovers and lost machines (40 minutes, 62 GB of disk, micromamba)
+	@node dist/bench/src/scale/main.js $(ARGS)
 
 models: ## check every order of steps in the models of the successor (g++; five minutes, or ARGS=quick)
 	@sh models/run.sh $(ARGS)

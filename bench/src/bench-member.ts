@@ -91,9 +91,9 @@ export class BenchMember {
     return this.#child?.exitCode === null && this.#child.signalCode === null;
   }
 
-  /** The sidecar's. */
+  /** Of the sidecar, while it runs. */
   get pid(): number | undefined {
-    return this.#child?.pid;
+    return this.isRunning ? this.#child?.pid : undefined;
   }
 
   startKeyValueMaster(): void {
@@ -167,7 +167,7 @@ export class BenchMember {
   }
 
   async kill(): Promise<void> {
-    if (this.isRunning && this.#child?.pid !== undefined) killTree(this.#child.pid);
+    if (this.pid !== undefined) killTree(this.pid);
     await this.#ended;
   }
 
@@ -180,12 +180,11 @@ export class BenchMember {
   }
 }
 
-/** Returns the resident memory of a process, 0 if it has ended. */
-export function residentBytes(pid: number): number {
+/** Returns the resident memory of a process, or with `VmHWM` its peak. 0 if it has ended. */
+export function residentBytes(pid: number, field: "VmRSS" | "VmHWM" = "VmRSS"): number {
   try {
-    return (
-      Number(/VmRSS:\s+(\d+) kB/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1] ?? 0) * 1024
-    );
+    const status = readFileSync(`/proc/${pid}/status`, "utf8");
+    return Number(new RegExp(`${field}:\\s+(\\d+) kB`).exec(status)?.[1] ?? 0) * 1024;
   } catch {
     return 0;
   }

@@ -6,9 +6,10 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { expect, test } from "@jest/globals";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
+import { onPath } from "../tools/apt.ts";
 import { until } from "../tools/wait.ts";
 
-// The shortest forms of `make models` and `make soak`.
+// The shortest forms of `make models`, `make soak` and `make scale`.
 
 const project = join(import.meta.dirname, "..", "..");
 const withTools = (await requireRocksdbTools("the long runs")) === undefined ? test.skip : test;
@@ -45,6 +46,18 @@ withTools(
     expect(output).toMatch(
       /verdict +(passed|FAILED|INCONCLUSIVE)\n[^]*killed standbys +[1-9][^]*greatest age of a grant +\d+ ms\n +verdict +interrupted/,
     );
+  },
+  300_000,
+);
+
+const canInstallKvrocks = onPath("micromamba") !== undefined;
+
+(canInstallKvrocks ? test : test.skip)(
+  "Kvrocks keeps its rows through a switchover, a backup, an undo and a lost machine",
+  async () => {
+    const args = ["dist/bench/src/scale/main.js", "--quick"];
+    const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: project });
+    expect(stdout).toMatch(/^Passed: no event failed/m);
   },
   300_000,
 );

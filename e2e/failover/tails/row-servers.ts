@@ -1,13 +1,8 @@
-import { existsSync } from "node:fs";
 import { connect } from "node:net";
-import { join } from "node:path";
 import { createInterface } from "node:readline";
 import type { MemberProcess } from "../../cli/member-process.ts";
-import { cacheFolder } from "../../servers/catalog.ts";
-import { micromambaInstall } from "../../tools/micromamba.ts";
+import { installKvrocks } from "../kvrocks.ts";
 import { installMariadb, socketOf, SqlConnection, startMariadb } from "../mariadb.ts";
-
-const KVROCKS_VERSION = "2.14.0";
 
 /** Each row contains this text, so that it can be found in the bytes of an entry. */
 const textOf = (row: number): string => `row-${row};`;
@@ -66,10 +61,7 @@ async function mariadb(): Promise<RowServer> {
 }
 
 async function kvrocks(): Promise<RowServer> {
-  const folder = join(cacheFolder(), `kvrocks-${KVROCKS_VERSION}`);
-  const program = join(folder, "bin/kvrocks");
-  if (!existsSync(program) && !(await micromambaInstall(folder, [`kvrocks=${KVROCKS_VERSION}`])))
-    throw new Error("Kvrocks can't be installed. It comes from conda-forge, with micromamba.");
+  const program = await installKvrocks();
   return {
     settings: () => "durability: OnReply",
     start: (member, port) =>
