@@ -183,6 +183,7 @@ export const publicFiles = {
     "probe",
     "put-file",
     "store-errors",
+    "transfer",
     "wrapped-bucket",
   ],
   log: [
@@ -318,6 +319,7 @@ export const publicFiles = {
     "cli/console",
     "cli/option-parsers",
     "cli/release-plan",
+    "cli/requests-text",
     "cli/status-text",
     "cli/ui-options",
     "cli/undo-text",

@@ -108,6 +108,15 @@ const verification = z.object({
     .optional(),
 });
 
+/** Requests to the bucket in a month, at the rate of the last minute. */
+const requests = z.object({
+  /** Includes listings, which have the same price. */
+  puts: z.number(),
+  gets: z.number(),
+  /** On the primary, why it puts: `Barriers`, `NoTails`, `Wal` or `Idle`. */
+  cause: z.string().optional(),
+});
+
 /**
  * The answer of `GET /v1/status` (docs/reference/http.md). Later versions only add fields, and a
  * reader requires as few as it can. Times in strings are ISO 8601.
@@ -205,6 +214,8 @@ export const statusSchema = z.object({
   serving: serving.optional(),
   /** Missing until they were listed. */
   quarantines: quarantines.optional(),
+  /** This member's own. Missing with a folder as the bucket, and in the first 20 s. */
+  requests: requests.optional(),
   masterRestarts: z.number().optional(),
   fencedTotal: z.number().optional(),
   roleHistory: z
@@ -226,6 +237,7 @@ const clusterMember = z.object({
   /** A primary that reports an error, or whose master is starting. */
   isFailing: z.boolean().optional(),
   slot: z.number().optional(),
+  requests: requests.optional(),
   ageSeconds: z.number(),
   /** Its next record is overdue, so the other fields may be wrong. */
   isSilent: z.boolean(),
@@ -264,4 +276,5 @@ export type ClusterMember = z.output<typeof clusterMember>;
 export type MemberList = z.output<typeof memberListSchema>;
 export type Quarantines = z.output<typeof quarantines>;
 export type MasterStart = z.output<typeof masterStart>;
+export type Requests = z.output<typeof requests>;
 export type Serving = z.output<typeof serving>;

@@ -19,6 +19,7 @@ import { barrier, shards, slowPuts, synced } from "./barrier.ts";
 import { changedRows, distantChanges } from "./change-stream.ts";
 import { checkpoint } from "./checkpoint.ts";
 import { compaction } from "./compaction.ts";
+import { collection } from "./collection.ts";
 import { nearAndDistant } from "./distant-store.ts";
 import { failover } from "./failover.ts";
 import { hotStandby } from "./hot-standby.ts";
@@ -28,6 +29,7 @@ import { promotion } from "./promotion.ts";
 import { raft } from "./raft.ts";
 import { reply } from "./reply.ts";
 import { rejoin } from "./rejoin.ts";
+import { requests } from "./requests.ts";
 import { restore } from "./restore.ts";
 import { table, type Row, timed } from "./rows.ts";
 import { successor } from "./successor.ts";
@@ -162,6 +164,18 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
           : { rounds: 5, roundMs: 1500, losses: 30, outageMs: 8000 },
       ),
     ),
+  requests: () =>
+    withMinio((createBucket) =>
+      requests(
+        root,
+        createBucket,
+        values.quick
+          ? { waitFor: ["Standby"], rates: [100], seconds: 1 }
+          : { waitFor: ["Bucket", "Standby"], rates: [0, 1, 10, 100, 1000], seconds: 10 },
+      ),
+    ),
+  collection: () =>
+    withMinio((createBucket) => collection(createBucket, values.quick ? 100 : 12_000)),
   hot: () =>
     hotStandby(
       root,

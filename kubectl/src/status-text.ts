@@ -2,6 +2,7 @@ import { NO_HEALTH_CHECK } from "../../operator/src/controller/conditions/ready.
 import { startTexts } from "../../operator/src/controller/master-start.ts";
 import { approximateDuration } from "../../sidecar/src/runtime/config/units.ts";
 import { table } from "../../sidecar/src/tools/cli/console.ts";
+import { requestsRows } from "../../sidecar/src/tools/cli/requests-text.ts";
 import { wrap, wrapMessage, type Colour, type Paint } from "./paint.ts";
 import type { RunView } from "./run-view.ts";
 import type { Health, StatusView } from "./status-view.ts";
@@ -109,6 +110,7 @@ function details(view: StatusView, { nowMs }: TextOptions): [label: string, valu
     ...durability.cautions.map((each): [string, string] => ["Caution", each]),
     ...view.quarantines.map((each): [string, string] => ["Quarantine", each]),
     ["Bucket", `${bucket.url}, ${bucketText(bucket)}`],
+    ...requestsRows("Requests", view.requests),
     ["Restorable", restorableText(restorable, nowMs)],
     ...view.runs.map((run): [string, string] => [`Last ${run.kind}`, runText(run, nowMs)]),
     ...failoverRows(lastFailover, nowMs),

@@ -257,6 +257,14 @@ test("lost objects are a problem, with what can't be restored", () => {
   expect([is, problems]).toEqual(["Degraded", [{ reason: "LOST", message }]]);
 });
 
+test("the requests of all members are added up, with the primary's advice", () => {
+  const requests = { puts: 5e6, gets: 10e6 };
+  const members = [primary({ requests: { ...requests, cause: "Wal" } }), standby(1, { requests })];
+  expect(textOf(observe(members))).toMatch(
+    /^Requests +10 million puts and 20 million gets [^]* 58\s+USD[^]*`wal.maxDelay`/m,
+  );
+});
+
 test("a quarantine is shown, and is no problem", () => {
   const quarantines = { count: 1, newest: "/data/q", isComplete: false };
   expect(statusView(observe([primary({ quarantines }), standby(1), standby(2)]))).toMatchObject({

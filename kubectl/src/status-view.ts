@@ -28,6 +28,7 @@ import {
   type Member,
 } from "../../operator/src/members/member.ts";
 import { podFailure } from "../../operator/src/members/pod-failure.ts";
+import { sumRequests, type ClusterRequests } from "../../sidecar/src/tools/cli/requests-text.ts";
 import { quarantinesText, verificationRows } from "../../sidecar/src/tools/cli/status-text.ts";
 import type { Observation } from "./observe.ts";
 import { runViews, type RunView } from "./run-view.ts";
@@ -80,6 +81,8 @@ export interface StatusView {
     /** Members that report an error of the bucket. */
     readonly unreachableFrom: readonly string[];
   };
+  /** To the bucket, in a month. Undefined: no member has measured them yet. */
+  readonly requests: ClusterRequests | undefined;
   /** Undefined: unknown, because no member can read the bucket, or none reports a snapshot. */
   readonly restorable:
     | {
@@ -153,6 +156,7 @@ export function statusView(observation: Observation): StatusView {
       ),
     },
     bucket: { url: spec.bucket.url, lagSeconds: ship?.durableLagSeconds, unreachableFrom },
+    requests: sumRequests(members.map(({ report }) => report?.requests)),
     restorable: restorableOf(observation),
     quarantines: members.flatMap(quarantineLines),
     runs: runViews(observation),

@@ -25,7 +25,7 @@ import { FileBucket } from "./file/file-bucket.ts";
 import { useProxy } from "./http-proxy.ts";
 import { normalizePrefix } from "./keys.ts";
 import type { RetryDeps } from "./retrying-bucket.ts";
-import { transferDefaults } from "./transfer.ts";
+import { PART_BYTES, transferDefaults } from "./transfer.ts";
 
 /**
  * Never contains credentials: they come from the SDK's default chain, or from the files in
@@ -73,11 +73,8 @@ export interface OpenDeps {
 
 const temporaryMaxAgeMs = 3_600_000;
 const MAX_SOCKETS = 64;
-/**
- * Larger objects are uploaded in parts, and `parallelParts` of them are in memory. GCS needs
- * multiples of 256 KiB, S3 at least 5 MiB.
- */
-const parts = { partBytes: 8 << 20, parallelParts: 4 };
+/** `parallelParts` are in memory. */
+const parts = { partBytes: PART_BYTES, parallelParts: 4 };
 
 /** Opens a bucket that makes one attempt per call. Sends nothing to the store yet. */
 export async function openBucket(config: BucketConfig, deps: OpenDeps): Promise<Bucket> {

@@ -8,6 +8,9 @@ export interface TransferConfig {
 
 export const transferDefaults: TransferConfig = { callMs: 10_000, minBytesPerSecond: 256 * 1024 };
 
+/** Larger objects are uploaded in parts. GCS needs multiples of 256 KiB, S3 at least 5 MiB. */
+export const PART_BYTES = 8 << 20;
+
 const dayMs = 86_400_000;
 
 /** The default deadline of a call that transfers `bytes`. */

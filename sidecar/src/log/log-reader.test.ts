@@ -142,7 +142,7 @@ describe("reading on", () => {
       return log.bucket.calls.length;
     };
     await getsAfter(0);
-    expect([await getsAfter(8), await getsAfter(16)]).toEqual([9, 18]);
+    expect([await getsAfter(16), await getsAfter(32)]).toEqual([17, 34]);
     await getsAfter(100);
     expect(most()).toBeGreaterThan(4);
   });

@@ -25,9 +25,9 @@ const NEAR_SLOTS = 8;
 const FAR_BYTES_MAX = MIB / 2;
 /**
  * A reader that was at the end of the log is soon there again, and each prefetch past the end costs
- * a request. So it prefetches one more slot only after this many entries.
+ * a request. So it prefetches one more slot only after this many small entries.
  */
-const ENTRIES_PER_PREFETCH = 8;
+const ENTRIES_PER_PREFETCH = 16;
 
 export interface LogReaderConfig {
   /** The most entries that are prefetched while catching up. */
@@ -60,7 +60,7 @@ export class BucketLogReader implements LogReader {
   readonly #large = new Set<number>();
   #lastFound = -2;
   #foundInARow = 0;
-  /** The last slot that was the end of the log. */
+  /** The last slot that was empty when it was read or prefetched. */
   #lastEmpty = -2;
   /** The last slot that `read` has found. */
   #lastRead = -2;
@@ -92,12 +92,14 @@ export class BucketLogReader implements LogReader {
 
   /** Reads a slot and, if the slots before it were read too, the next ones in advance. */
   async #readOn(slot: number, signal: AbortSignal): Promise<ReadEntry | undefined> {
-    const entry = await this.#read(slot, await this.#takePrefetched(slot), signal);
-    if (entry === undefined) {
+    const wasPrefetched = this.#prefetched.has(slot);
+    const ahead = await this.#takePrefetched(slot);
+    const entry = await this.#read(slot, ahead, signal);
+    if (entry === undefined || (wasPrefetched && ahead === undefined)) {
       this.#foundInARow = 0;
       this.#lastEmpty = slot;
-      return undefined;
     }
+    if (entry === undefined) return undefined;
     this.#foundInARow = slot === this.#lastFound + 1 ? this.#foundInARow + 1 : 1;
     this.#lastFound = slot;
     this.#prefetch(entry, signal);
@@ -180,10 +182,10 @@ export class BucketLogReader implements LogReader {
   #prefetch(last: ReadEntry, signal: AbortSignal): void {
     const { readAhead, readAheadBytes } = this.#config;
     const before = this.#foundInARow - 1;
-    const wasAtEnd = last.position.slot - before === this.#lastEmpty;
+    const isSparing = last.position.slot - before === this.#lastEmpty && last.size < FAR_BYTES_MAX;
     const count = Math.min(
       readAhead,
-      wasAtEnd ? Math.floor(before / ENTRIES_PER_PREFETCH) : before,
+      isSparing ? Math.floor(before / ENTRIES_PER_PREFETCH) : before,
       Math.floor(readAheadBytes / last.size),
     );
     for (let slot = last.position.slot + 1; slot <= last.position.slot + count; slot++) {

@@ -1,5 +1,5 @@
 import * as z from "zod";
-import type { ClusterMember } from "../../../api/src/status.ts";
+import { statusSchema, type ClusterMember } from "../../../api/src/status.ts";
 import type { Clock } from "../base/clock.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
@@ -18,6 +18,7 @@ const recordSchema = z.object({
   canTakeOver: z.boolean(),
   isFailing: z.boolean().optional(),
   slot: z.number().optional(),
+  requests: statusSchema.shape.requests,
   /** The member stores the next record before this time has passed. */
   validForMs: z.number(),
 });

@@ -1,5 +1,5 @@
 import { bucketFailure, firstError } from "../../../../api/src/problems.ts";
-import type { MemberList } from "../../../../api/src/status.ts";
+import type { MemberList, Requests } from "../../../../api/src/status.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
@@ -24,6 +24,7 @@ const LIST_EVERY_MS = 1000;
 interface ListedMembersDeps extends TaskDeps {
   readonly made: MadeMember;
   readonly leaseMs: number;
+  readonly requests: () => Requests | undefined;
 }
 
 /** Without Kubernetes, the members learn of each other through their records in the bucket. */
@@ -84,7 +85,8 @@ export class ListedMembers {
     const cause = firstError(member.problems) ?? masterStart?.elapsedMs;
     const isFailing = (role.role === "Primary" && cause !== undefined) || undefined;
     const validForMs = this.#everyMs + LATE_MS_MAX;
-    return { role: role.role, canTakeOver, isFailing, slot: position?.slot, validForMs };
+    const requests = this.#deps.requests();
+    return { role: role.role, canTakeOver, isFailing, slot: position?.slot, requests, validForMs };
   }
 
   /** Undefined until the member has reached the bucket. */
@@ -115,9 +117,9 @@ export class ListedMembers {
     try {
       const deadline = { clock, ms: REQUESTS_MS_MAX, signal, what: "the list of the members" };
       const others = await withDeadline(deadline, (inner) => records.others(inner));
-      const { role, canTakeOver, slot } = this.#record;
+      const { role, canTakeOver, slot, requests } = this.#record;
       const name = made.member.status.member;
-      const self = { name, role, canTakeOver, slot, ageSeconds: 0, isSilent: false };
+      const self = { name, role, canTakeOver, slot, requests, ageSeconds: 0, isSilent: false };
       return { members: [self, ...others].toSorted((a, b) => a.name.localeCompare(b.name)) };
     } catch (error) {
       return { error: messageOf(error) };

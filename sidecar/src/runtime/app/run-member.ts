@@ -143,7 +143,7 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
       failover: (record) => metrics.becamePrimary(record),
       acknowledged: (waitedMs) => {
         metrics.barrierServed(waitedMs);
-        served.barriers.barrierServed();
+        served.barrierServed();
       },
       grantAged: (ageMs) => metrics.grantAged(ageMs, system.clock.wallMs()),
       successorDropped: () => metrics.successorDropped(),
@@ -272,7 +272,8 @@ function listMembers(run: ServedRun): void {
   const { config, system, logger, problems, made, served, inBackground } = run;
   if (run.kubernetes !== undefined || run.master.container !== undefined) return;
   const leaseMs = config.election.lease;
-  const listed = new ListedMembers({ ...system, logger, problems, made, leaseMs });
+  const requests = (): RunningMember["requests"] => served.requests;
+  const listed = new ListedMembers({ ...system, logger, problems, made, leaseMs, requests });
   served.members = listed.list;
   inBackground((signal) => listed.run(signal));
 }

@@ -1,6 +1,10 @@
 import type { Clock } from "../../base/clock.ts";
 import { sharedCall } from "../../base/concurrency/shared-call.ts";
-import { type Quarantines, type StatusDocument } from "../../../../api/src/status.ts";
+import {
+  type Quarantines,
+  type Requests,
+  type StatusDocument,
+} from "../../../../api/src/status.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { BarrierEvidence } from "../durability/barrier-evidence.ts";
 import type { DirectConnections } from "../durability/direct-connections.ts";
@@ -18,6 +22,7 @@ import type { MemberStatus } from "../../member/status/member-status.ts";
 import type { Member } from "../../member/member.ts";
 import type { RoleBoard } from "../../member/role-board.ts";
 import type { MemberMetrics } from "../metrics/member-metrics.ts";
+import { RequestRate } from "../metrics/request-rate.ts";
 import type { Gate } from "../pod/gate.ts";
 import type { MasterProbes } from "../pod/master-probes.ts";
 import type { ServingCheck } from "../pod/serving-check.ts";
@@ -47,7 +52,8 @@ export class RunningMember implements ServedMember {
   readonly #clock: Clock;
   /** When the master restarted with writes that may be unprotected and not durable. Monotonic. */
   #unprotectedRestartMs: number | undefined;
-  readonly barriers: BarrierEvidence;
+  readonly #barriers: BarrierEvidence;
+  readonly #requests: RequestRate;
   /** Set before the member starts, with `durability: OnReply`. */
   direct: Pick<DirectConnections, "clients" | "masterStarting"> | undefined;
   /** Set before the member starts, without Kubernetes. */
@@ -79,8 +85,13 @@ export class RunningMember implements ServedMember {
     this.board = made.member.roles;
     this.gate = gate;
     this.#clock = clock;
-    this.barriers = new BarrierEvidence(clock);
-    metrics.onWalShipped = () => this.barriers.walShipped();
+    this.#barriers = new BarrierEvidence(clock);
+    this.#requests = new RequestRate(clock);
+    metrics.onBucketCall = (call) => this.#requests.called(call);
+    metrics.onWalShipped = () => {
+      this.#barriers.walShipped();
+      this.#requests.walShipped();
+    };
     this.#facts = facts;
     this.#live = deps.live;
     this.#replica = () => made.replica();
@@ -109,7 +120,21 @@ export class RunningMember implements ServedMember {
     const isInDoubt = !isShipped && state !== "Protected" && state !== "Idle";
     this.#unprotectedRestartMs = isInDoubt ? this.#clock.monotonicMs() : undefined;
     this.syncServer?.masterStarting(isShipped);
-    for (const each of [this.inspector, this.barriers, this.direct]) each?.masterStarting();
+    for (const each of [this.inspector, this.#barriers, this.direct]) each?.masterStarting();
+  }
+
+  barrierServed(): void {
+    this.#barriers.barrierServed();
+    this.#requests.barrierServed();
+  }
+
+  /** A folder has no price for requests. */
+  get requests(): Requests | undefined {
+    const { bucket, barrier } = this.#live.config;
+    if (bucket.url.startsWith("file:")) return undefined;
+    const { role, successor } = this.member.status;
+    const path = { waitFor: barrier.waitFor, hasTails: successor?.hasTails === true };
+    return this.#requests.perMonth(role.role === "Primary" ? path : undefined);
   }
 
   suspect(files: readonly string[]): void {
@@ -147,6 +172,7 @@ export class RunningMember implements ServedMember {
       acknowledgedWrites: this.acknowledgedWrites,
       serving: this.servingCheck?.serving,
       quarantines: this.quarantines,
+      requests: this.requests,
       hasHealthCheck: healthCheck(this.#live.config).type !== "None",
     });
   }
@@ -169,7 +195,7 @@ export class RunningMember implements ServedMember {
     const mechanism: Verdict = hasEarlierWrites
       ? { reason: "EarlierRun" }
       : (this.syncServer?.verdict ??
-        (this.proxies.length > 0 ? this.#replyVerdict : this.barriers.verdict));
+        (this.proxies.length > 0 ? this.#replyVerdict : this.#barriers.verdict));
     const { waitFor } = this.#live.config.barrier;
     const protection = protectionOf(mechanism, this.inspector?.latest, files, waitFor);
     return { durable: protection.state === "Protected", ...protection };

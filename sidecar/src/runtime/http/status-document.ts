@@ -37,6 +37,7 @@ interface StartedFacts extends Pick<
   | "serving"
   | "hasHealthCheck"
   | "quarantines"
+  | "requests"
 > {
   readonly verification: Verification | undefined;
   readonly acknowledgedWrites: AcknowledgedWrites | undefined;
@@ -55,6 +56,7 @@ export function statusDocument(
     acknowledgedWrites,
     serving,
     quarantines,
+    requests,
     hasHealthCheck,
   }: StartedFacts,
 ): StatusDocument {
@@ -102,6 +104,7 @@ export function statusDocument(
     failedCanary: status.failedRollout,
     serving,
     quarantines,
+    requests,
     ineligibleReason: status.ineligibleReason,
     masterRestarts: status.restarts,
     fencedTotal: status.fencedTotal,

@@ -322,7 +322,12 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     );
   }
 
-  onCall({ operation, outcome, durationMs, bytesSent, bytesReceived }: ObservedCall): void {
+  /** For the requests in the status. */
+  onBucketCall: ((call: ObservedCall) => void) | undefined;
+
+  onCall(call: ObservedCall): void {
+    const { operation, outcome, durationMs, bytesSent, bytesReceived } = call;
+    this.onBucketCall?.(call);
     this.#bucketRequests.inc({ operation, outcome });
     this.#bucketSeconds.observe({ operation }, durationMs / 1000);
     if (bytesSent > 0) this.#bucketBytes.inc({ operation, direction: "sent" }, bytesSent);
@@ -338,7 +343,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     this.#bucketRepeats.inc({ operation });
   }
 
-  /** For the evidence of barriers. */
+  /** For the evidence of barriers, and the requests in the status. */
   onWalShipped: (() => void) | undefined;
 
   walShipped(database: string, bytes: number): void {

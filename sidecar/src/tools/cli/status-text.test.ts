@@ -41,6 +41,17 @@ test.each([
   [{ acknowledgedWrites: { state: "Idle", reason: "NoSyncYet" } }, /^durability NoSyncYet/m],
   [{ masterStart: { elapsedMs: 45_000, lastMs: 2000 } }, /starting for 45 s, .* took 2.0 s$/m],
   [{ members: [{ ...follows, isSilent: true }] }, /^members +b +silent for 50 s, last reported/m],
+  [{ requests: { puts: 0, gets: 2e6 } }, /^requests .* from 1 member .* 0.8 USD on S3$/m],
+  [
+    {
+      members: [
+        { ...leads, requests: { puts: 70e6, gets: 1e6, cause: "Barriers" } },
+        { ...follows, requests: { puts: 0, gets: 79e6 } },
+        { ...follows, name: "c", isSilent: true, requests: { puts: 0, gets: 79e6 } },
+      ],
+    },
+    /^requests +70 million puts and 80 million gets a month from 2 members .* 382 USD on S3\n .*waitFor: Standby/m,
+  ],
   [{ membersError: "403" }, /^members +unknown: 403$/m],
   [{ successor: { hasTails: false } }, /^successor +none$/m],
   [{ successor: { member: "b" } }, /^successor +b$/m],

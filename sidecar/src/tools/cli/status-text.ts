@@ -8,6 +8,7 @@ import {
 import { isPlainObject } from "../../runtime/config/document.ts";
 import { approximateDuration, approximateSize } from "../../runtime/config/units.ts";
 import { exitCodes } from "./exit-codes.ts";
+import { requestsRows, sumRequests, type ClusterRequests } from "./requests-text.ts";
 
 type Fields = Record<string, unknown>;
 
@@ -41,6 +42,7 @@ export function statusText(status: Fields): string {
     ...protectionRows(status),
     ...memberRows(status),
     ...promotionRows(status),
+    ...requestsRows("requests", requestsOf(status)),
     ...verificationRows(status["verification"]),
   ];
   const quarantines = quarantinesText(status["quarantines"]);
@@ -91,6 +93,15 @@ function masterRows(status: Fields): [string, string][] {
 /** Undefined on Kubernetes, and if they can't be listed. */
 function membersOf({ members }: Fields): readonly ClusterMember[] | undefined {
   return memberListSchema.shape.members.parse(members);
+}
+
+/** Only this member's own, if the others can't be listed. */
+function requestsOf(status: Fields): ClusterRequests | undefined {
+  const present = membersOf(status)?.filter(
+    (each, _index, all) => !each.isSilent && each.role !== "Stopped" && !isReplaced(each, all),
+  );
+  const own = statusSchema.shape.requests.parse(status["requests"]);
+  return sumRequests(present?.map(({ requests }) => requests) ?? [own]);
 }
 
 /** What the cluster lacks, as a row. */

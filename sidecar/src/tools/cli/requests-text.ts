@@ -1,0 +1,56 @@
+import type { Requests } from "../../../../api/src/status.ts";
+
+/** S3 Standard in us-east-1. */
+const USD_PER_MILLION = { puts: 5, gets: 0.4 };
+
+/** By `cause`. */
+const ADVICE: Readonly<Record<string, string>> = {
+  Barriers:
+    "Barriers wait for puts. With `barrier.waitFor: Standby`, one put for each `wal.maxDelay` is enough.",
+  NoTails: "Barriers wait for puts. They need far fewer once there is a successor with a tail.",
+  Wal: "A longer `wal.maxDelay` lowers them, and keeps new writes out of the bucket for longer.",
+  Idle: "A longer `election.lease` lowers them, and delays a failover without a successor.",
+};
+
+/** The requests of the members that have reported any. */
+export interface ClusterRequests extends Requests {
+  readonly members: number;
+}
+
+/** Undefined if no member has reported any. */
+export function sumRequests(all: readonly (Requests | undefined)[]): ClusterRequests | undefined {
+  const known = all.filter((each) => each !== undefined);
+  if (known.length === 0) return undefined;
+  return {
+    members: known.length,
+    puts: known.reduce((sum, { puts }) => sum + puts, 0),
+    gets: known.reduce((sum, { gets }) => sum + gets, 0),
+    cause: known.find(({ cause }) => cause !== undefined)?.cause,
+  };
+}
+
+/** At S3's list prices. */
+export function usdOf({ puts, gets }: Requests): number {
+  return (puts * USD_PER_MILLION.puts + gets * USD_PER_MILLION.gets) / 1e6;
+}
+
+/** What the requests cost, and what would lower them. */
+export function requestsRows(
+  label: string,
+  requests: ClusterRequests | undefined,
+): [label: string, value: string][] {
+  if (requests === undefined) return [];
+  const { members, puts, gets, cause = "" } = requests;
+  const counts = `${rounded(puts / 1e6)} million puts and ${rounded(gets / 1e6)} million gets`;
+  const from = `${members} ${members === 1 ? "member" : "members"}`;
+  const text = `${counts} a month from ${from} at the present rate, about ${rounded(usdOf(requests))} USD on S3`;
+  const advice = ADVICE[cause];
+  return [
+    [label, text],
+    ...(advice === undefined ? [] : [["", advice] satisfies [string, string]]),
+  ];
+}
+
+function rounded(value: number): string {
+  return value.toFixed(value < 10 ? 1 : 0);
+}
