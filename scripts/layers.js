@@ -154,6 +154,7 @@ export const publicFiles = {
     "classify-edit",
     "crc32c",
     "file-names",
+    "info-log",
     "manifest-cursor",
     "manifest-state",
     "options-file",

@@ -40,8 +40,26 @@ async function fill({ member }: Machine, leftBytes: number): Promise<() => void>
   return () => rmSync(path);
 }
 
+async function rejectWrites({ member }: Machine, files: RegExp, ms: number): Promise<void> {
+  const names = readdirSync(member.data, { recursive: true, encoding: "utf8" });
+  const paths = names.filter((name) => files.test(name)).map((name) => `${member.data}/${name}`);
+  await run("chattr", ["+i", ...paths]);
+  await sleep(ms);
+  await run("chattr", ["-i", ...paths]);
+}
+
 export const outageFaults: Readonly<Record<string, Fault>> = {
   "the master is frozen": async (machine) => signalMaster(machine, "SIGSTOP"),
+  "a switchover follows a freeze": async (machine) => {
+    signalMaster(machine, "SIGSTOP");
+    // The ports of `OnReply` are only among the flags of `run`.
+    const result = await machine.member.cli("switchover", "--set=durability=Async");
+    if (result.code !== 0) throw new Error(`The switchover failed: ${JSON.stringify(result)}`);
+  },
+  "the master and its restart freeze": async (machine) => {
+    const timer = setInterval(() => signalMaster(machine, "SIGSTOP"), 10);
+    return () => clearInterval(timer);
+  },
   "the master exits again and again": async (machine) => {
     const timer = setInterval(() => signalMaster(machine, "SIGKILL"), 100);
     return () => clearInterval(timer);
@@ -50,14 +68,10 @@ export const outageFaults: Readonly<Record<string, Fault>> = {
   "the disk is read-only": async ({ member }) =>
     void (await run("mount", ["-o", "remount,abort", member.data])),
   "the disk answers EIO": ({ volume }) => volume.cutPower(),
-  "the disk rejects writes for 3 s": async ({ member }) => {
-    const names = readdirSync(member.data, { recursive: true, encoding: "utf8" });
-    const wals = names.filter((name) => /\/\d+\.log$/.test(name));
-    const paths = [...wals, ".metamaster"].map((name) => `${member.data}/${name}`);
-    await run("chattr", ["+i", ...paths]);
-    await sleep(3000);
-    await run("chattr", ["-i", ...paths]);
-  },
+  "the disk rejects writes for 3 s": (machine) =>
+    rejectWrites(machine, /\/\d+\.log$|^\.metamaster$/, 3000),
+  "the disk rejects writes between two checks": (machine) =>
+    rejectWrites(machine, /\/(\d+\.log|LOG)$/, 500),
   "the disk hangs": async ({ member }) => {
     await run("fsfreeze", ["--freeze", member.data]);
     return () => run("fsfreeze", ["--unfreeze", member.data]);

@@ -4,7 +4,7 @@ import { whileDisconnected, type Cluster } from "../../cluster/cluster.ts";
 import { KubectlPlugin } from "../../cluster/kubectl-plugin.ts";
 import { eventually } from "../../tools/wait.ts";
 import { signalProcesses } from "../kill-processes.ts";
-import { installOperator, MetaCluster } from "../meta-cluster.ts";
+import { installOperator, MetaCluster, OPERATOR_NAMESPACE, operatorNode } from "../meta-cluster.ts";
 import { whileServing, type ServiceClient } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
@@ -154,3 +154,40 @@ scenario("all members get new tokens after their ServiceAccount was deleted", as
     await meta.untilStable(2);
   });
 });
+
+scenario(
+  "the operator's replica on a third node takes over, and replaces the primary",
+  async () => {
+    const { name, node } = await meta.primaryAndNode();
+    const nodes = [node.name, cluster.node(3).name];
+    const term =
+      "affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms[0].matchExpressions[0]";
+    const values = [`key=${HOSTNAME}`, "operator=In", `values={${nodes.join()}}`];
+    await installOperator(cluster, undefined, [
+      "replicas=2",
+      ...values.map((each) => `${term}.${each}`),
+    ]);
+    const inNamespace = (...args: string[]): Promise<string> =>
+      cluster.kubectl(["-n", OPERATOR_NAMESPACE, ...args]);
+    const isPlaced = async (): Promise<boolean> => {
+      const leader = await operatorNode(cluster).catch(() => undefined);
+      const all = await inNamespace("get", "pods", "-o=jsonpath={.items[*].spec.nodeName}");
+      if (leader === undefined || all.split(" ").length !== 2) return false;
+      if (leader === node.name && nodes.every((each) => all.includes(each))) return true;
+      await inNamespace("delete", "pods", `--field-selector=spec.nodeName=${leader}`);
+      await inNamespace("wait", "--for=condition=Ready", "pods", "--all", "--timeout=60s");
+      return false;
+    };
+    await eventually("the operator's leader is on the primary's node", isPlaced);
+    await meta.untilStable(2);
+    // The leader must have reached the standby once.
+    await sleep(10_000);
+    const disconnect = (client: ServiceClient): Promise<void> =>
+      whileDisconnected(node, ["pods"], async () => {
+        await meta.untilOtherPrimary(name);
+        await client.untilAcknowledged();
+      });
+    await whileServing(meta, "two members, operator without the pod network", disconnect, GOAL);
+    await forgetReplacement("Unreachable");
+  },
+);

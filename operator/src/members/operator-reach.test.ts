@@ -31,19 +31,22 @@ const healthy = [[primary, standby]];
 const repeat = (count: number, ...clusters: Member[][]): Member[][][] =>
   Array.from({ length: count }, () => clusters);
 
-test("an operator that has lost all other nodes for 15 s leaves the work to another", async () => {
-  expect(await givesUp([healthy, ...repeat(2, cutOff)])).toBe(false);
-  expect(await givesUp([healthy, ...repeat(3, cutOff)])).toBe(true);
+test.each([
+  ["two other nodes", cutOff],
+  ["the only other node", pair],
+])("an operator that has lost %s for 15 s leaves the work to another", async (_, members) => {
+  expect(await givesUp([healthy, ...repeat(2, members)])).toBe(false);
+  expect(await givesUp([healthy, ...repeat(3, members)])).toBe(true);
 });
 
 test.each([
   ["it has never reached another node", repeat(20, cutOff)],
   ["another cluster answers", repeat(20, [primary, standby], cutOff)],
-  ["only one other node has a member", [healthy, ...repeat(20, pair)]],
-  ["the third node may be dead", [healthy, ...repeat(20, withThird({}))]],
+  ["it has taken over during the failure", repeat(20, pair)],
+  ["the other node may be dead", [healthy, ...repeat(20, [primary, silent()])]],
   [
-    "the third pod is down",
-    [healthy, ...repeat(20, withThird({ nodeWorks: true, maybeStandby: false }))],
+    "the other pod is down",
+    [healthy, ...repeat(20, [primary, silent({ nodeWorks: true, maybeStandby: false })])],
   ],
   [
     "a certificate is wrong",

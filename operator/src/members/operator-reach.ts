@@ -4,6 +4,11 @@ import { isSilent, type Member } from "./member.ts";
 /** Each cluster is reconciled several times in this time. */
 const SILENCE_MS = 15_000;
 
+/** The operator's own pod network works. */
+export function reachesOtherNode(members: readonly Member[], node: string | undefined): boolean {
+  return !remoteMembers(members, node).every(isSilent);
+}
+
 /**
  * The members on other nodes that should answer, if none there does. The pod network of the
  * operator's own node may then be what has failed.
@@ -12,9 +17,8 @@ export function unreachedMembers(
   members: readonly Member[],
   operatorNode: string | undefined,
 ): Member[] {
-  const remote = remoteMembers(members, operatorNode);
-  if (!remote.every(isSilent)) return [];
-  return remote.filter(
+  if (reachesOtherNode(members, operatorNode)) return [];
+  return remoteMembers(members, operatorNode).filter(
     (each) => (each.maybePrimary || each.maybeStandby) && each.nodeFailure === undefined,
   );
 }
@@ -24,7 +28,10 @@ export class OperatorReach {
   readonly #node: string | undefined;
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #lost = Promise.withResolvers<void>();
-  /** Undefined: never, as with a NetworkPolicy, which would block the other replica too. */
+  /**
+   * Undefined: never. So a replica that takes over during a failure stays, and two replicas can't
+   * pass the work back and forth.
+   */
   #reachedMs: number | undefined;
 
   constructor(node: string | undefined, clock: Pick<Clock, "monotonicMs">) {
@@ -32,18 +39,18 @@ export class OperatorReach {
     this.#clock = clock;
   }
 
-  /** Resolves once the operator no longer reaches any other node, although two of them work. */
+  /** Resolves once the operator no longer reaches any other node, although one of them works. */
   get lost(): Promise<void> {
     return this.#lost.promise;
   }
 
   observe(members: readonly Member[]): void {
     const nowMs = this.#clock.monotonicMs();
-    if (!remoteMembers(members, this.#node).every(isSilent)) this.#reachedMs = nowMs;
+    if (reachesOtherNode(members, this.#node)) this.#reachedMs = nowMs;
     if (nowMs - (this.#reachedMs ?? nowMs) < SILENCE_MS) return;
-    const working = unreachedMembers(members, this.#node).filter(({ nodeWorks }) => nodeWorks);
-    // With one other node, the failure may be there, and so may the other replica.
-    if (new Set(working.map(({ pod }) => pod.spec?.nodeName)).size > 1) this.#lost.resolve();
+    // With one other node, the failure may be there. Only a replica on a third node can tell.
+    if (unreachedMembers(members, this.#node).some(({ nodeWorks }) => nodeWorks))
+      this.#lost.resolve();
   }
 }
 

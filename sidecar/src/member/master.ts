@@ -29,6 +29,8 @@ export interface Master {
   healthy(signal: AbortSignal): Promise<Health>;
   /** What its processes have used so far. Counters that can't be read are 0. Never throws. */
   usage(): MasterUsage;
+  /** It reads a file for each thread of the master, so ask rarely. Never throws. */
+  rocksDbThreads?(): RocksDbThreads;
   /** Absent in a pod, where a master is not healthy before it is `Inside`. Never throws. */
   placement?(): Placement;
   /** The reason of the last `Outside`, until the master is `Inside`. It reads nothing. */
@@ -61,6 +63,14 @@ export interface MasterExit {
   readonly signal: string | undefined;
   /** The last lines of its standard error, if this process can read them. */
   readonly output?: string | undefined;
+}
+
+/** The threads that flush and compact. Without a job they sleep, and never wake up. */
+export interface RocksDbThreads {
+  /** The sum of their context switches. */
+  readonly switches: number;
+  /** One of them runs now, or waits for the disk. */
+  readonly isActive: boolean;
 }
 
 /** Counters that only grow, except when a process ends. */

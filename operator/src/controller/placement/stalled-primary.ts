@@ -11,6 +11,7 @@ import {
   writesWait,
   type Member,
 } from "../../members/member.ts";
+import { reachesOtherNode } from "../../members/operator-reach.ts";
 import { wait, type Action } from "../action.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { forcedFailoverText } from "../conditions/bucket-reachable.ts";
@@ -133,9 +134,8 @@ function losesNoWrite(primary: Member, { cluster }: StallFacts): boolean {
 
 /** If the operator reaches only pods on its own node, that node may be the one that is cut off. */
 function isThirdObserver(primary: Member, { members, operatorNode }: StallFacts): boolean {
-  const isLocal = ({ pod }: Member): boolean =>
-    operatorNode !== undefined && pod.spec?.nodeName === operatorNode;
-  return isLocal(primary) || members.some((each) => each.report !== undefined && !isLocal(each));
+  if (operatorNode === undefined || primary.pod.spec?.nodeName === operatorNode) return true;
+  return reachesOtherNode(members, operatorNode);
 }
 
 /** A standby reports an error only after several timeouts, so only a recent read counts. */

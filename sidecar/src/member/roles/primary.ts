@@ -56,6 +56,8 @@ export async function runPrimary(context: MemberContext, term: Term): Promise<Ne
     for (;;) {
       const event = await nextEvent(context, term, supervised);
       const next = await act(context, term, event, async () => {
+        if (event.kind !== "Failed" && !supervision.signal.aborted)
+          await supervisor.checkBeforeStop(term);
         supervision.abort(new MetaMasterError("TermEnded", "the term is ending"));
         // It may be checking the disk before a restart.
         if (context.disk.fault?.kind !== "Hangs") await supervised;

@@ -86,13 +86,14 @@ test.each([
   [{ nowMs: 31_000 }, "StepDown"],
   [{ restartGraceMs: 0 }, "StepDown"],
   [{ isOnProbation: true }, "StepDown"],
+  [{ nowMs: 31_000, isOfDisk: true }, "Restart"],
   [{ failedStarts: 3 }, "Restart"],
   [{ failedStarts: 2, hasFailedElsewhere: true }, "Restart"],
   [{ failedStarts: 3, hasFailedElsewhere: true }, "StepDown"],
 ] as const)("a master that fails since 1 s, with 30 s of grace and %o: %s", (facts, expected) => {
   const times = { nowMs: 1000, failingSinceMs: 1000, restartGraceMs: 30_000 };
   const usual = { ...times, isOnProbation: false, failedStarts: 0, hasFailedElsewhere: false };
-  expect(afterMasterFailure({ ...usual, ...facts })).toBe(expected);
+  expect(afterMasterFailure({ ...usual, isOfDisk: false, ...facts })).toBe(expected);
 });
 
 test.each([

@@ -60,6 +60,8 @@ export interface FailureFacts {
   readonly failedStarts: number;
   /** The last term of another member has failed in the same way. */
   readonly hasFailedElsewhere: boolean;
+  /** RocksDB may be read-only after a fault of the disk that has ended. */
+  readonly isOfDisk: boolean;
 }
 
 /** From SIGTERM to SIGKILL for a master that has failed. It serves no client in that time. */
@@ -82,6 +84,8 @@ const HOPELESS_STARTS = 3;
 
 /** Whether a failing master is restarted in place or another member takes over. */
 export function afterMasterFailure(facts: FailureFacts): "Restart" | "StepDown" {
+  // The master has not failed, and the disks of the standbys may be no better.
+  if (facts.isOfDisk) return "Restart";
   const isHopeless = facts.failedStarts >= HOPELESS_STARTS && facts.hasFailedElsewhere;
   if (facts.isOnProbation || isHopeless) return "StepDown";
   return facts.nowMs - facts.failingSinceMs < facts.restartGraceMs ? "Restart" : "StepDown";

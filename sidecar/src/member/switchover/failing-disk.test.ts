@@ -228,3 +228,68 @@ test("further faults don't delay the restart", async () => {
   }
   expect(a.master.starts).toBeGreaterThan(1);
 });
+
+test("after a fault of the disk, a write to one database doesn't count for another", async () => {
+  a.disk.otherWal = { wallMs: a.clock.wallMs(), bytes: 1 };
+  a.probeDisk = failing("FileSystemFailure", "EIO");
+  await world.pass(2500);
+  a.probeDisk = fine;
+  for (let second = 0; second < 10; second++) {
+    if (a.master.running) a.write(`row ${second}`);
+    await world.pass(1000);
+  }
+  expect(a.master.starts).toBe(2);
+});
+
+test.each([
+  ["is silent is restarted", "db", false, 2],
+  ["writes is left alone", "db", true, 1],
+  ["writes only to another database is restarted", "other", true, 2],
+])("after a background error in LOG, a master that %s", async (_, path, writes, starts) => {
+  a.disk.otherWal = { wallMs: -Infinity, bytes: 0 };
+  a.disk.backgroundErrors.push([path, "IO error"]);
+  for (let second = 0; second < 6; second++) {
+    if (writes && a.master.running) a.write(`row ${second}`);
+    await world.pass(1000);
+  }
+  expect(a.master.starts).toBe(starts);
+  await world.pass(120_000);
+  expect([a.role, a.master.starts, a.problems]).toEqual(["Primary", starts, undefined]);
+});
+
+test("background errors that return after each restart move the role", async () => {
+  a.master.onStart = () => void a.disk.backgroundErrors.push(["db", "IO error"]);
+  a.master.onStart();
+  await world.until(() => b.role === "Primary", 25_000);
+});
+
+test("a background error on a nearly full disk is left to RocksDB", async () => {
+  a.probeDisk = b.probeDisk = low;
+  await world.pass(2500);
+  a.disk.backgroundErrors.push(["db", "ErrorHandler: Set regular background error"]);
+  await world.pass(10_000);
+  a.probeDisk = b.probeDisk = fine;
+  await world.pass(30_000);
+  expect([a.role, a.master.starts]).toEqual(["Primary", 1]);
+});
+
+const plannedEnds = {
+  switchover: () => void a.member.switchover({ to: "b" }, never).catch(() => undefined),
+  stop: () => a.stop.abort(),
+};
+
+for (const [name, end] of Object.entries(plannedEnds)) {
+  test(`a master that has just frozen gets no long grace in a ${name}`, async () => {
+    Object.assign(a.master, { isFrozen: true, stopMs: Infinity });
+    end();
+    await world.until(() => b.role === "Primary", 10_000);
+  });
+
+  test.each([false, true])(`a ${name} waits for a slow shutdown (refuses: %s)`, async (sick) => {
+    a.master.stopMs = 8000;
+    a.master.sick = sick;
+    end();
+    await world.until(() => b.role === "Primary", 15_000);
+    expect(a.master.ends.map(({ exit }) => exit.code)).toEqual([0]);
+  });
+}

@@ -24,10 +24,8 @@ const OPEN_QUIET_MS = 10_000;
  */
 const LAST_WRITES_MS_MAX = 5000;
 
-const READ_ONLY: Failure = {
-  cause: "NotServing",
-  reason: "it has written nothing since its disk rejected a write, so RocksDB may be read-only",
-};
+/** After so many failed checks in a row, a master gets no long grace. A single one is usual. */
+const HUNG_CHECKS = 2;
 
 export interface SupervisorDeps {
   readonly config: MemberConfig;
@@ -52,10 +50,13 @@ interface RunEnd {
   readonly healthyForMs: number;
   /** The master ended by itself. */
   readonly hasExited: boolean;
+  /** See `FailureFacts`. */
+  readonly isOfDisk?: boolean;
 }
 
 /** `isFinal`: this run of the master has failed, and more checks would not change that. */
 type CheckFailure = Failure & { readonly isFinal?: boolean };
+type Unhealthy = Pick<RunEnd, "isOfDisk"> & { readonly failure: CheckFailure };
 
 /** Starts the primary's master, watches it, and restarts it in place. */
 export class MasterSupervisor {
@@ -91,9 +92,10 @@ export class MasterSupervisor {
     let lastExit: Failure | undefined;
     let failedStarts = 0;
     this.failure = undefined;
-    for (;;) {
-      const run = await this.#runOnce(supervised, signal);
+    for (let hasServed = false; ;) {
+      const run = await this.#runOnce(supervised, hasServed, signal);
       if (run === undefined || signal.aborted) return;
+      hasServed ||= run.healthyForMs > 0;
       const nowMs = clock.monotonicMs();
       const { restartGraceMs } = config.failover;
       const isNew = hasRecovered(run.healthyForMs, status.lastStartMs ?? 0, config);
@@ -113,10 +115,10 @@ export class MasterSupervisor {
       const { fallback, isRollout } = term.probation ?? {};
       const isOnProbation = fallback !== undefined;
       const hasFailedElsewhere = failedTerms.hasFailedElsewhere(failure);
-      const facts = { nowMs, failingSinceMs, restartGraceMs, failedStarts };
+      const { isOfDisk = false } = run;
+      const facts = { nowMs, failingSinceMs, restartGraceMs, failedStarts, isOfDisk };
       const next = afterMasterFailure({ ...facts, isOnProbation, hasFailedElsewhere });
-      // That is no failure of the master, and the disks of the standbys may be no better.
-      if (next === "StepDown" && failure !== READ_ONLY) return term.fail({ ...failure, isRollout });
+      if (next === "StepDown") return term.fail({ ...failure, isRollout });
       term.enter("Restarting");
       await this.#stopBeforeRestart(term, signal);
       if (!(await pause(clock, Math.min(backoff.nextMs(), restartGraceMs / 4), signal))) return;
@@ -140,8 +142,37 @@ export class MasterSupervisor {
     }
   }
 
-  /** Runs the master once. Undefined: the term has ended. */
-  async #runOnce(supervised: Supervised, signal: AbortSignal): Promise<RunEnd | undefined> {
+  /**
+   * Call it before a planned stop. A master that has just frozen would get all of `stop.grace`, and
+   * after SIGTERM it can't be told from one that waits for its clients. Never rejects.
+   */
+  async checkBeforeStop(term: Term): Promise<void> {
+    const { deps, config, status, disk, forceStop } = this.#deps;
+    const { timeoutMs, hasNoCheck = false } = config.health;
+    const isStarting = status.startingSinceMs !== undefined;
+    const isShort = config.stop.graceMs <= FAILED_GRACE_MS + HUNG_CHECKS * timeoutMs;
+    // A master on a failing disk gets no long grace anyway.
+    if (hasNoCheck || isStarting || isShort || (disk.fault?.kind ?? "Low") !== "Low") return;
+    const scope = new Scope(term.signal, forceStop);
+    try {
+      for (let checks = 0; checks < HUNG_CHECKS && !term.isMasterFailing; checks++) {
+        const beforeMs = deps.clock.monotonicMs();
+        if (!deps.master.running || (await this.#check(term, scope.signal)) === undefined) return;
+        // A master that refuses at once may already be shutting down.
+        if (deps.clock.monotonicMs() - beforeMs < timeoutMs / 2 || term.isHeld(beforeMs)) return;
+      }
+      term.isMasterFailing = true;
+    } finally {
+      scope.close();
+    }
+  }
+
+  /** Runs the master once. `hasServed`: in this term. Undefined: the term has ended. */
+  async #runOnce(
+    supervised: Supervised,
+    hasServed: boolean,
+    signal: AbortSignal,
+  ): Promise<RunEnd | undefined> {
     const { board, deps, config, status } = this.#deps;
     const { clock, master } = deps;
     const { term } = supervised;
@@ -173,17 +204,17 @@ export class MasterSupervisor {
     try {
       const startMs = clock.monotonicMs();
       status.startingSinceMs = startMs;
-      const late = await this.#untilHealthy(term, life.signal);
+      const late = await this.#untilHealthy(term, hasServed, life.signal);
       status.startingSinceMs = undefined;
       if (late !== undefined) return { failure: late, healthyForMs: 0, hasExited: !master.running };
       if (term.signal.aborted) return undefined;
       const sinceMs = clock.monotonicMs();
       if (config.health.hasNoCheck !== true) status.lastStartMs = Math.round(sinceMs - startMs);
       this.#markServing(supervised);
-      const failure = await this.#untilUnhealthy(term, startMs, life.signal);
+      const end = await this.#untilUnhealthy(term, startMs, life.signal);
       // A master that has used the wrong directory was never healthy.
-      const healthyForMs = failure.isFinal === true ? 0 : clock.monotonicMs() - sinceMs;
-      return { failure, healthyForMs, hasExited: !master.running };
+      const healthyForMs = end.failure.isFinal === true ? 0 : clock.monotonicMs() - sinceMs;
+      return { ...end, healthyForMs, hasExited: !master.running };
     } finally {
       life.close();
     }
@@ -202,8 +233,12 @@ export class MasterSupervisor {
   }
 
   /** Undefined once the master is healthy; else why it is not. */
-  async #untilHealthy(term: Term, life: AbortSignal): Promise<Failure | undefined> {
-    const { deps, config } = this.#deps;
+  async #untilHealthy(
+    term: Term,
+    hasServed: boolean,
+    life: AbortSignal,
+  ): Promise<Failure | undefined> {
+    const { deps, config, status } = this.#deps;
     const { clock, problems, master } = deps;
     const limit = new StartLimit(() => master.usage(), clock.monotonicMs());
     let showsMs = clock.monotonicMs() + OPEN_QUIET_MS;
@@ -216,8 +251,10 @@ export class MasterSupervisor {
       const { openTimeoutMs, restartGraceMs } = config.failover;
       // The kubelet may wait for five minutes, and no start has begun until then.
       const backOff = this.#isInBackOff ? this.#containerExit : undefined;
-      const timeoutMs = backOff ? Math.max(restartGraceMs, PROGRESS_WINDOW_MS) : openTimeoutMs;
-      const why = limit.exceeded(nowMs, timeoutMs);
+      const shortMs = Math.max(restartGraceMs, PROGRESS_WINDOW_MS);
+      // The last start shows how long this master may have to wait for something else.
+      const idleMs = hasServed ? shortMs + (status.lastStartMs ?? 0) : Infinity;
+      const why = limit.exceeded(nowMs, backOff ? shortMs : Math.min(idleMs, openTimeoutMs));
       if (why !== undefined) {
         const reason = `it ${why}, and did not become healthy: ${failure.reason}`;
         return backOff ?? { cause: "StartTimeout", reason };
@@ -234,11 +271,12 @@ export class MasterSupervisor {
   }
 
   /** Ends when the master has ended or fails too many checks. Only a success renews leadership. */
-  async #untilUnhealthy(term: Term, startMs: number, life: AbortSignal): Promise<CheckFailure> {
-    const { deps, config, status } = this.#deps;
+  async #untilUnhealthy(term: Term, startMs: number, life: AbortSignal): Promise<Unhealthy> {
+    const { deps, config } = this.#deps;
     const { intervalMs, failureThreshold, hasNoCheck = false } = config.health;
     const problems = deps.problems.until(life);
     const silence = new SilenceAfterFault(this.#deps, term, startMs);
+    void silence.run(life);
     let failures = 0;
     let failingSinceMs = 0;
     let isBusy: (() => boolean) | undefined;
@@ -246,27 +284,24 @@ export class MasterSupervisor {
       const beforeMs = deps.clock.monotonicMs();
       const failure = await this.#check(term, life);
       if (life.aborted || failure?.isFinal === true)
-        return failure ?? { cause: "Exited", reason: "the member is stopping" };
+        return { failure: failure ?? { cause: "Exited", reason: "the member is stopping" } };
       failures = failure === undefined || term.isHeld(beforeMs) ? 0 : failures + 1;
       if (failures === 1) [failingSinceMs, isBusy] = [beforeMs, watchWriteStall(deps, term)];
-      term.isMasterFailing = failures > 1;
+      term.isMasterFailing = failures >= HUNG_CHECKS;
       // In a write stall, the threads that would answer may wait for a compaction.
       const mayStall = deps.clock.monotonicMs() - failingSinceMs < config.failover.openTimeoutMs;
       const isStalled = failures > 0 && mayStall && isBusy?.() === true;
       if (failures === 0 || isStalled) term.enter("Serving");
       if (failure === undefined) {
-        const { sinceMs = Infinity, isSudden = false } = silence.check() ?? {};
-        const silentMs = deps.clock.monotonicMs() - sinceMs - config.diskCheckMs;
-        // An idle master looks the same. Waiting as long as a start at most doubles an outage.
-        const waitMs = isSudden ? 0 : (status.lastStartMs ?? 0);
-        if (silentMs > Math.max(config.diskCheckMs, waitMs)) return READ_ONLY;
-        if (silentMs > 0) problems.set("Master", masterFailed(READ_ONLY.reason));
-        else problems.clear("Master");
+        const { readOnly } = silence;
+        if (readOnly?.isDue === true) return readOnly;
+        if (readOnly === undefined) problems.clear("Master");
+        else problems.set("Master", masterFailed(readOnly.failure.reason));
       } else if (failures > 0) {
         const reason = `it failed ${failures} health checks in a row: ${failure.reason}`;
-        if (failures >= failureThreshold && !isStalled) return { cause: "Unhealthy", reason };
-        // A single one is usual.
-        if (failures > 1) problems.set("Master", masterFailed(reason));
+        if (failures >= failureThreshold && !isStalled)
+          return { failure: { cause: "Unhealthy", reason } };
+        if (term.isMasterFailing) problems.set("Master", masterFailed(reason));
       }
       // Without a health check, only time shows that the master has survived its start.
       if (failure === undefined && (!hasNoCheck || checks > 1))

@@ -47,30 +47,54 @@ const starts = [
   { does: "spins", openMs: Infinity, busyMs: Infinity, endsMs: HOUR_MS + LIMIT_MS },
 ];
 
-test.each(Object.keys(occasions).flatMap((name) => starts.map((start) => ({ name, ...start }))))(
-  "a $name that $does",
-  async ({ name, openMs, busyMs, endsMs }) => {
-    const { master, member } = await occasions[name]!();
-    Object.assign(master, { openMs, busyMs });
-    const before = master.starts;
-    await world.until(() => master.starts > before);
-    await world.pass(LIMIT_MS / 2);
-    expect(member.status.masterStart?.elapsedMs).toBeCloseTo(LIMIT_MS / 2, -1);
-    await world.pass((endsMs ?? openMs) - LIMIT_MS / 2 - 3000);
-    expect([master.running, master.starts]).toEqual([true, before + 1]);
-    await world.pass(8000);
-    if (endsMs !== undefined) expect(master.ends).toHaveLength(before + 1);
-    else {
-      expect([master.starts, member.roles.state.role, member.problems]).toEqual([
-        before + 1,
-        "Primary",
-        [],
-      ]);
-      expect(member.status.masterStart?.elapsedMs).toBeUndefined();
-      expect(member.status.masterStart?.lastMs).toBeLessThan(1.01 * openMs);
-    }
-  },
-);
+const cases = Object.keys(occasions)
+  .flatMap((name) => starts.map((start) => ({ name, ...start })))
+  // An idle restart has a shorter limit, and its own tests.
+  .filter(({ name, endsMs }) => name !== "restart" || endsMs === undefined);
+
+test.each(cases)("a $name that $does", async ({ name, openMs, busyMs, endsMs }) => {
+  const { master, member } = await occasions[name]!();
+  Object.assign(master, { openMs, busyMs });
+  const before = master.starts;
+  await world.until(() => master.starts > before);
+  await world.pass(LIMIT_MS / 2);
+  expect(member.status.masterStart?.elapsedMs).toBeCloseTo(LIMIT_MS / 2, -1);
+  await world.pass((endsMs ?? openMs) - LIMIT_MS / 2 - 3000);
+  expect([master.running, master.starts]).toEqual([true, before + 1]);
+  await world.pass(8000);
+  if (endsMs !== undefined) expect(master.ends).toHaveLength(before + 1);
+  else {
+    expect([master.starts, member.roles.state.role, member.problems]).toEqual([
+      before + 1,
+      "Primary",
+      [],
+    ]);
+    expect(member.status.masterStart?.elapsedMs).toBeUndefined();
+    expect(member.status.masterStart?.lastMs).toBeLessThan(1.01 * openMs);
+  }
+});
+
+test.each([
+  ["is idle", 0, 10_000],
+  ["becomes idle", 200_000, 210_000],
+  ["spins", Infinity, HOUR_MS + 10_000],
+])("a standby takes over from a restart that %s", async (_, busyMs, endsMs) => {
+  await world.startPair(a, b);
+  Object.assign(a.master, { openMs: Infinity, busyMs });
+  a.master.crash({ code: 1, signal: undefined });
+  await world.pass(endsMs - 2000);
+  expect([a.master.running, a.master.starts]).toEqual([true, 2]);
+  await world.until(() => b.role === "Primary", 8000);
+});
+
+test("a restart may be idle for as long as the last start took", async () => {
+  a.start().master.openMs = 100_000;
+  await world.until(() => a.role === "Primary", LIMIT_MS);
+  await world.pass(LIMIT_MS);
+  a.master.crash({ code: 1, signal: undefined });
+  await world.pass(2 * LIMIT_MS);
+  expect([a.role, a.master.starts, a.problems]).toEqual(["Primary", 2, undefined]);
+});
 
 test("a master that serves for less time than it starts is not restarted in place forever", async () => {
   await world.startPair(a, b);
@@ -90,6 +114,11 @@ test("a start that the kubelet holds back fails after `restartGrace`", async () 
 test.each([
   ["reads from its disk", () => Object.assign(a.master, { bytesPerMs: 1000, isReading: true })],
   ["writes tables", () => Object.assign(a.shipper ?? {}, { isCompacting: true })],
+  ["computes in a compaction", () => (a.master.threads = () => ({ switches: 1, isActive: true }))],
+  [
+    "waits for a rate limit",
+    () => (a.master.threads = () => ({ switches: a.clock.monotonicMs(), isActive: false })),
+  ],
 ])("a master that fails its checks while it %s gets `startupTimeout`", async (_, work) => {
   await world.startPair(a, b);
   a.master.sick = true;

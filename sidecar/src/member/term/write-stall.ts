@@ -19,12 +19,20 @@ export function watchWriteStall(
   const walWrites = new DiskTraffic(clock, () => wal.grownBytes);
   const writes = new BackgroundReading(async () => {
     const sinceWallMs = clock.wallMs() - QUIET_MS;
-    const { bytes } = await shipper.measureNewest(["wal"]);
+    const all = await shipper.activity.writes();
+    const bytes = all.reduce((sum, { wals }) => sum + wals.bytes, 0);
     // A flush removes a WAL.
     [wal.bytes, wal.grownBytes] = [bytes, wal.grownBytes + Math.max(0, bytes - wal.bytes)];
-    const tables = await shipper.measureNewest(["table", "blob"]);
-    return walWrites.hasMoved(QUIET_MS) || tables.wallMs > sinceWallMs;
+    return walWrites.hasMoved(QUIET_MS) || all.some(({ tables }) => tables.wallMs > sinceWallMs);
   }, logger);
-  // Both must be asked each time.
-  return () => [reads.hasMoved(QUIET_MS), writes.next()].includes(true);
+  // No table grows while a compaction drops its rows, fills a buffer or waits for a sync.
+  const jobs = { switches: Infinity, ranMs: -Infinity };
+  const hasJob = (): boolean => {
+    const { switches = 0, isActive = false } = master.rocksDbThreads?.() ?? {};
+    if (isActive || switches > jobs.switches) jobs.ranMs = clock.monotonicMs();
+    jobs.switches = switches;
+    return clock.monotonicMs() - jobs.ranMs < QUIET_MS;
+  };
+  // All must be asked each time.
+  return () => [reads.hasMoved(QUIET_MS), writes.next(), hasJob()].includes(true);
 }

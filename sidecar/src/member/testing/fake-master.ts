@@ -1,6 +1,6 @@
 import type { Clock } from "../../base/clock.ts";
 import { MetaMasterError } from "../../base/errors.ts";
-import type { Master, MasterExit, MasterUsage, StopOptions } from "../master.ts";
+import type { Master, MasterExit, MasterUsage, RocksDbThreads, StopOptions } from "../master.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 
 /** A master in memory that fails as a test wants. Its watchdog kills it when the lease runs out. */
@@ -22,6 +22,9 @@ export class FakeMaster implements Master {
   isReading = false;
   stopMs = 20;
   sick = false;
+  /** It answers no health check. */
+  isFrozen = false;
+  threads = (): RocksDbThreads => ({ switches: 0, isActive: false });
   immortal = false;
   starts = 0;
   readonly epochs: number[] = [];
@@ -69,7 +72,7 @@ export class FakeMaster implements Master {
   }
 
   async healthy(signal: AbortSignal): Promise<{ readonly ok: boolean; readonly reason: string }> {
-    await this.#clock.sleep(1, signal);
+    await this.#clock.sleep(this.isFrozen ? 3_600_000 : 1, signal);
     if (this.#clock.monotonicMs() - this.#startedMs < this.openMs)
       return { ok: false, reason: "opening" };
     return this.sick ? { ok: false, reason: "sick" } : { ok: true, reason: "well" };
@@ -79,6 +82,10 @@ export class FakeMaster implements Master {
     const cpuMs = Math.min(this.busyMs, this.#clock.monotonicMs() - this.#startedMs);
     const diskBytes = this.bytesPerMs * this.#clock.monotonicMs();
     return { cpuMs, diskBytes, readBytes: this.isReading ? diskBytes : 0 };
+  }
+
+  rocksDbThreads(): RocksDbThreads {
+    return this.threads();
   }
 
   exited(): Promise<MasterExit> {

@@ -23,6 +23,9 @@ import type { Reconciled } from "../../replica/reconcile/reconciled.ts";
 export class ModelDisk {
   rows: string[] = [];
   wal: NewestFiles = { wallMs: -Infinity, bytes: 0 };
+  /** Of a second database, which has no rows. */
+  otherWal: NewestFiles | undefined;
+  readonly backgroundErrors: [path: string, error: string][] = [];
   position: Position = EMPTY_IMAGE.position;
   epoch = 0;
   claims: readonly number[] = [];
@@ -178,10 +181,15 @@ export class ModelShipper implements Shipper {
 
   fileSynced(): void {}
 
-  async measureNewest(types: readonly string[]): Promise<NewestFiles> {
-    if (types.includes("wal")) return this.#disk.wal;
-    return { wallMs: this.isCompacting ? this.#clock.wallMs() : -Infinity, bytes: 0 };
-  }
+  readonly activity: Shipper["activity"] = {
+    writes: async () => {
+      const tables = { wallMs: this.isCompacting ? this.#clock.wallMs() : -Infinity, bytes: 0 };
+      const { wal, otherWal } = this.#disk;
+      const others = otherWal === undefined ? [] : [{ path: "other", wals: otherWal, tables }];
+      return [{ path: "db", wals: wal, tables }, ...others];
+    },
+    backgroundErrors: async () => new Map(this.#disk.backgroundErrors.splice(0)),
+  };
 
   changingFiles(): readonly ChangingFile[] {
     return [];

@@ -5,7 +5,7 @@ import type { UnprotectedFile } from "./source/shipped-extra-files.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { Appended, Draft, LogWriter } from "../../log/log-types.ts";
 import type { CheckpointReason, UploadStatus } from "./checkpoint/checkpoint-types.ts";
-import type { MeasuredType, NewestFiles } from "./newest-files.ts";
+import type { DatabaseActivity, NewestFiles } from "./source/database-activity.ts";
 
 export type { CheckpointReason, NewestFiles };
 
@@ -52,8 +52,7 @@ export interface Shipper {
   fileSynced(inode: bigint, isMapping: boolean): void;
   /** The files of a `CachedBarrier` (member/cached-barrier.ts). */
   changingFiles(): readonly ChangingFile[];
-  /** What the master has written to its databases. It needs no bucket, and no round. */
-  measureNewest(types: readonly MeasuredType[]): Promise<NewestFiles>;
+  readonly activity: Pick<DatabaseActivity, "writes" | "backgroundErrors">;
   checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position>;
   /** Before the master first starts on a disk that is ahead: makes all of its writes durable. */
   catchUp(signal: AbortSignal): Promise<void>;

@@ -19,7 +19,6 @@ import { LastDurableCut, type DurableCut } from "./durable-cut.ts";
 import { Image } from "../../log/format/image.ts";
 import { GroupCommit } from "./group-commit.ts";
 import { Lag } from "./lag.ts";
-import { measureNewest, type MeasuredType, type NewestFiles } from "./newest-files.ts";
 import { Pacer, type Outcome } from "./pacer.ts";
 import type { ShipConfig, ShipDeps } from "./ship-config.ts";
 import { makeShipParts, type ShipParts } from "./ship-parts.ts";
@@ -200,12 +199,12 @@ export class PrimaryShipper implements Shipper {
     this.#files.extraFiles.synced(inode, isMapping);
   }
 
-  changingFiles(): readonly ChangingFile[] {
-    return this.#files.changingFiles(this.#durableCut.value?.cut);
+  get activity(): Shipper["activity"] {
+    return this.#files.activity;
   }
 
-  measureNewest(types: readonly MeasuredType[]): Promise<NewestFiles> {
-    return measureNewest(this.#deps.fs, this.#files.databaseDirectories(), types);
+  changingFiles(): readonly ChangingFile[] {
+    return this.#files.changingFiles(this.#durableCut.value?.cut);
   }
 
   async checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position> {

@@ -17,12 +17,13 @@ import type {
   Master,
   MasterExit,
   MasterUsage,
+  RocksDbThreads,
   Placement,
   StopOptions,
 } from "../../member/master.ts";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { isMasterOf } from "./master-variables.ts";
-import { groupOf, livingMembers, usageOf } from "../proc/processes.ts";
+import { groupOf, livingMembers, rocksDbThreadsOf, usageOf } from "../proc/processes.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 
@@ -208,6 +209,10 @@ export class ChildMaster implements Master {
 
   usage(): MasterUsage {
     return usageOf(() => (this.#run === undefined ? [] : this.#living(this.#run)));
+  }
+
+  rocksDbThreads(): RocksDbThreads {
+    return rocksDbThreadsOf(() => (this.#run === undefined ? [] : this.#living(this.#run)));
   }
 
   placement(): Placement {

@@ -9,14 +9,20 @@ import {
   rootProcesses,
   stillRunning,
 } from "./container-processes.ts";
-import { usageOf } from "../proc/processes.ts";
+import { rocksDbThreadsOf, usageOf } from "../proc/processes.ts";
 import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 import type { Gate } from "./gate.ts";
 import type { Health, HealthProbe } from "../../member/health.ts";
 import type { DatabaseLockout } from "./database-lockout.ts";
 import type { LockHolder } from "../proc/lock-holders.ts";
 import { heldElsewhere } from "../master/lock-probe.ts";
-import type { Master, MasterExit, MasterUsage, StopOptions } from "../../member/master.ts";
+import type {
+  Master,
+  MasterExit,
+  MasterUsage,
+  RocksDbThreads,
+  StopOptions,
+} from "../../member/master.ts";
 import type { ProcessHold } from "./process-hold.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { runTask, type Task } from "../../base/concurrency/run-task.ts";
@@ -148,13 +154,20 @@ export class ContainerMaster implements Master {
   }
 
   usage(): MasterUsage {
+    return usageOf(() => this.#pids());
+  }
+
+  rocksDbThreads(): RocksDbThreads {
+    return rocksDbThreadsOf(() => this.#pids());
+  }
+
+  #pids(): number[] {
     const { hold, table } = this.#deps;
     const known = [...(this.#run?.processes ?? []), ...(hold?.released ?? [])];
     // Without a hold, the master's container is unknown until it has opened a database.
     const isUnknown = hold === undefined && known.length === 0;
-    const find = (): ProcessInfo[] =>
-      isUnknown ? inOtherContainers(table) : containerProcesses(known, () => [], table);
-    return usageOf(() => find().map(({ pid }) => pid));
+    const all = isUnknown ? inOtherContainers(table) : containerProcesses(known, () => [], table);
+    return all.map(({ pid }) => pid);
   }
 
   exited(): Promise<MasterExit> {

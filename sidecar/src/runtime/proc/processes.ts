@@ -113,6 +113,33 @@ export function usageOf(findPids: () => readonly number[]): {
   return sum;
 }
 
+/**
+ * With glibc, RocksDB names the threads of its pools `rocksdb:low` and so on (threadpool_imp.cc).
+ * Never throws.
+ */
+export function rocksDbThreadsOf(findPids: () => readonly number[]): {
+  switches: number;
+  isActive: boolean;
+} {
+  const sum = { switches: 0, isActive: false };
+  try {
+    for (const pid of findPids()) {
+      // In a frozen cgroup of version 1, all threads seem to wait for the disk.
+      const active = statIn(`/proc/${pid}`)?.state === "D" ? /^State:\tR/m : /^State:\t[RD]/m;
+      for (const thread of threadsOf(pid)) {
+        const status = unlessGone(() => readProcFile(`${thread}/status`)) ?? "";
+        if (!status.startsWith("Name:\trocksdb:")) continue;
+        sum.isActive ||= active.test(status);
+        for (const [, count] of status.matchAll(/ctxt_switches:\t(\d+)/g))
+          sum.switches += Number(count);
+      }
+    }
+  } catch {
+    // As in `usageOf`.
+  }
+  return sum;
+}
+
 /** The PID namespace of this process. */
 export function pidNamespace(): string {
   try {

@@ -8,6 +8,7 @@ import { sameListing, type ExtraFileListing } from "../../disk/files/extra-files
 import { directoriesOf, type Layout } from "../../disk/files/layout.ts";
 import type { ManifestPositions } from "../../disk/database/covered-manifests.ts";
 import type { ChangingFile, Cut, DatabaseCut } from "./cut.ts";
+import { DatabaseActivity } from "./database-activity.ts";
 import { DatabaseSet, type DatabaseSetDeps } from "./database-set.ts";
 import type { ShippedDatabase } from "./shipped-database.ts";
 import { ShippedExtraFiles, type UnprotectedFile } from "./shipped-extra-files.ts";
@@ -36,6 +37,7 @@ export interface MasterFilesConfig {
 /** All files of the master that are shipped: its databases, and the extra files beside them. */
 export class MasterFiles {
   readonly extraFiles: ShippedExtraFiles;
+  readonly activity: DatabaseActivity;
   readonly #layout: Layout;
   readonly #deps: DatabaseSetDeps;
   readonly #databases: DatabaseSet;
@@ -56,6 +58,7 @@ export class MasterFiles {
       writeListDirectory,
       dataDirectory: layout.dataDirectory,
     });
+    this.activity = new DatabaseActivity({ ...deps, databases: () => this.databases });
     this.#directory = new DataDirectory(deps.fs, deps.listings, layout);
     this.#cuts = new CutTaker({
       clock: deps.clock,
