@@ -5,9 +5,11 @@
 //
 //   PUT /kv/KEY           writes the body, and answers after a barrier
 //   PUT /ingest/KEY       the same with a table that has only this row
-//   POST /compact         rewrites all tables, and answers without a barrier
+//   POST /compact         rewrites all tables, and answers without a barrier. The body may limit
+//                         that to so many bytes a second.
 //   GET /list?after=KEY   the next rows without those of --fill, like examples/kv-master
 #include <rocksdb/db.h>
+#include <rocksdb/rate_limiter.h>
 #include <rocksdb/sst_file_writer.h>
 #include <signal.h>
 
@@ -17,6 +19,8 @@
 #include "../../e2e/rocksdb/master/rows.h"
 
 namespace {
+
+constexpr int64_t kUnlimited = 1LL << 40;
 
 constexpr size_t kFillValueBytes = 4000;
 // The keys of --fill sort before this key, and those of clients after it.
@@ -72,7 +76,10 @@ bool Handle(const std::string& path, const std::string& body, Barrier& barrier, 
   if (path == "/compact") {
     rocksdb::CompactRangeOptions options;
     options.bottommost_level_compaction = rocksdb::BottommostLevelCompaction::kForceOptimized;
+    const auto limiter = db->GetDBOptions().rate_limiter;
+    if (!body.empty()) limiter->SetBytesPerSecond(std::stoll(body));
     Check(db->CompactRange(options, nullptr, nullptr), "compact");
+    limiter->SetBytesPerSecond(kUnlimited);
     return true;
   }
   if (path.rfind("/ingest/", 0) == 0) {
@@ -128,6 +135,7 @@ int main(int argc, char** argv) {
   signal(SIGTERM, [](int) { _exit(0); });
   rocksdb::Options options;
   options.create_if_missing = true;
+  options.rate_limiter.reset(rocksdb::NewGenericRateLimiter(kUnlimited));
   options.compression = rocksdb::kNoCompression;
   options.level_compaction_dynamic_level_bytes = true;
   options.target_file_size_base = flags.Number("table-bytes", 0);

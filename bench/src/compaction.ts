@@ -28,20 +28,26 @@ interface Scene {
 
 interface CompactionEvent {
   readonly what: string;
+  /** The compaction's rate. Without it, only the links are scaled down, and not the master. */
+  readonly linkShare?: number;
   readonly isWithoutStandby?: boolean;
   /** `failover.detection` is subtracted from the pause. */
   readonly needsDetection?: boolean;
   readonly run: (scene: Scene) => Promise<void>;
 }
 
+async function ingest({ primary, writer }: Scene): Promise<void> {
+  await primary.request("PUT", `/ingest/${rowKey(INGESTED_ROW)}`, rowValue(INGESTED_ROW));
+  writer.acknowledged.add(INGESTED_ROW);
+}
+
 /** In an order that needs few starts of members. */
 const EVENTS: Readonly<Record<string, CompactionEvent>> = {
-  ingest: {
-    what: "the master ingests one row",
-    run: async ({ primary, writer }) => {
-      await primary.request("PUT", `/ingest/${rowKey(INGESTED_ROW)}`, rowValue(INGESTED_ROW));
-      writer.acknowledged.add(INGESTED_ROW);
-    },
+  ingest: { what: "the master ingests one row", run: ingest },
+  pacedIngest: {
+    what: "the master ingests one row, and the compaction was as fast as 0.8 links",
+    linkShare: 0.8,
+    run: ingest,
   },
   switchover: {
     what: "a switchover",
@@ -160,8 +166,10 @@ async function measure(
   const { primary, standby, writer } = scene;
   for (const { link } of [primary, standby]) link.bytesPerSecond = bytesPerSecond;
   const before = primary.tables();
+  const { linkShare } = event;
+  const rate = linkShare === undefined ? "" : String(Math.round(linkShare * bytesPerSecond));
   writer.takeGapMs();
-  await primary.request("POST", "/compact");
+  await primary.request("POST", "/compact", rate);
   const rewritten = [...primary.tables()].filter(([name]) => !before.has(name));
   const failure = await event.run(scene).then(() => undefined, messageOf);
   // The pause may also come after the first writes.

@@ -94,6 +94,7 @@ import {
 } from "./api-outage-bugs.ts";
 import { streamFromEmptyState, streamWithoutGaps } from "./stream-bugs.ts";
 import { successorBugs } from "./successor-bugs.ts";
+import { uploadBugs } from "./upload-bugs.ts";
 import { tailBugs } from "./tail-bugs.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 
@@ -186,4 +187,5 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   keepDiskAfterUndo,
   ...successorBugs,
   ...tailBugs,
+  ...uploadBugs,
 };

@@ -249,6 +249,11 @@ export class LogChecker {
       if (trimmed !== undefined)
         throw new Violation("TrimIsSafe", `slot ${slot} refers to the trimmed ${trimmed.key}`);
       if (operation.type === "trim") this.#trim(operation, slot);
+      if (operation.type === "upload" && this.objectAt(operation.key)?.length !== operation.size)
+        throw new Violation(
+          "LogReplays",
+          `slot ${slot} names ${operation.key}, which is not stored`,
+        );
     }
     this.onEntry(entry, before);
     this.#image.push(entry);

@@ -1,0 +1,82 @@
+import { Prefetcher } from "../../src/replica/follow/prefetcher.ts";
+import { NewTables } from "../../src/replica/ship/checkpoint/new-tables.ts";
+import { Uploader } from "../../src/replica/ship/checkpoint/uploader.ts";
+import { ManifestTracker } from "../../src/replica/ship/source/manifest-tracker.ts";
+import { withLargeCompactions } from "../compaction/large-compactions.ts";
+import { SeededRandom } from "../environment/seeded-random.ts";
+import { patched } from "./patching.ts";
+import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
+
+/** Tables are uploaded only when an entry needs them. */
+function uploadTablesLate(): PlantedBug {
+  return {
+    scenario: "Compaction",
+    compaction: ["Ingestion", "Later"],
+    install: () => patched(NewTables.prototype, "roundEnded", () => () => undefined),
+  };
+}
+
+/** A standby downloads tables only when an entry adds them. */
+function downloadTablesLate(): PlantedBug {
+  return {
+    scenario: "Compaction",
+    compaction: ["MachineLost", "Checkpointed"],
+    install: () => patched(Prefetcher.prototype, "update", () => () => undefined),
+  };
+}
+
+/** An upload is given up, and a checkpoint uses it all the same. */
+function useDiscardedUploads(): PlantedBug {
+  return {
+    scenario: "Retention",
+    adjust: (profile) => withLargeCompactions(profile, new SeededRandom(1, "large compactions")),
+    install: () => {
+      const undoPins = patched(Uploader.prototype, "pinnedKeys", () => () => []);
+      const undoUpload = patched(
+        Uploader.prototype,
+        "one",
+        (one) =>
+          async function (this: Uploader, upload, signal) {
+            const object = await one.call(this, upload, signal);
+            this.abandoned.add(object.key);
+            return object;
+          },
+      );
+      return () => [undoUpload, undoPins].forEach((undo) => undo());
+    },
+  };
+}
+
+/** A restarted primary takes all edits that its last run has not seen for compactions. */
+function resumePastAnyEdit(): PlantedBug {
+  return {
+    adjust: (profile) => {
+      const { workload, process } = profile.master;
+      return {
+        ...onlyFaults(profile, { crash: 1 }),
+        faultEveryMs: 2 * profile.leaseMs,
+        master: {
+          workload: { ...workload, ingests: true, losesTailOnReopen: false },
+          process: { ...process, jobEveryMs: 50, writeEveryMs: 30 },
+        },
+      };
+    },
+    install: () =>
+      patched(
+        ManifestTracker.prototype,
+        "resume",
+        (resume) =>
+          async function (this: ManifestTracker, stat, { isShipped }, signal) {
+            await this.follow(stat, undefined, signal);
+            return await resume.call(this, stat, { known: this.position, isShipped }, signal);
+          },
+      ),
+  };
+}
+
+export const uploadBugs = {
+  uploadTablesLate,
+  downloadTablesLate,
+  useDiscardedUploads,
+  resumePastAnyEdit,
+};
