@@ -193,6 +193,12 @@ describe("a trim", () => {
     ]);
   });
 
+  test("leaves an upload of an earlier epoch that the image lists", () => {
+    const key = "tables/4/db/inherited";
+    const uploads = new Map([[key, { key, size: 1, sha256, slot: 5 }]]);
+    expect(planTrim(facts({ listed: [key] }, { uploads }), retention)?.keys).not.toContain(key);
+  });
+
   test("has a limited size", () => {
     const garbage = new Map(
       Array.from({ length: 25_000 }, (_, number) => [`tables/1/db/${number}`, 5] as const),

@@ -106,7 +106,8 @@ export function slotsNeededFrom(kept: readonly SnapshotSummary[]): number {
  * deleted.
  *
  * - An object that the image dropped is garbage once the oldest kept snapshot is newer than that.
- * - An upload that no entry ever referred to is garbage once its epoch is over.
+ * - An upload that no file ever referred to is garbage once its epoch is over, unless the image lists
+ *   it. A group on its way to the log may use that one.
  */
 export function planTrim(facts: TrimInput, retention: Retention): Trim | undefined {
   const { image, snapshots, damaged, executedThrough } = facts;
@@ -128,7 +129,7 @@ export function planTrim(facts: TrimInput, retention: Retention): Trim | undefin
   ];
   const garbage = [...image.garbage].filter(([, slot]) => slot <= oldest.slot).map(([key]) => key);
   const orphans = facts.listed.filter(
-    (key) => epochOf(key) < image.epoch && !image.garbage.has(key),
+    (key) => epochOf(key) < image.epoch && !image.garbage.has(key) && !image.uploads.has(key),
   );
   orphans.push(...(facts.abandoned ?? []));
   const bases = expired.flatMap((each) => each.bases);

@@ -13,6 +13,7 @@ export interface HandoverDeps extends AnswersDeps {
   readonly deps: Pick<MemberDeps, "clock" | "logger" | "master" | "election" | "hooks">;
   readonly disk: Pick<DiskCheck, "error">;
   readonly status: StatusRecord;
+  readonly stop: AbortSignal;
   readonly forceStop: AbortSignal;
 }
 
@@ -85,7 +86,7 @@ export async function announce(context: HandoverDeps, handover: Handover): Promi
  * switchover still waits for the writes that are not durable, for as long as they make progress.
  */
 async function shipCheckpoint(
-  { deps, config }: HandoverDeps,
+  { deps, config, stop }: HandoverDeps,
   { term, to }: Handover,
   signal: AbortSignal,
 ): Promise<void> {
@@ -96,12 +97,16 @@ async function shipCheckpoint(
       term.track(term.shipper.checkpoint("Stop", inner)),
     );
   } catch (error) {
-    if (!hasCode(error, "DeadlineExceeded") || !isUploading()) throw error;
+    const isAdvancing = isUploading() || term.downloads.isWaiting;
+    if (!hasCode(error, "DeadlineExceeded") || !isAdvancing) throw error;
     deps.logger.info({}, "Handing over without a checkpoint, because its tables take too long");
     if (to === "") return;
-    await withDeadline(
-      { ...limit, hasProgressed: isUploading, what: "shipping before the handover" },
-      (inner) => term.ship(inner),
+    // The primary acts on a stop or a failure only afterwards.
+    let hasFailed = false;
+    void term.failed.then(() => (hasFailed = true));
+    const hasProgressed = (): boolean => isUploading() && !hasFailed && !stop.aborted;
+    await withDeadline({ ...limit, hasProgressed, what: "shipping before the handover" }, (inner) =>
+      term.ship(inner),
     );
   }
 }

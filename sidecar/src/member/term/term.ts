@@ -30,7 +30,7 @@ import type { LeadershipEnd } from "../election/election.ts";
 import { PieceQueue } from "../successor/piece-queue.ts";
 import type { Succession } from "../successor/succession.ts";
 import { makeSuccession } from "./make-succession.ts";
-import { waitForDownloads } from "./wait-for-downloads.ts";
+import { StandbyDownloads } from "./standby-downloads.ts";
 
 /**
  * After this many time limits without an entry or uploaded bytes, an epoch can't be opened, even
@@ -86,6 +86,7 @@ export class Term implements Primary {
   readonly claim: Position;
   readonly traffic: DiskTraffic;
   readonly succession: Succession | undefined;
+  readonly downloads: StandbyDownloads;
   readonly #context: TermDeps;
   readonly #origin: TermOrigin;
   readonly #scope = new Scope();
@@ -130,6 +131,8 @@ export class Term implements Primary {
     });
     const isServing = (): boolean => board.state.role === "Primary" && deps.master.running;
     this.succession = makeSuccession(context, this, isServing);
+    const standbys = (): Succession["standbys"] => this.succession?.standbys ?? [];
+    this.downloads = new StandbyDownloads(config.stop.shipTimeoutMs / 2, { ...deps, standbys });
     this.switchedOverBy = origin.switchedOverBy;
     this.#problems = deps.problems.until(this.signal);
     watchWriter(this.#problems, this.writer);
@@ -219,12 +222,9 @@ export class Term implements Primary {
     const hasMoreThanLog = ahead || tracker.reconciled === "Adoptable";
     const { writer, signal } = this;
     const input = { writer, image, ahead: hasMoreThanLog, signal, problems: this.#problems };
-    const standbys = (): Succession["standbys"] => this.succession?.standbys ?? [];
-    const stalledMs = config.stop.shipTimeoutMs / 2;
     const { shipper, tasks } = await this.#context.replication.makeShipper({
       ...input,
-      untilDownloaded: (slot, inner) =>
-        waitForDownloads({ clock: deps.clock, standbys }, { slot, stalledMs }, inner),
+      untilDownloaded: this.downloads.until,
     });
     this.#shipper = shipper;
     this.#checkShipping();

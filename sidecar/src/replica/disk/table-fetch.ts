@@ -34,6 +34,8 @@ export interface FetchRequest {
   readonly key: string;
   readonly size: number;
   readonly sha256: Digest;
+  /** Its ranges at a time, if fewer than `parallelRanges`. */
+  readonly rangesMax?: number;
 }
 
 export interface FetchDeps {
@@ -228,7 +230,8 @@ export class TableFetcher {
     const inner = AbortSignal.any([signal, stop.signal]);
     const ahead: Promise<Uint8Array>[] = [];
     let asked = start;
-    const more = (): boolean => asked < wanted.size && ahead.length < this.#pool.permits;
+    const { rangesMax = this.#pool.permits } = wanted;
+    const more = (): boolean => asked < wanted.size && ahead.length < rangesMax;
     try {
       for (let offset = start; offset < wanted.size;) {
         while (more()) {

@@ -3,9 +3,9 @@ import type { ImageState } from "../../log/format/image-state.ts";
 
 /** How far a standby is with the tables that `upload` entries name. */
 export interface Downloads {
-  /** It has those of the entries up to this slot. */
+  /** It has those of the entries up to this slot, or their download has failed. */
   readonly slot: number;
-  /** The size of the others. */
+  /** The size of those that it lacks. */
   readonly lagBytes: number;
   /** It grows while any download advances. */
   readonly receivedBytes: number;

@@ -42,7 +42,7 @@ export class Prefetcher {
     let [{ slot }, lagBytes] = [this.#image.position, 0];
     for (const upload of this.#image.uploads.values()) {
       if (this.#done.has(upload.key)) continue;
-      slot = Math.min(slot, upload.slot - 1);
+      if (!this.#retryMs.has(upload.key)) slot = Math.min(slot, upload.slot - 1);
       lagBytes += upload.size;
     }
     return { slot, lagBytes, receivedBytes: this.#fetcher.receivedBytes };
@@ -78,12 +78,15 @@ export class Prefetcher {
   }
 
   async #download(upload: PendingUpload, signal: AbortSignal): Promise<void> {
-    const { clock, logger } = this.#replica;
+    const { clock, logger, fetch } = this.#replica;
+    // No range waits in the queue, where it would delay a download that an entry needs.
+    const rangesMax = Math.max(1, Math.floor(fetch.parallelRanges / fetch.parallelFiles));
     const scope = new Scope(signal, this.#stopped.signal);
     try {
       await this.#checkSpace(upload);
       // An entry may have used it in the meantime.
-      if (this.#image.uploads.has(upload.key)) await this.#fetcher.fetch(upload, scope.signal);
+      if (this.#image.uploads.has(upload.key))
+        await this.#fetcher.fetch({ ...upload, rangesMax }, scope.signal);
       this.#done.add(upload.key);
       this.#backoff.reset();
     } catch (error) {

@@ -1,6 +1,7 @@
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { untilAborted } from "../../base/concurrency/scope.ts";
+import { MetaMasterError } from "../../base/errors.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import type { Operation } from "../../log/format/entry.ts";
 import { writeTable } from "../../rocksdb/testing/table-writer.ts";
@@ -19,10 +20,11 @@ let world: World;
 /** So many more puts of tables succeed. The others hang. */
 let allowedPuts: number;
 let puts: string[];
+let isDenied: boolean;
 
 beforeEach(async () => {
   world = await World.open();
-  [allowedPuts, puts] = [Infinity, []];
+  [allowedPuts, puts, isDenied] = [Infinity, [], false];
 });
 afterEach(() => world.close());
 
@@ -31,6 +33,7 @@ function primaryMember(bootstrap: "New" | "Adopt" = "New"): Member {
     if (allowedPuts-- <= 0)
       await untilAborted(Promise.withResolvers().promise, call.signal ?? deadline());
     await world.bucket.put(key, source, call);
+    if (isDenied) throw new MetaMasterError("BucketAccessDenied", "denied");
     puts.push(key);
   };
   const tableBucket = new Proxy(world.bucket, {
@@ -123,6 +126,31 @@ test("a finished table is uploaded before a MANIFEST names it, and discarded if 
   await standby.catchUp();
   expect(await incomingOf(standby)).toEqual([]);
   expect(primary.shipper?.abandonedKeys()).toContain(puts.at(-1));
+});
+
+test("an obsolete table that stays on the disk is not uploaded again", async () => {
+  const { primary, database } = await checkpointed();
+  const [table = ""] = database.tableFiles;
+  const slot = slotOf(primary);
+  await database.compact(1);
+  await untilLogged("upload", slot);
+  await database.compact(2, { keepInputs: true });
+  await primary.checkpoint();
+  const last = slotOf(primary);
+  await database.compact();
+  await untilLogged("upload", last);
+  await expect(readFile(table)).resolves.toBeDefined();
+  expect(primary.shipper?.status.tableLagBytes).toBe(0);
+});
+
+test("a checkpoint that fails again and again shows no progress", async () => {
+  const { primary, database } = await checkpointed();
+  isDenied = true;
+  await database.ingest();
+  await expect(primary.barrier()).rejects.toThrow();
+  const bytes = uploadsOf(primary);
+  await expect(primary.barrier()).rejects.toThrow();
+  expect([bytes > 0, uploadsOf(primary)]).toEqual([true, bytes]);
 });
 
 test("the lag has the tables that are not uploaded", async () => {

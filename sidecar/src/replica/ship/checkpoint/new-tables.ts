@@ -52,6 +52,10 @@ export class NewTables {
   readonly #uploads = new Set<Promise<void>>();
   /** In the order in which they appeared. */
   readonly #tables = new Map<ImagePath, NewTable>();
+  /** Files on the disk that the image has, or has had. An iterator can keep them for long. */
+  #shipped = new Set<ImagePath>();
+  /** Of each MANIFEST when the last round ended. A newer one may be read only in part. */
+  #generations = new Map<ShippedDatabase, number>();
   /** What the last check has seen of each database. */
   #seen: readonly unknown[] = [];
 
@@ -86,6 +90,7 @@ export class NewTables {
 
   /** Call it after each round, which has read the MANIFESTs. */
   roundEnded(): void {
+    this.#generations = new Map(this.#deps.databases().map((it) => [it, it.manifest.generation]));
     this.#changed.notify();
   }
 
@@ -117,31 +122,40 @@ export class NewTables {
     const isSame = seen.length === this.#seen.length && seen.every((it, i) => it === this.#seen[i]);
     const isGrowing = [...this.#tables.values()].some(({ state }) => state === "Growing");
     if (isSame && !isGrowing) return;
-    const found = new Set<ImagePath>();
-    for (const database of present) await this.#find(database, found, signal);
-    for (const file of this.#tables.keys()) if (!found.has(file)) this.#tables.delete(file);
+    const found = { tables: new Set<ImagePath>(), shipped: new Set<ImagePath>() };
+    for (const database of present) if (!(await this.#find(database, found, signal))) return;
+    for (const file of this.#tables.keys()) if (!found.tables.has(file)) this.#tables.delete(file);
+    this.#shipped = found.shipped;
     const needed = [...this.#tables.values()].filter(({ state }) => state !== "Obsolete");
     uploader.keepOnly(needed.map(({ stat }) => stat));
     this.#seen = seen;
   }
 
+  /** False: a round is reading a new MANIFEST. */
   async #find(
     database: ShippedDatabase,
-    found: Set<ImagePath>,
+    found: Record<"tables" | "shipped", Set<ImagePath>>,
     signal: AbortSignal,
-  ): Promise<void> {
+  ): Promise<boolean> {
     const { listings, shipped } = this.#deps;
-    let live: ReadonlySet<number> | undefined;
-    for (const { name } of await listings.list(database.location.path)) {
-      const file = database.imagePath(name);
-      if (shipped.files.has(file) || !TABLE_NAME.test(name)) continue;
+    const { location, manifest } = database;
+    const entries = await listings.list(location.path);
+    if (manifest.generation !== this.#generations.get(database)) return false;
+    const live = manifest.liveNumbers();
+    for (const { name } of entries) {
+      if (!TABLE_NAME.test(name)) continue;
       signal.throwIfAborted();
-      live ??= database.manifest.liveNumbers();
-      const table = await this.#measure(database, name, live.has(Number.parseInt(name, 10)));
+      const [file, isLive] = [database.imagePath(name), live.has(Number.parseInt(name, 10))];
+      if (shipped.files.has(file) || (this.#shipped.has(file) && !isLive)) {
+        found.shipped.add(file);
+        continue;
+      }
+      const table = await this.#measure(database, name, isLive);
       if (table === undefined) continue;
-      found.add(file);
+      found.tables.add(file);
       this.#tables.set(file, table);
     }
+    return true;
   }
 
   /** Undefined: the file is gone. */

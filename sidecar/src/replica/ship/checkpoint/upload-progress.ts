@@ -1,7 +1,10 @@
 import type { Clock } from "../../../base/clock.ts";
+import type { Digest } from "../../../log/format/entry.ts";
 
 /** The first parts of a file are read at once, so a shorter measurement says little. */
 const MEASURED_MS_MIN = 2000;
+/** More than the tables of one checkpoint. */
+const COUNTED_MAX = 100_000;
 
 /** Counts the bytes that one epoch uploads, and measures their rate. */
 export class UploadProgress {
@@ -10,6 +13,8 @@ export class UploadProgress {
   #sinceMs = 0;
   #busyMs = 0;
   #sentBytes = 0;
+  /** For each content, how much of it counts. */
+  readonly #counted = new Map<Digest, number>();
   /** It grows while an upload advances, and with each file that the bucket has already. */
   bytes = 0;
 
@@ -17,22 +22,24 @@ export class UploadProgress {
     this.#clock = clock;
   }
 
-  /** Bytes that don't show the rate. */
-  add(bytes: number): void {
+  /** Returns the bytes that count now. What fails and is repeated is no progress. */
+  reached(sha256: Digest, end: number): number {
+    const bytes = Math.max(0, end - (this.#counted.get(sha256) ?? 0));
+    if (bytes > 0) this.#counted.set(sha256, end);
+    const [oldest] = this.#counted.size > COUNTED_MAX ? this.#counted.keys() : [];
+    if (oldest !== undefined) this.#counted.delete(oldest);
     this.bytes += bytes;
+    return bytes;
   }
 
   /** `put` reports up to which offset it has read its file. */
-  async during(put: (onRead: (end: number) => void) => Promise<void>): Promise<void> {
+  async during(
+    sha256: Digest,
+    put: (onRead: (end: number) => void) => Promise<void>,
+  ): Promise<void> {
     if (this.#running++ === 0) this.#sinceMs = this.#clock.monotonicMs();
-    let counted = 0;
     try {
-      await put((end) => {
-        const bytes = Math.max(0, end - counted);
-        counted += bytes;
-        this.#sentBytes += bytes;
-        this.bytes += bytes;
-      });
+      await put((end) => (this.#sentBytes += this.reached(sha256, end)));
     } finally {
       if (--this.#running === 0) this.#busyMs += this.#clock.monotonicMs() - this.#sinceMs;
     }

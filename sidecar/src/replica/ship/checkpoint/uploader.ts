@@ -2,6 +2,7 @@ import { DamageFound } from "../source/damage-found.ts";
 import { findTableDamage } from "../../disk/table-damage.ts";
 import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { retry } from "../../../base/concurrency/retry.ts";
+import { untilAborted } from "../../../base/concurrency/scope.ts";
 import { MetaMasterError, hasCode, isKind } from "../../../base/errors.ts";
 import type { FileStat } from "../../../base/file-system.ts";
 import { sha256Hex } from "../../../base/sha256.ts";
@@ -70,6 +71,8 @@ export class Uploader {
   readonly #fresh = new Map<Digest, Uploaded>();
   /** The keys among `#fresh` that an earlier epoch has uploaded, until they are found. */
   readonly #inherited = new Set<string>();
+  /** Uploads of earlier epochs with the same content as one of `#fresh`. */
+  readonly #twins: Uploaded[] = [];
   /** The chunks among `#fresh`. Each has a key that is never used again. */
   readonly #freshChunks = new Set<Digest>();
   /** All that `chunk` has returned since `abandonChunks`. One may be an uploaded table. */
@@ -90,6 +93,8 @@ export class Uploader {
     this.progress = new UploadProgress(deps.clock);
     this.#keys = new TableKeys(deps.writer.epoch, deps.random);
     for (const { key, size, sha256 } of deps.image.uploads.values()) {
+      const twin = this.#fresh.get(sha256);
+      if (twin !== undefined) this.#twins.push(twin);
       this.#fresh.set(sha256, { key, size, sha256 });
       this.#inherited.add(key);
     }
@@ -131,9 +136,8 @@ export class Uploader {
     // A file that was not read yet may be any upload of its size.
     for (const stat of files) kept.add(this.#digests.known(stat) ?? stat.size);
     for (const plan of this.planned) for (const { sha256 } of plan.values()) kept.add(sha256);
-    this.#discard(
-      [...this.#fresh.values()].filter(({ sha256, size }) => !kept.has(sha256) && !kept.has(size)),
-    );
+    const isUnused = ({ sha256, size }: Uploaded): boolean => !kept.has(sha256) && !kept.has(size);
+    this.#discard([...this.#twins.splice(0), ...[...this.#fresh.values()].filter(isUnused)]);
   }
 
   forgetTrimmed(operations: readonly Operation[]): void {
@@ -188,7 +192,7 @@ export class Uploader {
   chunk(bytes: Uint8Array, signal: AbortSignal): Promise<Uploaded> {
     const content = { folder: "_extra", file: `chunk-${++this.#chunks}`, sha256: sha256Hex(bytes) };
     this.#plannedChunks.add(content.sha256);
-    return this.#store(content, bytes.length, async (key) => {
+    return this.#store(content, bytes.length, signal, async (key) => {
       await this.#retry(content, signal, () =>
         // A request that was given up may still read its bytes.
         this.#deps.bucket.put(key, bytesSource(bytes.slice()), { signal }),
@@ -202,8 +206,8 @@ export class Uploader {
     const { local: path, stat } = upload;
     const { sha256, size } = await this.#digests.of(path, stat, signal);
     await this.#findInherited(upload, sha256, signal);
-    return await this.#store({ ...upload, sha256 }, size, async (key) => {
-      await this.progress.during((onRead) =>
+    return await this.#store({ ...upload, sha256 }, size, signal, async (key) => {
+      await this.progress.during(sha256, (onRead) =>
         this.#retry(upload, signal, () => putFile(this.#deps, { key, path, size, onRead }, signal)),
       );
       // Otherwise the object may differ from the digest.
@@ -227,7 +231,7 @@ export class Uploader {
 
   #discard(objects: readonly Uploaded[]): void {
     for (const { sha256, key } of objects) {
-      this.#fresh.delete(sha256);
+      if (this.#fresh.get(sha256)?.key === key) this.#fresh.delete(sha256);
       this.#abandon(key);
     }
     this.entries.discard(objects.map(({ key }) => key));
@@ -246,6 +250,7 @@ export class Uploader {
   async #store(
     content: StoredFile,
     size: number,
+    signal: AbortSignal,
     putAt: (key: string) => Promise<void>,
   ): Promise<Uploaded> {
     const { sha256 } = content;
@@ -255,12 +260,12 @@ export class Uploader {
       other !== undefined;
       other = this.#underWay.get(sha256)
     )
-      await other;
+      await untilAborted(other, signal);
     const known = this.#keyOf(sha256);
     if (known !== undefined) {
       if (this.lost.has(known)) await putAt(known);
       this.lost.delete(known);
-      this.progress.add(size);
+      this.progress.reached(sha256, size);
       if (!this.#fresh.has(sha256)) this.#deps.metrics.tableUploaded(size, true);
       return { sha256, size, key: known };
     }
@@ -282,7 +287,7 @@ export class Uploader {
       this.#underWay.delete(sha256);
       this.#putting.delete(key);
     }
-    if (this.#freshChunks.has(sha256)) this.progress.add(size);
+    if (this.#freshChunks.has(sha256)) this.progress.reached(sha256, size);
     else this.entries.uploaded({ sha256, size, key });
     this.#deps.metrics.tableUploaded(size, false);
     return { sha256, size, key };

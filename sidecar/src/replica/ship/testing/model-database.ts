@@ -243,12 +243,13 @@ export class ModelDatabase {
   }
 
   /** So many of the newest tables become one. */
-  async compact(newest = this.#tables.length): Promise<void> {
+  async compact(newest = this.#tables.length, { keepInputs = false } = {}): Promise<void> {
     const old = this.#tables.slice(-newest);
     const merged = await this.#writeTable(old.flatMap(({ rows }) => rows));
     this.#tables = [...this.#tables.slice(0, -newest), merged];
     await this.#edit({ added: [merged], deleted: old.map(({ number }) => number) });
-    for (const { number } of old) await this.#fs.unlink(`${this.path}/${tableFileName(number)}`);
+    for (const { number } of keepInputs ? [] : old)
+      await this.#fs.unlink(`${this.path}/${tableFileName(number)}`);
   }
 
   /** Like a write with `disableWAL` that leaves no row, and whose number only the MANIFEST has. */
