@@ -52,7 +52,7 @@ export async function journal(
     const master = [process.execPath, "--import", writer.href, KV_MASTER, ...options];
     member.start("sh", "-c", `${create} && mv new "$0" && exec "$@"`, file, ...master);
     const isServing = (): Promise<boolean> => fetch(member.masterUrl).then(Boolean, () => false);
-    await until("the master serves", isServing, { timeoutMs: 120_000 });
+    await until("the master serves", isServing, { timeoutMs: 1_200_000 });
     await member.barrier();
     // The first listed write to a new file costs one comparison of all of it.
     await write(0);
