@@ -208,6 +208,7 @@ export const publicFiles = {
     "log-reader",
     "log-types",
     "own-objects",
+    "segments",
     "standby-answers",
     "strays",
     "undos",

@@ -1,5 +1,5 @@
 import { execFile, spawn } from "node:child_process";
-import { existsSync, mkdirSync, readdirSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -7,7 +7,7 @@ import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { put, tryPut } from "../../e2e/cli/key-value.ts";
 import { FaultProxy } from "../../e2e/servers/fault-proxy.ts";
 import { until } from "../../e2e/tools/wait.ts";
-import { BenchMember, METAMASTER, metamaster } from "./bench-member.ts";
+import { BenchMember, METAMASTER } from "./bench-member.ts";
 import { DISTANT_MS } from "./distant-store.ts";
 import { median, timed, type Row } from "./rows.ts";
 
@@ -105,11 +105,11 @@ export async function changedRows(root: string, count: number, rounds: number): 
   ];
 }
 
-/** Each entry has one row. The reader's requests take as long as those to S3. */
+/** The reader's requests take as long as those to S3. */
 export async function distantChanges(
   root: string,
   bucket: BucketConfig,
-  { entries, rounds, delays }: { entries: number; rounds: number; delays: number },
+  delays: number,
 ): Promise<Row[]> {
   const member = await BenchMember.create("distant-changes", root, bucket);
   const proxy = await FaultProxy.start(Number(new URL(bucket.endpoint ?? "").port));
@@ -122,22 +122,7 @@ export async function distantChanges(
       "the master answers",
       async () => (await tryPut(member.masterUrl, "a", "")) === 200,
     );
-    for (let n = 0; n < entries; n++) await put(member.masterUrl, `row-${n}`, "value");
-    const [ours, theirs]: [number[], number[]] = [[], []];
-    for (let round = 0; round < rounds; round++) {
-      const target = join(root, "changes-restored");
-      const restore = ["restore", "--config", member.config, distant, "--to", target];
-      theirs.push(await timed(() => metamaster(restore, root)));
-      rmSync(target, { recursive: true });
-      const pass = await changes(member, distant, "-o", "json");
-      expectLines(pass, entries);
-      ours.push(pass.ms);
-    }
-    const what = `small entries of \`changes\`, the store is ${DISTANT_MS} ms away`;
-    return [
-      rateRow({ what, against: "`restore`" }, { ours, theirs, count: entries }, 3),
-      await followingDelay(member, distant, delays),
-    ];
+    return [await followingDelay(member, distant, delays)];
   } finally {
     await member.stop();
     await proxy.stop();

@@ -22,6 +22,7 @@ import { compaction } from "./compaction.ts";
 import { collection } from "./collection.ts";
 import { nearAndDistant } from "./distant-store.ts";
 import { failover } from "./failover.ts";
+import { history } from "./history.ts";
 import { hotStandby } from "./hot-standby.ts";
 import { journal } from "./journal.ts";
 import { operatorMemory } from "./operator-memory.ts";
@@ -41,6 +42,7 @@ const { values } = parseArgs({
     quick: { type: "boolean", default: false },
     events: { type: "string" },
     summary: { type: "string" },
+    "history-entries": { type: "string", default: "20000" },
     "restore-gib": { type: "string", default: "5" },
   },
 });
@@ -199,13 +201,16 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
   changes: async () => [
     ...(await changedRows(root, values.quick ? 10_000 : 2_000_000, rounds)),
     ...(await withMinio(async (createBucket) =>
-      distantChanges(
-        root,
-        await createBucket(),
-        values.quick ? { entries: 30, rounds, delays: 1 } : { entries: 5000, rounds, delays: 15 },
-      ),
+      distantChanges(root, await createBucket(), values.quick ? 1 : 15),
     )),
   ],
+  history: () =>
+    history(
+      root,
+      values.quick
+        ? { sample: 512, old: 512, recent: 0 }
+        : { sample: 2000, old: Number(values["history-entries"]) - 7500, recent: 7500 },
+    ),
   operator: () =>
     values.quick ? operatorMemory(root, 10, 3, 2) : operatorMemory(root, 5000, 1000, 120),
 };

@@ -1,15 +1,19 @@
 import {
   CLUSTER_KEY,
   LOG_PREFIX,
+  SEGMENT_PREFIX,
   SNAPSHOT_PREFIX,
   TABLE_PREFIX,
   logKey,
 } from "../src/log/format/entry.ts";
+import { decodeEntry, encodeEntry, splitEntries } from "../src/log/format/entry-codec.ts";
 import { HINT_SLOTS } from "../src/log/end-hint.ts";
 import { findMissingObject } from "./checks/restore-checker.ts";
 import { Violation } from "./checks/violation.ts";
 import type { Cluster } from "./cluster/cluster.ts";
 import type { Machine } from "./cluster/machine.ts";
+import { SIMULATED_SEGMENT_SLOTS } from "./cluster/simulated-config.ts";
+import { inlineCompression } from "./environment/sim-compression.ts";
 import type { SeededRandom } from "./environment/seeded-random.ts";
 import { type ScenarioContext, every } from "./scenario.ts";
 
@@ -52,8 +56,23 @@ export async function runLossScenario(context: ScenarioContext): Promise<void> {
     await untilComplete(context, cluster);
     if (random.chance(0.6)) disturb(cluster, random.pick(cluster.machines), random);
   }
+  if (environment.random.stream("segments").chance(0.5)) await forkSegments(cluster);
   if (random.chance(0.5)) cluster.addMachine();
   await context.recover(cluster);
+}
+
+/** Each segment ends with an entry that the log doesn't have, as those of a lost history do. */
+async function forkSegments({ store }: Cluster): Promise<void> {
+  const objects = new Map(store.entries());
+  for (const [key, bytes] of objects) {
+    if (!key.startsWith(SEGMENT_PREFIX)) continue;
+    const entries = splitEntries(bytes, key, SIMULATED_SEGMENT_SLOTS);
+    const { header, operations } = await decodeEntry(entries.pop()!, key, inlineCompression);
+    const other = { header: { ...header, wallTimeMs: header.wallTimeMs + 1 }, operations };
+    entries.push((await encodeEntry(other, inlineCompression)).bytes);
+    objects.set(key, Buffer.concat(entries));
+  }
+  store.revertTo([...objects]);
 }
 
 /**

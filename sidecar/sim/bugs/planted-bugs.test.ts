@@ -35,6 +35,7 @@ const startOf: Readonly<Record<string, number>> = {
   dropPreparedTransactions: 13,
   shipBeforeCheckpointAfterReopen: 256,
   trustObjectNames: 2,
+  trustSegments: 10,
   ignorePrimarySettings: 12,
   believeCopiedLease: 3,
   countRenewalsOfCopies: 5,

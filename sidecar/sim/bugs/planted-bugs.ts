@@ -59,7 +59,7 @@ import {
   retentionByWallClock,
 } from "./log-bugs.ts";
 import { trustListings } from "./listing-bugs.ts";
-import { ignoreEndHint, ignoreLostObjects } from "./loss-bugs.ts";
+import { ignoreEndHint, ignoreLostObjects, trustSegments } from "./loss-bugs.ts";
 import { keepDiskAfterUndo } from "./undo-bugs.ts";
 import {
   forgetFailures,
@@ -185,6 +185,7 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   streamWithoutGaps,
   streamFromEmptyState,
   keepDiskAfterUndo,
+  trustSegments,
   ...successorBugs,
   ...tailBugs,
   ...uploadBugs,

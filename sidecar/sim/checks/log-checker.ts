@@ -5,6 +5,7 @@ import {
   END_HINT_KEY,
   logKey,
   LOG_PREFIX,
+  SEGMENT_PREFIX,
   SNAPSHOT_PREFIX,
   STANDBY_PREFIX,
   type Entry,
@@ -146,11 +147,13 @@ export class LogChecker {
       this.#trace.line("store", `${who} deleted ${key}`);
       if (key.startsWith(LOG_PREFIX)) await this.#checkDeletedSlot(key, who);
       if (key.startsWith(STANDBY_PREFIX)) return this.#checkDeletedAnswer(key, who);
+      if (key.startsWith(SEGMENT_PREFIX)) return this.#checkDeletedSegment(key, who);
       this.#checkDeleted(key, who);
       return this.#window.deleted(key, who, this.#nowMs());
     }
     this.#trace.line("store", `${who} ${what} ${key} ${bytes.length}`);
-    if (key === END_HINT_KEY) return;
+    // Neither is evidence, so a late put may replace them.
+    if (key === END_HINT_KEY || key.startsWith(SEGMENT_PREFIX)) return;
     checkNameHidesContent(change);
     if (what === "created" && this.#continuesLostLog(key)) this.#goBackTo(key);
     const before = this.#objects.get(key);
@@ -296,6 +299,12 @@ export class LogChecker {
         "OnlyTrimmedIsDeleted",
         `${who} deleted ${key}, the newest handover is ${newest}`,
       );
+  }
+
+  #checkDeletedSegment(key: string, who: string): void {
+    const first = Number(key.slice(SEGMENT_PREFIX.length));
+    // No trim names a claim. Only the segment of another history begins at one.
+    if (this.#slots[first]?.entry.header.kind !== "claim") this.#checkDeleted(logKey(first), who);
   }
 
   #checkDeleted(key: string, who: string): void {

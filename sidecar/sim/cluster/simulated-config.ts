@@ -1,13 +1,17 @@
 import type { LayerConfig } from "../../src/runtime/app/layer-config.ts";
 import { retryDefaults, type RetryPolicy } from "../../src/bucket/retrying-bucket.ts";
+import { SEGMENT_SLOTS } from "../../src/log/segments.ts";
 import { putDefaults, type PutConfig } from "../../src/log/slot-put.ts";
 import { defaultMemberConfig, type MemberConfig } from "../../src/member/member-config.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
+import { FAR_SLOTS } from "../../src/replica/reconcile/far-behind.ts";
 import type { CloneSource } from "../../src/replica/restore/clone.ts";
 import { fetchDefaults } from "../../src/replica/disk/table-fetch.ts";
 import type { Profile } from "../profile.ts";
 import { topologyOf } from "../successor/successor-profile.ts";
 import { writeListsIn } from "../master/model-ring.ts";
+
+export const SIMULATED_SEGMENT_SLOTS = 8;
 
 interface Simulated {
   readonly name: string;
@@ -47,6 +51,10 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
       profile.scenario === "SlowClaim" || profile.scenario === "Compaction"
         ? fetchDefaults
         : { rangeBytes: 4096, parallelRanges: 4, parallelFiles: 2 },
+    // That scenario counts the entries that a member reads.
+    segmentSlots: profile.scenario === "Rejoin" ? SEGMENT_SLOTS : SIMULATED_SEGMENT_SLOTS,
+    // These limit the pause of a failover, with the times of production.
+    farSlots: ["Outage", "Compaction"].includes(profile.scenario) ? FAR_SLOTS : 16,
     collector: {
       retention: { snapshots, windowMs, gracePeriodMs: graceMs },
       intervalMs,

@@ -39,3 +39,16 @@ export function storeFrame(parts: readonly Uint8Array[], target: Uint8Array): nu
   }
   return length;
 }
+
+/** A view of the content, if `storeFrame` has written the frame as one block. */
+export function storedBlock(bytes: Uint8Array): Uint8Array | undefined {
+  const start = HEADER_BYTES + BLOCK_HEADER_BYTES;
+  const size = bytes.length - start;
+  if (size <= 0 || size > BLOCK_BYTES) return undefined;
+  const frame = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+  const isStored =
+    frame.readUInt32LE(0) === MAGIC &&
+    FRAME_HEADER.every((byte, index) => frame[4 + index] === byte) &&
+    frame.readUIntLE(HEADER_BYTES, BLOCK_HEADER_BYTES) === size * 8 + 1;
+  return isStored ? frame.subarray(start) : undefined;
+}

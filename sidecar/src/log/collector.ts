@@ -11,6 +11,7 @@ import { objectKeysOf, oldestSlotNeeded, partsOf } from "./format/image.ts";
 import type { ImageState, PendingTrim } from "./format/image-state.ts";
 import type { LogWriter } from "./log-types.ts";
 import { slotOfLogKey } from "./log-reader.ts";
+import { segmentsThrough } from "./segments.ts";
 import type { Snapshots } from "./snapshots.ts";
 import { StoreClock } from "./store-clock.ts";
 import { isUnusableObject } from "./strays.ts";
@@ -385,7 +386,8 @@ export class Collector {
     const throughSlot = Math.max(...trims.map((trim) => trim.throughSlot));
     const claims = new Set(this.#deps.image().claims);
     const named = trims.flatMap((trim) => trim.keys);
-    const keys = (await this.#existingKeys(named, signal)).slice(0, room);
+    const segments = await segmentsThrough(this.#deps.bucket, throughSlot, signal);
+    const keys = [...(await this.#existingKeys(named, signal)), ...segments].slice(0, room);
     await this.#list(LOG_PREFIX, signal, (page) => {
       for (const key of page) {
         const slot = slotOfLogKey(key, this.#deps.bucket.url);

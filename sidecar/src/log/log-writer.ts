@@ -25,6 +25,8 @@ export interface LogWriterDeps extends PutDeps {
   /** Buffers that all writers of this process share. */
   readonly buffers?: BufferPool;
   readonly deletionCheck?: DeletionCheck;
+  /** Called for each entry after the claim. The memory of `bytes` is used again afterwards. */
+  readonly onDurable?: (appended: Appended, bytes: Uint8Array) => void;
 }
 
 /**
@@ -223,7 +225,9 @@ export class BucketLogWriter implements LogWriter {
     this.#lastSentMs = head.sentMs;
     head.detach();
     head.waiting = false;
-    head.resolve({ header, position: this.#position, sentMs: head.sentMs, size: bytes.length });
+    const appended = { header, position: this.#position, sentMs: head.sentMs, size: bytes.length };
+    head.resolve(appended);
+    this.#deps.onDurable?.(appended, bytes);
     // Another put may still be reading the bytes.
     if (isFirst && result.finished) release();
   }

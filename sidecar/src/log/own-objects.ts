@@ -6,6 +6,7 @@ import {
   END_HINT_KEY,
   LOG_PREFIX,
   MEMBER_PREFIX,
+  SEGMENT_PREFIX,
   SNAPSHOT_PREFIX,
   STANDBY_PREFIX,
   TABLE_PREFIX,
@@ -23,6 +24,7 @@ const SNAPSHOT_NAME = /^snapshots\/([0-9]{20})\.json$/;
  */
 const NAMES: Readonly<Record<string, RegExp>> = {
   [SNAPSHOT_PREFIX]: SNAPSHOT_NAME,
+  [SEGMENT_PREFIX]: /^segments\/[0-9]{20}$/,
   [TABLE_PREFIX]: /^tables\/[0-9]+\/[^/]+\/[^/]+-[0-9a-f]{64}$/,
   [STANDBY_PREFIX]: /^standbys\/[0-9]{20}\/(?!cluster\.json$)[^/]+$/,
   [MEMBER_PREFIX]: /^members\/[^/]+\.status$/,

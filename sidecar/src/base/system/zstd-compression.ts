@@ -6,7 +6,7 @@ import {
   type ZstdOptions,
 } from "node:zlib";
 import type { Compression } from "../compression.ts";
-import { storeFrame } from "../stored-frame.ts";
+import { storedBlock, storeFrame } from "../stored-frame.ts";
 import { ZstdFrames } from "../zstd-frames.ts";
 import { MetaMasterError, messageOf } from "../errors.ts";
 import { errnoOf } from "./node-file-errors.ts";
@@ -90,6 +90,9 @@ export class ZstdCompression implements Compression {
   }
 
   async decompress(bytes: Uint8Array, maxBytes: number): Promise<Uint8Array> {
+    // To start zstd takes longer than all other work on a small entry.
+    const stored = storedBlock(bytes);
+    if (stored !== undefined && stored.length <= maxBytes) return Buffer.from(stored);
     let result: Decompressed;
     try {
       result = await decompressWithInfo(bytes, maxBytes);

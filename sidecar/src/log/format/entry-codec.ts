@@ -177,6 +177,21 @@ async function unpack(
   }
 }
 
+/** Views of `count` entries that fill `bytes`. Only their sizes are checked. */
+export function splitEntries(bytes: Uint8Array, key: string, count: number): Uint8Array[] {
+  const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  const entries: Uint8Array[] = [];
+  let at = 0;
+  while (entries.length < count && at + PREFIX_BYTES <= all.length) {
+    const size = PREFIX_BYTES + all.readUInt32LE(at + 8) + all.readUInt32LE(at + 16) + DIGEST_BYTES;
+    entries.push(all.subarray(at, at + size));
+    at += size;
+  }
+  if (entries.length < count || at !== all.length)
+    throw corrupt(key, `it does not consist of ${count} entries`);
+  return entries;
+}
+
 /** Decodes only the header, but verifies the sha256 of the whole entry. */
 export function decodeEntryHeader(bytes: Uint8Array, key: string): EntryHeader {
   return decodeEntryLinks(bytes, key).header;

@@ -304,12 +304,17 @@ export const CLUSTER_KEY = "cluster.json";
 export const END_HINT_KEY = "end-hint";
 export const LOG_PREFIX = "log/";
 export const MEMBER_PREFIX = "members/";
+export const SEGMENT_PREFIX = "segments/";
 export const SNAPSHOT_PREFIX = "snapshots/";
 export const TABLE_PREFIX = "tables/";
 export const STANDBY_PREFIX = "standbys/";
 
 export function logKey(slot: number): string {
   return `${LOG_PREFIX}${slotText(slot)}`;
+}
+
+export function segmentKey(firstSlot: number): string {
+  return `${SEGMENT_PREFIX}${slotText(firstSlot)}`;
 }
 
 export function snapshotKey(slot: number): string {

@@ -23,7 +23,7 @@ import {
 import { makeClaim } from "../claim.ts";
 import { DeletionCheck } from "../deletion-check.ts";
 import { BucketLogReader } from "../log-reader.ts";
-import type { Claim, Draft, LogWriter } from "../log-types.ts";
+import type { Claim, Draft, LogReader, LogWriter } from "../log-types.ts";
 import { putDefaults, type PutFailure } from "../slot-put.ts";
 
 /** mulberry32. The same seed gives the same numbers. */
@@ -238,7 +238,7 @@ export async function poke(store: MemoryBucket, entry: Entry): Promise<Position>
 
 /** All entries after `from`, verified. */
 export async function readAll(
-  reader: BucketLogReader,
+  reader: LogReader,
   from: Position = START,
 ): Promise<readonly Entry[]> {
   const entries: Entry[] = [];

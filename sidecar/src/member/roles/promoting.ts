@@ -120,7 +120,7 @@ async function claimNextSlot(
     if (stop.aborted) return { next: await stopStandby(context, standby) };
     try {
       const found = await readToEnd(standby);
-      if (tracker.stale) return { next: afterStale(tracker.end) };
+      if (tracker.stale) return { next: afterStale(tracker) };
       timer.drained();
       deps.problems.clear("Follow");
       const why = whyNotClaim(standby.facts);

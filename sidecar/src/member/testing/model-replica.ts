@@ -62,6 +62,7 @@ export class ModelFollower implements Follower {
   readonly #disk: ModelDisk;
   readonly #reader: LogReader;
   readonly generation = 0;
+  readonly isFarBehind = false;
   saves = 0;
 
   constructor(disk: ModelDisk, reader: LogReader) {

@@ -17,6 +17,7 @@ import {
   type PositionFound,
   readUnlessDamaged,
 } from "../../log/log-positions.ts";
+import { isFarBehind } from "./far-behind.ts";
 import type { Reconciled } from "./reconciled.ts";
 import {
   Reconciler,
@@ -35,6 +36,7 @@ import { walTorn } from "./reconcile-errors.ts";
  */
 export class LocalReplica {
   readonly #deps: ReconcileDeps;
+  readonly #farSlots: number;
   readonly #reconciler: Reconciler;
   #last: ReconcileResult | undefined;
   #follower: DiskFollower | undefined;
@@ -48,6 +50,7 @@ export class LocalReplica {
 
   constructor(deps: ReconcileDeps, config: ReconcileConfig) {
     this.#deps = deps;
+    this.#farSlots = config.farSlots;
     this.#reconciler = new Reconciler(deps, config);
   }
 
@@ -90,7 +93,8 @@ export class LocalReplica {
 
   /** `image` comes from the last `Following` result, or is empty. */
   makeFollower(image: ImageState): Follower & VerifiedDisk {
-    const { replica, store, run } = this.#deps;
+    const { replica, snapshots, store, run } = this.#deps;
+    const farSlots = this.#farSlots;
     const identities = this.#last?.identities ?? new Map<never, never>();
     const onSnapshotRequired = (): void => {
       this.#snapshotRequired = true;
@@ -102,6 +106,8 @@ export class LocalReplica {
       image,
       identities,
       onSnapshotRequired,
+      farSlots,
+      isFarBehind: (slot, signal) => isFarBehind(snapshots, { slot, farSlots }, signal),
     });
     return this.#follower;
   }

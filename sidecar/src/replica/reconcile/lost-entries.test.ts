@@ -100,7 +100,7 @@ test("a claim in a hole is refused although the snapshot behind it is stored at 
   const { deps } = standby;
   const replica = new LocalReplica(
     { ...deps, snapshots: { list: async () => [], read: (...given) => snapshots.read(...given) } },
-    { bootstrap: "New" },
+    { bootstrap: "New", farSlots: Infinity },
   );
   expect(await replica.findEnd(seen, deadline())).toBe("trimmed");
 });

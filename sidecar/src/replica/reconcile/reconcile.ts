@@ -1,4 +1,5 @@
 import { findDifferentFiles } from "./different-files.ts";
+import { isFarBehind } from "./far-behind.ts";
 import type { Damage } from "../disk/known-damage.ts";
 import { hasCode, isKind, MetaMasterError, messageOf } from "../../base/errors.ts";
 import type { ImagePath, Position } from "../../log/format/entry.ts";
@@ -34,6 +35,8 @@ import { RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-stat
 
 export interface ReconcileConfig {
   readonly bootstrap: "New" | "Adopt" | undefined;
+  /** See `isFarBehind`. */
+  readonly farSlots: number;
 }
 
 export interface ReconcileDeps extends RestoreDeps {
@@ -148,6 +151,11 @@ export class Reconciler {
         { slot: position.slot },
         `the log entries after slot ${position.slot} were deleted, restoring the newest snapshot`,
       );
+      return await this.#restore("Restored", signal);
+    }
+    const { slot } = position;
+    if (await isFarBehind(this.#deps.snapshots, { ...this.#config, slot }, signal)) {
+      replica.logger.info({ slot }, `slot ${slot} is far behind, restoring the newest snapshot`);
       return await this.#restore("Restored", signal);
     }
     const isDamaged = replica.damage.error !== undefined;

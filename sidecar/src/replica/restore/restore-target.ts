@@ -81,8 +81,9 @@ export async function findReplayStart(
   }
   const slots = await snapshots.list(signal);
   let unusable: MetaMasterError | undefined;
+  const end = Math.min(before, await firstSlotAfter(snapshots, slots, target, signal));
   for (const slot of slots.toReversed()) {
-    if (slot >= before || (target.kind === "slot" && slot > target.slot)) continue;
+    if (slot >= end || (target.kind === "slot" && slot > target.slot)) continue;
     try {
       const snapshot = await snapshots.read(slot, signal);
       if (snapshot === undefined) continue;
@@ -101,6 +102,35 @@ export async function findReplayStart(
     }
   }
   return { image: EMPTY_IMAGE, errorIfTrimmed: unusable ?? tooOld(slots[0]) };
+}
+
+/**
+ * For a time: the slot of the first snapshot after it, by binary search. If a clock has gone back,
+ * the log passes that time more than once, and this finds one of those places. It skips a snapshot
+ * whose time is after that of a later one: a clock that was far ahead must not hide all later
+ * ones.
+ */
+async function firstSlotAfter(
+  snapshots: SnapshotReader,
+  slots: readonly number[],
+  target: RestoreTarget,
+  signal: AbortSignal,
+): Promise<number> {
+  let [after, afterMs] = [Infinity, Infinity];
+  if (target.kind !== "time") return after;
+  // Most searches are for a recent time, so the newest snapshot comes first.
+  for (let left = slots, index = left.length - 1; left.length > 0; index = left.length >> 1) {
+    const slot = left[index]!;
+    const snapshot = await snapshots.read(slot, signal).catch((error: unknown) => {
+      // The caller reports it if it is the one to start from.
+      if (!isUnusableObject(error)) throw error;
+      return undefined;
+    });
+    if (snapshot === undefined || snapshot.wallTimeMs > afterMs) left = left.toSpliced(index, 1);
+    else if (covers(target, snapshot)) left = left.slice(index + 1);
+    else [after, afterMs, left] = [slot, snapshot.wallTimeMs, left.slice(0, index)];
+  }
+  return after;
 }
 
 /**

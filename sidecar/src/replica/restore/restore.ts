@@ -11,6 +11,7 @@ import { checkMatchesImage } from "../disk/database/consistency.ts";
 import { allChunks, placeChunks } from "../disk/chunked-files.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
 import { PRIVATE_DIRECTORY } from "../disk/files/file-access.ts";
+import { DiskSink } from "./disk-sink.ts";
 import { basesOf, LogReplay, type AppendSink } from "./log-replay.ts";
 import {
   checkNotBefore,
@@ -214,33 +215,6 @@ export async function replayFrom(
     if (base.errorIfTrimmed !== undefined && hasCode(error, "TrimmedAway"))
       throw base.errorIfTrimmed;
     throw error;
-  }
-}
-
-/** Writes only where the bytes on the disk differ. */
-class DiskSink implements AppendSink {
-  readonly #replica: ReplicaDeps;
-  readonly #disk: DiskImage;
-  writtenBytes = 0;
-
-  constructor(replica: ReplicaDeps, disk: DiskImage) {
-    this.#replica = replica;
-    this.#disk = disk;
-  }
-
-  async append(file: ImagePath, offset: number, bytes: Uint8Array): Promise<void> {
-    const local = this.#replica.layout.toLocal(file);
-    await this.#disk.own.claim([{ local }]);
-    const written = await this.#disk.appends.writeIfDifferent(local, offset, bytes);
-    if (written) this.writtenBytes += bytes.length;
-  }
-
-  /** Removes bytes beyond the end of the image's files. */
-  async finish(image: ImageState): Promise<void> {
-    for (const [path, file] of image.files) {
-      if (file.kind === "append")
-        await this.#disk.appends.truncate(this.#replica.layout.toLocal(path), file.size);
-    }
   }
 }
 

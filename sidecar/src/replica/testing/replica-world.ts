@@ -26,6 +26,7 @@ import type { Layout } from "../disk/files/layout.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
 import { databaseFileKind, ImageLayout } from "../disk/files/image-layout.ts";
 import { LocalFolders } from "../disk/files/local-folders.ts";
+import { FAR_SLOTS } from "../reconcile/far-behind.ts";
 import { LocalReplica } from "../reconcile/local-replica.ts";
 import type { Follower } from "../follow/follower.ts";
 import type { Reconciled } from "../reconcile/reconciled.ts";
@@ -252,6 +253,7 @@ export class Member {
       .slice(0, 32);
     return new LocalReplica(this.deps, {
       bootstrap: "New",
+      farSlots: FAR_SLOTS,
       ...this.#options.config,
     });
   }

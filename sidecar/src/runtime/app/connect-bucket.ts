@@ -35,7 +35,7 @@ export async function connectBucket(wiring: Wiring, signal: AbortSignal): Promis
       { name: config.cluster, uid, location: config.location },
       signal,
     );
-    const history = historyOf(store, cluster, system, logger);
+    const history = historyOf(store, cluster, system, logger, config.segmentSlots);
     await wrapped(wiring, "clone", clone)(cloneDepsOf(wiring, history), signal);
     return { history, conformance, isFounder: await isFounder(system.fs, folders, cluster) };
   } catch (error) {

@@ -6,12 +6,14 @@ import type { LoadedConfig } from "../config/load-config.ts";
 import { sourceBucketOf } from "../config/source-bucket.ts";
 import type { ClusterLocation } from "../../log/cluster-location.ts";
 import { collectorDefaults, type CollectorConfig } from "../../log/collector.ts";
+import { SEGMENT_SLOTS } from "../../log/segments.ts";
 import type { HealthCheck } from "../../member/health.ts";
 import { defaultMemberConfig, type MemberConfig } from "../../member/member-config.ts";
 import { lockDirectories } from "../master/lock-directories.ts";
 import { below, type Layout } from "../../replica/disk/files/layout.ts";
 import { putDefaults, type PutConfig } from "../../log/slot-put.ts";
 import { fetchDefaults, type FetchConfig } from "../../replica/disk/table-fetch.ts";
+import { FAR_SLOTS } from "../../replica/reconcile/far-behind.ts";
 import type { CloneSource } from "../../replica/restore/clone.ts";
 import {
   diskVerifierDefaults,
@@ -36,6 +38,8 @@ export interface LayerConfig {
   readonly ship: ShipConfig;
   readonly put: PutConfig;
   readonly fetch: FetchConfig;
+  readonly segmentSlots: number;
+  readonly farSlots: number;
   readonly collector: CollectorConfig;
   readonly verifier: DiskVerifierConfig;
 }
@@ -57,6 +61,8 @@ export function layerConfigOf(live: Live, nonce: string, pod?: () => PodPlacemen
     ship: shipConfigOf(live),
     put: putDefaults,
     fetch: fetchDefaults,
+    segmentSlots: SEGMENT_SLOTS,
+    farSlots: FAR_SLOTS,
     collector: collectorConfigOf(live),
     verifier: diskVerifierDefaults,
   };

@@ -7,6 +7,7 @@ import { HistoryCheck } from "../../log/history-check.ts";
 import { BucketLogReader } from "../../log/log-reader.ts";
 import type { ClusterIdentity, LogReader } from "../../log/log-types.ts";
 import { OwnObjects } from "../../log/own-objects.ts";
+import { SegmentReader } from "../../log/segments.ts";
 import { Snapshots } from "../../log/snapshots.ts";
 import { Strays } from "../../log/strays.ts";
 import type { Layout } from "../../replica/disk/files/layout.ts";
@@ -64,6 +65,7 @@ export function historyOf(
   cluster: ClusterIdentity,
   system: System,
   logger: Logger,
+  segmentSlots?: number,
 ): History {
   const { compression, clock } = system;
   const strays = new Strays((key, why) =>
@@ -76,10 +78,11 @@ export function historyOf(
   const store = { ...opened, retrying: bucket };
   const onCorrupt = (error: MetaMasterError): void =>
     logger.warn({ err: error }, `${error.message} Fetching it again.`);
+  const reader = new BucketLogReader({ cluster, bucket, compression, onCorrupt, strays });
   return {
     store,
     cluster,
-    reader: new BucketLogReader({ cluster, bucket, compression, onCorrupt, strays }),
+    reader: new SegmentReader({ reader, bucket, compression, logger }, segmentSlots),
     snapshots: new Snapshots({ cluster: cluster.uid, bucket, clock, compression, strays }),
     strays,
   };

@@ -6,6 +6,7 @@ import { Collector } from "../../log/collector.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import { DeletionCheck } from "../../log/deletion-check.ts";
 import { keepEndHint } from "../../log/end-hint.ts";
+import { SegmentWriter } from "../../log/segments.ts";
 import type { PutFailure } from "../../log/slot-put.ts";
 import { BucketStandbyAnswers } from "../../log/standby-answers.ts";
 import { untilConformant } from "../../member/conformance.ts";
@@ -34,6 +35,7 @@ export class WiredReplica {
   readonly #wiring: Wiring;
   readonly #replica: ReplicaDeps;
   readonly #bucketRepair: BucketRepair;
+  readonly #segments: SegmentWriter;
   readonly #onDiffers = (path: ImagePath): void => this.verifier.suspect(path);
   #follower: Follower | undefined;
   #collector: Collector | undefined;
@@ -49,6 +51,7 @@ export class WiredReplica {
     this.bucket = bucket;
     this.#wiring = wiring;
     this.#replica = replica;
+    this.#segments = new SegmentWriter(config.segmentSlots);
     this.verifier = new DiskVerifier(config.verifier, replica);
     this.#bucketRepair = new BucketRepair(config.ship.checkpoint, {
       replica,
@@ -103,7 +106,7 @@ export class WiredReplica {
     };
     const local = new LocalReplica(
       { ...deps, untilConformant: (signal) => untilConformant(conformance, signal) },
-      { bootstrap: isFounder ? "Adopt" : bootstrap },
+      { bootstrap: isFounder ? "Adopt" : bootstrap, farSlots: config.farSlots },
     );
     return {
       reader: history.reader,
@@ -141,6 +144,7 @@ export class WiredReplica {
       ...system,
       bucket: store.hedged,
       onError: (failure) => logPutFailure(logger, failure),
+      onDurable: (appended, bytes) => this.#segments.add(appended, bytes),
       deletionCheck: new DeletionCheck({ bucket: store.hedged, clock: system.clock, cluster }),
     });
     const peer = successor.detectionMs === 0 ? undefined : peers?.endpoint;
@@ -197,7 +201,14 @@ export class WiredReplica {
       run: (ended: AbortSignal) => keepEndHint(config.member.leaseMs, shared, ended),
     };
     const downloads = { run: () => local.removeDownloads() };
-    const tasks = [this.#collector, this.#bucketRepair.of(shipper, problems), endHint, downloads];
+    const segments = { run: (ended: AbortSignal) => this.#segments.run(shared, ended) };
+    const tasks = [
+      this.#collector,
+      this.#bucketRepair.of(shipper, problems),
+      endHint,
+      downloads,
+      segments,
+    ];
     return { shipper, tasks };
   }
 }

@@ -5,6 +5,7 @@ import { MIB } from "../../log/format/entry.ts";
 import { HistoryCheck } from "../../log/history-check.ts";
 import { BucketLogReader, type LogReaderConfig } from "../../log/log-reader.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
+import { SegmentReader } from "../../log/segments.ts";
 import { ImageLayout } from "../../replica/disk/files/image-layout.ts";
 import type { Progress } from "../../replica/disk/progress.ts";
 import type { History } from "../../runtime/app/open-history.ts";
@@ -24,7 +25,8 @@ export function changesDeps(
   const compression = collecting(system.compression);
   const bucket = store.retrying;
   const plain = new BucketLogReader({ cluster, bucket, compression, strays }, changesReadAhead);
-  const reader = new HistoryCheck({ reader: plain, bucket, clock });
+  const segments = new SegmentReader({ reader: plain, bucket, compression, logger });
+  const reader = new HistoryCheck({ reader: segments, bucket, clock });
   // A server starts streams long after it has opened the history. It must not report the snapshots
   // of a new cluster as strays.
   const checked: SnapshotReader = {

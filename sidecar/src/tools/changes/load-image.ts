@@ -1,7 +1,7 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { databaseOf, walNumberOf } from "../../log/format/database-name.ts";
-import { MIB, type ImagePath, type ReadEntry } from "../../log/format/entry.ts";
+import { MIB, type ImagePath, type Position, type ReadEntry } from "../../log/format/entry.ts";
 import { oldestSlotNeeded } from "../../log/format/image.ts";
 import type { AppendFile, ImageState } from "../../log/format/image-state.ts";
 import { extendCrc } from "../../rocksdb/crc32c.ts";
@@ -53,8 +53,9 @@ export class ImageLoader {
     const files = new Map([...this.#files].map(([path, { file }]) => [path, file]));
     const oldest = oldestSlotNeeded({ position, files });
     let group: (ReadEntry | number)[] = [];
+    let entry: ReadEntry | undefined;
     for (let slot = oldest; slot <= position.slot; slot++) {
-      const entry = await this.#read(slot, signal);
+      entry = await this.#read(slot, signal, entry?.position);
       const { kind, more } = entry.header;
       this.#deps.progress.report("log", slot - oldest + 1, position.slot - oldest + 1);
       if (kind === "claim") group = [];
@@ -75,8 +76,9 @@ export class ImageLoader {
     }
   }
 
-  async #read(slot: number, signal: AbortSignal): Promise<ReadEntry> {
-    const entry = await this.#deps.reader.read(slot, signal);
+  async #read(slot: number, signal: AbortSignal, previous?: Position): Promise<ReadEntry> {
+    const { reader } = this.#deps;
+    const entry = await (previous ? reader.next(previous, signal) : reader.read(slot, signal));
     if (entry === undefined) throw this.#incomplete(`the entry in slot ${slot}`);
     return entry;
   }

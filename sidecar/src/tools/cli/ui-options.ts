@@ -11,7 +11,7 @@ export function addUi(program: Command): Command {
       "Serves one read-only page on 127.0.0.1 until Ctrl-C, and prints its address with a token. The page shows the members and a timeline of puts and deletes. A click on a deletion shows its keys and the command that undoes it.",
     )
     .addOption(
-      new Option("--since <duration>", "how much of the log to read; each entry costs a request")
+      new Option("--since <duration>", "how much of the log to read")
         .argParser(duration)
         .default(3_600_000, "1h"),
     )

@@ -169,6 +169,7 @@ export class StoredCluster {
       run: { member: directory, nonce: "ab".repeat(16), bootId: "boot-1" },
       untilConformant: async () => undefined,
     };
-    return { history, logger, disk: new LocalReplica(deps, { bootstrap: config.bootstrap }) };
+    const disk = new LocalReplica(deps, { bootstrap: config.bootstrap, farSlots: Infinity });
+    return { history, logger, disk };
   }
 }

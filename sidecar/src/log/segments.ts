@@ -1,0 +1,224 @@
+import type { Compression } from "../base/compression.ts";
+import { Notify } from "../base/concurrency/notify.ts";
+import { runTask, type Task, type TaskDeps } from "../base/concurrency/run-task.ts";
+import { hasCode, isKind } from "../base/errors.ts";
+import type { Logger } from "../base/logger.ts";
+import type { Bucket } from "../bucket/bucket.ts";
+import { bytesSource } from "../bucket/byte-source.ts";
+import { pagesOf } from "../bucket/list-pages.ts";
+import { decodeEntry, splitEntries } from "./format/entry-codec.ts";
+import {
+  MIB,
+  SEGMENT_PREFIX,
+  logKey,
+  segmentKey,
+  type Position,
+  type ReadEntry,
+} from "./format/entry.ts";
+import type { Appended, ClusterIdentity, LogReader } from "./log-types.ts";
+import { isUnusableObject } from "./strays.ts";
+
+// A request costs far more than a small entry. So a segment has copies of consecutive entries in
+// one object. It only saves requests: no rule and no restore needs it (docs/decisions/0062).
+
+/** A segment has this many entries, and begins at a multiple of it. */
+export const SEGMENT_SLOTS = 256;
+/** Larger entries are worth a request each. */
+const SEGMENT_BYTES_MAX = 8 * MIB;
+/** Older segments are given up if the store doesn't take them. */
+const QUEUED_MAX = 2;
+const RETRY = { minMs: 1000, maxMs: 60_000 };
+/** A reader at the end of the log finds fewer entries in a row, and asks for no segment. */
+const IN_A_ROW_MIN = 4;
+const READ_AHEAD = 3;
+
+interface Segment {
+  readonly key: string;
+  readonly entries: readonly Uint8Array[];
+}
+
+/** Makes segments of the entries that this process writes, so it reads nothing. */
+export class SegmentWriter {
+  readonly #slots: number;
+  readonly #completed = new Notify();
+  #queue: Segment[] = [];
+  #open: { readonly entries: Uint8Array[]; bytes: number; chain: string } | undefined;
+
+  constructor(slots: number) {
+    this.#slots = slots;
+  }
+
+  /** Takes a durable entry, and copies `bytes`. */
+  add({ header, position }: Pick<Appended, "header" | "position">, bytes: Uint8Array): void {
+    const { slot, previous } = header;
+    if (slot % this.#slots === 0) this.#open = { entries: [], bytes: 0, chain: previous };
+    const open = this.#open;
+    this.#open = undefined;
+    if (open?.chain !== previous || open.bytes + bytes.length > SEGMENT_BYTES_MAX) return;
+    open.entries.push(new Uint8Array(bytes));
+    open.bytes += bytes.length;
+    open.chain = position.chain;
+    if (open.entries.length < this.#slots) this.#open = open;
+    else {
+      const segment = { key: segmentKey(slot + 1 - this.#slots), entries: open.entries };
+      this.#queue = [...this.#queue, segment].slice(-QUEUED_MAX);
+      this.#completed.notify();
+    }
+  }
+
+  /** A task of the primary. */
+  async run(deps: TaskDeps & { readonly bucket: Bucket }, signal: AbortSignal): Promise<void> {
+    const task: Task = {
+      source: "Retention",
+      name: "store a segment of the log",
+      work: async () => {
+        const [segment] = this.#queue;
+        if (segment === undefined) return;
+        // It replaces the segment of a log that the store has lost.
+        await deps.bucket.put(segment.key, bytesSource(Buffer.concat(segment.entries)), { signal });
+        this.#queue = this.#queue.filter((each) => each !== segment);
+      },
+      pause: async () => (this.#queue.length > 0 ? undefined : await this.#completed.wait(signal)),
+      retry: RETRY,
+      stalledMs: Infinity,
+    };
+    try {
+      await runTask(task, deps, signal);
+    } finally {
+      this.#queue = [];
+    }
+  }
+}
+
+/** The keys of the segments that have a copy of a slot up to `throughSlot`. */
+export async function segmentsThrough(
+  bucket: Bucket,
+  throughSlot: number,
+  signal: AbortSignal,
+): Promise<string[]> {
+  const keys: string[] = [];
+  for await (const page of pagesOf(bucket, SEGMENT_PREFIX, signal)) {
+    for (const { key } of page) {
+      if (throughSlot < 0 || key > segmentKey(throughSlot)) return keys;
+      keys.push(key);
+    }
+  }
+  return keys;
+}
+
+export interface SegmentReaderDeps {
+  /** Reads single entries. */
+  readonly reader: LogReader;
+  readonly bucket: Bucket;
+  readonly compression: Compression;
+  readonly logger: Logger;
+}
+
+/**
+ * Takes the entries of `next` from segments while it catches up. Only the log itself decides on an
+ * error or on its end, and answers `read`. So a check of the bucket sees no copy.
+ */
+export class SegmentReader implements LogReader {
+  readonly cluster: ClusterIdentity;
+  readonly #deps: SegmentReaderDeps;
+  readonly #slots: number;
+  /** The entries of segments, by first slot. Empty if there is no usable segment. */
+  readonly #fetched = new Map<number, Promise<readonly Uint8Array[]>>();
+  /** Of the entry that `next` has returned last. */
+  #chain: string | undefined;
+  #inARow = 0;
+  /** The first slot of the last segment that was missing or unusable. It is not asked for again. */
+  #missing = -1;
+
+  constructor(deps: SegmentReaderDeps, slots: number = SEGMENT_SLOTS) {
+    this.cluster = deps.reader.cluster;
+    this.#deps = deps;
+    this.#slots = slots;
+  }
+
+  async next(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined> {
+    if (position.chain !== this.#chain) {
+      // The log may have changed since another pass has fetched them.
+      this.#fetched.clear();
+      this.#inARow = 0;
+    }
+    this.#chain = undefined;
+    const copy = this.#inARow < IN_A_ROW_MIN ? undefined : await this.#copyAfter(position, signal);
+    const entry = copy ?? (await this.#deps.reader.next(position, signal));
+    this.#chain = entry?.position.chain;
+    this.#inARow++;
+    return entry;
+  }
+
+  read(slot: number, signal: AbortSignal): Promise<ReadEntry | undefined> {
+    return this.#deps.reader.read(slot, signal);
+  }
+
+  findGap(...given: Parameters<LogReader["findGap"]>): Promise<"trimmed" | undefined> {
+    return this.#deps.reader.findGap(...given);
+  }
+
+  /** The entries of a segment, if the log has the last of them. That one names all others. */
+  async #fetch(first: number, signal: AbortSignal): Promise<readonly Uint8Array[]> {
+    const { bucket } = this.#deps;
+    const key = segmentKey(first);
+    const bytes = await bucket.get(key, { maxBytes: SEGMENT_BYTES_MAX, signal });
+    if (bytes === undefined) return [];
+    const entries = splitEntries(bytes, key, this.#slots);
+    const last = entries.at(-1)!;
+    const call = { maxBytes: SEGMENT_BYTES_MAX, signal };
+    const original = await bucket.get(logKey(first + this.#slots - 1), call);
+    return original !== undefined && Buffer.compare(original, last) === 0 ? entries : [];
+  }
+
+  async #copyAfter(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined> {
+    signal.throwIfAborted();
+    const slot = position.slot + 1;
+    const first = slot - (slot % this.#slots);
+    this.#fetched.delete(first - this.#slots);
+    if (first === this.#missing) return undefined;
+    const bytes = (await this.#fetchOnce(first, signal))[slot - first];
+    const entry = bytes && (await this.#decode(bytes, position, first));
+    if (entry === undefined) {
+      this.#missing = first;
+      return undefined;
+    }
+    for (let ahead = 1; ahead <= READ_AHEAD; ahead++)
+      void this.#fetchOnce(first + ahead * this.#slots, signal);
+    return entry;
+  }
+
+  async #decode(bytes: Uint8Array, after: Position, first: number): Promise<ReadEntry | undefined> {
+    const slot = after.slot + 1;
+    try {
+      const { compression } = this.#deps;
+      const { header, operations, chain } = await decodeEntry(bytes, SEGMENT_PREFIX, compression);
+      const isOurs = header.cluster === this.cluster.uid && header.slot === slot;
+      if (isOurs && header.previous === after.chain)
+        return { header, operations, position: { slot, chain }, size: bytes.length };
+    } catch (error) {
+      if (!isKind(error, "corrupt") && !hasCode(error, "FormatTooNew")) throw error;
+      this.#report(first, error);
+    }
+    return undefined;
+  }
+
+  /** Never rejects. If the store fails, the reader of single entries reports that. */
+  #fetchOnce(first: number, signal: AbortSignal): Promise<readonly Uint8Array[]> {
+    const fetched =
+      this.#fetched.get(first) ??
+      this.#fetch(first, signal).catch((error: unknown) => {
+        this.#report(first, error);
+        return [];
+      });
+    this.#fetched.set(first, fetched);
+    return fetched;
+  }
+
+  #report(first: number, error: unknown): void {
+    if (!isUnusableObject(error)) return;
+    const key = segmentKey(first);
+    const message = `Can't use ${key} (${error.code}), reading its entries one by one`;
+    this.#deps.logger.warn({ key, code: error.code }, message);
+  }
+}

@@ -1,0 +1,28 @@
+import { oldestSlotNeeded } from "../../log/format/image.ts";
+import type { SnapshotReader } from "../../log/log-types.ts";
+import { isUnusableObject } from "../../log/strays.ts";
+
+/** A restore compares every file, so it pays only if it skips this many entries. */
+export const FAR_SLOTS = 1024;
+
+/**
+ * Whether a follower at `slot` should restore the newest snapshot. That skips the entries before
+ * the snapshot, and the tables that they add and remove again.
+ */
+export async function isFarBehind(
+  snapshots: SnapshotReader,
+  { slot, farSlots }: { readonly slot: number; readonly farSlots: number },
+  signal: AbortSignal,
+): Promise<boolean> {
+  const near = slot + farSlots;
+  const newest = (await snapshots.list(signal, near)).at(-1) ?? -1;
+  if (newest <= near) return false;
+  try {
+    const snapshot = await snapshots.read(newest, signal);
+    return snapshot !== undefined && oldestSlotNeeded(snapshot) > near;
+  } catch (error) {
+    // The log leads to the same files, and the primary replaces a damaged snapshot.
+    if (isUnusableObject(error)) return false;
+    throw error;
+  }
+}

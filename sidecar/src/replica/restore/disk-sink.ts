@@ -1,0 +1,64 @@
+import { MIB, type ImagePath } from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
+import type { DiskImage } from "../disk/disk-image.ts";
+import type { ReplicaDeps } from "../disk/replica-deps.ts";
+import type { AppendSink } from "./log-replay.ts";
+
+const SMALL_APPEND_BYTES = 32 * 1024;
+
+interface PendingWrite {
+  readonly offset: number;
+  end: number;
+  readonly parts: Uint8Array[];
+}
+
+/** Writes only where the bytes on the disk differ. */
+export class DiskSink implements AppendSink {
+  readonly #replica: ReplicaDeps;
+  readonly #disk: DiskImage;
+  /** Consecutive small appends become one write, by local path. */
+  readonly #pending = new Map<string, PendingWrite>();
+  #pendingBytes = 0;
+  writtenBytes = 0;
+
+  constructor(replica: ReplicaDeps, disk: DiskImage) {
+    this.#replica = replica;
+    this.#disk = disk;
+  }
+
+  async append(file: ImagePath, offset: number, bytes: Uint8Array): Promise<void> {
+    const local = this.#replica.layout.toLocal(file);
+    const isLarge = bytes.length >= SMALL_APPEND_BYTES;
+    const isNext = (this.#pending.get(local)?.end ?? offset) === offset;
+    if (isLarge || !isNext || this.#pendingBytes >= MIB) await this.#flush();
+    if (isLarge) return await this.#write(local, offset, bytes);
+    const pending = this.#pending.get(local) ?? { offset, end: offset, parts: [] };
+    this.#pending.set(local, pending);
+    // A view would keep its whole entry in memory.
+    pending.parts.push(Buffer.from(bytes));
+    pending.end += bytes.length;
+    this.#pendingBytes += bytes.length;
+  }
+
+  /** Writes what is pending, and removes bytes beyond the end of the image's files. */
+  async finish(image: ImageState): Promise<void> {
+    await this.#flush();
+    for (const [path, file] of image.files) {
+      if (file.kind === "append")
+        await this.#disk.appends.truncate(this.#replica.layout.toLocal(path), file.size);
+    }
+  }
+
+  async #flush(): Promise<void> {
+    for (const [local, { offset, parts }] of this.#pending)
+      await this.#write(local, offset, Buffer.concat(parts));
+    this.#pending.clear();
+    this.#pendingBytes = 0;
+  }
+
+  async #write(local: string, offset: number, bytes: Uint8Array): Promise<void> {
+    await this.#disk.own.claim([{ local }]);
+    const written = await this.#disk.appends.writeIfDifferent(local, offset, bytes);
+    if (written) this.writtenBytes += bytes.length;
+  }
+}
