@@ -129,6 +129,17 @@ export class BenchMember {
     );
   }
 
+  /** Of the sidecar since its start. */
+  usage(): { readonly cpuSeconds: number; readonly peakBytes: number } {
+    const read = (name: string): string =>
+      readFileSync(`/proc/${this.#child?.pid}/${name}`, "utf8");
+    const [user, system] = read("stat").split(") ").at(-1)?.split(" ").slice(11, 13) ?? [];
+    return {
+      cpuSeconds: (Number(user) + Number(system)) / 100,
+      peakBytes: Number(/VmHWM:\s+(\d+) kB/.exec(read("status"))?.[1]) * 1024,
+    };
+  }
+
   /** Stops the sidecar, but not its master, while `work` runs. */
   async frozenDuring(work: () => Promise<unknown>): Promise<void> {
     this.#child?.kill("SIGSTOP");

@@ -25,6 +25,7 @@ import { failover } from "./failover.ts";
 import { history } from "./history.ts";
 import { hotStandby } from "./hot-standby.ts";
 import { journal } from "./journal.ts";
+import { largeManifest, manyTables } from "./large-manifest.ts";
 import { operatorMemory } from "./operator-memory.ts";
 import { promotion } from "./promotion.ts";
 import { raft } from "./raft.ts";
@@ -115,6 +116,14 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
   promotion: () =>
     withMinio(async (createBucket) =>
       promotion(root, await createBucket(), (values.quick ? 16 : 256) << 20),
+    ),
+  manifest: () =>
+    withMinio(async (createBucket) =>
+      largeManifest(root, await createBucket(), values.quick ? 2 : 200),
+    ),
+  manyTables: () =>
+    withMinio(async (createBucket) =>
+      manyTables(root, await createBucket(), values.quick ? 20 : 20_000),
     ),
   backlog: () =>
     withMinio((createBucket) =>

@@ -35,7 +35,7 @@ export async function promotion(
     await first.stop();
     await load.write(1, 1);
     const handoverMs = load.startedAtMs - stoppedAtMs;
-    const aloneMs = await alone(first);
+    const aloneMs = await firstRowAlone(first);
     const puts: number[] = [];
     for (let i = 0; i < 20; i++)
       puts.push(await timed(() => store.putIfAbsent(`peer/${i}`, randomBytes(600), {})));
@@ -64,7 +64,8 @@ export async function promotion(
   }
 }
 
-async function alone({ directory, database }: BenchMember): Promise<number> {
+/** Milliseconds until the first row is written, without a sidecar. */
+export async function firstRowAlone({ directory, database }: BenchMember): Promise<number> {
   const load = await LoadGenerator.create(directory);
   const [program = "", ...flags] = load.command(database);
   const master = spawn(program, flags, { stdio: "ignore" });

@@ -142,9 +142,11 @@ export async function ourManifest(manifest: string, pieceBytes: number): Promise
   // ldb prints the next file number plus one (DumpManifest in db/version_set.cc).
   return sorted({
     columnFamilies: families.map(({ id, logNumber }) => `${name(id)} log ${logNumber}`),
-    tables: [...state.tables()].map(
-      (table) =>
-        `${name(table.columnFamily)} ${table.number} ${table.size} ${table.smallestSequence} ${table.largestSequence}`,
+    tables: families.flatMap(({ id, tables }) =>
+      [...tables.values()].map(
+        (table) =>
+          `${name(id)} ${table.number} ${table.size} ${table.smallestSequence} ${table.largestSequence}`,
+      ),
     ),
     blobs: [...state.blobFiles()].map(({ number }) => String(number)),
     counters: `${state.nextFileNumber + 1} ${state.lastSequence} ${state.previousLogNumber} ${state.minLogNumberToKeep}`,

@@ -1,3 +1,4 @@
+import { ParsedManifests } from "../../src/replica/disk/database/parsed-manifests.ts";
 import { PrimaryState } from "../../src/replica/disk/primary-state.ts";
 import { BucketVerifier } from "../../src/replica/verify/bucket-verifier.ts";
 import { HistoryGuard } from "../../src/replica/ship/source/history-guard.ts";
@@ -40,6 +41,15 @@ export function trustOpenedDatabase(): PlantedBug {
         undoRead();
       };
     },
+  };
+}
+
+/** What was parsed of a MANIFEST is used although the file has other bytes now. */
+export function trustParsedManifest(): PlantedBug {
+  return {
+    scenario: "Damage",
+    cell: (cell) => ({ ...cell, file: "Manifest", place: "Primary" }),
+    install: () => patched(ParsedManifests.prototype, "beginsWith", () => async () => true),
   };
 }
 

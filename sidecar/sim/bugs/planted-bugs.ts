@@ -4,6 +4,7 @@ import {
   neverVerifyTables,
   restartWithoutCheck,
   trustOpenedDatabase,
+  trustParsedManifest,
   trustListedObjects,
   rejoinByReadingTheLog,
 } from "./disk-bugs.ts";
@@ -158,6 +159,7 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   neverVerifyTables,
   restartWithoutCheck,
   trustOpenedDatabase,
+  trustParsedManifest,
   trustListedObjects,
   rejoinByReadingTheLog,
   dropPreparedTransactions,

@@ -62,7 +62,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
       deletesPerRound: 20,
       parallelDeletes: 2,
     },
-    verifier: { bytesPerSecond: 50_000, passMsMin: passMs, passMsMax: passMs },
+    verifier: { bytesPerSecond: 50_000, passMs, sizesMs: leaseMs },
   };
 }
 

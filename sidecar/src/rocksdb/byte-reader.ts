@@ -38,32 +38,35 @@ export class ByteReader {
 
   /** At most 5 bytes, at most 2^32 - 1. */
   varint32(): number | undefined {
-    let value = 0;
-    for (let index = 0; index < 5; index++) {
-      const byte = this.byte();
-      if (byte === undefined) return undefined;
-      if (index === 4 && byte > 0x0f) return undefined;
-      value += (byte & 0x7f) * 2 ** (7 * index);
-      if (byte < 0x80) return value;
-    }
-    return undefined;
+    const value = this.#varint(5);
+    return value === undefined || value > 0xffffffff ? undefined : value;
+  }
+
+  /** Like `varint64`, at most 2^53 - 1. */
+  safeVarint64(): number | undefined {
+    const value = this.#varint(10);
+    return value === undefined || value > Number.MAX_SAFE_INTEGER ? undefined : value;
   }
 
   /** At most 10 bytes, at most 2^64 - 1. */
   varint64(): bigint | undefined {
-    let low = 0;
-    for (let index = 0; index < 7; index++) {
-      const byte = this.byte();
-      if (byte === undefined) return undefined;
-      low += (byte & 0x7f) * 2 ** (7 * index);
-      if (byte < 0x80) return BigInt(low);
-    }
-    let value = BigInt(low);
-    for (let index = 7; index < 10; index++) {
-      const byte = this.byte();
-      if (byte === undefined) return undefined;
-      if (index === 9 && byte > 1) return undefined;
-      value |= BigInt(byte & 0x7f) << BigInt(7 * index);
+    const start = this.#at;
+    const rounded = this.#varint(10);
+    if (rounded === undefined) return undefined;
+    if (rounded <= Number.MAX_SAFE_INTEGER) return BigInt(rounded);
+    let value = 0n;
+    for (let at = this.#at - 1; at >= start; at--)
+      value = (value << 7n) | BigInt(this.#bytes[at]! & 0x7f);
+    return value >> 64n === 0n ? value : undefined;
+  }
+
+  /** Exact below 2^53. */
+  #varint(bytesMax: number): number | undefined {
+    const end = Math.min(this.#end, this.#at + bytesMax);
+    let value = 0;
+    for (let factor = 1; this.#at < end; factor *= 0x80) {
+      const byte = this.#bytes[this.#at++]!;
+      value += (byte & 0x7f) * factor;
       if (byte < 0x80) return value;
     }
     return undefined;
@@ -81,6 +84,14 @@ export class ByteReader {
   lengthPrefixed(): Uint8Array | undefined {
     const length = this.varint32();
     return length === undefined ? undefined : this.take(length);
+  }
+
+  /** A reader of a string with a varint32 length. It costs much less than a view. */
+  field(): ByteReader | undefined {
+    const length = this.varint32();
+    if (length === undefined || length > this.remaining) return undefined;
+    this.#at += length;
+    return new ByteReader(this.#bytes, this.#at - length, this.#at);
   }
 
   /** Like `lengthPrefixed` without the view. Returns false where the bytes end too early. */

@@ -34,6 +34,9 @@ const fixedNames: Readonly<Record<string, FileName>> = {
 
 /** `name` is relative to the database's directory. Undefined if RocksDB does not use such names. */
 export function parseFileName(name: string): FileName | undefined {
+  // Nearly all files are tables.
+  const table = /^\d{1,15}\.sst$/.test(name) ? Number.parseInt(name, 10) : undefined;
+  if (table !== undefined) return { type: "table", number: table };
   if (Object.hasOwn(fixedNames, name)) return fixedNames[name];
   if (/^LOG\.old(\.\d+)?$/.test(name)) return { type: "infoLog" };
   if (/^(OPTIONS-\d+|COMPACTION_PROGRESS-\d+|CURRENT|IDENTITY)\.dbtmp$/.test(name))

@@ -3,8 +3,12 @@ import { blobFileName, tableFileName } from "./file-names.ts";
 import type { ManifestUnit } from "./manifest-cursor.ts";
 import type { AddedTable, VersionEdit } from "./version-edit.ts";
 
-export interface LiveTable extends AddedTable {
-  readonly columnFamily: number;
+/** What a MANIFEST began with. */
+interface FirstNumbers {
+  nextFileNumber: number | undefined;
+  minLogNumberToKeep: number;
+  /** By column family. */
+  readonly logNumbers: Map<number, number>;
 }
 
 /** The header and the footer around the blobs (db/blob/blob_file_meta.cc, GetBlobFileSize). */
@@ -14,7 +18,7 @@ interface LiveBlob {
   /** Of the file, in bytes. */
   readonly size: number;
   readonly blobs: bigint;
-  garbage: bigint;
+  readonly garbage: bigint;
 }
 
 export interface ColumnFamilyState {
@@ -23,13 +27,13 @@ export interface ColumnFamilyState {
   readonly comparator: string | undefined;
   /** The column family does not need WALs with smaller numbers. */
   readonly logNumber: number;
-  readonly tables: ReadonlyMap<number, LiveTable>;
+  readonly tables: ReadonlyMap<number, AddedTable>;
 }
 
 interface MutableColumnFamily extends ColumnFamilyState {
   comparator: string | undefined;
   logNumber: number;
-  readonly tables: Map<number, LiveTable>;
+  readonly tables: Map<number, AddedTable>;
   readonly blobs: Map<number, LiveBlob>;
 }
 
@@ -61,9 +65,42 @@ export class ManifestState {
   #nextFileNumber = 0;
   #lastSequence = 0n;
   #largestColumnFamily = 0;
+  #lastFlushEnd = 0;
+  #first: FirstNumbers = {
+    nextFileNumber: undefined,
+    minLogNumberToKeep: 0,
+    logNumbers: new Map(),
+  };
 
   constructor(file: string) {
     this.#file = file;
+  }
+
+  /** An edit of either state doesn't change the other. */
+  copy(): ManifestState {
+    const copy = new ManifestState(this.#file);
+    for (const [id, family] of this.#columnFamilies) {
+      const [tables, blobs] = [new Map(family.tables), new Map(family.blobs)];
+      copy.#columnFamilies.set(id, { ...family, tables, blobs });
+    }
+    copy.#databaseId = this.#databaseId;
+    copy.#minLogNumberToKeep = this.#minLogNumberToKeep;
+    copy.#previousLogNumber = this.#previousLogNumber;
+    copy.#nextFileNumber = this.#nextFileNumber;
+    copy.#lastSequence = this.#lastSequence;
+    copy.#largestColumnFamily = this.#largestColumnFamily;
+    copy.#lastFlushEnd = this.#lastFlushEnd;
+    copy.#first = { ...this.#first, logNumbers: new Map(this.#first.logNumbers) };
+    return copy;
+  }
+
+  get first(): Readonly<FirstNumbers> {
+    return this.#first;
+  }
+
+  /** Offset after the last edit, or its atomic group, that has set a log number. */
+  get lastFlushEnd(): number {
+    return this.#lastFlushEnd;
   }
 
   get databaseId(): string | undefined {
@@ -140,7 +177,7 @@ export class ManifestState {
     return Number.isFinite(floor) ? floor : 0;
   }
 
-  *tables(): IterableIterator<LiveTable> {
+  *tables(): IterableIterator<AddedTable> {
     for (const family of this.#columnFamilies.values()) yield* family.tables.values();
   }
 
@@ -205,6 +242,16 @@ export class ManifestState {
     this.#largestColumnFamily = Math.max(this.#largestColumnFamily, largest);
     if (edit.nextFileNumber !== undefined) this.#nextFileNumber = edit.nextFileNumber;
     if (edit.lastSequence !== undefined) this.#lastSequence = edit.lastSequence;
+    if (edit.logNumber !== undefined) this.#lastFlushEnd = end;
+    this.#noteFirstNumbers(edit);
+  }
+
+  #noteFirstNumbers(edit: VersionEdit): void {
+    const { nextFileNumber, columnFamily, logNumber } = edit;
+    this.#first.nextFileNumber ??= nextFileNumber;
+    if (logNumber === undefined || this.#first.logNumbers.has(columnFamily)) return;
+    this.#first.logNumbers.set(columnFamily, logNumber);
+    if (columnFamily === 0) this.#first.minLogNumberToKeep = edit.minLogNumberToKeep ?? 0;
   }
 
   #addColumnFamily(id: number, name: string, end: number): void {
@@ -222,7 +269,7 @@ export class ManifestState {
     for (const table of edit.addedTables) {
       if (family.tables.has(table.number))
         this.#corrupt(`table ${table.number} is added twice`, end);
-      family.tables.set(table.number, { ...table, columnFamily: family.id });
+      family.tables.set(table.number, table);
     }
     for (const { number, blobs, bytes } of edit.addedBlobs) {
       if (family.blobs.has(number)) this.#corrupt(`blob file ${number} is added twice`, end);
@@ -231,7 +278,7 @@ export class ManifestState {
     for (const { number, blobs } of edit.blobGarbage) {
       const blob = family.blobs.get(number);
       if (blob === undefined) this.#corrupt(`garbage in the unknown blob file ${number}`, end);
-      blob.garbage += blobs;
+      family.blobs.set(number, { ...blob, garbage: blob.garbage + blobs });
     }
   }
 

@@ -182,7 +182,10 @@ class EditDecoder {
         this.#walAddition(this.#field("WAL addition"));
         return true;
       case 8200:
-        edit.walsDeletedBefore = this.#safe(this.#field("WAL deletion").varint64(), "WAL deletion");
+        edit.walsDeletedBefore = this.#need(
+          this.#field("WAL deletion").safeVarint64(),
+          "WAL deletion",
+        );
         return true;
       case 8198:
         this.#field("full history timestamp");
@@ -249,7 +252,8 @@ class EditDecoder {
       const value = this.#field("new file's field");
       if (tag === 3)
         this.#edit.minLogNumberToKeep = this.#safe(value.fixed64(), "new file's min log number");
-      else if (tag === 4) fields.oldestBlobFile = this.#safe(value.varint64(), "oldest blob file");
+      else if (tag === 4)
+        fields.oldestBlobFile = this.#need(value.safeVarint64(), "oldest blob file");
       else if (tag === 13) fields.epoch = this.#need(value.varint64(), "epoch number");
       else if (tag === 65) fields.pathId = this.#need(value.byte(), "path id");
       else if ((tag & IGNORABLE_FIELD_BLOCKED_BIT) !== 0)
@@ -275,7 +279,7 @@ class EditDecoder {
   }
 
   #walAddition(from: ByteReader): void {
-    const number = this.#safe(from.varint64(), "WAL number");
+    const number = this.#need(from.safeVarint64(), "WAL number");
     let syncedSize: bigint | undefined;
     for (;;) {
       const tag = this.#need(from.varint32(), "WAL's field");
@@ -287,12 +291,11 @@ class EditDecoder {
   }
 
   #internalKey(what: string): void {
-    const key = this.#need(this.#in.lengthPrefixed(), what);
-    if (key.length < INTERNAL_KEY_BYTES_MIN) this.#corrupt(what);
+    if (this.#field(what).remaining < INTERNAL_KEY_BYTES_MIN) this.#corrupt(what);
   }
 
   #field(what: string): ByteReader {
-    return new ByteReader(this.#need(this.#in.lengthPrefixed(), what));
+    return this.#need(this.#in.field(), what);
   }
 
   #text(what: string): string {
@@ -300,7 +303,7 @@ class EditDecoder {
   }
 
   #number(what: string): number {
-    return this.#safe(this.#in.varint64(), what);
+    return this.#need(this.#in.safeVarint64(), what);
   }
 
   #safe(value: bigint | undefined, what: string): number {

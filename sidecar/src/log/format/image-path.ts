@@ -4,6 +4,8 @@ import { IMAGE_PATH_BYTES_MAX } from "./entry.ts";
 export function imagePathFault(path: string): string | undefined {
   if (Buffer.byteLength(path) > IMAGE_PATH_BYTES_MAX)
     return `is longer than ${IMAGE_PATH_BYTES_MAX} bytes`;
+  // It is asked several times for each table of a takeover.
+  if (/^[\w%:-]+\/\d+\.sst$/.test(path)) return undefined;
   const segments = path.split("/");
   if (segments.length < 2) return "does not name a file in a database";
   // The directory of a database.

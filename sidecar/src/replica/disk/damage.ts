@@ -46,7 +46,7 @@ export const EXACT: Expectation = { isAhead: false, shippedThroughMs: Infinity, 
 /** `tablesMs` before a master starts. It adds to every failover. */
 export const TABLES_BEFORE_OPEN_MS = 250;
 
-type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout">;
+type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout" | "manifests">;
 
 /** Compares the bytes on the disk with the image. Reads nothing from the bucket. */
 export async function findDamage(
@@ -91,7 +91,7 @@ async function readDatabases(
   const databases = new Map<string, LocalDatabase>();
   for (const location of (await listDataDirectory(replica, image)).databases) {
     try {
-      const database = await checkDatabase(replica.fs, location);
+      const database = await checkDatabase(replica, location);
       if (database !== undefined) databases.set(location.name, database);
     } catch (error) {
       if (!hasCode(error, "ImageIncomplete")) throw error;

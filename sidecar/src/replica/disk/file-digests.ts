@@ -2,6 +2,7 @@ import { createHash, type Hash } from "node:crypto";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { FileHandle, FileStat, FileSystem } from "../../base/file-system.ts";
 import type { Digest } from "../../log/format/entry.ts";
+import { extendCrc } from "../../rocksdb/crc32c.ts";
 
 /** One read and one step of the hash take 0.7 ms of the event loop at 1.5 GB/s. */
 const SLICE_BYTES = 1024 * 1024;
@@ -79,7 +80,19 @@ export async function hashOf(
   return hash;
 }
 
-interface Range {
+/** Like `hashOf`, for the CRC32C. `before`: that of the bytes before the part. */
+export async function crcOf(
+  file: Pick<FileHandle, "read">,
+  range: Range,
+  signal: AbortSignal,
+  before = 0,
+): Promise<number> {
+  let crc = before;
+  for await (const slice of slicesOf(file, range, signal)) crc = extendCrc(crc, slice);
+  return crc;
+}
+
+export interface Range {
   readonly offset: number;
   readonly size: number;
 }

@@ -63,7 +63,7 @@ export async function faultOf(
 const DIFFERS = "has other bytes than in the log";
 
 /** Does the file begin with the bytes that the image has? Throws the errors of the file system. */
-export async function hasChecksum(
+async function hasChecksum(
   fs: FileSystem,
   local: string,
   file: AppendFile | TableFile | ChunkedFile,

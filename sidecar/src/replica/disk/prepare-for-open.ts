@@ -11,7 +11,7 @@ import { OPTIONS_BYTES_MAX, rewriteOptions } from "../../rocksdb/options-file.ts
 import { breakLink } from "./append-files.ts";
 import { checkMatchesImage } from "./database/consistency.ts";
 import { DiskImage } from "./disk-image.ts";
-import { RUNS_MAX, type StateStore, identitiesIn } from "./local-state.ts";
+import { RUNS_MAX, type LocalState, type StateStore, identitiesIn } from "./local-state.ts";
 import type { ReplicaDeps, RunIdentity } from "./replica-deps.ts";
 import { addRequiredWals } from "./required-wal.ts";
 import { findTornWals, truncateTornWals } from "./torn-wals.ts";
@@ -28,6 +28,10 @@ export interface PrepareForOpenInput {
   readonly disk: DiskImage;
   /** True if the disk holds exactly the image, false if it is ahead of it. */
   readonly matchesImage: boolean;
+  /** Of the state that was saved last. */
+  readonly before:
+    | Pick<LocalState, "image" | "identities" | "runs" | "shippedThroughMs">
+    | undefined;
   readonly signal: AbortSignal;
 }
 
@@ -62,7 +66,7 @@ export function claimedImage(image: Image, claim: Position, epoch: number): Imag
  * Throws `LocalDamaged` and `ImageIncomplete` (corrupt).
  */
 export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> {
-  const { replica, store, run, image, claim, epoch, disk, matchesImage } = input;
+  const { replica, store, run, image, claim, epoch, disk, matchesImage, before } = input;
   checkExcluded(replica, image);
   const { fs, layout } = replica;
   if (matchesImage) await removeLinks(fs, replica.folders);
@@ -70,15 +74,13 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   const { databases, extraFiles } = await listDataDirectory(replica, image);
   if (matchesImage) await restoreAccess(input, extraFiles);
   for (const database of databases) await breakHardLinks(input, database);
-  const found = await store.read();
-  const before = found.found === "state" ? found.state : undefined;
   const expectation = {
     ...(matchesImage ? EXACT : { isAhead: true, shippedThroughMs: before?.shippedThroughMs ?? 0 }),
     tablesMs: TABLES_BEFORE_OPEN_MS,
     identities: before?.identities ?? new Map<never, never>(),
   };
   replica.damage.throwIfAny(await findDamage(replica, image, expectation, input.signal));
-  if (matchesImage) await checkMatchesImage({ fs, layout }, image);
+  if (matchesImage) await checkMatchesImage(replica, image);
   else await truncateTornWals(replica, await findTornWals(fs, databases));
   await adaptForMaster(replica, disk, databases);
   // A removal that a power failure takes back would count as the master's write from now on. An

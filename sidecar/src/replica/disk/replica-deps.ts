@@ -4,6 +4,7 @@ import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import type { LogReader } from "../../log/log-types.ts";
+import type { ParsedManifests } from "./database/parsed-manifests.ts";
 import type { ImageLayout } from "./files/image-layout.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 import type { Progress } from "./progress.ts";
@@ -30,4 +31,5 @@ export interface ReplicaDeps {
   readonly folders: LocalFolders;
   readonly fetch: FetchConfig;
   readonly damage: KnownDamage;
+  readonly manifests: ParsedManifests;
 }

@@ -2,13 +2,7 @@ import { basename } from "node:path";
 import { faultOf } from "../disk/file-fault.ts";
 import { isUnreadableObject } from "../disk/unreadable-object.ts";
 import { MetaMasterError, hasCode, isKind, messageOf } from "../../base/errors.ts";
-import {
-  MIB,
-  type ImagePath,
-  type Operation,
-  type Position,
-  type ReadEntry,
-} from "../../log/format/entry.ts";
+import { MIB, type ImagePath, type Position, type ReadEntry } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
 import { DiskImage } from "../disk/disk-image.ts";
@@ -45,9 +39,13 @@ export interface FollowerDeps {
   readonly isFarBehind: (slot: number, signal: AbortSignal) => Promise<boolean>;
 }
 
-function changesManifest(operation: Operation): boolean {
-  return (
-    operation.type === "append" && parseFileName(basename(operation.file))?.type === "manifest"
+function isManifest(file: ImagePath): boolean {
+  return parseFileName(basename(file))?.type === "manifest";
+}
+
+function manifestsChangedBy({ entry }: EffectiveEntry): ImagePath[] {
+  return entry.operations.flatMap((operation) =>
+    operation.type === "append" && isManifest(operation.file) ? [operation.file] : [],
   );
 }
 
@@ -86,6 +84,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
     this.#identities = new Map(deps.identities);
     this.#image = image;
     this.#savedSlot = image.position.slot;
+    for (const [path, { kind }] of image.files)
+      if (kind === "append" && isManifest(path)) this.#keepParsed(path);
   }
 
   get image(): ImageState {
@@ -189,6 +189,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
         epoch,
         disk: this.#disk,
         matchesImage: true,
+        before: { image, identities: this.#identities, runs: [] },
         signal,
       });
       this.#image = image;
@@ -256,14 +257,20 @@ export class DiskFollower implements Follower, VerifiedDisk {
       if (batch === undefined) break;
       this.#hasDownloads = true;
       await this.#disk.apply(batch, signal);
-      if (batch.some(({ entry }) => entry.operations.some(changesManifest)))
-        this.#manifestChanges++;
+      const changed = batch.flatMap(manifestsChangedBy);
+      if (changed.length > 0) this.#manifestChanges++;
+      for (const path of changed) this.#keepParsed(path);
       this.#batches.shift();
     }
     // The first entry is a claim, without files. Files without a state would look like a stranger's.
     const isFirst = this.#savedSlot < 0;
     if (isFirst || this.#disk.unsavedBytes >= SAVE_BYTES || this.#disk.shouldSave)
       await this.#save();
+  }
+
+  #keepParsed(manifest: ImagePath): void {
+    const { manifests, layout } = this.#deps.replica;
+    manifests.hasGrown(layout.toLocal(manifest));
   }
 
   /** Downloads the tables of an open group, so that they are ready when it takes effect. */

@@ -57,6 +57,8 @@ export class LocalReplica {
   async reconcile(signal: AbortSignal): Promise<Reconciled> {
     this.#last = undefined;
     await this.#follower?.close();
+    // Frees its lists of all files.
+    this.#follower = undefined;
     this.#last = await this.#reconciler.run(signal, this.#snapshotRequired);
     this.#snapshotRequired = false;
     return this.#last.reconciled;
@@ -144,6 +146,7 @@ export class LocalReplica {
       epoch,
       disk,
       matchesImage: false,
+      before: found.found === "state" ? found.state : undefined,
       signal,
     });
     return claimed;

@@ -3,7 +3,11 @@ import { hasCode } from "../../base/errors.ts";
 import { parseFileName, type FileName } from "../../rocksdb/file-names.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
-import { readLocalDatabase, type LocalDatabase } from "../disk/database/local-database.ts";
+import {
+  readLocalDatabase,
+  type DatabaseDeps,
+  type LocalDatabase,
+} from "../disk/database/local-database.ts";
 import type { LocalFile } from "../disk/local-files.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
@@ -16,12 +20,12 @@ import type { ReplicaDeps } from "../disk/replica-deps.ts";
  * image's. These show how much was written beyond the log.
  */
 export async function findObsoleteFiles(
-  { fs, layout }: Pick<ReplicaDeps, "fs" | "layout">,
+  replica: Pick<ReplicaDeps, "fs" | "layout" | "manifests">,
   files: readonly LocalFile[],
   image: ImageState,
 ): Promise<ReadonlySet<ImagePath>> {
   const obsolete = new Set<ImagePath>();
-  for (const location of layout.databasesOf(image.files)) {
+  for (const location of replica.layout.databasesOf(image.files)) {
     const namesIn = (paths: Iterable<ImagePath>): Named[] =>
       [...paths].flatMap((path) => {
         const name = databaseOf(path) === location.name ? nameOf(path) : undefined;
@@ -32,7 +36,7 @@ export async function findObsoleteFiles(
       options: newestOf("options", own),
       wal: newestOf("wal", namesIn(image.files.keys())),
     };
-    const isObsolete = await obsoleteFilter(fs, location, newest);
+    const isObsolete = await obsoleteFilter(replica, location, newest);
     for (const { path, name } of own) if (isObsolete(name)) obsolete.add(path);
   }
   return obsolete;
@@ -41,12 +45,12 @@ export async function findObsoleteFiles(
 const none = (): boolean => false;
 
 async function obsoleteFilter(
-  fs: ReplicaDeps["fs"],
+  deps: DatabaseDeps,
   location: LocalDatabase["location"],
   newest: { readonly options: number; readonly wal: number },
 ): Promise<(name: FileName) => boolean> {
   try {
-    const database = await readLocalDatabase(fs, location);
+    const database = await readLocalDatabase(deps, location);
     if (database === undefined || database.manifestEnd !== database.manifestSize) return none;
     const live = new Set(database.state.liveFiles().map((name) => nameNumber(name)));
     const { previousLogNumber } = database.state;

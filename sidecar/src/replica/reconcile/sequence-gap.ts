@@ -19,12 +19,12 @@ import type { ReplicaDeps } from "../disk/replica-deps.ts";
  * the disk. It misses only lost records that use no numbers, such as a prepared transaction.
  */
 export async function findSequenceGap(
-  replica: Pick<ReplicaDeps, "fs" | "clock" | "layout">,
+  replica: Pick<ReplicaDeps, "fs" | "clock" | "layout" | "manifests">,
   image: ImageState,
 ): Promise<Damage | undefined> {
   const { fs } = replica;
   for (const location of (await listDataDirectory(replica, image)).databases) {
-    const database = await readLocalDatabase(fs, location);
+    const database = await readLocalDatabase(replica, location);
     const gap = database === undefined ? undefined : await gapOf(fs, database, image);
     if (gap !== undefined) return { path: `${location.name}/`, fault: `lacks writes: ${gap}` };
   }

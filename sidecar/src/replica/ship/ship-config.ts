@@ -1,4 +1,5 @@
 import type { ImagePath } from "../../log/format/entry.ts";
+import type { ParsedManifests } from "../disk/database/parsed-manifests.ts";
 import { KnownDamage } from "../disk/known-damage.ts";
 import { PrimaryState } from "../disk/primary-state.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
@@ -83,6 +84,7 @@ export interface ShipDeps extends TransferDeps {
   readonly snapshots: SnapshotStore;
   readonly state: Pick<PrimaryState, "save" | "saveCovered">;
   readonly damage: KnownDamage;
+  readonly manifests: ParsedManifests;
   /** A file differs from the image, but the master may have replaced it. */
   readonly onDiffers: (file: ImagePath) => void;
   /** Resolves when the standbys have the uploads up to this slot, or make no progress. */

@@ -85,7 +85,7 @@ function make(writer: LogWriter, image: ImageState, snapshots: ImageState[]): Pr
       logger: silent,
       progress: { report: () => undefined },
       metrics: noMetrics,
-      ...diskDeps(silent),
+      ...diskDeps(new NodeFileSystem(), silent),
       image: { ...image, position: writer.position, epoch: writer.epoch },
       snapshots: { put: async (state) => void snapshots.push(state) },
     },

@@ -1,4 +1,5 @@
 import { PrimaryState } from "../disk/primary-state.ts";
+import { ParsedManifests } from "../disk/database/parsed-manifests.ts";
 import { diskDeps } from "../ship/testing/disk-deps.ts";
 import { KnownDamage } from "../disk/known-damage.ts";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -190,6 +191,7 @@ export class Member {
   writer: LogWriter | undefined;
   shipper: PrimaryShipper | undefined;
   snapshots: boolean;
+  #manifests: ParsedManifests;
   #damage: KnownDamage | undefined;
   readonly #options: MemberOptions;
   #runs = 0;
@@ -207,6 +209,7 @@ export class Member {
       exclude: options.exclude ?? [],
     };
     this.fs = options.fs ?? new NodeFileSystem();
+    this.#manifests = new ParsedManifests(this.fs);
     this.bucket = options.bucket ?? world.bucket;
     this.snapshots = options.snapshots ?? true;
     this.nonce = "";
@@ -229,6 +232,7 @@ export class Member {
       folders: new LocalFolders(this.directory),
       fetch: fetchDefaults,
       damage: this.damage,
+      manifests: this.#manifests,
     };
   }
 
@@ -260,6 +264,7 @@ export class Member {
 
   async restart(): Promise<void> {
     await this.die();
+    this.#manifests = new ParsedManifests(this.fs);
     this.localReplica = this.#run();
   }
 
@@ -370,8 +375,9 @@ export class Member {
         logger: this.logged,
         progress: { report: () => undefined },
         metrics: noMetrics,
-        ...diskDeps(this.logged),
+        ...diskDeps(this.fs, this.logged),
         damage: this.damage,
+        manifests: this.#manifests,
         state: new PrimaryState(this.replica, this.deps.store),
         image,
         snapshots: {

@@ -1,5 +1,5 @@
 import { primaryDisk } from "./primary-disk.ts";
-import { unlink, open, readFile, stat, utimes } from "node:fs/promises";
+import { unlink, open, readFile, stat, truncate, utimes } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { TABLE_PREFIX, type ImagePath } from "../../log/format/entry.ts";
@@ -37,11 +37,8 @@ async function damage(path: string): Promise<void> {
   await utimes(path, atime, mtime);
 }
 
-function verify(member: Member, disk: VerifiedDisk, passMs = 20): DiskVerifier {
-  const verifier = new DiskVerifier(
-    { passMsMin: passMs, passMsMax: passMs, bytesPerSecond: 1e9 },
-    member.replica,
-  );
+function verify(member: Member, disk: VerifiedDisk, passMs = 20, sizesMs = passMs): DiskVerifier {
+  const verifier = new DiskVerifier({ passMs, sizesMs, bytesPerSecond: 1e9 }, member.replica);
   verifier.use(disk);
   running.push(verifier.run(testProblems(), stop.signal));
   return verifier;
@@ -120,6 +117,19 @@ describe("on a standby", () => {
     await standby.reconcile();
     expect(await world.differencesFromLog(standby)).toEqual([]);
   });
+
+  test.each(["removed", "cut short"])(
+    "between two passes no file is read, but one that is %s is found",
+    async (how) => {
+      const verifier = verify(standby, disk(), 3_600_000, 5);
+      await eventually(() => verifier.status.completedWallMs !== undefined);
+      await damage(database.walFile.replace("/a/", "/b/"));
+      await sleep(50);
+      await (how === "removed" ? unlink(table) : truncate(table, 10));
+      await eventually(() => verifier.status.damaged.length > 0);
+      expect(verifier.status.damaged).toEqual([`db/${table.split("/").at(-1)!}`]);
+    },
+  );
 
   test("a restart continues a pass, and starts none before its time", async () => {
     const first = verify(standby, disk(), 3_600_000);

@@ -10,16 +10,16 @@ import type { VerifiedDisk } from "../disk/verified-disk.ts";
 export interface DiskVerifierConfig {
   readonly bytesPerSecond: number;
   /** From the start of one pass to the start of the next. A large disk is read faster to keep it. */
-  readonly passMsMax: number;
-  /** The same, for a small disk. */
-  readonly passMsMin: number;
+  readonly passMs: number;
+  /** Between two comparisons of the files' sizes, which read no file. */
+  readonly sizesMs: number;
 }
 
 /** 1 GiB takes a little more than two minutes. */
 export const diskVerifierDefaults: DiskVerifierConfig = {
   bytesPerSecond: 8 * MIB,
-  passMsMax: 24 * 3_600_000,
-  passMsMin: 60_000,
+  passMs: 24 * 3_600_000,
+  sizesMs: 60_000,
 };
 
 export interface DiskVerification {
@@ -44,8 +44,9 @@ const SAVE_MS = 300_000;
 const CONFIRM_MS_MAX = 600_000;
 
 /**
- * Reads all files on the disk again and again and compares them with the log, to find damage before
- * the file is needed. A role change or a restart doesn't interrupt a pass.
+ * Reads all files on the disk once in `passMs` and compares them with the log, to find damage
+ * before the file is needed. A role change or a restart doesn't interrupt a pass. Files that are
+ * missing or cut short are found sooner.
  */
 export class DiskVerifier {
   readonly #config: DiskVerifierConfig;
@@ -55,6 +56,7 @@ export class DiskVerifier {
   #disk: VerifiedDisk | undefined;
   #pass: Pass = { startedWallMs: 0, through: undefined, completedWallMs: undefined };
   #savedMs = -Infinity;
+  #sizesComparedMs = 0;
 
   constructor(config: DiskVerifierConfig, deps: ReplicaDeps) {
     this.#config = config;
@@ -82,20 +84,20 @@ export class DiskVerifier {
   /** Verifies until `signal` aborts. */
   async run(problems: Problems, signal: AbortSignal): Promise<void> {
     const { clock, damage } = this.#deps;
-    const { passMsMin } = this.#config;
+    const { sizesMs } = this.#config;
     let [since, waitMs] = [0, 0];
     const task: Task = {
       source: "Verification",
       name: "verify the files",
       work: async (round) => {
-        [since, waitMs] = [this.#changed.count, passMsMin];
+        [since, waitMs] = [this.#changed.count, sizesMs];
         const disk = damage.error === undefined ? this.#disk : undefined;
         if (disk === undefined) return;
         try {
           await this.#confirmSuspects(disk, signal);
           const dueInMs = this.#nextPassInMs();
           if (dueInMs <= 0) await this.#verify(disk, round, signal);
-          waitMs = dueInMs;
+          waitMs = Math.min(dueInMs, sizesMs);
         } catch (error) {
           // The files of an earlier role may be gone.
           if (this.#disk === disk) throw error;
@@ -107,6 +109,7 @@ export class DiskVerifier {
       },
       stalledMs: CONFIRM_MS_MAX,
     };
+    this.#sizesComparedMs = clock.monotonicMs();
     await this.#read();
     await runTask(task, { ...this.#deps, problems }, signal);
   }
@@ -115,19 +118,19 @@ export class DiskVerifier {
   #nextPassInMs(): number {
     const { startedWallMs, through } = this.#pass;
     const sinceMs = this.#deps.clock.wallMs() - startedWallMs;
-    return through !== undefined || sinceMs < 0 ? 0 : this.#config.passMsMin - sinceMs;
+    return through !== undefined || sinceMs < 0 ? 0 : this.#config.passMs - sinceMs;
   }
 
   /** Continues or starts a pass. Returns early if the member changes its role, or has to. */
   async #verify(disk: VerifiedDisk, round: Round, signal: AbortSignal): Promise<void> {
     const { clock, logger, damage } = this.#deps;
-    const { bytesPerSecond, passMsMax } = this.#config;
+    const { bytesPerSecond, passMs } = this.#config;
     const { completedWallMs } = this.#pass;
     if (this.#pass.through === undefined)
       this.#pass = { startedWallMs: clock.wallMs(), through: "", completedWallMs };
     const files = [...disk.image.files].toSorted(([left], [right]) => (left < right ? -1 : 1));
     const bytes = files.reduce((sum, [, file]) => sum + ("size" in file ? file.size : 0), 0);
-    const bytesPerMs = Math.max(bytesPerSecond / 1000, bytes / passMsMax);
+    const bytesPerMs = Math.max(bytesPerSecond / 1000, bytes / passMs);
     const pace = (read: number): Promise<void> => {
       round.progressed();
       return clock.sleep(read / bytesPerMs, signal);
@@ -147,7 +150,18 @@ export class DiskVerifier {
     logger.debug({ files: files.length, bytes }, `Verified all ${files.length} files`);
   }
 
+  async #compareSizesIfDue(disk: VerifiedDisk): Promise<void> {
+    const { fs, clock, layout } = this.#deps;
+    if (clock.monotonicMs() - this.#sizesComparedMs < this.#config.sizesMs) return;
+    this.#sizesComparedMs = clock.monotonicMs();
+    for (const [path, file] of disk.image.files) {
+      const stat = await fs.stat(layout.toLocal(path));
+      if (stat === undefined || ("size" in file && stat.size < file.size)) this.#suspects.add(path);
+    }
+  }
+
   async #confirmSuspects(disk: VerifiedDisk, signal: AbortSignal): Promise<void> {
+    await this.#compareSizesIfDue(disk);
     for (const path of this.#suspects) {
       if (this.#disk !== disk) return;
       await disk.confirm(path, signal);

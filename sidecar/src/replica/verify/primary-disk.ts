@@ -17,10 +17,15 @@ interface Shipping {
  * is damaged only if it still does after the image has caught up.
  */
 export function primaryDisk(replica: ReplicaDeps, shipper: Shipping): VerifiedDisk {
-  const { layout, damage } = replica;
+  const { fs, layout, damage } = replica;
   // The master may change extra files at any time, and the shipper reads CURRENT in every round.
   const isVerified = (path: ImagePath): boolean =>
     layout.rootOf(path) !== undefined && layout.nameOf(path)?.type !== "current";
+  // A compaction may delete thousands at once, so they must cost no barrier each.
+  const isCompacted = async (path: ImagePath): Promise<boolean> =>
+    layout.nameOf(path)?.type === "table" &&
+    !shipper.needs(path) &&
+    (await fs.stat(layout.toLocal(path))) === undefined;
   const findFault = async (path: ImagePath, signal: AbortSignal): Promise<string | undefined> => {
     const file = shipper.image.files.get(path);
     const fault = file && (await faultOf(replica, [path, file], signal));
@@ -33,7 +38,8 @@ export function primaryDisk(replica: ReplicaDeps, shipper: Shipping): VerifiedDi
       return { files: new Map([...shipper.image.files].filter(([path]) => isVerified(path))) };
     },
     confirm: async (path, signal) => {
-      if (!isVerified(path) || (await findFault(path, signal)) === undefined) return;
+      if (!isVerified(path) || (await isCompacted(path))) return;
+      if ((await findFault(path, signal)) === undefined) return;
       // A barrier ships no new version of these.
       if (shipper.image.files.get(path)?.kind === "small")
         await shipper.checkpoint("Repair", signal);

@@ -4,6 +4,7 @@ import { databasePath } from "../../log/format/database-name.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import { directoriesOf, type DatabaseLocation } from "../../replica/disk/files/layout.ts";
+import { ParsedManifests } from "../../replica/disk/database/parsed-manifests.ts";
 import { readLocalDatabase } from "../../replica/disk/database/local-database.ts";
 import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import { listDataDirectory } from "../../replica/disk/local-files.ts";
@@ -28,7 +29,8 @@ export async function describeData(
 
 async function measure(fs: FileSystem, location: DatabaseLocation): Promise<string> {
   let bytes = 0;
-  let last = (await readLocalDatabase(fs, location))?.state.lastSequence ?? 0n;
+  const deps = { fs, manifests: new ParsedManifests(fs) };
+  let last = (await readLocalDatabase(deps, location))?.state.lastSequence ?? 0n;
   for (const directory of directoriesOf([location])) {
     if ((await fs.stat(directory)) === undefined) continue;
     for (const { name, kind } of await fs.list(directory)) {

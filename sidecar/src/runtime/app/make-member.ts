@@ -50,7 +50,7 @@ export function makeMember(wiring: Wiring): MadeMember {
     connect: async (signal) => {
       replica = new WiredReplica(wiring, await connect(signal), damage);
       checks = Promise.all([
-        replica.verifier.run(problems, ended.signal),
+        replica.run(problems, ended.signal),
         replica.bucket.conformance.run(ended.signal).catch((error: unknown) => {
           if (!ended.signal.aborted) unsafe.abort(error);
         }),

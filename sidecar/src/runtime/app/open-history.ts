@@ -1,3 +1,4 @@
+import { ParsedManifests } from "../../replica/disk/database/parsed-manifests.ts";
 import { KnownDamage } from "../../replica/disk/known-damage.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -108,5 +109,6 @@ export function replicaDeps(
     folders: new LocalFolders(layout.dataDirectory),
     fetch: fetchDefaults,
     damage: new KnownDamage(more.logger),
+    manifests: new ParsedManifests(more.system.fs),
   };
 }

@@ -1,5 +1,6 @@
 import type { Logger } from "../../base/logger.ts";
 import { MetaMasterError } from "../../base/errors.ts";
+import type { Problems } from "../../base/problems.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
 import { makeClaim, makeRecoveryWriter } from "../../log/claim.ts";
 import { Collector } from "../../log/collector.ts";
@@ -30,7 +31,6 @@ import { wrapped, type ConnectedBucket, type Wiring } from "./wiring.ts";
 export class WiredReplica {
   readonly bucket: ConnectedBucket;
   readonly replication: Replication;
-  /** Must run as long as the member. */
   readonly verifier: DiskVerifier;
   readonly #wiring: Wiring;
   readonly #replica: ReplicaDeps;
@@ -65,6 +65,14 @@ export class WiredReplica {
       return key && new MetaMasterError("ObjectsLost", message);
     });
     this.replication = wrapped(wiring, "replication", this.#makeReplication());
+  }
+
+  /** Must run as long as the member. */
+  async run(problems: Problems, signal: AbortSignal): Promise<void> {
+    await Promise.all([
+      this.verifier.run(problems, signal),
+      this.#replica.manifests.run({ ...this.#replica, problems }, signal),
+    ]);
   }
 
   get verification(): Verification {
@@ -163,7 +171,7 @@ export class WiredReplica {
     const { writer, image, ahead, signal, problems, untilDownloaded } = input;
     const { config, system, metrics, isLocked } = this.#wiring;
     const replica = this.#replica;
-    const { fs, bucket, clock, logger, progress, damage } = replica;
+    const { fs, bucket, clock, logger, progress, damage, manifests } = replica;
     const shared = {
       bucket,
       clock,
@@ -181,6 +189,7 @@ export class WiredReplica {
       image,
       state: new PrimaryState(replica, new StateStore(fs, replica.folders)),
       damage,
+      manifests,
       onDiffers: this.#onDiffers,
       untilDownloaded,
       isLocked,

@@ -1,5 +1,4 @@
 import { eachParallel } from "../../../base/concurrency/each-parallel.ts";
-import type { FileSystem } from "../../../base/file-system.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { ImagePath } from "../../../log/format/entry.ts";
 import type { ImageFile, ImageState } from "../../../log/format/image-state.ts";
@@ -10,15 +9,16 @@ import { databaseFileKind, type ImageLayout } from "../files/image-layout.ts";
 import {
   databaseIncomplete,
   checkLiveFiles,
+  measureTables,
   readLocalDatabase,
+  type DatabaseDeps,
   type LocalDatabase,
 } from "./local-database.ts";
 import { readWalEnd } from "./wal-end.ts";
 
 const PARALLEL_STATS = 16;
 
-export interface ConsistencyDeps {
-  readonly fs: FileSystem;
+export interface ConsistencyDeps extends DatabaseDeps {
   readonly layout: ImageLayout;
 }
 
@@ -33,7 +33,7 @@ export async function checkMatchesImage(deps: ConsistencyDeps, all: ImageState):
   for (const location of deps.layout.databasesOf(all.files)) {
     const image = { files: new Map(byDatabase.get(location.name)) };
     await checkNoUnknownFiles(deps, location, image);
-    const database = await readLocalDatabase(deps.fs, location);
+    const database = await readLocalDatabase(deps, location);
     if (database === undefined) {
       const left = [...image.files.keys()].find(isData);
       if (left !== undefined)
@@ -46,7 +46,8 @@ export async function checkMatchesImage(deps: ConsistencyDeps, all: ImageState):
         `${database.manifest} ends at ${database.manifestSize}, in the middle of an edit or atomic group`,
       );
     }
-    await checkLiveFiles(deps.fs, database);
+    // The checks above have shown that the disk has exactly these files.
+    checkLiveFiles(database, tableSizes(image));
     await checkWals(deps, database, image);
   }
 }
@@ -56,12 +57,13 @@ export async function checkMatchesImage(deps: ConsistencyDeps, all: ImageState):
  * because RocksDB handles that. Undefined if there is none. Throws `ImageIncomplete` (corrupt).
  */
 export async function checkDatabase(
-  fs: FileSystem,
+  deps: DatabaseDeps,
   location: DatabaseLocation,
 ): Promise<LocalDatabase | undefined> {
-  const database = await readLocalDatabase(fs, location);
+  const { fs } = deps;
+  const database = await readLocalDatabase(deps, location);
   if (database !== undefined) {
-    await checkLiveFiles(fs, database);
+    checkLiveFiles(database, await measureTables(fs, location));
     return database;
   }
   const names: string[] = [];
@@ -74,6 +76,13 @@ export async function checkDatabase(
   const left = first("table", "blob") ?? (first("wal") && first("manifest"));
   if (left === undefined) return undefined;
   throw databaseIncomplete(location, `${left} exists, but CURRENT is missing`, { file: left });
+}
+
+function tableSizes({ files }: Pick<ImageState, "files">): Map<string, number> {
+  const sizes = new Map<string, number>();
+  for (const [path, file] of files)
+    if (file.kind === "table") sizes.set(path.slice(path.indexOf("/") + 1), file.size);
+  return sizes;
 }
 
 function isData(path: ImagePath): boolean {

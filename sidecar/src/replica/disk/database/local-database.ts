@@ -8,12 +8,11 @@ import {
   parseFileName,
   tableFileName,
 } from "../../../rocksdb/file-names.ts";
-import { ManifestCursor } from "../../../rocksdb/manifest-cursor.ts";
-import { ManifestState } from "../../../rocksdb/manifest-state.ts";
+import type { ManifestState } from "../../../rocksdb/manifest-state.ts";
 import type { DatabaseLocation } from "../files/layout.ts";
+import type { ReplicaDeps } from "../replica-deps.ts";
 
-/** Parsing this much takes about 10 ms, in which the primary sends no ping. */
-const STEP_BYTES = 128 * 1024;
+export type DatabaseDeps = Pick<ReplicaDeps, "fs" | "manifests">;
 
 /** A database as its own files describe it. */
 export interface LocalDatabase {
@@ -31,14 +30,12 @@ export interface LocalDatabase {
  * the database either.
  */
 export async function readLocalDatabase(
-  fs: FileSystem,
+  { fs, manifests }: DatabaseDeps,
   location: DatabaseLocation,
 ): Promise<LocalDatabase | undefined> {
   const current = await readCurrent(fs, location);
   if (current === undefined) return undefined;
   const path = `${location.path}/${current.name}`;
-  const state = new ManifestState(path);
-  const cursor = new ManifestCursor(path);
   let file;
   try {
     file = await fs.open(path, "read");
@@ -49,16 +46,8 @@ export async function readLocalDatabase(
     });
   }
   try {
-    const { size } = await file.stat();
-    const slice = new Uint8Array(Math.min(STEP_BYTES, Math.max(1, size)));
-    for (let offset = 0; offset < size;) {
-      const got = await file.read(slice.subarray(0, Math.min(slice.length, size - offset)), offset);
-      if (got === 0) break;
-      for (const unit of cursor.feed(slice.subarray(0, got))) state.apply(unit);
-      if (cursor.nextOffset <= offset) break;
-      offset = cursor.nextOffset;
-    }
-    const problem = cursor.problem();
+    const { size, inode } = await file.stat();
+    const { state, end, problem } = await manifests.read({ path, file, size, inode });
     if (problem !== undefined)
       throw databaseIncomplete(location, messageOf(problem), { file: path }, problem);
     return {
@@ -66,7 +55,7 @@ export async function readLocalDatabase(
       manifest: current.name,
       manifestNumber: current.number,
       manifestSize: size,
-      manifestEnd: cursor.wholeEnd,
+      manifestEnd: end,
       state,
     };
   } catch (error) {
@@ -78,14 +67,11 @@ export async function readLocalDatabase(
   }
 }
 
-/**
- * Checks that every table and blob file in the MANIFEST exists with the right size. Throws
- * `ImageIncomplete`.
- */
-export async function checkLiveFiles(
+/** The sizes of the table and blob files in a database's directory, by name. */
+export async function measureTables(
   fs: FileSystem,
-  { location, state }: LocalDatabase,
-): Promise<void> {
+  location: DatabaseLocation,
+): Promise<Map<string, number>> {
   const sizes = new Map<string, number>();
   for (const { name, kind } of await fs.list(location.path)) {
     const parsed = parseFileName(name);
@@ -93,6 +79,17 @@ export async function checkLiveFiles(
     const stat = await fs.stat(`${location.path}/${name}`);
     if (stat !== undefined) sizes.set(name, stat.size);
   }
+  return sizes;
+}
+
+/**
+ * Checks that every table and blob file in the MANIFEST is in `sizes` with the right size. Throws
+ * `ImageIncomplete`.
+ */
+export function checkLiveFiles(
+  { location, state }: LocalDatabase,
+  sizes: ReadonlyMap<string, number>,
+): void {
   // It throws for tables in other directories.
   state.liveFiles();
   for (const { number, size } of state.tables()) {
@@ -104,7 +101,7 @@ export async function checkLiveFiles(
       throw databaseIncomplete(location, `table ${tableFileName(number)} is missing`, {
         file: tableFileName(number),
       });
-    if (BigInt(found) !== BigInt(size)) {
+    if (found !== size) {
       throw databaseIncomplete(location, `table ${name} has ${found} bytes instead of ${size}`, {
         file: name,
       });

@@ -66,6 +66,8 @@ export class ImageLayout {
   readonly layout: Layout;
   readonly #isExcluded: (path: string) => boolean;
   readonly #excluded: string;
+  /** Thousands of files in a row have the same one. */
+  #lastRoot: ImageRoot | undefined;
 
   constructor(layout: Layout) {
     this.layout = layout;
@@ -138,10 +140,12 @@ export class ImageLayout {
   /** The database directory of a file; undefined for extra files. */
   rootOf(file: ImagePath): ImageRoot | undefined {
     const [root] = split(file);
+    if (root === this.#lastRoot?.root) return this.#lastRoot;
     const parsed = root === EXTRA_FILES ? undefined : parseRoot(root);
     if (parsed === undefined) return undefined;
     const { database, path, walOnly } = parsed;
-    return { root, directory: this.#place(path), database, walOnly };
+    this.#lastRoot = { root, directory: this.#place(path), database, walOnly };
+    return this.#lastRoot;
   }
 
   /** What RocksDB's name of a file means; undefined for extra files and directories. */

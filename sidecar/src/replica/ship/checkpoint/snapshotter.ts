@@ -1,4 +1,3 @@
-import { hasChecksum } from "../../disk/file-fault.ts";
 import { Notify } from "../../../base/concurrency/notify.ts";
 import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { retry } from "../../../base/concurrency/retry.ts";
@@ -7,7 +6,7 @@ import type { ByteSource } from "../../../bucket/bucket.ts";
 import type { ImagePath, StoredPart } from "../../../log/format/entry.ts";
 import { oldestSlotNeeded, partsOf } from "../../../log/format/image.ts";
 import type { Base, ImageState, AppendFile } from "../../../log/format/image-state.ts";
-import { hashOf } from "../../disk/file-digests.ts";
+import { crcOf, hashOf, type Range } from "../../disk/file-digests.ts";
 import type { Appended, NewestSnapshot } from "../../../log/log-types.ts";
 import { LogBytes } from "./log-bytes.ts";
 import { TableKeys } from "./table-keys.ts";
@@ -31,6 +30,14 @@ export interface SnapshotterDeps extends TransferDeps {
   readonly onDiffers: (file: ImagePath) => void;
 }
 
+interface StoredBase {
+  readonly base: Base;
+  readonly firstSlot: number;
+  readonly begunAt: number;
+  /** For each part: the CRC32C of the file up to its end. */
+  readonly checksums: readonly number[];
+}
+
 /**
  * A file gets a base only if a restore would read this many times its size from the log. Otherwise
  * large files would be stored again and again.
@@ -48,10 +55,7 @@ export class Snapshotter {
   readonly stored = new Notify();
   readonly #config: SnapshotterConfig;
   readonly #deps: SnapshotterDeps;
-  readonly #bases = new Map<
-    ImagePath,
-    { readonly base: Base; readonly firstSlot: number; readonly begunAt: number }
-  >();
+  readonly #bases = new Map<ImagePath, StoredBase>();
 
   readonly #putting = new Set<string>();
   readonly #logBytes: LogBytes;
@@ -144,13 +148,15 @@ export class Snapshotter {
       const offset = sizeOf(kept);
       const range = { offset, size: file.size - offset };
       const part = await this.#retry(signal, () => this.#upload(path, local, range, signal));
+      const keptChecksums = known?.checksums.slice(0, kept.length) ?? [];
       // After the upload, so that it also finds damage that came in the meantime.
-      if (!(await hasChecksum(this.#deps.fs, local, file, signal))) {
+      if ((await this.#crcOf(local, range, keptChecksums.at(-1), signal)) !== file.crc32c) {
         this.#deps.onDiffers(path);
         return based;
       }
       const base = { size: file.size, parts: [...kept, part] };
-      this.#bases.set(path, { base, firstSlot: nextSlot, begunAt: file.firstSlot });
+      const checksums = [...keptChecksums, file.crc32c];
+      this.#bases.set(path, { base, firstSlot: nextSlot, begunAt: file.firstSlot, checksums });
       this.#putting.delete(part.key);
       this.#keys.retire(part.key);
       return { ...file, base, firstSlot: nextSlot };
@@ -168,6 +174,20 @@ export class Snapshotter {
     }
   }
 
+  async #crcOf(
+    local: string,
+    range: Range,
+    before: number | undefined,
+    signal: AbortSignal,
+  ): Promise<number> {
+    const file = await this.#deps.fs.open(local, "read");
+    try {
+      return await crcOf(file, range, signal, before);
+    } finally {
+      await file.close();
+    }
+  }
+
   #isFar({ firstSlot, size }: AppendFile, nextSlot: number): boolean {
     const { baseAfterSlots, baseAfterBytes } = this.#config;
     if (nextSlot - firstSlot > baseAfterSlots) return true;
@@ -180,7 +200,7 @@ export class Snapshotter {
   async #upload(
     path: ImagePath,
     local: string,
-    { offset: start, size }: { readonly offset: number; readonly size: number },
+    { offset: start, size }: Range,
     signal: AbortSignal,
   ): Promise<StoredPart> {
     const { fs, bucket } = this.#deps;

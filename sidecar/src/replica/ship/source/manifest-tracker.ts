@@ -2,15 +2,14 @@ import { isDeepStrictEqual } from "node:util";
 import type { ManifestPosition } from "../../disk/database/covered-manifests.ts";
 import { unreadableEnd } from "../../../rocksdb/record-reader.ts";
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
-import type { FileHandle, FileSystem } from "../../../base/file-system.ts";
+import type { FileHandle } from "../../../base/file-system.ts";
 import { classify } from "../../../rocksdb/classify-edit.ts";
 import { blobFileName, tableFileName } from "../../../rocksdb/file-names.ts";
 import { ManifestCursor, type ManifestUnit } from "../../../rocksdb/manifest-cursor.ts";
 import { ManifestState } from "../../../rocksdb/manifest-state.ts";
+import type { DatabaseDeps } from "../../disk/database/local-database.ts";
+import { MANIFEST_STEP_BYTES } from "../../disk/database/parsed-manifests.ts";
 import { CutOutdated, type ManifestStat } from "./cut.ts";
-
-/** Parsing this much takes about 10 ms, in which the primary sends no ping. */
-const READ_BYTES = 128 * 1024;
 
 /** A table or blob file of the MANIFEST; the size of a blob file is not in it. */
 export interface LiveFile {
@@ -32,7 +31,7 @@ export interface CutWal {
 
 /** Follows a database's MANIFEST, and the next one when it rolls over. */
 export class ManifestTracker {
-  readonly #fs: FileSystem;
+  readonly #deps: DatabaseDeps;
   readonly #directory: string;
   #name = "";
   #inode = 0n;
@@ -40,25 +39,20 @@ export class ManifestTracker {
   #cursor = new ManifestCursor("");
   #state = new ManifestState("");
   #lastDependentEnd = 0;
-  #lastFlushEnd = 0;
   /** What the next MANIFEST must begin with, so that its edits can be classified. */
   #expected: ManifestState | undefined;
   /** While the beginning of a MANIFEST is compared with it. */
   #comparedWith: ManifestState | undefined;
   #continuesFormer = false;
-  #firstFreeNumber: number | undefined;
-  /** The first log number of each column family in this MANIFEST. */
-  readonly #firstLogNumbers = new Map<number, number>();
   /** The state of the MANIFEST before this one. */
   #former: ManifestState | undefined;
   /** Its tables that this MANIFEST has not named. */
   #droppedTables = new Set<number>();
-  #firstMinLogNumber = 0;
   /** Grows with every MANIFEST that is begun. */
   generation = 0;
 
-  constructor(fs: FileSystem, directory: string) {
-    this.#fs = fs;
+  constructor(deps: DatabaseDeps, directory: string) {
+    this.#deps = deps;
     this.#directory = directory;
   }
 
@@ -74,13 +68,14 @@ export class ManifestTracker {
 
   /** The oldest WAL that was not flushed when this MANIFEST was begun. */
   get firstOldestWal(): number {
+    const { minLogNumberToKeep, logNumbers } = this.#state.first;
     // An idle column family keeps the number of a WAL that is long gone.
-    return Math.max(this.#firstMinLogNumber, Math.min(...this.#firstLogNumbers.values()));
+    return Math.max(minLogNumberToKeep, Math.min(...logNumbers.values()));
   }
 
   /** Does it lack a flush that the MANIFEST before it had? */
   get beganOlder(): boolean {
-    return [...this.#firstLogNumbers].some(([id, logNumber]) => {
+    return [...this.#state.first.logNumbers].some(([id, logNumber]) => {
       const former = this.#former?.columnFamilies.get(id);
       return former !== undefined && logNumber < former.logNumber;
     });
@@ -139,7 +134,7 @@ export class ManifestTracker {
 
   /** The first file number that was free when this MANIFEST was begun. */
   get firstFreeNumber(): number {
-    return this.#firstFreeNumber ?? 0;
+    return this.#state.first.nextFileNumber ?? 0;
   }
 
   /** Reads the next MANIFEST from its beginning, whatever its name is. */
@@ -154,9 +149,9 @@ export class ManifestTracker {
    */
   async follow(stat: ManifestStat, wal: CutWal | undefined, signal: AbortSignal): Promise<void> {
     const isNew = this.isNew(stat);
-    if (isNew) await this.#begin(stat);
+    if (isNew) await this.#begin(stat, signal);
     const scratch = new Uint8Array(
-      Math.min(READ_BYTES, Math.max(0, stat.size - this.#cursor.nextOffset)),
+      Math.min(MANIFEST_STEP_BYTES, Math.max(0, stat.size - this.#cursor.nextOffset)),
     );
     for (;;) {
       signal.throwIfAborted();
@@ -169,17 +164,17 @@ export class ManifestTracker {
         const isKnown = this.#continuesFormer || (!isNew && wal?.isManifestShipped === true);
         const isUnknown = wal === undefined || isCompared || !isKnown;
         if (isUnknown || (await this.#isDependent(unit, wal))) this.#lastDependentEnd = unit.end;
-        if (unit.edits.some(({ logNumber }) => logNumber !== undefined))
-          this.#lastFlushEnd = unit.end;
         this.#state.apply(unit);
         // The old MANIFEST got another edit, which the image may lack.
         if (this.#expected === this.#state) this.#expected = undefined;
         if (isCompared) this.#compare(unit);
-        this.#noteFirstNumbers(unit);
+        for (const { addedTables } of unit.edits)
+          for (const { number } of addedTables) this.#droppedTables.delete(number);
       }
       const problem = this.#cursor.problem();
       if (problem !== undefined) throw problem;
       if (this.#cursor.nextOffset <= offset) break;
+      this.#deps.manifests.hasGrown(this.#cursor.file);
     }
   }
 
@@ -202,7 +197,7 @@ export class ManifestTracker {
   }
 
   hasFlushAfter(offset: number): boolean {
-    return this.#lastFlushEnd > offset;
+    return this.#state.lastFlushEnd > offset;
   }
 
   /** Throws `FilesElsewhere` (invalid) if tables lie in other directories. */
@@ -210,8 +205,10 @@ export class ManifestTracker {
     // Checks what can't be replicated.
     this.#state.liveFiles();
     const files: LiveFile[] = [];
-    for (const { number, size, columnFamily } of this.#state.tables())
-      files.push({ name: tableFileName(number), size, columnFamily });
+    for (const { id: columnFamily, tables } of this.#state.columnFamilies.values()) {
+      for (const { number, size } of tables.values())
+        files.push({ name: tableFileName(number), size, columnFamily });
+    }
     for (const { number, size } of this.#state.blobFiles())
       files.push({ name: blobFileName(number), size });
     return files;
@@ -259,37 +256,29 @@ export class ManifestTracker {
     await handle?.close();
   }
 
-  async #begin(stat: ManifestStat): Promise<void> {
+  async #begin(stat: ManifestStat, signal: AbortSignal): Promise<void> {
     await this.close();
     const path = `${this.#directory}/${stat.name}`;
-    this.#handle = await this.#open(path);
+    const file = await this.#open(path);
+    this.#handle = file;
     this.generation++;
     // A MANIFEST that began older is no measure for the next one.
     if (this.#name !== "" && !this.beganOlder) this.#former = this.#state;
     this.#droppedTables = new Set([...(this.#former?.tables() ?? [])].map(({ number }) => number));
-    this.#firstMinLogNumber = 0;
-    this.#firstLogNumbers.clear();
     this.#name = stat.name;
     this.#inode = stat.inode;
     this.#cursor = new ManifestCursor(path);
     this.#state = new ManifestState(path);
     this.#lastDependentEnd = 0;
-    this.#lastFlushEnd = 0;
     this.#comparedWith = this.#expected;
     this.#expected = undefined;
     this.#continuesFormer = false;
-    this.#firstFreeNumber = undefined;
-  }
-
-  #noteFirstNumbers({ edits }: ManifestUnit): void {
-    for (const edit of edits) {
-      const { nextFileNumber, columnFamily, logNumber } = edit;
-      this.#firstFreeNumber ??= nextFileNumber;
-      for (const { number } of edit.addedTables) this.#droppedTables.delete(number);
-      if (logNumber === undefined || this.#firstLogNumbers.has(columnFamily)) continue;
-      this.#firstLogNumbers.set(columnFamily, logNumber);
-      if (columnFamily === 0) this.#firstMinLogNumber = edit.minLogNumberToKeep ?? 0;
-    }
+    // Nothing is compared with the edits of the first MANIFEST, and all count as dependent.
+    if (this.#former !== undefined || this.#comparedWith !== undefined) return;
+    const { state, end } = await this.#deps.manifests.read({ ...stat, path, file }, signal);
+    this.#cursor = new ManifestCursor(path, end);
+    this.#state = state;
+    this.#lastDependentEnd = end;
   }
 
   /**
@@ -319,7 +308,7 @@ export class ManifestTracker {
   /** RocksDB deletes a MANIFEST after it has written the next one. */
   async #open(path: string): Promise<FileHandle> {
     try {
-      return await this.#fs.open(path, "read");
+      return await this.#deps.fs.open(path, "read");
     } catch (error) {
       throw hasCode(error, "FileNotFound") ? new CutOutdated(`${path} is gone`) : error;
     }

@@ -1,4 +1,5 @@
 import { hasTwoPhaseCommit } from "../../disk/database/newest-options.ts";
+import type { ParsedManifests } from "../../disk/database/parsed-manifests.ts";
 import { databaseOf } from "../../../log/format/database-name.ts";
 import { rootsOf, type ImageRoot } from "../../disk/files/image-layout.ts";
 import type { CutDatabase } from "./take-cut.ts";
@@ -37,6 +38,7 @@ export interface CheckpointCause {
 export interface ShippedDatabaseDeps
   extends Omit<WalSetDeps, "onRecords" | "onGap" | "sequenceCounter" | "root">, HistoryGuardDeps {
   readonly dataDirectory: string;
+  readonly manifests: ParsedManifests;
   /** `Stopped`: it has ended because this member asked it to. */
   readonly master: () => "Running" | "Stopped" | "Unknown";
   readonly requireCheckpoint: (cause: CheckpointCause) => void;
@@ -119,7 +121,7 @@ export class ShippedDatabase implements CutDatabase {
         deps.requireCheckpoint({ reason: "Reopen", message: `${location.name} went back` });
       },
     });
-    this.manifest = new ManifestTracker(deps.fs, location.path);
+    this.manifest = new ManifestTracker(deps, location.path);
     this.#current = new CurrentFile(deps.fs, location.path);
     this.#guard = new HistoryGuard(this, deps);
     this.#passedBelow =
@@ -372,7 +374,7 @@ export class ShippedDatabase implements CutDatabase {
 
   /** The disk's MANIFEST begins with the image's. */
   async #readShippedMinimum(manifest: ManifestStat, signal: AbortSignal): Promise<void> {
-    const shipped = new ManifestTracker(this.#deps.fs, this.location.path);
+    const shipped = new ManifestTracker(this.#deps, this.location.path);
     const size = Math.min(manifest.size, this.manifestShipped);
     try {
       await shipped.follow({ ...manifest, size }, undefined, signal);
@@ -442,6 +444,8 @@ export class ShippedDatabase implements CutDatabase {
     // Before RocksDB 7.1 only two-phase commit records that number.
     if (parsed?.type === "wal")
       return minLogNumberToKeep > 0 && parsed.number >= minLogNumberToKeep;
+    const families = [...this.manifest.state.columnFamilies.values()];
+    if (parsed?.type === "table") return families.some(({ tables }) => tables.has(parsed.number));
     return this.manifest.liveFiles().some((live) => live.name === name);
   }
 

@@ -214,7 +214,7 @@ export class Bench {
     const { logger = silent, state } = this.#options;
     this.problems = testProblems(logger);
     const deps: ShipDeps = {
-      ...diskDeps(silent),
+      ...diskDeps(this.fs, silent),
       ...(state && { state }),
       problems: this.problems,
       damage: this.damage,
