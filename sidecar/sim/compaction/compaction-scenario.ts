@@ -10,7 +10,7 @@ import { every, type ScenarioContext } from "../scenario.ts";
 import { isNamed } from "../successor/successor-scenario.ts";
 import { errorOf, events, runJob, type Stage } from "./compaction-events.ts";
 import { TABLE_BYTES, TABLES } from "./compaction-profile.ts";
-import { isAlone, waitsForUploads, type CompactionCell } from "./compaction-table.ts";
+import { isAlone, waitsForBacklog, type CompactionCell } from "./compaction-table.ts";
 
 /** A backlog may add this share of its time on the link to a pause. */
 const PAUSE_SHARE = 0.2;
@@ -37,7 +37,7 @@ export async function runCompactionScenario(context: ScenarioContext): Promise<v
   const text = `${cell}: a pause of ${pause} ms instead of ${usual} ms, which adds ${share.toFixed(2)} of the backlog's ${backlog} ms`;
   context.environment.trace.line("world", text);
   await context.recover(cluster);
-  if (share > PAUSE_SHARE + (waitsForUploads(run.cell) ? 1 : 0))
+  if (share > PAUSE_SHARE + (waitsForBacklog(run.cell) ? 1 : 0))
     throw new Violation("WritesDoNotWaitForCompactions", text);
   if (run.wrongLag !== undefined)
     throw new Violation("LagCountsTables", `${cell}: ${run.wrongLag}`);

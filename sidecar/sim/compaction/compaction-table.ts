@@ -51,11 +51,11 @@ export function isAlone({ event }: CompactionCell): boolean {
   return event.endsWith("Alone");
 }
 
-/**
- * The known exception (docs/decisions/0060): an edit that WAL can't replace follows the
- * compaction's in the MANIFEST. It waits for the tables that are in flight, but for nothing else.
- */
-export function waitsForUploads({ event, moment }: CompactionCell): boolean {
+/** The known exceptions (docs/decisions/0060). They may wait for the backlog, but for no more. */
+export function waitsForBacklog({ event, moment }: CompactionCell): boolean {
+  // If the disk has lost WAL, the repair needs the image's tables.
+  if (event === "RebootAlone") return moment !== "Checkpointed";
+  // An edit that WAL can't replace follows the compaction's in the MANIFEST.
   const isDependent = ["Ingestion", "FlushWithoutWal", "NewFamily"].includes(event);
   return isDependent && (moment === "AtOnce" || moment === "Uploading");
 }

@@ -14,7 +14,7 @@ import type { StandbyAnswers } from "../log/standby-answers.ts";
 import type { PositionFound } from "../log/log-positions.ts";
 import type { Follower } from "../replica/follow/follower.ts";
 import type { Reconciled } from "../replica/reconcile/reconciled.ts";
-import type { Shipper } from "../replica/ship/ship-types.ts";
+import type { Shipper, UntilDownloaded } from "../replica/ship/ship-types.ts";
 import type { PreparedUndo } from "../replica/undo/prepared-undo.ts";
 import type { Election } from "./election/election.ts";
 import type { FailoverRecord } from "./status/failover-record.ts";
@@ -103,8 +103,7 @@ export interface ShipperInput {
   readonly signal: AbortSignal;
   /** They end with the term. */
   readonly problems: Problems;
-  /** See `ShipDeps`. */
-  readonly untilDownloaded: (slot: number, signal: AbortSignal) => Promise<void>;
+  readonly untilDownloaded: UntilDownloaded;
 }
 
 export interface Shipping {

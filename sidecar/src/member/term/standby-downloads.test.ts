@@ -19,6 +19,6 @@ test.each([
     return [{ hello: { member: "b" }, downloads } as ConnectedStandby];
   };
   const waits = new StandbyDownloads(1000, { clock, logger: silent, standbys });
-  await waits.until(7, new AbortController().signal);
+  await waits.until({ slot: 7, expectedMs: Infinity }, new AbortController().signal);
   expect(elapsedMs()).toBe(expectedMs);
 });

@@ -1,15 +1,19 @@
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/logger.ts";
+import type { UntilDownloaded } from "../../replica/ship/ship-types.ts";
 import type { ConnectedStandby } from "../successor/connected-standby.ts";
 
 const POLL_MS = 50;
 /** In `stalledMs`. A standby that is slower than the compactions must not stop all checkpoints. */
 const WAIT_MAX = 20;
 
+type Standby = Pick<ConnectedStandby, "hello" | "downloads">;
+
 interface StandbyDownloadsDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly standbys: () => readonly Pick<ConnectedStandby, "hello" | "downloads">[];
+  /** Undefined: members don't connect to each other, so the time is estimated. */
+  readonly standbys: (() => readonly Standby[]) | undefined;
 }
 
 /** On the primary: holds a checkpoint back while connected standbys download its tables. */
@@ -29,16 +33,18 @@ export class StandbyDownloads {
    * Resolves when each standby has the uploads up to `slot`, or has made no progress for
    * `stalledMs`. Rejects with the signal's reason. One call at a time.
    */
-  readonly until = async (slot: number, signal: AbortSignal): Promise<void> => {
+  readonly until: UntilDownloaded = async ({ slot, expectedMs }, signal) => {
     const { clock, logger, standbys } = this.#deps;
     const sinceMs = clock.monotonicMs();
-    const behind = (): ReturnType<typeof standbys> =>
-      standbys().filter(({ downloads }) => downloads.slot < slot);
-    const advances = ({ downloads }: Pick<ConnectedStandby, "downloads">): boolean =>
+    const behind = (): readonly Standby[] =>
+      standbys?.().filter(({ downloads }) => downloads.slot < slot) ?? [];
+    const advances = ({ downloads }: Standby): boolean =>
       clock.monotonicMs() - Math.max(sinceMs, downloads.changedMs) < this.#stalledMs;
+    const isDownloading = (): boolean =>
+      standbys === undefined ? clock.monotonicMs() < expectedMs : behind().some(advances);
     this.isWaiting = true;
     try {
-      while (behind().some(advances) && this.#waitedMs < WAIT_MAX * this.#stalledMs) {
+      while (isDownloading() && this.#waitedMs < WAIT_MAX * this.#stalledMs) {
         await clock.sleep(POLL_MS, signal);
         this.#waitedMs += POLL_MS;
       }

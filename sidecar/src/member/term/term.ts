@@ -131,7 +131,8 @@ export class Term implements Primary {
     });
     const isServing = (): boolean => board.state.role === "Primary" && deps.master.running;
     this.succession = makeSuccession(context, this, isServing);
-    const standbys = (): Succession["standbys"] => this.succession?.standbys ?? [];
+    const { succession } = this;
+    const standbys = succession && ((): Succession["standbys"] => succession.standbys);
     this.downloads = new StandbyDownloads(config.stop.shipTimeoutMs / 2, { ...deps, standbys });
     this.switchedOverBy = origin.switchedOverBy;
     this.#problems = deps.problems.until(this.signal);

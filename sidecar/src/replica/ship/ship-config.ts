@@ -8,6 +8,7 @@ import type {
   CheckpointMetrics,
   SnapshotStore,
   TransferDeps,
+  UntilDownloaded,
 } from "./checkpoint/checkpoint-types.ts";
 
 /** The user's configuration of shipping, validated. */
@@ -87,8 +88,7 @@ export interface ShipDeps extends TransferDeps {
   readonly manifests: ParsedManifests;
   /** A file differs from the image, but the master may have replaced it. */
   readonly onDiffers: (file: ImagePath) => void;
-  /** Resolves when the standbys have the uploads up to this slot, or make no progress. */
-  readonly untilDownloaded?: ((slot: number, signal: AbortSignal) => Promise<void>) | undefined;
+  readonly untilDownloaded?: UntilDownloaded | undefined;
   /** Does a process hold RocksDB's lock on this file? */
   readonly isLocked: (path: string) => boolean;
 }

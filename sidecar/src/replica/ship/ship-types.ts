@@ -4,10 +4,14 @@ import type { ChangingFile } from "./source/cut.ts";
 import type { UnprotectedFile } from "./source/shipped-extra-files.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { Appended, Draft, LogWriter } from "../../log/log-types.ts";
-import type { CheckpointReason, UploadStatus } from "./checkpoint/checkpoint-types.ts";
+import type {
+  CheckpointReason,
+  UntilDownloaded,
+  UploadStatus,
+} from "./checkpoint/checkpoint-types.ts";
 import type { DatabaseActivity, NewestFiles } from "./source/database-activity.ts";
 
-export type { CheckpointReason, NewestFiles };
+export type { CheckpointReason, UntilDownloaded, NewestFiles };
 
 export interface ShipStatus extends UploadStatus {
   readonly durable: Position;

@@ -19,6 +19,17 @@ export type CheckpointReason =
   | "Repair"
   | "Stop";
 
+/** What standbys download before a checkpoint takes effect. */
+export interface NamedUploads {
+  /** Of the last `upload` entry. */
+  readonly slot: number;
+  /** When a standby with the primary's link will have them, monotonic. */
+  readonly expectedMs: number;
+}
+
+/** Resolves when the standbys have the uploads, or make no progress. */
+export type UntilDownloaded = (uploads: NamedUploads, signal: AbortSignal) => Promise<void>;
+
 export interface UploadStatus {
   /** Tables that are not uploaded. A write waits for these only if WAL can't replace it. */
   readonly tableLagBytes: number;

@@ -8,7 +8,7 @@ import {
   type Waiter,
 } from "../../../base/concurrency/shared-flush.ts";
 import { untilAborted } from "../../../base/concurrency/scope.ts";
-import { explained, MetaMasterError } from "../../../base/errors.ts";
+import { explained, messageOf, MetaMasterError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/logger.ts";
 import type { Problems } from "../../../base/problems.ts";
 import type { Position } from "../../../log/format/entry.ts";
@@ -16,7 +16,7 @@ import type { LogWriter } from "../../../log/log-types.ts";
 import { CutOutdated, type Cut } from "../source/cut.ts";
 import type { DependentChanges } from "../source/master-files.ts";
 import { CheckpointJob, type CheckpointJobDeps } from "./checkpoint-job.ts";
-import type { CheckpointMetrics, CheckpointReason } from "./checkpoint-types.ts";
+import type { CheckpointMetrics, CheckpointReason, UntilDownloaded } from "./checkpoint-types.ts";
 import { KeptLinks } from "./plan-links.ts";
 import type { RequiredCheckpoint } from "./required-checkpoint.ts";
 import type { Snapshotter } from "./snapshotter.ts";
@@ -50,7 +50,7 @@ export interface CheckpointDeps extends Omit<CheckpointJobDeps, "kept"> {
   readonly metrics: CheckpointMetrics;
   readonly required: RequiredCheckpoint;
   readonly snapshotter: Snapshotter;
-  readonly untilDownloaded?: ((slot: number, signal: AbortSignal) => Promise<void>) | undefined;
+  readonly untilDownloaded?: UntilDownloaded | undefined;
   /** A background checkpoint is uploaded: the next round appends it. */
   readonly onUploaded: () => void;
 }
@@ -249,8 +249,13 @@ export class Checkpoints {
   }
 
   async stop(error: unknown): Promise<void> {
-    await this.#dropBackground();
-    await this.#kept.release();
+    try {
+      await this.#dropBackground();
+      await this.#kept.release();
+    } catch (cause) {
+      const what = "Can't remove the links of a checkpoint, the next term removes them";
+      this.#deps.logger.warn({ err: cause }, `${what}: ${messageOf(cause)}`);
+    }
     rejectAll([...this.#callersBeforeCut.splice(0), ...this.#callers.take()], error);
     await this.#snapshotting;
   }
@@ -317,8 +322,10 @@ export class Checkpoints {
     try {
       await job.upload(signal);
       // Otherwise a standby could take over only after this download.
-      const slot = await untilAborted(this.#deps.uploader.entries.written(), signal);
-      if (slot >= 0) await this.#deps.untilDownloaded?.(slot, signal);
+      const { entries, progress } = this.#deps.uploader;
+      const slot = await untilAborted(entries.written(), signal);
+      const uploads = { slot, expectedMs: progress.downloadedMs };
+      if (slot >= 0) await this.#deps.untilDownloaded?.(uploads, signal);
       onEnd("uploaded");
     } catch (error) {
       onEnd({ error });
@@ -354,8 +361,8 @@ export class Checkpoints {
     this.#background = undefined;
     background.abort.abort(new CutOutdated("another checkpoint comes first"));
     await background.ended;
-    await background.job.close();
     this.#callersBeforeCut.push(...background.callers);
+    await background.job.close();
   }
 
   #checkRequirement({ plan }: CheckpointJob): void {

@@ -17,6 +17,8 @@ export class UploadProgress {
   readonly #counted = new Map<Digest, number>();
   /** It grows while an upload advances, and with each file that the bucket has already. */
   bytes = 0;
+  /** When a standby with the same link will have all tables, monotonic. */
+  downloadedMs = -Infinity;
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -37,9 +39,11 @@ export class UploadProgress {
     sha256: Digest,
     put: (onRead: (end: number) => void) => Promise<void>,
   ): Promise<void> {
-    if (this.#running++ === 0) this.#sinceMs = this.#clock.monotonicMs();
+    const startMs = this.#clock.monotonicMs();
+    if (this.#running++ === 0) this.#sinceMs = startMs;
     try {
       await put((end) => (this.#sentBytes += this.reached(sha256, end)));
+      this.downloadedMs = Math.max(this.downloadedMs, 2 * this.#clock.monotonicMs() - startMs);
     } finally {
       if (--this.#running === 0) this.#busyMs += this.#clock.monotonicMs() - this.#sinceMs;
     }
