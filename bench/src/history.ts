@@ -65,6 +65,7 @@ async function measure(cluster: Cluster, { sample, old, recent }: HistorySizes):
   await until("the master answers", async () => (await tryPut(primary.masterUrl, "a", "")) === 200);
   const [, startMs] = [await catchUp(away, primary), await search()];
   await writeUpTo(sample);
+  mkdirSync(join(folder, "segments"), { recursive: true });
   renameSync(join(folder, "segments"), join(folder, "..", "segments"));
   const oneByOneMs = startMs + (((await search()) - startMs) * (old + recent)) / sample;
   renameSync(join(folder, "..", "segments"), join(folder, "segments"));

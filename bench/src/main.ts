@@ -217,7 +217,7 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
     history(
       root,
       values.quick
-        ? { sample: 512, old: 512, recent: 0 }
+        ? { sample: 5, old: 5, recent: 0 }
         : { sample: 2000, old: Number(values["history-entries"]) - 7500, recent: 7500 },
     ),
   operator: () =>
