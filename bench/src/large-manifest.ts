@@ -50,7 +50,8 @@ async function withPair(
 }
 
 /** Appends edits that add tables and delete them again, as months of compactions do. */
-function growManifest(database: string, bytes: number): void {
+async function growManifest(member: BenchMember, bytes: number): Promise<void> {
+  const { database } = member;
   const path = join(database, readFileSync(join(database, "CURRENT"), "utf8").trim());
   const writer = new RecordWriter(0, false, statSync(path).size);
   const tables = Array.from({ length: 100 }, (_, at) => ({ level: 0, number: 1_000_000 + at }));
@@ -59,14 +60,21 @@ function growManifest(database: string, bytes: number): void {
     encodeEdit({ addedTables: tables.map((table) => ({ ...table, ...fields })) }),
     encodeEdit({ deletedTables: tables }),
   ];
-  while (writer.offset < bytes)
-    appendFileSync(path, Buffer.concat(edits.map((edit) => writer.append(edit))));
+  const records: Uint8Array[] = [];
+  while (writer.offset < bytes) records.push(...edits.map((edit) => writer.append(edit)));
+  const all = Buffer.concat(records);
+  // The sidecar must not see a state with the added tables, which don't exist.
+  await member.frozenDuring(async () => appendFileSync(path, all));
 }
 
 /** The MANIFEST grows while a standby follows. Then the standby takes over. */
-export async function largeManifest(root: string, store: BucketConfig, mb: number): Promise<Row[]> {
+export async function largeManifest(
+  root: string,
+  store: BucketConfig,
+  { mb, delayMs }: { readonly mb: number; readonly delayMs: number },
+): Promise<Row[]> {
   const measure = async ({ primary, standby, load }: Pair): Promise<Row[]> => {
-    await primary.frozenDuring(async () => growManifest(primary.database, mb * 1e6));
+    await growManifest(primary, mb * 1e6);
     await primary.checkpoint();
     const slot = (await primary.status())?.position?.slot ?? Infinity;
     const hasAll = async (): Promise<boolean> =>
@@ -91,6 +99,7 @@ export async function largeManifest(root: string, store: BucketConfig, mb: numbe
     ];
   };
   const link = await StoreLink.start(store);
+  link.delayMs = delayMs;
   try {
     const directory = join(root, "manifest");
     return await withPair(directory, link.bucket, (path) => makeBacklog(path, 1024), measure);

@@ -20,7 +20,7 @@ import { changedRows, distantChanges } from "./change-stream.ts";
 import { checkpoint } from "./checkpoint.ts";
 import { compaction } from "./compaction.ts";
 import { collection } from "./collection.ts";
-import { nearAndDistant } from "./distant-store.ts";
+import { DISTANT_MS, nearAndDistant } from "./distant-store.ts";
 import { failover } from "./failover.ts";
 import { history } from "./history.ts";
 import { hotStandby } from "./hot-standby.ts";
@@ -119,7 +119,11 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
     ),
   manifest: () =>
     withMinio(async (createBucket) =>
-      largeManifest(root, await createBucket(), values.quick ? 2 : 200),
+      largeManifest(
+        root,
+        await createBucket(),
+        values.quick ? { mb: 2, delayMs: 0 } : { mb: 200, delayMs: DISTANT_MS },
+      ),
     ),
   manyTables: () =>
     withMinio(async (createBucket) =>
