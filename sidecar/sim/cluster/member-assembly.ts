@@ -276,9 +276,6 @@ function withDiskChecks(deps: AssemblyDeps, follower: Follower): Follower {
     get generation() {
       return follower.generation;
     },
-    get isFarBehind() {
-      return follower.isFarBehind;
-    },
     poll: async (signal) => {
       const entries = await follower.poll(signal);
       if (entries.length === 0) deps.onIdle(follower.image.position);

@@ -4,7 +4,6 @@ import { SEGMENT_SLOTS } from "../../src/log/segments.ts";
 import { putDefaults, type PutConfig } from "../../src/log/slot-put.ts";
 import { defaultMemberConfig, type MemberConfig } from "../../src/member/member-config.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
-import { FAR_SLOTS } from "../../src/replica/reconcile/far-behind.ts";
 import type { CloneSource } from "../../src/replica/restore/clone.ts";
 import { fetchDefaults } from "../../src/replica/disk/table-fetch.ts";
 import type { Profile } from "../profile.ts";
@@ -53,8 +52,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
         : { rangeBytes: 4096, parallelRanges: 4, parallelFiles: 2 },
     // That scenario counts the entries that a member reads.
     segmentSlots: profile.scenario === "Rejoin" ? SEGMENT_SLOTS : SIMULATED_SEGMENT_SLOTS,
-    // These limit the pause of a failover, with the times of production.
-    farSlots: ["Outage", "Compaction"].includes(profile.scenario) ? FAR_SLOTS : 16,
+    farSlots: 16,
     collector: {
       retention: { snapshots, windowMs, gracePeriodMs: graceMs },
       intervalMs,

@@ -1,11 +1,18 @@
 import { randomBytes } from "node:crypto";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { expect, test } from "@jest/globals";
 import { Problems } from "../base/problems.ts";
 import { codeOf } from "../base/testing/error-code.ts";
 import { silent } from "../base/testing/silent-logger.ts";
 import { JumpingClock } from "../base/testing/test-clock.ts";
+import type { Bucket } from "../bucket/bucket.ts";
+import { EncryptedBucket } from "../bucket/encryption/encrypted-bucket.ts";
+import { EncryptionKeys } from "../bucket/encryption/encryption-keys.ts";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { makeClaim } from "./claim.ts";
+import { decodeEntry, encodeEntry, splitEntries } from "./format/entry-codec.ts";
 import { MIB, logKey, segmentKey, type Position } from "./format/entry.ts";
 import type { LogWriter } from "./log-types.ts";
 import { SegmentReader, SegmentWriter } from "./segments.ts";
@@ -23,6 +30,7 @@ import {
   testMember,
   wal,
   won,
+  type TestMember,
 } from "./testing/log-harness.ts";
 
 const SLOTS = 16;
@@ -31,18 +39,26 @@ const SLOTS = 16;
 class SegmentedLog {
   readonly store = new MemoryBucket();
   readonly clock = new JumpingClock();
-  readonly side = testMember(this.store, this.clock, "reader");
+  readonly side: TestMember;
   readonly warnings: string[] = [];
-  readonly reader = new SegmentReader(
-    {
-      ...this.side,
-      compression,
-      logger: { ...silent, warn: (_, message) => void this.warnings.push(message) },
-    },
-    SLOTS,
-  );
-
+  readonly reader: SegmentReader;
+  readonly #bucket: Bucket;
   readonly #segments = new SegmentWriter(SLOTS);
+
+  constructor(wrap = (store: Bucket): Bucket => store) {
+    const { clock } = this;
+    this.#bucket = wrap(this.store);
+    this.side = testMember(this.#bucket, clock, "reader");
+    const logger = { ...silent, warn: (_: object, text: string) => void this.warnings.push(text) };
+    this.reader = new SegmentReader({ ...this.side, clock, compression, logger }, SLOTS);
+  }
+
+  async readUpTo(slot: number): Promise<Position> {
+    let position = START;
+    while (position.slot < slot) position = (await this.reader.next(position, never))!.position;
+    await settle();
+    return position;
+  }
 
   /** One epoch after `end`, up to `last`. */
   async write(
@@ -50,7 +66,7 @@ class SegmentedLog {
     { end = START, epoch = 1, text = "row" } = {},
     append = (writer: LogWriter): Promise<unknown> => writer.append(wal(text), never),
   ): Promise<Position> {
-    const { store: bucket, clock } = this;
+    const [bucket, clock] = [this.#bucket, this.clock];
     const claim = makeClaim(
       { cluster: CLUSTER, writer: header().writer },
       {
@@ -128,6 +144,59 @@ test.each([
   log.store.poke(segmentKey(16), damage(Buffer.from(bytes!)));
   await log.expectSameEntries();
   expect(log.warnings).toEqual([expect.stringContaining(segmentKey(16))]);
+});
+
+test("no entry is taken from a segment whose last entry doesn't cover it", async () => {
+  const log = new SegmentedLog();
+  await log.write(50);
+  const key = segmentKey(16);
+  const entries = splitEntries((await log.store.get(key, { maxBytes: MIB }))!, key, SLOTS);
+  const other = { ...(await decodeEntry(entries[3]!, key, compression)), ...wal("another row") };
+  entries[3] = (await encodeEntry(other, compression)).bytes;
+  log.store.poke(key, Buffer.concat(entries));
+  await log.expectSameEntries();
+  expect(log.warnings).toEqual([expect.stringContaining(key)]);
+});
+
+test("after a pause a reader returns no entries that the store has lost since", async () => {
+  const log = new SegmentedLog();
+  await log.write(100);
+  const position = await log.readUpTo(40);
+  for (let slot = 41; slot <= 100; slot++) await log.store.delete(logKey(slot), {});
+  log.clock.spend(6000);
+  expect(await readAll(log.reader, position)).toHaveLength(0);
+});
+
+test("a large segment is not read ahead, but is used", async () => {
+  const log = new SegmentedLog();
+  const bytes = randomBytes(MIB);
+  const large = draft("wal", [{ type: "append", file: "db/000001.log", offset: 0, bytes }]);
+  await log.write(70, {}, (writer) =>
+    writer.append(writer.position.slot === 50 ? large : wal("row"), never),
+  );
+  const { calls } = log.side.bucket;
+  const position = await log.readUpTo(20);
+  expect(calls).not.toContain(`get ${logKey(63)}`);
+  expect(await readAll(log.reader, position)).toHaveLength(50);
+  expect(calls).not.toContain(`get ${logKey(60)}`);
+  expect(log.warnings).toEqual([]);
+});
+
+test("segments are encrypted like entries, and a reader uses them", async () => {
+  const directory = mkdtempSync(join(tmpdir(), "mm-keys-"));
+  try {
+    writeFileSync(join(directory, "1"), randomBytes(32).toString("base64"));
+    const deps = { keys: await EncryptionKeys.open(directory), onRejected: () => undefined };
+    const log = new SegmentedLog((store) => new EncryptedBucket(store, deps));
+    await log.write(70);
+    const stored = await log.store.get(segmentKey(32), { maxBytes: MIB });
+    expect(Buffer.from(stored!).includes(header().writer.nonce)).toBe(false);
+    await readAll(log.reader);
+    expect(log.side.bucket.calls).not.toContain(`get ${logKey(40)}`);
+    await log.expectSameEntries();
+  } finally {
+    rmSync(directory, { recursive: true });
+  }
 });
 
 test("`read` shows a damaged entry although a segment has a copy", async () => {

@@ -1,3 +1,4 @@
+import type { Clock } from "../base/clock.ts";
 import type { Compression } from "../base/compression.ts";
 import { Notify } from "../base/concurrency/notify.ts";
 import { runTask, type Task, type TaskDeps } from "../base/concurrency/run-task.ts";
@@ -6,7 +7,7 @@ import type { Logger } from "../base/logger.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
-import { decodeEntry, splitEntries } from "./format/entry-codec.ts";
+import { checkLinks, decodeEntry, splitEntries } from "./format/entry-codec.ts";
 import {
   MIB,
   SEGMENT_PREFIX,
@@ -31,6 +32,10 @@ const RETRY = { minMs: 1000, maxMs: 60_000 };
 /** A reader at the end of the log finds fewer entries in a row, and asks for no segment. */
 const IN_A_ROW_MIN = 4;
 const READ_AHEAD = 3;
+/** A larger segment is fetched only when it is needed. */
+const AHEAD_BYTES_MAX = MIB;
+/** After a longer pause the store may have lost what was fetched. */
+const PAUSE_MS_MAX = 5000;
 
 interface Segment {
   readonly key: string;
@@ -110,6 +115,7 @@ export interface SegmentReaderDeps {
   /** Reads single entries. */
   readonly reader: LogReader;
   readonly bucket: Bucket;
+  readonly clock: Pick<Clock, "monotonicMs">;
   readonly compression: Compression;
   readonly logger: Logger;
 }
@@ -122,10 +128,11 @@ export class SegmentReader implements LogReader {
   readonly cluster: ClusterIdentity;
   readonly #deps: SegmentReaderDeps;
   readonly #slots: number;
-  /** The entries of segments, by first slot. Empty if there is no usable segment. */
-  readonly #fetched = new Map<number, Promise<readonly Uint8Array[]>>();
+  /** The entries by first slot. Empty: no usable segment. Undefined: reading ahead has failed. */
+  readonly #fetched = new Map<number, Promise<readonly Uint8Array[] | undefined>>();
   /** Of the entry that `next` has returned last. */
   #chain: string | undefined;
+  #returnedMs = -Infinity;
   #inARow = 0;
   /** The first slot of the last segment that was missing or unusable. It is not asked for again. */
   #missing = -1;
@@ -137,8 +144,9 @@ export class SegmentReader implements LogReader {
   }
 
   async next(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined> {
-    if (position.chain !== this.#chain) {
-      // The log may have changed since another pass has fetched them.
+    const { clock } = this.#deps;
+    if (position.chain !== this.#chain || clock.monotonicMs() - this.#returnedMs > PAUSE_MS_MAX) {
+      // The log may have changed since they were fetched.
       this.#fetched.clear();
       this.#inARow = 0;
     }
@@ -146,6 +154,7 @@ export class SegmentReader implements LogReader {
     const copy = this.#inARow < IN_A_ROW_MIN ? undefined : await this.#copyAfter(position, signal);
     const entry = copy ?? (await this.#deps.reader.next(position, signal));
     this.#chain = entry?.position.chain;
+    this.#returnedMs = clock.monotonicMs();
     this.#inARow++;
     return entry;
   }
@@ -159,15 +168,19 @@ export class SegmentReader implements LogReader {
   }
 
   /** The entries of a segment, if the log has the last of them. That one names all others. */
-  async #fetch(first: number, signal: AbortSignal): Promise<readonly Uint8Array[]> {
+  async #fetch(
+    first: number,
+    maxBytes: number,
+    signal: AbortSignal,
+  ): Promise<readonly Uint8Array[]> {
     const { bucket } = this.#deps;
     const key = segmentKey(first);
-    const bytes = await bucket.get(key, { maxBytes: SEGMENT_BYTES_MAX, signal });
+    const bytes = await bucket.get(key, { maxBytes, signal });
     if (bytes === undefined) return [];
     const entries = splitEntries(bytes, key, this.#slots);
+    checkLinks(entries, key);
     const last = entries.at(-1)!;
-    const call = { maxBytes: SEGMENT_BYTES_MAX, signal };
-    const original = await bucket.get(logKey(first + this.#slots - 1), call);
+    const original = await bucket.get(logKey(first + this.#slots - 1), { maxBytes, signal });
     return original !== undefined && Buffer.compare(original, last) === 0 ? entries : [];
   }
 
@@ -177,14 +190,20 @@ export class SegmentReader implements LogReader {
     const first = slot - (slot % this.#slots);
     this.#fetched.delete(first - this.#slots);
     if (first === this.#missing) return undefined;
-    const bytes = (await this.#fetchOnce(first, signal))[slot - first];
+    const bytes = (await this.#entriesOf(first, signal))[slot - first];
     const entry = bytes && (await this.#decode(bytes, position, first));
     if (entry === undefined) {
       this.#missing = first;
       return undefined;
     }
-    for (let ahead = 1; ahead <= READ_AHEAD; ahead++)
-      void this.#fetchOnce(first + ahead * this.#slots, signal);
+    for (let ahead = 1; ahead <= READ_AHEAD; ahead++) {
+      const later = first + ahead * this.#slots;
+      if (this.#fetched.has(later)) continue;
+      this.#fetched.set(
+        later,
+        this.#fetch(later, AHEAD_BYTES_MAX, signal).catch(() => undefined),
+      );
+    }
     return entry;
   }
 
@@ -204,15 +223,15 @@ export class SegmentReader implements LogReader {
   }
 
   /** Never rejects. If the store fails, the reader of single entries reports that. */
-  #fetchOnce(first: number, signal: AbortSignal): Promise<readonly Uint8Array[]> {
-    const fetched =
-      this.#fetched.get(first) ??
-      this.#fetch(first, signal).catch((error: unknown) => {
-        this.#report(first, error);
-        return [];
-      });
+  async #entriesOf(first: number, signal: AbortSignal): Promise<readonly Uint8Array[]> {
+    const known = await this.#fetched.get(first);
+    if (known !== undefined) return known;
+    const fetched = this.#fetch(first, SEGMENT_BYTES_MAX, signal).catch((error: unknown) => {
+      this.#report(first, error);
+      return [];
+    });
     this.#fetched.set(first, fetched);
-    return fetched;
+    return await fetched;
   }
 
   #report(first: number, error: unknown): void {

@@ -192,6 +192,17 @@ export function splitEntries(bytes: Uint8Array, key: string, count: number): Uin
   return entries;
 }
 
+/** Throws unless each entry is intact and names the digest of the one before it. */
+export function checkLinks(entries: readonly Uint8Array[], key: string): void {
+  let previous: Digest | undefined;
+  for (const bytes of entries) {
+    const { header, chain } = decodeEntryLinks(bytes, key);
+    if (previous !== undefined && header.previous !== previous)
+      throw corrupt(key, `its entry of slot ${header.slot} does not follow the one before it`);
+    previous = chain;
+  }
+}
+
 /** Decodes only the header, but verifies the sha256 of the whole entry. */
 export function decodeEntryHeader(bytes: Uint8Array, key: string): EntryHeader {
   return decodeEntryLinks(bytes, key).header;

@@ -6,7 +6,6 @@ import type { Resync } from "../failures/repeated-failures.ts";
 import type { MemberDeps } from "../member-deps.ts";
 import type { MemberEnd } from "../member-end.ts";
 import { afterFollowError } from "../rules/decisions.ts";
-import type { LogTracker } from "../standby/log-tracker.ts";
 import type { Standby } from "../standby/standby-state.ts";
 import type { StatusRecord } from "../status/status-record.ts";
 import type { Term } from "../term/term.ts";
@@ -29,11 +28,7 @@ export function stopped({ masterExit }: StatusRecord, unshipped = false): Next {
 }
 
 /** This is normal after a switchover. With the slot in its kind, only a loop repeats it. */
-export function afterStale({ reconciled, end: { slot } }: LogTracker): Next {
-  if (reconciled === "Following" || reconciled === "Empty") {
-    const reason = `this disk is at slot ${slot}, far behind the newest snapshot`;
-    return { to: "Syncing", reason, kind: `Behind at ${slot}` };
-  }
+export function afterStale({ slot }: Position): Next {
   const reason = `the log has a new entry in slot ${slot}, and this disk was ahead of it`;
   return { to: "Syncing", reason, kind: `Ahead of ${slot}` };
 }

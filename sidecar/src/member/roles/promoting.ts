@@ -15,6 +15,7 @@ import { haltFor } from "../failures/halt-reasons.ts";
 import { withGrace } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { lossBeforeClaim, quarantineLostTail } from "../standby/accept-loss.ts";
+import { BusyLog } from "../standby/busy-log.ts";
 import { EpochWriter } from "../term/epoch-writer.ts";
 import { confirmClaim } from "./confirm-claim.ts";
 import { stopStandby } from "./standby.ts";
@@ -119,8 +120,10 @@ async function claimNextSlot(
   for (;;) {
     if (stop.aborted) return { next: await stopStandby(context, standby) };
     try {
-      const found = await readToEnd(standby);
-      if (tracker.stale) return { next: afterStale(tracker) };
+      const found = await readToEnd(context, standby);
+      if (tracker.stale) return { next: afterStale(tracker.end) };
+      if (found === "Busy")
+        return { next: { to: "Standby", standby, reason: "another member is alive" } };
       timer.drained();
       deps.problems.clear("Follow");
       const why = whyNotClaim(standby.facts);
@@ -132,7 +135,8 @@ async function claimNextSlot(
         return { next: { to: "Standby", standby, reason: "the log names tails" } };
       standby.wantToLead();
       if (deps.election.candidacy(deps.clock.monotonicMs()) === undefined) {
-        const reason = found ? "another member is alive" : "the lease is no longer available";
+        const reason =
+          found === "Entries" ? "another member is alive" : "the lease is no longer available";
         return { next: { to: "Standby", standby, reason } };
       }
       const claimed = await tryClaim(context, standby, timer);
@@ -233,9 +237,16 @@ async function releaseClaim(
   }
 }
 
-/** True if there were new entries. */
-async function readToEnd(standby: Standby): Promise<boolean> {
-  let found = false;
-  while ((await standby.poll()) && !standby.tracker.stale) found = true;
+/** `Busy`: another member keeps writing, so the log has no end. */
+async function readToEnd(
+  { deps, replication, stop }: MemberContext,
+  standby: Standby,
+): Promise<"Nothing" | "Entries" | "Busy"> {
+  const busy = new BusyLog(replication.reader, deps.clock);
+  let found: "Nothing" | "Entries" = "Nothing";
+  while ((await standby.poll()) && !standby.tracker.stale) {
+    if (await busy.isNew(standby.tracker.end.slot, stop)) return "Busy";
+    found = "Entries";
+  }
   return found;
 }

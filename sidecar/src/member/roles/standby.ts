@@ -57,7 +57,7 @@ async function follow(
       if (!standby.isInElection) await standby.join();
       if (duties.isTrimmed) return afterTrim(tracker.end);
       const isAtEnd = !tracker.stale && !(await standby.poll());
-      if (tracker.stale) return afterStale(tracker);
+      if (tracker.stale) return afterStale(tracker.end);
       await standby.roleAware.keepRunning(problems);
       const nowMs = clock.monotonicMs();
       if (nowMs - savedMs >= config.saveIntervalMs || disk.error !== undefined) {

@@ -17,7 +17,7 @@ export interface LogTracker {
   readonly end: Position;
   readonly epoch: number;
   readonly image: ImageState;
-  /** The log has new entries that this disk can't or shouldn't apply: compare them again. */
+  /** The log has new entries that this disk can't apply: compare them again. */
   readonly stale: boolean;
   /** See `Follower`. Undefined if the disk has writes that are not durable. */
   readonly generation: number | undefined;
@@ -52,7 +52,7 @@ export class FollowingTracker implements LogTracker {
   }
 
   get stale(): boolean {
-    return this.#follower.isFarBehind;
+    return false;
   }
 
   get generation(): number | undefined {

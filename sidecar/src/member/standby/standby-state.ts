@@ -12,6 +12,7 @@ import type { DiskCheck } from "../failures/disk-check.ts";
 import { HandoverAnswers } from "../switchover/switchover-answers.ts";
 import type { Switchovers } from "../switchover/switchover.ts";
 import type { UndoRequests } from "../undo/undo-requests.ts";
+import { BusyLog } from "./busy-log.ts";
 import { compareSettings } from "./compare-settings.ts";
 import type { LogTracker } from "./log-tracker.ts";
 import { RoleAwareRunner } from "./role-aware.ts";
@@ -207,9 +208,11 @@ export class Standby {
 
   /** Returns only the last batch: a long log would not fit into memory. */
   async #readToEnd(): Promise<readonly ReadEntry[]> {
+    const { deps, replication, stop } = this.#deps;
+    const busy = new BusyLog(replication.reader, deps.clock);
     let read: readonly ReadEntry[] = [];
     for (;;) {
-      const entries = await this.tracker.poll(this.#deps.stop);
+      const entries = await this.tracker.poll(stop);
       for (const entry of entries) {
         this.#observeIdentity(entry);
         this.#note(entry);
@@ -218,6 +221,7 @@ export class Standby {
         else if (kind === "release" || kind === "claim") this.#handover = undefined;
       }
       if (entries.length === 0 || this.tracker.stale) return read;
+      if (await busy.isNew(this.tracker.end.slot, stop)) return entries;
       read = entries;
     }
   }

@@ -62,7 +62,6 @@ export class ModelFollower implements Follower {
   readonly #disk: ModelDisk;
   readonly #reader: LogReader;
   readonly generation = 0;
-  readonly isFarBehind = false;
   saves = 0;
 
   constructor(disk: ModelDisk, reader: LogReader) {
@@ -84,7 +83,7 @@ export class ModelFollower implements Follower {
 
   async poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
     const read: ReadEntry[] = [];
-    for (;;) {
+    while (read.length < 64) {
       const entry = await this.#reader.next(this.#disk.position, signal);
       if (entry === undefined) return read;
       read.push(entry);
@@ -93,6 +92,7 @@ export class ModelFollower implements Follower {
       this.#disk.claims = [...this.#disk.claims, ...claimsOf([entry])];
       this.#disk.rows.push(...rowsOf([entry]));
     }
+    return read;
   }
 
   async save(): Promise<void> {

@@ -34,9 +34,6 @@ export interface FollowerDeps {
    * the newest snapshot.
    */
   readonly onSnapshotRequired: () => void;
-  /** `isFarBehind` is asked after so many entries that have not led to the end of the log. */
-  readonly farSlots: number;
-  readonly isFarBehind: (slot: number, signal: AbortSignal) => Promise<boolean>;
 }
 
 function isManifest(file: ImagePath): boolean {
@@ -67,9 +64,6 @@ export class DiskFollower implements Follower, VerifiedDisk {
   #hasDownloads = true;
   /** Where the log last ended. */
   #endSlot: number | undefined;
-  /** Where `isFarBehind` was last asked. */
-  #askedSlot = -1;
-  #isFarBehind = false;
   #manifestChanges = 0;
   /** Why this follower can't be used any more. */
   #broken: unknown;
@@ -105,10 +99,6 @@ export class DiskFollower implements Follower, VerifiedDisk {
 
   get downloads(): Downloads {
     return this.#prefetcher.downloads;
-  }
-
-  get isFarBehind(): boolean {
-    return this.#isFarBehind;
   }
 
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
@@ -206,7 +196,6 @@ export class DiskFollower implements Follower, VerifiedDisk {
       throw error;
     }
     await this.#applyPending(signal);
-    await this.#checkDistance(signal);
 
     let bytes = 0;
     for (let count = 0; count < POLL_ENTRIES && bytes < POLL_BYTES; count++) {
@@ -219,20 +208,6 @@ export class DiskFollower implements Follower, VerifiedDisk {
       // the empty slot after it would be read twice.
       if (entry.position.slot - 1 === this.#endSlot) return;
     }
-  }
-
-  /**
-   * Only once it has reached the end of the log. Otherwise a restore that takes longer than a
-   * checkpoint's interval would be followed by the next one, forever.
-   */
-  async #checkDistance(signal: AbortSignal): Promise<void> {
-    const { slot } = this.#stream.position;
-    if (slot - Math.max(this.#endSlot ?? Infinity, this.#askedSlot) < this.#deps.farSlots) return;
-    this.#askedSlot = slot;
-    if (!(await this.#deps.isFarBehind(slot, signal))) return;
-    // The restore then trusts the tables that this disk has.
-    await this.#save();
-    this.#isFarBehind = true;
   }
 
   async #applyEntry(entry: ReadEntry, signal: AbortSignal): Promise<void> {

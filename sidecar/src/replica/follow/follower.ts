@@ -25,8 +25,6 @@ export interface Follower {
    */
   readonly generation: number | undefined;
   readonly downloads: Downloads;
-  /** A snapshot leads to the end of the log sooner than more polls do: reconcile again. */
-  readonly isFarBehind: boolean;
   /**
    * Reads and applies new entries. Returns them in order, including those of an open group. [] at
    * the end of the log.

@@ -1,6 +1,8 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { snapshotKey } from "../../log/format/entry.ts";
+import { MetaMasterError } from "../../base/errors.ts";
+import { logKey, snapshotKey } from "../../log/format/entry.ts";
 import { deadline, World, type Member } from "../testing/replica-world.ts";
+import { isFarBehind } from "./far-behind.ts";
 
 let world: World;
 let standby: Member;
@@ -46,19 +48,18 @@ test("a standby follows the log if the newest snapshot is damaged", async () => 
   expect(await standby.reconcile()).toMatchObject({ how: "Followed" });
 });
 
-test("a running standby that has fallen behind asks to be reconciled", async () => {
-  await write(80);
-  for (let poll = 0; poll < 3; poll++) await standby.follower!.poll(deadline());
-  expect(standby.follower!.isFarBehind).toBe(true);
-  expect(await standby.reconcile()).toMatchObject({ how: "Restored" });
-  expect(await world.differencesFromLog(standby)).toEqual([]);
+test("a standby at the end of the log ignores a snapshot that the log has not reached", async () => {
+  const end = standby.follower!.seen;
+  await standby.restart();
+  await write(20);
+  for (const { position } of await world.entries())
+    if (position.slot > end.slot) await world.bucket.delete(logKey(position.slot), {});
+  expect(await standby.reconcile()).toMatchObject({ how: "Followed", image: { position: end } });
 });
 
-test("a standby that has not reached the end since its restore keeps following", async () => {
-  const reconciled = await standby.reconcile();
-  if (reconciled.state !== "Following") throw new Error(reconciled.state);
-  standby.follower = standby.localReplica.makeFollower(reconciled.image);
-  await write(80);
-  await standby.catchUp();
-  expect(standby.follower.isFarBehind).toBe(false);
+test("a snapshot in a newer format is no reason to restore, and no error", async () => {
+  const error = new MetaMasterError("FormatTooNew", "It is too new.");
+  const snapshots = { list: async () => [100], read: () => Promise.reject(error) };
+  const distance = { slot: 1, farSlots: 10 };
+  expect(await isFarBehind(world.reader(), snapshots, distance, deadline())).toBe(false);
 });

@@ -17,7 +17,6 @@ import {
   type PositionFound,
   readUnlessDamaged,
 } from "../../log/log-positions.ts";
-import { isFarBehind } from "./far-behind.ts";
 import type { Reconciled } from "./reconciled.ts";
 import {
   Reconciler,
@@ -36,7 +35,6 @@ import { walTorn } from "./reconcile-errors.ts";
  */
 export class LocalReplica {
   readonly #deps: ReconcileDeps;
-  readonly #farSlots: number;
   readonly #reconciler: Reconciler;
   #last: ReconcileResult | undefined;
   #follower: DiskFollower | undefined;
@@ -50,7 +48,6 @@ export class LocalReplica {
 
   constructor(deps: ReconcileDeps, config: ReconcileConfig) {
     this.#deps = deps;
-    this.#farSlots = config.farSlots;
     this.#reconciler = new Reconciler(deps, config);
   }
 
@@ -95,8 +92,7 @@ export class LocalReplica {
 
   /** `image` comes from the last `Following` result, or is empty. */
   makeFollower(image: ImageState): Follower & VerifiedDisk {
-    const { replica, snapshots, store, run } = this.#deps;
-    const farSlots = this.#farSlots;
+    const { replica, store, run } = this.#deps;
     const identities = this.#last?.identities ?? new Map<never, never>();
     const onSnapshotRequired = (): void => {
       this.#snapshotRequired = true;
@@ -108,8 +104,6 @@ export class LocalReplica {
       image,
       identities,
       onSnapshotRequired,
-      farSlots,
-      isFarBehind: (slot, signal) => isFarBehind(snapshots, { slot, farSlots }, signal),
     });
     return this.#follower;
   }

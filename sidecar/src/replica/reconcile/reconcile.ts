@@ -154,7 +154,9 @@ export class Reconciler {
       return await this.#restore("Restored", signal);
     }
     const { slot } = position;
-    if (await isFarBehind(this.#deps.snapshots, { ...this.#config, slot }, signal)) {
+    if (
+      await isFarBehind(replica.reader, this.#deps.snapshots, { ...this.#config, slot }, signal)
+    ) {
       replica.logger.info({ slot }, `slot ${slot} is far behind, restoring the newest snapshot`);
       return await this.#restore("Restored", signal);
     }

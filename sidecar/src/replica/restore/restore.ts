@@ -97,7 +97,7 @@ export async function restore(
     await store.write(stateOf(deps, { role: "follower", image, identities, epoch: image.epoch }));
     replica.damage.clear();
     await disk.own.reset();
-    await disk.fetcher.clear();
+    await disk.fetcher.clear(new Set([...image.uploads.values()].map(({ sha256 }) => sha256)));
     await disk.staging.clear();
     const { fetchedBytes, reusedBytes } = tables;
     return {

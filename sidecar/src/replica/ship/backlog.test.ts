@@ -109,6 +109,23 @@ test("a compacted table is uploaded and downloaded before a checkpoint needs it"
   expect(follower.image.uploads.size).toBe(0);
 });
 
+test("a restore keeps a table that was downloaded in advance", async () => {
+  const { primary, database } = await checkpointed();
+  const standby = world.member("b");
+  const follower = await standby.follow();
+  const slot = slotOf(primary);
+  await database.compact();
+  await untilLogged("upload", slot);
+  await standby.catchUp();
+  await eventually(() => follower.downloads.slot > slot);
+  await standby.restart();
+  const found = await standby.deps.store.read();
+  if (found.found === "state")
+    await standby.deps.store.write({ ...found.state, role: "restoring" });
+  expect(await standby.reconcile()).toMatchObject({ how: "Restored" });
+  expect(await incomingOf(standby)).toHaveLength(1);
+});
+
 test("a finished table is uploaded before a MANIFEST names it, and discarded if none does", async () => {
   const { primary, database } = await checkpointed();
   const standby = world.member("b");

@@ -83,7 +83,7 @@ export function historyOf(
   return {
     store,
     cluster,
-    reader: new SegmentReader({ reader, bucket, compression, logger }, segmentSlots),
+    reader: new SegmentReader({ reader, bucket, clock, compression, logger }, segmentSlots),
     snapshots: new Snapshots({ cluster: cluster.uid, bucket, clock, compression, strays }),
     strays,
   };

@@ -25,7 +25,7 @@ export function changesDeps(
   const compression = collecting(system.compression);
   const bucket = store.retrying;
   const plain = new BucketLogReader({ cluster, bucket, compression, strays }, changesReadAhead);
-  const segments = new SegmentReader({ reader: plain, bucket, compression, logger });
+  const segments = new SegmentReader({ reader: plain, bucket, clock, compression, logger });
   const reader = new HistoryCheck({ reader: segments, bucket, clock });
   // A server starts streams long after it has opened the history. It must not report the snapshots
   // of a new cluster as strays.
