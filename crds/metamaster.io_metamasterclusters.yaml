@@ -682,7 +682,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: startupTimeout is how long a start may go without a successful check and without progress, which is use of processor or disk. Defaults to "2m".
+                      description: startupTimeout is how long a start may go without a successful check and without progress, which is use of processor or disk. A restart without any progress can fail after failover.restartGrace. Defaults to "2m".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 24h

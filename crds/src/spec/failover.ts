@@ -72,7 +72,7 @@ export const health = z
         "failureThreshold is the number of consecutive failures after which the master is unhealthy.",
     }),
     startupTimeout: duration(
-      "startupTimeout is how long a start may go without a successful check and without progress, which is use of processor or disk.",
+      "startupTimeout is how long a start may go without a successful check and without progress, which is use of processor or disk. A restart without any progress can fail after failover.restartGrace.",
       "1s",
       "24h",
     ).default("2m"),

@@ -39,7 +39,19 @@ test.each([
   expect(await givesUp([healthy, ...repeat(3, members)])).toBe(true);
 });
 
+const flap = [...repeat(12, [primary, standby]), ...repeat(6, pair)];
+const alone = silent({ nodeWorks: true, maybeStandby: false, maybePrimary: true });
+
+test("an operator that took over during a failure leaves after ten minutes without one", async () => {
+  expect(await givesUp([[pair], ...repeat(110, [primary, standby]), ...flap])).toBe(true);
+});
+
 test.each([
+  [
+    "it has taken over on a path that flaps",
+    [[pair], ...Array.from({ length: 20 }, () => flap).flat()],
+  ],
+  ["the cluster has no standby", [[[on("n1", primary)]], ...repeat(20, [alone])]],
   ["it has never reached another node", repeat(20, cutOff)],
   ["another cluster answers", repeat(20, [primary, standby], cutOff)],
   ["it has taken over during the failure", repeat(20, pair)],

@@ -3,6 +3,8 @@ import { isSilent, type Member } from "./member.ts";
 
 /** Each cluster is reconciled several times in this time. */
 const SILENCE_MS = 15_000;
+/** The kubelet forgets a container's exits after this time. */
+const STEADY_MS = 600_000;
 
 /** The operator's own pod network works. */
 export function reachesOtherNode(members: readonly Member[], node: string | undefined): boolean {
@@ -28,11 +30,13 @@ export class OperatorReach {
   readonly #node: string | undefined;
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #lost = Promise.withResolvers<void>();
-  /**
-   * Undefined: never. So a replica that takes over during a failure stays, and two replicas can't
-   * pass the work back and forth.
-   */
+  /** Undefined: never. */
   #reachedMs: number | undefined;
+  /**
+   * A replica that takes over during a failure stays until the network has worked for `STEADY_MS`.
+   * So two replicas don't pass the work back and forth on a path that flaps.
+   */
+  #staysUntilMs = -Infinity;
 
   constructor(node: string | undefined, clock: Pick<Clock, "monotonicMs">) {
     this.#node = node;
@@ -46,11 +50,17 @@ export class OperatorReach {
 
   observe(members: readonly Member[]): void {
     const nowMs = this.#clock.monotonicMs();
+    const unreached = unreachedMembers(members, this.#node);
     if (reachesOtherNode(members, this.#node)) this.#reachedMs = nowMs;
-    if (nowMs - (this.#reachedMs ?? nowMs) < SILENCE_MS) return;
+    if (nowMs - (this.#reachedMs ?? -Infinity) < SILENCE_MS || unreached.length === 0) return;
+    if (this.#reachedMs === undefined || this.#reachedMs < this.#staysUntilMs) {
+      this.#staysUntilMs = nowMs + STEADY_MS;
+      return;
+    }
+    // Without a standby, no replica could replace the primary.
+    if (!members.some(({ role, maybeStandby }) => role === "Standby" || maybeStandby)) return;
     // With one other node, the failure may be there. Only a replica on a third node can tell.
-    if (unreachedMembers(members, this.#node).some(({ nodeWorks }) => nodeWorks))
-      this.#lost.resolve();
+    if (unreached.some(({ nodeWorks }) => nodeWorks)) this.#lost.resolve();
   }
 }
 

@@ -84,6 +84,8 @@ export interface Replication {
     isShipped: boolean,
     signal: AbortSignal,
   ) => Promise<void>;
+  /** `DiskVerifier.masterFailed`. */
+  readonly suspectDamage: (reason: string) => void;
   readonly makeShipper: (input: ShipperInput) => Shipping | Promise<Shipping>;
   /** `current`: the newest image that this member has. */
   readonly prepareUndo: (

@@ -34,6 +34,10 @@ export class StartLimit {
       : `made no progress for ${Math.round(timeoutMs / 1000)} s`;
   }
 
+  get hasProgressed(): boolean {
+    return this.#progressMs > this.#startMs;
+  }
+
   /** The master waits for something that no other start would get sooner. */
   excuse(nowMs: number): void {
     this.#progressMs = nowMs;

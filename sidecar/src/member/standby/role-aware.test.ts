@@ -182,3 +182,15 @@ test("a master that loads as primary is starting, until it says that it has load
   await world.pass(1100);
   expect([a.member.status.masterStart?.elapsedMs, a.master.starts]).toEqual([undefined, 1]);
 });
+
+test("an idle restart of a former hot standby gets all of `startupTimeout`", async () => {
+  await startStandby(b);
+  await load(b);
+  a.crash();
+  await world.until(() => b.role === "Primary", 30_000);
+  await world.pass(60_000);
+  b.master.openMs = 100_000;
+  b.master.crash({ code: 1, signal: undefined });
+  await world.pass(120_000);
+  expect([b.role, b.master.starts, b.problems]).toEqual(["Primary", 2, undefined]);
+});

@@ -12,6 +12,8 @@ const full = () =>
     new MetaMasterError("DiskFull", "No space is left.", { details: { errno: "ENOSPC" } }),
   );
 
+const IO_ERROR = { cause: "IO error in db/000008.sst", isFinal: true };
+
 let world: World;
 let a: Machine;
 let b: Machine;
@@ -247,7 +249,7 @@ test.each([
   ["writes only to another database is restarted", "other", true, 2],
 ])("after a background error in LOG, a master that %s", async (_, path, writes, starts) => {
   a.disk.otherWal = { wallMs: -Infinity, bytes: 0 };
-  a.disk.backgroundErrors.push([path, "IO error"]);
+  a.disk.backgroundErrors.push([path, IO_ERROR]);
   for (let second = 0; second < 6; second++) {
     if (writes && a.master.running) a.write(`row ${second}`);
     await world.pass(1000);
@@ -258,7 +260,7 @@ test.each([
 });
 
 test("background errors that return after each restart move the role", async () => {
-  a.master.onStart = () => void a.disk.backgroundErrors.push(["db", "IO error"]);
+  a.master.onStart = () => void a.disk.backgroundErrors.push(["db", IO_ERROR]);
   a.master.onStart();
   await world.until(() => b.role === "Primary", 25_000);
 });
@@ -266,12 +268,55 @@ test("background errors that return after each restart move the role", async () 
 test("a background error on a nearly full disk is left to RocksDB", async () => {
   a.probeDisk = b.probeDisk = low;
   await world.pass(2500);
-  a.disk.backgroundErrors.push(["db", "ErrorHandler: Set regular background error"]);
+  a.disk.backgroundErrors.push(["db", { cause: "ErrorHandler: Set", isFinal: false }]);
   await world.pass(10_000);
   a.probeDisk = b.probeDisk = fine;
   await world.pass(30_000);
   expect([a.role, a.master.starts]).toEqual(["Primary", 1]);
 });
+
+test("the files are verified after a background error", async () => {
+  a.disk.backgroundErrors.push(["db", IO_ERROR]);
+  await world.until(() => a.master.starts === 2, 10_000);
+  expect(a.disk.suspicions).toEqual([expect.stringContaining("000008.sst")]);
+});
+
+for (const [kind, probe] of Object.entries({ "nearly full": low, full }))
+  test.each([
+    ["restarts the master once there is space", false],
+    ["is forgotten if the master resumes", true],
+  ])(`a final error on a ${kind} disk %s`, async (_, resumes) => {
+    a.probeDisk = b.probeDisk = probe;
+    await world.pass(2500);
+    a.disk.backgroundErrors.push(["db", IO_ERROR]);
+    await world.pass(20_000);
+    if (resumes) a.disk.backgroundErrors.push(["db", "Writable"]);
+    await world.pass(2000);
+    expect(a.master.starts).toBe(1);
+    a.probeDisk = fine;
+    await world.pass(30_000);
+    expect([a.role, a.master.starts]).toEqual(["Primary", resumes ? 1 : 2]);
+  });
+
+test.each([
+  ["shows no error is left alone", ["other"], false, 1],
+  ["shows an error after 10 s restarts the master", ["other"], true, 2],
+  ["is unusable restarts the master", [], false, 2],
+])(
+  "after a fault of the disk, an idle database whose LOG %s",
+  async (_, withLog, fails, starts) => {
+    Object.assign(a.disk, { withLog, otherWal: { wallMs: -Infinity, bytes: 0 } });
+    a.probeDisk = failing("FileSystemFailure", "EIO");
+    await world.pass(2500);
+    a.probeDisk = fine;
+    for (let second = 0; second < 30; second++) {
+      if (a.master.running) a.write(`row ${second}`);
+      if (fails && second === 10) a.disk.backgroundErrors.push(["other", IO_ERROR]);
+      await world.pass(1000);
+    }
+    expect([a.master.starts, a.problems]).toEqual([starts, undefined]);
+  },
+);
 
 const plannedEnds = {
   switchover: () => void a.member.switchover({ to: "b" }, never).catch(() => undefined),

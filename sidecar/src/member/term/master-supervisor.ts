@@ -40,7 +40,7 @@ export interface SupervisorDeps {
 /** One term of the supervision. */
 interface Supervised {
   readonly term: Term;
-  readonly replication: Pick<Replication, "checkBeforeRestart">;
+  readonly replication: Pick<Replication, "checkBeforeRestart" | "suspectDamage">;
   /** Called each time that the master has become healthy. */
   readonly onServing: () => void;
 }
@@ -66,6 +66,8 @@ export class MasterSupervisor {
   /** How the master's container ended, as the kubelet reports it. */
   #containerExit: Failure | undefined;
   #isInBackOff = false;
+  /** How long a new process last took to pass a health check. A hot standby is no new process. */
+  #coldStartMs: number | undefined;
 
   constructor(deps: SupervisorDeps) {
     this.#deps = deps;
@@ -95,6 +97,7 @@ export class MasterSupervisor {
     for (let hasServed = false; ;) {
       const run = await this.#runOnce(supervised, hasServed, signal);
       if (run === undefined || signal.aborted) return;
+      replication.suspectDamage(run.failure.reason);
       hasServed ||= run.healthyForMs > 0;
       const nowMs = clock.monotonicMs();
       const { restartGraceMs } = config.failover;
@@ -178,8 +181,9 @@ export class MasterSupervisor {
     const { term } = supervised;
     const isRoleAware = config.gate === "RoleAware";
     term.enter("Starting");
+    const isHot = isRoleAware && master.running;
     try {
-      if (isRoleAware && master.running) term.masterStarting();
+      if (isHot) term.masterStarting();
       else await term.startMaster();
     } catch (error) {
       const reason = `it could not be started: ${messageOf(error)}`;
@@ -210,6 +214,7 @@ export class MasterSupervisor {
       if (term.signal.aborted) return undefined;
       const sinceMs = clock.monotonicMs();
       if (config.health.hasNoCheck !== true) status.lastStartMs = Math.round(sinceMs - startMs);
+      if (!isHot) this.#coldStartMs = status.lastStartMs;
       this.#markServing(supervised);
       const end = await this.#untilUnhealthy(term, startMs, life.signal);
       // A master that has used the wrong directory was never healthy.
@@ -238,7 +243,7 @@ export class MasterSupervisor {
     hasServed: boolean,
     life: AbortSignal,
   ): Promise<Failure | undefined> {
-    const { deps, config, status } = this.#deps;
+    const { deps, config } = this.#deps;
     const { clock, problems, master } = deps;
     const limit = new StartLimit(() => master.usage(), clock.monotonicMs());
     let showsMs = clock.monotonicMs() + OPEN_QUIET_MS;
@@ -252,8 +257,10 @@ export class MasterSupervisor {
       // The kubelet may wait for five minutes, and no start has begun until then.
       const backOff = this.#isInBackOff ? this.#containerExit : undefined;
       const shortMs = Math.max(restartGraceMs, PROGRESS_WINDOW_MS);
-      // The last start shows how long this master may have to wait for something else.
-      const idleMs = hasServed ? shortMs + (status.lastStartMs ?? 0) : Infinity;
+      // The last start shows how long this master may have to wait for something else. It says
+      // nothing about the pauses in a recovery that has begun.
+      const idleMs =
+        hasServed && !limit.hasProgressed ? shortMs + (this.#coldStartMs ?? Infinity) : Infinity;
       const why = limit.exceeded(nowMs, backOff ? shortMs : Math.min(idleMs, openTimeoutMs));
       if (why !== undefined) {
         const reason = `it ${why}, and did not become healthy: ${failure.reason}`;

@@ -1,6 +1,7 @@
 import type { Failure } from "../../../../api/src/failure-causes.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
+import type { BackgroundError } from "../../replica/ship/source/database-activity.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps } from "../member-deps.ts";
@@ -9,6 +10,8 @@ import type { Term } from "./term.ts";
 
 /** The fault is noticed with the next check of the disk, and the next reading after that. */
 const NOTICED_MS = 5000;
+/** RocksDB flushes its `LOG` every 10 s. */
+const LOG_FLUSHED_MS = 12_000;
 
 interface Deps {
   readonly config: Pick<MemberConfig, "diskCheckMs">;
@@ -21,12 +24,15 @@ interface Deps {
 interface Silence {
   /** Of the first reading after the fault, monotonic. */
   readonly sinceMs: number;
+  readonly sinceWallMs: number;
   /** The last write, by the time of the file. */
   readonly wallMs: number;
   /** The disk has failed a check. `Sudden`: the database wrote until then, so it is hardly idle. */
   readonly ofDisk: "Sudden" | "MaybeIdle" | undefined;
   /** From the database's `LOG`. */
-  readonly error: string | undefined;
+  readonly error: BackgroundError | undefined;
+  /** It may be idle, another database has written since, and its `LOG` shows no error so far. */
+  readonly seemsIdle: boolean;
 }
 
 interface ReadOnly {
@@ -51,9 +57,11 @@ export class SilenceAfterFault {
   /** When a later one was noticed. */
   #faultWallMs: number | undefined;
   /** Those that no reading has followed. Like the silences, by the path of the database. */
-  #errors = new Map<string, string>();
+  #errors = new Map<string, BackgroundError>();
   #silences = new Map<string, Silence>();
   #readMs = -Infinity;
+  /** The first reading after the last fault of the disk. */
+  #faultReadMs = -Infinity;
 
   /** `startMs`: when the run began, monotonic. */
   constructor(deps: Deps, term: Pick<Term, "shipper">, startMs: number) {
@@ -68,14 +76,15 @@ export class SilenceAfterFault {
     const startWallMs = clock.wallMs() - (clock.monotonicMs() - this.#startMs);
     let last: string | undefined;
     while (await pause(clock, this.#deps.config.diskCheckMs / 2, signal)) {
-      try {
-        await this.#read(startWallMs);
-        last = undefined;
-      } catch (error) {
-        const message = `Can't tell whether RocksDB takes writes: ${messageOf(error)}`;
-        if (message !== last) logger.warn({ err: error }, message);
-        last = message;
-      }
+      const errors: unknown[] = [];
+      const onError = (error: unknown): void => void errors.push(error);
+      await this.#read(startWallMs, onError).catch(onError);
+      const message =
+        errors.length === 0
+          ? undefined
+          : `Can't tell whether RocksDB takes writes: ${messageOf(errors[0])}`;
+      if (message !== undefined && message !== last) logger.warn({ err: errors[0] }, message);
+      last = message;
     }
   }
 
@@ -86,8 +95,12 @@ export class SilenceAfterFault {
     return all.find(({ isDue }) => isDue) ?? all[0];
   }
 
-  #judge(path: string, { sinceMs, ofDisk, error }: Silence): ReadOnly | undefined {
+  #judge(path: string, silence: Silence): ReadOnly | undefined {
     const { config, disk, status } = this.#deps;
+    const { sinceMs, ofDisk, seemsIdle } = silence;
+    // The master still serves reads, and may not start on a nearly full disk.
+    const error = disk.fault === undefined ? silence.error?.cause : undefined;
+    if ((error ?? ofDisk) === undefined) return undefined;
     const silentMs = this.#readMs - sinceMs - (error === undefined ? config.diskCheckMs : 0);
     if (silentMs < 0) return undefined;
     // An idle database looks the same. Waiting as long as a start at most doubles an outage.
@@ -98,7 +111,7 @@ export class SilenceAfterFault {
         : `RocksDB rejects writes to ${path} after a background error: ${error}`;
     return {
       failure: { cause: "NotServing", reason },
-      isDue: silentMs >= Math.max(config.diskCheckMs, waitMs),
+      isDue: !seemsIdle && silentMs >= Math.max(config.diskCheckMs, waitMs),
       isOfDisk: disk.rejectedMs > this.#startMs,
     };
   }
@@ -107,31 +120,51 @@ export class SilenceAfterFault {
     return (this.#deps.disk.fault?.kind ?? "Low") !== "Low";
   }
 
-  async #read(startWallMs: number): Promise<void> {
+  /** Returns the databases whose `LOG` is usable. */
+  async #readLogs(startWallMs: number, onError: (error: unknown) => void): Promise<Set<string>> {
+    const results = await this.#term.shipper.activity.backgroundErrors(startWallMs, onError);
+    for (const [path, result] of results) {
+      if (result === "Writable") this.#errors.delete(path);
+      else if (result !== "NoError" && this.#errors.get(path)?.isFinal !== true)
+        this.#errors.set(path, result);
+    }
+    // The cause may be a full disk, after which RocksDB resumes by itself.
+    const mayResume = (error: BackgroundError | undefined): boolean =>
+      this.#deps.disk.fault !== undefined && error?.isFinal === false;
+    for (const [path, error] of this.#errors) if (mayResume(error)) this.#errors.delete(path);
+    for (const [path, silence] of this.#silences)
+      if (results.get(path) === "Writable" || mayResume(silence.error))
+        this.#silences.set(path, { ...silence, error: undefined });
+    return new Set(results.keys());
+  }
+
+  async #read(startWallMs: number, onError: (error: unknown) => void): Promise<void> {
     const { disk, deps } = this.#deps;
-    const { activity } = this.#term.shipper;
     const { rejectedMs } = disk;
     if (rejectedMs > this.#rejectedMs) this.#faultWallMs ??= deps.clock.wallMs();
-    for (const [path, error] of await activity.backgroundErrors(startWallMs))
-      this.#errors.set(path, error);
-    // The cause may be a full disk, after which RocksDB resumes by itself.
-    const countsErrors = disk.fault === undefined;
-    if (!countsErrors) this.#errors.clear();
+    const withLog = await this.#readLogs(startWallMs, onError);
     const faultWallMs = this.#faultWallMs;
     const isQuiet = faultWallMs === undefined && this.#errors.size + this.#silences.size === 0;
     if (isQuiet || this.#isDiskFailing) return;
-    const nowMs = deps.clock.monotonicMs();
+    const [nowMs, nowWallMs] = [deps.clock.monotonicMs(), deps.clock.wallMs()];
+    if (faultWallMs !== undefined) this.#faultReadMs = nowMs;
     const silences = new Map<string, Silence>();
-    for (const { path, wals } of await activity.writes()) {
+    const writes = await this.#term.shipper.activity.writes();
+    const lastWallMs = Math.max(...writes.map(({ wals }) => wals.wallMs));
+    for (const { path, wals } of writes) {
       const { wallMs } = wals;
       const before = this.#silences.get(path);
       const kept = before?.wallMs === wallMs ? before : undefined;
-      const error = this.#errors.get(path) ?? (countsErrors ? kept?.error : undefined);
+      const error = kept?.error?.isFinal ? kept.error : (this.#errors.get(path) ?? kept?.error);
       let ofDisk = kept?.ofDisk;
       if (faultWallMs !== undefined)
         ofDisk ??= wallMs > faultWallMs - NOTICED_MS ? "Sudden" : "MaybeIdle";
-      if ((error ?? ofDisk) !== undefined)
-        silences.set(path, { sinceMs: kept?.sinceMs ?? nowMs, wallMs, ofDisk, error });
+      if ((error ?? ofDisk) === undefined) continue;
+      const { sinceMs = nowMs, sinceWallMs = nowWallMs } = kept ?? {};
+      const hasNoError = error === undefined && withLog.has(path);
+      const seemsIdle = ofDisk === "MaybeIdle" && hasNoError && lastWallMs > sinceWallMs;
+      if (seemsIdle && nowMs - this.#faultReadMs >= LOG_FLUSHED_MS) continue;
+      silences.set(path, { sinceMs, sinceWallMs, wallMs, ofDisk, error, seemsIdle });
     }
     [this.#silences, this.#errors, this.#readMs] = [silences, new Map(), nowMs];
     [this.#rejectedMs, this.#faultWallMs] = [rejectedMs, undefined];

@@ -49,8 +49,8 @@ const starts = [
 
 const cases = Object.keys(occasions)
   .flatMap((name) => starts.map((start) => ({ name, ...start })))
-  // An idle restart has a shorter limit, and its own tests.
-  .filter(({ name, endsMs }) => name !== "restart" || endsMs === undefined);
+  // A restart without any progress has a shorter limit, and its own tests.
+  .filter(({ name, busyMs }) => name !== "restart" || busyMs > 0);
 
 test.each(cases)("a $name that $does", async ({ name, openMs, busyMs, endsMs }) => {
   const { master, member } = await occasions[name]!();
@@ -76,8 +76,8 @@ test.each(cases)("a $name that $does", async ({ name, openMs, busyMs, endsMs }) 
 
 test.each([
   ["is idle", 0, 10_000],
-  ["becomes idle", 200_000, 210_000],
-  ["spins", Infinity, HOUR_MS + 10_000],
+  ["becomes idle", 200_000, 200_000 + LIMIT_MS],
+  ["spins", Infinity, HOUR_MS + LIMIT_MS],
 ])("a standby takes over from a restart that %s", async (_, busyMs, endsMs) => {
   await world.startPair(a, b);
   Object.assign(a.master, { openMs: Infinity, busyMs });

@@ -146,6 +146,7 @@ export class Machine {
       },
       prepareUndo: () => Promise.reject(new Error("This model has no undo.")),
       checkBeforeRestart: async () => undefined,
+      suspectDamage: (reason) => void this.disk.suspicions.push(reason),
       damage: new KnownDamage(logger),
       makeShipper: (input) => {
         this.shipper = new ModelShipper(this.disk, input.image.files.size, input, this.clock);

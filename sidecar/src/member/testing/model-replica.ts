@@ -1,3 +1,4 @@
+import type { InfoLogResult } from "../../replica/ship/source/database-activity.ts";
 import type { ChangingFile } from "../../replica/ship/source/cut.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
@@ -25,7 +26,11 @@ export class ModelDisk {
   wal: NewestFiles = { wallMs: -Infinity, bytes: 0 };
   /** Of a second database, which has no rows. */
   otherWal: NewestFiles | undefined;
-  readonly backgroundErrors: [path: string, error: string][] = [];
+  readonly backgroundErrors: [path: string, result: InfoLogResult][] = [];
+  /** The databases that have a usable `LOG`. */
+  withLog = ["db", "other"];
+  /** The failures of the master after which the files should be verified. */
+  readonly suspicions: string[] = [];
   position: Position = EMPTY_IMAGE.position;
   epoch = 0;
   claims: readonly number[] = [];
@@ -189,7 +194,11 @@ export class ModelShipper implements Shipper {
       const others = otherWal === undefined ? [] : [{ path: "other", wals: otherWal, tables }];
       return [{ path: "db", wals: wal, tables }, ...others];
     },
-    backgroundErrors: async () => new Map(this.#disk.backgroundErrors.splice(0)),
+    backgroundErrors: async () =>
+      new Map<string, InfoLogResult>([
+        ...this.#disk.withLog.map((path) => [path, "NoError"] as const),
+        ...this.#disk.backgroundErrors.splice(0),
+      ]),
   };
 
   changingFiles(): readonly ChangingFile[] {

@@ -131,6 +131,22 @@ describe("on a standby", () => {
     },
   );
 
+  test("a small file that is cut short is found between two passes", async () => {
+    const verifier = verify(standby, disk(), 3_600_000, 5);
+    await eventually(() => verifier.status.completedWallMs !== undefined);
+    await truncate(table.replace(/[^/]+$/, "CURRENT"), 3);
+    await eventually(() => verifier.status.damaged.includes("db/CURRENT"));
+  });
+
+  test("the first pass waits for files", async () => {
+    const growing = { image: { files: new Map() }, confirm: async () => undefined };
+    const verifier = verify(standby, growing, 3_600_000, 5);
+    await sleep(50);
+    expect(verifier.status.completedWallMs).toBeUndefined();
+    growing.image.files = new Map(disk().image.files);
+    await eventually(() => verifier.status.completedWallMs !== undefined);
+  });
+
   test("a restart continues a pass, and starts none before its time", async () => {
     const first = verify(standby, disk(), 3_600_000);
     await eventually(() => first.status.completedWallMs !== undefined);
@@ -145,6 +161,7 @@ describe("on a standby", () => {
   });
 });
 
+const refuse = () => Promise.reject(new Error("not expected"));
 const ownDisk = (): VerifiedDisk => primaryDisk(primary.replica, primary.shipper!);
 
 describe("on a primary", () => {
@@ -155,6 +172,44 @@ describe("on a primary", () => {
     await eventually(() => verifier.status.damaged.length > 0);
     expect(verifier.status.damaged).toEqual([`db/${table!.split("/").at(-1)!}`]);
   });
+
+  test("a failure of the master starts a pass", async () => {
+    const verifier = verify(primary, ownDisk(), 3_600_000);
+    await eventually(() => verifier.status.completedWallMs !== undefined);
+    await damage(database.tableFiles[0]!);
+    verifier.masterFailed("it exited with code 1");
+    await eventually(() => verifier.status.damaged.length > 0);
+  });
+
+  test("a table that the failure names is checked before the pass", async () => {
+    const [table] = database.tableFiles;
+    await damage(table!);
+    const verifier = new DiskVerifier(
+      { passMs: 1e9, sizesMs: 1e9, bytesPerSecond: 1e-3 },
+      primary.replica,
+    );
+    verifier.use(ownDisk());
+    verifier.masterFailed(`Corruption: block checksum mismatch in ${table} offset 0 size 26`);
+    running.push(verifier.run(testProblems(), stop.signal));
+    await eventually(() => verifier.status.damaged.length > 0);
+  });
+
+  test.each(["db/000900.sst", "db/000900.blob"])(
+    "the deleted %s costs no barrier",
+    async (path) => {
+      const { image } = primary.shipper!;
+      const table = [...image.files.values()].find(({ kind }) => kind === "table")!;
+      const shipper = {
+        image: { ...image, files: new Map([[path, table]]) },
+        needs: () => false,
+        barrier: refuse,
+        checkpoint: refuse,
+      };
+      await expect(
+        primaryDisk(primary.replica, shipper).confirm(path, deadline()),
+      ).resolves.toBeUndefined();
+    },
+  );
 
   test("files that the master has deleted are no damage", async () => {
     const before = database.tableFiles;

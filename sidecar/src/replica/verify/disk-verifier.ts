@@ -1,3 +1,4 @@
+import { sizeOf } from "../disk/database/consistency.ts";
 import { faultOf } from "../disk/file-fault.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
@@ -81,6 +82,18 @@ export class DiskVerifier {
     this.#changed.notify();
   }
 
+  /**
+   * Damage may be the cause, and a restart reads few tables. So the files that `reason` names are
+   * checked first, and the next pass is due.
+   */
+  masterFailed(reason: string): void {
+    const names = new Set(reason.match(/\d+\.(sst|blob)/g));
+    for (const path of this.#disk?.image.files.keys() ?? [])
+      if (names.has(path.slice(path.lastIndexOf("/") + 1))) this.#suspects.add(path);
+    this.#pass = { ...this.#pass, startedWallMs: this.#deps.clock.wallMs() - this.#config.passMs };
+    this.#changed.notify();
+  }
+
   /** Verifies until `signal` aborts. */
   async run(problems: Problems, signal: AbortSignal): Promise<void> {
     const { clock, damage } = this.#deps;
@@ -96,6 +109,8 @@ export class DiskVerifier {
         try {
           await this.#confirmSuspects(disk, signal);
           const dueInMs = this.#nextPassInMs();
+          // A pass over no files would verify nothing, and delay the first one that does.
+          if (dueInMs <= 0 && !hasFiles(disk)) return;
           if (dueInMs <= 0) await this.#verify(disk, round, signal);
           waitMs = Math.min(dueInMs, sizesMs);
         } catch (error) {
@@ -129,7 +144,7 @@ export class DiskVerifier {
     if (this.#pass.through === undefined)
       this.#pass = { startedWallMs: clock.wallMs(), through: "", completedWallMs };
     const files = [...disk.image.files].toSorted(([left], [right]) => (left < right ? -1 : 1));
-    const bytes = files.reduce((sum, [, file]) => sum + ("size" in file ? file.size : 0), 0);
+    const bytes = files.reduce((sum, [, file]) => sum + (sizeOf(file) ?? 0), 0);
     const bytesPerMs = Math.max(bytesPerSecond / 1000, bytes / passMs);
     const pace = (read: number): Promise<void> => {
       round.progressed();
@@ -156,7 +171,7 @@ export class DiskVerifier {
     this.#sizesComparedMs = clock.monotonicMs();
     for (const [path, file] of disk.image.files) {
       const stat = await fs.stat(layout.toLocal(path));
-      if (stat === undefined || ("size" in file && stat.size < file.size)) this.#suspects.add(path);
+      if (stat === undefined || stat.size < (sizeOf(file) ?? 0)) this.#suspects.add(path);
     }
   }
 
@@ -196,4 +211,8 @@ export class DiskVerifier {
     await fs.writeFileAtomic(folders.verified, Buffer.from(`${JSON.stringify(this.#pass)}\n`));
     this.#savedMs = clock.monotonicMs();
   }
+}
+
+function hasFiles({ image }: VerifiedDisk): boolean {
+  return [...image.files.values()].some(({ kind }) => kind !== "directory");
 }

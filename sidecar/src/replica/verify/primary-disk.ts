@@ -23,9 +23,9 @@ export function primaryDisk(replica: ReplicaDeps, shipper: Shipping): VerifiedDi
     layout.rootOf(path) !== undefined && layout.nameOf(path)?.type !== "current";
   // A compaction may delete thousands at once, so they must cost no barrier each.
   const isCompacted = async (path: ImagePath): Promise<boolean> =>
-    layout.nameOf(path)?.type === "table" &&
-    !shipper.needs(path) &&
-    (await fs.stat(layout.toLocal(path))) === undefined;
+    ["table", "blob"].includes(layout.nameOf(path)?.type ?? "") &&
+    (await fs.stat(layout.toLocal(path))) === undefined &&
+    !shipper.needs(path);
   const findFault = async (path: ImagePath, signal: AbortSignal): Promise<string | undefined> => {
     const file = shipper.image.files.get(path);
     const fault = file && (await faultOf(replica, [path, file], signal));

@@ -132,6 +132,7 @@ export class WiredReplica {
       checkNotDeleted: (signal) => checkNotDeleted(replica.bucket, history.cluster, signal),
       prepareAhead: (...given) => local.prepareAhead(...given),
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
+      suspectDamage: (reason) => this.verifier.masterFailed(reason),
       makeShipper: (input) => this.#makeShipper(input, local),
       prepareUndo: (slot, current, signal) => prepareUndo(deps, { slot, current }, signal),
     };

@@ -187,7 +187,7 @@ const health = z.strictObject({
   ),
   startupTimeout: advanced(
     duration(
-      "A start fails after this long without a successful check or use of processor or disk.",
+      "A start fails after this long without a successful check or use of processor or disk. A restart that uses neither at all can fail after `failover.restartGrace`.",
       {
         min: SECOND,
         max: DAY,

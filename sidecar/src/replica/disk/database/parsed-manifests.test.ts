@@ -34,11 +34,12 @@ function bytesOf(...edits: readonly EditSpec[]): Buffer {
 }
 
 /** `parsed`: how many edits this call had to parse. */
-async function read(): Promise<ParsedManifest & { tables: number[]; parsed: number }> {
+async function read(size?: number): Promise<ParsedManifest & { tables: number[]; parsed: number }> {
   const file = await fs.open(path, "read");
   try {
     applied.mockClear();
-    const found = await manifests.read({ path, file, ...(await file.stat()) });
+    const stat = await file.stat();
+    const found = await manifests.read({ path, file, ...stat, size: size ?? stat.size });
     const tables = [...found.state.tables()].map(({ number }) => number);
     return { ...found, tables, parsed: applied.mock.calls.length };
   } finally {
@@ -123,4 +124,11 @@ test("a MANIFEST that is gone is forgotten", async () => {
   await parseInBackground();
   await writeFile(path, bytesOf(adding(1)));
   expect((await read()).parsed).toBe(1);
+});
+
+test("a read of the beginning keeps the result for the whole file", async () => {
+  await writeFile(path, bytesOf(adding(1), adding(2)));
+  await read();
+  expect((await read(bytesOf(adding(1)).length)).tables).toEqual([1]);
+  expect(await read()).toMatchObject({ tables: [1, 2], parsed: 0 });
 });

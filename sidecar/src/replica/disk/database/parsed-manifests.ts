@@ -62,6 +62,9 @@ export class ParsedManifests {
       const isValid = known !== undefined && (await this.beginsWith(manifest, known, signal));
       const prefix = isValid ? known : emptyPrefix(manifest);
       const problem = await this.#extend(prefix, manifest, signal);
+      // The caller wants only the beginning of the file. The next one needs all of it again.
+      if (known && known.end > manifest.size && known.end <= (await manifest.file.stat()).size)
+        this.#prefixes.set(manifest.path, known);
       return { state: prefix.state.copy(), end: prefix.end, problem };
     });
   }

@@ -1,8 +1,10 @@
 import type { FileStat, FileSystem } from "../../../base/file-system.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
-import { InfoLogScanner } from "../../../rocksdb/info-log.ts";
+import { InfoLogScanner, type InfoLogResult } from "../../../rocksdb/info-log.ts";
 import { directoriesOf, type DatabaseLocation } from "../../disk/files/layout.ts";
 import type { Listings } from "../../disk/files/listing.ts";
+
+export type { BackgroundError, InfoLogResult } from "../../../rocksdb/info-log.ts";
 
 /** File numbers only grow, so the files that RocksDB still writes are among the newest. */
 const NEWEST_MAX = 64;
@@ -61,22 +63,29 @@ export class DatabaseActivity {
   }
 
   /**
-   * The errors that have made a database read-only since the last call, by its path. A `LOG` from
-   * before `sinceWallMs` belongs to an earlier run. Not for concurrent calls.
+   * What each database's `LOG` shows since the last call, by its path. It lacks those without a
+   * usable one. A `LOG` from before `sinceWallMs` belongs to an earlier run. Not for concurrent
+   * calls.
    */
-  async backgroundErrors(sinceWallMs: number): Promise<Map<string, string>> {
+  async backgroundErrors(
+    sinceWallMs: number,
+    onUnreadable: (error: unknown) => void,
+  ): Promise<Map<string, InfoLogResult>> {
     const paths = new Set(this.#deps.databases().map(({ location }) => location.path));
     for (const path of this.#logs.keys()) if (!paths.has(path)) this.#logs.delete(path);
+    const results = new Map<string, InfoLogResult>();
     for (const path of paths) {
-      const stat = await this.#deps.fs.stat(`${path}/LOG`);
-      if (stat?.kind === "file" && wallMsOf(stat) >= sinceWallMs) await this.#scan(path, stat);
+      try {
+        const stat = await this.#deps.fs.stat(`${path}/LOG`);
+        if (stat?.kind !== "file" || wallMsOf(stat) < sinceWallMs) continue;
+        await this.#scan(path, stat);
+        const result = this.#logs.get(path)?.scanner.take();
+        if (result !== undefined) results.set(path, result);
+      } catch (error) {
+        onUnreadable(error);
+      }
     }
-    const errors = new Map<string, string>();
-    for (const [path, { scanner }] of this.#logs) {
-      const error = scanner.take();
-      if (error !== undefined) errors.set(path, error);
-    }
-    return errors;
+    return results;
   }
 
   async #scan(path: string, { inode, size }: FileStat): Promise<void> {
