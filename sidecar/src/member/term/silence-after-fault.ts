@@ -1,7 +1,7 @@
 import type { Failure } from "../../../../api/src/failure-causes.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
-import type { BackgroundError } from "../../replica/ship/source/database-activity.ts";
+import type { BackgroundError } from "../../replica/ship/ship-types.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps } from "../member-deps.ts";

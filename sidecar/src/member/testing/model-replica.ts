@@ -1,4 +1,3 @@
-import type { InfoLogResult } from "../../replica/ship/source/database-activity.ts";
 import type { ChangingFile } from "../../replica/ship/source/cut.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
@@ -8,6 +7,7 @@ import type { Position, ReadEntry } from "../../log/format/entry.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
 import type { Appended, Draft, LogReader, LogWriter } from "../../log/log-types.ts";
 import type {
+  InfoLogResult,
   NewestFiles,
   ShippedCut,
   CheckpointReason,

@@ -11,6 +11,8 @@ import type {
 } from "./checkpoint/checkpoint-types.ts";
 import type { DatabaseActivity, NewestFiles } from "./source/database-activity.ts";
 
+export type { BackgroundError, InfoLogResult } from "../../rocksdb/info-log.ts";
+
 export type { CheckpointReason, UntilDownloaded, NewestFiles };
 
 export interface ShipStatus extends UploadStatus {

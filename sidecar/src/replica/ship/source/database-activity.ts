@@ -4,8 +4,6 @@ import { InfoLogScanner, type InfoLogResult } from "../../../rocksdb/info-log.ts
 import { directoriesOf, type DatabaseLocation } from "../../disk/files/layout.ts";
 import type { Listings } from "../../disk/files/listing.ts";
 
-export type { BackgroundError, InfoLogResult } from "../../../rocksdb/info-log.ts";
-
 /** File numbers only grow, so the files that RocksDB still writes are among the newest. */
 const NEWEST_MAX = 64;
 /** RocksDB writes little after an error, so the end of a `LOG` is enough. */
