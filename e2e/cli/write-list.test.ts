@@ -5,9 +5,9 @@ import { mkdtempSync, readdirSync, readFileSync, renameSync, rmSync } from "node
 import { statfsSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "@jest/globals";
+import { afterAll, afterEach, beforeAll, describe, expect, jest, test } from "@jest/globals";
 import { SeededRandom } from "../../sidecar/sim/environment/seeded-random.ts";
-import type { FileHandle } from "../../sidecar/src/base/file-system.ts";
+import type { FileHandle, FileStat } from "../../sidecar/src/base/file-system.ts";
 import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { shipDefaults } from "../../sidecar/src/replica/ship/ship-config.ts";
@@ -31,16 +31,33 @@ let journal: string;
 let bench: Bench;
 let program: ChildProcessWithoutNullStreams;
 let readBytes = 0;
+let fileSyncs = 0;
+/** A file system doesn't reuse an inode on demand. */
+let bornLaterNs = 0n;
+/** Runs before each read of the journal. */
+let onRead: (() => Promise<void> | void) | undefined;
 
 class CountingFileSystem extends HookedFileSystem {
+  override async stat(path: string): Promise<FileStat | undefined> {
+    const stat = await super.stat(path);
+    if (path !== journal || stat?.bornNs === undefined) return stat;
+    return { ...stat, bornNs: stat.bornNs + bornLaterNs };
+  }
+
   override async open(...call: Parameters<HookedFileSystem["open"]>): Promise<FileHandle> {
     const handle = await super.open(...call);
     if (call[0] !== journal) return handle;
     const read = handle.read.bind(handle);
+    const sync = handle.sync.bind(handle);
     return Object.assign(handle, {
-      read: (target: Uint8Array, position: number) => {
+      sync: (...what: Parameters<FileHandle["sync"]>) => {
+        fileSyncs++;
+        return sync(...what);
+      },
+      read: async (target: Uint8Array, position: number) => {
         readBytes += target.length;
-        return read(target, position);
+        await onRead?.();
+        return await read(target, position);
       },
     });
   }
@@ -62,13 +79,13 @@ function startProgram(compiler = "cc"): void {
 }
 
 /** A primary that ships only when a barrier waits, and whose journal has a complete list. */
-async function start(compiler = "cc"): Promise<void> {
+async function start(compiler = "cc", size = SIZE): Promise<void> {
   const wal = { ...shipDefaults.wal, maxDelayMs: 60_000 };
   const config = { wal, chunkBytes: CHUNK, writeListDirectory: join(root, "writes") };
   bench = await Bench.open({ fs: new CountingFileSystem(new NodeFileSystem()), config });
   journal = join(bench.directory, "journal");
   await bench.create();
-  writeFileSync(journal, randomBytes(SIZE));
+  writeFileSync(journal, randomBytes(size));
   bench.start();
   await bench.barrier();
   startProgram(compiler);
@@ -97,10 +114,13 @@ async function expectShipped(): Promise<void> {
 }
 
 const named = (): unknown => bench.shipper.status.unprotectedFiles;
+const lists = (): string[] => readdirSync(join(root, "writes"));
+const steps = (): Buffer => readFileSync(join(root, "writes", lists()[0] ?? "")).subarray(0, 8);
 const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
 
 (isListing ? describe : describe.skip)("a large journal with the library", () => {
   afterEach(async () => {
+    onRead = undefined;
     program.kill("SIGKILL");
     await bench.close();
   });
@@ -150,7 +170,84 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
     startProgram();
     await change("pwrite", 0, 20);
     await synced();
-    expect(named()).toEqual(NAMED);
+    expect([named(), lists()]).toEqual([NAMED, []]);
+  });
+
+  test.each([
+    ..."stdio fdopen freopen stderr dprintf mmap pwritev2 sendfile splice".split(" "),
+    ..."copy_file_range aio_write lio_listio io_submit EMFILE".split(" "),
+  ])("a listed write doesn't hide a write with %s in another thread", async (how) => {
+    await start("cc", 100 * CHUNK);
+    await change(`during 0 10 ${how}`, 20 * CHUNK, 10);
+    await synced();
+  });
+
+  test.each(["cc", "musl-gcc"].filter((each) => onPath(each)))(
+    "no write is listed while a mapping exists that is older than the list (%s)",
+    async (compiler) => {
+      await start(compiler);
+      await bench.die();
+      await change("mmap", 100 * CHUNK, 10);
+      bench.restart();
+      bench.start();
+      await bench.barrier();
+      await change("pwrite", 0, 10);
+      await synced();
+      expect(lists().map((name) => statSync(join(root, "writes", name)).size)).toEqual([0]);
+    },
+  );
+
+  test("a process that opens the journal with stdio stops the listing in the others", async () => {
+    await start();
+    const first = program;
+    startProgram();
+    await change("stdio", 0, 10);
+    program.kill("SIGKILL");
+    program = first;
+    const before = steps();
+    await change("pwrite", 0, 10);
+    expect(steps()).toEqual(before);
+  });
+
+  test("a write to a file without a list doesn't ask for its times", async () => {
+    await start();
+    program.stdin.write("no-fstat 0 10\n");
+    expect(await once(program, "exit")).toEqual([0, null]);
+  });
+
+  test("the end of the master compares a listed file up to the limit whole", async () => {
+    await start("cc", 128 * CHUNK);
+    await change("during 0 10 syscall", 100 * CHUNK, 10);
+    await bench.shipper.finish(AbortSignal.timeout(60_000));
+    await expectShipped();
+  });
+
+  test("the end of the master doesn't wait for a write in which it was killed", async () => {
+    await start();
+    program.stdin.write("during 0 10 exit 0 0\n");
+    await once(program, "exit");
+    const sleep = jest.spyOn(SystemClock.prototype, "sleep");
+    await bench.shipper.finish(AbortSignal.timeout(60_000));
+    const polls = sleep.mock.calls.filter(([ms]) => ms === 1);
+    sleep.mockRestore();
+    expect(polls).toHaveLength(0);
+    await expectShipped();
+  });
+
+  test.each(["truncated", "created again"])("a journal that is %s is listed again", async (how) => {
+    await start();
+    if (how === "truncated") await change("O_TRUNC", 150 * CHUNK, 10);
+    else {
+      bornLaterNs++;
+      writeFileSync(journal, randomBytes(SIZE));
+    }
+    await synced();
+    for (let count = 0; count < 2; count++) {
+      await change("pwrite", 0, 10);
+      await synced();
+    }
+    await change("pwrite", 100 * CHUNK, 10);
+    expect([await synced(), named()]).toEqual([BLOCK, []]);
   });
 
   test("a page that was mapped and dirty before the list began hides no write", async () => {
@@ -179,14 +276,42 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
     expect(named()).toEqual(NAMED);
   });
 
-  test("with more writes than the list holds, the journal is named until the next one", async () => {
+  test("with more writes than the list holds, each barrier compares the whole journal", async () => {
+    await start();
+    for (const chunk of [100, 50, 150]) {
+      await change("threads", chunk * CHUNK, LIST_FORMAT.records + 1);
+      await synced();
+      expect(named()).not.toContainEqual(NAMED[0]);
+    }
+  });
+
+  test("the list doesn't overflow while the whole journal is compared", async () => {
     await start();
     await change("threads", 100 * CHUNK, LIST_FORMAT.records + 1);
+    let [reads, writing] = [0, Promise.resolve()];
+    onRead = () => {
+      if (++reads % 50 === 0 && reads < 200)
+        writing = writing.then(() => change("threads", 0, 3000));
+      return writing;
+    };
+    fileSyncs = 0;
+    await bench.barrier();
     await synced();
-    expect(named()).toEqual(NAMED);
+    // Each overflow syncs the journal.
+    expect(fileSyncs).toBe(1);
+  });
+
+  test("a journal is named until the first plan with its list is shipped", async () => {
+    await start();
+    await change("O_TRUNC", 150 * CHUNK, 10);
+    await synced();
     await change("pwrite", 0, 10);
     await synced();
-    expect(named()).toEqual([]);
+    await change("pwrite", 100 * CHUNK, 10);
+    const seen = new Set<string>();
+    onRead = () => void seen.add(JSON.stringify(named()));
+    await synced();
+    expect([[...seen], named()]).toEqual([[JSON.stringify(NAMED)], []]);
   });
 
   test("barriers that run during the writes miss none", async () => {
@@ -243,6 +368,6 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
     }
     rmSync(journal);
     await bench.barrier();
-    expect(readdirSync(join(root, "writes"))).toEqual([]);
+    expect(lists()).toEqual([]);
   });
 });

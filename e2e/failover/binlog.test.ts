@@ -1,5 +1,5 @@
 import { randomBytes } from "node:crypto";
-import { readdirSync, rmSync, statSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { beforeAll, expect, jest, test } from "@jest/globals";
 import type { MemberProcess } from "../cli/member-process.ts";
@@ -28,6 +28,13 @@ beforeAll(async () => {
 function logBytes(): number {
   const log = join(cluster.root, "bucket", "log");
   return readdirSync(log).reduce((sum, name) => sum + statSync(join(log, name)).size, 0);
+}
+
+/** Throws if the last binlog has no list of writes. */
+function listedBinlogWrites({ data }: MemberProcess): number {
+  const binlog = readdirSync(data).findLast((name) => /^binlog\.\d+$/.test(name)) ?? "";
+  const { dev, ino } = statSync(join(data, binlog));
+  return readFileSync(join(data, ".metamaster", "writes", `${dev}-${ino}`)).readUInt32LE() / 2;
 }
 
 /** Waits until a member is primary and its server answers. */
@@ -120,6 +127,8 @@ test("with OnSync no client needs the barrier, because MariaDB syncs RocksDB and
   const leader = await primaryOf(members, usr);
   const table = "TABLE meta.t (id VARCHAR(40) PRIMARY KEY) ENGINE=RocksDB";
   await connect(usr, leader).query(`CREATE DATABASE meta; CREATE ${table}`);
+  const noise = `CREATE TABLE meta.noise ENGINE=RocksDB SELECT REPEAT('x', ${2 * BINLOG_BYTES}) x`;
+  await connect(usr, leader).query(noise);
   const write = async (member: MemberProcess, writer: number): Promise<void> => {
     const connection = connect(usr, member);
     for (let n = 1; ; n++) {
@@ -132,6 +141,7 @@ test("with OnSync no client needs the barrier, because MariaDB syncs RocksDB and
   const details = (): string => leader.output.slice(-4000);
   await until("rows are written", () => acknowledged.length >= ROWS, { details });
   await leader.untilStatusShows(/^durability OnSync/m);
+  expect(listedBinlogWrites(leader)).toBeGreaterThan(ROWS / WRITERS / 2);
   killTree(leader.pid);
   await leader.ended;
   await Promise.all(writers);

@@ -21,17 +21,23 @@
  * With `OnSync` it also lists the writes to large extra files, so that a barrier reads only those
  * ranges. sidecar/src/replica/ship/source/write-list.ts has the format.
  *
- * Of libc the code needs only __errno_location, environ and the stack protector: the same file works
- * with glibc and musl, and the constructor runs before libc is ready. It works without /proc.
+ * Of libc the code needs only __errno_location, environ, fileno, the stack protector and the functions
+ * that it hides: the same file works with glibc and musl, and the constructor runs before libc is
+ * ready. It works without /proc.
  */
 #define _GNU_SOURCE
+#include <aio.h>
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/aio_abi.h>
 #include <linux/magic.h>
 #include <signal.h>
+#include <stdarg.h>
+#include <stdio.h>
 #include <sys/file.h>
 #include <sys/mman.h>
+#include <sys/sendfile.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/statfs.h>
@@ -48,16 +54,21 @@ static struct sockaddr_un syncs = {.sun_family = AF_UNIX};
 static struct sockaddr_un syncs_anywhere = {.sun_family = AF_UNIX};
 static struct sockaddr_un starts = {.sun_family = AF_UNIX};
 static struct stat first_stderr;
+static int is_loaded;
 
 extern char **environ;
 extern int *__errno_location(void);
-/* Before glibc 2.34, only a program that is linked with libdl has it. */
+/* Before glibc 2.34, only a program that is linked with libdl has it. All have the other two. */
 #pragma weak dlsym
+extern void *__libc_dlopen_mode(const char *, int) __attribute__((weak));
+extern void *__libc_dlsym(void *, const char *) __attribute__((weak));
 
 /* The functions of libc, or of another preloaded library, that ours hide. Null if unknown. */
-typedef long (*function)(long, long, long, long);
+typedef long (*function)(long, long, long, long, long, long);
 static struct {
   function write, writev, pwrite, pwritev, ftruncate, fallocate, posix_fallocate;
+  function mmap, sendfile, splice, pwritev2, copy_file_range, fopen, fdopen, freopen;
+  function vdprintf, __vdprintf_chk, aio_write, lio_listio;
 } next;
 
 static long call6(long number, long a, long b, long c, long d, long e, long f) {
@@ -207,6 +218,32 @@ static void find_next_functions(void) {
 #define FIND(name) next.name = (function)dlsym(RTLD_NEXT, #name)
   FIND(write), FIND(writev), FIND(pwrite), FIND(pwritev);
   FIND(ftruncate), FIND(fallocate), FIND(posix_fallocate);
+  FIND(mmap), FIND(sendfile), FIND(splice), FIND(fopen), FIND(fdopen), FIND(freopen);
+}
+
+static function find_next(const char *name) {
+  void *found = dlsym ? dlsym(RTLD_NEXT, name) : 0;
+  if (found || !__libc_dlopen_mode || !__libc_dlsym) return (function)found;
+  void *library = __libc_dlopen_mode("librt.so.1", RTLD_LAZY | RTLD_NOLOAD);
+  if (!library) library = __libc_dlopen_mode("libc.so.6", RTLD_LAZY | RTLD_NOLOAD);
+  return library ? (function)__libc_dlsym(library, name) : 0;
+}
+
+/* For functions that not every libc has, or that may be called before the constructor. */
+#define NEXT(name) (next.name ? next.name : (next.name = find_next(#name)))
+
+/*
+ * A Bloom filter of the files that this process or its forks can write without a record. It has a
+ * byte for each bit, so that it needs no lock. Null if there is no memory: then no write is listed.
+ */
+static volatile char *unlisted;
+enum { UNLISTED_BITS = 22 };
+
+static void map_unlisted(void) {
+  if (unlisted) return;
+  const long start = call6(SYS_mmap, 0, 1 << UNLISTED_BITS, PROT_READ | PROT_WRITE,
+                           MAP_SHARED | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+  if (start > 0) unlisted = (char *)start;
 }
 
 /* glibc passes the environment, and may not have `environ` yet. musl has it, and passes nothing. */
@@ -214,6 +251,7 @@ __attribute__((constructor)) static void on_load(int count, char **arguments, ch
   char *hold = 0;
   (void)count, (void)arguments;
   if (dlsym) find_next_functions();
+  is_loaded = 1;
   if (is_setuid()) return;
   for (char **line = environ ? environ : passed; *line; line++) {
     const char *value;
@@ -222,6 +260,7 @@ __attribute__((constructor)) static void on_load(int count, char **arguments, ch
     if ((value = after(*line, "METAMASTER_HOLD="))) set_address(&starts, 0, hold = (char *)value);
   }
   if (syncs.sun_path[0]) CALL(SYS_newfstatat, 2, "", &first_stderr, AT_EMPTY_PATH);
+  if (syncs.sun_path[0]) map_unlisted();
   if (!starts.sun_path[0]) return;
   wait_for_start();
   /* Programs that this process starts don't ask again. */
@@ -235,6 +274,10 @@ struct identity {
 };
 
 static const struct identity UNKNOWN = {0, 0, 0, 0};
+
+static unsigned long device_of(unsigned long major, unsigned long minor) {
+  return (minor & 0xff) | major << 8 | (minor & ~0xfful) << 12;
+}
 
 /* Like fstatat. Returns the type of the file, such as S_IFREG; 0 after an error. */
 static int identify(long file, const char *path, struct identity *identity) {
@@ -291,8 +334,7 @@ static void wait_for_mapping(const char *line, struct range synced) {
   /* The offset. */
   read_number(&line, 16);
   const unsigned long major = read_number(&line, 16), minor = read_number(&line, 16);
-  const unsigned long device = (minor & 0xff) | major << 8 | (minor & ~0xfful) << 12;
-  const struct identity mapped = {device, read_number(&line, 10), 0, 0};
+  const struct identity mapped = {device_of(major, minor), read_number(&line, 10), 0, 0};
   struct identity named;
   while (*line == ' ') line++;
   /* On btrfs and overlayfs, stat reports another device than this list. */
@@ -368,17 +410,60 @@ struct record {
 
 static const long END_OF_FILE = __LONG_MAX__;
 
+/* A byte at this position in a list ends the listing, in all processes. */
+static const long STOP_POSITION = sizeof(long) + RECORDS * sizeof(struct record);
+/* Instead of a system call: the record says that any byte may have changed. */
+enum { NO_CALL = -1 };
+
+/* False unless it is a regular file. Asks for no time, because NFS would flush the file for that. */
+static int identify_file(int file, struct identity *identity) {
+  struct statx status;
+  const long error = call6(SYS_statx, file, (long)"", AT_EMPTY_PATH | AT_STATX_DONT_SYNC,
+                           STATX_TYPE | STATX_INO | STATX_BTIME, (long)&status, 0);
+  if (error < 0) return error != -EBADF && identify(file, "", identity) == S_IFREG;
+  const long born = status.stx_btime.tv_sec * NS_PER_SECOND + status.stx_btime.tv_nsec;
+  *identity = (struct identity){device_of(status.stx_dev_major, status.stx_dev_minor),
+                                status.stx_ino, 0, status.stx_mask & STATX_BTIME ? born : 0};
+  return S_ISREG(status.stx_mode);
+}
+
+/* One of the file's two places in `unlisted`. */
+static volatile char *place_of(const struct identity *file, int which) {
+  const unsigned long odd = which ? 0x9e3779b97f4a7c15 : 0xc2b2ae3d27d4eb4f;
+  const unsigned long hash = ((file->device * odd + file->inode) * odd + file->born) * odd;
+  return unlisted + (hash >> (64 - UNLISTED_BITS));
+}
+
+static void add_unlisted(const struct identity *file) {
+  if (!is_loaded) map_unlisted();
+  if (unlisted) *place_of(file, 0) = *place_of(file, 1) = 1;
+  __atomic_thread_fence(__ATOMIC_SEQ_CST);
+}
+
+/* Can the file be written without a record? Then its time is the only sign of such a write. */
+static int is_unlisted(long list, const struct identity *file) {
+  char stop;
+  struct identity stream;
+  __atomic_thread_fence(__ATOMIC_SEQ_CST);
+  if (!unlisted || (*place_of(file, 0) && *place_of(file, 1))) return 1;
+  /* stdout and stderr need no fopen. */
+  for (int each = 1; each <= 2; each++)
+    if (identify_file(each, &stream) && stream.device == file->device && stream.inode == file->inode)
+      return 1;
+  return CALL(SYS_pread64, list, &stop, 1, STOP_POSITION) != 0;
+}
+
 /* Opens the list of writes to this file. Negative if the sidecar has not created one. */
-static long open_list(int file) {
+static long open_list(int file, const struct identity *identity) {
   char path[sizeof syncs.sun_path + 64], *at = path;
-  struct stat status;
   struct statfs system;
-  if (!syncs.sun_path[0] || CALL(SYS_fstat, file, &status, 0, 0) < 0 || !S_ISREG(status.st_mode))
-    return -1;
   for (at = write_text(path, syncs.sun_path); at > path && at[-1] != '/';) at--;
-  at = write_number(write_text(at, "writes/"), status.st_dev);
-  write_number(write_text(at, "-"), status.st_ino);
+  at = write_number(write_text(at, "writes/"), identity->device);
+  write_number(write_text(at, "-"), identity->inode);
   const long list = CALL(SYS_openat, AT_FDCWD, path, O_RDWR | O_CLOEXEC | O_NOFOLLOW, 0);
+  /* For example, no descriptor is free. Another thread may have the list open. */
+  if (list < 0 && list != -ENOENT && CALL(SYS_faccessat, AT_FDCWD, path, F_OK, 0) != -ENOENT)
+    add_unlisted(identity);
   if (list < 0) return list;
   /* These move the time at each write, and at the first write to a mapped page after a sync. */
   if (CALL(SYS_fstatfs, file, &system, 0, 0) == 0 &&
@@ -389,12 +474,18 @@ static long open_list(int file) {
   return -1;
 }
 
+/* Gives the file the kernel's time, which no record has. */
+static long touch(int file) {
+  const struct timespec times[] = {{0, UTIME_OMIT}, {0, UTIME_NOW}};
+  return CALL(SYS_utimensat, file, 0, times, 0);
+}
+
 /* Makes the system call, and sets the range that it may have changed. `size` is the file's. */
 static long call_with_range(long number, int file, long a, long b, long c, long size,
                             struct record *record) {
   const int has_position = number == SYS_write || number == SYS_writev;
   long start = has_position ? CALL(SYS_lseek, file, 0, SEEK_CUR, 0) : c;
-  const long result = CALL(number, file, a, b, c);
+  const long result = number == NO_CALL ? -1 : CALL(number, file, a, b, c);
   record->start = 0;
   record->end = END_OF_FILE;
   if (number == SYS_ftruncate) {
@@ -411,21 +502,29 @@ static long call_with_range(long number, int file, long a, long b, long c, long 
   return result;
 }
 
+static long call_unlisted(const struct identity *identity, long number, int file, long a, long b,
+                          long c) {
+  add_unlisted(identity);
+  return number == NO_CALL ? touch(file) : CALL(number, file, a, b, c);
+}
+
 /*
  * Makes the system call and adds it to the list, which the caller has locked. Then it gives the file
  * a modification time just before the kernel's clock, which no later write can give it. So each
  * write that is not listed shows. After any error here, the sidecar finds a time that is not listed.
  */
-static long call_and_list(long list, long number, int file, long a, long b, long c) {
+static long call_and_list(long list, const struct identity *identity, long number, int file, long a,
+                          long b, long c) {
   struct stat status;
   struct timespec now = {0, 0};
   struct record record;
   unsigned long steps = 0;
-  if (CALL(SYS_pread64, list, &steps, sizeof steps, 0) < 0) return CALL(number, file, a, b, c);
+  if (is_unlisted(list, identity) || CALL(SYS_pread64, list, &steps, sizeof steps, 0) < 0)
+    return call_unlisted(identity, number, file, a, b, c);
   steps |= 1;
   if (CALL(SYS_pwrite64, list, &steps, sizeof steps, 0) != sizeof steps ||
       CALL(SYS_fstat, file, &status, 0, 0) < 0)
-    return CALL(number, file, a, b, c);
+    return call_unlisted(identity, number, file, a, b, c);
   const long result = call_with_range(number, file, a, b, c, status.st_size, &record);
   const unsigned long count = steps++ / 2;
   CALL(SYS_clock_gettime, CLOCK_REALTIME_COARSE, &now, 0, 0);
@@ -437,31 +536,65 @@ static long call_and_list(long list, long number, int file, long a, long b, long
   const long position = sizeof steps + count % RECORDS * sizeof record;
   if (CALL(SYS_pwrite64, list, &record, sizeof record, position) != sizeof record) return result;
   CALL(SYS_utimensat, file, 0, times, 0);
+  /* That may have erased the time of another thread's write. The sidecar still waits for the step. */
+  if (is_unlisted(list, identity)) touch(file);
   CALL(SYS_pwrite64, list, &steps, sizeof steps, 0);
   return result;
 }
 
-/* The lock holds for all threads and processes. Closes the list. */
-static long call_locked(long list, long number, int file, long a, long b, long c) {
+/* The lock holds for all threads and processes. */
+static long call_locked(long list, const struct identity *identity, long number, int file, long a,
+                        long b, long c) {
   const unsigned long all = ~0ul;
   unsigned long blocked = 0;
   /* A signal handler that writes to this file would wait for the lock forever. */
   CALL(SYS_rt_sigprocmask, SIG_BLOCK, &all, &blocked, sizeof all);
   const long result = CALL(SYS_flock, list, LOCK_EX, 0, 0) == 0
-                          ? call_and_list(list, number, file, a, b, c)
-                          : CALL(number, file, a, b, c);
+                          ? call_and_list(list, identity, number, file, a, b, c)
+                          : call_unlisted(identity, number, file, a, b, c);
   /* A child that was forked in the meantime shares the descriptor, so closing doesn't unlock. */
   CALL(SYS_flock, list, LOCK_UN, 0, 0);
-  CALL(SYS_close, list, 0, 0, 0);
   CALL(SYS_rt_sigprocmask, SIG_SETMASK, &blocked, 0, sizeof all);
   return result;
 }
 
+/* False if the sidecar has removed the list. */
+static int close_list(long list) {
+  struct stat status;
+  const int exists = CALL(SYS_fstat, list, &status, 0, 0) == 0 && status.st_nlink > 0;
+  CALL(SYS_close, list, 0, 0, 0);
+  return exists;
+}
+
+/* Call it after a write that no list has. The sidecar may have created one in the meantime. */
+static void list_whole_file(int file, const struct identity *identity) {
+  for (long list; (list = open_list(file, identity)) >= 0;) {
+    call_locked(list, identity, NO_CALL, file, 0, 0, 0);
+    if (close_list(list)) return;
+  }
+}
+
 /* Without a list the call goes to libc, where a thread that waits for a socket can be cancelled. */
 static long change(function hidden, long number, int file, long a, long b, long c) {
-  const long list = open_list(file);
-  if (list >= 0) return finish(call_locked(list, number, file, a, b, c));
-  return hidden ? hidden(file, a, b, c) : finish(CALL(number, file, a, b, c));
+  struct identity identity;
+  const int is_file = syncs.sun_path[0] && identify_file(file, &identity);
+  const long list = is_file ? open_list(file, &identity) : -1;
+  const long result = list >= 0 ? finish(call_locked(list, &identity, number, file, a, b, c))
+                      : hidden  ? hidden(file, a, b, c, 0, 0)
+                                : finish(CALL(number, file, a, b, c));
+  if (is_file && (list < 0 || !close_list(list))) list_whole_file(file, &identity);
+  return result;
+}
+
+/* From now on no process sets the time of this file. */
+static void stop_listing(int file) {
+  struct identity identity;
+  if ((is_loaded && !syncs.sun_path[0]) || !identify_file(file, &identity)) return;
+  add_unlisted(&identity);
+  const long list = is_loaded ? open_list(file, &identity) : -1;
+  if (list < 0) return;
+  CALL(SYS_pwrite64, list, "", 1, STOP_POSITION);
+  CALL(SYS_close, list, 0, 0, 0);
 }
 
 ssize_t write(int file, const void *bytes, size_t size) {
@@ -490,10 +623,128 @@ int fallocate(int file, int mode, off_t offset, off_t size) {
 
 /* It returns the error number. Where the file system can't reserve space, glibc writes zeros. */
 int posix_fallocate(int file, off_t offset, off_t size) {
-  const long list = open_list(file);
-  if (list >= 0 && call_locked(list, SYS_fallocate, file, 0, offset, size) == 0) return 0;
-  if (next.posix_fallocate) return next.posix_fallocate(file, offset, size, 0);
-  return -CALL(SYS_fallocate, file, 0, offset, size);
+  const int before = *__errno_location();
+  const int error = change(0, SYS_fallocate, file, 0, offset, size) == 0 ? 0 : *__errno_location();
+  *__errno_location() = before;
+  if (error != EOPNOTSUPP || !next.posix_fallocate) return error;
+  stop_listing(file);
+  return next.posix_fallocate(file, offset, size, 0, 0, 0);
+}
+
+/*
+ * The remaining functions write without a record, or open a way to do so. Each stops the listing
+ * first, because a listed write in another thread would erase the time that shows such a write.
+ */
+
+static long pass_on(function hidden, long number, long a, long b, long c, long d, long e, long f) {
+  return hidden ? hidden(a, b, c, d, e, f) : finish(call6(number, a, b, c, d, e, f));
+}
+
+/* For a function that is not a system call. */
+#define PASS_ON(name, a, b, c, d) \
+  (NEXT(name) ? next.name((long)(a), (long)(b), (long)(c), (long)(d), 0, 0) : finish(-ENOSYS))
+
+ssize_t pwritev2(int file, const struct iovec *parts, int count, off_t offset, int flags) {
+  stop_listing(file);
+  if (NEXT(pwritev2)) return next.pwritev2(file, (long)parts, count, offset, flags, 0);
+  return finish(call6(SYS_pwritev2, file, (long)parts, count, offset, 0, flags));
+}
+
+ssize_t sendfile(int to, int from, off_t *offset, size_t size) {
+  stop_listing(to);
+  return pass_on(next.sendfile, SYS_sendfile, to, from, (long)offset, size, 0, 0);
+}
+
+ssize_t splice(int from, off_t *start, int to, off_t *offset, size_t size, unsigned flags) {
+  stop_listing(to);
+  return pass_on(next.splice, SYS_splice, from, (long)start, to, (long)offset, size, flags);
+}
+
+ssize_t copy_file_range(int from, off_t *start, int to, off_t *offset, size_t size, unsigned flags) {
+  stop_listing(to);
+  return pass_on(NEXT(copy_file_range), SYS_copy_file_range, from, (long)start, to, (long)offset,
+                 size, flags);
+}
+
+/* The protection doesn't matter, because mprotect can change it. An allocator may be the caller. */
+void *mmap(void *start, size_t size, int protection, int flags, int file, off_t offset) {
+  if ((flags & MAP_SHARED) && !(flags & MAP_ANONYMOUS) &&
+      (CALL(SYS_fcntl, file, F_GETFL, 0, 0) & O_ACCMODE) == O_RDWR)
+    stop_listing(file);
+  return (void *)pass_on(next.mmap, SYS_mmap, (long)start, size, protection, flags, file, offset);
+}
+
+static FILE *opened(long stream, const char *mode) {
+  if (stream == 0 || stream == -1) return 0;
+  int writes = *mode != 'r';
+  for (; *mode; mode++) writes |= *mode == '+';
+  if (writes) stop_listing(fileno((FILE *)stream));
+  return (FILE *)stream;
+}
+
+FILE *fopen(const char *path, const char *mode) {
+  return opened(PASS_ON(fopen, path, mode, 0, 0), mode);
+}
+
+FILE *fdopen(int file, const char *mode) { return opened(PASS_ON(fdopen, file, mode, 0, 0), mode); }
+
+FILE *freopen(const char *path, const char *mode, FILE *stream) {
+  return opened(PASS_ON(freopen, path, mode, stream, 0), mode);
+}
+
+/* A va_list is an array on amd64. On arm64 it is a struct that is passed by its address. */
+#if defined(__x86_64__)
+#define PASSED(values) (values)
+#else
+#define PASSED(values) (&(values))
+#endif
+
+int vdprintf(int file, const char *format, va_list values) {
+  stop_listing(file);
+  return PASS_ON(vdprintf, file, format, PASSED(values), 0);
+}
+
+int __vdprintf_chk(int file, int level, const char *format, va_list values) {
+  stop_listing(file);
+  return PASS_ON(__vdprintf_chk, file, level, format, PASSED(values));
+}
+
+int dprintf(int file, const char *format, ...) {
+  va_list values;
+  va_start(values, format);
+  const int result = vdprintf(file, format, values);
+  va_end(values);
+  return result;
+}
+
+int __dprintf_chk(int file, int level, const char *format, ...) {
+  va_list values;
+  va_start(values, format);
+  const int result = __vdprintf_chk(file, level, format, values);
+  va_end(values);
+  return result;
+}
+
+int aio_write(struct aiocb *request) {
+  stop_listing(request->aio_fildes);
+  return PASS_ON(aio_write, request, 0, 0, 0);
+}
+
+int lio_listio(int mode, struct aiocb *const requests[restrict], int count,
+               struct sigevent *restrict event) {
+  for (int i = 0; i < count; i++)
+    if (requests[i] && requests[i]->aio_lio_opcode == LIO_WRITE)
+      stop_listing(requests[i]->aio_fildes);
+  return PASS_ON(lio_listio, mode, requests, count, event);
+}
+
+/* From libaio, which returns -errno. */
+int io_submit(aio_context_t context, long count, struct iocb **requests) {
+  for (long i = 0; requests && i < count; i++) {
+    const int kind = requests[i] ? requests[i]->aio_lio_opcode : IOCB_CMD_NOOP;
+    if (kind == IOCB_CMD_PWRITE || kind == IOCB_CMD_PWRITEV) stop_listing(requests[i]->aio_fildes);
+  }
+  return CALL(SYS_io_submit, context, count, requests, 0);
 }
 
 #define WITH_64(name) extern __typeof__(name) name##64 __attribute__((alias(#name)))
@@ -502,3 +753,12 @@ WITH_64(pwritev);
 WITH_64(ftruncate);
 WITH_64(fallocate);
 WITH_64(posix_fallocate);
+WITH_64(sendfile);
+WITH_64(mmap);
+WITH_64(fopen);
+WITH_64(freopen);
+/* These have other types or names in the headers, but are the same functions. */
+#define ALIAS(alias, name) __asm__(".globl " #alias "\n.set " #alias ", " #name)
+ALIAS(pwritev64v2, pwritev2);
+ALIAS(aio_write64, aio_write);
+ALIAS(lio_listio64, lio_listio);

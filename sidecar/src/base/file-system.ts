@@ -79,6 +79,8 @@ export interface FileStat {
   readonly size: number;
   /** Nanoseconds since 1970. */
   readonly modifiedNs: bigint;
+  /** When the file was created, if that is known. */
+  readonly bornNs?: bigint | undefined;
   readonly inode: bigint;
   readonly device: bigint;
   readonly links: number;

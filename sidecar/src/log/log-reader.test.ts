@@ -142,9 +142,19 @@ describe("reading on", () => {
       return log.bucket.calls.length;
     };
     await getsAfter(0);
-    expect([await getsAfter(16), await getsAfter(32)]).toEqual([17, 34]);
-    await getsAfter(100);
+    expect([await getsAfter(16), await getsAfter(36)]).toEqual([17, 42]);
     expect(most()).toBeGreaterThan(4);
+  });
+
+  test("doesn't take a failed prefetch for the end of the log", async () => {
+    const log = await setUp(40);
+    const get = log.store.get.bind(log.store);
+    const failing = new Set([logKey(10)]);
+    log.store.get = (key, call) =>
+      failing.delete(key) ? Promise.reject(new Error("timeout")) : get(key, call);
+    for (let slot = 0; slot <= 11; slot++) await log.reader.read(slot, never);
+    await settle();
+    expect(log.bucket.calls).toContain(`get ${logKey(19)}`);
   });
 
   test("prefetches for a caller that reads slot after slot by number", async () => {

@@ -25,9 +25,12 @@ const NEAR_SLOTS = 8;
 const FAR_BYTES_MAX = MIB / 2;
 /**
  * A reader that was at the end of the log is soon there again, and each prefetch past the end costs
- * a request. So it prefetches one more slot only after this many small entries.
+ * a request. So it prefetches one slot after `first` small entries, and one more after each
+ * `step`.
  */
-const ENTRIES_PER_PREFETCH = 16;
+const SPARING = { first: 16, step: 4 };
+
+type Prefetched = Uint8Array | undefined | "failed";
 
 export interface LogReaderConfig {
   /** The most entries that are prefetched while catching up. */
@@ -55,7 +58,7 @@ export class BucketLogReader implements LogReader {
   readonly #strays: Strays;
   readonly #snapshots: BucketSnapshotReader;
   /** Prefetched bytes by slot. If a prefetch fails or finds nothing, the slot is fetched again. */
-  readonly #prefetched = new Map<number, Promise<Uint8Array | undefined>>();
+  readonly #prefetched = new Map<number, Promise<Prefetched>>();
   /** Slots that are too large to be prefetched until they are near. */
   readonly #large = new Set<number>();
   #lastFound = -2;
@@ -94,7 +97,7 @@ export class BucketLogReader implements LogReader {
   async #readOn(slot: number, signal: AbortSignal): Promise<ReadEntry | undefined> {
     const wasPrefetched = this.#prefetched.has(slot);
     const ahead = await this.#takePrefetched(slot);
-    const entry = await this.#read(slot, ahead, signal);
+    const entry = await this.#read(slot, ahead === "failed" ? undefined : ahead, signal);
     if (entry === undefined || (wasPrefetched && ahead === undefined)) {
       this.#foundInARow = 0;
       this.#lastEmpty = slot;
@@ -171,7 +174,7 @@ export class BucketLogReader implements LogReader {
   /**
    * The prefetched bytes of the slot, if any. Drops prefetched slots that will not be read next.
    */
-  async #takePrefetched(slot: number): Promise<Uint8Array | undefined> {
+  async #takePrefetched(slot: number): Promise<Prefetched> {
     const ahead = this.#prefetched.get(slot);
     this.#large.delete(slot);
     for (const known of this.#prefetched.keys())
@@ -185,7 +188,7 @@ export class BucketLogReader implements LogReader {
     const isSparing = last.position.slot - before === this.#lastEmpty && last.size < FAR_BYTES_MAX;
     const count = Math.min(
       readAhead,
-      isSparing ? Math.floor(before / ENTRIES_PER_PREFETCH) : before,
+      isSparing ? 1 + Math.floor((before - SPARING.first) / SPARING.step) : before,
       Math.floor(readAheadBytes / last.size),
     );
     for (let slot = last.position.slot + 1; slot <= last.position.slot + count; slot++) {
@@ -197,7 +200,7 @@ export class BucketLogReader implements LogReader {
         fetched.catch((error: unknown) => {
           if (!isNear && hasCode(error, "ObjectTooLarge") && this.#prefetched.delete(slot))
             this.#large.add(slot);
-          return undefined;
+          return "failed" as const;
         }),
       );
     }

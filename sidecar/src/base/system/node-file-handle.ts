@@ -91,6 +91,8 @@ export function toStat(stats: BigIntStats): FileStat {
   return {
     size: Number(stats.size),
     modifiedNs: stats.mtimeNs,
+    // Without statx, Node.js reports the time of the last change instead.
+    bornNs: stats.birthtimeNs === stats.ctimeNs ? undefined : stats.birthtimeNs,
     inode: stats.ino,
     device: stats.dev,
     links: Number(stats.nlink),

@@ -230,6 +230,7 @@ export class PrimaryShipper implements Shipper {
 
   masterStarting(): void {
     this.#hasMasterStarted = true;
+    this.#files.extraFiles.lists.masterEnded(false);
     for (const database of this.#files.databases) database.masterStarting();
     this.#restart = undefined;
     if (!this.#startsWithImage)

@@ -39,7 +39,8 @@ test("the rate is that of the last minute, without the requests of the start", (
 });
 
 test.each([
-  ["Idle", false, true, "Bucket", false],
+  ["Idle", false, false, "Bucket", false],
+  ["Barriers", false, true, "Bucket", false],
   ["Wal", true, false, "Bucket", false],
   ["Wal", true, true, "Standby", true],
   ["Barriers", true, true, "Bucket", false],

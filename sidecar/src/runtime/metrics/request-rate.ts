@@ -7,7 +7,7 @@ const PERIOD_MS = 10_000;
 const PERIODS = 6;
 /** As in the price lists of stores. */
 const MONTH_MS = 730 * 3_600_000;
-/** With less WAL than this, polls and heartbeats cost more. */
+/** With fewer WAL writes and barriers than this, polls and heartbeats cost more. */
 const IDLE_WRITES_PER_SECOND = 0.25;
 
 type Counts = Record<"puts" | "gets" | "walWrites" | "barriers", number>;
@@ -82,7 +82,7 @@ export class RequestRate {
 
 /** Both rates are per second. */
 function causeOf({ waitFor, hasTails }: BarrierPath, walWrites: number, barriers: number): string {
-  if (walWrites < IDLE_WRITES_PER_SECOND) return "Idle";
+  if (Math.max(walWrites, barriers) < IDLE_WRITES_PER_SECOND) return "Idle";
   if (hasTails || barriers < IDLE_WRITES_PER_SECOND) return "Wal";
   return waitFor === "Bucket" ? "Barriers" : "NoTails";
 }

@@ -18,6 +18,8 @@ import type { Uploader } from "./uploader.ts";
 
 /** So many ends of data before a hole are compared: a preallocated journal continues there. */
 const DATA_ENDS_MAX = 4;
+/** The list of writes is read again after so many compared chunks. */
+const KEEP_UP_CHUNKS = 8;
 
 export interface ChunkPlanInput {
   readonly local: string;
@@ -72,6 +74,7 @@ export class ChunkPlan {
     const written = state === "unchanged" ? undefined : await list?.plan(listed);
     if (state !== "unchanged") changes.listed(written !== undefined);
     this.#choose(written);
+    let compared = 0;
     while (this.#wanted.length > 0) {
       const wanted = this.#wanted;
       this.#wanted = [];
@@ -79,6 +82,7 @@ export class ChunkPlan {
         const bytes = this.#buffers.pop()?.fill(0) ?? new Uint8Array(known.chunkBytes);
         await this.#compare(index, bytes, this.#parts.get(index), inner);
         this.#buffers.push(bytes);
+        if (++compared % KEEP_UP_CHUNKS === 0) await list?.keepUp(listed);
       });
     }
     const found = this.#found.toSorted((left, right) => left.index - right.index);

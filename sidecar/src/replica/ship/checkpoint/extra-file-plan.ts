@@ -198,6 +198,7 @@ async function planChunks(
     const input = { local, handle, stat, known, changes, state, list, room, uploader };
     const plan = new ChunkPlan({ ...input, folded: folded.get(file) ?? new Set() });
     const chunks = await plan.run(signal);
+    if (stat.size < known.size) extraFiles.lists.shrank(extraFile);
     const after = await handle.stat();
     // Bytes that the master has appended since the cut were not read.
     const hasOnlyGrown = after.size > stat.size && !plan.isOverwritten && !changes.isOverwritten;

@@ -38,6 +38,8 @@ export class FileChanges {
   due: Due | undefined;
   /** The last change made the file larger, and the sweeps since then have not ended. */
   #hasGrown = false;
+  /** `isListed`, and a plan has shipped what the barriers before the list may have missed. */
+  #isShippedByList = false;
   #writtenMs = 0;
   #sweep: { index: number; readonly startMs: number } | undefined;
 
@@ -57,13 +59,24 @@ export class FileChanges {
    * Growth doesn't show that the other bytes are the same: a B-tree grows and changes at once.
    */
   isTooLarge(count: number): boolean {
-    return !this.isListed && count > COMPARED_CHUNKS_MAX && (this.#hasGrown || this.isOverwritten);
+    return (
+      !this.#isShippedByList &&
+      count > COMPARED_CHUNKS_MAX &&
+      (this.#hasGrown || this.isOverwritten)
+    );
   }
 
   /** The first plan without a list compares everything: the status doesn't name the file yet. */
   listed(isListed: boolean): void {
     if (this.isListed && !isListed) this.require().isWhole = true;
     this.isListed = isListed;
+    this.#isShippedByList &&= isListed;
+  }
+
+  /** `isMissed`: the file was gone before the plan could read it. */
+  shipped(isMissed: boolean): void {
+    this.due = undefined;
+    if (!isMissed) this.#isShippedByList = this.isListed;
   }
 
   changed(index: number): void {

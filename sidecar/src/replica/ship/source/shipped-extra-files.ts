@@ -12,7 +12,7 @@ import {
 } from "../../disk/files/extra-files.ts";
 import { settledAfterMs } from "../../disk/files/listing.ts";
 import { FileClock, isSettledAt } from "./file-clock.ts";
-import { FileChanges } from "./extra-file-changes.ts";
+import { COMPARED_CHUNKS_MAX, FileChanges } from "./extra-file-changes.ts";
 import type { Links } from "./links.ts";
 import { hasAccess, type ShippedImage } from "./shipped-image.ts";
 import { WriteLists, type WriteList } from "./write-list.ts";
@@ -149,8 +149,9 @@ export class ShippedExtraFiles {
     this.#isPlanWanted = true;
   }
 
-  /** The master has ended. The next plan compares all files that it wrote without a list. */
+  /** The master has ended. The next plan compares what it wrote, except large listed files. */
   compareAll(): void {
+    this.lists.masterEnded(true);
     this.#isAllWanted = true;
   }
 
@@ -169,8 +170,9 @@ export class ShippedExtraFiles {
     }
     this.#synced.clear();
     for (const isListed of [false, true]) this.#sweep(isListed, nowMs);
-    for (const changes of this.#isAllWanted ? this.#changes.values() : []) {
-      if (!changes.isWritten || changes.isListed) continue;
+    for (const [path, changes] of this.#isAllWanted ? this.#changes : []) {
+      if (!changes.isWritten) continue;
+      if (changes.isListed && this.#chunksOf(path) > COMPARED_CHUNKS_MAX) continue;
       changes.require().isWhole = true;
       this.#isPlanDue = true;
     }
@@ -255,7 +257,7 @@ export class ShippedExtraFiles {
   shipped(listing: ExtraFileListing): void {
     if (this.has(listing)) return;
     this.#isPlanDue = false;
-    for (const changes of this.#changes.values()) changes.due = undefined;
+    for (const [path, changes] of this.#changes) changes.shipped(this.missed.has(path));
     this.lists.shipped(this.missed);
     const nowMs = this.#deps.clock.monotonicMs();
     const seen = new Map<string, Seen>();

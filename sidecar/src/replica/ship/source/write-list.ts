@@ -6,11 +6,10 @@ import type { ExtraFile, ExtraFileListing } from "../../disk/files/extra-files.t
 
 /**
  * The format of a list, in little-endian numbers of 8 bytes. The first number counts steps: one
- * when a write begins, and one when it has ended. A ring of records follows, one for each write.
+ * when a write begins, and one when it has ended. A ring of records follows, one for each write. A
+ * byte after the ring tells the library to list no more writes.
  */
 export const LIST_FORMAT = { headerBytes: 8, recordBytes: 32, records: 8192 };
-/** The library keeps writing while the ring is read. */
-const UNREAD_MAX = LIST_FORMAT.records - 1024;
 /** A write that takes longer may never end: its process may have been killed. */
 const WRITE_MS_MAX = 1000;
 /** In a pod the lists are in memory, and their volume has room for so many. */
@@ -58,6 +57,8 @@ export interface WriteListDeps {
 export class WriteList {
   /** Up to the last read of the list, the file differs from the image only in the listed ranges. */
   isComplete = false;
+  /** No write is running, so one that has begun never ends. */
+  hasMasterEnded = false;
   readonly path: string;
   readonly #deps: WriteListDeps;
   /** By chunk. A range stays until a plan that has compared it is shipped. */
@@ -67,6 +68,7 @@ export class WriteList {
   /** The file's time after them; undefined if the ranges don't reach back to the image. */
   #timeNs: bigint | undefined;
   #isRefuted = false;
+  #isKeepingUp = false;
 
   private constructor(deps: WriteListDeps, path: string, count: number, timeNs?: bigint) {
     this.#deps = deps;
@@ -87,14 +89,21 @@ export class WriteList {
     const list = await deps.fs.open(path, "readWrite", permissions);
     try {
       await deps.fs.setAccess(path, permissions, stat.owner);
-      const count = Math.floor((await stepsOf(list)) / 2);
+      const count = await countOf(list);
       return new WriteList(deps, path, count, equalsImage ? stat.modifiedNs : undefined);
     } finally {
       await list.close();
     }
   }
 
-  /** The master also writes in a way that the library doesn't see. The list never counts again. */
+  get isRefuted(): boolean {
+    return this.#isRefuted;
+  }
+
+  /**
+   * The master also writes in a way that the library doesn't see. The list never counts again, not
+   * even after a pause: a listed write may hide the next such write.
+   */
   refute(): void {
     this.#isRefuted = true;
     this.#forget();
@@ -105,6 +114,19 @@ export class WriteList {
     await this.#follow(file);
     for (const range of this.#ranges.values()) range.isPlanned = true;
     return this.isComplete ? new Map(this.#ranges) : undefined;
+  }
+
+  /** Call it during a long plan, so that the ring doesn't overflow. */
+  async keepUp(file: ListedFile): Promise<void> {
+    if (!this.isComplete || this.#isKeepingUp) return;
+    this.#isKeepingUp = true;
+    const list = await this.#deps.fs.open(this.path, "read").catch(withoutList);
+    try {
+      if (list !== undefined) await this.#readUpTo(await countOf(list), list, file);
+    } finally {
+      this.#isKeepingUp = false;
+      await list?.close();
+    }
   }
 
   /** These chunks equal the image, so the plan of a later cut need not compare them again. */
@@ -147,7 +169,7 @@ export class WriteList {
         if (!this.isComplete || this.#count > Math.ceil(first / 2)) return;
         if (steps === before && steps % 2 === 0)
           return this.endsWith(modifiedNs) ? undefined : this.refute();
-        if (clock.monotonicMs() > untilMs) return this.#forget();
+        if (this.hasMasterEnded || clock.monotonicMs() > untilMs) return this.#forget();
         if (steps % 2 === 1) await clock.sleep(1);
         before = steps;
       }
@@ -158,15 +180,18 @@ export class WriteList {
 
   async #readUpTo(count: number, list: FileHandle, file: ListedFile): Promise<void> {
     if (count === this.#count) return;
-    if (count < this.#count || count > this.#count + UNREAD_MAX) {
+    if (count < this.#count) {
       this.#count = count;
       return this.#forget();
     }
-    const writes = await writesOf(list, this.#count, count);
-    const hasGap = writes.some(
-      ({ beforeNs }, index) => beforeNs !== (writes[index - 1]?.afterNs ?? this.#timeNs),
-    );
-    if (hasGap && this.isComplete) return this.refute();
+    const from = count - this.#count < LIST_FORMAT.records ? this.#count : count - 1;
+    const writes = await writesOf(list, from, count);
+    // The library keeps writing while the ring is read.
+    const hasOverflowed = (await countOf(list)) - this.#count >= LIST_FORMAT.records;
+    const hasGap =
+      hasOverflowed ||
+      writes.some(({ beforeNs }, at) => beforeNs !== (writes[at - 1]?.afterNs ?? this.#timeNs));
+    if (hasGap && !hasOverflowed && this.isComplete) return this.refute();
     // A mapped page that is dirty takes writes without a new time. After a sync none is.
     if (hasGap) await file.handle.sync("Data");
     for (const write of hasGap ? [{ start: 0, end: file.size }] : writes) this.#add(write, file);
@@ -193,12 +218,21 @@ export class WriteList {
   }
 }
 
+interface KnownList {
+  readonly list: WriteList;
+  /** Of the file. A new file often gets the inode of a removed one. */
+  readonly bornNs: bigint | undefined;
+  readonly usedMs: number;
+}
+
 /** The lists of one epoch. The library lists the writes to a file once its list exists. */
 export class WriteLists {
   readonly #deps: WriteListDeps;
   readonly #directory: string | undefined;
   /** By the path of the extra file. */
-  readonly #lists = new Map<string, { readonly list: WriteList; usedMs: number }>();
+  readonly #lists = new Map<string, KnownList>();
+  /** The refuted lists that are no longer on the disk, where each would slow down writes. */
+  readonly #removed = new WeakSet<WriteList>();
   #isTidy = false;
 
   /** `directory`: undefined if the master runs without the library. */
@@ -208,8 +242,9 @@ export class WriteLists {
   }
 
   get({ path, stat }: ExtraFile): WriteList | undefined {
-    const list = this.#lists.get(path)?.list;
-    return list?.path === this.#pathOf(stat) ? list : undefined;
+    const { list, bornNs } = this.#lists.get(path) ?? {};
+    const isNewFile = bornNs !== undefined && stat.bornNs !== undefined && bornNs !== stat.bornNs;
+    return list?.path === this.#pathOf(stat) && !isNewFile ? list : undefined;
   }
 
   /** Undefined if there is no room for another list. See `WriteList.create` for `equalsImage`. */
@@ -224,7 +259,8 @@ export class WriteLists {
         .catch(withoutList);
       this.#isTidy &&= list !== undefined;
     }
-    if (list !== undefined) this.#lists.set(file.path, { list, usedMs });
+    const bornNs = file.stat.bornNs ?? this.#lists.get(file.path)?.bornNs;
+    if (list !== undefined) this.#lists.set(file.path, { list, bornNs, usedMs });
     return list;
   }
 
@@ -232,8 +268,22 @@ export class WriteLists {
   async keepOnly(listing: ExtraFileListing): Promise<void> {
     if (this.#lists.size === 0) return;
     const kept = new Set(listing.map((file) => this.get(file)));
-    for (const [path, { list }] of this.#lists) if (!kept.has(list)) this.#drop(path);
+    for (const [path, { list }] of this.#lists) {
+      if (!kept.has(list)) this.#drop(path);
+      if (!list.isRefuted || this.#removed.has(list)) continue;
+      this.#removed.add(list);
+      this.#isTidy = false;
+    }
     await this.#tidy().catch(withoutList);
+  }
+
+  /** `truncate` and `O_TRUNC` move the time without a record. The file may get a new list. */
+  shrank(file: ExtraFile): void {
+    if (this.get(file)?.isRefuted === true) this.#drop(file.path);
+  }
+
+  masterEnded(hasEnded: boolean): void {
+    for (const { list } of this.#lists.values()) list.hasMasterEnded = hasEnded;
   }
 
   /** The last plan is in the image, except for the files in `missed`. */
@@ -243,9 +293,14 @@ export class WriteLists {
 
   #makeRoom(path: string, nowMs: number): boolean {
     this.#drop(path);
-    for (const [other, { usedMs }] of this.#lists)
-      if (this.#lists.size >= LISTS_MAX && nowMs - usedMs >= IDLE_MS) this.#drop(other);
-    return this.#lists.size < LISTS_MAX;
+    const used = this.#used();
+    const idle = used.find(([, { usedMs }]) => nowMs - usedMs >= IDLE_MS);
+    if (used.length >= LISTS_MAX && idle !== undefined) this.#drop(idle[0]);
+    return used.length < LISTS_MAX || idle !== undefined;
+  }
+
+  #used(): [string, KnownList][] {
+    return [...this.#lists].filter(([, { list }]) => !list.isRefuted);
   }
 
   #drop(path: string): void {
@@ -256,7 +311,7 @@ export class WriteLists {
   async #tidy(): Promise<void> {
     if (this.#isTidy || this.#directory === undefined) return;
     const { fs } = this.#deps;
-    const used = new Set([...this.#lists.values()].map(({ list }) => list.path));
+    const used = new Set(this.#used().map(([, { list }]) => list.path));
     await fs.makeDirectory(this.#directory);
     for (const { name, kind } of await fs.list(this.#directory)) {
       const path = `${this.#directory}/${name}`;
@@ -280,6 +335,11 @@ async function stepsOf(list: FileHandle): Promise<number> {
   const bytes = Buffer.alloc(LIST_FORMAT.headerBytes);
   await list.read(bytes, 0);
   return Number(BigInt.asUintN(52, bytes.readBigUInt64LE()));
+}
+
+/** The writes that have ended. */
+async function countOf(list: FileHandle): Promise<number> {
+  return Math.floor((await stepsOf(list)) / 2);
 }
 
 async function writesOf(list: FileHandle, from: number, to: number): Promise<Write[]> {
