@@ -1,7 +1,7 @@
 /*
  * `journal-program FILE` reads lines `HOW OFFSET SIZE`. For each it changes the file in that way,
- * and prints a line. Each write has other bytes than the one before. After `during`, the next line runs
- * inside a listed write to OFFSET, just before the library sets the file's time.
+ * and prints a line. Each write has other bytes than the one before. After `during`, the next
+ * line runs inside a listed write to OFFSET, just before the library sets the file's time.
  */
 #define _GNU_SOURCE
 #include <aio.h>
@@ -78,7 +78,8 @@ static void write_with_stdio(FILE *stream) {
 static void write_with_aio(int is_list) {
   struct aiocb request = {.aio_fildes = file, .aio_buf = bytes, .aio_nbytes = size};
   request.aio_offset = offset, request.aio_lio_opcode = LIO_WRITE;
-  check((is_list ? lio_listio(LIO_WAIT, (struct aiocb *[]){&request}, 1, 0) : aio_write(&request)) == 0);
+  struct aiocb *list[] = {&request};
+  check((is_list ? lio_listio(LIO_WAIT, list, 1, 0) : aio_write(&request)) == 0);
   while (aio_error(&request) != 0) usleep(1000);
 }
 
@@ -133,7 +134,8 @@ static int filter_call(int number, int action, int flags) {
       BPF_STMT(BPF_LD | BPF_W | BPF_ABS, 0), BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, number, 0, 1),
       BPF_STMT(BPF_RET | BPF_K, action), BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW)};
   check(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0);
-  const int result = syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, flags, &(struct sock_fprog){4, steps});
+  const struct sock_fprog filter = {4, steps};
+  const int result = syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, flags, &filter);
   check(result >= 0);
   return result;
 }
@@ -178,7 +180,8 @@ static void write_with_libaio(void) {
   struct io_event event;
   struct iocb request = {.aio_fildes = file, .aio_lio_opcode = IOCB_CMD_PWRITE};
   request.aio_buf = (long)bytes, request.aio_nbytes = size, request.aio_offset = offset;
-  check(syscall(SYS_io_setup, 1, &context) == 0 && submit(context, 1, (struct iocb *[]){&request}) == 1);
+  check(syscall(SYS_io_setup, 1, &context) == 0);
+  check(submit(context, 1, (struct iocb *[]){&request}) == 1);
   check(syscall(SYS_io_getevents, context, 1, 1, &event, 0) == 1 && event.res == size);
 }
 #endif

@@ -21,9 +21,9 @@
  * With `OnSync` it also lists the writes to large extra files, so that a barrier reads only those
  * ranges. sidecar/src/replica/ship/source/write-list.ts has the format.
  *
- * Of libc the code needs only __errno_location, environ, fileno, the stack protector and the functions
- * that it hides: the same file works with glibc and musl, and the constructor runs before libc is
- * ready. It works without /proc.
+ * Of libc the code needs only __errno_location, environ, fileno, the stack protector and the
+ * functions that it hides: the same file works with glibc and musl, and the constructor runs before
+ * libc is ready. It works without /proc.
  */
 #define _GNU_SOURCE
 #include <aio.h>
@@ -536,7 +536,7 @@ static long call_and_list(long list, const struct identity *identity, long numbe
   const long position = sizeof steps + count % RECORDS * sizeof record;
   if (CALL(SYS_pwrite64, list, &record, sizeof record, position) != sizeof record) return result;
   CALL(SYS_utimensat, file, 0, times, 0);
-  /* That may have erased the time of another thread's write. The sidecar still waits for the step. */
+  /* That may have erased the time of another thread's write. The sidecar still waits for us. */
   if (is_unlisted(list, identity)) touch(file);
   CALL(SYS_pwrite64, list, &steps, sizeof steps, 0);
   return result;
