@@ -20,7 +20,7 @@ export type CheckpointReason =
   | "Stop";
 
 /** What standbys download before a checkpoint takes effect. */
-export interface NamedUploads {
+interface NamedUploads {
   /** Of the last `upload` entry. */
   readonly slot: number;
   /** When a standby with the primary's link will have them, monotonic. */

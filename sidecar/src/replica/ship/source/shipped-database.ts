@@ -20,7 +20,7 @@ import {
   type ChangingFile,
 } from "./cut.ts";
 import { ManifestTracker, type CutWal } from "./manifest-tracker.ts";
-import { findOpenTransactions } from "./open-transactions.ts";
+import { findOpenTransactions } from "../../disk/database/open-transactions.ts";
 import type { WalChunk } from "./wal-file.ts";
 import { WalSet, type WalSetDeps } from "./wal-set.ts";
 import { WalStream } from "./wal-stream.ts";

@@ -1,11 +1,11 @@
-import { hasTwoPhaseCommit } from "../../disk/database/newest-options.ts";
+import { hasTwoPhaseCommit } from "./newest-options.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import type { Logger } from "../../../base/logger.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import type { SequenceCounter } from "../../../rocksdb/sequence-counter.ts";
 import { WalCursor } from "../../../rocksdb/wal-cursor.ts";
-import type { DatabaseLocation } from "../../disk/files/layout.ts";
-import { readWal } from "../../disk/database/read-wal.ts";
+import type { DatabaseLocation } from "../files/layout.ts";
+import { readWal } from "./read-wal.ts";
 
 export interface OpenTransactionsDeps {
   readonly fs: FileSystem;
