@@ -9,18 +9,28 @@
 //                         that to so many bytes a second.
 //   GET /list?after=KEY   the next rows without those of --fill, like examples/kv-master
 #include <rocksdb/db.h>
-#include <rocksdb/rate_limiter.h>
+#include <rocksdb/listener.h>
 #include <rocksdb/sst_file_writer.h>
 #include <signal.h>
 
+#include <atomic>
 #include <random>
+#include <thread>
 
 #include "../../e2e/rocksdb/master/network.h"
 #include "../../e2e/rocksdb/master/rows.h"
 
 namespace {
 
-constexpr int64_t kUnlimited = 1LL << 40;
+// How long a compaction needs for each table, in microseconds.
+std::atomic<int64_t> table_us{0};
+
+struct Pacer : rocksdb::EventListener {
+  void OnTableFileCreationStarted(const rocksdb::TableFileCreationBriefInfo& table) override {
+    if (table.reason == rocksdb::TableFileCreationReason::kCompaction)
+      std::this_thread::sleep_for(std::chrono::microseconds(table_us));
+  }
+};
 
 constexpr size_t kFillValueBytes = 4000;
 // The keys of --fill sort before this key, and those of clients after it.
@@ -76,10 +86,9 @@ bool Handle(const std::string& path, const std::string& body, Barrier& barrier, 
   if (path == "/compact") {
     rocksdb::CompactRangeOptions options;
     options.bottommost_level_compaction = rocksdb::BottommostLevelCompaction::kForceOptimized;
-    const auto limiter = db->GetDBOptions().rate_limiter;
-    if (!body.empty()) limiter->SetBytesPerSecond(std::stoll(body));
+    if (!body.empty()) table_us = 1e6 * db->GetOptions().target_file_size_base / std::stod(body);
     Check(db->CompactRange(options, nullptr, nullptr), "compact");
-    limiter->SetBytesPerSecond(kUnlimited);
+    table_us = 0;
     return true;
   }
   if (path.rfind("/ingest/", 0) == 0) {
@@ -135,7 +144,7 @@ int main(int argc, char** argv) {
   signal(SIGTERM, [](int) { _exit(0); });
   rocksdb::Options options;
   options.create_if_missing = true;
-  options.rate_limiter.reset(rocksdb::NewGenericRateLimiter(kUnlimited));
+  options.listeners.push_back(std::make_shared<Pacer>());
   options.compression = rocksdb::kNoCompression;
   options.level_compaction_dynamic_level_bytes = true;
   options.target_file_size_base = flags.Number("table-bytes", 0);

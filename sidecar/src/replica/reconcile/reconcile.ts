@@ -45,6 +45,8 @@ export interface ReconcileDeps extends RestoreDeps {
    * only this disk may have.
    */
   readonly untilConformant: (signal: AbortSignal) => Promise<void>;
+  /** The disk is a primary's, which may claim at once. So that check should begin now. */
+  readonly onPrimaryDisk?: () => void;
 }
 
 export interface ReconcileResult {
@@ -101,6 +103,7 @@ export class Reconciler {
       replica.logger.error({ err: found.error }, messageOf(found.error));
     const state = found.found === "state" ? found.state : undefined;
     if (state !== undefined) this.#checkCluster(state);
+    if (state?.role === "primary") this.#deps.onPrimaryDisk?.();
     if (state === undefined && hasData) await this.#deps.untilConformant(signal);
     if (!(await hasEntries(replica.reader, signal)))
       return { reconciled: this.#reconcileEmptyLog(state, data), identities: new Map() };

@@ -113,7 +113,11 @@ export class WiredReplica {
       bodyBytesMax: config.ship.entryBodyBytesMax,
     };
     const local = new LocalReplica(
-      { ...deps, untilConformant: (signal) => untilConformant(conformance, signal) },
+      {
+        ...deps,
+        untilConformant: (signal) => untilConformant(conformance, signal),
+        onPrimaryDisk: () => void conformance.within(0, new AbortController().signal),
+      },
       { bootstrap: isFounder ? "Adopt" : bootstrap, farSlots: config.farSlots },
     );
     return {

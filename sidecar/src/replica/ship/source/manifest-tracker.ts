@@ -237,14 +237,19 @@ export class ManifestTracker {
     signal: AbortSignal,
   ): Promise<boolean> {
     if (stat.name !== known.name || stat.size < known.end) return false;
-    await this.follow({ ...stat, size: known.end }, undefined, signal);
+    // The whole file is parsed already, and usually decides.
+    await this.follow(stat, undefined, signal);
+    if (this.hasFlushAfter(known.end)) return false;
+    if (this.wholeEnd !== known.end) {
+      this.restart();
+      await this.follow({ ...stat, size: known.end }, undefined, signal);
+    }
     if (!isDeepStrictEqual(this.position, known)) return false;
     const minimum = this.#state.oldestWalToKeep();
     this.#lastDependentEnd = 0;
     const wal = { isManifestShipped: true, covers: () => false, readAhead: async () => {} };
     await this.follow(stat, wal, signal);
-    const hasFlushed = this.hasFlushAfter(known.end) || this.#state.oldestWalToKeep() !== minimum;
-    const isResumed = this.#lastDependentEnd === 0 && !hasFlushed;
+    const isResumed = this.#lastDependentEnd === 0 && this.#state.oldestWalToKeep() === minimum;
     if (isResumed) this.#continuesFormer = !isShipped;
     else this.#lastDependentEnd = this.wholeEnd;
     return isResumed;
