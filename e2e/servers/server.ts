@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { binaryPath, type ServerName } from "./catalog.ts";
 import { freePort } from "../tools/free-port.ts";
 import { GuardedProcess } from "./guarded-process.ts";
-import { completeHalfPuts } from "./half-put.ts";
+import { completeHalfPuts, storedFiles } from "./half-put.ts";
 
 export const accessKey = "metamastertest";
 export const secretKey = "metamaster-test-secret";
@@ -81,10 +81,11 @@ export class StoreServer {
 
   /** Starts a killed server again, on the same port and with the same folder. */
   async restart(): Promise<void> {
+    const isFakeGcs = this.name === "fake-gcs-server";
+    const files = isFakeGcs ? await storedFiles(join(this.folder, "root")) : [];
     this.#process = await launch(this.name, this.host, this.port, this.folder);
     await ready(this.name, this.host, this.port, this.#process);
-    if (this.name === "fake-gcs-server")
-      await completeHalfPuts(this.endpoint, join(this.folder, "root"));
+    await completeHalfPuts(this.endpoint, files);
   }
 
   async stop(): Promise<void> {

@@ -130,8 +130,14 @@ function durabilityText({ mode, isInForce, message = "" }: StatusView["durabilit
   return `${mode}${isInForce ? " is proven." : " is set, but not proven."} ${message}`;
 }
 
-function bucketText({ lagSeconds, unreachableFrom }: StatusView["bucket"]): string {
+function bucketText({ lagSeconds, unreachableFrom, firstUpload }: StatusView["bucket"]): string {
   if (unreachableFrom.length > 0) return `which ${unreachableFrom.join(", ")} can't reach`;
+  if (firstUpload !== undefined) {
+    const { share, secondsLeft } = firstUpload;
+    const left =
+      secondsLeft === undefined ? "" : `, about ${approximateDuration(secondsLeft)} left`;
+    return `has no write until the first upload ends: ${Math.floor(100 * share)} %${left}`;
+  }
   if (lagSeconds === undefined) return "state of the upload unknown";
   return lagSeconds < 1
     ? "has everything up to now"

@@ -78,6 +78,8 @@ export interface StatusView {
   readonly bucket: {
     readonly url: string;
     readonly lagSeconds: number | undefined;
+    /** Set while it has no database yet. */
+    readonly firstUpload?: { readonly share: number; readonly secondsLeft: number | undefined };
     /** Members that report an error of the bucket. */
     readonly unreachableFrom: readonly string[];
   };
@@ -155,7 +157,17 @@ export function statusView(observation: Observation): StatusView {
         ({ report }) => report?.acknowledgedWrites?.cautions ?? [],
       ),
     },
-    bucket: { url: spec.bucket.url, lagSeconds: ship?.durableLagSeconds, unreachableFrom },
+    bucket: {
+      url: spec.bucket.url,
+      lagSeconds: ship?.durableLagSeconds,
+      unreachableFrom,
+      ...(ship?.firstUpload && {
+        firstUpload: {
+          share: ship.firstUpload.doneBytes / ship.firstUpload.totalBytes,
+          secondsLeft: ship.tableSecondsLeft,
+        },
+      }),
+    },
     requests: sumRequests(members.map(({ report }) => report?.requests)),
     restorable: restorableOf(observation),
     quarantines: members.flatMap(quarantineLines),

@@ -1,4 +1,5 @@
 import { hasCode, messageOf } from "../../base/errors.ts";
+import { writeLagBytes } from "../../replica/ship/ship-types.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
 import type { FailedMember } from "../rules/failed-terms.ts";
 import type { MemberDeps } from "../member-deps.ts";
@@ -104,20 +105,31 @@ async function shipCheckpoint(
     // The primary acts on a stop or a failure only afterwards.
     let hasFailed = false;
     void term.failed.then(() => (hasFailed = true));
-    const hasProgressed = (): boolean => isUploading() && !hasFailed && !stop.aborted;
+    const isShipping = watchShipping(term);
+    const hasProgressed = (): boolean => isShipping() && !hasFailed && !stop.aborted;
     await withDeadline({ ...limit, hasProgressed, what: "shipping before the handover" }, (inner) =>
       term.ship(inner),
     );
   }
 }
 
-/** The result says whether an upload has advanced since it was last called. */
+/** The result says whether tables have advanced since it was last called. */
 function watchUploads(term: Term): () => boolean {
-  let bytes = term.shipStatus?.uploadedBytes;
+  return watch(() => term.shipStatus?.uploadedBytes ?? 0);
+}
+
+/** The same for tables and WAL. */
+function watchShipping(term: Term): () => boolean {
+  const watches = [watchUploads(term), watch(() => -writeLagBytes(term.shipStatus))];
+  return () => watches.map((hasGrown) => hasGrown()).includes(true);
+}
+
+function watch(read: () => number): () => boolean {
+  let value = read();
   return () => {
-    const before = bytes;
-    bytes = term.shipStatus?.uploadedBytes;
-    return bytes !== before;
+    const before = value;
+    value = read();
+    return value > before;
   };
 }
 
@@ -171,9 +183,9 @@ export async function shipAndRelease(
   const { deps } = context;
   const { term, to, failed } = handover;
   term.signal.throwIfAborted();
-  const isUploading = watchUploads(term);
+  const isShipping = watchShipping(term);
   const hasProgressed = (): boolean => {
-    if (!isUploading()) return false;
+    if (!isShipping()) return false;
     term.enter("Stopping");
     return true;
   };

@@ -47,6 +47,21 @@ test("if the first upload ends before the master starts, its syncs wait from the
   expect(phases).not.toContain("Uploading");
 });
 
+test("after a restart the master doesn't wait for the first upload of an adoption", async () => {
+  a.disk.rows.push("from before the cluster");
+  const makeShipper: Replication["makeShipper"] = async (input) => {
+    const shipper = new ModelShipper(a.disk, 0, input, a.clock);
+    shipper.catchUp = () => new Promise<never>(() => {});
+    return { shipper, tasks: [] };
+  };
+  a.start(
+    { bootstrap: "Adopt" },
+    { makeShipper, reconcile: async () => ({ state: "Ahead", image: EMPTY_IMAGE }) },
+  );
+  await world.until(() => a.role === "Primary", 10_000);
+  expect(a.master.running).toBe(true);
+});
+
 test("an epoch that can't be opened is released after the time limit, and a healthy standby takes over at once", async () => {
   await restartAhead((shipper) => {
     shipper.problems.set("Shipping", new Error("the two paths are on different file systems."));

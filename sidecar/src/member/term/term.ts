@@ -233,7 +233,9 @@ export class Term implements Primary {
       this.adoption = new Adoption(deps.clock, (inner) => this.#catchUp(inner));
     this.#primaryTasks = this.adoption === undefined ? tasks : [...tasks, this.adoption];
     void this.track(this.#shipWithTasks(shipper));
-    if (ahead) {
+    // A first upload can take hours, and the master serves in the meantime.
+    const adopts = config.bootstrap === "Adopt" || this.#context.replication.isFounder === true;
+    if (ahead && !(adopts && image.files.size === 0)) {
       deps.logger.info(
         { epoch: this.epoch },
         "Shipping writes that the log lacks before the master starts",

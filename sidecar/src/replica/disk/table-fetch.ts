@@ -34,7 +34,7 @@ export interface FetchRequest {
   readonly key: string;
   readonly size: number;
   readonly sha256: Digest;
-  /** Its ranges at a time, if fewer than `parallelRanges`. */
+  /** Its ranges at a time, until a caller without this limit wants the same file. */
   readonly rangesMax?: number;
 }
 
@@ -60,6 +60,8 @@ export class TableFetcher {
   readonly #config: FetchConfig;
   readonly #pool: RangePool;
   readonly #running = new Map<Digest, Promise<string>>();
+  /** Those of `#running` for which `rangesMax` doesn't apply. */
+  readonly #unlimited = new Set<Digest>();
   /** The identities of the files that this object has verified. */
   readonly #downloaded = new Map<Digest, string>();
   /** It grows while any download advances. */
@@ -83,10 +85,12 @@ export class TableFetcher {
     onBytes: (bytes: number) => void = () => undefined,
   ): Promise<string> {
     const running = this.#running.get(wanted.sha256);
+    if (wanted.rangesMax === undefined) this.#unlimited.add(wanted.sha256);
     if (running !== undefined) return running;
-    const mine = this.#fetch(wanted, signal, onBytes).finally(() =>
-      this.#running.delete(wanted.sha256),
-    );
+    const mine = this.#fetch(wanted, signal, onBytes).finally(() => {
+      this.#running.delete(wanted.sha256);
+      this.#unlimited.delete(wanted.sha256);
+    });
     this.#running.set(wanted.sha256, mine);
     return mine;
   }
@@ -230,8 +234,10 @@ export class TableFetcher {
     const inner = AbortSignal.any([signal, stop.signal]);
     const ahead: Promise<Uint8Array>[] = [];
     let asked = start;
-    const { rangesMax = this.#pool.permits } = wanted;
-    const more = (): boolean => asked < wanted.size && ahead.length < rangesMax;
+    const limit = (): number | undefined =>
+      this.#unlimited.has(wanted.sha256) ? undefined : wanted.rangesMax;
+    const more = (): boolean =>
+      asked < wanted.size && ahead.length < (limit() ?? this.#pool.permits);
     try {
       for (let offset = start; offset < wanted.size;) {
         while (more()) {

@@ -76,19 +76,16 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
   const toLocal = (file: ImagePath): string | undefined => files.toLocal(file);
   const snapshotter = new Snapshotter(config, { ...deps, image: owner.image, toLocal });
   const { extraFiles } = files;
-  const checkpoints: Checkpoints = new Checkpoints(
-    { ...config.checkpoint, backlogBytesMax },
-    {
-      ...shared,
-      ...shipWalDeps,
-      databases,
-      extraFiles,
-      required,
-      uploader,
-      snapshotter,
-      onUploaded,
-    },
-  );
+  const checkpoints: Checkpoints = new Checkpoints(config, {
+    ...shared,
+    ...shipWalDeps,
+    databases,
+    extraFiles,
+    required,
+    uploader,
+    snapshotter,
+    onUploaded,
+  });
   const cuts = new CutShipper({
     ...shipWalDeps,
     clock,

@@ -249,6 +249,7 @@ export class PrimaryShipper implements Shipper {
       this.#isFinishing = true;
       this.#pacer.wake();
       await this.#running;
+      this.#uploader.progress.startOver();
       await this.#shipTheRest();
       this.#lastCut = { position: this.writer.position, absent: this.#files.absent };
       this.#coveredSaver.covered(this.#files.coveredManifests);

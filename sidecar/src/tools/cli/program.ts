@@ -225,7 +225,7 @@ function addMemberCommands(program: Command, invoke: Invoke): void {
       "Stops the master, uploads the rest of its WAL and hands over to a standby. Succeeds once the new master passes its health check, or without one has run for `health.interval`. If it doesn't start, this member takes over again and the command fails. The member must be primary.",
     )
     .option("--to <member>", "the standby to hand over to; default: the first one that is ready")
-    .option("--max-lag <size>", "refuse if more than this is not uploaded yet, e.g. 16MiB", size)
+    .option("--max-lag <size>", "refuse if more writes than this are not durable, e.g. 16MiB", size)
     .addOption(timeoutOption(START_WAIT_SECONDS).argParser(count))
     .action(
       action<SwitchoverOptions>(async (context, options) =>

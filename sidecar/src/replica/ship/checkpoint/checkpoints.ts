@@ -34,11 +34,10 @@ export interface FollowedCut {
   readonly requirement: number;
 }
 
+/** See `ShipConfig`. */
 export interface CheckpointConfig {
-  readonly intervalMs: number;
-  /** A checkpoint is due once this much WAL was shipped since the last one. */
-  readonly walBytes: number;
-  /** See `ShipConfig`. */
+  /** These change while the member runs. */
+  readonly checkpoint: { readonly intervalMs: number; readonly walBytes: number };
   readonly backlogBytesMax: number;
 }
 
@@ -273,7 +272,7 @@ export class Checkpoints {
   }
 
   #due(): CheckpointReason | undefined {
-    const { intervalMs, walBytes } = this.#config;
+    const { intervalMs, walBytes } = this.#config.checkpoint;
     const nowMs = this.#deps.clock.monotonicMs();
     if (nowMs < this.#notBeforeMs) return undefined;
     if (this.#callersBeforeCut.length > 0) return this.#requested ?? "OnDemand";

@@ -14,7 +14,7 @@ export class UploadProgress {
   #busyMs = 0;
   #sentBytes = 0;
   /** For each content, how much of it counts. */
-  readonly #counted = new Map<Digest, number>();
+  #counted = new Map<Digest, number>();
   /** It grows while an upload advances, and with each file that the bucket has already. */
   bytes = 0;
   /** When a standby with the same link will have all tables, monotonic. */
@@ -25,13 +25,18 @@ export class UploadProgress {
   }
 
   /** Returns the bytes that count now. What fails and is repeated is no progress. */
-  reached(sha256: Digest, end: number): number {
-    const bytes = Math.max(0, end - (this.#counted.get(sha256) ?? 0));
-    if (bytes > 0) this.#counted.set(sha256, end);
-    const [oldest] = this.#counted.size > COUNTED_MAX ? this.#counted.keys() : [];
-    if (oldest !== undefined) this.#counted.delete(oldest);
+  reached(sha256: Digest, end: number, counted = this.#counted): number {
+    const bytes = Math.max(0, end - (counted.get(sha256) ?? 0));
+    if (bytes > 0) counted.set(sha256, end);
+    const [oldest] = counted.size > COUNTED_MAX ? counted.keys() : [];
+    if (oldest !== undefined) counted.delete(oldest);
     this.bytes += bytes;
     return bytes;
+  }
+
+  /** The uploads in flight are given up. To repeat them is progress. */
+  startOver(): void {
+    this.#counted = new Map();
   }
 
   /** `put` reports up to which offset it has read its file. */
@@ -39,10 +44,10 @@ export class UploadProgress {
     sha256: Digest,
     put: (onRead: (end: number) => void) => Promise<void>,
   ): Promise<void> {
-    const startMs = this.#clock.monotonicMs();
+    const [startMs, counted] = [this.#clock.monotonicMs(), this.#counted];
     if (this.#running++ === 0) this.#sinceMs = startMs;
     try {
-      await put((end) => (this.#sentBytes += this.reached(sha256, end)));
+      await put((end) => (this.#sentBytes += this.reached(sha256, end, counted)));
       this.downloadedMs = Math.max(this.downloadedMs, 2 * this.#clock.monotonicMs() - startMs);
     } finally {
       if (--this.#running === 0) this.#busyMs += this.#clock.monotonicMs() - this.#sinceMs;

@@ -207,8 +207,10 @@ export class Uploader {
     const { sha256, size } = await this.#digests.of(path, stat, signal);
     await this.#findInherited(upload, sha256, signal);
     return await this.#store({ ...upload, sha256 }, size, signal, async (key) => {
-      await this.progress.during(sha256, (onRead) =>
-        this.#retry(upload, signal, () => putFile(this.#deps, { key, path, size, onRead }, signal)),
+      await this.#retry(upload, signal, () =>
+        this.progress.during(sha256, (onRead) =>
+          putFile(this.#deps, { key, path, size, onRead }, signal),
+        ),
       );
       // Otherwise the object may differ from the digest.
       const after = await this.#deps.fs.stat(path);

@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { FileChanges } from "./extra-file-changes.ts";
+import { comparedAtEnd, FileChanges } from "./extra-file-changes.ts";
 
 test("sweeps cover a written file until no mapped write can be unseen, and then end", () => {
   const changes = new FileChanges();
@@ -16,4 +16,23 @@ test("sweeps cover a written file until no mapped write can be unseen, and then 
   expect(lastSweptMs.size).toBe(100);
   expect(Math.min(...lastSweptMs.values())).toBeGreaterThanOrEqual(60_000);
   expect(Math.max(...lastSweptMs.values())).toBeLessThan(80_000);
+});
+
+function written(atMs: number, isListed: boolean): { changes: FileChanges; chunks: number } {
+  const changes = new FileChanges();
+  changes.written(atMs, true);
+  changes.listed(isListed);
+  return { changes, chunks: 100 };
+}
+
+test("the master's end costs no read of the journals that it has rotated", () => {
+  const [swept, old, unlisted, newest] = [
+    written(0, false),
+    written(1, true),
+    written(2, false),
+    written(3, true),
+  ] as const;
+  for (const nowMs of [70_000, 80_000]) swept.changes.sweep(100, 100, nowMs);
+  const compared = comparedAtEnd([swept, old, unlisted, newest]);
+  expect(compared.map(({ writtenMs }) => writtenMs)).toEqual([3, 2]);
 });

@@ -50,6 +50,15 @@ export class FileChanges {
     this.#sweep ??= { index: 0, startMs: nowMs + SWEEP_PAUSE_MS };
   }
 
+  get writtenMs(): number {
+    return this.#writtenMs;
+  }
+
+  /** Not so for a file that has only grown, once a sweep has followed its last write. */
+  get mayHaveUnseenWrites(): boolean {
+    return this.isWritten && (this.isOverwritten || this.#sweep !== undefined);
+  }
+
   require(): Due {
     return (this.due ??= { isSynced: false, isWhole: false, chunks: new Set() });
   }
@@ -103,4 +112,23 @@ export class FileChanges {
     }
     return sweep.index - from;
   }
+}
+
+/**
+ * The files that are compared whole once the master has ended, while writes wait. Lists rarely miss
+ * a write, so listed files share one limit, newest first.
+ */
+export function comparedAtEnd(
+  files: readonly { readonly changes: FileChanges; readonly chunks: number }[],
+): FileChanges[] {
+  const compared: FileChanges[] = [];
+  let listedChunks = 0;
+  const newestFirst = files.toSorted((a, b) => b.changes.writtenMs - a.changes.writtenMs);
+  for (const { changes, chunks } of newestFirst) {
+    if (!changes.mayHaveUnseenWrites) continue;
+    if (changes.isListed && listedChunks + chunks > COMPARED_CHUNKS_MAX) continue;
+    if (changes.isListed) listedChunks += chunks;
+    compared.push(changes);
+  }
+  return compared;
 }

@@ -12,7 +12,7 @@ import {
 } from "../../disk/files/extra-files.ts";
 import { settledAfterMs } from "../../disk/files/listing.ts";
 import { FileClock, isSettledAt } from "./file-clock.ts";
-import { COMPARED_CHUNKS_MAX, FileChanges } from "./extra-file-changes.ts";
+import { comparedAtEnd, FileChanges } from "./extra-file-changes.ts";
 import type { Links } from "./links.ts";
 import { hasAccess, type ShippedImage } from "./shipped-image.ts";
 import { WriteLists, type WriteList } from "./write-list.ts";
@@ -170,9 +170,9 @@ export class ShippedExtraFiles {
     }
     this.#synced.clear();
     for (const isListed of [false, true]) this.#sweep(isListed, nowMs);
-    for (const [path, changes] of this.#isAllWanted ? this.#changes : []) {
-      if (!changes.isWritten) continue;
-      if (changes.isListed && this.#chunksOf(path) > COMPARED_CHUNKS_MAX) continue;
+    const all = this.#isAllWanted ? [...this.#changes] : [];
+    const files = all.map(([path, changes]) => ({ changes, chunks: this.#chunksOf(path) }));
+    for (const changes of comparedAtEnd(files)) {
       changes.require().isWhole = true;
       this.#isPlanDue = true;
     }

@@ -16,7 +16,7 @@ const WRITE_MS_MAX = 1000;
 const LISTS_MAX = 32;
 /** After this time without a change, a file may lose its list to another file. */
 const IDLE_MS = 60_000;
-const LIST_NAME = /^\d+-\d+$/;
+const LIST_NAME = /^\d+-\d+(\.new)?$/;
 
 /** The library finds the lists beside its socket. */
 export function writeListDirectoryOf(syncSocket: string): string {
@@ -86,9 +86,12 @@ export class WriteList {
     // Only those who may write the file may open its list.
     const writers = stat.permissions & 0o022;
     const permissions = 0o600 | writers | (writers << 1);
-    const list = await deps.fs.open(path, "readWrite", permissions);
+    // The library gives up on a file whose list it once could not open.
+    const prepared = (await deps.fs.stat(path)) === undefined ? `${path}.new` : path;
+    const list = await deps.fs.open(prepared, "readWrite", permissions);
     try {
-      await deps.fs.setAccess(path, permissions, stat.owner);
+      await deps.fs.setAccess(prepared, permissions, stat.owner);
+      if (prepared !== path) await deps.fs.rename(prepared, path);
       const count = await countOf(list);
       return new WriteList(deps, path, count, equalsImage ? stat.modifiedNs : undefined);
     } finally {
