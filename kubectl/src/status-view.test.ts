@@ -364,3 +364,15 @@ test("the status is Unknown if the operator reaches only the primary on its own 
   const view = statusView(observe(members, {}, { epoch: 3, conditions, members: seen }));
   expect(view.health).toBe("Unknown");
 });
+
+test("the first upload of adopted databases is not healthy, and shows its progress", () => {
+  const ship = {
+    durableLagSeconds: 0,
+    firstUpload: { doneBytes: 4e11, totalBytes: 1e12 },
+    tableSecondsLeft: 4800,
+  };
+  expect(health([primary({ ship })], { replicas: 1 })).toBe("NotDurable");
+  expect(textOf(observe([primary({ ship })], { replicas: 1 }))).toMatch(
+    /until the first upload ends: 40 %, about 1 h 20 min\s+left/,
+  );
+});

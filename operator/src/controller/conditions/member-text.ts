@@ -2,6 +2,20 @@ import { errorApartFromBucket, firstError, type Problem } from "../../../../api/
 import { canTakeOver, isFollowing, reportedError, type Member } from "../../members/member.ts";
 import { isCrashing, isSidecarReady, noAnswerReason } from "../../members/pod-failure.ts";
 
+/** The first upload of a new database ends at once, and is no reason for an alarm. */
+const FIRST_UPLOAD_BYTES_MIN = 4 << 20;
+
+/** Undefined unless the member uploads adopted databases. Until that ends, the bucket has no write. */
+export function firstUploadText({ report }: Member): string | undefined {
+  const { firstUpload, tableSecondsLeft } = report?.ship ?? {};
+  if (firstUpload === undefined || firstUpload.totalBytes < FIRST_UPLOAD_BYTES_MIN)
+    return undefined;
+  const percent = Math.floor((100 * firstUpload.doneBytes) / firstUpload.totalBytes);
+  const left =
+    tableSecondsLeft === undefined ? "" : `, about ${Math.ceil(tableSecondsLeft / 60)} min left`;
+  return `The first upload has to end first: ${percent} %${left}.`;
+}
+
 /** `meta-1 is Syncing: ...` */
 export function describeMember(member: Member): string {
   const { name, role } = member;

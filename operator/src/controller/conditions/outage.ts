@@ -20,7 +20,13 @@ import { masterStartOf, startTexts } from "../master-start.ts";
 import { bestTarget } from "../switchover.ts";
 import { bucketReachable } from "./bucket-reachable.ts";
 import type { ConditionValue } from "./condition.ts";
-import { describeMember, describeUnreachablePrimary, explain, sentences } from "./member-text.ts";
+import {
+  describeMember,
+  describeUnreachablePrimary,
+  explain,
+  firstUploadText,
+  sentences,
+} from "./member-text.ts";
 import { explainNoPrimary, isLedElsewhere, waitingForTails } from "./no-primary.ts";
 import { isSwitchingOver } from "./switching-over.ts";
 
@@ -262,7 +268,10 @@ function bucketOutage(state: ClusterState, primary: Member): Outage | undefined 
   if (onlyCheckpointsFail(primary)) return undefined;
   const { name, report } = primary;
   const bucket = bucketReachable(state);
-  const error = bucket.status === "False" ? bucket.message : uploadProblem(report)?.message;
+  const error =
+    bucket.status === "False"
+      ? bucket.message
+      : (uploadProblem(report)?.message ?? firstUploadText(primary));
   if (error === undefined) return undefined;
   const mayUseTails =
     report?.successor?.hasTails === true && (report.ship?.durableLagSeconds ?? 0) < TAILS_SECONDS;

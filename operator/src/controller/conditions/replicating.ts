@@ -13,7 +13,13 @@ import type { ClusterState } from "../cluster-state.ts";
 import { bucketReachable } from "./bucket-reachable.ts";
 import { consequence, type ConditionValue } from "./condition.ts";
 import { ownersOfFailures } from "./degraded.ts";
-import { describeMember, explain, reportsError, sentences } from "./member-text.ts";
+import {
+  describeMember,
+  explain,
+  firstUploadText,
+  reportsError,
+  sentences,
+} from "./member-text.ts";
 import { creationError, lacksPrimary, missingOrdinals } from "./no-primary.ts";
 import { isReady, ready, standbyCount } from "./ready.ts";
 
@@ -22,7 +28,9 @@ type Value = ConditionValue<"Replicating">;
 export function replicating(state: ClusterState): Value {
   const primary = primaryOf(state.members);
   if (primary === undefined) return lacksPrimary(state, "False");
-  const error = (uploadProblem(primary.report) ?? bucketFailure(primary.report?.problems))?.message;
+  const error =
+    (uploadProblem(primary.report) ?? bucketFailure(primary.report?.problems))?.message ??
+    firstUploadText(primary);
   if (error === undefined || onlyCheckpointsFail(primary)) return standbysOf(state, primary);
   const fact = `${primary.name} can't upload its writes`;
   if (bucketReachable(state).status === "False")
