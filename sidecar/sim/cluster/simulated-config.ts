@@ -130,10 +130,15 @@ export function retryPolicyOf(profile: Profile): RetryPolicy | undefined {
   if (["Hanging", "SlowClaim", "Outage"].includes(scenario)) return undefined;
   const minBytesPerSecond = slowestOf(profile, 1_000_000);
   if (scenario === "Compaction")
-    return { ...retryDefaults, attempt: { ...retryDefaults.attempt, minBytesPerSecond } };
+    return {
+      ...retryDefaults,
+      speedup: 1,
+      attempt: { ...retryDefaults.attempt, minBytesPerSecond },
+    };
   return {
     attempt: { callMs: 600, minBytesPerSecond },
     totalMs: 2 * leaseMs,
+    speedup: 1,
     backoff: { minMs: 10, maxMs: 300, jitter: 1 },
   };
 }

@@ -54,6 +54,8 @@ export interface CallOptions {
   readonly onRepeat?: (() => void) | undefined;
   /** Called when the body of a response begins, with its size, or the largest possible one. */
   readonly onBody?: ((bytes: number) => void) | undefined;
+  /** Called with the size of each piece of the body that arrives over a network. */
+  readonly onReceived?: ((bytes: number) => void) | undefined;
 }
 
 export interface PutOptions extends CallOptions {

@@ -3,6 +3,7 @@ import { expect, test } from "@jest/globals";
 import { ManualClock } from "../base/testing/test-clock.ts";
 import { download } from "./download.ts";
 import { ProgressWatch } from "./progress-watch.ts";
+import { transferDefaults } from "./transfer.ts";
 
 const settle = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 const size = 8 << 20;
@@ -31,4 +32,26 @@ test("a large body that stops in the middle is given up after a short silence", 
   await failed;
   expect(body.destroyed).toBe(true);
   expect(clock.sleeping).toBe(0);
+});
+
+test("a body that shares a slow link with seven others arrives, and shows its progress", async () => {
+  const clock = new ManualClock();
+  const body = new PassThrough();
+  const bytesPerSecond = (256 * 1024) / 8;
+  let received = 0;
+  const got = download(
+    { clock, transfer: transferDefaults, watch: new ProgressWatch(clock) },
+    { url: "s3://bucket", operation: "get", key: "table" },
+    { maxBytes: size, onReceived: (bytes) => (received += bytes) },
+    async () => ({ body, length: size }),
+  );
+  for (let sent = bytesPerSecond; sent <= size; sent += bytesPerSecond) {
+    await settle();
+    body.write(new Uint8Array(bytesPerSecond));
+    await settle();
+    expect(received).toBe(sent);
+    clock.advance(1000);
+  }
+  body.end();
+  expect(await got).toHaveLength(size);
 });

@@ -29,7 +29,7 @@ export interface DownloadDeps {
 
 interface Progress {
   got: number;
-  readonly onProgress: () => void;
+  readonly onProgress: (bytes: number) => void;
 }
 
 /**
@@ -72,7 +72,11 @@ export async function download(
       bucketSlowBody(context, progress?.got ?? 0, length ?? maxBytes, ms);
     const deadline = { clock, signal, ms: leftMs, timeoutError: () => error(leftMs) };
     return await withDeadline(deadline, (inner) =>
-      watch.run({ context, part, signal: inner, error }, (_, onProgress) => {
+      watch.run({ context, part, signal: inner, error }, (_, onMoved) => {
+        const onProgress = (bytes: number): void => {
+          onMoved();
+          call.onReceived?.(bytes);
+        };
         progress = { got: 0, onProgress };
         return length === undefined
           ? collectUnknown(body, context, maxBytes, progress)
@@ -96,7 +100,7 @@ async function collect(
       throw brokenBody(context, `more than the announced ${length} bytes`);
     bytes.set(chunk, progress.got);
     progress.got += chunk.length;
-    progress.onProgress();
+    progress.onProgress(chunk.length);
     freeMemory(chunk);
   });
   if (progress.got !== length) throw brokenBody(context, `${progress.got} of ${length} bytes`);
@@ -112,7 +116,7 @@ async function collectUnknown(
   const chunks: Uint8Array[] = [];
   await eachChunk(body, context, (chunk) => {
     progress.got += chunk.length;
-    progress.onProgress();
+    progress.onProgress(chunk.length);
     if (progress.got > maxBytes)
       throw objectTooLarge(context.url, context.key, progress.got, maxBytes);
     chunks.push(chunk);

@@ -2,7 +2,7 @@ import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError, hasCode } from "../base/errors.ts";
 import type { Bucket, CallOptions } from "./bucket.ts";
 import { bytesSource } from "./byte-source.ts";
-import { retrying, type Retry, type RetryPolicy } from "./retrying-bucket.ts";
+import { retryDefaults, retrying, type Retry, type RetryPolicy } from "./retrying-bucket.ts";
 import { MemoryBucket } from "./testing/memory-bucket.ts";
 import { JumpingClock } from "../base/testing/test-clock.ts";
 import { WrappedBucket } from "./wrapped-bucket.ts";
@@ -10,6 +10,7 @@ import { WrappedBucket } from "./wrapped-bucket.ts";
 const policy: RetryPolicy = {
   attempt: { callMs: 1_000, minBytesPerSecond: 1_000 },
   totalMs: 10_000,
+  speedup: 1,
   backoff: { minMs: 100, maxMs: 800, jitter: 1 },
 };
 const unavailable = (): MetaMasterError =>
@@ -142,4 +143,19 @@ describe("retrying", () => {
     await expect(bucket.head("k", { signal: abort.signal })).rejects.toBe(reason);
     expect([calls.length, clock.slept]).toEqual([1, []]);
   });
+});
+
+test("a range of a table may take minutes on a slow link, but fails for only two", async () => {
+  const clock = new JumpingClock();
+  const deadlines: (number | undefined)[] = [];
+  const refusing = new WrappedBucket(new MemoryBucket(), async (_info, { deadlineMs }) => {
+    deadlines.push(deadlineMs);
+    throw unavailable();
+  });
+  const random = { float: () => 0.5, bytes: (count: number) => new Uint8Array(count) };
+  const bucket = retrying(refusing, { clock, random, policy: retryDefaults, onRetry: () => {} });
+  const startMs = clock.monotonicMs();
+  await expect(bucket.get("table", { maxBytes: 8 << 20 })).rejects.toThrow("Gave up");
+  expect(clock.monotonicMs() - startMs).toBeLessThanOrEqual(124_000);
+  expect(new Set(deadlines)).toEqual(new Set([266_000]));
 });

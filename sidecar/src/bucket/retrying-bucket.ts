@@ -15,12 +15,16 @@ export interface RetryPolicy {
    * transfers. A call's own deadline replaces it.
    */
   readonly totalMs: number;
+  /** For the time after which no attempt begins, a transfer counts as so many times faster. */
+  readonly speedup: number;
   readonly backoff: BackoffPolicy;
 }
 
 export const retryDefaults: RetryPolicy = {
   attempt: transferDefaults,
   totalMs: 60_000,
+  // A call that only fails doesn't share the link.
+  speedup: 8,
   backoff: { minMs: 50, maxMs: 5_000, jitter: 1 },
 };
 
@@ -49,8 +53,10 @@ export function retrying(bucket: Bucket, deps: RetryDeps): Bucket {
   const { policy = retryDefaults } = deps;
   return new WrappedBucket(bucket, (info, call, work) => {
     const attemptMs = transferMs(policy.attempt, info.bytes);
-    const totalMs = call.deadlineMs ?? policy.totalMs + 2 * (attemptMs - policy.attempt.callMs);
-    const limits = { signal: call.signal, attemptMs, totalMs };
+    const twoMs = 2 * (attemptMs - policy.attempt.callMs);
+    const totalMs = call.deadlineMs ?? policy.totalMs + twoMs;
+    const retryMs = call.deadlineMs ?? policy.totalMs + twoMs / policy.speedup;
+    const limits = { signal: call.signal, attemptMs, totalMs, retryMs };
     return retryCall({ ...info, url: bucket.url }, limits, deps, (deadlineMs) =>
       work({ signal: call.signal, deadlineMs }),
     );
@@ -61,6 +67,8 @@ export interface CallLimits {
   readonly signal: AbortSignal | undefined;
   readonly attemptMs: number;
   readonly totalMs: number;
+  /** No attempt begins later. */
+  readonly retryMs: number;
   /** True for a transient error that only the caller can repair. */
   readonly isFinal?: (error: MetaMasterError) => boolean;
 }
@@ -68,7 +76,7 @@ export interface CallLimits {
 /** Retries `work` after transient errors. It gets the deadline of each attempt, milliseconds. */
 export async function retryCall<T>(
   info: CallInfo & { readonly url: string },
-  { signal, attemptMs, totalMs, isFinal = () => false }: CallLimits,
+  { signal, attemptMs, totalMs, retryMs, isFinal = () => false }: CallLimits,
   { clock, random, onRetry, policy = retryDefaults }: RetryDeps,
   work: (deadlineMs: number, attempt: number) => Promise<T>,
 ): Promise<T> {
@@ -81,7 +89,7 @@ export async function retryCall<T>(
       pauseMs: exponentialBackoff(policy.backoff, random),
       onError: (error, { attempt, pauseMs }) => {
         if (!isKind(error, "transient") || isFinal(error)) throw error;
-        if (spentMs() + pauseMs >= totalMs) throw givenUp(error, attempt, spentMs());
+        if (spentMs() + pauseMs >= retryMs) throw givenUp(error, attempt, spentMs());
         onRetry({ ...info, attempt, pauseMs, error });
       },
     },

@@ -6,7 +6,11 @@ export interface TransferConfig {
   readonly minBytesPerSecond: number;
 }
 
-export const transferDefaults: TransferConfig = { callMs: 10_000, minBytesPerSecond: 256 * 1024 };
+/**
+ * Eight transfers may share a link of 256 KiB/s. Otherwise all of them would be repeated forever.
+ * `ProgressWatch` ends one that stands still.
+ */
+export const transferDefaults: TransferConfig = { callMs: 10_000, minBytesPerSecond: 32 * 1024 };
 
 /** Larger objects are uploaded in parts. GCS needs multiples of 256 KiB, S3 at least 5 MiB. */
 export const PART_BYTES = 8 << 20;

@@ -4,6 +4,7 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { SystemRandom } from "../../base/system/system-random.ts";
 import type { Bucket } from "../bucket.ts";
+import { bytesSource } from "../byte-source.ts";
 import { openBucket } from "../open.ts";
 import { CloudBucket } from "./cloud-bucket.ts";
 import { multipartStore, type MultipartApi } from "./multipart-store.ts";
@@ -85,4 +86,26 @@ test("parts of an upload are freed at once, except those that a failed request m
   await inParts.put("tables/a", { size: 3 * partBytes, read }, {});
   expect(sent).toEqual([1, 2, 2, 3].map((part) => [part, part]));
   expect(buffers.map(({ length }) => length)).toEqual([0, partBytes, 0]);
+});
+
+test("a small put doesn't wait for the parts of a large one", async () => {
+  const sending = Promise.withResolvers<void>();
+  const part = Promise.withResolvers<string>();
+  const api: Partial<MultipartApi> = {
+    createUpload: async () => "upload",
+    uploadPart: () => (sending.resolve(), part.promise),
+    completeUpload: async () => undefined,
+    putObject: async () => undefined,
+  };
+  const inParts = new CloudBucket(
+    { ...transferDefaults, url: "s3://bucket/", prefix: "", partBytes: 1000, parallelParts: 1 },
+    { clock: new SystemClock(), random: new SystemRandom(), onRetry: () => undefined },
+    multipartStore(api as MultipartApi),
+  );
+  const large = inParts.put("tables/a", bytesSource(new Uint8Array(2000)), {});
+  await sending.promise;
+  const small = inParts.put("members/a", bytesSource(new Uint8Array(9)), { deadlineMs: 2000 });
+  await expect(small).resolves.toBeUndefined();
+  part.resolve("etag");
+  await large;
 });

@@ -113,13 +113,15 @@ export class CloudBucket implements Bucket {
     await this.#run(context, call, transferMs(this.#config, source.size), async (signal) => {
       if (source.size > this.#config.partBytes)
         return this.#store.putLarge(this.#largePut(context, full, source, signal));
-      return this.#parts.use(signal, async () => {
+      const send = async (): Promise<void> => {
         const { bytes: body, free } = await readPart(source, 0, source.size);
         await this.#transfer({ context, signal }, (inner, onProgress) =>
           this.#api.putObject({ key: full, body, ifAbsent: false, signal: inner, onProgress }),
         );
         free();
-      });
+      };
+      // A member's status must not wait behind the parts of tables.
+      return source.size <= SLICE_BYTES ? send() : this.#parts.use(signal, send);
     });
   }
 
@@ -323,7 +325,8 @@ export class CloudBucket implements Bucket {
     const key = `${context.key ?? ""} (${name})`;
     const info = { operation: "put" as const, key, bytes: length, url: this.url };
     const attemptMs = transferMs(this.#config, length);
-    const limits = { signal, attemptMs, totalMs: attemptMs + partTriesMs, isFinal: isUploadLost };
+    const totalMs = attemptMs + partTriesMs;
+    const limits = { signal, attemptMs, totalMs, retryMs: totalMs, isFinal: isUploadLost };
     return retryCall(info, limits, this.#deps, async (ms, attempt) => {
       const isRetry = attempt > 1;
       const result = await this.#run(context, { signal }, ms, (limited) =>

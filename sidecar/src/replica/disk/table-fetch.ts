@@ -64,7 +64,7 @@ export class TableFetcher {
   readonly #unlimited = new Set<Digest>();
   /** The identities of the files that this object has verified. */
   readonly #downloaded = new Map<Digest, string>();
-  /** It grows while any download advances. */
+  /** It grows while any download advances. A byte may count more than once. */
   receivedBytes = 0;
 
   constructor(deps: FetchDeps, config: FetchConfig = fetchDefaults) {
@@ -288,6 +288,8 @@ export class TableFetcher {
         signal,
         maxBytes: requested,
         range: { offset, length: requested },
+        // On a slow link, the parallel ranges all end late.
+        onReceived: (count) => (this.receivedBytes += count),
       });
       if (bytes === undefined) throw missing(wanted);
       if (bytes.length !== length) {

@@ -15,7 +15,7 @@ type Fields = Record<string, unknown>;
 /** By `ineligibleReason`: what a standby without an error waits for before it can take over. */
 const WAITING: Readonly<Record<string, string>> = {
   AdoptionPending:
-    "for the founder's data. If `metamaster init` founded the cluster, start `metamaster run` on that machine.",
+    "for the founder's first upload. If `metamaster init` founded the cluster, `metamaster run` must run on that machine.",
   LogUnread: "for the log. This member has not completed a read of it for a while.",
   MasterLoading: "for the master to load its state. Until then this member can't take over.",
 };

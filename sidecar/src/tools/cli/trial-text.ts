@@ -83,7 +83,7 @@ export function nextStepsText({ file, command, bucket, proxies }: NextSteps): st
     /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`,
   );
   return [
-    `Wrote ${file} and founded the cluster in ${bucket}. Start it on this machine, which uploads the data. Then copy the file to the other machines, and run the same there:`,
+    `Wrote ${file} and founded the cluster in ${bucket}. Start it on this machine, which uploads the data. No barrier returns before that has ended. Then copy the file to the other machines, and run the same there:`,
     `\n  ${words.join(" ")}`,
     ...proxies.map(
       ({ listen, master }) =>
