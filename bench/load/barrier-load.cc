@@ -68,6 +68,8 @@ int main(int argc, char** argv) {
   write_options.sync = flags.Has("sync");
   rocksdb::Options options;
   options.create_if_missing = true;
+  // A database may have more tables than a process may open.
+  options.max_open_files = 1000;
   // Each WAL would reserve 70 MB.
   options.allow_fallocate = !flags.Has("shards");
   if (flags.Has("backlog")) options.write_buffer_size = size_t{8} << 30;

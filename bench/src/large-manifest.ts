@@ -119,6 +119,8 @@ async function makeTables(database: string, count: number): Promise<void> {
     "--compression_type=none",
     "--block_size=1",
     "--target_file_size_base=1",
+    // Many machines let a process open fewer files.
+    "--open_files=1000",
   ]);
 }
 
