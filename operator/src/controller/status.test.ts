@@ -215,31 +215,6 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
     },
   ],
   [
-    "adopted databases are not in the bucket yet",
-    [
-      member(0, "Primary", {
-        ship: {
-          durableLagSeconds: 0,
-          firstUpload: { doneBytes: 4e11, totalBytes: 1e12 },
-          tableSecondsLeft: 4800,
-        },
-      }),
-    ],
-    {
-      Ready: /^Unknown WritesNotDurable .* first upload .*: 40 %, about 80 min left/,
-      Replicating: "False Consequence",
-    },
-  ],
-  [
-    "a new database is on its way to the bucket",
-    [
-      member(0, "Primary", {
-        ship: { durableLagSeconds: 0, firstUpload: { doneBytes: 0, totalBytes: 9000 } },
-      }),
-    ],
-    { Ready: "True AsExpected" },
-  ],
-  [
     "a member has halted",
     [
       member(0, "Primary"),

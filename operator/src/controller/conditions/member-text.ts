@@ -5,7 +5,7 @@ import { isCrashing, isSidecarReady, noAnswerReason } from "../../members/pod-fa
 /** The first upload of a new database ends at once, and is no reason for an alarm. */
 const FIRST_UPLOAD_BYTES_MIN = 4 << 20;
 
-/** Undefined unless the member uploads adopted databases. Until that ends, the bucket has no write. */
+/** Only while the member uploads adopted databases, so that the bucket has no write yet. */
 export function firstUploadText({ report }: Member): string | undefined {
   const { firstUpload, tableSecondsLeft } = report?.ship ?? {};
   if (firstUpload === undefined || firstUpload.totalBytes < FIRST_UPLOAD_BYTES_MIN)
