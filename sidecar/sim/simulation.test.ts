@@ -126,6 +126,11 @@ test("a new standby that a power failure has left only an old WAL in its own dir
   expect(violation).toBeUndefined();
 });
 
+test("a standby that joins the election again without the API server still refuses a switchover", async () => {
+  const { violation } = await simulate({ seed: 3077, scenario: "ApiOutage" });
+  expect(violation).toBeUndefined();
+});
+
 test("a seed produces the same run every time, with and without a printed trace", async () => {
   const lines: string[] = [];
   const first = await simulate({ seed: 7 });

@@ -12,12 +12,14 @@ export function leaseUnreachable(cause: unknown): MetaMasterError {
 export class CandidateProblems {
   readonly #requests: Problems;
   readonly #holder: Problems;
-  #hasFailed = false;
+  #hasFailed: boolean;
   /** Set from the second failure in a row. */
   unreachable: Error | undefined;
 
   /** `problems` must end with the candidate. */
-  constructor(problems: Problems) {
+  constructor(problems: Problems, unreachable?: Error) {
+    this.unreachable = unreachable;
+    this.#hasFailed = unreachable !== undefined;
     this.#requests = problems.until();
     this.#holder = problems.until();
   }

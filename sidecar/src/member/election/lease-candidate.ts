@@ -64,17 +64,21 @@ export class LeaseCandidate {
   /** Also after it was lost or given back. */
   lastHold: HeldLease | undefined;
 
-  /** `before`: a Lease that an earlier attempt has won and not used. */
+  /**
+   * `before`: a Lease that an earlier attempt has won and not used. `unreachable`: that of the
+   * previous candidate.
+   */
   constructor(
     config: CandidateConfig,
     deps: CandidateDeps,
     start: StandbyStart,
     before?: WonLease,
+    unreachable?: Error,
   ) {
     this.#deps = deps;
     const problems = deps.client.problems.until(this.#scope.signal);
     problems.watch("Election", () => this.#hold?.problem);
-    this.#problems = new CandidateProblems(problems);
+    this.#problems = new CandidateProblems(problems, unreachable);
     this.#state = startCandidate(config, start, deps.random.float(), before?.candidacy);
     this.#hold = this.lastHold = before?.hold;
     if (start.last !== undefined) {
@@ -114,8 +118,12 @@ export class LeaseCandidate {
     return wantsHandover(this.#state, this.#now());
   }
 
+  get unreachable(): Error | undefined {
+    return this.#problems.unreachable;
+  }
+
   get ineligibleReason(): Error | undefined {
-    return this.#problems.unreachable ?? this.#ledElsewhere;
+    return this.unreachable ?? this.#ledElsewhere;
   }
 
   get #ledElsewhere(): Error | undefined {

@@ -49,6 +49,8 @@ export class LeaseElection implements Election {
   #leadership: Leadership | undefined;
   #releasing: Promise<boolean> | undefined;
   #locateError: unknown;
+  /** Passed to the next candidate: joining again doesn't bring the API server back. */
+  #unreachable: Error | undefined;
 
   constructor(config: CandidateConfig, deps: LeaseElectionDeps) {
     this.#config = config;
@@ -113,12 +115,14 @@ export class LeaseElection implements Election {
       wake: this.#wake,
       foreignPrimary: this.#foreignPrimary,
     };
-    this.#candidate = new LeaseCandidate(this.#config, deps, start, before);
+    this.#candidate = new LeaseCandidate(this.#config, deps, start, before, this.#unreachable);
+    this.#unreachable = undefined;
   }
 
   async endStandby(lease: "GiveBack" | "Expire" = "GiveBack"): Promise<void> {
     const candidate = this.#candidate;
     this.#candidate = undefined;
+    this.#unreachable = candidate?.unreachable;
     await candidate?.end(lease);
   }
 
