@@ -131,6 +131,11 @@ test("a standby that joins the election again without the API server still refus
   expect(violation).toBeUndefined();
 });
 
+test("a first checkpoint that takes longer than a lease on its link completes", async () => {
+  const { violation } = await simulate({ seed: 6169 });
+  expect(violation).toBeUndefined();
+});
+
 test("a seed produces the same run every time, with and without a printed trace", async () => {
   const lines: string[] = [];
   const first = await simulate({ seed: 7 });
