@@ -136,6 +136,11 @@ test("a first checkpoint that takes longer than a lease on its link completes", 
   expect(violation).toBeUndefined();
 });
 
+test("a database that is removed and created again during its first cut is no damage", async () => {
+  const { violation } = await simulate({ seed: 5043 });
+  expect(violation).toBeUndefined();
+});
+
 test("a seed produces the same run every time, with and without a printed trace", async () => {
   const lines: string[] = [];
   const first = await simulate({ seed: 7 });

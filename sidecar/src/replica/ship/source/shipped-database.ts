@@ -310,6 +310,13 @@ export class ShippedDatabase implements CutDatabase {
     }
     this.isGone = false;
     if (await this.#guard.isReplacedFile(manifest)) return await this.#replace();
+    // A WAL that went before the first MANIFEST was read may be of an earlier database in this place.
+    if (
+      shipped === undefined &&
+      this.manifest.name === "" &&
+      this.wals.files.some(({ gone }) => gone)
+    )
+      return await this.#replace("may have been replaced before it was read");
     const entries = await this.#deps.listings.list(this.location.path);
     const options = newestOptions(entries);
     this.hasNewOptions =
