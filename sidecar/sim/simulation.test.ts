@@ -61,6 +61,11 @@ test("an owner behind a hole in the log doesn't report its tail as damaged", asy
   }
 }, 120_000);
 
+test("WALs that wait to be recycled don't hold deleted ones in the image", async () => {
+  const { violation } = await simulate({ seed: 3104 });
+  expect(violation).toBeUndefined();
+}, 120_000);
+
 test("a MANIFEST without the log's rows is not shipped after a power failure brings their WAL back", async () => {
   for (const seed of [110_001, 114_871]) {
     const { violation } = await simulate({ seed, scenario: "Successor", layout: "Apart" });

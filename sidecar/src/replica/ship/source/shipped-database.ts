@@ -1,6 +1,6 @@
 import { hasTwoPhaseCommit } from "../../disk/database/newest-options.ts";
 import type { ParsedManifests } from "../../disk/database/parsed-manifests.ts";
-import { databaseOf } from "../../../log/format/database-name.ts";
+import { databaseOf, walNumberOf } from "../../../log/format/database-name.ts";
 import { rootsOf, type ImageRoot } from "../../disk/files/image-layout.ts";
 import type { CutDatabase } from "./take-cut.ts";
 import type { DirectoryEntry } from "../../../base/file-system.ts";
@@ -80,6 +80,8 @@ export class ShippedDatabase implements CutDatabase {
    * earlier run has left a MANIFEST without a WAL in the image.
    */
   #passedBelow: number;
+  /** WALs with smaller numbers are flushed, and on the disk only to be recycled. */
+  #sparesBelow = 0;
   readonly #stream: WalStream;
   readonly #current: CurrentFile;
   readonly #guard: HistoryGuard;
@@ -269,8 +271,28 @@ export class ShippedDatabase implements CutDatabase {
 
   /** WALs with smaller numbers are no part of the database. */
   get minimumWal(): number {
-    const present = this.wals.files.filter(({ gone }) => !gone);
+    const present = this.wals.files.filter(
+      ({ gone, number }) => !gone && number >= this.#sparesBelow,
+    );
     return this.manifest.minimumWal(present.map(({ number }) => number));
+  }
+
+  /**
+   * RocksDB keeps flushed WALs to recycle them, and deletes later ones. If the MANIFEST names no
+   * minimum, the spare ones would hold the deleted ones in the image, and no snapshot can store
+   * those.
+   */
+  async #findSpareWals(): Promise<void> {
+    const { minimumWal } = this;
+    const flushedBelow = this.manifest.state.oldestWalToReplay(false);
+    if (this.replaced || minimumWal >= flushedBelow) return;
+    const hasGap = this.#deps.shipped.filesOf(this.name).some((file) => {
+      const number = walNumberOf(file) ?? -1;
+      return number > minimumWal && number < flushedBelow && (this.wals.get(number)?.gone ?? true);
+    });
+    // Prepared transactions may exist only in flushed WALs.
+    if (hasGap && !(await hasTwoPhaseCommit(this.#deps.fs, this.location.path)))
+      this.#sparesBelow = flushedBelow;
   }
 
   /** Is this file of the image one of this database's? */
@@ -339,6 +361,7 @@ export class ShippedDatabase implements CutDatabase {
     });
     if (await this.#guard.isAnotherDatabase(manifest)) return await this.#replace();
     this.#findLocalFamilies(entries);
+    await this.#findSpareWals();
     this.#stream.setMinimum(this.minimumWal);
     if (manifest.name === shipped) {
       if (this.#passedBelow === Infinity) await this.#readShippedMinimum(manifest, signal);
@@ -487,6 +510,7 @@ export class ShippedDatabase implements CutDatabase {
    */
   async #replace(what = "was replaced by another database"): Promise<void> {
     this.replaced = true;
+    this.#sparesBelow = 0;
     this.#announced = undefined;
     this.#passedBelow = 0;
     await this.wals.restart();
