@@ -34,7 +34,7 @@ export async function journal(
       times.push(await timed(() => write(offsetOf(index))));
     const each = (readBytesOf(member) - read) / writes;
     const uploaded = (link.traffic().upBytes - upBytes) / writes;
-    const state = await stateOf(member);
+    const state = await stateOf(member, () => write(offsetOf(writes - 1)));
     return {
       what: `bytes read for a synced write of 1 KB, ${what} a journal of ${bytes / MIB} MiB`,
       against: "-",
@@ -73,9 +73,13 @@ function readBytesOf({ pid }: BenchMember): number {
   return Number(/rchar: (\d+)/.exec(readFileSync(`/proc/${pid}/io`, "utf8"))?.[1]);
 }
 
-/** The proof takes two seconds. */
-function stateOf(member: BenchMember): Promise<string> {
+/**
+ * The proof needs a second with synced writes and no other change. The measured writes may all fall
+ * into the second in which the master has written its `SESSION_ID` without a sync.
+ */
+function stateOf(member: BenchMember, write: () => Promise<unknown>): Promise<string> {
   return until("the status says whether writes are protected", async () => {
+    await write();
     const state = (await member.status())?.acknowledgedWrites?.state;
     return state === "Protected" || state === "Unprotected" ? state : undefined;
   });
