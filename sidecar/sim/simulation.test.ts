@@ -146,6 +146,11 @@ test("a database that is removed and created again during its first cut is no da
   expect(violation).toBeUndefined();
 });
 
+test("a table that goes first when the master removes its database is no damage", async () => {
+  const { violation } = await simulate({ seed: 8637 });
+  expect(violation).toBeUndefined();
+});
+
 test("a seed produces the same run every time, with and without a printed trace", async () => {
   const lines: string[] = [];
   const first = await simulate({ seed: 7 });

@@ -1,8 +1,13 @@
+import { dirname } from "node:path";
+import { DamageFound } from "../ship/source/damage-found.ts";
+import { Suspicion } from "../ship/suspicion.ts";
 import { faultOf, MISSING } from "../disk/file-fault.ts";
 import type { VerifiedDisk } from "../disk/verified-disk.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
+
+const REMOVAL_POLL_MS = 100;
 
 /** The primary's shipper. */
 interface Shipping {
@@ -17,7 +22,7 @@ interface Shipping {
  * is damaged only if it still does after the image has caught up.
  */
 export function primaryDisk(replica: ReplicaDeps, shipper: Shipping): VerifiedDisk {
-  const { fs, layout, damage } = replica;
+  const { fs, clock, layout, damage } = replica;
   // The master may change extra files at any time, and the shipper reads CURRENT in every round.
   const isVerified = (path: ImagePath): boolean =>
     layout.rootOf(path) !== undefined && layout.nameOf(path)?.type !== "current";
@@ -33,13 +38,22 @@ export function primaryDisk(replica: ReplicaDeps, shipper: Shipping): VerifiedDi
     await shipper.barrier(signal);
     return fault !== MISSING || shipper.needs(path) ? fault : undefined;
   };
+  // A master removes a database file by file, and the first ones may be any that it needs.
+  const waitForRemoval = async (path: ImagePath, signal: AbortSignal): Promise<void> => {
+    const suspicion = new Suspicion(fs, clock, () => [dirname(layout.toLocal(path))]);
+    const found = new DamageFound({ path, fault: MISSING }, false);
+    while (shipper.needs(path) && (await suspicion.roundFailed(found, true)) === undefined)
+      await clock.sleep(REMOVAL_POLL_MS, signal);
+  };
   return {
     get image() {
       return { files: new Map([...shipper.image.files].filter(([path]) => isVerified(path))) };
     },
     confirm: async (path, signal) => {
       if (!isVerified(path) || (await isCompacted(path))) return;
-      if ((await findFault(path, signal)) === undefined) return;
+      const suspected = await findFault(path, signal);
+      if (suspected === undefined) return;
+      if (suspected === MISSING && damage.error === undefined) await waitForRemoval(path, signal);
       // A barrier ships no new version of these.
       if (shipper.image.files.get(path)?.kind === "small")
         await shipper.checkpoint("Repair", signal);
