@@ -128,11 +128,11 @@ export class RunningMember implements ServedMember {
     this.#requests.barrierServed();
   }
 
-  /** A folder has no price for requests. */
+  /** A folder has no price for requests, and the rate of a first upload doesn't last a month. */
   get requests(): Requests | undefined {
     const { bucket, barrier } = this.#live.config;
-    if (bucket.url.startsWith("file:")) return undefined;
-    const { role, successor } = this.member.status;
+    const { role, successor, ship } = this.member.status;
+    if (bucket.url.startsWith("file:") || ship?.firstUpload !== undefined) return undefined;
     const path = { waitFor: barrier.waitFor, hasTails: successor?.hasTails === true };
     return this.#requests.perMonth(role.role === "Primary" ? path : undefined);
   }
