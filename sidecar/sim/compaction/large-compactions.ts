@@ -26,13 +26,10 @@ export function withLargeCompactions(profile: Profile, random: SeededRandom): Pr
   const everyMs = Math.max(2 * backlogMs, chaosMs / 6);
   const share = Math.min(0.5, master.process.jobEveryMs / everyMs);
   const largeCompactions = { share, inputs: Infinity, outputs, tableBytes };
-  // An entry renews the lease only when it has arrived, and it shares the link. So its size is
-  // scaled down too (docs/limits.md, "Disks and the bucket").
-  const entryBodyBytesMax = 16_384;
   return {
     ...profile,
     linkBytesPerSecond,
-    ship: { ...profile.ship, entryBodyBytesMax, backlogBytesMax: random.pick([0, 0, tableBytes]) },
+    ship: { ...profile.ship, backlogBytesMax: random.pick([0, 0, tableBytes]) },
     master: { ...master, workload: { ...master.workload, largeCompactions } },
   };
 }

@@ -142,6 +142,8 @@ export interface LogWriter {
   readonly fenced: Error | undefined;
   /** Why the current entry is not durable yet. */
   readonly lastError: Error | undefined;
+  /** The size of a body that the link carries in time now. Larger entries are still accepted. */
+  readonly bodyBytesTarget?: number | undefined;
   /** Only in a term that may have a successor. */
   readonly pieces?: PieceWriter | undefined;
   append(draft: Draft, signal: AbortSignal): Promise<Appended>;

@@ -10,8 +10,16 @@ import {
   type WriterId,
 } from "./format/entry.ts";
 import { isClusterGone, type DeletionCheck } from "./deletion-check.ts";
+import type { EntrySizer } from "./entry-sizer.ts";
 import type { Appended, Draft, LogWriter } from "./log-types.ts";
-import { putDefaults, putIntoSlot, readSlot, type PutDeps, type PutConfig } from "./slot-put.ts";
+import {
+  putDefaults,
+  putIntoSlot,
+  readSlot,
+  type PutDeps,
+  type PutConfig,
+  type PutOutcome,
+} from "./slot-put.ts";
 
 /**
  * A large entry is usually followed by another, whose hash blocks the thread for up to 7 ms. So the
@@ -25,6 +33,7 @@ export interface LogWriterDeps extends PutDeps {
   /** Buffers that all writers of this process share. */
   readonly buffers?: BufferPool;
   readonly deletionCheck?: DeletionCheck;
+  readonly sizer?: EntrySizer;
   /** Called for each entry after the claim. The memory of `bytes` is used again afterwards. */
   readonly onDurable?: (appended: Appended, bytes: Uint8Array) => void;
 }
@@ -111,6 +120,10 @@ export class BucketLogWriter implements LogWriter {
 
   get fenced(): Error | undefined {
     return this.#fenced;
+  }
+
+  get bodyBytesTarget(): number | undefined {
+    return this.#deps.sizer?.bodyBytes;
   }
 
   async append(draft: Draft, signal: AbortSignal): Promise<Appended> {
@@ -208,13 +221,22 @@ export class BucketLogWriter implements LogWriter {
   /** Puts the head of the queue until it is durable or its slot is taken. */
   async #settle(head: Pending, signal: AbortSignal): Promise<void> {
     const slot = this.#position.slot + 1;
-    const { header, bytes, chain, release } = await this.#encode(head, this.#position);
+    const { header, bytes, bodyBytes, chain, release } = await this.#encode(head, this.#position);
     // It was dropped, or the epoch ended, during the encoding.
     if (this.#queue[0] !== head || signal.aborted) return;
     const isFirst = head.sentMs === undefined;
-    head.sentMs ??= this.#deps.clock.monotonicMs();
+    const { clock, sizer } = this.#deps;
+    const startMs = clock.monotonicMs();
+    head.sentMs ??= startMs;
     this.#encodeAhead();
-    const result = await putIntoSlot({ slot, bytes, chain }, this.#deps, this.#config, signal);
+    let result: PutOutcome | undefined;
+    try {
+      result = await putIntoSlot({ slot, bytes, chain }, this.#deps, this.#config, signal);
+    } finally {
+      // A repeated put may find its entry in the slot without sending it.
+      if (isFirst)
+        sizer?.putTook(bodyBytes, clock.monotonicMs() - startMs, result?.outcome === "durable");
+    }
     if (this.#fenced !== undefined) return;
     if (result.outcome === "taken") {
       this.#end(fencedError(slot, this.epoch, result.header));

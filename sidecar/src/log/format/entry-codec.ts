@@ -36,6 +36,8 @@ function objectBytesMax(bodyBytes: number): number {
 export interface EncodedEntry extends PooledBuffer {
   /** The sha256 of `bytes`, which the next entry refers to. */
   readonly chain: Digest;
+  /** Before compression. */
+  readonly bodyBytes: number;
 }
 
 /** Buffers that a writer reuses for its entries. Entries with a larger body use new ones. */
@@ -67,7 +69,7 @@ export async function encodeEntry(
     const room = object.bytes.subarray(PREFIX_BYTES + header.length, -DIGEST_BYTES);
     const packed = bodyBytes === 0 ? 0 : await compression.compressInto(body, room);
     const sizes = { version: FORMAT_VERSION, header: header.length, body: bodyBytes, packed };
-    return { ...frameEntry(header, sizes, object.bytes), release: object.release };
+    return { ...frameEntry(header, sizes, object.bytes), bodyBytes, release: object.release };
   } catch (error) {
     object.release();
     throw error;

@@ -20,7 +20,7 @@ function wal(offset: number, text = "x", database = "meta"): Draft {
   return { kind: "wal", operations, sequences, more: false };
 }
 
-function world(bodyBytesMax = 1 << 20) {
+function world(bodyBytesMax = 1 << 20, bodyBytesTarget?: number) {
   const clock = new ManualClock();
   const puts: { draft: Draft; result: PromiseWithResolvers<Appended> }[] = [];
   const sent: { logged: number; confirm: () => void }[] = [];
@@ -28,6 +28,7 @@ function world(bodyBytesMax = 1 << 20) {
     { bodyBytesMax, maxDelayMs: 500 },
     {
       clock,
+      writer: { bodyBytesTarget },
       append: (draft) => {
         const result = Promise.withResolvers<Appended>();
         puts.push({ draft, result });
@@ -222,4 +223,13 @@ test("no piece follows an entry that has failed", async () => {
   puts[0]?.result.reject(new Error("fenced"));
   await expect(piece?.entry).rejects.toThrow("fenced");
   expect(queue.offer(wal(1))).toBeUndefined();
+});
+
+test("pieces become several entries if one would be too large for the link", async () => {
+  const { puts, queue, witnessed, confirmed } = world(1 << 20, 25_000);
+  await witnessed();
+  for (let index = 0; index < 5; index++)
+    await confirmed(wal(1 + index * 10_000, "x".repeat(10_000)));
+  queue.flush();
+  expect(puts.map(({ draft }) => draft.successor?.tails?.logged)).toEqual([3, 5, 6]);
 });

@@ -1,7 +1,14 @@
 import type { Clock, Timer } from "../../base/clock.ts";
 import { RecentMaximum } from "../../base/recent-maximum.ts";
 import type { Successor } from "../../log/format/entry.ts";
-import type { Appended, Draft, PieceWriter, SentPiece, StoredDraft } from "../../log/log-types.ts";
+import type {
+  Appended,
+  Draft,
+  LogWriter,
+  PieceWriter,
+  SentPiece,
+  StoredDraft,
+} from "../../log/log-types.ts";
 import {
   decodePiece,
   encodePiece,
@@ -34,6 +41,7 @@ export interface PieceQueueDeps {
   readonly clock: Clock;
   /** Hands an entry to the log writer, until the end of the term. */
   readonly append: (draft: Draft) => Promise<Appended>;
+  readonly writer: Pick<LogWriter, "bodyBytesTarget">;
 }
 
 /** Resolves when both tails have synced the piece. Otherwise it never settles. */
@@ -128,6 +136,9 @@ export class PieceQueue implements PieceWriter {
     // So that no tail gets what its owner would refuse.
     const content = decodePiece(piece.bytes);
     draft.release?.();
+    // On a slow link a batch would grow until its put outlasts the lease.
+    if ((this.#open?.cost ?? 0) + cost > (this.#deps.writer.bodyBytesTarget ?? Infinity))
+      this.flush();
     naming.sent = piece.number;
     const batch = (this.#open ??= this.#newBatch());
     batch.contents.push(content);

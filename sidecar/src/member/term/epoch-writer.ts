@@ -58,6 +58,10 @@ export class EpochWriter implements LogWriter {
     return this.#log.lastError;
   }
 
+  get bodyBytesTarget(): number | undefined {
+    return this.#log.bodyBytesTarget;
+  }
+
   get released(): boolean {
     return this.#released;
   }

@@ -126,7 +126,8 @@ export class Term implements Primary {
     this.traffic = new DiskTraffic(deps.clock, () => deps.master.usage().diskBytes);
     this.#waits = new BarrierWaits(deps.clock, config.health.timeoutMs / 2);
     this.writer = new EpochWriter(writer, (draft, appended) => this.#durable(draft, appended), {
-      make: (append) => new PieceQueue(config.successor.pieces, { clock: deps.clock, append }),
+      make: (append) =>
+        new PieceQueue(config.successor.pieces, { clock: deps.clock, append, writer }),
       signal: this.signal,
     });
     const isServing = (): boolean => board.state.role === "Primary" && deps.master.running;

@@ -12,6 +12,7 @@ import type { Position, ReadEntry } from "../../log/format/entry.ts";
 import { Image } from "../../log/format/image.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
 import { makeClaim } from "../../log/claim.ts";
+import { EntrySizer } from "../../log/entry-sizer.ts";
 import { BucketLogReader } from "../../log/log-reader.ts";
 import type { LogWriter } from "../../log/log-types.ts";
 import { noMetrics, shipDefaults } from "./ship-config.ts";
@@ -44,10 +45,15 @@ afterEach(async () => {
   await rm(directory, { recursive: true, force: true });
 });
 
-async function claim(end: Position, epoch: number, member = "a"): Promise<LogWriter> {
+async function claim(
+  end: Position,
+  epoch: number,
+  member = "a",
+  sizer?: EntrySizer,
+): Promise<LogWriter> {
   const won = await makeClaim(
     { cluster: uid, writer: { member, nonce: "0".repeat(32) } },
-    { ...parts, bucket },
+    { ...parts, bucket, ...(sizer && { sizer }) },
   )(end, epoch, never);
   if (won.outcome === "lost") throw new Error("the claim was lost");
   return won.writer;
@@ -153,4 +159,26 @@ test("a foreign claim ends acknowledgements, and everything acknowledged is in t
   expect(await run).toMatchObject({ kind: "fenced" });
   const files = await replay(await readAll(), bucket, () => undefined);
   expect(prefixLength(rowsOf(files, "db") ?? new Set())).toBe(5n);
+});
+
+test("on a slow link WAL is split into smaller entries, and takes effect in whole records", async () => {
+  const database = await ModelDatabase.create(new NodeFileSystem(), { path: `${directory}/db` });
+  // No put is fast enough for this lease, so entries keep the smallest size.
+  const sizer = new EntrySizer(1);
+  const shipper = make(await claim({ slot: -1, chain: "" }, 1, "a", sizer), EMPTY_IMAGE, []);
+  const run = shipper.run(abort.signal).catch((error: unknown) => error);
+  for (let round = 0; round < 3; round++) {
+    await database.put(100, 1_000);
+    await shipper.barrier(AbortSignal.timeout(20_000));
+  }
+  abort.abort(new Error("enough"));
+  await run;
+
+  const entries = await readAll();
+  for (const { operations } of entries) {
+    const sizes = operations.map((each) => (each.type === "append" ? each.bytes.length : 0));
+    expect(sizes.reduce((sum, size) => sum + size, 0)).toBeLessThan(sizer.bodyBytes);
+  }
+  const files = await replay(entries, bucket, (state) => void rowsOf(state, "db"));
+  expect(prefixLength(rowsOf(files, "db") ?? new Set())).toBe(database.last);
 });

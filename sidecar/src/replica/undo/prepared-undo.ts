@@ -1,5 +1,6 @@
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError, messageOf } from "../../base/errors.ts";
+import type { EntrySizer } from "../../log/entry-sizer.ts";
 import type { StoredPart } from "../../log/format/entry.ts";
 import { trackedObjectsOf } from "../../log/format/image.ts";
 import type { ImageFile, ImageState } from "../../log/format/image-state.ts";
@@ -18,6 +19,7 @@ import { DOWNLOAD_NAME, removeUndoFiles } from "../disk/files/own-folders.ts";
 
 export interface UndoDeps extends RestoreDeps {
   readonly bodyBytesMax: number;
+  readonly sizer?: EntrySizer;
 }
 
 /** An undo whose target was read completely and verified. Nothing has changed yet. */
@@ -71,9 +73,9 @@ export async function prepareUndo(
       checkObjects(target, image);
       // Otherwise this member would take its longer WALs for writes that the log lacks.
       await markRestoring(deps, image);
-      const { bodyBytesMax } = deps;
+      const { bodyBytesMax, sizer } = deps;
       const images = { current: image, target };
-      await appendUndoGroup({ copy, fetcher, bodyBytesMax, append }, images, inner);
+      await appendUndoGroup({ copy, fetcher, bodyBytesMax, sizer, append }, images, inner);
       await keepTables(replica, copy.folders);
     },
     discard,

@@ -15,6 +15,7 @@ import {
   type ImageFile,
   type ImageState,
 } from "../../log/format/image-state.ts";
+import type { EntrySizer } from "../../log/entry-sizer.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { ImageBuilder } from "../disk/image-builder.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
@@ -32,6 +33,7 @@ export interface UndoGroupDeps {
   readonly copy: ReplicaDeps;
   readonly fetcher: TableFetcher;
   readonly bodyBytesMax: number;
+  readonly sizer?: EntrySizer | undefined;
   /** Resolves when the entry is durable. */
   readonly append: (draft: Draft) => Promise<unknown>;
 }
@@ -61,7 +63,13 @@ export async function appendUndoGroup(
     await deps.append(draft);
   };
   const config = { kind: "checkpoint", isGroup: true, bodyBytesMax: deps.bodyBytesMax } as const;
-  const batcher = new EntryBatcher({ append }, config);
+  const sink = {
+    append,
+    get bodyBytesTarget() {
+      return deps.sizer?.bodyBytes;
+    },
+  };
+  const batcher = new EntryBatcher(sink, config);
   for (const file of current.files.keys()) await batcher.add({ type: "remove", file });
   // A directory comes before its files.
   for (const [path, file] of [...target.files].toSorted(([a], [b]) => (a < b ? -1 : 1))) {

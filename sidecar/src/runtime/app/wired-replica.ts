@@ -7,6 +7,7 @@ import { Collector } from "../../log/collector.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import { DeletionCheck } from "../../log/deletion-check.ts";
 import { keepEndHint } from "../../log/end-hint.ts";
+import { EntrySizer } from "../../log/entry-sizer.ts";
 import { SegmentWriter } from "../../log/segments.ts";
 import type { PutFailure } from "../../log/slot-put.ts";
 import { BucketStandbyAnswers } from "../../log/standby-answers.ts";
@@ -36,6 +37,7 @@ export class WiredReplica {
   readonly #replica: ReplicaDeps;
   readonly #bucketRepair: BucketRepair;
   readonly #segments: SegmentWriter;
+  readonly #sizer: EntrySizer;
   readonly #onDiffers = (path: ImagePath): void => this.verifier.suspect(path);
   #follower: Follower | undefined;
   #collector: Collector | undefined;
@@ -52,6 +54,7 @@ export class WiredReplica {
     this.#wiring = wiring;
     this.#replica = replica;
     this.#segments = new SegmentWriter(config.segmentSlots);
+    this.#sizer = new EntrySizer(config.member.leaseMs);
     this.verifier = new DiskVerifier(config.verifier, replica);
     this.#bucketRepair = new BucketRepair(config.ship.checkpoint, {
       replica,
@@ -111,6 +114,7 @@ export class WiredReplica {
       store: new StateStore(replica.fs, replica.folders),
       run: { member, nonce, bootId },
       bodyBytesMax: config.ship.entryBodyBytesMax,
+      sizer: this.#sizer,
     };
     const local = new LocalReplica(
       {
@@ -156,6 +160,7 @@ export class WiredReplica {
     const deps = wrapped(this.#wiring, "writerDeps", {
       ...system,
       bucket: store.hedged,
+      sizer: this.#sizer,
       onError: (failure) => logPutFailure(logger, failure),
       onDurable: (appended, bytes) => this.#segments.add(appended, bytes),
       deletionCheck: new DeletionCheck({ bucket: store.hedged, clock: system.clock, cluster }),

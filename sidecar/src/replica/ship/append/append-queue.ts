@@ -44,6 +44,10 @@ export class AppendQueue {
     return this.#deps.signal;
   }
 
+  get bodyBytesTarget(): number | undefined {
+    return this.#writer.bodyBytesTarget;
+  }
+
   /** While a group is being appended the files that it is made of must stay. */
   get isGroupOpen(): boolean {
     return this.#groups > 0;

@@ -28,9 +28,11 @@ export interface Added {
   readonly release?: (() => void) | undefined;
 }
 
+type EntrySink = Pick<AppendQueue, "append" | "bodyBytesTarget">;
+
 /** Fills entries with operations and appends each one as it is full. */
 export class EntryBatcher {
-  readonly #appendQueue: Pick<AppendQueue, "append">;
+  readonly #appendQueue: EntrySink;
   readonly #config: EntryBatcherConfig;
   #operations: Operation[] = [];
   #sequences = new Map<string, SequenceRange>();
@@ -42,7 +44,7 @@ export class EntryBatcher {
   /** What was added can't be taken back. */
   isCommitted = false;
 
-  constructor(appendQueue: Pick<AppendQueue, "append">, config: EntryBatcherConfig) {
+  constructor(appendQueue: EntrySink, config: EntryBatcherConfig) {
     this.#appendQueue = appendQueue;
     this.#config = config;
   }
@@ -56,9 +58,33 @@ export class EntryBatcher {
     return this.#config.isGroup;
   }
 
-  /** Resolves once there is room for the next operation. */
+  /** Bytes of an append operation that fit the next entry. They change with the link's rate. */
+  get partBytes(): number {
+    return EntryBatcher.operationBytesMax(this.#bodyBytes);
+  }
+
+  get #bodyBytes(): number {
+    return Math.min(this.#config.bodyBytesMax, this.#appendQueue.bodyBytesTarget ?? Infinity);
+  }
+
+  /**
+   * Resolves once there is room for the next operation. Only a group splits an append, because a
+   * single entry must end with a whole record.
+   */
   async add(operation: Operation, { sequences, release }: Added = {}): Promise<void> {
-    const { bodyBytesMax, isGroup } = this.#config;
+    let rest = operation;
+    while (this.isGroup && rest.type === "append" && rest.bytes.length > this.partBytes) {
+      const bytes: Uint8Array = rest.bytes.subarray(0, this.partBytes);
+      await this.#add({ ...rest, bytes }, rest === operation ? { sequences } : {});
+      const offset: number = rest.offset + bytes.length;
+      rest = { ...rest, offset, bytes: rest.bytes.subarray(bytes.length) };
+    }
+    await this.#add(rest, rest === operation ? { sequences, release } : { release });
+  }
+
+  async #add(operation: Operation, { sequences, release }: Added): Promise<void> {
+    const { isGroup } = this.#config;
+    const bodyBytesMax = this.#bodyBytes;
     const size = sizeOf(operation);
     const isFull = this.#bytes + size > bodyBytesMax || this.#sequences.size >= SEQUENCES_MAX;
     if (isFull && this.#operations.length > 0) await this.#flush(isGroup);

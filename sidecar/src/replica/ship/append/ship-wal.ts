@@ -39,7 +39,7 @@ export async function shipWal(
   }
 }
 
-/** A record larger than an entry becomes a group of its own, unless it is part of one already. */
+/** A chunk larger than an entry becomes a group of its own, unless it is part of one already. */
 export async function addChunk(
   database: string,
   chunk: WalChunk,
@@ -48,7 +48,7 @@ export async function addChunk(
 ): Promise<void> {
   const { appendQueue, bodyBytesMax } = deps;
   const { start, end, first, last } = chunk;
-  if (end - start > EntryBatcher.operationBytesMax(bodyBytesMax) && !batcher.isGroup) {
+  if (end - start > batcher.partBytes && !batcher.isGroup) {
     await batcher.close();
     await appendGroup(appendQueue, { kind: "wal", bodyBytesMax }, (group) =>
       addChunk(database, chunk, group, deps),
