@@ -192,6 +192,7 @@ export const publicFiles = {
     "cluster-location",
     "deletion-check",
     "entry-stream",
+    "entry-sizer",
     "format/chunks",
     "format/database-name",
     "format/entry",

@@ -25,10 +25,17 @@ test.each([120, 400, 1500])("no put takes a third of the lease at %i kB/s", (byt
   expect(times.at(-1)).toBeCloseTo(LEASE_MS / 16, -1);
 });
 
-test("the latency of a slow store doesn't keep entries small", () => {
+test.each([1200, 3500])("a latency of %i ms doesn't keep entries small", (latencyMs) => {
   const sizer = new EntrySizer(LEASE_MS);
-  backlog(sizer, 40, 1200, 50_000);
+  backlog(sizer, 40, latencyMs, 50_000);
   expect(sizer.bodyBytes).toBe(ENTRY_BODY_BYTES_MAX);
+});
+
+test("one stall of a small put lowers the size by only one step", () => {
+  const sizer = new EntrySizer(LEASE_MS);
+  backlog(sizer, 2, 20, 50_000);
+  sizer.putTook(20_000, 1100, true);
+  expect(sizer.bodyBytes).toBe(ENTRY_BODY_BYTES_MAX / 8);
 });
 
 test("a put that was given up only lowers the size, and a heartbeat doesn't change it", () => {

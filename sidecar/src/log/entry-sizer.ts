@@ -6,7 +6,7 @@ import { ENTRY_BODY_BYTES_MAX } from "./format/entry.ts";
  */
 const TRANSFER_OF_LEASE = 1 / 16;
 /** Smaller entries don't shorten the store's latency. So a put may take that much longer. */
-const LATENCY_OF_LEASE_MAX = 1 / 8;
+const LATENCY_OF_LEASE_MAX = 1 / 4;
 /** The rate that is assumed before the first put. */
 const FIRST_BYTES_PER_MS = 512;
 /** A put is evidence only for entries of up to so many times its size. */
@@ -40,7 +40,10 @@ export class EntrySizer {
     const targetMs = this.#leaseMs * TRANSFER_OF_LEASE + this.#latencyMs;
     const fitting = bodyBytes * Math.min(GROWTH_MAX, targetMs / Math.max(1, ms));
     const isSmall = bodyBytes <= BODY_BYTES_MIN;
-    if (ms > targetMs && !isSmall) this.#bodyBytes = Math.min(this.#bodyBytes, fitting);
+    // One stall of a small put says little about the rate.
+    const lowest = isDurable && ms < this.#leaseMs / 3 ? this.bodyBytes / GROWTH_MAX : 0;
+    if (ms > targetMs && !isSmall)
+      this.#bodyBytes = Math.min(this.#bodyBytes, Math.max(fitting, lowest));
     if (!isDurable) return;
     if (ms <= targetMs) this.#bodyBytes = Math.max(this.#bodyBytes, fitting);
     if (isSmall) this.#latencyMs = Math.min(ms, this.#leaseMs * LATENCY_OF_LEASE_MAX);

@@ -307,25 +307,33 @@ describe("WALs that the master deletes", () => {
     }
   });
 
-  test("past wal.maxRetained, WALs are given up and a checkpoint replaces them", async () => {
-    const database = await afterBarrier(1, {
-      config: { wal: { maxDelayMs: 20, maxRetainedBytes: 20_000 } },
-    });
-    bench.writer.away();
-    for (let wal = 0; wal < 4; wal++) {
-      await database.put(10, 1_000);
-      const number = database.walNumber;
-      await bench.until(async () =>
-        (await linksOf()).includes(`${String(number).padStart(6, "0")}.log`),
-      );
-      await database.flush();
-    }
-    await bench.until(() => bench.shipper.status.gaps > 0);
-    await bench.until(() => bench.shipper.status.retainedBytes <= 20_000);
-    bench.writer.back();
-    await bench.barrier();
-    expect(await bench.prefixes()).toBe(41n);
-  }, 20_000);
+  test.each([
+    ["whole entries", undefined],
+    ["the groups of a slow link", 4_096],
+  ])(
+    "past wal.maxRetained, a checkpoint replaces WALs that wait as %s",
+    async (_, entryBytes) => {
+      const database = await afterBarrier(1, {
+        config: { wal: { maxDelayMs: 20, maxRetainedBytes: 20_000 } },
+      });
+      bench.writer.bodyBytesTarget = entryBytes;
+      bench.writer.away();
+      for (let wal = 0; wal < 4; wal++) {
+        await database.put(10, 1_000);
+        const number = database.walNumber;
+        await bench.until(async () =>
+          (await linksOf()).includes(`${String(number).padStart(6, "0")}.log`),
+        );
+        await database.flush();
+      }
+      await bench.until(() => bench.shipper.status.gaps > 0);
+      await bench.until(() => bench.shipper.status.retainedBytes <= 20_000);
+      bench.writer.back();
+      await bench.barrier();
+      expect(await bench.prefixes()).toBe(41n);
+    },
+    20_000,
+  );
 
   test("WALs given up during a checkpoint that needs them lead to another cut", async () => {
     const bucket = new GatedBucket();

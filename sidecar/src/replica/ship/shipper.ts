@@ -2,7 +2,8 @@ import { DamageFound } from "./source/damage-found.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { Scope, untilAborted } from "../../base/concurrency/scope.ts";
 import { StateSaver } from "./state-saver.ts";
-import { Suspicion } from "./suspicion.ts";
+import { Suspicion } from "../disk/suspicion.ts";
+import { provenDamage } from "./source/damage-found.ts";
 import {
   rejectAll,
   resolveAll,
@@ -406,7 +407,7 @@ export class PrimaryShipper implements Shipper {
       this.#saver.cutTaken(round.wallMs, cut.extraFiles);
       void this.#answer(callers, { cut, isNew, absent: this.#files.absent }, round);
       this.#deps.problems.clear("Shipping");
-      this.#suspicion.roundSucceeded();
+      this.#suspicion.clear();
       return isNew ? "shipped" : "nothing";
     } catch (error) {
       await this.#failed(error, "Can't ship the master's files, retrying").finally(() =>
@@ -418,7 +419,7 @@ export class PrimaryShipper implements Shipper {
 
   /** Throws if nothing more can be shipped in this epoch. */
   async #failed(error: unknown, what: string): Promise<void> {
-    const damage = await this.#suspicion.roundFailed(error, this.#isMasterRunning);
+    const damage = await provenDamage(error, this.#isMasterRunning, this.#suspicion);
     if (damage !== undefined) {
       // First, so that the member finds that this shipper has ended.
       this.#life.abort(new DamageFound(damage, true));

@@ -1,6 +1,5 @@
 import { dirname } from "node:path";
-import { DamageFound } from "../ship/source/damage-found.ts";
-import { Suspicion } from "../ship/suspicion.ts";
+import { Suspicion } from "../disk/suspicion.ts";
 import { faultOf, MISSING } from "../disk/file-fault.ts";
 import type { VerifiedDisk } from "../disk/verified-disk.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
@@ -41,8 +40,7 @@ export function primaryDisk(replica: ReplicaDeps, shipper: Shipping): VerifiedDi
   // A master removes a database file by file, and the first ones may be any that it needs.
   const waitForRemoval = async (path: ImagePath, signal: AbortSignal): Promise<void> => {
     const suspicion = new Suspicion(fs, clock, () => [dirname(layout.toLocal(path))]);
-    const found = new DamageFound({ path, fault: MISSING }, false);
-    while (shipper.needs(path) && (await suspicion.roundFailed(found, true)) === undefined)
+    while (shipper.needs(path) && !(await suspicion.isLasting()))
       await clock.sleep(REMOVAL_POLL_MS, signal);
   };
   return {

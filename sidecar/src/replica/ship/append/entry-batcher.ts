@@ -131,14 +131,15 @@ export class EntryBatcher {
 /**
  * Appends all that `fill` adds as one group, which takes effect as a whole. Once a part of it is in
  * the log only its end may follow, so a later failure ends this epoch: `GroupUnfinished` (fenced).
- * False if there was nothing to append.
+ * False if there was nothing to append. `isReadAtOnce`: `fill` reads no file after its first
+ * entry.
  */
 export async function appendGroup(
   appendQueue: AppendQueue,
-  config: Omit<EntryBatcherConfig, "isGroup">,
+  { isReadAtOnce, ...config }: Omit<EntryBatcherConfig, "isGroup"> & { isReadAtOnce?: boolean },
   fill: (batcher: EntryBatcher) => Promise<void>,
 ): Promise<boolean> {
-  return await appendQueue.group(async () => {
+  const append = async (): Promise<boolean> => {
     const batcher = new EntryBatcher(appendQueue, { ...config, isGroup: true });
     try {
       await fill(batcher);
@@ -149,7 +150,8 @@ export async function appendGroup(
       appendQueue.check();
       throw batcher.isCommitted ? groupUnfinished(error) : error;
     }
-  });
+  };
+  return await (isReadAtOnce === true ? append() : appendQueue.group(append));
 }
 
 function groupUnfinished(cause: unknown): MetaMasterError {

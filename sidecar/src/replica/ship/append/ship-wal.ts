@@ -50,7 +50,9 @@ export async function addChunk(
   const { start, end, first, last } = chunk;
   if (end - start > batcher.partBytes && !batcher.isGroup) {
     await batcher.close();
-    await appendGroup(appendQueue, { kind: "wal", bodyBytesMax }, (group) =>
+    // On a slow link such groups follow each other, and must not suspend `wal.maxRetained`.
+    const isReadAtOnce = end - start <= EntryBatcher.operationBytesMax(bodyBytesMax);
+    await appendGroup(appendQueue, { kind: "wal", bodyBytesMax, isReadAtOnce }, (group) =>
       addChunk(database, chunk, group, deps),
     );
     return;

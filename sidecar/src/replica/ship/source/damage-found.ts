@@ -1,6 +1,7 @@
 import type { ImagePath } from "../../../log/format/entry.ts";
 import type { Damage } from "../../disk/known-damage.ts";
-import { MetaMasterError, isKind } from "../../../base/errors.ts";
+import type { Suspicion } from "../../disk/suspicion.ts";
+import { MetaMasterError, hasCode, isKind } from "../../../base/errors.ts";
 
 /**
  * The master's files are not what RocksDB leaves behind. Nothing is shipped or acknowledged. Unless
@@ -17,6 +18,17 @@ export class DamageFound extends MetaMasterError {
     this.damage = damage;
     this.isCertain = isCertain;
   }
+}
+
+/** What the error of a round proves. `mayChange`: a master is running. */
+export async function provenDamage(
+  error: unknown,
+  mayChange: boolean,
+  suspicion: Suspicion,
+): Promise<Damage | undefined> {
+  const cause = hasCode(error, "GroupUnfinished") ? error.cause : error;
+  if (!(cause instanceof DamageFound)) return undefined;
+  return cause.isCertain || !mayChange || (await suspicion.isLasting()) ? cause.damage : undefined;
 }
 
 /** An error of the kind `corrupt` from reading the master's files may be damage. */

@@ -7,6 +7,7 @@ import type { Appended, Draft, LogWriter } from "../../../log/log-types.ts";
  * copied when an entry becomes durable.
  */
 export class TestEpochWriter implements LogWriter {
+  bodyBytesTarget: number | undefined;
   readonly epoch: number;
   readonly writer: WriterId = { member: "a", nonce: "00" };
   readonly entries: ReadEntry[] = [];

@@ -1,6 +1,3 @@
-import { DamageFound } from "./source/damage-found.ts";
-import { hasCode } from "../../base/errors.ts";
-import type { Damage } from "../disk/known-damage.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 
@@ -9,7 +6,7 @@ const LASTING_MS = 2000;
 /** One long pause of this process is no proof. */
 const ROUNDS_MIN = 3;
 
-/** Decides when the errors of the shipper's rounds prove that the disk is damaged. */
+/** Decides when a fault in the files of a running master has lasted long enough to be damage. */
 export class Suspicion {
   readonly #fs: FileSystem;
   readonly #clock: Clock;
@@ -22,21 +19,17 @@ export class Suspicion {
     this.#directories = directories;
   }
 
-  roundSucceeded(): void {
+  clear(): void {
     this.#since = undefined;
   }
 
-  /** `mayChange`: a master is running. Undefined: the next round may succeed. */
-  async roundFailed(error: unknown, mayChange: boolean): Promise<Damage | undefined> {
-    const cause = hasCode(error, "GroupUnfinished") ? error.cause : error;
-    if (!(cause instanceof DamageFound)) return undefined;
-    if (cause.isCertain || !mayChange) return cause.damage;
+  /** Call it each time that the fault is seen. */
+  async isLasting(): Promise<boolean> {
     const files = await this.#countFiles();
     const atMs = this.#clock.monotonicMs();
     if (this.#since === undefined || files < this.#since.files)
       this.#since = { files, atMs, rounds: 0 };
-    const isLasting = ++this.#since.rounds >= ROUNDS_MIN && atMs - this.#since.atMs >= LASTING_MS;
-    return isLasting ? cause.damage : undefined;
+    return ++this.#since.rounds >= ROUNDS_MIN && atMs - this.#since.atMs >= LASTING_MS;
   }
 
   async #countFiles(): Promise<number> {
