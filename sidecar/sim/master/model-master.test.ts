@@ -70,6 +70,25 @@ describe("the model master", () => {
     expect(rows).toBeGreaterThan(2000);
   });
 
+  test.each([
+    ["a state", (profile: MasterProfile) => profile],
+    ["two-phase commit", withTwoPhaseCommit],
+  ])("keeps its rows if a profile adds ingestions to %s", (_name, adjust) => {
+    for (let seed = 0; seed < 30; seed++) {
+      const { random, rowChecker, open } = setup(seed, (profile) => {
+        const { workload, process } = adjust(profile);
+        return { workload: { ...workload, ingests: true, losesTailOnReopen: false }, process };
+      });
+      for (let round = 0; round < 4; round++) {
+        const workload = open(1, round > 0);
+        finish(workload.open());
+        churn(workload, random, 150);
+        rowChecker.acknowledges("a", 1, workload.written);
+      }
+      expect(open(1, true).readRows().length).toBeGreaterThanOrEqual(rowChecker.acknowledgedRows);
+    }
+  });
+
   test("detects missing tables, gaps in WALs, lost rows and extra files that don't match", () => {
     const seen = new Set<string>();
     for (let seed = 0; seed < 200; seed++) {

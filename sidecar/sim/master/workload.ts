@@ -20,6 +20,7 @@ export interface WorkloadConfig {
    * Either one database, or a journal with a WAL and a state without one, like Curvine and Restate.
    */
   readonly databases: readonly DatabaseConfig[];
+  /** Has no effect with a state or with two-phase commit. */
   readonly ingests: boolean;
   readonly addsFamilies: boolean;
   /** Keeps checkpoints of the state beside the databases. The journal refers to them. */
@@ -194,10 +195,12 @@ export class Workload {
     const { ingests, addsFamilies, largeCompactions: large } = this.#config;
     if (large !== undefined && random.chance(large.share)) return this.#compactLarge(large);
     const state = this.#state;
+    // Ingested rows would miss the state, or overtake the rows of an open transaction.
+    const mayIngest = state === undefined && !this.#twoPhase;
     const jobs: Record<string, number> = {
       flush: 4,
       compact: 3,
-      ingest: ingests ? 2 : 0,
+      ingest: ingests && mayIngest ? 2 : 0,
       addFamily: addsFamilies && this.#families < 5 ? 1 : 0,
       state: state === undefined ? 0 : 6,
       note: this.#config.note ? 2 : 0,
