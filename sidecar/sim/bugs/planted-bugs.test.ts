@@ -53,6 +53,7 @@ const startOf: Readonly<Record<string, number>> = {
   passEarlierEntry: 3,
   answerAfterRelease: 2,
   needGrantAfterNaming: 2,
+  resumePastAnyEdit: 45,
 };
 
 async function firstFailure(name: string): Promise<Outcome | undefined> {

@@ -4,6 +4,7 @@ import { Uploader } from "../../src/replica/ship/checkpoint/uploader.ts";
 import { ManifestTracker } from "../../src/replica/ship/source/manifest-tracker.ts";
 import { withLargeCompactions } from "../compaction/large-compactions.ts";
 import { SeededRandom } from "../environment/seeded-random.ts";
+import { withSuccessor } from "../successor/successor-profile.ts";
 import { patched } from "./patching.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
 
@@ -47,17 +48,30 @@ function useDiscardedUploads(): PlantedBug {
   };
 }
 
-/** A restarted primary takes all edits that its last run has not seen for compactions. */
+/**
+ * A restarted primary takes all edits that its last run has not seen for compactions. The log lacks
+ * an ingestion only until the next checkpoint, so every barrier is checked.
+ */
 function resumePastAnyEdit(): PlantedBug {
   return {
     adjust: (profile) => {
       const { workload, process } = profile.master;
+      // Only such a master ingests.
+      const databases = workload.databases.slice(0, 1).map((it) => ({ ...it, twoPhase: false }));
+      const plain = { checkpoints: false, shards: false, losesTailOnReopen: false };
+      // The check of barriers comes with this plan.
+      const { successor } = withSuccessor(profile, new SeededRandom(1, "successor"));
       return {
         ...onlyFaults(profile, { crash: 1 }),
-        faultEveryMs: 2 * profile.leaseMs,
+        members: 1,
+        foreignMember: false,
+        brokenMember: false,
+        adoption: undefined,
+        pauseMsMax: 100,
+        ...(successor && { successor: { ...successor, waitFor: "Bucket", checkedShare: 1 } }),
         master: {
-          workload: { ...workload, ingests: true, losesTailOnReopen: false },
-          process: { ...process, jobEveryMs: 50, writeEveryMs: 30 },
+          workload: { ...workload, ...plain, databases, ingests: true },
+          process: { ...process, jobEveryMs: 50, writeEveryMs: 100, barriersAfterJobs: true },
         },
       };
     },
