@@ -72,7 +72,7 @@ export class ChunkPlan {
     const size = Math.max(known.size, this.#file.size);
     const listed = { handle, chunkBytes: known.chunkBytes, size };
     const written = state === "unchanged" ? undefined : await list?.plan(listed);
-    if (state !== "unchanged") changes.listed(written !== undefined);
+    if (state !== "unchanged") changes.listed(written !== undefined, state === "replaced");
     this.#choose(written);
     let compared = 0;
     while (this.#wanted.length > 0) {

@@ -18,6 +18,25 @@ test("sweeps cover a written file until no mapped write can be unseen, and then 
   expect(Math.max(...lastSweptMs.values())).toBeLessThan(80_000);
 });
 
+test.each([true, false])("a large file is named once a plan lacks its list (%s)", (hasList) => {
+  const changes = new FileChanges();
+  // The first copy, as after a rename: the list has no record yet.
+  changes.written(0, true);
+  changes.listed(false, true);
+  changes.shipped(false);
+  expect(changes.isUnprotected(200)).toBe(false);
+  changes.written(0, true);
+  expect(changes.isUnprotected(200)).toBe(false);
+  changes.listed(hasList);
+  expect(changes.isUnprotected(200)).toBe(!hasList);
+  changes.listed(true);
+  expect(changes.isUnprotected(200)).toBe(!hasList);
+  changes.shipped(false);
+  expect(changes.isUnprotected(200)).toBe(false);
+  changes.listed(false);
+  expect(changes.isUnprotected(200)).toBe(true);
+});
+
 function written(atMs: number, isListed: boolean): { changes: FileChanges; chunks: number } {
   const changes = new FileChanges();
   changes.written(atMs, true);

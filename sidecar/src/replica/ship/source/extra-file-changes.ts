@@ -40,6 +40,8 @@ export class FileChanges {
   #hasGrown = false;
   /** `isListed`, and a plan has shipped what the barriers before the list may have missed. */
   #isShippedByList = false;
+  /** A plan after the first copy had no list for the master's writes. */
+  #wasUnlisted = false;
   #writtenMs = 0;
   #sweep: { index: number; readonly startMs: number } | undefined;
 
@@ -64,8 +66,8 @@ export class FileChanges {
   }
 
   /**
-   * If so, a barrier compares only a part of the file's `count` chunks, and the status names it.
-   * Growth doesn't show that the other bytes are the same: a B-tree grows and changes at once.
+   * If so, a barrier without a list compares only a part of the file's `count` chunks. Growth
+   * doesn't show that the other bytes are the same: a B-tree grows and changes at once.
    */
   isTooLarge(count: number): boolean {
     return (
@@ -75,11 +77,17 @@ export class FileChanges {
     );
   }
 
+  /** Whether the status names the file. No barrier has missed a write before a plan lacks a list. */
+  isUnprotected(count: number): boolean {
+    return this.#wasUnlisted && this.isTooLarge(count);
+  }
+
   /** The first plan without a list compares everything: the status doesn't name the file yet. */
-  listed(isListed: boolean): void {
+  listed(isListed: boolean, isFirstCopy = false): void {
     if (this.isListed && !isListed) this.require().isWhole = true;
     this.isListed = isListed;
     this.#isShippedByList &&= isListed;
+    this.#wasUnlisted ||= !isListed && !isFirstCopy && (this.isWritten || this.isOverwritten);
   }
 
   /** `isMissed`: the file was gone before the plan could read it. */

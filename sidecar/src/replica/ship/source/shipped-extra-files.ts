@@ -242,7 +242,7 @@ export class ShippedExtraFiles {
   get unprotected(): UnprotectedFile[] {
     return [...this.#changes]
       .flatMap(([path, changes]): UnprotectedFile[] => {
-        if (changes.isTooLarge(this.#chunksOf(path))) return [{ path, reason: "TooLarge" }];
+        if (changes.isUnprotected(this.#chunksOf(path))) return [{ path, reason: "TooLarge" }];
         return changes.wasMixed ? [{ path, reason: "ChangesWhileRead" }] : [];
       })
       .toSorted((left, right) => (left.path < right.path ? -1 : 1));
