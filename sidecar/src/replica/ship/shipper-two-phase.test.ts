@@ -6,8 +6,12 @@ import { bench, startShipping } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
 
 /** Ten rows in a checkpoint, and five more from two transactions that were open together. */
-async function written(bucket = new GatedBucket(), twoPhase = true): Promise<ModelDatabase> {
-  const database = await startShipping({ bucket, model: { twoPhase } });
+async function written(
+  bucket = new GatedBucket(),
+  twoPhase = true,
+  config = {},
+): Promise<ModelDatabase> {
+  const database = await startShipping({ bucket, model: { twoPhase }, config });
   await database.put(10);
   await bench.checkpoint();
   await database.prepare("a", 2);
@@ -15,6 +19,11 @@ async function written(bucket = new GatedBucket(), twoPhase = true): Promise<Mod
   await database.commit("a");
   await database.commit("b");
   return database;
+}
+
+/** Only barriers take a cut. One during a flush would see that no WAL is missing. */
+function writtenUnwatched(): Promise<ModelDatabase> {
+  return written(undefined, true, { wal: { maxDelayMs: 60_000, maxRetainedBytes: 1e9 } });
 }
 
 /** Another member takes over, with everything that was written. */
@@ -96,7 +105,7 @@ test("a flush of an earlier primary's transaction makes no write wait", async ()
 test.each([0, 1])(
   "a checkpoint replaces a rollback whose WAL is gone before it was read, with %i rows after it",
   async (rows) => {
-    const database = await written();
+    const database = await writtenUnwatched();
     await database.prepare("c", 1);
     await bench.barrier();
     const preparedIn = `db/${walFileName(database.walNumber)}`;
@@ -109,7 +118,7 @@ test.each([0, 1])(
 );
 
 test("such a gap is found before a group with an extra file begins", async () => {
-  const database = await written();
+  const database = await writtenUnwatched();
   await database.prepare("c", 1);
   await bench.barrier();
   const { length } = bench.writer.entries;
