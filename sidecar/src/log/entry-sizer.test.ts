@@ -38,6 +38,13 @@ test("one stall of a small put lowers the size by only one step", () => {
   expect(sizer.bodyBytes).toBe(ENTRY_BODY_BYTES_MAX / 8);
 });
 
+test("one stalled heartbeat doesn't allow longer puts", () => {
+  const sizer = new EntrySizer(LEASE_MS);
+  sizer.putTook(0, 50, true);
+  sizer.putTook(0, 4000, true);
+  expect(Math.max(...backlog(sizer, 10, 50, 1000))).toBeLessThan(LEASE_MS / 8);
+});
+
 test("a put that was given up only lowers the size, and a heartbeat doesn't change it", () => {
   const sizer = new EntrySizer(LEASE_MS);
   const first = sizer.bodyBytes;

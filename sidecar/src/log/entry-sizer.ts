@@ -25,6 +25,7 @@ export class EntrySizer {
   readonly #leaseMs: number;
   #bodyBytes: number;
   #latencyMs = 0;
+  #lastSmallMs = 0;
 
   constructor(leaseMs: number) {
     this.#leaseMs = leaseMs;
@@ -37,6 +38,7 @@ export class EntrySizer {
 
   /** `ms` includes repeated requests. A put that was given up would have taken even longer. */
   putTook(bodyBytes: number, ms: number, isDurable: boolean): void {
+    if (isDurable) this.#latencyMs = Math.min(this.#latencyMs, ms);
     const targetMs = this.#leaseMs * TRANSFER_OF_LEASE + this.#latencyMs;
     const fitting = bodyBytes * Math.min(GROWTH_MAX, targetMs / Math.max(1, ms));
     const isSmall = bodyBytes <= BODY_BYTES_MIN;
@@ -46,6 +48,9 @@ export class EntrySizer {
       this.#bodyBytes = Math.min(this.#bodyBytes, Math.max(fitting, lowest));
     if (!isDurable) return;
     if (ms <= targetMs) this.#bodyBytes = Math.max(this.#bodyBytes, fitting);
-    if (isSmall) this.#latencyMs = Math.min(ms, this.#leaseMs * LATENCY_OF_LEASE_MAX);
+    if (!isSmall) return;
+    // One stall is no latency, and a backlog has no small put that would correct it.
+    this.#latencyMs = Math.min(ms, this.#lastSmallMs, this.#leaseMs * LATENCY_OF_LEASE_MAX);
+    this.#lastSmallMs = ms;
   }
 }
