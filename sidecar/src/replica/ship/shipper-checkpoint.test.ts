@@ -11,6 +11,7 @@ import {
   openDatabase,
   startShipping,
 } from "./testing/bench-fixture.ts";
+import { GatedBucket } from "./testing/gated-bucket.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 
 /** Records the puts, and fails on request. */
@@ -331,6 +332,27 @@ describe("an unusual data directory", () => {
     await second.put(1);
     await bench.barrier();
     expect(await bench.prefixes()).toBe(4n);
+  });
+
+  test("a database that is replaced again before its checkpoint gets no WAL of the one before", async () => {
+    const bucket = new GatedBucket();
+    const wal = { maxDelayMs: 60_000, maxRetainedBytes: 1e9 };
+    await afterBarrier(1, { bucket, config: { wal } });
+    const replace = async (rows: number): Promise<void> => {
+      await rm(`${bench.directory}/db`, { recursive: true });
+      const database = await bench.create();
+      await database.put(2);
+      await database.flush();
+      await database.put(rows);
+    };
+    await replace(1);
+    // The checkpoint of the second database fails, and is still due when the third one comes.
+    bucket.refusal = new MetaMasterError("BucketAccessDenied", "refused");
+    await expect(bench.barrier()).rejects.toThrow("refused");
+    await replace(5);
+    bucket.refusal = undefined;
+    await bench.barrier();
+    expect(await bench.prefixes()).toBe(7n);
   });
 
   test("an older copy in a database's place replaces the image, though its file numbers and sizes repeat", async () => {

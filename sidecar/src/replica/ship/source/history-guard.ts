@@ -132,9 +132,9 @@ export class HistoryGuard {
    * the same file names. Throws `DamageFound`.
    */
   async isReplacedFile(stat: ManifestStat): Promise<boolean> {
-    const { wals, manifest, location, replaced } = this.#database;
+    const { wals, manifest, location } = this.#database;
     const path = manifest.isReplaced(stat) ? `${location.name}/${stat.name}` : wals.replaced;
-    if (path === undefined || replaced) return false;
+    if (path === undefined) return false;
     const damage = { path, fault: "was replaced or cut short" };
     if (!manifest.isNew(stat) && !manifest.isReplaced(stat)) throw new DamageFound(damage, false);
     return await this.#wentBack(damage, false);

@@ -4,6 +4,8 @@ import { MemoryBucket } from "../../../bucket/testing/memory-bucket.ts";
 /** Puts of tables wait while it is closed. */
 export class GatedBucket extends MemoryBucket {
   waiting = 0;
+  /** While it is set, puts fail with it. */
+  refusal: Error | undefined;
   #gate: { readonly promise: Promise<void>; readonly resolve: () => void } | undefined;
 
   shut(): void {
@@ -16,6 +18,7 @@ export class GatedBucket extends MemoryBucket {
   }
 
   override async put(key: string, source: ByteSource, call: CallOptions): Promise<void> {
+    if (this.refusal !== undefined) throw this.refusal;
     this.waiting++;
     if (this.#gate !== undefined) await Promise.race([this.#gate.promise, abortOf(call.signal)]);
     await super.put(key, source, call);
