@@ -65,6 +65,14 @@ export class BatchScanner {
   /** The column family of the last operation. */
   #family = 0;
   #isLasting = false;
+  readonly #families = new Set<number>();
+  /** The last one that was added. A lookup for each operation would be too slow. */
+  #noted = -1;
+
+  /** The column families of the operations in all batches so far. */
+  get families(): ReadonlySet<number> {
+    return this.#families;
+  }
 
   /**
    * The column family of the last operation, if a flush is sure to write that operation to a table.
@@ -141,6 +149,7 @@ export class BatchScanner {
     this.#shift = 0;
     if (this.#phase === phase.family) {
       this.#family = value;
+      this.#noteFamily();
       this.#phase = this.#strings > 0 ? phase.length : phase.tag;
       return 0;
     }
@@ -156,8 +165,15 @@ export class BatchScanner {
 
   #operation(layout: number): void {
     this.#family = 0;
+    if ((layout & FAMILY) === 0) this.#noteFamily();
     this.#isLasting = (layout & LASTING) !== 0;
     if (this.#preparing !== undefined) this.#preparing.operations++;
+  }
+
+  #noteFamily(): void {
+    if (this.#family === this.#noted) return;
+    this.#noted = this.#family;
+    this.#families.add(this.#family);
   }
 
   #marker(record: BatchRecordKind): void {

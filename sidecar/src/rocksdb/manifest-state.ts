@@ -153,6 +153,14 @@ export class ManifestState {
       : Math.max(this.#minLogNumberToKeep, this.#oldestUnflushedWal());
   }
 
+  /** Has each of these column families flushed its rows of the WAL, or is it dropped? */
+  hasFlushed(wal: number, families: Iterable<number>): boolean {
+    return [...families].every((id) => {
+      const family = this.#columnFamilies.get(id);
+      return family === undefined ? id <= this.#largestColumnFamily : family.logNumber > wal;
+    });
+  }
+
   /** Do both have the same column families with the same files? */
   hasSameContents(other: ManifestState): boolean {
     const [ours, theirs] = [this.#columnFamilies, other.#columnFamilies];

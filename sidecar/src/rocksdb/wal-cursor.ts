@@ -85,6 +85,7 @@ export class WalCursor {
   readonly #sequenceCounter: SequenceCounter;
   /** False if only the beginning of the current record was scanned. */
   #isScanned = true;
+  #knowsFamilies = true;
   /** The start of the current compressed record, at most WHOLE_FRAME_BYTES_MAX. */
   #frame: Uint8Array[] = [];
   #frameBytes = 0;
@@ -124,6 +125,7 @@ export class WalCursor {
       start,
     );
     if (from === undefined) return;
+    this.#knowsFamilies = false;
     this.#compression = from.compression;
     this.#compressionRecordSeen = from.compressionRecordSeen;
     this.#batches = from.batches;
@@ -182,6 +184,14 @@ export class WalCursor {
     if (high < 0) return undefined;
     const sequence = (BigInt(high) << 32n) | BigInt(low);
     return { wal: this.fileNumber, sequence, isCounted, lastingFamily };
+  }
+
+  /**
+   * The column families that have rows in the records so far. Undefined if a record was not scanned
+   * to its end, or is a step of a two-phase commit.
+   */
+  get families(): ReadonlySet<number> | undefined {
+    return this.#knowsFamilies ? this.#scan.families : undefined;
   }
 
   /** The previous WAL, if this one names it (since RocksDB 9.11, with track_and_verify_wals). */
@@ -318,6 +328,7 @@ export class WalCursor {
     this.#lastLow = low;
     this.#lastHigh = high;
     this.#batches++;
+    if (!this.#isScanned || this.#scan.markers.length > 0) this.#knowsFamilies = false;
     const used = this.#isScanned
       ? this.#sequenceCounter.used(count, this.#scan.markers)
       : this.#sequenceCounter.usedByUnsearched(count, this.#scan.markers);

@@ -1,6 +1,6 @@
 import { hasTwoPhaseCommit } from "../../disk/database/newest-options.ts";
 import type { ParsedManifests } from "../../disk/database/parsed-manifests.ts";
-import { databaseOf, walNumberOf } from "../../../log/format/database-name.ts";
+import { databaseOf } from "../../../log/format/database-name.ts";
 import { rootsOf, type ImageRoot } from "../../disk/files/image-layout.ts";
 import type { CutDatabase } from "./take-cut.ts";
 import type { DirectoryEntry } from "../../../base/file-system.ts";
@@ -22,7 +22,7 @@ import {
 import { ManifestTracker, type CutWal } from "./manifest-tracker.ts";
 import { findOpenTransactions } from "../../disk/database/open-transactions.ts";
 import type { WalChunk } from "./wal-file.ts";
-import { WalSet, type WalSetDeps } from "./wal-set.ts";
+import { findFlushedBelow, WalSet, type WalSetDeps } from "./wal-set.ts";
 import { WalStream } from "./wal-stream.ts";
 
 /** Why a checkpoint must put the MANIFEST into the log before more WAL. */
@@ -80,8 +80,8 @@ export class ShippedDatabase implements CutDatabase {
    * earlier run has left a MANIFEST without a WAL in the image.
    */
   #passedBelow: number;
-  /** WALs with smaller numbers are flushed, and on the disk only to be recycled. */
-  #sparesBelow = 0;
+  /** WALs with smaller numbers are flushed, although the MANIFEST names no minimum. */
+  #flushedBelow = 0;
   readonly #stream: WalStream;
   readonly #current: CurrentFile;
   readonly #guard: HistoryGuard;
@@ -272,27 +272,26 @@ export class ShippedDatabase implements CutDatabase {
   /** WALs with smaller numbers are no part of the database. */
   get minimumWal(): number {
     const present = this.wals.files.filter(
-      ({ gone, number }) => !gone && number >= this.#sparesBelow,
+      ({ gone, number }) => !gone && number >= this.#flushedBelow,
     );
-    return this.manifest.minimumWal(present.map(({ number }) => number));
+    const minimum = this.manifest.minimumWal(present.map(({ number }) => number));
+    return this.manifest.state.minLogNumberToKeep > 0
+      ? minimum
+      : Math.max(minimum, this.#flushedBelow);
   }
 
   /**
-   * RocksDB keeps flushed WALs to recycle them, and deletes later ones. If the MANIFEST names no
-   * minimum, the spare ones would hold the deleted ones in the image, and no snapshot can store
-   * those.
+   * If the MANIFEST names no minimum, an idle column family or a WAL that waits to be recycled
+   * would hold deleted WALs in the image, and no snapshot can store those.
    */
-  async #findSpareWals(): Promise<void> {
-    const { minimumWal } = this;
-    const flushedBelow = this.manifest.state.oldestWalToReplay(false);
-    if (this.replaced || minimumWal >= flushedBelow) return;
-    const hasGap = this.#deps.shipped.filesOf(this.name).some((file) => {
-      const number = walNumberOf(file) ?? -1;
-      return number > minimumWal && number < flushedBelow && (this.wals.get(number)?.gone ?? true);
-    });
+  async #findFlushedWals(): Promise<void> {
+    if (this.replaced || this.manifest.state.minLogNumberToKeep > 0) return;
+    const shipped = this.#deps.shipped.filesOf(this.name);
+    const flushedBelow = findFlushedBelow(this, shipped, this.#passedBelow);
+    if (flushedBelow === undefined) return;
     // Prepared transactions may exist only in flushed WALs.
-    if (hasGap && !(await hasTwoPhaseCommit(this.#deps.fs, this.location.path)))
-      this.#sparesBelow = flushedBelow;
+    if (!(await hasTwoPhaseCommit(this.#deps.fs, this.location.path)))
+      this.#flushedBelow = flushedBelow;
   }
 
   /** Is this file of the image one of this database's? */
@@ -361,7 +360,7 @@ export class ShippedDatabase implements CutDatabase {
     });
     if (await this.#guard.isAnotherDatabase(manifest)) return await this.#replace();
     this.#findLocalFamilies(entries);
-    await this.#findSpareWals();
+    await this.#findFlushedWals();
     this.#stream.setMinimum(this.minimumWal);
     if (manifest.name === shipped) {
       if (this.#passedBelow === Infinity) await this.#readShippedMinimum(manifest, signal);
@@ -510,7 +509,7 @@ export class ShippedDatabase implements CutDatabase {
    */
   async #replace(what = "was replaced by another database"): Promise<void> {
     this.replaced = true;
-    this.#sparesBelow = 0;
+    this.#flushedBelow = 0;
     this.#announced = undefined;
     this.#passedBelow = 0;
     await this.wals.restart();

@@ -130,14 +130,19 @@ export class WalFile {
     return this.#readError;
   }
 
+  /** No more records will be read from it. */
+  get isChecked(): boolean {
+    return this.problem === undefined && this.final && this.#checkedTo >= this.seen;
+  }
+
   /** Every whole record that was seen is in the image, and nothing else is in it. */
   get done(): boolean {
-    return (
-      this.problem === undefined &&
-      this.final &&
-      this.#checkedTo >= this.seen &&
-      this.durable >= this.cursor.wholeEnd
-    );
+    return this.isChecked && this.durable >= this.cursor.wholeEnd;
+  }
+
+  /** See `WalCursor.families`. Also undefined if the image has records that were not read. */
+  get families(): ReadonlySet<number> | undefined {
+    return this.cursor.wholeEnd >= this.shipped ? this.cursor.families : undefined;
   }
 
   /** Its bytes are (also) under another name now. */

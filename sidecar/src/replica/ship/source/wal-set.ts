@@ -4,6 +4,8 @@ import { explained, type MetaMasterError, hasCode } from "../../../base/errors.t
 import { BufferPool } from "../../../base/buffer-pool.ts";
 import { Mutex } from "../../../base/concurrency/mutex.ts";
 import type { DirectoryEntry, FileSystem } from "../../../base/file-system.ts";
+import { walNumberOf } from "../../../log/format/database-name.ts";
+import type { ManifestState } from "../../../rocksdb/manifest-state.ts";
 import type { ImagePath } from "../../../log/format/entry.ts";
 import { parseFileName, walFileName } from "../../../rocksdb/file-names.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
@@ -43,6 +45,8 @@ export class WalSet {
   readonly #database: DatabaseLocation;
   readonly #deps: WalSetDeps;
   readonly #files = new Map<number, WalFile>();
+  /** `WalFile.families` of the WALs from `#floor` on that have left `#files`. */
+  readonly #formerFamilies = new Map<number, ReadonlySet<number> | undefined>();
   readonly #copies = new Map<number, WalCopy>();
   readonly #linked = new Set<number>();
   /**
@@ -86,6 +90,13 @@ export class WalSet {
 
   get(number: number): WalFile | undefined {
     return this.#files.get(number);
+  }
+
+  /** The column families of all rows that the image has or will get of a WAL, if they are known. */
+  familiesOf(number: number): ReadonlySet<number> | undefined {
+    const file = this.#files.get(number);
+    if (file === undefined) return this.#formerFamilies.get(number);
+    return file.isChecked ? file.families : undefined;
   }
 
   imagePath(number: number): ImagePath {
@@ -172,6 +183,7 @@ export class WalSet {
   restart(): Promise<void> {
     return this.#mutex.runExclusive(async () => {
       for (const file of this.files) await this.#drop(file);
+      this.#formerFamilies.clear();
       this.#floor = 0;
       this.#settledThrough = 0;
       this.#replacing = true;
@@ -238,6 +250,8 @@ export class WalSet {
       for (const file of this.files) {
         if (file.number < this.#floor) await this.#drop(file);
       }
+      for (const number of this.#formerFamilies.keys())
+        if (number < this.#floor) this.#formerFamilies.delete(number);
     });
   }
 
@@ -247,7 +261,7 @@ export class WalSet {
       for (const file of this.files) {
         if (!file.done) continue;
         await this.#release(file);
-        if (file.gone) this.#files.delete(file.number);
+        if (file.gone) this.#forget(file);
       }
     });
   }
@@ -437,8 +451,13 @@ export class WalSet {
     await this.#deps.links.drop(this.#database.name, walFileName(file.number));
   }
 
+  #forget({ number, families }: WalFile): void {
+    this.#files.delete(number);
+    this.#formerFamilies.set(number, families);
+  }
+
   async #drop(file: WalFile): Promise<void> {
-    this.#files.delete(file.number);
+    this.#forget(file);
     this.#deps.onObsolete(Math.max(0, file.seen - file.durable));
     await this.#release(file);
   }
@@ -451,4 +470,43 @@ export class WalSet {
       release();
     }
   }
+}
+
+interface DatabaseWals {
+  readonly manifest: { readonly state: ManifestState };
+  readonly wals: WalSet;
+  readonly minimumWal: number;
+}
+
+/**
+ * A later minimum WAL for a database without two-phase commit, or undefined if the minimum holds no
+ * deleted WAL in the image.
+ *
+ * RocksDB advances the log number of an empty column family only in memory (db/db_impl/
+ * db_impl_write.cc, SwitchMemtable). So only the column families with rows in a WAL show that it is
+ * flushed. If they are unknown, all must have passed it.
+ *
+ * `files`: the database's in the image. `passedBelow`: see `ShippedDatabase`.
+ */
+export function findFlushedBelow(
+  { manifest: { state }, wals, minimumWal }: DatabaseWals,
+  files: Iterable<ImagePath>,
+  passedBelow: number,
+): number | undefined {
+  const shipped = [...files].flatMap((file) =>
+    file.endsWith(".log") ? (walNumberOf(file) ?? []) : [],
+  );
+  const next = passedBelow === Infinity ? 0 : passedBelow;
+  const coming = wals.files.map(({ number }) => number).filter((number) => number >= next);
+  const isGone = (number: number): boolean => wals.get(number)?.gone ?? true;
+  const first = Math.max(minimumWal, state.oldestWalToReplay(false));
+  const hasGap = shipped.some((number) => number > minimumWal && number < first && isGone(number));
+  let flushedBelow = hasGap ? first : undefined;
+  for (const number of [...shipped, ...coming].toSorted((left, right) => left - right)) {
+    if (number < first) continue;
+    const families = wals.familiesOf(number);
+    if (families === undefined || !state.hasFlushed(number, families)) break;
+    if (isGone(number)) flushedBelow = number + 1;
+  }
+  return flushedBelow;
 }

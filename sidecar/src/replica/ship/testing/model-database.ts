@@ -29,6 +29,8 @@ export interface ModelOptions extends WalWriterOptions {
   readonly twoPhase?: boolean;
   /** The MANIFEST names the oldest WAL to keep, as since RocksDB 7.1. */
   readonly namesMinimum?: boolean;
+  /** A flush writes no edit for the empty column families, as in RocksDB. */
+  readonly leavesIdleFamilies?: boolean;
 }
 
 interface Edit {
@@ -59,6 +61,8 @@ export class ModelDatabase {
   #tables: Table[] = [];
   #wals: number[] = [];
   #families = 0;
+  /** In the memtables of the other column families. */
+  readonly #familyRows = new Map<number, bigint[]>();
   /** The number of rows, by the name of the transaction. */
   readonly #prepared = new Map<string, number>();
   /** In the last edit of the MANIFEST. */
@@ -132,6 +136,22 @@ export class ModelDatabase {
   /** One batch of `count` rows with values of `valueBytes`. */
   async put(count = 1, valueBytes = 10): Promise<void> {
     await this.#append(this.walFile, this.batch(count, valueBytes));
+  }
+
+  /** One row in another column family. Only `flushFamily` flushes it. */
+  async putInto(family: number): Promise<void> {
+    const row = ++this.#sequence;
+    this.#familyRows.set(family, [...(this.#familyRows.get(family) ?? []), row]);
+    const put = { type: "put", columnFamily: family, key: `row-${row}`, value: "v" } as const;
+    await this.appendRaw(this.#wal.append(buildBatch(row, [put])));
+  }
+
+  /** Begins a new WAL, and deletes none. */
+  async flushFamily(family: number): Promise<void> {
+    await this.switchWal();
+    const table = await this.#writeTable(this.#familyRows.get(family) ?? []);
+    this.#familyRows.delete(family);
+    await this.#edit({ logNumber: this.#wal.fileNumber, added: [table] }, family);
   }
 
   /** The bytes of a batch that the caller writes (in part). */
@@ -228,7 +248,7 @@ export class ModelDatabase {
     await this.#edit(
       switchWal ? { logNumber: this.#wal.fileNumber, added: [table] } : { added: [table] },
     );
-    if (switchWal) await this.#advanceFamilies();
+    if (switchWal && this.#options.leavesIdleFamilies !== true) await this.#advanceFamilies();
     if (!keepWals) await this.deleteOldWals();
   }
 

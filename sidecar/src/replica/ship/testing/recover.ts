@@ -136,7 +136,7 @@ interface LiveTables {
 /** Understands what ModelDatabase writes. */
 function readManifest(bytes: Uint8Array): LiveTables {
   const tables = new Map<number, { number: number; size: number }>();
-  let minimumWal = 0;
+  const logNumbers = new Map<number, number>();
   const payloads: Uint8Array[] = [];
   let parts: Uint8Array[] = [];
   const reader = new RecordReader(
@@ -190,8 +190,7 @@ function readManifest(bytes: Uint8Array): LiveTables {
         tables.set(number, { number, size });
       } else throw new Error(`tag ${tag}`);
     }
-    // The model's families hold no rows and need no WAL.
-    if (family === 0 && log !== undefined) minimumWal = log;
+    if (log !== undefined) logNumbers.set(family, log);
   }
-  return { tables, minimumWal };
+  return { tables, minimumWal: logNumbers.size === 0 ? 0 : Math.min(...logNumbers.values()) };
 }
