@@ -294,6 +294,15 @@ describe("tables", () => {
   });
 });
 
+/** By one with the same file names, two flushed rows, and `rows` in its WAL. */
+async function replaceDatabase(rows: number): Promise<void> {
+  await rm(`${bench.directory}/db`, { recursive: true });
+  const database = await bench.create();
+  await database.put(2);
+  await database.flush();
+  await database.put(rows);
+}
+
 describe("an unusual data directory", () => {
   test("a database on another file system is rejected", async () => {
     const fs = new HookedFileSystem(new NodeFileSystem());
@@ -338,18 +347,11 @@ describe("an unusual data directory", () => {
     const bucket = new GatedBucket();
     const wal = { maxDelayMs: 60_000, maxRetainedBytes: 1e9 };
     await afterBarrier(1, { bucket, config: { wal } });
-    const replace = async (rows: number): Promise<void> => {
-      await rm(`${bench.directory}/db`, { recursive: true });
-      const database = await bench.create();
-      await database.put(2);
-      await database.flush();
-      await database.put(rows);
-    };
-    await replace(1);
+    await replaceDatabase(1);
     // The checkpoint of the second database fails, and is still due when the third one comes.
     bucket.refusal = new MetaMasterError("BucketAccessDenied", "refused");
     await expect(bench.barrier()).rejects.toThrow("refused");
-    await replace(5);
+    await replaceDatabase(5);
     bucket.refusal = undefined;
     await bench.barrier();
     expect(await bench.prefixes()).toBe(7n);
