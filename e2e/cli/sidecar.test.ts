@@ -123,14 +123,19 @@ async function primary(
 }
 
 const isLockedOut = (member: MemberProcess): boolean =>
-  statSync(join(member.database, "LOCK")).isDirectory();
+  statSync(join(member.database, "LOCK"), { throwIfNoEntry: false })?.isDirectory() === true;
+
+/** The kill comes before the lockout, because that writes to a disk which may hang. */
+async function untilFenced(old: { pid: number; member: MemberProcess }): Promise<void> {
+  await untilExited(old.pid);
+  await until("the databases are locked", () => isLockedOut(old.member), { timeoutMs: 2000 });
+}
 
 test("the watchdog stops the master of a killed sidecar, which ships the last writes when it restarts", async () => {
   // As in a pod, the port stays: the master's process gets it before the new sidecar starts.
   const a = await primary("alpha", { lease: "60s", address: `127.0.0.1:${await freePort()}` });
   a.member.signal("SIGKILL");
-  await untilExited(a.pid);
-  expect(isLockedOut(a.member)).toBe(true);
+  await untilFenced(a);
   await a.member.ended;
   a.member.startSidecar();
   expect(await rowsOf(a.member)).toEqual(["a"]);
@@ -156,8 +161,7 @@ test.each(variants<NodeJS.Signals>(["SIGSTOP"], ["SIGKILL"]))(
     await b.member.untilRole("Standby");
     if (signal === "SIGKILL") await a.watchdog.end();
     else a.watchdog.signal(signal);
-    await untilExited(a.pid);
-    expect(isLockedOut(a.member)).toBe(true);
+    await untilFenced(a);
     await a.member.untilLogs("did not acknowledge a longer lease");
     // Alpha tries to restart its master in place, but can't without a watchdog.
     await a.master.stop();
@@ -175,8 +179,7 @@ test("sidecar and watchdog are killed together: a new watchdog stops the master"
   await a.member.ended;
   process.kill(a.pid, 0);
   a.watchdog.start();
-  await untilExited(a.pid);
-  expect(isLockedOut(a.member)).toBe(true);
+  await untilFenced(a);
   expect(await rowsOf(b.member)).toEqual(["a"]);
 });
 
