@@ -37,7 +37,9 @@ export async function runCompactionScenario(context: ScenarioContext): Promise<v
   const text = `${cell}: a pause of ${pause} ms instead of ${usual} ms, which adds ${share.toFixed(2)} of the backlog's ${backlog} ms`;
   context.environment.trace.line("world", text);
   await context.recover(cluster);
-  if (share > PAUSE_SHARE + (waitsForBacklog(run.cell) ? 1 : 0))
+  // A repaired disk waits a whole lease, not two thirds. That doesn't grow with the backlog.
+  const detectionMs = run.cell.event === "RebootAlone" ? context.profile.leaseMs / 3 : 0;
+  if (share > PAUSE_SHARE + (waitsForBacklog(run.cell) ? 1 + detectionMs / run.backlogMs : 0))
     throw new Violation("WritesDoNotWaitForCompactions", text);
   if (run.wrongLag !== undefined)
     throw new Violation("LagCountsTables", `${cell}: ${run.wrongLag}`);
