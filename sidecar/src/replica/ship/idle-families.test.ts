@@ -2,14 +2,14 @@ import { unlink } from "node:fs/promises";
 import { expect, test } from "@jest/globals";
 import { walNumberOf } from "../../log/format/database-name.ts";
 import { walFileName } from "../../rocksdb/file-names.ts";
-import { bench, startShipping } from "./testing/bench-fixture.ts";
+import { barriersOnly, bench, startShipping } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
 
 /** Three more column families, in a RocksDB before 7.1. Only barriers take a cut. */
 async function start(twoPhase = false): Promise<ModelDatabase> {
   const database = await startShipping({
     model: { leavesIdleFamilies: true, twoPhase },
-    config: { wal: { maxDelayMs: 60_000, maxRetainedBytes: 1e9 } },
+    config: barriersOnly,
   });
   for (let count = 0; count < 3; count++) await database.addFamily();
   await bench.checkpoint();

@@ -6,6 +6,7 @@ import type { ByteSource, CallOptions } from "../../bucket/bucket.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import {
   afterBarrier,
+  barriersOnly,
   bench,
   openBench,
   openDatabase,
@@ -345,8 +346,7 @@ describe("an unusual data directory", () => {
 
   test("a database that is replaced again before its checkpoint gets no WAL of the one before", async () => {
     const bucket = new GatedBucket();
-    const wal = { maxDelayMs: 60_000, maxRetainedBytes: 1e9 };
-    await afterBarrier(1, { bucket, config: { wal } });
+    await afterBarrier(1, { bucket, config: barriersOnly });
     await replaceDatabase(1);
     // The checkpoint of the second database fails, and is still due when the third one comes.
     bucket.refusal = new MetaMasterError("BucketAccessDenied", "refused");

@@ -3,13 +3,11 @@ import { describe, expect, test } from "@jest/globals";
 import { GroupAssembler } from "../../log/format/image.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import { SequenceCounter } from "../../rocksdb/sequence-counter.ts";
-import { bench, openDatabase } from "./testing/bench-fixture.ts";
+import { barriersOnly, bench, openDatabase } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
 
-/** The shipper works only for barriers, so that everything between two of them is in one cut. */
 async function shipFirstRow(): Promise<ModelDatabase> {
-  const wal = { maxDelayMs: 60_000, maxRetainedBytes: 1e9 };
-  const database = await openDatabase({ config: { wal }, model: { namesMinimum: true } });
+  const database = await openDatabase({ config: barriersOnly, model: { namesMinimum: true } });
   await database.put();
   bench.start();
   await bench.barrier();

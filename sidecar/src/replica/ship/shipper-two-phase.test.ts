@@ -2,7 +2,7 @@ import { writeFile } from "node:fs/promises";
 import { expect, test } from "@jest/globals";
 import { walFileName } from "../../rocksdb/file-names.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
-import { bench, startShipping } from "./testing/bench-fixture.ts";
+import { barriersOnly, bench, startShipping } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
 
 /** Ten rows in a checkpoint, and five more from two transactions that were open together. */
@@ -23,7 +23,7 @@ async function written(
 
 /** Only barriers take a cut. One during a flush would see that no WAL is missing. */
 function writtenUnwatched(): Promise<ModelDatabase> {
-  return written(undefined, true, { wal: { maxDelayMs: 60_000, maxRetainedBytes: 1e9 } });
+  return written(undefined, true, barriersOnly);
 }
 
 /** Another member takes over, with everything that was written. */
