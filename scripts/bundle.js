@@ -50,7 +50,7 @@ if (import.meta.main) {
     absWorkingDir: project,
     entryPoints: {
       main: "sidecar/src/tools/cli/main.ts",
-      "rehearsal-main": "sidecar/src/tools/trial/rehearsal-main.ts",
+      "drill-main": "sidecar/src/tools/trial/drill-main.ts",
       "remote-main": "sidecar/src/runtime/http/remote-main.ts",
       "watchdog-main": "sidecar/src/runtime/pod/watchdog-main.ts",
     },

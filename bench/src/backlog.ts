@@ -78,7 +78,7 @@ const situations: readonly Situation[] = [
     name: "paused",
     description: "after a pause of the sidecar",
     ratioMin: 0.9,
-    config: ["election:", "  lease: 60s"],
+    config: ["failover:", "  leaseDuration: 60s"],
     ship: shipAfterPause,
   },
   // Here all WAL is checked before the first put.

@@ -38,7 +38,7 @@ export async function failover(root: string, rounds: number): Promise<Row[]> {
   const bucket = join(root, "failover-bucket");
   mkdirSync(bucket, { recursive: true });
   const members: BenchMember[] = [];
-  const more = ["election:", `  lease: ${LEASE_MS}ms`];
+  const more = ["failover:", `  leaseDuration: ${LEASE_MS}ms`];
   for (const name of ["alpha", "beta", "gamma"])
     members.push(await BenchMember.create(name, root, { url: `file://${bucket}` }, more));
   const writer = new Writer(() => members.map(({ masterUrl }) => masterUrl));

@@ -19,7 +19,7 @@ export async function promotion(
   bucket: BucketConfig,
   walBytes: number,
 ): Promise<Row[]> {
-  const more = ["election:", "  lease: 3s"];
+  const more = ["failover:", "  leaseDuration: 3s"];
   const first = await BenchMember.create("first", root, bucket, ["bootstrap: Adopt", ...more]);
   const second = await BenchMember.create("second", root, bucket, more);
   const store = await open(bucket);

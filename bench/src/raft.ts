@@ -18,7 +18,12 @@ export async function raft(
   rounds: number,
 ): Promise<Row[]> {
   const use = (subject: Subject): Promise<Measured> => measure(subject, seconds, rounds);
-  const ours = await withMembers(root, bucket, () => [`election: { lease: ${LEASE_MS}ms }`], use);
+  const ours = await withMembers(
+    root,
+    bucket,
+    () => [`failover: { leaseDuration: ${LEASE_MS}ms }`],
+    use,
+  );
   const etcd = await withEtcd(root, use);
   const rates = CLIENTS.map((clients, index): Row => {
     const [our, their] = [ours.rates[index] ?? Number.NaN, etcd.rates[index] ?? Number.NaN];

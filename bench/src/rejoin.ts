@@ -13,7 +13,7 @@ const REJOIN_MS_MAX = 5000;
  */
 export async function rejoin(root: string, bucket: BenchBucket, seconds: number): Promise<Row[]> {
   const create = (name: string): Promise<BenchMember> =>
-    BenchMember.create(`rejoin-${name}`, root, bucket, ["election:", "  lease: 3s"]);
+    BenchMember.create(`rejoin-${name}`, root, bucket, ["failover:", "  leaseDuration: 3s"]);
   const [old, next, empty] = [await create("old"), await create("next"), await create("empty")];
   try {
     old.startKeyValueMaster();

@@ -15,11 +15,10 @@ function start(name: string, role: "Primary" | "Standby"): Promise<MemberProcess
   const more = [
     `peer: { address: "127.0.0.1:0", node: ${name} }`,
     "barrier: { waitFor: Standby }",
-    "failover: { detection: 10s }",
     "wal: { maxDelay: 10s }",
     `backup: { bucket: { url: "file://${cluster.root}/backups" } }`,
   ];
-  return cluster.start(name, role, { more: more.join("\n") });
+  return cluster.start(name, role, { failover: { detection: "10s" }, more: more.join("\n") });
 }
 
 async function untilSuccessor(

@@ -58,7 +58,7 @@ async function drill(member: MemberProcess, port: number, key: string): Promise<
   const options = ["--backup", "latest", "--scratch", cluster.root];
   const health = `--set=health.http=http://127.0.0.1:${port}/healthz`;
   const check = `${process.execPath} -e '${read}'`;
-  return await member.cli("rehearse", ...options, health, "--check", check, "--", ...master);
+  return await member.cli("drill", ...options, health, "--check", check, "--", ...master);
 }
 
 async function backUpAndRecover(name: ServerName): Promise<void> {

@@ -77,8 +77,8 @@ test("a cluster whose members have data directories behind symbolic links surviv
 });
 
 test("the status names the exit code and the last lines of a master that can start nowhere", async () => {
-  const more = "failover: { restartGrace: 1s }";
-  const members = ["alpha", "beta"].map((name) => cluster.member(name, { more }));
+  const failover = { restartGrace: "1s" };
+  const members = ["alpha", "beta"].map((name) => cluster.member(name, { failover }));
   for (const member of members) member.start("sh", "-c", "echo no such plugin >&2; exit 3");
   for (const member of members) {
     const both = /on (alpha, beta|beta, alpha): /;
@@ -202,7 +202,7 @@ test("an invalid configuration exits with 2 and lists every problem with its lin
     alpha.config,
     config
       .replace("cluster: test", "cluster: a b")
-      .replace("lease: 2s", "lease: 0s")
+      .replace("leaseDuration: 2s", "leaseDuration: 0s")
       .replace("url: file://", "url: ftp://"),
   );
   const refused = await alpha.cli("run", "--", "true");
@@ -214,6 +214,6 @@ test("an invalid configuration exits with 2 and lists every problem with its lin
   expect(refused.err).toMatch(/metamaster\.yaml:1: cluster: expected letters.*, found "a b"/);
   expect(refused.err).toMatch(/metamaster\.yaml:5: bucket\.url: expected s3:.*, found "ftp:/);
   expect(refused.err).toMatch(
-    /metamaster\.yaml:8: election\.lease: expected a duration.*, found "0s"/,
+    /metamaster\.yaml:8: failover\.leaseDuration: expected a duration.*, found "0s"/,
   );
 });

@@ -154,7 +154,7 @@ test("`metamaster restore` fails on a full disk and continues when it runs again
 
 test("a standby takes over from a primary whose disk is full, with every acknowledged row", async () => {
   if (!mountable) return;
-  const alpha = cluster.member("alpha", { more: "failover:\n  restartGrace: 1s\n" });
+  const alpha = cluster.member("alpha", { failover: { restartGrace: "1s" } });
   const disk = cluster.smallDisk(alpha.data, 16);
   alpha.startKeyValueMaster();
   await alpha.untilRole("Primary");

@@ -105,7 +105,7 @@ test("a member halts at an emptied bucket and continues by itself once the objec
 test("a member halts when it excludes its only database, until that is corrected", async () => {
   const alpha = cluster.member("alpha");
   await writeRowAndStop(alpha);
-  const restoreConfig = reconfigure(alpha, "election:", "exclude: [meta]\nelection:");
+  const restoreConfig = reconfigure(alpha, "failover:", "exclude: [meta]\nfailover:");
   alpha.startKeyValueMaster();
   await expectHalted(alpha, "LocalUnusable", "DatabaseExcluded");
   await alpha.stop();

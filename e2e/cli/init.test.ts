@@ -32,7 +32,7 @@ class Shell {
       ...process.env,
       METAMASTER_MEMBER: directory.split("/").at(-1),
       METAMASTER_HTTP_ADDRESS: "127.0.0.1:0",
-      METAMASTER_ELECTION_LEASE: "2s",
+      METAMASTER_FAILOVER_LEASE_DURATION: "2s",
     };
     const script = `exec ${line.replace(/^metamaster/, `${process.execPath} ${METAMASTER}`)}`;
     this.child = spawn("sh", ["-c", script], { cwd: directory, env });

@@ -46,6 +46,8 @@ export interface MemberOptions {
   /** Added to the environment of the test; undefined removes a variable. */
   readonly environment?: NodeJS.ProcessEnv;
   readonly lease?: string;
+  /** `more` can't have this section, because the lease is in it. */
+  readonly failover?: { readonly detection?: string; readonly restartGrace?: string };
   readonly address?: string;
 }
 
@@ -71,6 +73,7 @@ export class MemberProcess {
       store,
       lease = "2s",
     } = options;
+    const failover = { leaseDuration: lease, ...options.failover };
     this.name = name;
     this.environment = options.environment ?? {};
     this.directory = join(root, name);
@@ -85,8 +88,8 @@ export class MemberProcess {
       "bucket:",
       ...(store === undefined ? [`  url: file://${bucket}`] : storeLines(store)),
       ...(founds ? ["bootstrap: New"] : []),
-      "election:",
-      `  lease: ${lease}`,
+      "failover:",
+      ...Object.entries(failover).map(([key, value]) => `  ${key}: ${value}`),
       "http:",
       `  address: ${address}`,
       more,

@@ -31,10 +31,10 @@ beforeAll(async () => {
   const member = (name: string): MemberProcess => {
     const more = [
       `peer: { address: "127.0.0.1:0", node: ${name} }`,
-      `failover: { detection: ${ALL_TESTS ? "1.5s" : "15s"} }`,
       "barrier: { waitFor: Standby }",
     ];
-    return new MemberProcess({ name, root, lease: "30s", more: more.join("\n") });
+    const failover = { detection: ALL_TESTS ? "1.5s" : "15s" };
+    return new MemberProcess({ name, root, lease: "30s", failover, more: more.join("\n") });
   };
   [primary, standby] = [member("a"), member("b")];
   primary.startKeyValueMaster();

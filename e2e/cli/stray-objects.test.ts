@@ -23,7 +23,7 @@ test("a cluster fails over past stray objects, and a member halts once its log i
 
   const beta = await cluster.start("beta", "Standby", { lease: "1s" });
   await beta.untilLogs(
-    "The primary alpha has `election.lease: 2000ms`, and this member has 1000ms",
+    "The primary alpha has `failover.leaseDuration: 2000ms`, and this member has 1000ms",
   );
   await alpha.end();
   expect(await listKeys(await beta.masterUrl())).toEqual(["row"]);

@@ -82,7 +82,7 @@ test("an encrypted cluster goes back once, and the printed command takes it back
 
 if (ALL_TESTS)
   test("a single member goes back although its master fails at every start", async () => {
-    const alpha = cluster.member("alpha", { more: "failover: { restartGrace: 1s }" });
+    const alpha = cluster.member("alpha", { failover: { restartGrace: "1s" } });
     const script = 'test -e data/poison && exit 3; exec "$@"';
     const master = [process.execPath, KV_MASTER, "--db", alpha.database, "--port", "0"];
     alpha.start("sh", "-c", script, "sh", ...master);

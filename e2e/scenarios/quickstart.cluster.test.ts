@@ -131,7 +131,9 @@ scenario("kubectl metamaster shows, controls and reports the cluster", async () 
     ]);
     expect(shown).toMatch(/^Successor +meta-\d is the successor/m);
     const target = /^(meta-\d) +Standby/m.exec(shown)?.[1] ?? "";
-    expect((await plugin.run("promote", "meta", target)).out).toContain(`${target} is primary`);
+    expect((await plugin.run("switchover", "meta", "--to", target)).out).toContain(
+      `${target} is primary`,
+    );
     expect((await plugin.run("checkpoint", "meta")).out).toContain("checkpoint written at slot");
     await checkHistoryCommands(cluster, plugin, target);
     const plan = await plugin.run("restore", "meta", "--time", new Date().toISOString());

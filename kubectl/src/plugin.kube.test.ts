@@ -21,21 +21,21 @@ afterAll(async () => {
   await fixture?.server.stop();
 });
 
-test("promote waits until the operator has switched over", async () => {
+test("switchover waits until the operator has switched over", async () => {
   const { name, pods } = fixture;
   await fixture.apply();
   await fixture.startMembers(3);
-  const promoted = plugin.run("promote", name, `${name}-1`);
+  const switched = plugin.run("switchover", name, "--to", `${name}-1`);
   await fixture.until("the switchover is requested", async () => {
     return (await fixture.requestedTarget(0)) === 1;
   });
   pods.setRole(0, "Standby", 9, 2);
   pods.setRole(1, "Primary", 9, 2);
-  expect(await promoted).toMatchObject({
+  expect(await switched).toMatchObject({
     code: 0,
     out: expect.stringMatching(/-1 is primary after \d+ s\. .*its master.*\n$/i),
   });
-  expect(await plugin.run("promote", name, `${name}-7`)).toEqual({
+  expect(await plugin.run("switchover", name, "--to", `${name}-7`)).toEqual({
     code: 1,
     out: "",
     err: `error: There is no member ${name}-7.\n  what to do: Standbys: ${name}-0, ${name}-2.\n`,

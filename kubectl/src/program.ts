@@ -12,7 +12,12 @@ import { addUi } from "../../sidecar/src/tools/cli/ui-options.ts";
 import { parseDuration } from "../../sidecar/src/runtime/config/units.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
 import { backupCommand, drillCommand, type BackupOptions } from "./commands/backup-command.ts";
-import { checkpointCommand, promoteCommand, restartCommand } from "./commands/change-commands.ts";
+import {
+  checkpointCommand,
+  restartCommand,
+  switchoverCommand,
+  type SwitchoverOptions,
+} from "./commands/change-commands.ts";
 import { logsCommand } from "./commands/logs-command.ts";
 import { podChangesCommand } from "./commands/pod-changes-command.ts";
 import { releaseCommand } from "./commands/pod-release-command.ts";
@@ -136,16 +141,16 @@ function addReport(program: Command, invoke: Invoke, version: string): void {
 function addChanges(program: Command, invoke: Invoke): void {
   const name = ["<name>", "the cluster"] as const;
   program
-    .command("promote")
-    .summary("make a standby the primary without losing a write")
+    .command("switchover")
+    .summary("make another member primary without losing a write")
     .description(
       "Sets `spec.switchover` and waits until the new master serves. The old primary uploads its last writes first. It may hang or be unreachable. If it can't reach the bucket, its pod is deleted, but only if no acknowledged write is lost by that. If the new master doesn't start, the old primary takes over again and the command fails.",
     )
     .argument(...name)
-    .argument("<member>", "the standby's pod, such as meta-1")
+    .option("--to <member>", "the standby to hand over to, such as meta-1; default: the best one")
     .addOption(timeoutOption())
-    .action((cluster: string, member: string, options: CommonOptions & { timeout: number }) =>
-      invoke(options, (context) => promoteCommand(context, cluster, member, options)),
+    .action((cluster: string, options: CommonOptions & SwitchoverOptions) =>
+      invoke(options, (context) => switchoverCommand(context, cluster, options)),
     );
   program
     .command("restart")

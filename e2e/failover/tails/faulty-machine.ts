@@ -36,11 +36,18 @@ export class FaultyMachine {
     const { name, root, port, store, server } = options;
     const more = [
       "barrier: { waitFor: Standby }",
-      `failover: { detection: ${DETECTION_MS}ms }`,
       `peer: { address: "127.0.0.1:${port}", node: ${name} }`,
       server.settings({ directory: join(root, name) }, port + 1),
     ];
-    this.member = new MemberProcess({ name, root, store, lease: "6s", more: more.join("\n") });
+    const failover = { detection: `${DETECTION_MS}ms` };
+    this.member = new MemberProcess({
+      name,
+      root,
+      store,
+      lease: "6s",
+      failover,
+      more: more.join("\n"),
+    });
     this.#options = options;
     this.#volume = options.volume(this.member.data);
   }

@@ -133,7 +133,7 @@ scenario("the operator replaces one primary without a pod network, a person the 
   await meta.untilStable(2);
   const second = await meta.primaryAndNode();
   await whileDisconnected(second.node, ["pods"], async () => {
-    const advice = /pod network.*ten minutes.*run: kubectl metamaster (promote .*)$/;
+    const advice = /pod network.*ten minutes.*run: kubectl metamaster (switchover .*)$/;
     const message = await meta.untilCondition("Ready", "Unknown NotObserved", advice);
     await sleep(CUT_MS);
     expect((await meta.primaryAndNode()).name).toBe(second.name);

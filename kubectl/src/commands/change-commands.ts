@@ -7,6 +7,7 @@ import {
 } from "../../../crds/src/index.ts";
 import { hasHealthCheck } from "../../../operator/src/controller/conditions/ready.ts";
 import { startTexts } from "../../../operator/src/controller/master-start.ts";
+import { bestTarget } from "../../../operator/src/controller/switchover.ts";
 import { primaryOf } from "../../../operator/src/members/member.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
@@ -20,17 +21,22 @@ import { TimeLimit } from "../time-limit.ts";
 
 const POLL_MS = 500;
 
+export interface SwitchoverOptions {
+  readonly to?: string;
+  readonly timeout: number;
+}
+
 /** Requests a switchover in the spec, and waits for the operator to make it. */
-export async function promoteCommand(
+export async function switchoverCommand(
   context: CommandContext,
   name: string,
-  target: string,
-  { timeout }: { readonly timeout: number },
+  { to, timeout }: SwitchoverOptions,
 ): Promise<number> {
   const { clock } = context;
   const api = await context.api();
   const cluster = await findCluster(api, name);
   const before = cluster.status?.primary;
+  const target = to ?? (await bestStandby(context, name));
   if (before === target) {
     context.result({ primary: target, changed: false }, () => `${target} is already primary.`);
     return exitCodes.ok;
@@ -73,6 +79,17 @@ export async function promoteCommand(
   throw new Failure(
     `${target} is not primary after ${timeout} s.${shown === "" ? " The operator has not reacted." : ` ${shown}`}`,
     `The request stays in spec.switchover. To withdraw it: kubectl ${api.flags} patch mmc ${name} --type=merge -p '{"spec":{"switchover":null}}'`,
+  );
+}
+
+async function bestStandby(context: CommandContext, name: string): Promise<string> {
+  const api = await context.api();
+  const { members } = await new Observer(api, context.clock, name).observe();
+  const best = bestTarget(members, Infinity);
+  if (best !== undefined) return best.name;
+  throw new Failure(
+    "No standby answers that it can take over.",
+    `Name one with --to, or see: kubectl metamaster status ${name} ${api.flags}`,
   );
 }
 

@@ -9,7 +9,7 @@ import { Failure } from "../failure.ts";
 import { clusterPath, findCluster } from "../find-cluster.ts";
 import type { KubeApi } from "../kube-api.ts";
 import { TimeLimit } from "../time-limit.ts";
-import { promoteCommand, restartCommand } from "./change-commands.ts";
+import { switchoverCommand, restartCommand } from "./change-commands.ts";
 
 const POLL_MS = 1000;
 
@@ -103,7 +103,7 @@ async function resume({ context, api, cluster, timeout }: Request): Promise<numb
   }
   if (state === "Failed") return await restartCommand(context, metadata.name);
   if (state === "Preparing" && member !== undefined && progressOf(cluster).state === "Paused")
-    return await promoteCommand(context, metadata.name, member, { timeout });
+    return await switchoverCommand(context, metadata.name, { to: member, timeout });
   throw new Failure(
     `No rollout of ${metadata.name} waits for you.`,
     `See: kubectl metamaster rollout status ${metadata.name} ${api.flags}`,

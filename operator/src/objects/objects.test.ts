@@ -90,7 +90,8 @@ test.each([
     expect(loaded).toMatchObject({
       cluster: "meta",
       dataDirectory: "/data",
-      election: { type: "Lease", lease: expect.any(Number) },
+      election: { type: "Lease" },
+      failover: { leaseDuration: expect.any(Number) },
     });
     expect(warnings.filter((warning) => !/health/.test(warning))).toEqual([]);
   } finally {

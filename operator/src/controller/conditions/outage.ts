@@ -125,7 +125,7 @@ function switchoverAdvice({ cluster, members }: ClusterState, when: string): str
   const brake = `The operator has chosen to replace ${member}, and replaces no other primary until Ready has been True for ten minutes`;
   return [
     ...(member === undefined ? [] : [brake]),
-    `${when}, run: kubectl metamaster promote ${cluster.metadata.name} ${target.name}`,
+    `${when}, run: kubectl metamaster switchover ${cluster.metadata.name} --to ${target.name}`,
   ];
 }
 

@@ -238,7 +238,7 @@ test("Ready names the pod network and one command, and says why the operator wai
   const replacement = { member: "meta-1", epoch: 3, symptom: "Unreachable" };
   const cluster = { ...base, status: { replacement } };
   expect(message("Ready", symptoms.Unreachable[0](), { cluster })).toMatch(
-    /pod network of its node n0.* ten minutes\. .* run: kubectl metamaster promote meta meta-1$/,
+    /pod network of its node n0.* ten minutes\. .* run: kubectl metamaster switchover meta --to meta-1$/,
   );
 });
 

@@ -36,6 +36,12 @@ export const appErrorCodes = {
     remedy:
       "Find out what removed it. Then start the member again: it repairs its files from the bucket.",
   },
+  DrillFailed: {
+    kind: "invalid",
+    meaning: "The master did not open a restored copy, was not healthy on it, or failed the check.",
+    remedy:
+      "A failover may fail in the same way. Read the master's output and the files that the copy lacks. In a drill the master can't reach other services.",
+  },
   HistoryMissing: {
     kind: "invalid",
     meaning: "The bucket has no cluster, log entry or snapshot of the kind that the command needs.",
@@ -77,8 +83,7 @@ export const appErrorCodes = {
   },
   IsolationUnavailable: {
     kind: "invalid",
-    meaning:
-      "`metamaster rehearse` can't create the namespaces that keep the master from real data.",
+    meaning: "`metamaster drill` can't create the namespaces that keep the master from real data.",
     remedy:
       "Install util-linux and mount, and run it as root on a machine or in a privileged container. The master was not started.",
   },
@@ -124,12 +129,6 @@ export const appErrorCodes = {
     kind: "invalid",
     meaning: "The member can't listen for clients on `proxy[N].listen`.",
     remedy: "Use an address of this machine and a port that this user may open.",
-  },
-  RehearsalFailed: {
-    kind: "invalid",
-    meaning: "The master did not open a restored copy, was not healthy on it, or failed the check.",
-    remedy:
-      "A failover may fail in the same way. Read the master's output and the files that the copy lacks. In a rehearsal the master can't reach other services.",
   },
   ReloadFailed: {
     kind: "invalid",

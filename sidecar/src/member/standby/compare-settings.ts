@@ -4,7 +4,7 @@ import type { MemberConfig } from "../member-config.ts";
 
 const NAMES = [
   ["election", "election.type", ""],
-  ["leaseMs", "election.lease", "ms"],
+  ["leaseMs", "failover.leaseDuration", "ms"],
   ["durability", "durability", ""],
 ] as const;
 

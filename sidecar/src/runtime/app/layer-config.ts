@@ -107,13 +107,17 @@ export function layoutOf({ dataDirectory, databases, exclude }: Config): Layout 
 
 function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): MemberConfig {
   const { config } = live;
-  const { member, election, health, stop } = config;
+  const { member, election, failover, health, stop } = config;
   const host = hostname();
   return {
-    ...defaultMemberConfig({ member, nonce }, election.lease),
+    ...defaultMemberConfig({ member, nonce }, failover.leaseDuration),
     bootstrap: bootstrapOf(config),
     gate: config.gate,
-    settings: { election: election.type, leaseMs: election.lease, durability: config.durability },
+    settings: {
+      election: election.type,
+      leaseMs: failover.leaseDuration,
+      durability: config.durability,
+    },
     successor: {
       detectionMs: Math.round(config.failover.detection),
       waitFor: config.barrier.waitFor,

@@ -271,7 +271,7 @@ function logChanges(
 function listMembers(run: ServedRun): void {
   const { config, system, logger, problems, made, served, inBackground } = run;
   if (run.kubernetes !== undefined || run.master.container !== undefined) return;
-  const leaseMs = config.election.lease;
+  const leaseMs = config.failover.leaseDuration;
   const requests = (): RunningMember["requests"] => served.requests;
   const listed = new ListedMembers({ ...system, logger, problems, made, leaseMs, requests });
   served.members = listed.list;

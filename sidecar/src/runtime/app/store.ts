@@ -51,7 +51,7 @@ export async function openStore(
   // A folder has one connection. Each call that hangs there blocks a thread of this process.
   const isFolder = config.bucket.url.startsWith("file:");
   const store = await storeOf(
-    { repeatMsMax: isFolder ? undefined : repeatAfterMs(config.election.lease) },
+    { repeatMsMax: isFolder ? undefined : repeatAfterMs(config.failover.leaseDuration) },
     { system, logger, ...ofMember },
     (onRetry) => openBucket(bucketConfigOf(config), { ...system, onRetry, onRejected, onFiles }),
   );

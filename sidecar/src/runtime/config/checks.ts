@@ -169,13 +169,17 @@ function healthIssues({ health }: Config): PlainIssue[] {
   }));
 }
 
-function electionIssues({ cluster, election: { type, lease } }: Config): PlainIssue[] {
+function electionIssues({
+  cluster,
+  election: { type },
+  failover: { leaseDuration },
+}: Config): PlainIssue[] {
   if (type === "Log") return [];
   const issues: PlainIssue[] = [];
   // Kubernetes stores a Lease's duration in seconds.
-  if (lease % 1000 !== 0) {
-    const message = `expected whole seconds with election.type Lease, found ${formatDuration(lease)}`;
-    issues.push({ path: ["election", "lease"], message });
+  if (leaseDuration % 1000 !== 0) {
+    const message = `expected whole seconds with election.type Lease, found ${formatDuration(leaseDuration)}`;
+    issues.push({ path: ["failover", "leaseDuration"], message });
   }
   if (!isKubernetesName(cluster)) {
     const message = `expected lower-case letters, digits, '-' or '.' with election.type Lease, found "${cluster}"`;

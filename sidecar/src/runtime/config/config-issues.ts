@@ -51,9 +51,6 @@ function keysText(node: SchemaNode | undefined): string {
 }
 
 export function unknownKey(parent: readonly PropertyKey[], key: string): string {
-  // A MetaMasterCluster has this setting under another name.
-  if (key === "leaseDuration" || (key === "failover" && parent.length === 0))
-    return "unknown setting; did you mean election.lease? Only a MetaMasterCluster has failover.leaseDuration";
   const keys = nodeAt(parent)?.children.map((child) => child.key) ?? [];
   const near = nearest(key, keys);
   if (near !== undefined) return `unknown setting; did you mean ${pathText([...parent, near])}?`;

@@ -146,10 +146,6 @@ const election = z.strictObject({
       ["Log", "Lease"],
     ).prefault("Log"),
   ),
-  lease: duration(
-    "A standby takes over after this time without a sign of life, or after the primary's if that is longer.",
-    { min: SECOND, max: leaseMsMax },
-  ).prefault("15s"),
   podUid: operatorOnly(
     text("`Lease`: UID of this pod, from the downward API (`metadata.uid`).", "a UID", (value) =>
       /^[A-Za-z0-9-]{1,64}$/.test(value),
@@ -364,6 +360,10 @@ export const configSchema = z.strictObject({
     .prefault({}),
   failover: z
     .strictObject({
+      leaseDuration: duration(
+        "A standby takes over after this time without a sign of life, or after the primary's if that is longer.",
+        { min: SECOND, max: leaseMsMax },
+      ).prefault("15s"),
       detection: duration(
         "The successor takes over after this time without a ping of the primary; `0s` names no successor.",
         { min: 0, max: MINUTE },

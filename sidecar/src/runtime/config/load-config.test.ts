@@ -43,7 +43,7 @@ test("the shortest configuration gets every default, and absolute paths", () => 
     dataDirectory: "/etc/mm/data",
     exclude: [],
     wal: { maxDelay: 500, maxRetained: 8 * 1024 ** 3 },
-    election: { lease: 15_000 },
+    failover: { leaseDuration: 15_000 },
     retention: { snapshots: 3, window: 86_400_000, gracePeriod: 3_600_000 },
     http: { address: { host: "127.0.0.1", port: 8401 } },
     gate: "HoldProcess",
@@ -93,8 +93,8 @@ describe("each mistake gets one clear line:", () => {
     ],
     [
       "a duration out of range",
-      `${good}election:\n  lease: 100ms\n`,
-      'f:10: election.lease: expected a duration, 1s to 10m, found "100ms"',
+      `${good}failover:\n  leaseDuration: 100ms\n`,
+      'f:10: failover.leaseDuration: expected a duration, 1s to 10m, found "100ms"',
     ],
     [
       "a decimal size",
@@ -252,8 +252,8 @@ describe("environment variables and flags", () => {
     expect(problemsOf(good, { assignments: ["bucket.log=x"] })).toEqual([
       expect.stringMatching(/^--set bucket.log: unknown setting; bucket can have url, /),
     ]);
-    expect(problemsOf(`${good}failover:\n  leaseDuration: 5s\n`)).toEqual([
-      expect.stringContaining("did you mean election.lease?"),
+    expect(problemsOf(`${good}election:\n  leaseDuration: 5s\n`)).toEqual([
+      expect.stringContaining("did you mean failover.leaseDuration?"),
     ]);
   });
 
@@ -288,7 +288,7 @@ test("explain shows each value and where it came from", () => {
         advanced: false,
       },
       { path: "wal.maxDelay", value: "7ms", source: "--set wal.maxDelay", advanced: false },
-      { path: "election.lease", value: "15s", source: "default", advanced: false },
+      { path: "failover.leaseDuration", value: "15s", source: "default", advanced: false },
       { path: "bucket.region", value: null, source: "default", advanced: false },
     ]),
   );
@@ -309,10 +309,10 @@ describe("an election through a Lease", () => {
 
   test("needs whole seconds, and a cluster's name that a Kubernetes object can have", () => {
     expect(problemsOf(lease)).toEqual([]);
-    const wrong = `${lease.replace("cluster: demo", "cluster: My_Demo")}  lease: 2500ms\n`;
+    const wrong = `${lease.replace("cluster: demo", "cluster: My_Demo")}failover: { leaseDuration: 2500ms }\n`;
     expect(problemsOf(wrong)).toEqual([
       "f:1: cluster: expected lower-case letters, digits, '-' or '.' with election.type Lease, found \"My_Demo\"",
-      "f:11: election.lease: expected whole seconds with election.type Lease, found 2500ms",
+      "f:11: failover.leaseDuration: expected whole seconds with election.type Lease, found 2500ms",
     ]);
     expect(problemsOf(wrong.replace("type: lease", "type: log"))).toEqual([]);
   });

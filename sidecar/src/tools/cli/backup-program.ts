@@ -16,7 +16,7 @@ export function addBackup(program: Command, invoke: Invoke): void {
     .command("backup")
     .summary("keep copies in a second bucket")
     .description(
-      "Manages the backups in `backup.bucket`. Only `create` needs the cluster's bucket. `metamaster restore --backup` restores a backup, and `metamaster rehearse --backup` starts the master on it.",
+      "Manages the backups in `backup.bucket`. Only `create` needs the cluster's bucket. `metamaster restore --backup` restores a backup, and `metamaster drill --backup` starts the master on it.",
     );
   backup
     .command("create")

@@ -141,7 +141,7 @@ describe("config", () => {
     expect(code).toBe(0);
     expect(out).toMatch(new RegExp(`cluster: demo +# ${file}:1`));
     expect(out).toMatch(/wal\.maxDelay: 7ms +# --set wal\.maxDelay/);
-    expect(out).toMatch(/election\.lease: 15s +# default/);
+    expect(out).toMatch(/failover\.leaseDuration: 15s +# default/);
     expect(err).toContain("No health check is configured");
     const json = await run("config", "explain", "-o", "json");
     expect(JSON.parse(json.out)).toMatchObject({

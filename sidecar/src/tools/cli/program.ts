@@ -8,7 +8,7 @@ import type { ChangesOptions } from "./commands/changes-command.ts";
 import type { InitOptions } from "./commands/init-command.ts";
 import type { LogListOptions } from "./commands/log-command.ts";
 import type { SwitchoverOptions } from "./commands/member-command.ts";
-import type { RehearseOptions } from "./commands/rehearse-command.ts";
+import type { DrillOptions } from "./commands/drill-command.ts";
 import type { RestoreOptions } from "./commands/restore-command.ts";
 import type { RunSignals } from "./commands/run-command.ts";
 import type { UiOptions } from "./commands/ui-command.ts";
@@ -44,7 +44,7 @@ const commands = {
   log: () => import("./commands/log-command.ts"),
   member: () => import("./commands/member-command.ts"),
   probe: () => import("./commands/probe-command.ts"),
-  rehearse: () => import("./commands/rehearse-command.ts"),
+  drill: () => import("./commands/drill-command.ts"),
   release: () => import("./commands/release-command.ts"),
   restore: () => import("./commands/restore-command.ts"),
   run: () => import("./commands/run-command.ts"),
@@ -93,7 +93,7 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
   addRestore(program, invoke);
   addVerify(program, invoke);
   addBackup(program, invoke);
-  addRehearse(program, invoke);
+  addDrill(program, invoke);
   program.commandsGroup("Other commands:").helpCommand("help [command]", "show help for a command");
   addConfig(program, invoke);
   complete(program, "metamaster");
@@ -375,9 +375,9 @@ function addVerify(program: Command, invoke: Invoke): void {
     );
 }
 
-function addRehearse(program: Command, invoke: Invoke): void {
+function addDrill(program: Command, invoke: Invoke): void {
   program
-    .command("rehearse")
+    .command("drill")
     .summary("check that the master starts on a copy from the bucket")
     .description(
       "Restores the newest state or a backup into a scratch directory, starts COMMAND on it, and runs the health check and then your own check. On the primary's machine it also lists the files that the copy lacks. It changes nothing in the cluster.\n\nGive the same COMMAND as to `metamaster run`. It runs in Linux namespaces of its own: it finds the copy at the path of the data directory, has no network, and can't change a file of this machine.",
@@ -389,9 +389,9 @@ function addRehearse(program: Command, invoke: Invoke): void {
       "a shell command that tests the running master, and must exit with 0",
     )
     .option("--scratch <directory>", "where to keep the copy until the command ends", "/var/tmp")
-    .action((command: string[], options: CommonOptions & RehearseOptions) =>
+    .action((command: string[], options: CommonOptions & DrillOptions) =>
       invoke(options, async (context) =>
-        (await commands.rehearse()).rehearseCommand(context, command, options),
+        (await commands.drill()).drillCommand(context, command, options),
       ),
     );
 }

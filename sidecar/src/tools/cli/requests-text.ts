@@ -9,7 +9,7 @@ const ADVICE: Readonly<Record<string, string>> = {
     "Barriers wait for puts. With `barrier.waitFor: Standby`, one put for each `wal.maxDelay` is enough.",
   NoTails: "Barriers wait for puts. They need far fewer once there is a successor with a tail.",
   Wal: "A longer `wal.maxDelay` lowers them, and keeps new writes out of the bucket for longer.",
-  Idle: "A longer `election.lease` lowers them, and delays a failover without a successor.",
+  Idle: "A longer `failover.leaseDuration` lowers them, and delays a failover without a successor.",
 };
 
 /** The requests of the members that have reported any. */

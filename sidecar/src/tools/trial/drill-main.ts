@@ -11,10 +11,10 @@ import { lockHolders } from "../../runtime/proc/lock-holders.ts";
 import type { Master } from "../../member/master.ts";
 import { StartLimit } from "../../member/rules/start-limit.ts";
 import { addToLoopback, PrivateRoot } from "./private-root.ts";
-import type { RehearsalAnswer, RehearsalRequest, RehearsalResult } from "./rehearsal.ts";
+import type { DrillAnswer, DrillRequest, DrillResult } from "./drill.ts";
 import { exitText, TrialMaster } from "./trial-master.ts";
 
-/** Process 1 in the namespaces of rehearsal.ts. When it exits, the kernel ends all others. */
+/** Process 1 in the namespaces of drill.ts. When it exits, the kernel ends all others. */
 
 const CHECK_MS_MAX = 1000;
 const NOTE_EVERY_MS = 10_000;
@@ -25,9 +25,9 @@ const clock = new SystemClock();
 const report = (_fields: object, message: string): void => standardError.write(`${message}\n`);
 const logger: Logger = { debug: () => undefined, info: report, warn: report, error: report };
 
-type Outcome = Pick<RehearsalResult, "failure" | "checkFailure" | "opened" | "health" | "seconds">;
+type Outcome = Pick<DrillResult, "failure" | "checkFailure" | "opened" | "health" | "seconds">;
 
-async function untilServing(master: Master, request: RehearsalRequest): Promise<Outcome> {
+async function untilServing(master: Master, request: DrillRequest): Promise<Outcome> {
   const { dataDirectory, databases, healthTimeoutMs, startupTimeoutMs } = request;
   const startMs = clock.monotonicMs();
   const limit = new StartLimit(() => master.usage(), startMs);
@@ -66,7 +66,7 @@ async function untilServing(master: Master, request: RehearsalRequest): Promise<
 
 async function runCheck(
   master: Master,
-  { check }: RehearsalRequest,
+  { check }: DrillRequest,
   serving: Outcome,
 ): Promise<Outcome> {
   if (check === undefined || serving.failure !== undefined) return serving;
@@ -82,7 +82,7 @@ async function runCheck(
   return { ...serving, ...failure };
 }
 
-async function answer(request: RehearsalRequest): Promise<RehearsalAnswer> {
+async function answer(request: DrillRequest): Promise<DrillAnswer> {
   if (process.pid !== 1) return { refusal: "it has no PID namespace of its own" };
   const root = new PrivateRoot(request.stage);
   try {
@@ -107,6 +107,6 @@ async function answer(request: RehearsalRequest): Promise<RehearsalAnswer> {
 const exit = (): never => process.exit(0);
 process.on("disconnect", exit);
 process.on("message", (message) => message === "stop" && exit());
-// oxlint-disable-next-line typescript/no-unsafe-type-assertion -- rehearsal.ts sends it
-const [request] = (await once(process, "message")) as [RehearsalRequest];
+// oxlint-disable-next-line typescript/no-unsafe-type-assertion -- drill.ts sends it
+const [request] = (await once(process, "message")) as [DrillRequest];
 process.send?.(await answer(request), undefined, undefined, exit);

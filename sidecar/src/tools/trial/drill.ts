@@ -4,9 +4,9 @@ import { MetaMasterError } from "../../base/errors.ts";
 import type { HealthCheck } from "../../member/health.ts";
 import { machineAddresses } from "./private-root.ts";
 
-const PROGRAM = join(import.meta.dirname, `rehearsal-main${extname(import.meta.filename)}`);
+const PROGRAM = join(import.meta.dirname, `drill-main${extname(import.meta.filename)}`);
 
-export interface RehearsalConfig {
+export interface DrillConfig {
   readonly command: readonly [string, ...string[]];
   readonly member: string;
   readonly cluster: string;
@@ -24,11 +24,11 @@ export interface RehearsalConfig {
   readonly startupTimeoutMs: number;
 }
 
-export interface RehearsalRequest extends RehearsalConfig {
+export interface DrillRequest extends DrillConfig {
   readonly addresses: readonly string[];
 }
 
-export interface RehearsalResult {
+export interface DrillResult {
   /** Undefined: the master had a database of the copy open while its health check succeeded. */
   readonly failure?: string | undefined;
   /** How the user's check has failed while the master was serving. */
@@ -43,17 +43,14 @@ export interface RehearsalResult {
   readonly hidden: readonly string[];
 }
 
-export type RehearsalAnswer = { readonly result: RehearsalResult } | { readonly refusal: string };
+export type DrillAnswer = { readonly result: DrillResult } | { readonly refusal: string };
 
 /**
  * Runs the master on the copy, in namespaces where the real data directory, ports and processes
  * don't exist. Throws `IsolationUnavailable` instead of running it without them. All its processes
  * have ended when this settles.
  */
-export async function rehearse(
-  config: RehearsalConfig,
-  signal: AbortSignal,
-): Promise<RehearsalResult> {
+export async function runDrill(config: DrillConfig, signal: AbortSignal): Promise<DrillResult> {
   signal.throwIfAborted();
   const user = process.getuid?.() === 0 ? [] : ["--map-current-user", "--keep-caps"];
   const namespaces = [
@@ -69,10 +66,10 @@ export async function rehearse(
     detached: true,
     stdio: ["ignore", "inherit", "inherit", "ipc"],
   });
-  let answer: RehearsalAnswer | undefined;
-  // oxlint-disable-next-line typescript/no-unsafe-type-assertion -- rehearsal-main.ts sends it
-  child.on("message", (message) => (answer = message as RehearsalAnswer));
-  const request: RehearsalRequest = { ...config, addresses: machineAddresses() };
+  let answer: DrillAnswer | undefined;
+  // oxlint-disable-next-line typescript/no-unsafe-type-assertion -- drill-main.ts sends it
+  child.on("message", (message) => (answer = message as DrillAnswer));
+  const request: DrillRequest = { ...config, addresses: machineAddresses() };
   const stop = (): void => void (child.connected && child.send("stop", () => undefined));
   child.once("spawn", () => child.send(request, () => undefined));
   signal.addEventListener("abort", stop, { once: true });

@@ -12,7 +12,7 @@ import { memberEndpoint, MemberClient } from "../../../runtime/http/member-clien
 import { StateStore } from "../../../replica/disk/local-state.ts";
 import { restoreForMaster } from "../../../replica/restore/restore.ts";
 import { missingFiles, type MissingFile } from "../../trial/missing-files.ts";
-import { rehearse, type RehearsalResult } from "../../trial/rehearsal.ts";
+import { runDrill, type DrillResult } from "../../trial/drill.ts";
 import { isWithin, survey, type Survey } from "../../trial/survey.ts";
 import type { CommandContext } from "../command-context.ts";
 import { labelled, masterCommand } from "../trial-text.ts";
@@ -24,25 +24,25 @@ const STATUS_SECONDS = 10;
 /** The primary may write to the same disk. */
 const FREE_SHARE_MAX = 0.8;
 
-export interface RehearseOptions {
+export interface DrillOptions {
   readonly scratch: string;
   readonly backup?: string;
   readonly check?: string;
 }
 
-interface Report extends RehearsalResult {
+interface Report extends DrillResult {
   readonly slot: number;
   readonly databases: readonly string[];
   /** Undefined for a backup, or if the primary doesn't run on this machine. */
   readonly missing: readonly MissingFile[] | undefined;
 }
 
-export async function rehearseCommand(
+export async function drillCommand(
   context: CommandContext,
   words: readonly string[],
-  options: RehearseOptions,
+  options: DrillOptions,
 ): Promise<number> {
-  const command = masterCommand(words, "metamaster rehearse");
+  const command = masterCommand(words, "metamaster drill");
   if (options.check?.trim() === "")
     throw new MetaMasterError("UsageInvalid", "--check is empty, so it would always succeed.");
   const { config } = await context.config();
@@ -66,7 +66,7 @@ export async function rehearseCommand(
     context.console.note(
       `Starting the master on the copy. It fails after ${approximateDuration(health.startupTimeout / 1000)} without progress.`,
     );
-    const result = await rehearse(
+    const result = await runDrill(
       {
         command,
         member,
@@ -98,14 +98,14 @@ export async function rehearseCommand(
   }
 }
 
-function throwIfFailed({ failure, checkFailure }: RehearsalResult): void {
+function throwIfFailed({ failure, checkFailure }: DrillResult): void {
   if (failure !== undefined) {
     const message = `The master does not serve from the copy: ${failure}`;
-    throw new MetaMasterError("RehearsalFailed", message);
+    throw new MetaMasterError("DrillFailed", message);
   }
   if (checkFailure === undefined) return;
   const message = `The master serves from the copy, but the check ${checkFailure}.`;
-  throw new MetaMasterError("RehearsalFailed", message, {
+  throw new MetaMasterError("DrillFailed", message, {
     hint: "Read the check's output. It runs in /bin/sh and can reach only this master. If it is right, run it against the primary too.",
   });
 }
@@ -146,7 +146,7 @@ function makeScratch(parent: string, dataDirectory: string, data: Survey): strin
   try {
     const { bavail, bsize } = statfsSync(parent);
     if (needed <= bavail * bsize * FREE_SHARE_MAX)
-      return mkdtempSync(join(parent, "metamaster-rehearsal-"));
+      return mkdtempSync(join(parent, "metamaster-drill-"));
   } catch (error) {
     throw fileError(error, "create a directory in", parent);
   }
@@ -166,7 +166,7 @@ async function isPrimaryHere(config: Config): Promise<boolean> {
 
 function reportText(
   report: Report,
-  { backup, check }: RehearseOptions,
+  { backup, check }: DrillOptions,
   hasHealthCheck: boolean,
 ): string {
   const { slot, databases, missing, opened, failure, checkFailure, seconds } = report;

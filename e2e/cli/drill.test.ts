@@ -15,7 +15,7 @@ const serve = (database: string, on: number): string =>
   `${process.execPath} ${KV_MASTER} --db ${database} --port ${on}`;
 
 (canIsolate ? test : test.skip)(
-  "a rehearsal next to the primary uses its command, and touches none of its files and ports",
+  "a drill next to the primary uses its command, and touches none of its files and ports",
   async () => {
     const port = await freePort();
     const more = `health: { http: "http://127.0.0.1:${port}/healthz" }`;
@@ -28,8 +28,8 @@ const serve = (database: string, on: number): string =>
     await put(url, "real", "1");
     symlinkSync("/etc", join(member.data, "settings"));
     const pid = readFileSync(pidFile, "utf8");
-    const rehearse = (command: string, ...options: string[]): Promise<CommandResult> =>
-      member.cli("rehearse", "--scratch", scratch, ...options, "--", "sh", "-c", command);
+    const drill = (command: string, ...options: string[]): Promise<CommandResult> =>
+      member.cli("drill", "--scratch", scratch, ...options, "--", "sh", "-c", command);
 
     const socket = join(cluster.root, "real.sock");
     const server = createServer((client) => client.destroy()).listen(socket);
@@ -38,8 +38,8 @@ const serve = (database: string, on: number): string =>
     const mounted = join(cluster.root, "mounted");
     writeFileSync(mounted, "of another program");
     execFileSync("mount", ["--bind", mounted, mounted]);
-    const good = await rehearse(`${connect}; touch ${member.data}/rehearsed; ${script}`).finally(
-      () => execFileSync("umount", ["--lazy", mounted]),
+    const good = await drill(`${connect}; touch ${member.data}/drilled; ${script}`).finally(() =>
+      execFileSync("umount", ["--lazy", mounted]),
     );
     server.close();
     expect(good).toMatchObject({ code: 0 });
@@ -56,7 +56,7 @@ const serve = (database: string, on: number): string =>
     ] as const;
     for (const [command, why] of failures) {
       const timeout = command.startsWith("exec") ? "1s" : "1m";
-      const failed = await rehearse(command, `--set=health.startupTimeout=${timeout}`);
+      const failed = await drill(command, `--set=health.startupTimeout=${timeout}`);
       expect(failed.code).toBe(1);
       expect(failed.err).toMatch(new RegExp(`does not serve from the copy.*${why}`));
     }
@@ -65,11 +65,11 @@ const serve = (database: string, on: number): string =>
     mkdirSync(tools);
     writeFileSync(join(tools, "unshare"), "#!/bin/sh\nexit 1\n", { mode: 0o755 });
     member.environment = { PATH: `${tools}:${process.env["PATH"]}` };
-    expect((await rehearse(script)).err).toContain("IsolationUnavailable");
+    expect((await drill(script)).err).toContain("IsolationUnavailable");
 
     expect(readdirSync(scratch)).toEqual([]);
     expect(readFileSync(pidFile, "utf8")).toBe(pid);
-    expect(existsSync(join(member.data, "rehearsed"))).toBe(false);
+    expect(existsSync(join(member.data, "drilled"))).toBe(false);
     expect(existsSync(join(cluster.root, "other"))).toBe(false);
     await put(url, "still", "2");
     expect(await listKeys(url)).toEqual(["real", "still"]);
