@@ -8,7 +8,7 @@ import { keyIdOf } from "../bucket/encryption/object-cipher.ts";
 import { CLUSTER_KEY, LOG_PREFIX, logKey, SNAPSHOT_PREFIX, type WriterId } from "./format/entry.ts";
 import { Check, parseJson } from "./format/image-json.ts";
 import { canonicalUrl, checkLocation, type ClusterLocation } from "./cluster-location.ts";
-import type { ClusterIdentity, LogReader } from "./log-types.ts";
+import type { ClusterIdentity, Continuation, LogReader } from "./log-types.ts";
 import { isOurs } from "./own-objects.ts";
 
 const CLUSTER_FORMAT = 1;
@@ -248,14 +248,16 @@ function digestOf(identity: ClusterIdentity): string {
   const flags =
     (hasFounder === true ? "hasFounder\n" : "") + (hasBackups === true ? "hasBackups\n" : "");
   const location = url === undefined ? "" : `url ${url}\n`;
-  return sha256Hex(`${formatVersion}\n${name}\n${uid}\n${createdAt}\n${location}${flags}`);
+  const { backups, timeline, after = "" } = identity.continues ?? {};
+  const origin = backups === undefined ? "" : `continues ${backups} ${timeline} ${after}\n`;
+  return sha256Hex(`${formatVersion}\n${name}\n${uid}\n${createdAt}\n${location}${flags}${origin}`);
 }
 
 export function encodeCluster(identity: ClusterIdentity): Uint8Array {
-  const { formatVersion, name, uid, createdAt, url, hasFounder, hasBackups } = identity;
+  const { formatVersion, name, uid, createdAt, url, hasFounder, hasBackups, continues } = identity;
   const sha256 = digestOf(identity);
   return Buffer.from(
-    `${JSON.stringify({ metamaster: "cluster", formatVersion, name, uid, createdAt, url, hasFounder, hasBackups, sha256 })}\n`,
+    `${JSON.stringify({ metamaster: "cluster", formatVersion, name, uid, createdAt, url, hasFounder, hasBackups, continues, sha256 })}\n`,
   );
 }
 
@@ -275,6 +277,9 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
     ...(raw["url"] === undefined ? {} : { url: check.text(raw["url"], "url", URL_PATTERN) }),
     ...(raw["hasFounder"] === true ? { hasFounder: true } : {}),
     ...(raw["hasBackups"] === true ? { hasBackups: true } : {}),
+    ...(raw["continues"] === undefined
+      ? {}
+      : { continues: continuationOf(raw["continues"], check) }),
   };
   if (raw["sha256"] !== digestOf(identity)) throw fail("its sha256 doesn't match");
   if (identity.formatVersion > CLUSTER_FORMAT) {
@@ -285,6 +290,15 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
     );
   }
   return identity;
+}
+
+function continuationOf(value: unknown, check: Check): Continuation {
+  const { backups, timeline, after } = check.object(value, "continues");
+  return {
+    backups: check.text(backups, "continues.backups", /^[\x21-\x7e]{1,128}$/),
+    timeline: check.count(timeline, "continues.timeline", 2),
+    ...(after === undefined ? {} : { after: check.text(after, "continues.after", /^\d+-\d+$/) }),
+  };
 }
 
 /** The setting for encryption must be that of the first start. */

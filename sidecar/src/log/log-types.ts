@@ -26,6 +26,17 @@ export interface ClusterIdentity {
   readonly hasBackups?: boolean;
   /** The URL at which the cluster was created, if it is encrypted. */
   readonly url?: string | undefined;
+  /** The cluster was started from backups, and may add its own to their prefix. */
+  readonly continues?: Continuation | undefined;
+}
+
+/** The place of a recovered cluster in a prefix of backups (docs/decisions/0066). */
+export interface Continuation {
+  /** The uid of the prefix. */
+  readonly backups: string;
+  readonly timeline: number;
+  /** The ID of the newest backup when the cluster was founded, if there was one. */
+  readonly after?: string | undefined;
 }
 
 /**

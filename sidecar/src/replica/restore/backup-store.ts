@@ -12,7 +12,7 @@ import {
 import { objectsOf, oldestSlotNeeded } from "../../log/format/image.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import { decodeSnapshot, SNAPSHOT_BYTES_MAX, type Snapshot } from "../../log/format/snapshot.ts";
-import type { ClusterIdentity } from "../../log/log-types.ts";
+import type { ClusterIdentity, Continuation } from "../../log/log-types.ts";
 import { isOurs, slotIn } from "../../log/own-objects.ts";
 import { isUnusableObject } from "../../log/strays.ts";
 import { asBackupError } from "../disk/unreadable-object.ts";
@@ -177,6 +177,26 @@ export class BackupStore {
     }
     if (last === undefined) throw backupMissing(this.bucket, ` from ${time} or earlier`);
     return await this.load(String(last.slot), signal);
+  }
+
+  /** The value of `continues` for a cluster that is founded from these backups now. */
+  async continuation(signal: AbortSignal): Promise<Continuation> {
+    const slot = (await this.listSlots(signal)).at(-1)?.slot;
+    return {
+      backups: this.cluster.uid,
+      timeline: 2,
+      after: slot === undefined ? slot : `1-${slot}`,
+    };
+  }
+
+  /** The backup that `latest` selects. It has `error` if it can't be read. */
+  async newest(signal: AbortSignal): Promise<BackupSummary | undefined> {
+    const found = await this.#latestOf(await this.list(signal), signal);
+    const snapshot = found && (await this.read(found.key, signal));
+    if (found === undefined || snapshot === undefined) return undefined;
+    const names = found.name === undefined ? [] : [found.name];
+    if (isReadable(snapshot)) return summaryOf(snapshot, names);
+    return { slot: found.slot, names, error: snapshot.message };
   }
 
   /** Oldest first. */
