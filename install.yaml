@@ -1155,14 +1155,14 @@ spec:
                           minLength: 1
                           maxLength: 128
                           description: schedule is when a drill starts, as five cron fields in UTC, such as `0 5 * * 0`.
-                        command:
+                        check:
                           minItems: 1
                           maxItems: 16
                           type: array
                           items:
                             type: string
                             maxLength: 4096
-                          description: command checks the restored data, and exits with 0 if it is good. It runs in the master's image once the master is ready, and reaches it on localhost.
+                          description: check is a command that tests the restored data, and exits with 0 if it is good. It runs in the master's image once the master is ready, and reaches it on localhost.
                           x-kubernetes-list-type: atomic
                         timeout:
                           default: 1h
@@ -1197,7 +1197,7 @@ spec:
                               maxProperties: 64
                       required:
                         - schedule
-                        - command
+                        - check
                       description: drill regularly restores the newest backup to a temporary volume, starts the master on it, and runs a check.
                   required:
                     - bucket
@@ -1219,8 +1219,7 @@ spec:
                     - RoleAware
                 sidecar:
                   description: sidecar configures the container that replicates the databases.
-                  default:
-                    logLevel: Info
+                  default: {}
                   type: object
                   properties:
                     image:
@@ -1275,15 +1274,6 @@ spec:
                         required:
                           - name
                         description: An EnvVar.
-                    logLevel:
-                      default: Info
-                      description: logLevel is the lowest level that the sidecar logs. Defaults to "Info".
-                      type: string
-                      enum:
-                        - Debug
-                        - Info
-                        - Warn
-                        - Error
                     tls:
                       description: "tls refers to a Secret with the keys `tls.crt`, `tls.key` and `ca.crt`, as cert-manager writes it. The sidecar then serves status and metrics over HTTPS, and only to clients with a certificate from a CA in `ca.crt`. The operator needs one: set tls.secretName in its chart. If unset, every pod can read status and metrics over HTTP."
                       type: object
@@ -1302,6 +1292,21 @@ spec:
                           description: secretRef refers to a Secret in the same namespace.
                       required:
                         - secretRef
+                logging:
+                  description: logging configures the sidecar's log lines.
+                  default:
+                    level: Info
+                  type: object
+                  properties:
+                    level:
+                      default: Info
+                      description: level is the lowest level that the sidecar logs. Defaults to "Info".
+                      type: string
+                      enum:
+                        - Debug
+                        - Info
+                        - Warn
+                        - Error
                 serviceAccount:
                   description: serviceAccount configures the pods' ServiceAccount.
                   default:

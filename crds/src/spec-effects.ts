@@ -58,9 +58,9 @@ const effects: Effects<Spec> = {
     resources: "NewPods",
     watchdogResources: "NewPods",
     env: "NewPods",
-    logLevel: "Reload",
     tls: "NewPods",
   },
+  logging: "Reload",
   serviceAccount: { name: "NewPods", annotations: "AtOnce" },
   inheritedMetadata: "AtOnce",
 };

@@ -15,7 +15,7 @@ import { checkpoint, retention, wal } from "./spec/replication.ts";
 import { primaryPlacement } from "./spec/primary-placement.ts";
 import { primaryService } from "./spec/primary-service.ts";
 import { serviceAccount } from "./spec/service-accounts.ts";
-import { sidecar } from "./spec/sidecar.ts";
+import { logging, sidecar } from "./spec/sidecar.ts";
 import { databases, exclude, volumeClaimTemplate } from "./spec/storage.ts";
 import { update } from "./spec/update.ts";
 import { label, rules } from "./field-types.ts";
@@ -74,6 +74,7 @@ export const spec = z
         "gate determines where the master runs. With `HoldProcess` its container runs on every member, and its process starts when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready, and Kubernetes may evict all of them at once. With `RoleAware` the master runs on every member and must follow its member's role itself.",
     }),
     sidecar,
+    logging,
     serviceAccount,
     inheritedMetadata,
   })

@@ -18,7 +18,7 @@ const BACKUP = `
   backup:
     bucket: { url: s3://backups/meta }
     schedule: "@daily"
-    drill: { schedule: "@weekly", command: [/check] }
+    drill: { schedule: "@weekly", check: [/check] }
 `;
 
 let helm: Helm;

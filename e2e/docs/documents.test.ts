@@ -2,6 +2,7 @@ import { existsSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { describe, expect, test } from "@jest/globals";
 import { resource } from "../../crds/src/resource.ts";
+import { buildProgram as buildPlugin } from "../../kubectl/src/program.ts";
 import { buildProgram } from "../../sidecar/src/tools/cli/program.ts";
 import { documentedClusters, fencesOf, filesOf, project, textOf } from "./documents.ts";
 
@@ -46,12 +47,17 @@ describe("the MetaMasterCluster is valid in", () => {
 });
 
 const program = buildProgram(() => Promise.resolve(), {} as Parameters<typeof buildProgram>[1]);
+const plugin = buildPlugin(() => Promise.resolve(), "0");
 
-/** Returns what is wrong with a `metamaster` command line, undefined if it is valid. */
+/** Returns what is wrong with a command line of either program, undefined if it is valid. */
 function problemOf(line: string): string | undefined {
   const ours = line.split(/ -- | \||; |&& | #|>/)[0] ?? "";
-  const words = ours.trim().split(/\s+/).slice(1);
-  let command = program;
+  const isPlugin = line.startsWith("kubectl");
+  const words = ours
+    .trim()
+    .split(/\s+/)
+    .slice(isPlugin ? 2 : 1);
+  let command = isPlugin ? plugin : program;
   while (words[0] !== undefined && command.commands.length > 0) {
     const name = words.shift();
     const next = command.commands.find((each) => each.name() === name);
@@ -70,8 +76,8 @@ function commandsOf(path: string): readonly string[] {
   const fenced = fencesOf(path)
     .filter(({ language }) => ["", "sh", "bash", "console"].includes(language))
     .flatMap(({ text }) => text.replaceAll("\\\n", " ").split("\n"))
-    .flatMap((line) => /(?:^\s*|-- |\$ )(metamaster [a-z].*)$/.exec(line)?.[1] ?? []);
-  const quoted = [...textOf(path).matchAll(/`(metamaster [a-z][^`\n]*)`/g)].map(
+    .flatMap((line) => /(?:^\s*|-- |\$ )((?:kubectl )?metamaster [a-z].*)$/.exec(line)?.[1] ?? []);
+  const quoted = [...textOf(path).matchAll(/`((?:kubectl )?metamaster [a-z][^`\n]*)`/g)].map(
     ([, line = ""]) => line,
   );
   return [...fenced, ...quoted].filter((line) => !/^metamaster (operator|help)\b/.test(line));
@@ -85,6 +91,7 @@ test("an unknown command or flag is detected", () => {
   expect(problemOf("metamaster status --output json")).toBeUndefined();
   expect(problemOf("metamaster log tail")).toContain("no command tail");
   expect(problemOf("metamaster switchover --now")).toContain("no --now");
+  expect(problemOf("kubectl metamaster backup meta")).toContain("no command meta");
 });
 
 test("the documentation mentions only make targets that exist", () => {

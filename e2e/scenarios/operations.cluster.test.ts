@@ -59,10 +59,10 @@ scenario(
     const plugin = await KubectlPlugin.open(cluster.kubeconfig);
     try {
       const run = async (...args: string[]): Promise<string> => await outputOf(plugin, ...args);
-      await run("backup", "meta", "--name", "first", "--verify");
-      const [list] = await Promise.all([run("backup", "meta", "--list"), run("drill", "meta")]);
+      await run("backup", "create", "meta", "--name", "first", "--verify");
+      const [list] = await Promise.all([run("backup", "list", "meta"), run("drill", "meta")]);
       expect(list).toContain("first");
-      await run("backup", "meta", "--delete", "first");
+      await run("backup", "delete", "meta", "first");
     } finally {
       await plugin.close();
     }

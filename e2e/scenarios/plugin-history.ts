@@ -69,7 +69,7 @@ export async function checkHistoryCommands(
       return log.isLive && log.writes === 2 && members?.value?.rows;
     });
     expect(rows.find(({ role }) => role === "Primary")).toMatchObject({ name: primary });
-    const restore = `kubectl metamaster restore meta --slot ${Number.parseInt(found.out) - 1} -n default`;
+    const restore = `kubectl metamaster restore meta --in-place --slot ${Number.parseInt(found.out) - 1} -n default`;
     expect(await ui.get(`/api/deletion?from=0&to=${Date.now()}`)).toMatchObject({
       steps: [{ keys: [{ text: "row" }], restore }],
     });

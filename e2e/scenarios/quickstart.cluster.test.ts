@@ -136,7 +136,13 @@ scenario("kubectl metamaster shows, controls and reports the cluster", async () 
     );
     expect((await plugin.run("checkpoint", "meta")).out).toContain("checkpoint written at slot");
     await checkHistoryCommands(cluster, plugin, target);
-    const plan = await plugin.run("restore", "meta", "--time", new Date().toISOString());
+    const plan = await plugin.run(
+      "restore",
+      "meta",
+      "--in-place",
+      "--time",
+      new Date().toISOString(),
+    );
     expect(plan.out).toMatch(/^This returns meta to slot \d+.*Nothing was changed/s);
     expect((await plugin.run("release", "meta", "--accept-loss")).err).toContain("ReleaseRefused");
     expect((await plugin.run("logs")).out).toMatch(/^[\d:.]+ meta-4\/metamaster Syncing/m);

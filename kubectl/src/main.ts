@@ -42,7 +42,6 @@ const program = buildProgram(async (options, work) => {
     context.close();
   }
 }, manifest.version);
-for (const command of [program, ...program.commands]) command.exitOverride();
 
 program
   .parseAsync(withOptionsLast(process.argv.slice(2)), { from: "user" })

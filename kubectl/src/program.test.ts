@@ -5,6 +5,8 @@ test.each([
   ["-n default status meta", "status -n default meta"],
   ["--context=a --kubeconfig file -nb logs -f", "logs --context=a --kubeconfig file -nb -f"],
   ["status -n default", "status -n default"],
+  ["-n a backup --context=b list meta", "backup list -n a --context=b meta"],
+  ["backup --help", "backup --help"],
   ["--version", "--version"],
   ["-n default", "-n default"],
   ["", ""],

@@ -2,6 +2,8 @@ import { Argument, Command, InvalidArgumentError, Option } from "commander";
 import { RESTARTED_ANNOTATION } from "../../api/src/labels.ts";
 import { addChanges as addChangeStream } from "../../sidecar/src/tools/cli/changes-options.ts";
 import {
+  backupName,
+  backupSelector,
   count,
   moment,
   waitSeconds,
@@ -39,6 +41,7 @@ export function buildProgram(invoke: Invoke, version: string): Command {
   const program = new Command("kubectl metamaster")
     .description("Shows and controls MetaMaster clusters.")
     .version(version, "-V, --version", "print the version")
+    .exitOverride()
     .showSuggestionAfterError()
     .helpCommand("help [command]", "show help for a command");
   program.commandsGroup("Inspect:");
@@ -62,19 +65,19 @@ export function buildProgram(invoke: Invoke, version: string): Command {
     );
   program.commandsGroup("Back up:");
   addBackups(program, invoke);
-  for (const command of program.commands) addCommonOptions(command);
+  for (const command of program.commands) complete(command, program.name());
   return program;
 }
 
-/** Moves the options before the command behind it: kubectl takes `-n` in both places. */
+/** Moves the options before the command's last word behind it: kubectl takes `-n` anywhere. */
 export function withOptionsLast(args: readonly string[]): readonly string[] {
   let end = 0;
   while (/^(-n|--namespace|--context|--kubeconfig)/.test(args[end] ?? ""))
     end += /^(-n|--\w+)$/.test(args[end] ?? "") ? 2 : 1;
   const command = args[end];
-  return command === undefined || command.startsWith("-")
-    ? args
-    : [command, ...args.slice(0, end), ...args.slice(end + 1)];
+  if (command === undefined || command.startsWith("-")) return args;
+  const rest = [...args.slice(0, end), ...args.slice(end + 1)];
+  return [command, ...(command === "backup" ? withOptionsLast(rest) : rest)];
 }
 
 function addStatus(program: Command, invoke: Invoke): void {
@@ -196,6 +199,7 @@ function addRestore(program: Command, invoke: Invoke): void {
       "Undoes all writes after a slot or a time, in the running cluster. It shows its plan, and with --yes prints the command that takes it back.\n\nExit codes: 0 restored, 4 restored but no master serves, 1 failed.",
     )
     .argument("<name>", "the cluster")
+    .requiredOption("--in-place", "undo all later writes in the cluster")
     .option("--slot <slot>", "the last slot to keep; `changes` shows the slots", wholeNumber)
     .addOption(
       new Option(
@@ -215,26 +219,33 @@ function addRestore(program: Command, invoke: Invoke): void {
 }
 
 function addBackups(program: Command, invoke: Invoke): void {
-  const creating = ["name", "verify"];
-  program
+  const backup = program
     .command("backup")
-    .summary("make a backup now, or list the backups")
+    .summary("create, list and delete backups")
     .description(
-      "Starts a Job like those of `spec.backup`, waits for it and shows its result. Needs no running member.",
-    )
-    .argument("<name>", "the cluster")
-    .option("--name <backup>", "name the backup; it then never expires")
-    .option("--verify", "also read the objects that it reuses, and repair damaged ones")
-    .addOption(new Option("--list", "list the backups instead").conflicts([...creating, "delete"]))
-    .addOption(
-      new Option(
-        "--delete <backup>",
-        "remove this name instead, so that its backup expires",
-      ).conflicts(creating),
-    )
-    .addOption(timeoutOption(3600).argParser(count))
-    .action((cluster: string, options: CommonOptions & BackupOptions) =>
-      invoke(options, (context) => backupCommand(context, cluster, options)),
+      "Each command runs `metamaster backup` in a Job like those of `spec.backup`, waits for it and shows its result. Needs no running member.",
+    );
+  const add = (name: string, summary: string): Command =>
+    backup
+      .command(name)
+      .summary(summary)
+      .argument("<name>", "the cluster")
+      .addOption(timeoutOption(3600).argParser(count));
+  const run = (name: string, args: string[], options: CommonOptions & BackupOptions) =>
+    invoke(options, (context) => backupCommand(context, name, args, options));
+  add("create", "back up the newest state")
+    .option("--name <name>", "keep the backup under this name until it is deleted", backupName)
+    .option("--verify", "read all objects that it reuses, and repair the damaged ones")
+    .action((name: string, options: CommonOptions & BackupOptions) =>
+      run(name, ["create"], options),
+    );
+  add("list", "list the backups").action((name: string, options: CommonOptions & BackupOptions) =>
+    run(name, ["list"], options),
+  );
+  add("delete", "delete a backup")
+    .argument("<backup>", "a name or a slot", backupSelector)
+    .action((name: string, selector: string, options: CommonOptions & BackupOptions) =>
+      run(name, ["delete", selector], options),
     );
   program
     .command("drill")
@@ -268,6 +279,13 @@ function sinceOption(): Option {
     .default(3_600_000, "1h");
 }
 
+function complete(command: Command, parent: string): void {
+  const name = `${parent} ${command.name()}`;
+  command.showHelpAfterError(`(see: ${name} --help)`);
+  if (command.commands.length === 0) addCommonOptions(command);
+  for (const each of command.commands) complete(each, name);
+}
+
 function addCommonOptions(command: Command): void {
   command
     .option("-n, --namespace <name>", "as in kubectl")
@@ -277,6 +295,5 @@ function addCommonOptions(command: Command): void {
       new Option("-o, --output <format>", "format of the result")
         .choices(["text", "json"])
         .default("text"),
-    )
-    .showHelpAfterError(`(see: kubectl metamaster ${command.name()} --help)`);
+    );
 }

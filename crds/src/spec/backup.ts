@@ -28,9 +28,9 @@ function kept(name: string, periods: string, count: number): z.ZodDefault<z.ZodI
 const drill = z
   .object({
     schedule: schedule("a drill", "0 5 * * 0"),
-    command: z.array(z.string().max(4096)).min(1).max(16).meta({
+    check: z.array(z.string().max(4096)).min(1).max(16).meta({
       description:
-        "command checks the restored data, and exits with 0 if it is good. It runs in the master's image once the master is ready, and reaches it on localhost.",
+        "check is a command that tests the restored data, and exits with 0 if it is good. It runs in the master's image once the master is ready, and reaches it on localhost.",
       "x-kubernetes-list-type": "atomic",
     }),
     timeout: duration(

@@ -37,11 +37,17 @@ export const sidecar = section("sidecar configures the container that replicates
           "must not contain names that begin with METAMASTER_, which would override the spec; set the field of the spec instead",
       }),
     }),
-  logLevel: z.enum(["Debug", "Info", "Warn", "Error"]).default("Info").meta({
-    description: "logLevel is the lowest level that the sidecar logs.",
-  }),
   tls: z.object({ secretRef }).optional().meta({
     description:
       "tls refers to a Secret with the keys `tls.crt`, `tls.key` and `ca.crt`, as cert-manager writes it. The sidecar then serves status and metrics over HTTPS, and only to clients with a certificate from a CA in `ca.crt`. The operator needs one: set tls.secretName in its chart. If unset, every pod can read status and metrics over HTTP.",
   }),
 });
+
+export const logging = z
+  .object({
+    level: z.enum(["Debug", "Info", "Warn", "Error"]).default("Info").meta({
+      description: "level is the lowest level that the sidecar logs.",
+    }),
+  })
+  .prefault({})
+  .meta({ description: "logging configures the sidecar's log lines." });

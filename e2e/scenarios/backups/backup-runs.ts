@@ -27,7 +27,7 @@ export async function backupSpec(
   return {
     bucket: { url, endpoint, region: "us-east-1", credentials },
     schedule: LEAP_DAY,
-    drill: { schedule: LEAP_DAY, command: ["sh", "-c", check] },
+    drill: { schedule: LEAP_DAY, check: ["sh", "-c", check] },
   };
 }
 

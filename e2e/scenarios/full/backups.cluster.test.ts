@@ -82,7 +82,7 @@ scenario("a scheduled backup and a drill succeed", async () => {
 });
 
 scenario("a drill fails for a failing command, and the alert fires", async () => {
-  await applyDrill({ command: ["sh", "-c", `${CHECK}-missing`] });
+  await applyDrill({ check: ["sh", "-c", `${CHECK}-missing`] });
   expect(await plugin.run("drill", "meta")).toMatchObject({
     code: 1,
     err: expect.stringMatching(/CheckFailed.*404/),
@@ -113,7 +113,16 @@ scenario("a drill fails for a damaged backup, until a backup has repaired it", a
   expect(await plugin.run("drill", "meta")).toMatchObject({ code: 1 });
   await untilRun(meta, "drill", "Failed", /RestoreFailed/);
   await expectAlerts(cluster, 15, ["MetaMasterDrillFailed"]);
-  const made = await run("backup", "meta", "--verify", "--name", "repaired", "-o", "json");
+  const made = await run(
+    "backup",
+    "create",
+    "meta",
+    "--verify",
+    "--name",
+    "repaired",
+    "-o",
+    "json",
+  );
   expect(JSON.parse(made)).toMatchObject({ names: ["repaired"] });
   await run("drill", "meta");
   await untilRun(meta, "drill", "Succeeded");
@@ -127,7 +136,7 @@ scenario("a backup can't write to another cluster's prefix, and no member restar
   await other.untilStable(1);
   const bucket = { ...backup.bucket, ...other.bucket };
   await meta.apply({ backup: { ...backup, bucket } });
-  expect(await plugin.run("backup", "meta")).toMatchObject({ code: 1 });
+  expect(await plugin.run("backup", "create", "meta")).toMatchObject({ code: 1 });
   const status = await untilRun(meta, "backup", "Failed", /BackupPrefixRefused/);
   expect(status.lastSuccess).toBeUndefined();
   await run("status", "other");
@@ -140,7 +149,7 @@ scenario("a backup can't write to another cluster's prefix, and no member restar
 
 scenario("the cluster comes back from its backup without its bucket and volumes", async () => {
   await rm(folderOf(store, meta.bucket.url.split("/").slice(0, 3).join("/")), { recursive: true });
-  const listed = await run("backup", "meta", "--list", "-o", "json");
+  const listed = await run("backup", "list", "meta", "-o", "json");
   expect(JSON.parse(listed)).toHaveProperty("backups.0.slot");
   await meta.delete();
   expect(await cluster.api.list("pvc", "metamaster.io/cluster=meta")).toEqual([]);

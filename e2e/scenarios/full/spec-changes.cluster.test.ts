@@ -51,7 +51,8 @@ scenario("settings, labels and annotations come and go without a restart", async
       const inheritedMetadata = { labels, annotations: { owner: "us" } };
       await change({
         retention: { window: "48h" },
-        sidecar: { imagePullPolicy: "Never", logLevel: "Warn" },
+        sidecar: { imagePullPolicy: "Never" },
+        logging: { level: "Warn" },
         inheritedMetadata,
       });
       await meta.untilStable(2);

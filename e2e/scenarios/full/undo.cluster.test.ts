@@ -80,13 +80,15 @@ scenario("a mistaken deletion is found and undone, and the undo is taken back", 
   const sinceMs = performance.now();
   expect(await run("changes", "meta", "--since", "2h", "--key", "user-120")).toContain("delete");
   const slot = await slotBefore("--op", "delete");
-  expect(await run("restore", "meta", "--slot", slot)).toContain("Nothing was changed.");
+  expect(await run("restore", "meta", "--in-place", "--slot", slot)).toContain(
+    "Nothing was changed.",
+  );
   expect((await readRows(meta)).size).toBe(10);
-  const done = await run("restore", "meta", "--slot", slot, "--yes");
+  const done = await run("restore", "meta", "--in-place", "--slot", slot, "--yes");
   expect([...(await readRows(meta))]).toEqual(KEYS);
   console.log(`Found and undone in ${Math.round(performance.now() - sinceMs)} ms:\n${done}`);
 
-  const again = await plugin.run("restore", "meta", "--slot", slot, "--yes");
+  const again = await plugin.run("restore", "meta", "--in-place", "--slot", slot, "--yes");
   expect(again).toMatchObject({ code: 1, err: expect.stringContaining("already restored") });
   await meta.untilStable(3);
   const takeBack = /: kubectl metamaster (.*)/.exec(done)?.[1]?.split(" ") ?? [];
@@ -103,7 +105,9 @@ scenario("a write that ends the master on every member is undone", async () => {
     (await meta.memberStatus(other)).roleHistory.some(({ role }) => role === "Promoting"),
   );
   const slot = await slotBefore("--key", "poison");
-  expect(await run("restore", "poisoned", "--slot", slot, "--yes")).toContain("is primary");
+  expect(await run("restore", "poisoned", "--in-place", "--slot", slot, "--yes")).toContain(
+    "is primary",
+  );
   expect([...(await readRows(meta))]).toEqual(KEYS);
   await expectNoQuarantine(2);
 });
@@ -112,7 +116,7 @@ scenario("the only member goes back although its pod is replaced under the comma
   await start("single", 1, { gate: "HoldStart" });
   await send("DELETE", KEYS);
   const slot = await slotBefore("--op", "delete");
-  const done = await run("restore", "single", "--slot", slot, "--yes");
+  const done = await run("restore", "single", "--in-place", "--slot", slot, "--yes");
   expect(done).toMatch(/single-0 is primary.*\nTo take it back within 1d: /);
   expect([...(await readRows(meta))]).toEqual(KEYS);
   await expectNoQuarantine(1);

@@ -30,19 +30,19 @@ const KEPT_SECONDS = 600;
 export interface BackupOptions {
   readonly name?: string;
   readonly verify?: boolean;
-  readonly list?: boolean;
-  readonly delete?: string;
   readonly timeout: number;
 }
 
+/** `words` follow `metamaster backup`. */
 export async function backupCommand(
   context: CommandContext,
   cluster: string,
+  words: readonly string[],
   options: BackupOptions,
 ): Promise<number> {
   const api = await context.api();
   const job = jobOf(await cronJobOf(context, cluster, "backup"));
-  const args = backupArguments(options);
+  const args = [...words, ...flagsOf(options)];
   const [container] = job.spec?.template.spec?.containers ?? [];
   if (container !== undefined)
     container.args = ["backup", ...args, `--output=${context.isJson ? "json" : "text"}`];
@@ -60,11 +60,8 @@ export async function backupCommand(
   return exitCodes.ok;
 }
 
-function backupArguments({ name, verify, list, delete: deleted }: BackupOptions): string[] {
-  if (list === true) return ["list"];
-  if (deleted !== undefined) return ["delete", deleted];
+function flagsOf({ name, verify }: BackupOptions): string[] {
   return [
-    "create",
     ...(name === undefined ? [] : [`--name=${name}`]),
     ...(verify === true ? ["--verify"] : []),
   ];

@@ -75,7 +75,7 @@ export async function undoCommand(
     else if (!(await wait())) break;
   }
   const takeBack = takeBackText(
-    `kubectl metamaster restore ${name} ${api.flags}`,
+    `kubectl metamaster restore ${name} ${api.flags} --in-place`,
     plan,
     done.replaced,
   );

@@ -70,7 +70,8 @@ test.each([
       gate: "RoleAware",
       failover: { leaseDuration: "6s", restartGrace: "5s" },
       bootstrap: { type: "Adopt" },
-      sidecar: { logLevel: "Debug", tls: { secretRef: { name: "t" } } },
+      logging: { level: "Debug" },
+      sidecar: { tls: { secretRef: { name: "t" } } },
     },
   ],
   [

@@ -74,6 +74,6 @@ export function sidecarSettings(spec: Spec): Readonly<Record<string, string | nu
     "retention.window": retention.window,
     "retention.gracePeriod": retention.gracePeriod,
     "failover.restartGrace": spec.failover.restartGrace,
-    "logging.level": spec.sidecar.logLevel,
+    "logging.level": spec.logging.level,
   };
 }

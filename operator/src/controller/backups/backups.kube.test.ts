@@ -15,7 +15,7 @@ afterAll(async () => await fixture?.server.stop());
 beforeEach(async () => await fixture.beforeEach());
 afterEach(async () => await fixture.afterEach());
 
-const drill = { schedule: "@weekly", command: ["/check"] };
+const drill = { schedule: "@weekly", check: ["/check"] };
 const backup = { bucket: { url: "s3://backups/a" }, schedule: "0 * * * *", drill };
 
 async function untilState(state: string): Promise<RunStatus | undefined> {

@@ -53,7 +53,7 @@ test.each([
 });
 
 describe("the settings", () => {
-  const drill = { schedule: "@weekly", command: ["/check"] };
+  const drill = { schedule: "@weekly", check: ["/check"] };
   const errorOf = (kind: RunKind, changes: object, spec: object = {}): string | undefined => {
     const backup = { bucket: { url: "s3://backups/meta" }, schedule: "@daily", drill, ...changes };
     const cluster = testCluster({ ...spec, backup });

@@ -28,7 +28,7 @@ const cluster = testCluster({
   backup: {
     bucket: store("backups"),
     schedule: "@daily",
-    drill: { schedule: "@weekly", command: ["/check"] },
+    drill: { schedule: "@weekly", check: ["/check"] },
   },
   inheritedMetadata: { labels: { team: "a" } },
   template: {

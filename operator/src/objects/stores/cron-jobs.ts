@@ -99,7 +99,7 @@ export function runTemplate(
 ): V1PodTemplateSpec {
   const { metadata, spec } = cluster;
   const { kind, settings } = run;
-  const isDrill = "command" in settings;
+  const isDrill = "check" in settings;
   return {
     metadata: {
       labels: { ...identityLabels(settings), [`${GROUP}/${kind}`]: metadata.name },
@@ -110,7 +110,7 @@ export function runTemplate(
       },
     },
     spec: {
-      ...(isDrill ? drillPod(spec, image, settings.command) : backupPod(spec, image)),
+      ...(isDrill ? drillPod(spec, image, settings.check) : backupPod(spec, image)),
       serviceAccountName: settings.serviceAccount.name ?? runName(cluster, kind),
     },
   };

@@ -1,8 +1,7 @@
-import { InvalidArgumentError, type Command } from "commander";
-import { isBackupName, isBackupSelector } from "../../bucket/backup-name.ts";
+import type { Command } from "commander";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
 import type { BackupCreateOptions } from "./commands/backup-command.ts";
-import { wholeNumber } from "./option-parsers.ts";
+import { backupName, backupSelector, wholeNumber } from "./option-parsers.ts";
 
 type Invoke = (
   options: CommonOptions,
@@ -55,16 +54,4 @@ export function addBackup(program: Command, invoke: Invoke): void {
     .action((selector: string | undefined, options: CommonOptions) =>
       invoke(options, async (context) => (await commands()).backupVerifyCommand(context, selector)),
     );
-}
-
-function backupName(text: string): string {
-  if (isBackupName(text)) return text;
-  throw new InvalidArgumentError(
-    "It must have up to 63 lower-case letters, digits, '.' or '-', begin with a letter, end with a letter or digit, and not be latest.",
-  );
-}
-
-export function backupSelector(text: string): string {
-  if (isBackupSelector(text)) return text;
-  throw new InvalidArgumentError("It must be a backup's name, its slot, or latest.");
 }

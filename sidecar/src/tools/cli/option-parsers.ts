@@ -1,4 +1,5 @@
 import { InvalidArgumentError } from "commander";
+import { isBackupName, isBackupSelector } from "../../bucket/backup-name.ts";
 import { databaseName } from "../../log/format/database-name.ts";
 import { EVERYWHERE, parseListenAddress } from "../../runtime/config/address.ts";
 import { parseDuration, parseSize, parseTime } from "../../runtime/config/units.ts";
@@ -97,4 +98,16 @@ function time(text: string): number {
       ? "It must be a time with its zone, like 2026-05-04T12:00:00Z."
       : `There is no day ${text.slice(0, 10)}.`,
   );
+}
+
+export function backupName(text: string): string {
+  if (isBackupName(text)) return text;
+  throw new InvalidArgumentError(
+    "It must have up to 63 lower-case letters, digits, '.' or '-', begin with a letter, end with a letter or digit, and not be latest.",
+  );
+}
+
+export function backupSelector(text: string): string {
+  if (isBackupSelector(text)) return text;
+  throw new InvalidArgumentError("It must be a backup's name, its slot, or latest.");
 }

@@ -2,7 +2,7 @@ import { Command, Option } from "commander";
 import { productVersion } from "../../runtime/app/system.ts";
 import { START_WAIT_SECONDS } from "../../runtime/http/member-client.ts";
 import { addChanges, listenOption } from "./changes-options.ts";
-import { addBackup, backupSelector } from "./backup-program.ts";
+import { addBackup } from "./backup-program.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
 import type { ChangesOptions } from "./commands/changes-command.ts";
 import type { InitOptions } from "./commands/init-command.ts";
@@ -15,6 +15,7 @@ import type { UiOptions } from "./commands/ui-command.ts";
 import type { UndoOptions } from "./commands/undo-command.ts";
 import type { VerifyOptions } from "./commands/verify-command.ts";
 import {
+  backupSelector,
   collect,
   count,
   databaseSequence,

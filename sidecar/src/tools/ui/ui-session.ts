@@ -174,7 +174,7 @@ export class UiSession {
       const { slot, cursor } = step.target;
       return {
         ...step,
-        restore: shellText(this.#source.command("restore", ["--slot", String(slot)])),
+        restore: shellText(this.#source.command("restore", ["--in-place", "--slot", String(slot)])),
         list: shellText(this.#source.command("changes", ["--after", cursor, ...filter])),
       };
     };

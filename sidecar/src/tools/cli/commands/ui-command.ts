@@ -82,13 +82,7 @@ function sourceOf(
     feed,
     members: (timeline, log) => membersView(addresses, history.cluster.uid, timeline, log),
     backups: () => backupsOf(context, config),
-    command: (name, words) => [
-      "metamaster",
-      name,
-      ...(name === "restore" ? ["--in-place"] : []),
-      ...words,
-      ...settings,
-    ],
+    command: (name, words) => ["metamaster", name, ...words, ...settings],
   };
 }
 
