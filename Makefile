@@ -98,6 +98,7 @@ docs: build ## generate docs/reference and the CustomResourceDefinition from the
 	@node dist/sidecar/src/tools/docs/main.js
 	@node dist/crds/src/main.js
 	@node dist/operator/src/docs.js
+	@node e2e/chart/write-plain-alerts.ts
 
 install.yaml: build ## generate install.yaml from the chart (Go)
 	@node dist/e2e/chart/main.js

@@ -324,6 +324,7 @@ export const publicFiles = {
     "cli/release-plan",
     "cli/requests-text",
     "cli/status-text",
+    "cli/takeover-text",
     "cli/ui-options",
     "cli/undo-text",
     "ui/page",

@@ -5,8 +5,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { parse, stringify } from "yaml";
-import { textOf } from "../docs/documents.ts";
+import { project, textOf } from "../docs/documents.ts";
 import { requirePromtool } from "../tools/promtool.ts";
+import { PLAIN_ALERTS, plainAlerts } from "./plain-alerts.ts";
 
 // Evaluates the alerts of the chart in Prometheus, with metrics like those of the pods.
 const run = promisify(execFile);
@@ -19,11 +20,9 @@ interface Rule {
   readonly for: string;
 }
 
-const groups = (
-  parse(textOf("charts/metamaster/files/alerts.yaml")) as {
-    groups: { name: string; rules: Rule[] }[];
-  }
-).groups;
+const groupsOf = (path: string) =>
+  (parse(textOf(path)) as { groups: { name: string; rules: Rule[] }[] }).groups;
+const groups = groupsOf("charts/metamaster/files/alerts.yaml");
 const names = groups.flatMap(({ rules }) => rules.map(({ alert }) => alert));
 
 type Series = Readonly<Record<string, string>>;
@@ -345,15 +344,86 @@ const cases: Readonly<Record<string, Case>> = {
   },
 };
 
+const PLAIN = { metamaster_cluster: "meta" };
+const at = (name: string): string => `metamaster_cluster="meta",instance="${name}"`;
+
+/** A member on a plain machine. Without a role it is down. */
+function machine(name: string, role?: string): Series {
+  const own = Object.entries(role === undefined ? {} : member(name, role)).map(
+    ([series, values]) => [series.replace(`${of.join(",")},pod="${name}"`, at(name)), values],
+  );
+  const up = `${role === undefined ? 0 : 1}+0${STEADY}`;
+  return { ...Object.fromEntries(own), [`up{${at(name)}}`]: up };
+}
+
+const two = { ...machine("a", "Primary"), ...machine("b", "Standby") };
+const failure = (name: string): Series => ({
+  [`metamaster_problem{${at(name)},source="Master",severity="Error"}`]: `1+0${STEADY}`,
+});
+
+const plainCases: Readonly<Record<string, Case>> = {
+  "two machines, and another job that is down": {
+    given: { ...two, 'up{instance="c"}': `0+0${STEADY}` },
+    after: { "2h": {} },
+  },
+  "one machine": {
+    given: { ...machine("a", "Primary"), [`metamaster_has_successor{${at("a")}}`]: `0+0${STEADY}` },
+    after: { "2h": {} },
+  },
+  "all machines are down": {
+    given: { ...machine("a"), ...machine("b") },
+    after: { "16m": { MetaMasterNoPrimary: [PLAIN] } },
+  },
+  "the standby's machine is down": {
+    given: { ...machine("a", "Primary"), ...machine("b") },
+    after: {
+      "14m": {},
+      "31m": { MetaMasterNoStandby: [PLAIN], MetaMasterNotReady: [PLAIN] },
+    },
+  },
+  "the master fails on the primary's machine": {
+    given: { ...two, ...failure("a") },
+    after: { "2m": { MetaMasterServiceDown: [PLAIN] } },
+  },
+  "the master has failed on the standby's machine": {
+    given: { ...two, ...failure("b") },
+    after: { "29m": {}, "31m": { MetaMasterNotReady: [PLAIN] } },
+  },
+  "the machines of primary and successor are down": {
+    given: {
+      ...machine("a"),
+      ...machine("b"),
+      ...machine("c", "Standby"),
+      [`metamaster_waiting_for_tails{${at("c")}}`]: `1+0${STEADY}`,
+    },
+    after: { "2m": { MetaMasterNoPrimary: [PLAIN], MetaMasterWaitingForTails: [PLAIN] } },
+  },
+  "a machine has no successor, and another one is stuck": {
+    given: {
+      ...two,
+      ...machine("c", "Syncing"),
+      [`metamaster_has_successor{${at("a")}}`]: `0+0${STEADY}`,
+    },
+    after: {
+      "31m": {
+        MetaMasterSuccessorNotReady: [PLAIN],
+        MetaMasterMemberStuck: [{ ...PLAIN, instance: "c", role: "Syncing" }],
+      },
+    },
+  },
+};
+
 let folder: string;
 
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), "metamaster-alerts-"));
-  const rules = groups.map(({ name, rules: all }) => ({
-    name,
-    rules: all.map(({ alert, expr, for: wait }) => ({ alert, expr, for: wait })),
-  }));
-  await writeFile(join(folder, "rules.yaml"), stringify({ groups: rules }));
+  for (const [file, source] of Object.entries({ chart: groups, plain: groupsOf(PLAIN_ALERTS) })) {
+    const rules = source.map(({ name, rules: all }) => ({
+      name,
+      rules: all.map(({ alert, expr, for: wait }) => ({ alert, expr, for: wait })),
+    }));
+    await writeFile(join(folder, file), stringify({ groups: rules }));
+  }
 });
 
 afterAll(async () => {
@@ -362,9 +432,12 @@ afterAll(async () => {
 
 const testWithPromtool = promtool === undefined ? test.skip : test;
 
-testWithPromtool.each(Object.entries(cases))(
+testWithPromtool.each([
+  ...Object.entries(cases).map(([name, each]) => [name, each, "chart"] as const),
+  ...Object.entries(plainCases).map(([name, each]) => [name, each, "plain"] as const),
+])(
   "%s",
-  async (name, { given, after }) => {
+  async (name, { given, after }, rules) => {
     const times = Object.entries(after).flatMap(([time, firing]) =>
       names.map((alertname) => ({
         eval_time: time,
@@ -375,10 +448,7 @@ testWithPromtool.each(Object.entries(cases))(
     const input = Object.entries(given).map(([series, values]) => ({ series, values }));
     const file = join(folder, `${name.replaceAll(/\W+/g, "-")}.yaml`);
     const tests = [{ interval: "1m", input_series: input, alert_rule_test: times }];
-    await writeFile(
-      file,
-      stringify({ rule_files: ["rules.yaml"], evaluation_interval: "1m", tests }),
-    );
+    await writeFile(file, stringify({ rule_files: [rules], evaluation_interval: "1m", tests }));
     const result = await run(promtool ?? "", ["test", "rules", file]).catch((error: unknown) => ({
       stdout: `${String(Reflect.get(Object(error), "stdout"))}${String(Reflect.get(Object(error), "stderr"))}`,
     }));
@@ -392,4 +462,14 @@ test("the cases cover every alert", () => {
     Object.values(after).flatMap((firing) => Object.keys(firing)),
   );
   expect(new Set(seen)).toEqual(new Set(names));
+});
+
+test("the rules for plain machines are up to date (else: make docs), and need no operator", () => {
+  expect(parse(textOf(PLAIN_ALERTS))).toEqual(parse(plainAlerts()));
+  expect(plainAlerts()).not.toMatch(/metamaster_(cluster|operator)_|namespace|\bpod\b/);
+});
+
+testWithPromtool("Prometheus accepts the rules for plain machines as they are", async () => {
+  const { stdout } = await run(promtool ?? "", ["check", "rules", join(project, PLAIN_ALERTS)]);
+  expect(stdout).toContain("SUCCESS");
 });

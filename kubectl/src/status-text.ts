@@ -3,6 +3,7 @@ import { startTexts } from "../../operator/src/controller/master-start.ts";
 import { approximateDuration } from "../../sidecar/src/runtime/config/units.ts";
 import { table } from "../../sidecar/src/tools/cli/console.ts";
 import { requestsRows } from "../../sidecar/src/tools/cli/requests-text.ts";
+import { TAKEOVER_PHASES } from "../../sidecar/src/tools/cli/takeover-text.ts";
 import { wrap, wrapMessage, type Colour, type Paint } from "./paint.ts";
 import type { RunView } from "./run-view.ts";
 import type { Health, StatusView } from "./status-view.ts";
@@ -24,6 +25,27 @@ const healthTexts: Readonly<Record<Health, string>> = {
   Down: "NO WRITES",
   Unknown: "UNKNOWN",
 };
+
+const COLUMNS = ["MEMBER", "ROLE", "BEHIND", "SINCE", "NODE", "RESTARTS"];
+const LABELS = [
+  "Master",
+  "Successor",
+  "Durability",
+  "Caution",
+  "Quarantine",
+  "Bucket",
+  "Requests",
+  "Restorable",
+  "Last backup",
+  "Last drill",
+  "Last failover",
+] as const;
+
+/** docs/reference/status.md explains each one. */
+export const STATUS_WORDS = [...Object.values(healthTexts), ...COLUMNS, ...LABELS];
+
+/** A row without a label continues the one before. */
+type Row = [label: (typeof LABELS)[number] | "", value: string];
 
 export interface TextOptions {
   readonly nowMs: number;
@@ -70,10 +92,7 @@ function membersText({ members }: StatusView, { nowMs, paint }: TextOptions): st
     String(restarts),
   ]);
   if (rows.length === 0) return "There are no pods.";
-  const [head = "", ...lines] = table([
-    ["MEMBER", "ROLE", "BEHIND", "SINCE", "NODE", "RESTARTS"],
-    ...rows,
-  ]).split("\n");
+  const [head = "", ...lines] = table([COLUMNS, ...rows]).split("\n");
   const colours = members.map(({ role }) => roleColour(role));
   return [
     paint("dim", head),
@@ -95,24 +114,22 @@ function lagText(seconds: number | undefined): string {
   return seconds < 1 ? "<1 s" : approximateDuration(seconds);
 }
 
-function details(view: StatusView, { nowMs }: TextOptions): [label: string, value: string][] {
+function details(view: StatusView, { nowMs }: TextOptions): Row[] {
   const { bucket, durability, restorable, lastFailover } = view;
   const master = [
     ...startTexts(view.masterStart),
     ...(view.hasHealthCheck ? [] : [NO_HEALTH_CHECK]),
   ];
   return [
-    ...(master.length === 0
-      ? []
-      : [["Master", `${master.join(". ")}.`] satisfies [string, string]]),
+    ...(master.length === 0 ? [] : [["Master", `${master.join(". ")}.`] satisfies Row]),
     ["Successor", successorText(view)],
     ["Durability", durabilityText(durability)],
-    ...durability.cautions.map((each): [string, string] => ["Caution", each]),
-    ...view.quarantines.map((each): [string, string] => ["Quarantine", each]),
+    ...durability.cautions.map((each): Row => ["Caution", each]),
+    ...view.quarantines.map((each): Row => ["Quarantine", each]),
     ["Bucket", `${bucket.url}, ${bucketText(bucket)}`],
     ...requestsRows("Requests", view.requests),
     ["Restorable", restorableText(restorable, nowMs)],
-    ...view.runs.map((run): [string, string] => [`Last ${run.kind}`, runText(run, nowMs)]),
+    ...view.runs.map((run): Row => [`Last ${run.kind}`, runText(run, nowMs)]),
     ...failoverRows(lastFailover, nowMs),
   ];
 }
@@ -167,21 +184,12 @@ function runText({ state, active, lastSuccess, lastFailure }: RunView, nowMs: nu
   ].join("; ");
 }
 
-const phases: readonly (readonly [name: string, text: string])[] = [
-  ["detect", "detect"],
-  ["lease", "wait for the lease"],
-  ["drain", "read the log"],
-  ["claim", "claim"],
-  ["open", "open the databases"],
-];
-
-function failoverRows(
-  failover: StatusView["lastFailover"],
-  nowMs: number,
-): [label: string, value: string][] {
+function failoverRows(failover: StatusView["lastFailover"], nowMs: number): Row[] {
   if (failover === undefined) return [["Last failover", "none known"]];
   const { from, to, because, cause, time, milliseconds } = failover;
   if (cause === "EmptyHistory") return [["Last failover", `none yet; ${to} is the first primary`]];
+  // The first write waits for a client, which is no time without service.
+  const phases = TAKEOVER_PHASES.filter(([name]) => name !== "firstWrite");
   const known = phases.flatMap(([name, text]) => {
     const ms = milliseconds[name];
     return ms === undefined ? [] : [{ text, ms }];

@@ -261,7 +261,7 @@ test("the requests of all members are added up, with the primary's advice", () =
   const requests = { puts: 5e6, gets: 10e6 };
   const members = [primary({ requests: { ...requests, cause: "Wal" } }), standby(1, { requests })];
   expect(textOf(observe(members))).toMatch(
-    /^Requests +10 million puts and 20 million gets [^]* 58\s+USD[^]*`wal.maxDelay`/m,
+    /^Requests +10 million write and 20 million read requests [^]* 58\s+USD[^]*`wal.maxDelay`/m,
   );
 });
 

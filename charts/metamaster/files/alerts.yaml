@@ -1,4 +1,6 @@
 # templates/prometheusrule.yaml makes a PrometheusRule of these. Each alert has a runbook in docs/runbooks.
+# `make docs` makes examples/prometheus/alerts.yaml of them, for members without Kubernetes. There
+# `plainExpr` replaces an `expr` that needs the operator's metrics, and `false` leaves the alert out.
 groups:
   - name: metamaster-cluster
     rules:
@@ -10,6 +12,9 @@ groups:
                 and on (namespace, metamaster_cluster) metamaster_cluster_members_desired > 0
                 unless on (namespace, metamaster_cluster) metamaster_role{role="Primary"} == 1
             )
+        plainExpr: |-
+          count by (metamaster_cluster) (up{metamaster_cluster!=""})
+            unless on (metamaster_cluster) metamaster_role{role="Primary"} == 1
         for: 1m
         severity: critical
         summary: "{{ $labels.namespace }}/{{ $labels.metamaster_cluster }} has no primary."
@@ -19,11 +24,15 @@ groups:
           max by (namespace, metamaster_cluster) (metamaster_cluster_serving) == 0
             and on (namespace, metamaster_cluster) metamaster_cluster_members_desired > 0
             unless on (namespace, metamaster_cluster) ALERTS{alertname="MetaMasterNoPrimary", alertstate="firing"}
+        plainExpr: |-
+          max by (metamaster_cluster) (
+            metamaster_problem{source=~"Master|Proxy", severity="Error"} == 1
+              and on (instance) metamaster_role{role="Primary"} == 1
+          )
         for: 1m
         severity: critical
         summary: "Clients of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} can't write."
-        description:
-          "Writes through the Service have failed for a minute. The condition Ready says why."
+        description: "Clients have not been able to write for a minute. The status says why."
       - alert: MetaMasterTwoPrimaries
         expr: |-
           sum by (namespace, metamaster_cluster) (metamaster_role{role="Primary"}) > 1
@@ -45,6 +54,10 @@ groups:
               max by (namespace, metamaster_cluster) (metamaster_cluster_members_ready) < 2
                 and on (namespace, metamaster_cluster) metamaster_cluster_members_desired > 1
             )
+        plainExpr: |-
+          count by (metamaster_cluster) (up{metamaster_cluster!=""}) > 1
+            and on (metamaster_cluster) metamaster_role{role="Primary"} == 1
+            unless on (metamaster_cluster) metamaster_role{role="Standby"} == 1
         for: 15m
         severity: warning
         summary: "{{ $labels.namespace }}/{{ $labels.metamaster_cluster }} has no standby."
@@ -80,17 +93,20 @@ groups:
             or max by (namespace, metamaster_cluster) (metamaster_cluster_members_ready)
               < max by (namespace, metamaster_cluster) (metamaster_cluster_members_desired)
             or max by (namespace, metamaster_cluster) (metamaster_cluster_condition{condition="Degraded"}) == 1
+        plainExpr: |-
+          max by (metamaster_cluster) (up{metamaster_cluster!=""} == 0 or metamaster_problem{severity="Error"} == 1)
         for: 30m
         severity: warning
         summary:
           "{{ $labels.namespace }}/{{ $labels.metamaster_cluster }} has been degraded for 30
           minutes."
         description:
-          "Members are missing, or the resource can't be applied or deleted. The service may still
-          be up. The conditions Ready and Degraded say why."
+          "A member is missing or fails, or a change can't be applied. The service may still be up.
+          The status says why."
       - alert: MetaMasterOperatorDown
         expr: |-
           absent(metamaster_operator_leader == 1)
+        plainExpr: false
         for: 15m
         severity: warning
         summary: "No MetaMaster operator has been active for 15 minutes."
@@ -103,6 +119,8 @@ groups:
         expr: |-
           max by (namespace, metamaster_cluster, members) (metamaster_cluster_waits_for) == 1
             or on (namespace, metamaster_cluster) max by (namespace, metamaster_cluster) (metamaster_waiting_for_tails) == 1
+        plainExpr: |-
+          max by (metamaster_cluster) (metamaster_waiting_for_tails) == 1
         for: 1m
         severity: critical
         summary:
@@ -116,6 +134,9 @@ groups:
           max by (namespace, metamaster_cluster) (metamaster_cluster_successor_ready) == 0
             unless on (namespace, metamaster_cluster) metamaster_cluster_members_ready < 2
             unless on (namespace, metamaster_cluster) metamaster_cluster_waits_for
+        plainExpr: |-
+          max by (metamaster_cluster) (metamaster_has_successor == 0 or metamaster_successor_has_tails == 0)
+            and on (metamaster_cluster) metamaster_role{role="Standby"} == 1
         for: 15m
         severity: warning
         summary:
@@ -123,7 +144,7 @@ groups:
           badly placed."
         description:
           "A failover or each write takes longer, or the loss of a zone would stop the cluster. The
-          condition SuccessorReady says why."
+          status says why."
       - alert: MetaMasterSuccessorUnstable
         expr: |-
           metamaster_grant_age_max_seconds > 0.4 * metamaster_failover_detection_seconds
@@ -156,8 +177,7 @@ groups:
           "Writes that the master of {{ $labels.namespace }}/{{ $labels.pod }} acknowledges can be
           lost."
         description:
-          "The spec asks for `OnSync` or `OnReply`, but it is not in force. The condition
-          AcknowledgedWritesDurable says why."
+          "`durability` is `OnSync` or `OnReply`, but it is not in force. The status says why."
       - alert: MetaMasterBucketFailing
         expr: |-
           sum by (namespace, metamaster_cluster, pod) (rate(metamaster_bucket_retries_total[5m]))
@@ -258,6 +278,7 @@ groups:
       - alert: MetaMasterPrimaryWithoutLease
         expr: |-
           metamaster_primary_without_lease == 1
+        plainExpr: false
         for: 2m
         severity: warning
         summary: "The primary {{ $labels.namespace }}/{{ $labels.pod }} can't renew its Lease."
@@ -277,6 +298,7 @@ groups:
       - alert: MetaMasterBackupFailed
         expr: |-
           max by (namespace, metamaster_cluster) (metamaster_cluster_run_failing{run="backup"}) == 1
+        plainExpr: false
         for: 10m
         severity: warning
         summary: "The backup of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} fails."
@@ -285,6 +307,7 @@ groups:
         expr: |-
           max by (namespace, metamaster_cluster) (metamaster_cluster_run_due_timestamp_seconds{run="backup"}) < time()
             unless on (namespace, metamaster_cluster) ALERTS{alertname="MetaMasterBackupFailed", alertstate="firing"}
+        plainExpr: false
         for: 5m
         severity: warning
         summary: "A backup of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} is overdue."
@@ -292,6 +315,7 @@ groups:
       - alert: MetaMasterDrillFailed
         expr: |-
           max by (namespace, metamaster_cluster) (metamaster_cluster_run_failing{run="drill"}) == 1
+        plainExpr: false
         for: 10m
         severity: warning
         summary: "The drill of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} fails."
@@ -300,6 +324,7 @@ groups:
         expr: |-
           max by (namespace, metamaster_cluster) (metamaster_cluster_run_due_timestamp_seconds{run="drill"}) < time()
             unless on (namespace, metamaster_cluster) ALERTS{alertname="MetaMasterDrillFailed", alertstate="firing"}
+        plainExpr: false
         for: 5m
         severity: warning
         summary: "A drill of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} is overdue."

@@ -427,7 +427,7 @@ spec:
                   type: object
                   properties:
                     metadata:
-                      description: metadata holds the labels and annotations of the claims.
+                      description: metadata holds the labels and annotations of the PersistentVolumeClaims.
                       type: object
                       properties:
                         labels:
@@ -435,14 +435,14 @@ spec:
                           additionalProperties:
                             type: string
                             maxLength: 4096
-                          description: labels are added to the claims, also to existing ones. Removed labels stay on them.
+                          description: labels are added to the PersistentVolumeClaims, also to existing ones. Removed labels stay on them.
                           maxProperties: 64
                         annotations:
                           type: object
                           additionalProperties:
                             type: string
                             maxLength: 4096
-                          description: annotations are added to the claims, also to existing ones. Removed annotations stay on them.
+                          description: annotations are added to the PersistentVolumeClaims, also to existing ones. Removed annotations stay on them.
                           maxProperties: 64
                     spec:
                       type: object

@@ -26,14 +26,16 @@ export const volumeClaimTemplate = z
     metadata: z
       .object({
         labels: strings(
-          "labels are added to the claims, also to existing ones. Removed labels stay on them.",
+          "labels are added to the PersistentVolumeClaims, also to existing ones. Removed labels stay on them.",
         ).optional(),
         annotations: strings(
-          "annotations are added to the claims, also to existing ones. Removed annotations stay on them.",
+          "annotations are added to the PersistentVolumeClaims, also to existing ones. Removed annotations stay on them.",
         ).optional(),
       })
       .optional()
-      .meta({ description: "metadata holds the labels and annotations of the claims." }),
+      .meta({
+        description: "metadata holds the labels and annotations of the PersistentVolumeClaims.",
+      }),
     spec: z
       .object({
         storageClassName: z.string().max(253).optional().meta({

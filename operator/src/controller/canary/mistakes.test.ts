@@ -32,11 +32,11 @@ const withoutPods: Readonly<Record<string, string>> = {
   switchover: "The sidecar goes back if the target's master doesn't start.",
   update: "It only changes how the next template is tried.",
   volumeClaimTemplate: "Volumes grow in place, or are replaced on standbys.",
-  primaryService: "service-ports.ts holds back closed targets. docs/limits.md has the rest.",
+  primaryService: "service-ports.ts holds back closed targets. No canary proves the rest.",
   primaryPlacement: "It only chooses the target of a switchover.",
   primaryEviction: "It matters only in a drain.",
   deletionPolicy: "It matters only after a deletion.",
-  serviceAccount: "Running pods keep their identity. docs/limits.md has the rest.",
+  serviceAccount: "Running pods keep their identity. No canary proves annotations.",
   backup: "Only its Jobs use it, and they only read the main bucket.",
   inheritedMetadata: "The operator's own labels take precedence.",
 };

@@ -80,7 +80,7 @@ export async function creationObstacle(
   const member = { name };
   const claim = store.get("PersistentVolumeClaim", claimNameOf(member), set.metadata?.namespace);
   if (claim?.metadata?.deletionTimestamp !== undefined)
-    return `the claim ${nameOf(claim)} is still being deleted. See: kubectl describe pvc ${nameOf(claim)}`;
+    return `the PersistentVolumeClaim ${nameOf(claim)} is still being deleted. See: kubectl describe pvc ${nameOf(claim)}`;
   const ofClaim = claim === undefined ? await claimObstacle(set, claim, false, lookup) : undefined;
   if (ofClaim !== undefined) return ofClaim;
   const manifest = nextPod(member, set);

@@ -65,7 +65,7 @@ export const replicaErrorCodes = {
     kind: "invalid",
     meaning: "The data directory has no RocksDB database, or lacks one that `databases` lists.",
     remedy:
-      "If the master writes elsewhere, correct `dataDirectory` or `databases`. Otherwise the database appears once the master has created it.",
+      "If the master writes elsewhere, correct `dataDirectory` or `databases`. Otherwise the database appears once the master has created it. Barriers fail until then, so the master must create it when it starts.",
   },
   DatabasePathTooLong: {
     kind: "invalid",
@@ -113,7 +113,7 @@ export const replicaErrorCodes = {
     kind: "fenced",
     meaning:
       "A file could not be read in the middle of a checkpoint, so this epoch can't continue.",
-    remedy: "The member claims a new epoch and ships again. If this repeats, check the disk.",
+    remedy: "The member claims a new epoch and uploads again. If this repeats, check the disk.",
   },
   HistoryChanged: {
     kind: "corrupt",

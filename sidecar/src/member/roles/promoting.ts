@@ -132,7 +132,9 @@ async function claimNextSlot(
           next: { to: "Standby", standby, reason: `it can't take over now: ${why.message}` },
         };
       if (standby.needsRelease)
-        return { next: { to: "Standby", standby, reason: "the log names tails" } };
+        return {
+          next: { to: "Standby", standby, reason: "only a member with a tail may take over" },
+        };
       standby.wantToLead();
       if (deps.election.candidacy(deps.clock.monotonicMs()) === undefined) {
         const reason =

@@ -1,4 +1,4 @@
-const PROBLEMS = {
+export const SUCCESSOR_PROBLEMS = {
   // Why there is no successor.
   Disabled: "`failover.detection` is 0, so a failover takes a whole lease.",
   NoPeerAddress: "`peer.address` is not set, so a failover takes a whole lease.",
@@ -22,12 +22,15 @@ const PROBLEMS = {
 } as const;
 
 export interface SuccessorProblem {
-  readonly reason: keyof typeof PROBLEMS;
+  readonly reason: keyof typeof SUCCESSOR_PROBLEMS;
   readonly message: string;
 }
 
 export function problem(reason: SuccessorProblem["reason"], cause?: string): SuccessorProblem {
-  return { reason, message: `${PROBLEMS[reason]}${cause === undefined ? "" : ` Cause: ${cause}`}` };
+  return {
+    reason,
+    message: `${SUCCESSOR_PROBLEMS[reason]}${cause === undefined ? "" : ` Cause: ${cause}`}`,
+  };
 }
 
 /** What a member knows of the successor. A standby has it from the last entry that it has read. */

@@ -14,7 +14,7 @@ const WHERE = {
 } as const;
 
 /** What each reason means, and what to do. `FILES`, `{WHERE}` and `{OR_REPLY}` are replaced. */
-const REASONS = {
+export const DURABILITY_REASONS = {
   Async: ["Async", "Only writes with a barrier are safe."],
   NoWriteYet: ["Async", "With `Async`, only writes with a barrier are safe. None was seen yet."],
   Barrier: [
@@ -81,7 +81,7 @@ const REASONS = {
 } as const satisfies Readonly<Record<string, readonly [State, string]>>;
 
 export interface Verdict {
-  readonly reason: keyof typeof REASONS;
+  readonly reason: keyof typeof DURABILITY_REASONS;
   /** With `DirectClients`, the connections. */
   readonly files?: readonly string[];
 }
@@ -113,7 +113,7 @@ export function protectionOf(
   const named = (why: string): string[] =>
     unprotected.filter((file) => file.reason === why).map(({ path }) => path);
   const { reason, files = [] } = verdictOf(mechanism, inspection, named("TooLarge"), named("Name"));
-  const [usual, text] = REASONS[reason];
+  const [usual, text] = DURABILITY_REASONS[reason];
   const hasLapsed = reason === "NoSyncYet" && files.length > 0;
   const isUnknown = hasLapsed || (usual === "Idle" && inspection?.hasDatabase !== true);
   const state = isUnknown ? "Unknown" : usual;
@@ -139,8 +139,8 @@ function cautionsFor(
   // With held syncs, a power failure can leave the same state.
   const isHeld = reason === "OnSync";
   return {
-    TooLarge: reason !== "FileTooLarge" && REASONS.FileTooLarge[1],
-    Name: reason !== "FileNameUnsupported" && REASONS.FileNameUnsupported[1],
+    TooLarge: reason !== "FileTooLarge" && DURABILITY_REASONS.FileTooLarge[1],
+    Name: reason !== "FileNameUnsupported" && DURABILITY_REASONS.FileNameUnsupported[1],
     Restless:
       "Files come and go in FILES faster than the sidecar can list them. After a failover, one that was created or renamed in the last milliseconds can be missing. If they are temporary, add them to `exclude`.",
     Link: "FILES is a symbolic link, which is not replicated. If the master needs it after a failover, create it on every member. Then add it to `exclude`.",
@@ -160,7 +160,7 @@ function verdictOf(
   misnamed: readonly string[],
 ): Verdict {
   const { reason } = mechanism;
-  const [state] = REASONS[reason];
+  const [state] = DURABILITY_REASONS[reason];
   if (state === "Async" && inspection?.hasDatabase === false) return { reason: "MasterStarting" };
   // A barrier doesn't cover these files.
   const uncovered = [...tooLarge, ...misnamed, ...(inspection?.outsideDatabases ?? [])];

@@ -101,7 +101,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
   );
   readonly #failoverSeconds = this.#gauge(
     "last_failover_seconds",
-    "Duration of each phase of this member's last promotion",
+    "Duration of each phase of this member's last takeover",
     ["part"],
   );
   readonly #quarantines = this.#counter(

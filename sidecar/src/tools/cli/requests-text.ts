@@ -6,8 +6,8 @@ const USD_PER_MILLION = { puts: 5, gets: 0.4 };
 /** By `cause`. */
 const ADVICE: Readonly<Record<string, string>> = {
   Barriers:
-    "Barriers wait for puts. With `barrier.waitFor: Standby`, one put for each `wal.maxDelay` is enough.",
-  NoTails: "Barriers wait for puts. They need far fewer once there is a successor with a tail.",
+    "Barriers wait for uploads. With `barrier.waitFor: Standby`, one upload for each `wal.maxDelay` is enough.",
+  NoTails: "Barriers wait for uploads. They need far fewer once there is a successor with a tail.",
   Wal: "A longer `wal.maxDelay` lowers them, and keeps new writes out of the bucket for longer.",
   Idle: "A longer `failover.leaseDuration` lowers them, and delays a failover without a successor.",
 };
@@ -35,20 +35,17 @@ export function usdOf({ puts, gets }: Requests): number {
 }
 
 /** What the requests cost, and what would lower them. */
-export function requestsRows(
-  label: string,
+export function requestsRows<Label extends string>(
+  label: Label,
   requests: ClusterRequests | undefined,
-): [label: string, value: string][] {
+): [label: Label | "", value: string][] {
   if (requests === undefined) return [];
   const { members, puts, gets, cause = "" } = requests;
-  const counts = `${rounded(puts / 1e6)} million puts and ${rounded(gets / 1e6)} million gets`;
+  const counts = `${rounded(puts / 1e6)} million write and ${rounded(gets / 1e6)} million read requests`;
   const from = `${members} ${members === 1 ? "member" : "members"}`;
   const text = `${counts} a month from ${from} at the present rate, about ${rounded(usdOf(requests))} USD on S3`;
   const advice = ADVICE[cause];
-  return [
-    [label, text],
-    ...(advice === undefined ? [] : [["", advice] satisfies [string, string]]),
-  ];
+  return [[label, text], ...(advice === undefined ? [] : [["", advice] satisfies ["", string]])];
 }
 
 function rounded(value: number): string {

@@ -9,18 +9,58 @@ import { isPlainObject } from "../../runtime/config/document.ts";
 import { approximateDuration, approximateSize } from "../../runtime/config/units.ts";
 import { exitCodes } from "./exit-codes.ts";
 import { requestsRows, sumRequests, type ClusterRequests } from "./requests-text.ts";
+import { TAKEOVER_PHASES } from "./takeover-text.ts";
 
 type Fields = Record<string, unknown>;
+
+/** docs/reference/status.md explains each one. */
+export const STATUS_LABELS = [
+  "cluster",
+  "member",
+  "role",
+  "primary",
+  "master",
+  "health",
+  "position",
+  "tables",
+  "lag",
+  "UPLOADING",
+  "retained",
+  "checkpoint",
+  "durability",
+  "UNPROVEN",
+  "NOT PROTECTED",
+  "caution",
+  "members",
+  "NO PRIMARY",
+  "PRIMARY",
+  "NO STANDBY",
+  "successor",
+  "WAITING",
+  "takeover",
+  "requests",
+  "files",
+  "DAMAGED",
+  "LOST",
+  "quarantine",
+  "error",
+  "warning",
+  "waiting",
+  "HALTED",
+] as const;
+
+/** A row without a label continues the one before. */
+type Row = [label: (typeof STATUS_LABELS)[number] | "", value: string];
 
 /** By `ineligibleReason`: what a standby without an error waits for before it can take over. */
 const WAITING: Readonly<Record<string, string>> = {
   AdoptionPending:
-    "for the founder's first upload. If `metamaster init` founded the cluster, `metamaster run` must run on that machine.",
+    "for the first upload of the cluster's data. If `metamaster init` founded the cluster, `metamaster run` must run on that machine.",
   LogUnread: "for the log. This member has not completed a read of it for a while.",
   MasterLoading: "for the master to load its state. Until then this member can't take over.",
 };
 
-const NO_STANDBY: [string, string] = [
+const NO_STANDBY: Row = [
   "NO STANDBY",
   "No member could take over from the primary. If one is listed, its own status says why. Otherwise start `metamaster run` on another machine.",
 ];
@@ -32,7 +72,7 @@ const NO_STANDBY: [string, string] = [
 export function statusText(status: Fields): string {
   // The rows of a halt have its reason.
   const reason = isPlainObject(status["halt"]) ? "" : `: ${word(status["reason"])}`;
-  const rows: [name: string, value: string][] = [
+  const rows: Row[] = [
     ["cluster", `${word(status["cluster"])} in ${word(status["bucket"])}`],
     ["member", word(status["member"])],
     ["role", `${word(status["role"])} since ${word(status["since"])}${reason}`],
@@ -41,14 +81,15 @@ export function statusText(status: Fields): string {
     ...positionRows(status),
     ...protectionRows(status),
     ...memberRows(status),
-    ...promotionRows(status),
+    ...takeoverRows(status),
     ...requestsRows("requests", requestsOf(status)),
     ...verificationRows(status["verification"]),
   ];
   const quarantines = quarantinesText(status["quarantines"]);
   if (quarantines !== undefined) rows.push(["quarantine", quarantines]);
   const problems = problemsOf(status);
-  for (const { severity, message } of problems) rows.push([severity.toLowerCase(), message]);
+  for (const { severity, message } of problems)
+    rows.push([severity === "Warning" ? "warning" : "error", message]);
   const waiting = WAITING[word(status["ineligibleReason"])];
   if (waiting !== undefined && firstError(problems) === undefined) rows.push(["waiting", waiting]);
   rows.push(...haltRows(status["halt"]));
@@ -74,7 +115,7 @@ function startOf({ masterStart }: Fields): MasterStart {
   return statusSchema.shape.masterStart.parse(masterStart) ?? {};
 }
 
-function masterRows(status: Fields): [string, string][] {
+function masterRows(status: Fields): Row[] {
   const { elapsedMs, lastMs } = startOf(status);
   const alive = status["isStopping"] === true ? "stopping" : "running";
   const running = status["masterRunning"] === true ? alive : "not running";
@@ -84,7 +125,7 @@ function masterRows(status: Fields): [string, string][] {
     `${restarts} ${restarts === "1" ? "restart" : "restarts"}`,
     ...(lastMs === undefined ? [] : [`its last start took ${approximateDuration(lastMs / 1000)}`]),
   ];
-  const rows: [string, string][] = [["master", parts.join(", ")]];
+  const rows: Row[] = [["master", parts.join(", ")]];
   if (status["hasHealthCheck"] === false)
     rows.push(["health", "no check is set, so a hang of the master may go unnoticed"]);
   return rows;
@@ -105,7 +146,7 @@ function requestsOf(status: Fields): ClusterRequests | undefined {
 }
 
 /** What the cluster lacks, as a row. */
-function lackOf(status: Fields): [string, string] | undefined {
+function lackOf(status: Fields): Row | undefined {
   const { membersError, successor } = status;
   if (membersError !== undefined) return ["members", `unknown: ${word(membersError)}`];
   const present = membersOf(status)?.filter(({ isSilent }) => !isSilent);
@@ -132,10 +173,10 @@ function isReplaced({ role, slot = -1 }: ClusterMember, all: readonly ClusterMem
   return role === "Primary" && all.some((each) => each.role === role && (each.slot ?? -1) > slot);
 }
 
-function memberRows(status: Fields): [string, string][] {
+function memberRows(status: Fields): Row[] {
   const members = membersOf(status) ?? [];
   const width = Math.max(...members.map(({ name }) => name.length));
-  const rows = members.map((each, index): [string, string] => [
+  const rows = members.map((each, index): Row => [
     index === 0 ? "members" : "",
     `${each.name.padEnd(width)}  ${memberText(each, each.name === status["member"], members)}`,
   ]);
@@ -181,9 +222,9 @@ function isWorking(status: Fields): boolean {
   return role === "Standby" && hasHistory && WAITING[word(ineligibleReason)] === undefined;
 }
 
-function positionRows(status: Fields): [string, string][] {
+function positionRows(status: Fields): Row[] {
   const { position, ship } = status;
-  const rows: [string, string][] = [];
+  const rows: Row[] = [];
   if (isPlainObject(position)) rows.push(["position", `slot ${word(position["slot"])}`]);
   const downloadBytes = Number(status["downloadLagBytes"] ?? 0);
   if (downloadBytes > 0) rows.push(["tables", `${approximateSize(downloadBytes)} to download`]);
@@ -212,7 +253,7 @@ function isUploadingFirst({ ship }: Fields): boolean {
   return isPlainObject(ship) && isPlainObject(ship["firstUpload"]);
 }
 
-function tableRows({ firstUpload, tableLagBytes, tableSecondsLeft }: Fields): [string, string][] {
+function tableRows({ firstUpload, tableLagBytes, tableSecondsLeft }: Fields): Row[] {
   const left =
     typeof tableSecondsLeft === "number"
       ? `, about ${approximateDuration(tableSecondsLeft)} left`
@@ -228,7 +269,7 @@ function tableRows({ firstUpload, tableLagBytes, tableSecondsLeft }: Fields): [s
   return bytes === 0 ? [] : [["tables", `${approximateSize(bytes)} to upload${left}`]];
 }
 
-function protectionRows({ acknowledgedWrites: writes }: Fields): [string, string][] {
+function protectionRows({ acknowledgedWrites: writes }: Fields): Row[] {
   if (!isPlainObject(writes)) return [];
   const { state, reason, message, cautions } = writes;
   const text = `${word(reason)}: ${word(message)}`;
@@ -236,7 +277,7 @@ function protectionRows({ acknowledgedWrites: writes }: Fields): [string, string
   const shown = Array.isArray(cautions) ? cautions : [];
   return [
     [lacksProof(writes) ? name : "durability", text],
-    ...shown.map((each): [string, string] => ["caution", word(each)]),
+    ...shown.map((each): Row => ["caution", word(each)]),
   ];
 }
 
@@ -247,7 +288,7 @@ export function lacksProof(acknowledgedWrites: unknown): boolean {
   return durable !== true && state !== "Async" && state !== "Idle";
 }
 
-function successorRows({ successor }: Fields): [string, string][] {
+function successorRows({ successor }: Fields): Row[] {
   if (!isPlainObject(successor)) return [];
   const { member, hasTails, problem, waitsFor } = successor;
   const why = isPlainObject(problem)
@@ -262,25 +303,25 @@ function successorRows({ successor }: Fields): [string, string][] {
   }
   if (member === undefined) return [["successor", why === undefined ? "none" : `none. ${why}`]];
   const tails = hasTails === true ? ", whose disk also makes writes durable" : "";
-  const rows: [string, string][] = [["successor", `${word(member)}${tails}`]];
+  const rows: Row[] = [["successor", `${word(member)}${tails}`]];
   return why === undefined ? rows : [...rows, ["warning", why]];
 }
 
-function promotionRows({ lastFailover: failover, role }: Fields): [string, string][] {
+function takeoverRows({ lastFailover: failover, role }: Fields): Row[] {
   if (!isPlainObject(failover)) return [];
-  const phases = ["detect", "lease", "drain", "claim", "open", "firstWrite"].flatMap((phase) => {
+  const phases = TAKEOVER_PHASES.flatMap(([phase, text]) => {
     const ms = failover[`${phase}Ms`];
-    return typeof ms === "number" ? [`${phase} ${Math.round(ms)} ms`] : [];
+    return typeof ms === "number" ? [`${text} ${Math.round(ms)} ms`] : [];
   });
   const label = role === "Primary" ? "" : "when this member last became primary, in ";
-  return [["promotion", `${label}epoch ${word(failover["epoch"])}: ${phases.join(", ")}`]];
+  return [["takeover", `${label}epoch ${word(failover["epoch"])}: ${phases.join(", ")}`]];
 }
 
 /** `DAMAGED` and `LOST` need attention. */
-export function verificationRows(verification: unknown): [string, string][] {
+export function verificationRows(verification: unknown): Row[] {
   if (!isPlainObject(verification)) return [];
   const { completed, damaged, repaired, lastLoss } = verification;
-  const rows: [string, string][] = [
+  const rows: Row[] = [
     ["files", completed === undefined ? "not verified yet" : `verified ${word(completed)}`],
   ];
   if (Number(repaired) > 0) rows.push(["", `damaged files repaired: ${word(repaired)}`]);
@@ -304,7 +345,7 @@ function lossText({ noticed, objects, isRepaired, slots }: Fields): string {
     : text;
 }
 
-function haltRows(halt: unknown): [string, string][] {
+function haltRows(halt: unknown): Row[] {
   if (!isPlainObject(halt)) return [];
   return [
     ["HALTED", `${word(halt["reason"])}: ${word(halt["message"])}`],
