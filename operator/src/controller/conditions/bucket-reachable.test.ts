@@ -46,13 +46,34 @@ test("an outage that only the standbys have noticed is described as such", () =>
   );
 });
 
+const failingFor = (seconds: number) => ({ nowMs: Date.parse(notDurable.since) + seconds * 1000 });
+
+test.each([
+  ["before the primary's error", 4, 3],
+  ["long ago", 20, 60],
+  ["never", undefined, 60],
+])(
+  "a standby that has read the log %s is no reason to fail over",
+  (_, logReadSecondsAgo, seconds) => {
+    const standby = member(1, "Standby", { logReadSecondsAgo });
+    const members = [member(0, "Primary", having(notDurable)), standby];
+    expect(message("BucketReachable", members, failingFor(seconds))).toBe(
+      `meta-0: ${notDurable.message}`,
+    );
+  },
+);
+
 test("if only the primary can't reach the bucket, the message names its node and how to fail over", () => {
   const pod: V1Pod = { spec: { nodeName: "n-1", containers: [] } };
-  const text = message("BucketReachable", [
-    member(0, "Primary", having(notDurable), { pod }),
-    member(1, "Standby"),
-    member(2, "Standby", having(cantApply)),
-  ]);
+  const text = message(
+    "BucketReachable",
+    [
+      member(0, "Primary", having(notDurable), { pod }),
+      member(1, "Standby", { logReadSecondsAgo: 1 }),
+      member(2, "Standby", { ...having(cantApply), logReadSecondsAgo: 1 }),
+    ],
+    failingFor(2),
+  );
   expect(text).toContain(
     `meta-0: ${notDurable.message} meta-1 can reach it, so check the network of node n-1.`,
   );

@@ -6,13 +6,17 @@ import {
   type Problem,
 } from "../../../../api/src/problems.ts";
 import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
+import { secondsOf } from "../../base/duration.ts";
 import { primaryOf, uploadProblem, type Member } from "../../members/member.ts";
 import { hasExitedForBucket } from "../../members/pod-failure.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import type { ConditionValue } from "./condition.ts";
 import { explain, reportsError, sentences } from "./member-text.ts";
 
-type BucketError = Pick<Problem, "code" | "message">;
+/** An idle standby reads the log at least twice in this part of a lease. */
+const READ_OF_LEASE = 1 / 3;
+
+type BucketError = Pick<Problem, "code" | "message"> & Partial<Pick<Problem, "since">>;
 
 type Value = ConditionValue<"BucketReachable">;
 
@@ -27,14 +31,14 @@ export function bucketReachable(state: ClusterState): Value {
   return { ...value, explains: affected.map(({ ordinal }) => ordinal) };
 }
 
-function reported({ cluster, members }: ClusterState): Value {
+function reported(state: ClusterState): Value {
+  const { members } = state;
   const primary = primaryOf(members);
   const reporter = primary ?? members.find((member) => bucketErrorOf(member) !== undefined);
   const error = reporter && bucketErrorOf(reporter);
-  if (reporter !== undefined && error !== undefined)
-    return unreachable(cluster, members, reporter, error);
+  if (reporter !== undefined && error !== undefined) return unreachable(state, reporter, error);
   if (primary !== undefined) {
-    const outage = outageBeforeNextUpload(cluster, members, primary);
+    const outage = outageBeforeNextUpload(state, primary);
     if (outage !== undefined) return outage;
     const otherError = uploadProblem(primary.report)?.message;
     const message =
@@ -57,12 +61,8 @@ function reported({ cluster, members }: ClusterState): Value {
  * primary is probably affected, too. If it has uploaded entries that no standby has, it can still
  * reach the bucket.
  */
-function outageBeforeNextUpload(
-  cluster: MetaMasterCluster,
-  members: readonly Member[],
-  primary: Member,
-): Value | undefined {
-  const others = members.filter((member) => member !== primary);
+function outageBeforeNextUpload(state: ClusterState, primary: Member): Value | undefined {
+  const others = state.members.filter((member) => member !== primary);
   const [reporter] = others;
   const error = reporter && storeErrorOf(reporter);
   const isOutage =
@@ -70,7 +70,7 @@ function outageBeforeNextUpload(
     others.every((member) => storeErrorOf(member) !== undefined) &&
     others.some(({ slot }) => slot >= primary.slot);
   if (reporter === undefined || error === undefined || !isOutage) return undefined;
-  const value = unreachable(cluster, members, reporter, error);
+  const value = unreachable(state, reporter, error);
   const names = others.map(({ name }) => name).join(" and ");
   const message = `${sentences([value.message])} ${names} can't reach the bucket. The primary ${primary.name} reports no error yet, because it has uploaded nothing since.`;
   return { ...value, message };
@@ -104,12 +104,21 @@ function canRead({ role, report }: Member): boolean {
   return role === "Standby" && firstError(report?.problems) === undefined;
 }
 
+export function logReadSeconds({ report }: Member): number {
+  return report?.logReadSecondsAgo ?? Infinity;
+}
+
+/** A standby reports an error only after several timeouts, so only a recent read counts. */
+export function readsLog(member: Member, { spec }: MetaMasterCluster): boolean {
+  return logReadSeconds(member) <= secondsOf(spec.failover.leaseDuration) * READ_OF_LEASE;
+}
+
 function unreachable(
-  { metadata, spec }: MetaMasterCluster,
-  members: readonly Member[],
+  { cluster, members, nowMs }: ClusterState,
   reporter: Member,
   error: BucketError,
 ): Value {
+  const { metadata, spec } = cluster;
   const { name, role, pod } = reporter;
   const message = `${name}: ${error.message}`;
   if (error.code === "BucketAccessDenied" || error.code === "BucketCredentialsExpired") {
@@ -121,7 +130,11 @@ function unreachable(
       message: secret === undefined ? message : sentences([message, remedy]),
     };
   }
-  const readers = members.filter((member) => member !== reporter && canRead(member));
+  // A failover loses writes, so only a read from after the primary's error is a reason for one.
+  const failingSeconds = (nowMs - Date.parse(error.since ?? "")) / 1000;
+  const readers = members.filter(
+    (each) => canRead(each) && readsLog(each, cluster) && logReadSeconds(each) < failingSeconds,
+  );
   if (role !== "Primary" || readers.length === 0)
     return { status: "False", reason: "BucketFailing", message };
   const node = pod.spec?.nodeName;

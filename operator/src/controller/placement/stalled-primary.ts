@@ -1,6 +1,5 @@
 import { bucketFailure, problemOf } from "../../../../api/src/problems.ts";
 import type { Status } from "../../../../crds/src/index.ts";
-import { secondsOf } from "../../base/duration.ts";
 import {
   canTakeOver,
   isCanary,
@@ -14,15 +13,13 @@ import {
 import { reachesOtherNode } from "../../members/operator-reach.ts";
 import { wait, type Action } from "../action.ts";
 import type { ClusterState } from "../cluster-state.ts";
-import { forcedFailoverText } from "../conditions/bucket-reachable.ts";
+import { forcedFailoverText, logReadSeconds, readsLog } from "../conditions/bucket-reachable.ts";
 import { hungPorts } from "../conditions/outage.ts";
 import { masterStartOf } from "../master-start.ts";
 import { bestTarget } from "../switchover.ts";
 
 // The operator replaces a primary that alone takes no writes (docs/decisions/0057).
 
-/** An idle standby reads the log at least twice in this part of a lease. */
-const READ_OF_LEASE = 1 / 3;
 /** After an outage of the whole bucket, the primary's next attempt ends within this time. */
 const WAIT_SECONDS_MIN = 15;
 
@@ -138,11 +135,9 @@ function isThirdObserver(primary: Member, { members, operatorNode }: StallFacts)
   return reachesOtherNode(members, operatorNode);
 }
 
-/** A standby reports an error only after several timeouts, so only a recent read counts. */
 function witnessOf({ cluster, members, requested }: StallFacts): Member | undefined {
-  const readSeconds = secondsOf(cluster.spec.failover.leaseDuration) * READ_OF_LEASE;
   const all = members.filter(
-    (each) => canTakeOver(each) && !each.hasError && logReadSeconds(each) <= readSeconds,
+    (each) => canTakeOver(each) && !each.hasError && readsLog(each, cluster),
   );
   return (
     all.find(({ name }) => name === requested) ??
@@ -150,8 +145,4 @@ function witnessOf({ cluster, members, requested }: StallFacts): Member | undefi
     // A node that is being drained is better than none.
     all.find((each) => !isCanary(each))
   );
-}
-
-function logReadSeconds({ report }: Member): number {
-  return report?.logReadSecondsAgo ?? Infinity;
 }
