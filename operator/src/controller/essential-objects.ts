@@ -1,4 +1,4 @@
-import type { V1StatefulSet } from "@kubernetes/client-node";
+import type { V1Service, V1StatefulSet } from "@kubernetes/client-node";
 import { PROXIED_PORTS_LABEL } from "../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
@@ -11,7 +11,7 @@ import { primaryOf, unreachablePrimary, type Member } from "../members/member.ts
 import { disruptionBudgets } from "../objects/disruption-budgets.ts";
 import { inheriting } from "../objects/live-metadata.ts";
 import { offeredRevision, renderedAnnotation, storedRendering } from "../objects/rendering.ts";
-import { bypassError, proxyLabels } from "../objects/reply-proxy.ts";
+import { bypassError, proxyLabels, withoutBypass } from "../objects/reply-proxy.ts";
 import { servedPorts, type ServedPorts } from "../objects/served-ports.ts";
 import { primaryService } from "../objects/services.ts";
 import { statefulSet } from "../objects/stateful-set.ts";
@@ -56,11 +56,8 @@ export class EssentialObjects {
       pods,
     ))
       await this.#applyOne(cluster, budget, specProblem);
-    // With this error, clients could bypass the sidecar. The Service stays as it is.
-    if (bypassError(cluster.spec) !== undefined) return;
-    // A new primary may have other ports.
-    const served = currentPorts(cluster, members, this.#deps.store);
-    await this.#applyOne(cluster, primaryService(cluster, served), specProblem);
+    const service = essentialService(cluster, members, this.#deps.store);
+    if (service !== undefined) await this.#applyOne(cluster, service, specProblem);
   }
 
   async #applyOne(
@@ -86,6 +83,24 @@ export class EssentialObjects {
   }
 }
 
+/**
+ * A new primary may have other ports. Undefined: the Service stays as it is, because it selects the
+ * primary and the spec would let clients bypass the sidecar.
+ */
+export function essentialService(
+  cluster: MetaMasterCluster,
+  members: readonly Member[],
+  store: Pick<ObjectStore, "listOf">,
+): Manifest<V1Service> | undefined {
+  const served = currentPorts(cluster, members, store);
+  if (bypassError(cluster.spec) === undefined) return primaryService(cluster, served);
+  const pod = (primaryOf(members) ?? unreachablePrimary(members))?.pod.spec;
+  const isSelected = selectedPorts(cluster, store) === served.selector[PROXIED_PORTS_LABEL];
+  if (pod === undefined || isSelected) return undefined;
+  const spec = withoutBypass(cluster.spec, served.proxied.length > 0 ? pod : undefined);
+  return primaryService({ ...cluster, spec }, served);
+}
+
 /** The StatefulSet with the last good template, if it still has the one that it got for a canary. */
 function withoutCanary(cluster: MetaMasterCluster, set: V1StatefulSet): Manifest | undefined {
   const stored = storedRendering(set);
@@ -107,12 +122,20 @@ export function currentPorts(
 ): ServedPorts {
   const primary = primaryOf(members) ?? unreachablePrimary(members);
   if (primary !== undefined) return servedPorts(primary.pod);
-  const name = `${cluster.metadata.name}-primary`;
-  const service = store.listOf("Service", cluster).find(({ metadata }) => metadata?.name === name);
-  const selected = service?.spec?.selector?.[PROXIED_PORTS_LABEL];
+  const selected = selectedPorts(cluster, store);
   const pods = members.map(({ pod }) => pod);
   const match = pods.find(({ metadata }) => metadata?.labels?.[PROXIED_PORTS_LABEL] === selected);
   return servedPorts(
     match ?? pods[0] ?? { metadata: { labels: { ...proxyLabels(cluster.spec) } } },
   );
+}
+
+/** The value of `PROXIED_PORTS_LABEL` that the primary's Service selects now. */
+function selectedPorts(
+  cluster: MetaMasterCluster,
+  store: Pick<ObjectStore, "listOf">,
+): string | undefined {
+  const name = `${cluster.metadata.name}-primary`;
+  const service = store.listOf("Service", cluster).find(({ metadata }) => metadata?.name === name);
+  return service?.spec?.selector?.[PROXIED_PORTS_LABEL];
 }

@@ -1,6 +1,7 @@
 import type {
   V1Container,
   V1ContainerPort,
+  V1PodSpec,
   V1ServicePort,
   V1ServiceSpec,
 } from "@kubernetes/client-node";
@@ -42,15 +43,31 @@ export function bypassError(spec: Spec): string | undefined {
     return `spec.primaryService.spec.clusterIP is None, so clients would connect to the pod itself. ${why} Remove clusterIP.`;
   if (masterContainerOf(spec)?.ports?.some(({ hostPort }) => hostPort !== undefined))
     return `spec.template.spec: a port of container ${spec.masterContainer} has a hostPort. ${why} Remove hostPort, and use the Service <name>-primary.`;
-  const { containers, initContainers = [] } = userPodSpec(spec);
-  const declared = [...containers, ...initContainers].flatMap((container) => container.ports ?? []);
-  const unknown = ports
-    .filter(isTcp)
-    .map(targetOf)
-    .filter((target) => target !== HTTP_PORT)
-    .find((target) => !declared.some((each) => isTarget(each, target)));
+  const unknown = ports.find((port) => isUnlisted(port, userPodSpec(spec)));
   if (unknown === undefined) return undefined;
-  return `spec.primaryService.spec.ports leads to port ${unknown}, which no container in spec.template.spec lists. ${why} Add it to the ports of the container that listens on it.`;
+  return `spec.primaryService.spec.ports leads to port ${targetOf(unknown)}, which no container in spec.template.spec lists. ${why} Add it to the ports of the container that listens on it.`;
+}
+
+/**
+ * A spec with a `bypassError`, without the parts of its Service that would bypass the sidecar.
+ * `pod`: the primary's; undefined if its sidecar holds no replies.
+ */
+export function withoutBypass(spec: Spec, pod: V1PodSpec | undefined): Spec {
+  const { clusterIP, ports, ...rest }: V1ServiceSpec = spec.primaryService.spec;
+  const listed = ports?.filter((port) => pod === undefined || !isUnlisted(port, pod));
+  const safe = {
+    ...rest,
+    ...(clusterIP === undefined || clusterIP === "None" ? {} : { clusterIP }),
+    ...(listed === undefined ? {} : { ports: listed }),
+  };
+  return { ...spec, primaryService: { ...spec.primaryService, spec: safe } };
+}
+
+/** The master may listen on such a port, and the sidecar holds none of its replies. */
+function isUnlisted(port: V1ServicePort, { containers, initContainers = [] }: V1PodSpec): boolean {
+  const target = targetOf(port);
+  const listed = [...containers, ...initContainers].flatMap((container) => container.ports ?? []);
+  return isTcp(port) && target !== HTTP_PORT && !listed.some((each) => isTarget(each, target));
 }
 
 /** The labels of a pod from which `servedPorts` reads its ports. */
