@@ -255,6 +255,32 @@ describe("a round", () => {
     expect(keys(store, "log/")).not.toContain(logKey(2));
   });
 
+  test("keeps a base whose snapshot came late, and continues once that has expired", async () => {
+    const { store, clock, primary } = setUp();
+    await primary.claim();
+    await grow(primary, 1);
+    await primary.checkpoint(primary.wal());
+    const state = primary.image.state();
+    const key = "tables/1/db/base";
+    store.poke(key, Buffer.from("0123456789"));
+    const base = { size: 10, parts: [{ key, size: 10, sha256: digest }] };
+    const wal = { ...state.files.get("db/1.log"), base } as ImageFile;
+    const next = await new Primary(store, clock, "b", 2).claim(state);
+    const collector = next.collector();
+    await collector.round(never);
+    await primary.snapshots.put(
+      { ...state, files: new Map(state.files).set("db/1.log", wal) },
+      never,
+    );
+    clock.spend(graceMs);
+    await expect(collector.round(never)).rejects.toMatchObject({ code: "TrimRefused" });
+    expect(keys(store, "tables/")).toContain(key);
+    await grow(next, 2);
+    await collector.round(never);
+    expect(keys(store, "tables/")).not.toContain(key);
+    await expectWhole(store, next, 2);
+  });
+
   test("deletes unused uploads of earlier epochs, but not of this one", async () => {
     const { store, clock, primary } = setUp();
     await primary.claim();
