@@ -2,11 +2,10 @@ import { asBackupError, isUnreadableObject } from "../disk/unreadable-object.ts"
 import { findIntactAppends } from "../disk/file-fault.ts";
 import { findDamage, EXACT, appendFileSizes } from "../disk/damage.ts";
 import { dirname } from "node:path";
-import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
+import { type MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import { MIB, type ImagePath, type StoredPart } from "../../log/format/entry.ts";
 import { EMPTY_IMAGE, type Base, type ImageState } from "../../log/format/image-state.ts";
-import { objectsOf } from "../../log/format/image.ts";
 import { checkMatchesImage } from "../disk/database/consistency.ts";
 import { allChunks, placeChunks } from "../disk/chunked-files.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
@@ -19,17 +18,13 @@ import {
   type ReplayStart,
   type RestoreTarget,
 } from "./restore-target.ts";
+import { removeUnknown, withRoom } from "./restore-room.ts";
 import { TableRestore, type KnownFiles } from "./restore-tables.ts";
 import { adaptForMaster } from "../disk/prepare-for-open.ts";
 import { FileDigests, hashOf } from "../disk/file-digests.ts";
 import { historyMismatch, comparePosition } from "../../log/log-positions.ts";
 import type { FileIdentity, LocalState, StateStore } from "../disk/local-state.ts";
-import {
-  holdsSmallFile,
-  listLocalFiles,
-  localFilesOf,
-  removeUnknownFiles,
-} from "../disk/local-files.ts";
+import { holdsSmallFile, listLocalFiles, localFilesOf } from "../disk/local-files.ts";
 import { OwnFiles, type NewFile } from "../disk/own-files.ts";
 import type { ReplicaDeps, RunIdentity } from "../disk/replica-deps.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
@@ -78,13 +73,13 @@ export async function restore(
     if (image.position.slot < 0) throw historyMismatch(0, "the log is empty");
     await disk.own.claim(newFilesOf(replica, image));
     await sink.finish(image);
-    await removeUnknown(replica, disk, image, known);
-    await checkSpace(replica, image);
     const tables = new TableRestore(replica, disk, new FileDigests(replica.fs), known);
-    await tables.run(image, signal, () =>
-      writeRestoring(deps, { image, identities: tables.placed }),
-    );
-    const chunkBytes = await placeChunked(replica, disk, image, signal);
+    const chunkBytes = await withRoom({ replica, disk, image, known }, async () => {
+      await tables.run(image, signal, () =>
+        writeRestoring(deps, { image, identities: tables.placed }),
+      );
+      return await placeChunked(replica, disk, image, signal);
+    });
     await placeSmall(replica, disk, image);
     for (const [path, file] of image.files)
       await disk.access.apply(replica.layout.toLocal(path), file);
@@ -216,26 +211,6 @@ export async function replayFrom(
       throw base.errorIfTrimmed;
     throw error;
   }
-}
-
-/**
- * Removes files that are not in the image. With `known` it keeps tables that have the content of an
- * image's table.
- */
-async function removeUnknown(
-  replica: ReplicaDeps,
-  disk: DiskImage,
-  image: ImageState,
-  known?: KnownFiles,
-): Promise<void> {
-  const wanted = new Set<string>();
-  for (const file of image.files.values()) if (file.kind === "table") wanted.add(file.sha256);
-  const serves = (path: ImagePath): boolean => {
-    const file = known?.image.files.get(path);
-    return file?.kind === "table" && wanted.has(file.sha256);
-  };
-  const changed = await removeUnknownFiles(replica, disk.own, image, serves);
-  for (const directory of changed) disk.directories.changed(directory);
 }
 
 function newFilesOf({ layout }: ReplicaDeps, { files }: ImageState): NewFile[] {
@@ -443,29 +418,4 @@ async function syncExisting(
     }
   }
   await disk.directories.sync();
-}
-
-/** Fails before the download if the disk is too small. */
-async function checkSpace({ fs, layout }: ReplicaDeps, image: ImageState): Promise<void> {
-  const missing = new Map<string, number>();
-  const present = new Set<string>();
-  let needed = 0;
-  for (const [path, file] of image.files) {
-    if (file.kind !== "table" && file.kind !== "chunked") continue;
-    const stat = await fs.stat(layout.toLocal(path));
-    if (file.kind === "chunked") {
-      const stored = objectsOf(file).reduce((sum, { size }) => sum + size, 0);
-      needed += Math.max(0, stored - (stat?.size ?? 0));
-    } else if (stat?.size === file.size) present.add(file.sha256);
-    else missing.set(file.sha256, file.size);
-  }
-  for (const [sha256, size] of missing) if (!present.has(sha256)) needed += size;
-  const { dataDirectory } = layout.layout;
-  const { freeBytes: free } = await fs.space(dataDirectory);
-  if (needed <= free) return;
-  throw new MetaMasterError(
-    "DiskFull",
-    `${dataDirectory} has ${free} bytes free, but the restore needs ${needed}.`,
-    { details: { path: dataDirectory, needed, free } },
-  );
 }
