@@ -207,7 +207,7 @@ export class Member {
   }
 
   /** Call it before the barrier of a sync. See `Shipper.fileSynced`. */
-  fileSynced(inode: bigint, isMapping: boolean): void {
+  fileSynced(inode: bigint | "All", isMapping: boolean): void {
     this.#memory.term?.fileSynced(inode, isMapping);
   }
 

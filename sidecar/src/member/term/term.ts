@@ -158,7 +158,7 @@ export class Term implements Primary {
     return this.#shipper;
   }
 
-  fileSynced(inode: bigint, isMapping: boolean): void {
+  fileSynced(inode: bigint | "All", isMapping: boolean): void {
     this.#shipper?.fileSynced(inode, isMapping);
   }
 

@@ -229,6 +229,21 @@ test.each([true, false])(
   },
 );
 
+function syncAll(): ReturnType<typeof cost> {
+  bench.shipper.fileSynced("All", false);
+  return cost();
+}
+
+test("`syncfs` ships a write through a mapping, and reads no file that has rested", async () => {
+  await start(100 * CHUNK);
+  // This call may have synced the disk before the file was written.
+  await syncAll();
+  writeMapped(50 * CHUNK, "message");
+  expect((await syncAll()).uploaded).toBe(BLOCK);
+  expect(await isShipped()).toBe(true);
+  expect(await syncAll()).toEqual({ read: 0, uploaded: 0 });
+});
+
 test("a file that is too large is named, and barriers follow its sequential writer", async () => {
   await start(1000 * CHUNK);
   write(0, randomBytes(2 * BLOCK));

@@ -55,7 +55,7 @@ export interface Shipper {
    */
   barrier(signal: AbortSignal): Promise<ShippedCut>;
   /** Call it before the barrier of a sync: a modification time may not show mapped writes. */
-  fileSynced(inode: bigint, isMapping: boolean): void;
+  fileSynced(inode: bigint | "All", isMapping: boolean): void;
   /** The files of a `CachedBarrier` (member/cached-barrier.ts). */
   changingFiles(): readonly ChangingFile[];
   readonly activity: Pick<DatabaseActivity, "writes" | "backgroundErrors">;

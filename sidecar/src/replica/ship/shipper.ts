@@ -196,7 +196,7 @@ export class PrimaryShipper implements Shipper {
     return !this.#required.cause && (await this.#files.isUnchanged(cut).catch(() => false));
   }
 
-  fileSynced(inode: bigint, isMapping: boolean): void {
+  fileSynced(inode: bigint | "All", isMapping: boolean): void {
     this.#files.extraFiles.synced(inode, isMapping);
   }
 

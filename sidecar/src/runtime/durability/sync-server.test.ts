@@ -49,6 +49,8 @@ let isStandby: boolean;
 let warnings: string[];
 const sockets: Socket[] = [];
 
+const synced: unknown[] = [];
+
 beforeEach(async () => {
   directory = mkdtempSync(join(tmpdir(), "mm-sync-"));
   for (const name of ["db", "state"]) mkdirSync(join(directory, "data", name), { recursive: true });
@@ -84,7 +86,7 @@ beforeEach(async () => {
       return true;
     },
     isStandby: () => isStandby,
-    onFileSynced: () => undefined,
+    onFileSynced: (inode) => void synced.push(inode),
   });
   await server.listen();
   ended = server.run(testProblems(logger), stop.signal);
@@ -391,6 +393,8 @@ test("a WAL that was moved before its first sync is known by the link that retai
 });
 
 test("a sync of all files waits for a barrier", async () => {
+  synced.length = 0;
   ask("All 1 0 0 0 0 ");
   await until(() => barriers.length === 1);
+  expect(synced).toEqual(["All"]);
 });

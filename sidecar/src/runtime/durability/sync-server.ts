@@ -33,7 +33,7 @@ export interface SyncServerDeps extends SyncedFilesDeps {
   /** Resolves when everything that the master wrote before the call is durable. */
   readonly barrier: (signal: AbortSignal) => Promise<unknown>;
   /** A replicated file is synced, perhaps through a mapping. Called before the barrier. */
-  readonly onFileSynced: (inode: bigint, isMapping: boolean) => void;
+  readonly onFileSynced: (inode: bigint | "All", isMapping: boolean) => void;
   /** The directories of the databases, absolute. */
   readonly directories: () => readonly string[];
   /** The MANIFEST that the database in a directory uses; undefined: there is none. */
@@ -162,7 +162,10 @@ export class SyncServer {
 
   /** Resolves when the sync of this file may return. Rejects only with `signal`. */
   async #synced(sync: Sync | undefined, signal: AbortSignal): Promise<void> {
-    if (sync === undefined) return await this.#syncedExtra(signal);
+    if (sync === undefined) {
+      this.#deps.onFileSynced("All", false);
+      return await this.#syncedExtra(signal);
+    }
     switch (sync.place) {
       case "Replicated":
         this.#deps.onFileSynced(sync.inode, sync.kind === "Mapping");

@@ -21,6 +21,11 @@ import { WriteLists, type WriteList } from "./write-list.ts";
 const SWEEP = { everyMs: 1_000, chunks: 32 };
 /** The same for files whose writes are listed. That only checks the lists. */
 const LISTED_SWEEP = { everyMs: 10_000, chunks: 1 };
+/**
+ * A mapped page takes writes without a new modification time until it is synced. So a file that has
+ * changed is compared at this many calls of `syncfs`: the first may have begun before the change.
+ */
+const COMPARED_SYNCS = 2;
 
 /** A file for which a barrier promises less than usual. See docs/decisions/0030 and 0031. */
 export interface UnprotectedFile {
@@ -78,6 +83,9 @@ export class ShippedExtraFiles {
   #noticedInodes = new Set<bigint>();
   /** The inodes that were synced since the last cut. True: through a mapping. */
   readonly #synced = new Map<bigint, boolean>();
+  /** By path: at how many more calls of `syncfs` the file is compared. */
+  readonly #dirty = new Map<string, number>();
+  #isAllSynced = false;
   #isPlanWanted = false;
   #isAllWanted = false;
   #isPlanDue = false;
@@ -137,10 +145,11 @@ export class ShippedExtraFiles {
   }
 
   /** The master syncs this file. Its modification time may not show writes through a mapping. */
-  synced(inode: bigint, isMapping: boolean): void {
-    // Any other extra file is new, and is read whole.
-    if (!this.#noticedInodes.has(inode)) return;
-    this.#synced.set(inode, isMapping || this.#synced.get(inode) === true);
+  synced(inode: bigint | "All", isMapping: boolean): void {
+    // Any other extra file is unchanged, or the next cut sees that it has changed.
+    if (inode === "All" ? this.#dirty.size === 0 : !this.#noticedInodes.has(inode)) return;
+    if (inode === "All") this.#isAllSynced = true;
+    else this.#synced.set(inode, isMapping || this.#synced.get(inode) === true);
     this.wantPlan();
   }
 
@@ -158,6 +167,7 @@ export class ShippedExtraFiles {
   /** Call it with each cut. It decides what the cut's plan must compare. */
   noticed(listing: ExtraFileListing): void {
     const nowMs = this.#deps.clock.monotonicMs();
+    if (this.#isAllSynced) this.#requireDirty();
     if (!sameListing(this.#noticed, listing)) this.#noticeChanges(listing, nowMs);
     for (const file of this.#synced.size > 0 ? listing : []) {
       const isMapping = this.#synced.get(file.stat.inode);
@@ -181,20 +191,35 @@ export class ShippedExtraFiles {
     this.#isPlanWanted = false;
   }
 
+  #requireDirty(): void {
+    this.#isAllSynced = false;
+    for (const [path, left] of this.#dirty) {
+      this.changesOf(path).require().isSynced = true;
+      if (left > 1) this.#dirty.set(path, left - 1);
+      else this.#dirty.delete(path);
+    }
+  }
+
   #noticeChanges(listing: ExtraFileListing, nowMs: number): void {
     const gone = new Map(this.#noticed.map(({ path, stat }) => [path, stat]));
+    const changed: string[] = [];
     let lagBytes = 0;
     for (const { path, stat } of listing) {
       if (stat.kind !== "file") continue;
       const [before, shipped] = [gone.get(path), this.#seen.get(path)?.stat];
       if (shipped === undefined || !sameFile(shipped, stat))
         lagBytes += this.#changedBytes(path, shipped, stat);
+      if (before === undefined || !sameFile(before, stat)) changed.push(path);
       if (before?.kind !== "file" || before.inode !== stat.inode) continue;
       gone.delete(path);
       if (before.size === stat.size && before.modifiedNs === stat.modifiedNs) continue;
       this.changesOf(path).written(nowMs, stat.size > before.size);
     }
-    for (const path of gone.keys()) this.#changes.delete(path);
+    for (const path of gone.keys()) {
+      this.#changes.delete(path);
+      this.#dirty.delete(path);
+    }
+    for (const path of changed) this.#dirty.set(path, COMPARED_SYNCS);
     this.#deps.onSeen(lagBytes - this.#lagBytes);
     this.#lagBytes = Math.max(this.#lagBytes, lagBytes);
     this.#remember(listing);
