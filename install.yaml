@@ -1606,6 +1606,28 @@ spec:
                     - time
                     - milliseconds
                   description: lastFailover describes the latest change of the primary.
+                lastUndo:
+                  type: object
+                  properties:
+                    time:
+                      type: string
+                      maxLength: 64
+                      description: time is when it took effect.
+                      format: date-time
+                    fromSlot:
+                      type: integer
+                      minimum: 0
+                      description: fromSlot is the state that it has replaced, and the slot that takes it back.
+                      format: int64
+                    to:
+                      type: string
+                      maxLength: 256
+                      description: to names the slot or the backup.
+                  required:
+                    - time
+                    - fromSlot
+                    - to
+                  description: lastUndo describes the latest restore in place.
                 lastRebalance:
                   type: object
                   properties:

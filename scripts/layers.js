@@ -203,6 +203,7 @@ export const publicFiles = {
     "format/image-state",
     "format/operation-codec",
     "format/snapshot",
+    "format/undos",
     "history-check",
     "list-objects",
     "log-positions",
@@ -212,7 +213,6 @@ export const publicFiles = {
     "segments",
     "standby-answers",
     "strays",
-    "undos",
   ],
   replica: [
     "disk/files/data-directory",

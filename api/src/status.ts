@@ -21,6 +21,15 @@ const failover = z.object({
   firstWriteMs: z.number().optional(),
 });
 
+/** The newest restore in place. */
+const lastUndo = z.object({
+  time: z.string(),
+  /** The state that it has replaced, and so the slot that takes it back. */
+  fromSlot: z.number(),
+  /** For people, like "slot 717" or "the backup before-upgrade". */
+  to: z.string(),
+});
+
 /** A later version may know more sources, so they are not checked. */
 const problem = z
   .object({
@@ -173,6 +182,8 @@ export const statusSchema = z.object({
     .optional(),
   lastFailover: failover.optional(),
   failovers: z.array(failover).readonly().optional(),
+  /** Missing while the member syncs. */
+  lastUndo: lastUndo.optional(),
   verification: verification.optional(),
   masterRunning: z.boolean().optional(),
   /** This primary stops its master, so clients are not served. */

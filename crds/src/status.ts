@@ -92,6 +92,17 @@ const lastFailover = z
   })
   .meta({ description: "lastFailover describes the latest change of the primary." });
 
+const lastUndo = z
+  .object({
+    time: time("time is when it took effect."),
+    fromSlot: z.int().min(0).meta({
+      description: "fromSlot is the state that it has replaced, and the slot that takes it back.",
+      format: "int64",
+    }),
+    to: z.string().max(256).meta({ description: "to names the slot or the backup." }),
+  })
+  .meta({ description: "lastUndo describes the latest restore in place." });
+
 const lastRebalance = z
   .object({
     target: z.string().max(63).meta({ description: "target is the member that was chosen." }),
@@ -237,6 +248,7 @@ export const status = z
       .meta({ description: "lastSnapshot is the newest snapshot in the bucket." }),
     successor: successor.optional(),
     lastFailover: lastFailover.optional(),
+    lastUndo: lastUndo.optional(),
     lastRebalance: lastRebalance.optional(),
     replacement: replacement.optional(),
     masterStart: masterStart.optional(),

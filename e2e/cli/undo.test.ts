@@ -76,6 +76,7 @@ test("an encrypted cluster goes back once, and the printed command takes it back
   expect(await listKeys(await alpha.masterUrl())).toEqual(["kept", "mistake"]);
   expect(readFileSync(join(alpha.data, "extra")).equals(bad)).toBe(true);
   await beta.untilRole("Standby");
+  expect((await beta.cli("status")).out).toMatch(/^last undo .*, from slot \d+ to slot \d+$/m);
   expect(await beta.cli("verify", "--deep")).toMatchObject({ code: 0 });
   expect([alpha, beta].filter(hasQuarantine)).toEqual([]);
 });

@@ -38,6 +38,7 @@ const LABELS = [
   "Restorable",
   "Last backup",
   "Last drill",
+  "Last undo",
   "Last failover",
 ] as const;
 
@@ -130,6 +131,7 @@ function details(view: StatusView, { nowMs }: TextOptions): Row[] {
     ...requestsRows("Requests", view.requests),
     ["Restorable", restorableText(restorable, nowMs)],
     ...view.runs.map((run): Row => [`Last ${run.kind}`, runText(run, nowMs)]),
+    ...undoRows(view.lastUndo, nowMs),
     ...failoverRows(lastFailover, nowMs),
   ];
 }
@@ -182,6 +184,11 @@ function runText({ state, active, lastSuccess, lastFailure }: RunView, nowMs: nu
       : [`last failure ${age(lastFailure.time, nowMs)} ago (${lastFailure.reason})`]),
     ...(active === undefined ? [] : [`${active.job} has not ended`]),
   ].join("; ");
+}
+
+function undoRows(undo: StatusView["lastUndo"], nowMs: number): Row[] {
+  if (undo === undefined) return [];
+  return [["Last undo", `${age(undo.time, nowMs)} ago, from slot ${undo.fromSlot} to ${undo.to}`]];
 }
 
 function failoverRows(failover: StatusView["lastFailover"], nowMs: number): Row[] {

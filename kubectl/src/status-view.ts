@@ -100,6 +100,7 @@ export interface StatusView {
   readonly lastFailover:
     | (NonNullable<Status["lastFailover"]> & { readonly because: string })
     | undefined;
+  readonly lastUndo: Status["lastUndo"];
 }
 
 /** Problems that only the operator can see. */
@@ -173,6 +174,7 @@ export function statusView(observation: Observation): StatusView {
     quarantines: members.flatMap(quarantineLines),
     runs: runViews(observation),
     lastFailover: lastFailover && { ...lastFailover, because: causeText(lastFailover) },
+    lastUndo: status.lastUndo,
   };
 }
 

@@ -1,5 +1,7 @@
 import { expect, test } from "@jest/globals";
 import type { Status } from "../../../crds/src/index.ts";
+import { latestUndo } from "../members/last-undo.ts";
+import { testMember } from "../testing/test-members.ts";
 import { changeOf, eventsOf } from "./status-changes.ts";
 
 const status: Status = {
@@ -118,4 +120,29 @@ test.each<[string, Status | undefined, Status, string[]]>([
   expect(eventsOf(before, after).map(({ type, message }) => `${type} ${message}`)).toEqual(
     expected,
   );
+});
+
+test("each undo causes one event, whichever members report it", () => {
+  const first = { time: "2026-05-04T02:00:00.000Z", fromSlot: 1301, to: "slot 717" };
+  // After a recovery from a backup, the slots begin again.
+  const second = { time: "2026-05-05T02:00:00.000Z", fromSlot: 8, to: "the backup old" };
+  const report = { role: "Standby", reason: "", epoch: 1, since: "" } as const;
+  let before: Status = {};
+  const events = [[first], [], [first, first], [second, first], [first], [second]].map((undos) => {
+    const members = undos.map((lastUndo, index) =>
+      testMember(index, "Standby", { report: { ...report, lastUndo } }),
+    );
+    const after = { lastUndo: latestUndo(members, before) };
+    const messages = eventsOf(before, after).map(({ message }) => message);
+    before = after;
+    return messages;
+  });
+  expect(events).toEqual([
+    [expect.stringContaining("from slot 1301 to slot 717")],
+    [],
+    [],
+    [expect.stringContaining("from slot 8 to the backup old")],
+    [],
+    [],
+  ]);
 });

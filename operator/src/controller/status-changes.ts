@@ -61,6 +61,7 @@ export function eventsOf(before: Status | undefined, after: Status): readonly Re
   return [
     ...changed.map(warning),
     ...bucketChanged(before, after),
+    ...undone(before, after),
     ...newPrimary(before, after),
     ...beganToWait(before, after),
     ...successorChanged(before, after),
@@ -97,6 +98,14 @@ function successorChanged(before: Status | undefined, after: Status): readonly R
   if (is.reason === was?.reason && after.successor?.member === before?.successor?.member) return [];
   const named: RecordedEvent = { type: "Normal", reason: "SuccessorNamed", message: is.message };
   return [is.status === "True" ? named : warning(is)];
+}
+
+function undone(before: Status | undefined, after: Status): readonly RecordedEvent[] {
+  const { lastUndo: undo } = after;
+  if (undo === undefined || undo.time === before?.lastUndo?.time) return [];
+  const { time, fromSlot, to } = undo;
+  const message = `Restored in place from slot ${fromSlot} to ${to}, at ${time}. A restore to slot ${fromSlot} takes it back.`;
+  return [{ type: "Normal", reason: "RestoredInPlace", message }];
 }
 
 function newPrimary(before: Status | undefined, after: Status): readonly RecordedEvent[] {

@@ -6,6 +6,7 @@ import {
   type MemberStatus,
   type Status,
 } from "../../../crds/src/index.ts";
+import { latestUndo } from "../members/last-undo.ts";
 import { presumedPrimary, primaryOf, type Member } from "../members/member.ts";
 import { selectorLabels } from "../objects/metadata.ts";
 import { rolloutStatusOf } from "./canary/rollout-problem.ts";
@@ -74,6 +75,7 @@ export function statusOf(state: ClusterState): Status {
     successor: successorStatus(state, current),
     ...given("lastSnapshot", snapshotOf(ship) ?? before?.lastSnapshot),
     ...given("lastFailover", latestFailover(members, before)),
+    ...given("lastUndo", latestUndo(members, before)),
     ...given("lastRebalance", state.rebalance ?? before?.lastRebalance),
     ...given("replacement", state.replacement ?? keptReplacement(state, current)),
     ...given("masterStart", masterStartOf(state)),

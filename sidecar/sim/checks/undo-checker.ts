@@ -1,5 +1,5 @@
 import { dirname } from "node:path";
-import { undoIn, type Undo } from "../../src/log/undos.ts";
+import { undoIn, type Undo } from "../../src/log/format/undos.ts";
 import { layoutOf } from "../cluster/machine-layout.ts";
 import { Disk } from "../environment/disk.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";

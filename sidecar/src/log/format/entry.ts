@@ -195,6 +195,20 @@ export interface PatchOperation {
   readonly changes: readonly ChunkChange[];
 }
 
+/** The target of a restore in place. */
+export interface UndoneTo {
+  /** With `backup` it may be a slot of an earlier log. */
+  readonly slot: number;
+  readonly backup?: RestoredBackup | undefined;
+}
+
+export interface RestoredBackup {
+  /** Of the entry in its slot. It tells the backups of different logs apart. */
+  readonly chain: Digest;
+  readonly wallTimeMs: number;
+  readonly name?: string | undefined;
+}
+
 export type Operation =
   | PatchOperation
   /** Appends to a WAL or MANIFEST. `offset` is its current size; 0 creates the file. */
@@ -263,9 +277,9 @@ export type Operation =
     }
   /**
    * Ends the group of a restore in place, and changes no file. The image now has the files that it
-   * had at `slot`. Those that the group has removed are the image at the slot `replaced`.
+   * had at the target. Those that the group has removed are the image at the slot `replaced`.
    */
-  | { readonly type: "undo"; readonly slot: number; readonly replaced: number }
+  | ({ readonly type: "undo"; readonly replaced: number } & UndoneTo)
   /**
    * In `trim` entries. Schedules for deletion: the slots from `fromSlot` to `throughSlot` except
    * claims (none if `throughSlot` is fromSlot - 1), and the objects `keys`, which are tables and

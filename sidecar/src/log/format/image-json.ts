@@ -11,6 +11,7 @@ import {
 } from "./entry.ts";
 import { imagePathFault } from "./image-path.ts";
 import type { Base, ImageFile, ImageState, PendingTrim, PendingUpload } from "./image-state.ts";
+import type { Undo } from "./undos.ts";
 
 type Fail = (reason: string) => MetaMasterError;
 type Raw = Readonly<Record<string, unknown>>;
@@ -41,6 +42,7 @@ export function imageToJson(image: ImageState): object {
     claims: image.claims,
     trimmedThrough: image.trimmedThrough,
     trims: image.trims.map(({ slot, throughSlot, keys }) => ({ slot, throughSlot, keys })),
+    lastUndo: image.lastUndo && undoToJson(image.lastUndo),
     sequences: [...image.sequences].toSorted(byName),
     garbage: [...image.garbage].toSorted(byName),
     uploads: [...image.uploads.values()].map((each) => ({ ...partToJson(each), slot: each.slot })),
@@ -115,6 +117,11 @@ function chunkToJson([index, { digest, object, patches }]: readonly [number, Chu
   };
 }
 
+function undoToJson({ slot, replaced, at, epoch, wallTimeMs, backup: from }: Undo): object {
+  const backup = from && { chain: from.chain, wallTimeMs: from.wallTimeMs, name: from.name };
+  return { slot, replaced, at, epoch, wallTimeMs, backup };
+}
+
 function partToJson({ key, size, sha256 }: StoredPart): object {
   return { key, size, sha256 };
 }
@@ -153,6 +160,7 @@ export async function imageFromJson(value: unknown, fail: Fail): Promise<ImageSt
     claims: claimsFromJson(raw["claims"], check, slot),
     trimmedThrough: check.count(raw["trimmedThrough"], "trimmedThrough", -1, slot),
     trims: check.list(raw["trims"], "trims").map((item) => trimFromJson(item, check, slot)),
+    ...(raw["lastUndo"] !== undefined && { lastUndo: undoFromJson(raw["lastUndo"], check) }),
   };
 }
 
@@ -198,6 +206,26 @@ function trimFromJson(value: unknown, check: Check, last: number): PendingTrim {
       .list(raw["keys"], "trims[].keys")
       .map((key) => check.text(key, "trims[].keys", KEY)),
   };
+}
+
+function undoFromJson(value: unknown, check: Check): Undo {
+  const raw = check.object(value, "lastUndo");
+  const count = (name: string): number => check.count(raw[name], `lastUndo.${name}`);
+  const undo = {
+    slot: count("slot"),
+    replaced: count("replaced"),
+    at: count("at"),
+    epoch: count("epoch"),
+    wallTimeMs: count("wallTimeMs"),
+  };
+  if (raw["backup"] === undefined) return undo;
+  const { chain, wallTimeMs, name } = check.object(raw["backup"], "lastUndo.backup");
+  const backup = {
+    chain: check.text(chain, "lastUndo.backup.chain", DIGEST),
+    wallTimeMs: check.count(wallTimeMs, "lastUndo.backup.wallTimeMs"),
+    ...(name !== undefined && { name: check.text(name, "lastUndo.backup.name", KEY) }),
+  };
+  return { ...undo, backup };
 }
 
 function fileFromJson(raw: Raw, path: string, check: Check, last: number): ImageFile {

@@ -1,6 +1,7 @@
 import { databaseOf } from "./database-name.ts";
 import type { Owner } from "../../base/file-system.ts";
 import type { Chunk, Digest, ImagePath, Position, StoredPart } from "./entry.ts";
+import type { Undo } from "./undos.ts";
 
 /** The first bytes of a file: the objects `parts`, one after the other. */
 export interface Base {
@@ -85,6 +86,8 @@ export interface ImageState {
    * again.
    */
   readonly trims: readonly PendingTrim[];
+  /** It outlives its entry, so every member can report it. */
+  readonly lastUndo?: Undo | undefined;
 }
 
 export interface PendingUpload extends StoredPart {

@@ -19,6 +19,7 @@ import {
   type PendingTrim,
   type PendingUpload,
 } from "./image-state.ts";
+import { undoIn, type Undo } from "./undos.ts";
 
 type OperationOf<T extends Operation["type"]> = Extract<Operation, { readonly type: T }>;
 
@@ -42,6 +43,7 @@ export class Image {
   #trimmedThrough: number;
   #claims: readonly number[];
   #trims: readonly PendingTrim[];
+  #lastUndo: Undo | undefined;
   readonly #files: Map<ImagePath, ImageFile>;
   readonly #sequences: Map<string, string>;
   readonly #garbage: Map<string, number>;
@@ -63,6 +65,7 @@ export class Image {
     this.#trimmedThrough = state.trimmedThrough;
     this.#claims = state.claims;
     this.#trims = state.trims;
+    this.#lastUndo = state.lastUndo;
     this.#files = new Map(state.files);
     this.#sequences = new Map(state.sequences);
     this.#garbage = new Map(state.garbage);
@@ -101,6 +104,7 @@ export class Image {
       claims: this.#claims,
       trimmedThrough: this.#trimmedThrough,
       trims: this.#trims,
+      ...(this.#lastUndo && { lastUndo: this.#lastUndo }),
     };
   }
 
@@ -125,6 +129,7 @@ export class Image {
     this.#waiting = [];
     this.#applyAll(due);
     if (kind === "claim") this.#claims = [...this.#claims, slot];
+    this.#lastUndo = undoIn(entry) ?? this.#lastUndo;
     this.#epoch = epoch;
     this.#position = entry.position;
     return effective;

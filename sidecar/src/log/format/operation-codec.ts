@@ -1,6 +1,7 @@
 import type { MetaMasterError } from "../../base/errors.ts";
 import { decodeUtf8 } from "../../base/utf8.ts";
 import type { Owner } from "../../base/file-system.ts";
+import { isBackupName } from "../../bucket/backup-name.ts";
 import {
   WRITE_BYTES_MAX,
   SNAPSHOT_PREFIX,
@@ -10,6 +11,7 @@ import {
   type EntryKind,
   type Operation,
   type Patch,
+  type RestoredBackup,
   type StoredPart,
 } from "./entry.ts";
 import { imagePathFault } from "./image-path.ts";
@@ -176,6 +178,7 @@ function encodeOne(writer: Writer, operation: Operation): void {
       break;
     case "undo":
       writer.count(operation.slot).count(operation.replaced);
+      encodeBackup(writer, operation.backup);
       break;
     case "trim":
       // Stored plus one, because -1 means none.
@@ -187,6 +190,13 @@ function encodeOne(writer: Writer, operation: Operation): void {
       for (const key of operation.keys) writer.text(key);
       break;
   }
+}
+
+function encodeBackup(writer: Writer, backup: RestoredBackup | undefined): void {
+  writer.number(Number(backup !== undefined), 1);
+  if (backup === undefined) return;
+  writer.raw(Buffer.from(backup.chain, "hex")).count(backup.wallTimeMs);
+  writer.text(backup.name ?? "");
 }
 
 function encodeChange(writer: Writer, change: ChunkChange): void {
@@ -375,12 +385,20 @@ function decodeOne(reader: Reader): Operation {
         reason: reader.text(),
       };
     case TAG.undo:
-      return { type: "undo", slot: reader.count(), replaced: reader.count() };
+      return decodeUndo(reader);
     case TAG.trim:
       return decodeTrim(reader);
     default:
       throw reader.fail(`operation ${tag} is unknown`);
   }
+}
+
+function decodeUndo(reader: Reader): Operation {
+  const undo = { type: "undo", slot: reader.count(), replaced: reader.count() } as const;
+  if (reader.number(1) === 0) return undo;
+  const [chain, wallTimeMs, name] = [reader.digest(), reader.count(), reader.text()];
+  if (name !== "" && !isBackupName(name)) throw reader.fail("a backup with an invalid name");
+  return { ...undo, backup: { chain, wallTimeMs, ...(name !== "" && { name }) } };
 }
 
 const ALLOWED: Readonly<Record<EntryKind, ReadonlySet<Operation["type"]>>> = {

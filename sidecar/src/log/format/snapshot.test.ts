@@ -52,6 +52,14 @@ const snapshot: Snapshot = {
     ["tables/2/db/9-x", { key: "tables/2/db/9-x", size: 7, sha256: "c".repeat(64), slot: 39 }],
   ]),
   trimmedThrough: 9,
+  lastUndo: {
+    slot: 900,
+    replaced: 14,
+    at: 15,
+    epoch: 1,
+    wallTimeMs: 7,
+    backup: { chain: digest, wallTimeMs: 5, name: "before-upgrade" },
+  },
   trims: [{ slot: 12, throughSlot: 9, keys: ["tables/1/meta/7-x", "snapshots/1.json"] }],
 };
 

@@ -1,6 +1,7 @@
 import type { MasterStart } from "../../../../api/src/status.ts";
 import { codeOf } from "../../base/errors.ts";
 import type { Position } from "../../log/format/entry.ts";
+import type { Undo } from "../../log/format/undos.ts";
 import type { ShipStatus } from "../../replica/ship/ship-types.ts";
 import type { FailoverRecord } from "./failover-record.ts";
 import { haltAdvice, haltReasons, type Halt } from "../failures/halt-reasons.ts";
@@ -27,6 +28,7 @@ export interface MemberStatus {
   /** `remedy` is that of the reason, `advice` the one to print for this case. */
   readonly halt: (Halt & Readonly<Record<"meaning" | "remedy" | "advice", string>>) | undefined;
   readonly failovers: readonly FailoverRecord[];
+  readonly lastUndo?: Undo | undefined;
   readonly restarts: number;
   readonly fencedTotal: number;
   readonly masterRunning: boolean;
@@ -83,6 +85,8 @@ export function statusOf(shown: Shown): MemberStatus {
     ship: term?.shipStatus,
     halt: halt && { ...halt, ...haltReasons[halt.reason], advice: haltAdvice(halt) },
     failovers: status.failovers,
+    // An undo ends its term, so the image from before this term has the last one.
+    lastUndo: image?.lastUndo,
     restarts: status.restarts,
     fencedTotal: status.fencedTotal,
     masterRunning: deps.master.running,

@@ -73,7 +73,7 @@ export class EpochWriter implements LogWriter {
         `Epoch ${this.epoch} was ${this.#released ? "released" : "ended by an undo"}, so no entry may follow.`,
       );
     }
-    // Readers look for an undo only at the end of an epoch (log/undos.ts).
+    // The shipper's files are no longer those of the log.
     this.#hasUndone = draft.operations.at(-1)?.type === "undo";
     const appended = await this.#log.append(this.pieces?.follow(draft) ?? draft, signal);
     this.pieces?.followed(draft);

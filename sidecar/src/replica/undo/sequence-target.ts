@@ -1,5 +1,8 @@
 import { hasCode, isKind } from "../../base/errors.ts";
-import { undosAfter } from "../../log/undos.ts";
+import { undoIn, type Undo } from "../../log/format/undos.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
+import { readUnlessDamaged } from "../../log/log-positions.ts";
+import type { LogReader } from "../../log/log-types.ts";
 import { imageAt } from "../restore/image-at.ts";
 import type { RestoreDeps } from "../restore/restore.ts";
 import type { RestoreTarget } from "../restore/restore-target.ts";
@@ -37,4 +40,24 @@ export async function withUndos(
     if (!hasCode(error, "TargetTooOld")) throw error;
   }
   return target;
+}
+
+/**
+ * The undos after a slot, the newest first. Only a release follows an undo in its epoch, so this
+ * reads at most two entries for each epoch.
+ */
+async function* undosAfter(
+  reader: LogReader,
+  { claims, position }: Pick<ImageState, "claims" | "position">,
+  after: number,
+  signal: AbortSignal,
+): AsyncGenerator<Undo> {
+  const ends = [...claims.map((claim) => claim - 1), position.slot];
+  for (const end of ends.filter((slot) => slot > after).toReversed()) {
+    let entry = await readUnlessDamaged(reader, end, signal);
+    if (typeof entry === "object" && entry.header.kind === "release")
+      entry = await readUnlessDamaged(reader, end - 1, signal);
+    const undo = typeof entry === "object" ? undoIn(entry) : undefined;
+    if (undo !== undefined && undo.at > after) yield undo;
+  }
 }

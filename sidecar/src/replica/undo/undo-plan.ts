@@ -2,7 +2,7 @@ import { MetaMasterError } from "../../base/errors.ts";
 import { databaseName } from "../../log/format/database-name.ts";
 import { trackedObjectsOf } from "../../log/format/image.ts";
 import { databaseNames, type ImageState } from "../../log/format/image-state.ts";
-import { undosAfter, type Undo } from "../../log/undos.ts";
+import { isSameTarget, type Undo } from "../../log/format/undos.ts";
 import { imageAt } from "../restore/image-at.ts";
 import type { RestoreDeps } from "../restore/restore.ts";
 import type { RestoreTarget } from "../restore/restore-target.ts";
@@ -21,12 +21,12 @@ export async function planUndo(
   current: ImageState,
   signal: AbortSignal,
 ): Promise<ImageState> {
-  const { reader, layout } = deps.replica;
+  const { layout } = deps.replica;
   const known = target.kind === "time" ? await imageAt(deps, target, signal) : undefined;
   const slot = target.kind === "slot" ? target.slot : (known?.position.slot ?? -1);
   // First, because the target of the last undo may have left the retention since.
-  const last: Undo | undefined = (await undosAfter(reader, current, slot, signal).next()).value;
-  if (last?.slot === slot) throw undoRepeated(last);
+  const { lastUndo: last } = current;
+  if (last !== undefined && isSameTarget(last, { slot })) throw undoRepeated(last);
   const image = known ?? (await imageAt(deps, target, signal));
   if (image.position.slot !== slot) {
     throw undoRefused(

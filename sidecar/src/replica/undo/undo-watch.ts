@@ -2,7 +2,7 @@ import type { Clock } from "../../base/clock.ts";
 import type { Position, ReadEntry } from "../../log/format/entry.ts";
 import { EntryStream } from "../../log/entry-stream.ts";
 import type { LogReader } from "../../log/log-types.ts";
-import { undoIn, type Undo } from "../../log/undos.ts";
+import { undoIn, type Undo } from "../../log/format/undos.ts";
 
 /** An undo takes effect in this epoch or never. So a repeated request can't undo twice. */
 export interface UndoRequest {

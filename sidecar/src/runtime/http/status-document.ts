@@ -1,4 +1,5 @@
 import type { StatusDocument } from "../../../../api/src/status.ts";
+import { targetText, type Undo } from "../../log/format/undos.ts";
 import type { MemberStatus } from "../../member/status/member-status.ts";
 import type { BucketLoss, Verification } from "../../replica/verify/bucket-repair.ts";
 
@@ -60,7 +61,7 @@ export function statusDocument(
     hasHealthCheck,
   }: StartedFacts,
 ): StatusDocument {
-  const { role, primary, failovers } = status;
+  const { role, primary, failovers, lastUndo } = status;
   return {
     cluster: facts.cluster,
     clusterUid,
@@ -82,6 +83,7 @@ export function statusDocument(
     acknowledgedWrites,
     lastFailover: failovers.at(-1),
     failovers,
+    lastUndo: lastUndo && undoDocument(lastUndo),
     verification: verification && {
       completed:
         verification.completedWallMs === undefined ? undefined : iso(verification.completedWallMs),
@@ -118,6 +120,10 @@ export function statusDocument(
     pid: facts.pid,
     started: iso(facts.startedWallMs),
   };
+}
+
+function undoDocument(undo: Undo): StatusDocument["lastUndo"] {
+  return { time: iso(undo.wallTimeMs), fromSlot: undo.replaced, to: targetText(undo) };
 }
 
 function lossDocument({

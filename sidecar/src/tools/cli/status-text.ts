@@ -38,6 +38,7 @@ export const STATUS_LABELS = [
   "successor",
   "WAITING",
   "takeover",
+  "last undo",
   "requests",
   "files",
   "DAMAGED",
@@ -82,6 +83,7 @@ export function statusText(status: Fields): string {
     ...protectionRows(status),
     ...memberRows(status),
     ...takeoverRows(status),
+    ...undoRows(status),
     ...requestsRows("requests", requestsOf(status)),
     ...verificationRows(status["verification"]),
   ];
@@ -315,6 +317,12 @@ function takeoverRows({ lastFailover: failover, role }: Fields): Row[] {
   });
   const label = role === "Primary" ? "" : "when this member last became primary, in ";
   return [["takeover", `${label}epoch ${word(failover["epoch"])}: ${phases.join(", ")}`]];
+}
+
+function undoRows({ lastUndo: undo }: Fields): Row[] {
+  if (!isPlainObject(undo)) return [];
+  const { time, fromSlot, to } = undo;
+  return [["last undo", `${word(time)}, from slot ${word(fromSlot)} to ${word(to)}`]];
 }
 
 /** `DAMAGED` and `LOST` need attention. */

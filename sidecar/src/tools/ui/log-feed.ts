@@ -1,6 +1,6 @@
 import type { Clock } from "../../base/clock.ts";
 import type { ReadEntry } from "../../log/format/entry.ts";
-import { undoIn } from "../../log/undos.ts";
+import { targetText, undoIn } from "../../log/format/undos.ts";
 import type { Change, Resolved } from "../changes/change.ts";
 import { escapeBytes, gapTexts } from "../changes/change-lines.ts";
 import type { ChangesDeps, ChangeStart } from "../changes/change-start.ts";
@@ -150,7 +150,7 @@ class Counter {
     if (undo !== undefined)
       return {
         kind: "Undo",
-        text: `Back to slot ${undo.slot}. Slot ${undo.replaced} takes it back.`,
+        text: `Back to ${targetText(undo)}. Slot ${undo.replaced} takes it back.`,
       };
     if (this.#open.gaps.size > 0)
       return { kind: "Gap", text: [...this.#open.gaps].slice(0, 3).join("; ") };

@@ -7,6 +7,7 @@ import { isUnusableObject } from "../../../log/strays.ts";
 import { openHistory, type History } from "../../../runtime/app/open-history.ts";
 import { approximateSize } from "../../../runtime/config/units.ts";
 import { table } from "../console.ts";
+import { targetText } from "../../../log/format/undos.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { plainWal, walOf, walText } from "../wal-text.ts";
@@ -188,7 +189,7 @@ function operationText(operation: Operation): string {
     case "handover":
       return `handover  to ${["", "*"].includes(operation.to) ? "any member" : operation.to}, for ${operation.untilMs} ms`;
     case "undo":
-      return `undo      to slot ${operation.slot}; slot ${operation.replaced} takes it back`;
+      return `undo      to ${targetText(operation)}; slot ${operation.replaced} takes it back`;
     case "failure":
       return `failure   of the master on ${operation.member}, ${operation.terms} times: ${operation.reason}`;
     case "trim":

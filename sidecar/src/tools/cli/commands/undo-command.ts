@@ -12,7 +12,7 @@ import {
   START_WAIT_SECONDS_MAX,
 } from "../../../runtime/http/member-client.ts";
 import { readUnlessDamaged } from "../../../log/log-positions.ts";
-import type { Undo } from "../../../log/undos.ts";
+import type { Undo } from "../../../log/format/undos.ts";
 import { imageAt } from "../../../replica/restore/image-at.ts";
 import type { RestoreDeps } from "../../../replica/restore/restore.ts";
 import { planUndo, roleAwareRefusal } from "../../../replica/undo/undo-plan.ts";

@@ -1,0 +1,30 @@
+import type { Entry, UndoneTo } from "./entry.ts";
+
+/** A restore in place that has taken effect. */
+export interface Undo extends UndoneTo {
+  /** The slot that takes it back. */
+  readonly replaced: number;
+  /** The slot at which it took effect. */
+  readonly at: number;
+  readonly epoch: number;
+  readonly wallTimeMs: number;
+}
+
+export function undoIn({ header, operations }: Entry): Undo | undefined {
+  const last = operations.at(-1);
+  if (last?.type !== "undo" || header.more) return undefined;
+  const { slot, replaced, backup } = last;
+  const { epoch, wallTimeMs } = header;
+  return { slot, replaced, at: header.slot, epoch, wallTimeMs, ...(backup && { backup }) };
+}
+
+/** A slot of this log never equals a backup, whatever its number. */
+export function isSameTarget(one: UndoneTo, other: UndoneTo): boolean {
+  return one.slot === other.slot && one.backup?.chain === other.backup?.chain;
+}
+
+/** Like "slot 717" or "the backup before-upgrade". */
+export function targetText({ slot, backup }: UndoneTo): string {
+  if (backup === undefined) return `slot ${slot}`;
+  return `the backup ${backup.name ?? `of ${new Date(backup.wallTimeMs).toISOString()}`}`;
+}
