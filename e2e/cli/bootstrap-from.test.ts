@@ -133,5 +133,5 @@ test.each([
   ["a prefix within its own", (own: string) => `${own}/inner`, "overlaps with bucket.url"],
 ])("a cluster can't start from %s", async (_what, sourceOf, error) => {
   const beta = memberOfB("beta", sourceOf(`file://${join(cluster.root, "b")}`));
-  expect((await beta.cli("config", "validate")).err).toContain(error);
+  expect((await beta.cli("config", "explain")).err).toContain(error);
 });

@@ -408,7 +408,7 @@ export function proxyTests(program: () => string): void {
     await until(() => problems.list().length > 0);
     const message = expect.stringMatching(
       new RegExp(
-        `^Clients can't reach the master at ${MASTER_HOST}:${masterPort} .*refused.*--master-port`,
+        `^Clients can't reach the master at ${MASTER_HOST}:${masterPort} .*refused.*proxy\\[0\\]\\.master`,
         "i",
       ),
     );

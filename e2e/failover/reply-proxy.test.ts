@@ -24,15 +24,9 @@ async function start(name: string): Promise<Served> {
   // With this delay, a second of acknowledged rows would be lost.
   const member = cluster.member(name, { more: "wal:\n  maxDelay: 1s" });
   const run = [process.execPath, KV_MASTER, "--db", member.database, "--port", `${master}`];
+  const proxy = [{ listen: `127.0.0.1:${listen}`, master: `127.0.0.1:${master}` }];
   member.startWith(
-    [
-      "--set",
-      "durability=OnReply",
-      "--listen",
-      `127.0.0.1:${listen}`,
-      "--master-port",
-      `${master}`,
-    ],
+    ["--set=durability=OnReply", `--set=proxy=${JSON.stringify(proxy)}`],
     ["env", "-u", "METAMASTER_URL", ...run],
   );
   return { member, url: `http://127.0.0.1:${listen}` };

@@ -125,7 +125,7 @@ async function clickSpike(page: Page): Promise<void> {
 }
 
 function startUi(member: MemberProcess, others: readonly MemberProcess[]): UiProcess {
-  const addresses = others.flatMap(({ url }) => ["--member", url]);
+  const addresses = others.flatMap(({ url }) => ["--member", new URL(url).host]);
   const child = spawn(process.execPath, [METAMASTER, "ui", "--since", "1h", ...addresses], {
     env: { ...process.env, ...member.environment, METAMASTER_CONFIG: member.config },
     stdio: ["ignore", "pipe", "pipe"],

@@ -1,4 +1,5 @@
 import { CommanderError } from "commander";
+import { hasCode, MetaMasterError } from "../../sidecar/src/base/errors.ts";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import manifest from "../package.json" with { type: "json" };
 import { CommandContext, type Terminal } from "./command-context.ts";
@@ -37,7 +38,7 @@ const program = buildProgram(async (options, work) => {
     process.exitCode = await work(context);
   } catch (error) {
     terminal.err(`${errorText(error)}\n`);
-    process.exitCode = exitCodes.failure;
+    process.exitCode = hasCode(error, "UsageInvalid") ? exitCodes.usage : exitCodes.failure;
   } finally {
     context.close();
   }
@@ -53,7 +54,7 @@ program
   });
 
 function errorText(error: unknown): string {
-  if (!(error instanceof Failure))
+  if (!(error instanceof Failure || error instanceof MetaMasterError))
     return `error: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}\n  This is a bug in MetaMaster. Please report it.`;
   return [
     `error: ${error.message}`,

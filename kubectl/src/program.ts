@@ -1,17 +1,18 @@
-import { Argument, Command, InvalidArgumentError, Option } from "commander";
+import { Argument, Command, Option } from "commander";
 import { RESTARTED_ANNOTATION } from "../../api/src/labels.ts";
 import { addChanges as addChangeStream } from "../../sidecar/src/tools/cli/changes-options.ts";
 import {
   backupName,
   backupSelector,
-  count,
   moment,
-  waitSeconds,
+  sinceOption,
+  TIME_TEXT,
+  timeoutOption,
   wholeNumber,
+  type Moment,
 } from "../../sidecar/src/tools/cli/option-parsers.ts";
 import { addRelease, type ReleaseOptions } from "../../sidecar/src/tools/cli/release-plan.ts";
 import { addUi } from "../../sidecar/src/tools/cli/ui-options.ts";
-import { parseDuration } from "../../sidecar/src/runtime/config/units.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
 import { backupCommand, drillCommand, type BackupOptions } from "./commands/backup-command.ts";
 import {
@@ -105,7 +106,7 @@ function addLogs(program: Command, invoke: Invoke): void {
     .option("-f, --follow", "continue with new lines and new pods until Ctrl-C")
     .addOption(sinceOption())
     .action(
-      (name: string | undefined, options: CommonOptions & { follow?: boolean; since: number }) =>
+      (name: string | undefined, options: CommonOptions & { follow?: boolean; since: Moment }) =>
         invoke(options, (context) => logsCommand(context, name, options)),
     );
 }
@@ -134,9 +135,9 @@ function addReport(program: Command, invoke: Invoke, version: string): void {
       "Writes the resource, pods, events, the members' answers and all logs into one text file. Reads no Secrets, and removes values of environment variables, tokens and passwords.",
     )
     .argument(...optionalName)
-    .option("--file <path>", "the file to write; default: a new one in this directory")
+    .option("--file <file>", "the file to write; default: a new one in this directory")
     .addOption(sinceOption())
-    .action((name: string | undefined, options: CommonOptions & { file?: string; since: number }) =>
+    .action((name: string | undefined, options: CommonOptions & { file?: string; since: Moment }) =>
       invoke(options, (context) => reportCommand(context, name, { ...options, version })),
     );
 }
@@ -151,7 +152,7 @@ function addChanges(program: Command, invoke: Invoke): void {
     )
     .argument(...name)
     .option("--to <member>", "the standby to hand over to, such as meta-1; default: the best one")
-    .addOption(timeoutOption())
+    .addOption(waitOption(120))
     .action((cluster: string, options: CommonOptions & SwitchoverOptions) =>
       invoke(options, (context) => switchoverCommand(context, cluster, options)),
     );
@@ -170,7 +171,7 @@ function addChanges(program: Command, invoke: Invoke): void {
     .summary("write a checkpoint now")
     .description("Runs `metamaster checkpoint` in the primary's pod.")
     .argument(...name)
-    .addOption(timeoutOption())
+    .addOption(timeoutOption(300))
     .action((cluster: string, options: CommonOptions & { timeout: number }) =>
       invoke(options, (context) => checkpointCommand(context, cluster, options)),
     );
@@ -185,7 +186,7 @@ function addRollout(program: Command, invoke: Invoke): void {
     )
     .addArgument(new Argument("<action>", "what to do").choices(rolloutActions))
     .argument("<name>", "the cluster")
-    .addOption(timeoutOption(600))
+    .addOption(waitOption(600))
     .action((action: RolloutAction, name: string, options: CommonOptions & { timeout: number }) =>
       invoke(options, (context) => rolloutCommand(context, action, name, options)),
     );
@@ -202,15 +203,10 @@ function addRestore(program: Command, invoke: Invoke): void {
     .requiredOption("--in-place", "undo all later writes in the cluster")
     .option("--slot <slot>", "the last slot to keep; `changes` shows the slots", wholeNumber)
     .addOption(
-      new Option(
-        "--time <time>",
-        "the time to go back to, such as 2026-05-04T12:00:00Z, or 2h ago: 2h",
-      )
-        .argParser(moment)
-        .conflicts("slot"),
+      new Option("--time <time>", `go back to ${TIME_TEXT}`).argParser(moment).conflicts("slot"),
     )
     .option("--yes", "carry out the plan")
-    .addOption(timeoutOption(600).argParser(count))
+    .addOption(waitOption(600))
     .action((name: string, options: CommonOptions & UndoOptions, restore: Command) => {
       if (options.slot === undefined && options.time === undefined)
         restore.error("error: give --slot or --time");
@@ -230,7 +226,7 @@ function addBackups(program: Command, invoke: Invoke): void {
       .command(name)
       .summary(summary)
       .argument("<name>", "the cluster")
-      .addOption(timeoutOption(3600).argParser(count));
+      .addOption(waitOption(3600));
   const run = (name: string, args: string[], options: CommonOptions & BackupOptions) =>
     invoke(options, (context) => backupCommand(context, name, args, options));
   add("create", "back up the newest state")
@@ -254,29 +250,17 @@ function addBackups(program: Command, invoke: Invoke): void {
       "Starts a Job like those of `spec.backup.drill`, waits for it and shows its result.",
     )
     .argument("<name>", "the cluster")
-    .addOption(timeoutOption(3600).argParser(count))
+    .addOption(waitOption(3600))
     .action((cluster: string, options: CommonOptions & { timeout: number }) =>
       invoke(options, (context) => drillCommand(context, cluster, options)),
     );
 }
 
-function timeoutOption(seconds = 120): Option {
-  return new Option(
-    "--timeout <seconds>",
+function waitOption(seconds: number): Option {
+  return timeoutOption(
+    seconds,
     "how long to wait, apart from the master's start; the operation may still complete later",
-  )
-    .argParser(waitSeconds)
-    .default(seconds);
-}
-
-function sinceOption(): Option {
-  return new Option("--since <duration>", "how far back, such as 90s, 10m or 2h")
-    .argParser((text) => {
-      const ms = parseDuration(text);
-      if (ms === undefined) throw new InvalidArgumentError("It must be like 90s, 10m or 2h.");
-      return ms;
-    })
-    .default(3_600_000, "1h");
+  );
 }
 
 function complete(command: Command, parent: string): void {

@@ -66,7 +66,7 @@ async function kvrocks(): Promise<RowServer> {
     settings: () => "durability: OnReply",
     start: (member, port) =>
       member.startWith(
-        ["--listen", `127.0.0.1:${port}`, "--master-port", `${port + 1}`],
+        [`--set=proxy=[{"listen":"127.0.0.1:${port}","master":"127.0.0.1:${port + 1}"}]`],
         [program, "--dir", member.data, "--port", `${port + 1}`, "--log-dir", "stdout"],
       ),
     connect: (_member, port) => redisClient(port),

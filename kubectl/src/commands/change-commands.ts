@@ -156,7 +156,7 @@ export async function checkpointCommand(
     );
   context.note(`Writing a checkpoint on ${primary}.`);
   const format = context.isJson ? "json" : "text";
-  const command = ["metamaster", "checkpoint", `--timeout=${timeout}`, `--output=${format}`];
+  const command = ["metamaster", "checkpoint", `--timeout=${timeout}s`, `--output=${format}`];
   const output = await api.kubectl(["exec", primary, "-c", SIDECAR_CONTAINER, "--", ...command]);
   context.terminal.out(output);
   return exitCodes.ok;

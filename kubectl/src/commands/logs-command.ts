@@ -1,4 +1,5 @@
 import type { V1Pod } from "@kubernetes/client-node";
+import { pastWallMs, type Moment } from "../../../sidecar/src/tools/cli/option-parsers.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { findCluster } from "../find-cluster.ts";
@@ -12,12 +13,13 @@ const podColours: readonly Colour[] = ["cyan", "magenta", "blue", "green", "yell
 export async function logsCommand(
   context: CommandContext,
   name: string | undefined,
-  { since, follow = false }: { readonly since: number; readonly follow?: boolean },
+  { since, follow = false }: { readonly since: Moment; readonly follow?: boolean },
 ): Promise<number> {
   const { clock, terminal, isJson, paint } = context;
+  const sinceWallMs = pastWallMs("--since", since, context.clock.wallMs());
   const api = await context.api();
   const cluster = await findCluster(api, name);
-  const logs = new MemberLogs(api, clock.wallMs() - since);
+  const logs = new MemberLogs(api, sinceWallMs);
   for (;;) {
     // Pods can be replaced at any time.
     const { items } = await api.get<{ readonly items: V1Pod[] }>(podsPath(cluster));

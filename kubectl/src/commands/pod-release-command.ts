@@ -31,7 +31,7 @@ export async function releaseCommand(
     return exitCodes.ok;
   }
   if (!context.isJson) context.note(lossText(plan));
-  const options = [`--slot=${slot ?? plan.slot}`, "--yes", `--timeout=${timeout}`];
+  const options = [`--slot=${slot ?? plan.slot}`, "--yes", `--timeout=${timeout}s`];
   const answer = await answerFromPod<Released>(context, pod, [...COMMAND, ...options]);
   const { result, error, lastLine } = answer;
   if (result === undefined && error !== undefined) throw failureOf(answer);

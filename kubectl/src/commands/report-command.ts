@@ -1,6 +1,7 @@
 import { stat, writeFile } from "node:fs/promises";
 import type { CoreV1Event, V1Pod } from "@kubernetes/client-node";
 import { CLUSTER_LABEL } from "../../../api/src/labels.ts";
+import { pastWallMs, type Moment } from "../../../sidecar/src/tools/cli/option-parsers.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
@@ -24,9 +25,10 @@ export async function reportCommand(
     since,
     file,
     version,
-  }: { readonly since: number; readonly file?: string; readonly version: string },
+  }: { readonly since: Moment; readonly file?: string; readonly version: string },
 ): Promise<number> {
   const { clock } = context;
+  const sinceWallMs = pastWallMs("--since", since, context.clock.wallMs());
   const api = await context.api();
   const observation = await new Observer(api, clock, name).observe();
   const time = new Date(clock.wallMs()).toISOString();
@@ -46,7 +48,7 @@ export async function reportCommand(
     section("events", redactor.text(await eventsOf(api, observation.cluster.metadata.name))),
     section(
       "logs of the members",
-      redactor.text(await logsOf(api, podsPath(observation.cluster), clock.wallMs() - since)),
+      redactor.text(await logsOf(api, podsPath(observation.cluster), sinceWallMs)),
     ),
     section(
       "logs of the operator",
@@ -54,7 +56,7 @@ export async function reportCommand(
         await logsOf(
           api,
           operators,
-          clock.wallMs() - since,
+          sinceWallMs,
           ({ text: line }) => !isAboutOthers(line, observation.cluster),
         ),
       ),

@@ -5,7 +5,7 @@ import type {
   FeedMessage,
   MembersView,
 } from "../../../sidecar/src/tools/ui/ui-types.ts";
-import { MetaMasterError } from "../../../sidecar/src/base/errors.ts";
+import { pastWallMs, type Moment } from "../../../sidecar/src/tools/cli/option-parsers.ts";
 import type { CommandContext } from "../command-context.ts";
 import { Failure } from "../failure.ts";
 import { findCluster } from "../find-cluster.ts";
@@ -14,7 +14,7 @@ import { Observer, type Observation } from "../observe.ts";
 import { statusView, type Health, type StatusView } from "../status-view.ts";
 
 export interface UiOptions {
-  readonly since: number;
+  readonly since: Moment;
   readonly port?: number;
 }
 
@@ -37,6 +37,7 @@ export async function uiCommand(
   { since, port = 0 }: UiOptions,
 ): Promise<number> {
   const { clock } = context;
+  const sinceWallMs = pastWallMs("--since", since, context.clock.wallMs());
   const api = await context.api();
   const { name } = (await findCluster(api, wanted)).metadata;
   const observer = new Observer(api, clock, name);
@@ -65,11 +66,9 @@ export async function uiCommand(
   };
   const session = new UiSession(source, clock);
   const { page } = await import("../../../sidecar/src/tools/ui/page.ts");
-  const { url } = await serveUi({ session, page }, port).catch((error: unknown) => {
-    throw error instanceof MetaMasterError ? new Failure(error.message, error.hint) : error;
-  });
+  const { url } = await serveUi({ session, page }, port);
   context.result({ url }, () => `Open ${url}\nCtrl-C ends it.`);
-  return await session.follow(since, new AbortController().signal);
+  return await session.follow(sinceWallMs, new AbortController().signal);
 }
 
 function membersOf({

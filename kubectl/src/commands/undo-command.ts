@@ -55,7 +55,7 @@ export async function undoCommand(
     const leader = seen.members.find(({ role }) => role === "Primary" || role === "Promoting");
     const pod = (primaryOf(seen.members) ?? leader)?.name ?? readerPod(seen);
     const seconds = Math.max(1, Math.ceil(limit.remainingMs / 1000));
-    return await run(context, pod, [`--slot=${plan.slot}`, "--yes", `--timeout=${seconds}`]);
+    return await run(context, pod, [`--slot=${plan.slot}`, "--yes", `--timeout=${seconds}s`]);
   };
   const wait = async (): Promise<boolean> => {
     await clock.sleep(RETRY_MS);

@@ -13,7 +13,6 @@ import { assertRoleChange } from "./rules/role-changes.ts";
 import type { Barrier } from "./term/barrier.ts";
 import { masterFailed, MasterSupervisor } from "./term/master-supervisor.ts";
 import type { MemberDeps } from "./member-deps.ts";
-import { writeLagBytes } from "../replica/ship/ship-types.ts";
 import { switchoverRefusal } from "./rules/decisions.ts";
 import { killMaster, runFencing } from "./roles/fencing.ts";
 import { Resumption, resumeRefusal, runHalted } from "./roles/halted.ts";
@@ -231,8 +230,6 @@ export class Member {
       role: this.#board.state.role,
       member: this.#config.member,
       to: request.to,
-      lagBytes: writeLagBytes(this.#memory.term?.shipStatus),
-      maxLagBytes: request.maxLagBytes,
       pending: this.#switchovers.pending !== undefined || this.#undos.isRunning,
     });
     if (refusal !== undefined) throw refusal;

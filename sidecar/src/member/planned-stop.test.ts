@@ -38,7 +38,7 @@ describe("switchover", () => {
     await cluster();
     a.write("row");
     const startedMs = world.scheduler.nowMs;
-    const result = await world.settle(a.member.switchover({ to: "c", maxLagBytes: 10 }, never));
+    const result = await world.settle(a.member.switchover({ to: "c" }, never));
     await world.until(() => c.role === "Primary");
     expect(world.scheduler.nowMs - startedMs).toBeLessThan(1000);
     expect(result).toMatchObject({ primary: "c", epoch: 2 });
@@ -108,7 +108,6 @@ describe("switchover", () => {
   test.each([
     ["not on the primary", "b", {}, "NotPrimary"],
     ["not to itself", "a", { to: "a" }, "AlreadyPrimary"],
-    ["not with more lag than allowed", "a", { maxLagBytes: 0 }, "LagTooLarge"],
   ] as const)("refused: %s", async (_name, on, request, code) => {
     await cluster();
     world.log.cutOff.add("a");

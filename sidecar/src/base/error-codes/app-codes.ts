@@ -90,8 +90,7 @@ export const appErrorCodes = {
   MasterUnreachable: {
     kind: "transient",
     meaning: "The master refuses the connections of the sidecar's proxy.",
-    remedy:
-      "Check that the master has started, and that it listens on `proxy[0].master` (--master-port).",
+    remedy: "Check that the master has started, and that it listens on `proxy[0].master`.",
   },
   MemberUnreachable: {
     kind: "transient",

@@ -42,12 +42,6 @@ export const memberErrorCodes = {
     meaning: "The member has compared its disk with the log again and again for the same reason.",
     remedy: "The member's log has the first failure. Fix its cause.",
   },
-  LagTooLarge: {
-    kind: "transient",
-    meaning:
-      "A switchover can't start, because more bytes are not durable yet than the request allows.",
-    remedy: "Wait until the lag is smaller, or allow more.",
-  },
   LeadershipLost: {
     kind: "fenced",
     meaning: "This member is no longer the primary, so it can't confirm the request.",

@@ -102,15 +102,11 @@ test.each([
   ["still opening", { role: "Promoting" }, "NotPrimary"],
   ["to itself", { to: "me" }, "AlreadyPrimary"],
   ["under way", { pending: true }, "SwitchoverRefused"],
-  ["as much lag as allowed", { maxLagBytes: 10 }, undefined],
-  ["more lag than allowed", { maxLagBytes: 9 }, "LagTooLarge"],
 ] as const)("a switchover: %s", (_name, facts, expected) => {
   const usual = {
     role: "Primary",
     member: "me",
     to: "other",
-    lagBytes: 10,
-    maxLagBytes: undefined,
     pending: false,
   };
   expect(switchoverRefusal({ ...usual, ...facts })?.code).toBe(expected);

@@ -95,14 +95,12 @@ export interface SwitchoverFacts {
   readonly role: string;
   readonly member: string;
   readonly to: string | undefined;
-  readonly lagBytes: number;
-  readonly maxLagBytes: number | undefined;
   readonly pending: boolean;
 }
 
 /** Why a switchover can't start; undefined: it can. */
 export function switchoverRefusal(facts: SwitchoverFacts): MetaMasterError | undefined {
-  const { role, member, to, lagBytes, maxLagBytes } = facts;
+  const { role, member, to } = facts;
   if (role !== "Primary") {
     return new MetaMasterError("NotPrimary", `Member ${member} is ${role}, not Primary.`, {
       details: { role },
@@ -113,13 +111,6 @@ export function switchoverRefusal(facts: SwitchoverFacts): MetaMasterError | und
   }
   if (to === member) {
     return new MetaMasterError("AlreadyPrimary", `Member ${member} is already the primary.`);
-  }
-  if (maxLagBytes !== undefined && lagBytes > maxLagBytes) {
-    return new MetaMasterError(
-      "LagTooLarge",
-      `${lagBytes} bytes are not durable yet, more than the allowed ${maxLagBytes}.`,
-      { details: { lagBytes, maxLagBytes } },
-    );
   }
   return undefined;
 }

@@ -8,8 +8,6 @@ export interface SwitchoverRequest {
   readonly to?: string | undefined;
   /** The primary asks because its disk has failed. None of these members may take over. */
   readonly ofDisk?: { readonly except: readonly string[] } | undefined;
-  /** Refuse the switchover while more bytes than this are not durable. */
-  readonly maxLagBytes?: number | undefined;
 }
 
 export interface SwitchoverResult {

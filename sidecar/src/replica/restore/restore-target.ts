@@ -14,13 +14,6 @@ export type RestoreTarget =
   | { readonly kind: "end" }
   /** The slot itself is included. */
   | { readonly kind: "slot"; readonly slot: number }
-  /** Before the first entry after `afterSlot` with a higher sequence number of the database. */
-  | {
-      readonly kind: "sequence";
-      readonly database: string;
-      readonly sequence: bigint;
-      readonly afterSlot?: number;
-    }
   /** Before the first entry with a later time, by its writer's clock. */
   | { readonly kind: "time"; readonly wallMs: number }
   /** A snapshot that needs no log. No other one is used instead. */
@@ -30,12 +23,7 @@ export type RestoreTarget =
 
 export function isBeyond(target: RestoreTarget, { header, position }: ReadEntry): boolean {
   if (target.kind === "slot") return position.slot > target.slot;
-  if (target.kind === "time") return header.wallTimeMs > target.wallMs;
-  if (target.kind !== "sequence" || position.slot <= (target.afterSlot ?? -1)) return false;
-  const { database, sequence } = target;
-  return header.sequences.some(
-    (range) => range.database === database && BigInt(range.last) > sequence,
-  );
+  return target.kind === "time" && header.wallTimeMs > target.wallMs;
 }
 
 /** True if no later entry can be part of the target. */
@@ -47,11 +35,7 @@ export function isReached(target: RestoreTarget, { slot }: Position, last?: Entr
 
 function covers(target: RestoreTarget, snapshot: Snapshot): boolean {
   if (target.kind === "slot") return snapshot.position.slot <= target.slot;
-  if (target.kind === "time") return snapshot.wallTimeMs <= target.wallMs;
-  return (
-    target.kind !== "sequence" ||
-    BigInt(snapshot.sequences.get(target.database) ?? "0") <= target.sequence
-  );
+  return target.kind !== "time" || snapshot.wallTimeMs <= target.wallMs;
 }
 
 export interface ReplayStart {

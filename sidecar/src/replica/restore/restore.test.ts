@@ -53,15 +53,6 @@ describe("a restore to a point in the log", () => {
     }
   });
 
-  test("by sequence number has nothing after it", async () => {
-    for (const { rows } of marks) {
-      const member = await restored({ kind: "sequence", database: "db", sequence: rows });
-      expect(rowCount(await member.disk())).toBe(rows);
-      const less = await restored({ kind: "sequence", database: "db", sequence: rows - 1n });
-      expect(rowCount(await less.disk())).toBeLessThan(rows);
-    }
-  });
-
   test("by time has everything up to the last entry before it", async () => {
     for (const { rows, wallMs } of marks) {
       const member = await restored({ kind: "time", wallMs: wallMs + 1 });

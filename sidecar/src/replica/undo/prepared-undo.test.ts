@@ -8,7 +8,6 @@ import type { Draft } from "../../log/log-types.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, differences, rowCount, World, type Member } from "../testing/replica-world.ts";
 import { prepareUndo, type PreparedUndo } from "./prepared-undo.ts";
-import { withUndos } from "./sequence-target.ts";
 import { imageAt } from "../restore/image-at.ts";
 
 // The simulator's scenario Undo has the crashes and the faults of the network.
@@ -133,19 +132,6 @@ test("the primary and a standby that was down get the target, and a second undo 
   }
   expect((await end()).sequences.get("db")).toBe("30");
   await expect(prepare(slot)).rejects.toMatchObject({ code: "UndoRepeated" });
-});
-
-async function slotOf(sequence: bigint): Promise<number> {
-  const target = { kind: "sequence", database: "db", sequence } as const;
-  const resolved = await withUndos(member.deps, target, deadline());
-  return (await imageAt(member.deps, resolved, deadline())).position.slot;
-}
-
-test("a sequence number means the last time that the database had it", async () => {
-  await commit(await prepare(slot));
-  const { position } = await end();
-  expect(await slotOf(40n)).toBe(position.slot);
-  expect(await slotOf(10n)).toBeLessThan(slot);
 });
 
 test("a chunk with more patches than one operation can hold goes back too", async () => {

@@ -144,7 +144,7 @@ function fileIssues(config: Config, file: string, real: typeof realPath): PlainI
 function durabilityIssues({ durability, proxy }: Config): PlainIssue[] {
   if (durability === "OnReply" && proxy.length === 0) {
     const message =
-      "`OnReply` needs proxy[0].listen for the clients and proxy[0].master for the master (or --listen and --master-port)";
+      "`OnReply` needs proxy[0].listen for the clients and proxy[0].master for the master";
     return [{ path: ["durability"], message }];
   }
   if (durability !== "OnReply" && proxy.length > 0)

@@ -134,7 +134,7 @@ describe("each mistake gets one clear line:", () => {
     [
       "held replies without a proxy",
       `${good}durability: OnReply\n`,
-      "f:9: durability: `OnReply` needs proxy[0].listen for the clients and proxy[0].master for the master (or --listen and --master-port)",
+      "f:9: durability: `OnReply` needs proxy[0].listen for the clients and proxy[0].master for the master",
     ],
     [
       "a proxy that holds nothing back",

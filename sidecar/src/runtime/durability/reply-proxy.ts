@@ -24,7 +24,7 @@ const KEEP_ALIVE_MS = 60_000;
 const SETTLE_MS = 50;
 
 const LISTEN_HINT =
-  "Set `proxy[0].listen` (--listen) to a free port of this machine. The master needs another one, `proxy[0].master` (--master-port). Further ports are `proxy[1]` and so on.";
+  "Set `proxy[0].listen` to a free port of this machine. The master needs another one, `proxy[0].master`. Further ports are `proxy[1]` and so on.";
 const listenTexts = {
   inUse: LISTEN_HINT,
   code: "ProxyAddressInvalid",

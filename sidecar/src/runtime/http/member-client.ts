@@ -11,13 +11,6 @@ import { isPlainObject } from "../config/document.ts";
 import { realPath } from "../config/real-path.ts";
 import { readNamelessFiles } from "../proc/nameless-file.ts";
 
-/**
- * The default wait for a switchover or an undo. It outlasts the hour that a start with progress may
- * take, and the checkpoint or download before it.
- */
-export const START_WAIT_SECONDS = 7200;
-export const START_WAIT_SECONDS_MAX = 86_400;
-
 /** How to call the member on this machine. */
 export interface MemberEndpoint {
   readonly url: string;

@@ -17,7 +17,6 @@ const statusByCode: Readonly<Partial<Record<ErrorCode, number>>> = {
   HttpForbidden: 403,
   HttpNotFound: 404,
   HttpRequestInvalid: 400,
-  LagTooLarge: 409,
   NotHalted: 409,
   ResumeReasonMismatch: 400,
   SwitchoverRefused: 409,

@@ -3,7 +3,7 @@ import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import { probeTypes } from "../pod/master-probes.ts";
 import { readJson, refuseUnknown } from "./body.ts";
 import { localAddressOf } from "../../base/serving/guarded-connections.ts";
-import { START_WAIT_SECONDS, START_WAIT_SECONDS_MAX } from "./member-client.ts";
+import { START_WAIT_SECONDS, START_WAIT_SECONDS_MAX } from "./wait-limits.ts";
 import { requestInvalid } from "./problem.ts";
 import type { Need } from "./request-guard.ts";
 import type { ServedMember } from "./served-member.ts";
@@ -95,22 +95,17 @@ async function members({ member, within }: RouteCall): Promise<Answer> {
 }
 
 async function checkpoint({ member, query, within }: RouteCall): Promise<Answer> {
-  const seconds = secondsOf(query, "timeoutSeconds", CHECKPOINT_SECONDS);
+  const seconds = secondsOf(query, "timeoutSeconds", CHECKPOINT_SECONDS, START_WAIT_SECONDS_MAX);
   const position = await within(seconds, (signal) => member.control.checkpoint("OnDemand", signal));
   return json(200, { slot: position.slot, chain: position.chain });
 }
 
 async function switchover({ member, request, query, within }: RouteCall): Promise<Answer> {
-  const { to, maxLagBytes } = await readJson(request, ["to", "maxLagBytes"]);
+  const { to } = await readJson(request, ["to"]);
   if (to !== undefined && typeof to !== "string")
     throw requestInvalid("`to` must be a member's name");
-  if (maxLagBytes !== undefined && (typeof maxLagBytes !== "number" || !(maxLagBytes >= 0))) {
-    throw requestInvalid("`maxLagBytes` must be a number of bytes");
-  }
   const seconds = secondsOf(query, "timeoutSeconds", START_WAIT_SECONDS, START_WAIT_SECONDS_MAX);
-  const done = await within(seconds, (signal) =>
-    member.control.switchover({ to, maxLagBytes }, signal),
-  );
+  const done = await within(seconds, (signal) => member.control.switchover({ to }, signal));
   return json(200, done);
 }
 
@@ -127,7 +122,7 @@ async function release({ member, request, query, within }: RouteCall): Promise<A
   const { acceptLossAfter: slot } = await readJson(request, ["acceptLossAfter"]);
   if (slot === undefined) return json(200, member.control.planLoss());
   if (!isWholeNumber(slot)) throw requestInvalid("`acceptLossAfter` must be the slot of the plan");
-  const seconds = secondsOf(query, "timeoutSeconds", RELEASE_SECONDS);
+  const seconds = secondsOf(query, "timeoutSeconds", RELEASE_SECONDS, START_WAIT_SECONDS_MAX);
   return json(200, await within(seconds, (signal) => member.control.acceptLoss(slot, signal)));
 }
 

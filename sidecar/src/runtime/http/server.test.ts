@@ -146,11 +146,13 @@ describe("role", () => {
 
 describe("other calls", () => {
   test("checkpoint, switchover and resume reach the member with their arguments", async () => {
-    expect(await server.call("/v1/checkpoint", { method: "POST" })).toMatchObject({
+    expect(
+      await server.call("/v1/checkpoint?timeoutSeconds=86400", { method: "POST" }),
+    ).toMatchObject({
       status: 200,
       body: { slot: 7 },
     });
-    const body = JSON.stringify({ to: "beta", maxLagBytes: 10 });
+    const body = JSON.stringify({ to: "beta" });
     expect(await server.call("/v1/switchover", { method: "POST", body })).toMatchObject({
       status: 200,
       body: { primary: "beta", epoch: 4 },
@@ -158,7 +160,7 @@ describe("other calls", () => {
     expect(
       await server.call("/v1/resume", { method: "POST", body: '{"reason":"LogGap"}' }),
     ).toMatchObject({ status: 200 });
-    expect(server.member.asked).toEqual([{ to: "beta", maxLagBytes: 10 }, "LogGap"]);
+    expect(server.member.asked).toEqual([{ to: "beta" }, "LogGap"]);
     expect(
       await server.call("/v1/resume", { method: "POST", body: '{"reason":"x"}' }),
     ).toMatchObject({

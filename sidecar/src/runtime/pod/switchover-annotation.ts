@@ -75,7 +75,7 @@ async function switchOver(
   try {
     logger.info({ to }, `Switching over to ${to}, as this pod's annotation requests`);
     // No time limit here: the new primary ends a start that makes no progress.
-    await member.switchover({ to, maxLagBytes: undefined }, signal);
+    await member.switchover({ to }, signal);
     return undefined;
   } catch (error) {
     signal.throwIfAborted();

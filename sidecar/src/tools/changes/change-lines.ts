@@ -192,12 +192,12 @@ function escapeName(name: string): string {
   return /^[\w./-]+$/.test(name) ? name : escapeBytes(Buffer.from(name));
 }
 
-/** Writes `\xNN` for spaces, quotes, backslashes and all bytes that are not printable ASCII. */
+/** Writes `\xNN` for spaces, quotes, `*`, backslashes and all bytes that are not printable ASCII. */
 export function escapeBytes(bytes: Buffer): string {
   return bytes
     .toString("latin1")
     .replaceAll(
-      /[^!-~]|["'\\]/g,
+      /[^!-~]|["'*\\]/g,
       (each) => `\\x${each.codePointAt(0)!.toString(16).padStart(2, "0")}`,
     );
 }

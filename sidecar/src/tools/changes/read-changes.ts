@@ -32,9 +32,9 @@ export interface ChangesRequest {
 
 /** What a timeline needs in addition to the changes. `at` is the last slot outside a group. */
 interface ChangesObserver {
-  started(at: Resolved): void;
+  started?(at: Resolved): void;
   /** Called once the caller has taken the entry's changes. Also for entries before the start. */
-  read(entry: ReadEntry, at: Resolved): void;
+  read?(entry: ReadEntry, at: Resolved): void;
   /** Called for each poll that finds no new entry. */
   caughtUp(): void;
 }
@@ -111,7 +111,7 @@ class ChangeReader {
         if (entry === undefined) yield* this.#wait(signal);
         else {
           yield* this.#read(entry, signal);
-          this.#request.observer?.read(entry, this.#position());
+          this.#request.observer?.read?.(entry, this.#position());
         }
       }
     } catch (error) {
@@ -157,7 +157,7 @@ class ChangeReader {
 
   *#start(): Generator<readonly Change[], void, void> {
     this.#hasStarted = true;
-    this.#request.observer?.started(this.#position());
+    this.#request.observer?.started?.(this.#position());
     yield [];
     const { isLate, changes, image } = this.#opened;
     if (!isLate) return;

@@ -1,11 +1,11 @@
 import { posix } from "node:path";
 import { InvalidArgumentError, Option, type Command } from "commander";
-import { isLoopback, parseAddress, type Address } from "../../runtime/config/address.ts";
+import { isLoopback, type Address } from "../../runtime/config/address.ts";
 import { changeOps, type ChangeOp } from "../changes/change.ts";
 import { isCursor } from "../changes/change-cursor.ts";
 import { unescapeBytes } from "../changes/change-lines.ts";
 import type { ChangesOptions } from "./commands/changes-command.ts";
-import { collect, duration, moment, wholeNumber } from "./option-parsers.ts";
+import { address, collect, duration, moment, TIME_TEXT, wholeNumber } from "./option-parsers.ts";
 
 /** Declares `metamaster changes`, without its action. */
 export function addChanges(program: Command): Command {
@@ -16,12 +16,16 @@ export function addChanges(program: Command): Command {
       "Prints the durable, committed changes in the order of each database's WAL. It only reads the bucket. Without --after or --since it begins as far back as the bucket has the log.\n\nA `gap` means that a database may have changed in a way that no line shows. No filter hides it. With `-o json` each line is an object, and `resolved` lines have the cursor to continue at. See docs/reference/changes.md.",
     )
     .addOption(
-      new Option("--after <cursor>", "begin after this cursor or slot")
+      new Option("--after <cursor|slot>", "begin after this cursor or slot")
         .argParser(cursorOrSlot)
         .conflicts("since"),
     )
-    .option("--since <time>", "begin at a time, e.g. 2026-05-04T12:00:00Z, or 2h ago: 2h", moment)
-    .option("--until <time>", "end at a time like that of --since, or with a slot", momentOrSlot)
+    .option("--since <time>", `begin at ${TIME_TEXT}`, moment)
+    .option(
+      "--until <time|slot>",
+      "end at a time like that of --since, or with a slot",
+      momentOrSlot,
+    )
     .option("-f, --follow", "wait for new changes at the end of the log")
     .option("--database <path>", "only this database; can be repeated", databasePaths)
     .option("--column-family <name>", "only this column family; can be repeated", collect)
@@ -31,8 +35,8 @@ export function addChanges(program: Command): Command {
       ops,
     )
     .option("--key <key>", "only what affects this key; write other bytes as \\xNN", once(bytes))
-    .option("--prefix <prefix>", "only what affects keys that begin with this", once(bytes))
-    .option("--summary <interval>", "count the changes in each interval, e.g. 1m", interval);
+    .option("--prefix <key>", "only what affects keys that begin with this", once(bytes))
+    .option("--summary <duration>", "count the changes in each interval, e.g. 1m", duration);
 }
 
 /** It is not in `addChanges`, whose options the kubectl plugin offers too. */
@@ -43,8 +47,8 @@ export function listenOption(): Option {
 }
 
 function loopbackAddress(text: string): Address {
-  const address = parseAddress(text, 0);
-  if (address !== undefined && isLoopback(address.host)) return address;
+  const parsed = address(text);
+  if (isLoopback(parsed.host)) return parsed;
   throw new InvalidArgumentError(
     "It must be a loopback address like 127.0.0.1:8402, because the stream has no authentication.",
   );
@@ -73,6 +77,11 @@ function ops(text: string, previous: readonly ChangeOp[] = []): ChangeOp[] {
 }
 
 function bytes(text: string): Uint8Array {
+  if (text.includes("*")) {
+    throw new InvalidArgumentError(
+      "There are no wildcards. For keys that begin with a text, use --prefix without *. A * in a key is \\x2a.",
+    );
+  }
   const parsed = unescapeBytes(text);
   if (parsed !== undefined) return parsed;
   throw new InvalidArgumentError("A backslash must begin a byte like \\x00. Its own is \\x5c.");
@@ -84,10 +93,4 @@ function once<T>(parse: (text: string) => T): (text: string, previous?: T) => T 
     if (previous !== undefined) throw new InvalidArgumentError("Give it only once.");
     return parse(text);
   };
-}
-
-function interval(text: string): number {
-  const ms = duration(text);
-  if (ms < 1) throw new InvalidArgumentError("It must be longer than 0.");
-  return ms;
 }

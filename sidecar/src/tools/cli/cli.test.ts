@@ -55,6 +55,8 @@ async function run(...args: string[]): Promise<Ran> {
   return { code, out, err };
 }
 
+const proxy = (master: number): string => `[{"listen":"*:80","master":"127.0.0.1:${master}"}]`;
+
 describe("usage", () => {
   test.each([
     [["frobnicate"], "unknown command 'frobnicate'"],
@@ -69,19 +71,11 @@ describe("usage", () => {
     [["restore", "--to", "x", "--time", "yesterday"], "It must be a duration like 2h, or a time"],
     [["restore", "--to", "x", "--time", "2026-05-04T12:00"], "It must be a time with its zone"],
     [["restore", "--to", "x", "--time", "2026-02-30T00:00Z"], "There is no day 2026-02-30."],
-    [["restore", "--to", "x", "--sequence", "5"], "It must be a database's path and a number"],
-    [["switchover", "--max-lag", "5MB"], "It must be a size like 64KiB"],
-    [["checkpoint", "--timeout", "0"], "It must be 1 to 600 seconds"],
-    [["run", "--listen", "8080", "true"], "give both --listen and --master-port"],
-    [["run", "--listen=80", "--listen=81"], "Give it only once."],
-    [["run", "--listen=127.0.0.1:0"], "It must be a port, or an address"],
-    [["run", "--listen", "here"], "It must be a port, or an address"],
-    [["run", "--master-port", "70000"], "It must be a port, 1 to 65535."],
-    [["run", "--listen=80", "--master-port=81", "true"], "no effect without `durability: OnReply`"],
-    [
-      ["run", "--set=durability=OnReply", "--listen=80", "--master-port=80", "true"],
-      "needs another port",
-    ],
+    [["checkpoint", "--timeout", "2d"], "It must be at most 1d."],
+    [["checkpoint", "--timeout", "30"], "It must be a duration like 30s or 5m."],
+    [["ui", "--since", "2999-01-01T00:00:00Z"], "--since is in the future"],
+    [["run", `--set=proxy=${proxy(81)}`, "true"], "no effect without `durability: OnReply`"],
+    [["run", "--set=durability=OnReply", `--set=proxy=${proxy(80)}`, "true"], "needs another port"],
     [["resume"], "required option '--reason <name>' not specified"],
   ])("%j exits with 2 and says why", async (args, message) => {
     const { code, err } = await run(...args);
@@ -98,6 +92,15 @@ describe("usage", () => {
       code: 0,
       out: expect.stringMatching(/^\d+\.\d+\.\d+\n$/),
     });
+  });
+
+  test("help begins with ten commands, and lacks those that only a pod calls", async () => {
+    const { out } = await run("--help");
+    const [, daily = ""] = /^Daily use:\n([^]*?)\n\n/m.exec(out) ?? [];
+    expect(daily.match(/^ {2}\w+/gm)).toHaveLength(10);
+    expect(out.indexOf("Daily use:")).toBeLessThan(out.indexOf("checkpoint"));
+    expect(out).not.toMatch(/^ {2}(sidecar|watchdog)/m);
+    expect(await run("sidecar", "--help")).toMatchObject({ code: 0 });
   });
 
   test("run without a command shows an example", async () => {
@@ -117,20 +120,20 @@ describe("usage", () => {
       "2026-01-01T00:00:00Z",
     );
     expect(code).toBe(2);
-    expect(err).toContain("--slot, --sequence, --time and --backup can't be combined");
+    expect(err).toContain("--slot, --time and --backup can't be combined");
   });
 });
 
 describe("config", () => {
-  test("validate lists every problem, as text or JSON", async () => {
+  test("explain lists every problem, as text or JSON", async () => {
     await writeFile(file, "cluster: a b\nwal:\n  maxDelay: 5\n");
-    const text = await run("config", "validate");
+    const text = await run("config", "explain");
     expect(text.code).toBe(2);
     expect(text.err).toContain(`${file}:1: cluster: expected`);
     expect(text.err).toContain(`${file}:3: wal.maxDelay: expected`);
     expect(text.err).toContain("bucket: missing");
     expect(text.err).toContain("code: ConfigInvalid");
-    const json = await run("config", "validate", "--output", "json");
+    const json = await run("config", "explain", "--output", "json");
     expect(JSON.parse(json.err)).toMatchObject({
       error: { code: "ConfigInvalid", kind: "invalid" },
     });
@@ -152,7 +155,7 @@ describe("config", () => {
   });
 
   test("a missing file is named", async () => {
-    const { code, err } = await run("config", "validate", "-c", join(folder, "none.yaml"));
+    const { code, err } = await run("config", "explain", "-c", join(folder, "none.yaml"));
     expect(code).toBe(2);
     expect(err).toContain(join(folder, "none.yaml"));
   });

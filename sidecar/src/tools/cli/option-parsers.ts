@@ -1,10 +1,17 @@
-import { InvalidArgumentError } from "commander";
+import { InvalidArgumentError, Option } from "commander";
+import { MetaMasterError } from "../../base/errors.ts";
 import { isBackupName, isBackupSelector } from "../../bucket/backup-name.ts";
-import { databaseName } from "../../log/format/database-name.ts";
-import { EVERYWHERE, parseListenAddress } from "../../runtime/config/address.ts";
-import { parseDuration, parseSize, parseTime } from "../../runtime/config/units.ts";
+import { parseAddress, type Address } from "../../runtime/config/address.ts";
+import { formatDuration, parseDuration, parseTime } from "../../runtime/config/units.ts";
+import { START_WAIT_SECONDS_MAX } from "../../runtime/http/wait-limits.ts";
 
-/** These functions parse the values of options; commander prints the message of what they throw. */
+/**
+ * One parser for each kind of value, in `metamaster` and in the kubectl plugin. Commander prints
+ * the message of what they throw. kubectl/src/option-kinds.test.ts checks every option of both.
+ */
+
+/** For the description of an option that takes a `Moment`. */
+export const TIME_TEXT = "a time like 2026-05-04T12:00:00Z, or a duration ago like 2h";
 
 /** For an option that can be repeated. */
 export function collect(value: string, previous: readonly string[] = []): string[] {
@@ -22,55 +29,49 @@ export function count(text: string): number {
   return value;
 }
 
-export function waitSeconds(text: string): number {
-  const seconds = wholeNumber(text);
-  if (seconds < 1 || seconds > 600) throw new InvalidArgumentError("It must be 1 to 600 seconds.");
-  return seconds;
-}
-
-/** For `--listen` and `--master-port`: commander would silently keep only the last value. */
-export function onePort<T>(parse: (text: string) => T): (text: string, previous?: T) => T {
-  return (text, previous) => {
-    if (previous !== undefined)
-      throw new InvalidArgumentError("Give it only once. The setting `proxy` takes several ports.");
-    return parse(text);
-  };
-}
-
 export function port(text: string): number {
   const value = wholeNumber(text);
   if (value < 1 || value > 65_535) throw new InvalidArgumentError("It must be a port, 1 to 65535.");
   return value;
 }
 
-/** Returns `host:port`. A port alone stands for all addresses. */
-export function listenAddress(text: string): string {
-  if (/^\d+$/.test(text)) return `${EVERYWHERE}:${port(text)}`;
-  if ((parseListenAddress(text)?.port ?? 0) === 0)
-    throw new InvalidArgumentError("It must be a port, or an address like 10.0.0.1:8080.");
-  return text;
+export function address(text: string): Address {
+  const parsed = parseAddress(text, 0);
+  if (parsed !== undefined) return parsed;
+  throw new InvalidArgumentError("It must be an address like 127.0.0.1:8400.");
 }
 
 /** Milliseconds. */
 export function duration(text: string): number {
   const ms = parseDuration(text);
   if (ms === undefined) throw new InvalidArgumentError("It must be a duration like 30s or 5m.");
+  if (ms < 1) throw new InvalidArgumentError("It must be longer than 0.");
   return ms;
 }
 
-export function size(text: string): number {
-  const bytes = parseSize(text);
-  if (bytes === undefined) throw new InvalidArgumentError("It must be a size like 64KiB or 16MiB.");
-  return bytes;
+/** Its value is in whole seconds. */
+export function timeoutOption(
+  defaultSeconds: number,
+  description = "stop waiting after this time; it may still complete",
+): Option {
+  return new Option("--timeout <duration>", description)
+    .argParser(waitSeconds)
+    .default(defaultSeconds, formatDuration(defaultSeconds * 1000));
 }
 
-/** `meta=12345`, with the path of a database in the data directory. */
-export function databaseSequence(text: string): { database: string; sequence: bigint } {
-  const [, path, digits = ""] = /^(.+)=(\d{1,20})$/.exec(text) ?? [];
-  if (path === undefined)
-    throw new InvalidArgumentError("It must be a database's path and a number, like meta=12345.");
-  const database = databaseName(path === "." ? "" : path);
-  return { database, sequence: BigInt(digits) };
+function waitSeconds(text: string): number {
+  const seconds = Math.ceil(duration(text) / 1000);
+  if (seconds <= START_WAIT_SECONDS_MAX) return seconds;
+  throw new InvalidArgumentError(
+    `It must be at most ${formatDuration(START_WAIT_SECONDS_MAX * 1000)}.`,
+  );
+}
+
+/** For `--since` with a default. */
+export function sinceOption(): Option {
+  return new Option("--since <time>", `begin at ${TIME_TEXT}`)
+    .argParser(moment)
+    .default({ agoMs: 3_600_000 }, "1h");
 }
 
 export type Moment = { readonly wallMs: number } | { readonly agoMs: number };
@@ -87,6 +88,14 @@ export function moment(text: string): Moment {
 
 export function wallMsOf(given: Moment, nowMs: number): number {
   return "agoMs" in given ? Math.max(0, nowMs - given.agoMs) : given.wallMs;
+}
+
+/** Throws `UsageInvalid` for a time in the future, where a command would silently find nothing. */
+export function pastWallMs(option: string, given: Moment, nowMs: number): number {
+  const wallMs = wallMsOf(given, nowMs);
+  if (wallMs <= nowMs) return wallMs;
+  const message = `${option} is in the future: it is ${new Date(nowMs).toISOString()} now.`;
+  throw new MetaMasterError("UsageInvalid", message, { hint: "Check its time zone." });
 }
 
 /** Milliseconds since 1970. */

@@ -1,6 +1,6 @@
 import { Command, Option } from "commander";
 import { productVersion } from "../../runtime/app/system.ts";
-import { START_WAIT_SECONDS } from "../../runtime/http/member-client.ts";
+import { START_WAIT_SECONDS } from "../../runtime/http/wait-limits.ts";
 import { addChanges, listenOption } from "./changes-options.ts";
 import { addBackup } from "./backup-program.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
@@ -18,14 +18,10 @@ import {
   backupSelector,
   collect,
   count,
-  databaseSequence,
   duration,
-  listenAddress,
   moment,
-  onePort,
-  port,
-  size,
-  waitSeconds,
+  TIME_TEXT,
+  timeoutOption,
   wholeNumber,
 } from "./option-parsers.ts";
 import { addRelease, type ReleaseOptions } from "./release-plan.ts";
@@ -63,40 +59,44 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
     )
     .version(productVersion(), "-V, --version", "print the version")
     .showSuggestionAfterError();
-  program.commandsGroup("Run a member:");
+  const action = actionOf(invoke);
+  program.commandsGroup("Daily use:");
   addInit(program, invoke, signals);
   addRun(program, invoke, signals);
-  addSidecar(program, invoke, signals);
-  addWatchdog(program);
-  program.commandsGroup("Control the member on this machine:");
-  addMemberCommands(program, invoke);
-  addRelease(program, "Run it on a standby.").action(
-    actionOf(invoke)<ReleaseOptions>(async (context, options) =>
-      (await commands.release()).releaseCommand(context, options),
-    ),
-  );
-  program.commandsGroup("Inspect and restore the bucket:");
-  addProbe(program, invoke);
-  addLog(program, invoke);
+  addStatus(program, invoke);
+  addSwitchover(program, invoke);
   addChanges(program)
     .addOption(listenOption())
     .action(
-      actionOf(invoke)<ChangesOptions>(async (context, options) =>
+      action<ChangesOptions>(async (context, options) =>
         (await commands.changes()).changesCommand(context, options),
       ),
     );
   addLocalUi(program).action(
-    actionOf(invoke)<UiOptions>(async (context, options) =>
+    action<UiOptions>(async (context, options) =>
       (await commands.ui()).uiCommand(context, options),
     ),
   );
-  addSnapshot(program, invoke);
   addRestore(program, invoke);
-  addVerify(program, invoke);
   addBackup(program, invoke);
   addDrill(program, invoke);
+  addVerify(program, invoke);
+  program.commandsGroup("When the cluster waits for you:");
+  addResume(program, invoke);
+  addRelease(program, "Run it on a standby.").action(
+    action<ReleaseOptions>(async (context, options) =>
+      (await commands.release()).releaseCommand(context, options),
+    ),
+  );
   program.commandsGroup("Other commands:").helpCommand("help [command]", "show help for a command");
   addConfig(program, invoke);
+  addProbe(program, invoke);
+  addCheckpoint(program, invoke);
+  addLog(program, invoke);
+  addSnapshot(program, invoke);
+  // Only a pod calls these, so the help leaves them out.
+  addSidecar(program, invoke, signals);
+  addWatchdog(program);
   complete(program, "metamaster");
   return program;
 }
@@ -106,20 +106,6 @@ function complete(command: Command, name: string): void {
   command.showHelpAfterError(`(see: ${name} --help)`);
   if (command.commands.length === 0 && command.name() !== "watchdog") addCommonOptions(command);
   for (const each of command.commands) complete(each, `${name} ${each.name()}`);
-}
-
-interface RunOptions extends CommonOptions {
-  readonly listen?: string;
-  readonly masterPort?: number;
-}
-
-/** `--listen` and `--master-port` are short for the setting `proxy` with one port. */
-function withProxy({ listen, masterPort, ...options }: RunOptions, run: Command): CommonOptions {
-  if (listen === undefined && masterPort === undefined) return options;
-  if (listen === undefined || masterPort === undefined)
-    run.error("error: give both --listen and --master-port");
-  const proxy = JSON.stringify([{ listen, master: `127.0.0.1:${masterPort}` }]);
-  return { ...options, set: [...(options.set ?? []), `proxy=${proxy}`] };
 }
 
 type InitFlags = Omit<InitOptions, "printsResource"> &
@@ -136,7 +122,7 @@ function addInit(program: Command, invoke: Invoke, signals: RunSignals): void {
     .requiredOption("--data <directory>", "the directory with all of the master's state")
     .requiredOption("--bucket <url>", "an empty prefix, e.g. s3://my-bucket/meta")
     .option(
-      "--duration <time>",
+      "--duration <duration>",
       "stop the master after this time, which includes its start",
       duration,
     )
@@ -156,14 +142,8 @@ function addRun(program: Command, invoke: Invoke, signals: RunSignals): void {
       "Runs one member of the cluster. While it is primary, COMMAND runs as its child process and is replicated; otherwise the member follows the primary. COMMAND finds METAMASTER_URL, METAMASTER_EPOCH, METAMASTER_MEMBER and METAMASTER_CLUSTER in its environment.\n\nSIGTERM and SIGINT stop the member without losing anything; a second signal stops it at once. SIGHUP stops it only if it logs to a terminal, and is otherwise ignored. The exit code is the master's if the master exited by itself.",
     )
     .argument("[command...]", "the master's command line, after --")
-    .option(
-      "--listen <address>",
-      "with durability OnReply: port or host:port for clients; replaces the setting proxy",
-      onePort(listenAddress),
-    )
-    .option("--master-port <port>", "with --listen: port of the master on 127.0.0.1", onePort(port))
-    .action((command: string[], options: RunOptions, run: Command) =>
-      invoke(withProxy(options, run), async (context) =>
+    .action((command: string[], options: CommonOptions) =>
+      invoke(options, async (context) =>
         (await commands.run()).runCommand(context, command, signals),
       ),
     );
@@ -171,7 +151,7 @@ function addRun(program: Command, invoke: Invoke, signals: RunSignals): void {
 
 function addSidecar(program: Command, invoke: Invoke, signals: RunSignals): void {
   program
-    .command("sidecar")
+    .command("sidecar", { hidden: true })
     .summary("run a member next to a master in another container")
     .description(
       "Runs one member in a pod whose containers share a process namespace. The master runs in another container of the pod, and can open its databases only while this member is primary. The sidecar's startup probe calls `GET /v1/gate`, which waits until the master's container may start. Outside a pod it refuses to start.",
@@ -184,7 +164,7 @@ function addSidecar(program: Command, invoke: Invoke, signals: RunSignals): void
 /** bin/metamaster.js starts the watchdog without this file, which would double its memory. */
 function addWatchdog(program: Command): void {
   program
-    .command("watchdog")
+    .command("watchdog", { hidden: true })
     .summary("stop the master if the sidecar can't")
     .description(
       'Runs next to `metamaster sidecar` in a container of its own, with the same user and the same data directory, so that it survives when the sidecar is killed. It kills the master when the sidecar is gone or has not renewed its leadership in time. The sidecar connects to the socket that its setting `watchdogSocket` names. Outside a pod it refuses to start. To save memory, the watchdog reads no configuration; run it with NODE_OPTIONS="--max-old-space-size=16 --max-semi-space-size=1".',
@@ -198,7 +178,7 @@ function addWatchdog(program: Command): void {
     });
 }
 
-function addMemberCommands(program: Command, invoke: Invoke): void {
+function addStatus(program: Command, invoke: Invoke): void {
   const action = actionOf(invoke);
   program
     .command("status")
@@ -207,6 +187,10 @@ function addMemberCommands(program: Command, invoke: Invoke): void {
       "Shows the role, position and errors of the member on this machine. A primary also shows its lag and durability. Without Kubernetes it lists all members, which costs a few requests to the bucket.",
     )
     .action(action<object>(async (context) => (await commands.member()).statusCommand(context)));
+}
+
+function addCheckpoint(program: Command, invoke: Invoke): void {
+  const action = actionOf(invoke);
   program
     .command("checkpoint")
     .summary("write a checkpoint now")
@@ -219,6 +203,10 @@ function addMemberCommands(program: Command, invoke: Invoke): void {
         (await commands.member()).checkpointCommand(context, options),
       ),
     );
+}
+
+function addSwitchover(program: Command, invoke: Invoke): void {
+  const action = actionOf(invoke);
   program
     .command("switchover")
     .summary("make another member primary without losing a write")
@@ -226,13 +214,16 @@ function addMemberCommands(program: Command, invoke: Invoke): void {
       "Stops the master, uploads the rest of its WAL and hands over to a standby. Succeeds once the new master passes its health check, or without one has run for `health.interval`. If it doesn't start, this member takes over again and the command fails. The member must be primary.",
     )
     .option("--to <member>", "the standby to hand over to; default: the first one that is ready")
-    .option("--max-lag <size>", "refuse if more writes than this are not durable, e.g. 16MiB", size)
-    .addOption(timeoutOption(START_WAIT_SECONDS).argParser(count))
+    .addOption(timeoutOption(START_WAIT_SECONDS))
     .action(
       action<SwitchoverOptions>(async (context, options) =>
         (await commands.member()).switchoverCommand(context, options),
       ),
     );
+}
+
+function addResume(program: Command, invoke: Invoke): void {
+  const action = actionOf(invoke);
   program
     .command("resume")
     .summary("continue after a halt")
@@ -316,21 +307,12 @@ function addRestore(program: Command, invoke: Invoke): void {
     .command("restore")
     .summary("restore the databases, as of any point in time")
     .description(
-      "Restores the databases to a new directory: the newest state, or that at a slot, a sequence number or a time. After an interruption, run the same command again to continue.\n\nWith --in-place the running cluster goes back to a slot or a time instead. Run it on the primary's machine, or on any member's while the master fails everywhere. It shows its plan, and with --yes prints the command that takes it back.",
+      "Restores the databases to a new directory: the newest state, or that at a slot or a time. After an interruption, run the same command again to continue.\n\nWith --in-place the running cluster goes back to a slot or a time instead. Run it on the primary's machine, or on any member's while the master fails everywhere. It shows its plan, and with --yes prints the command that takes it back.",
     )
     .option("--to <directory>", "an empty or new directory")
     .addOption(new Option("--in-place", "undo all later writes in the cluster").conflicts("to"))
     .option("--slot <slot>", "restore up to this slot of the log, inclusive", wholeNumber)
-    .option(
-      "--sequence <database=number>",
-      "restore up to this sequence number of a database",
-      databaseSequence,
-    )
-    .option(
-      "--time <time>",
-      "restore up to a time, e.g. 2026-05-04T12:00:00Z, or 2h ago: 2h",
-      moment,
-    )
+    .option("--time <time>", `restore up to ${TIME_TEXT}`, moment)
     .addOption(
       new Option("--backup <backup>", "restore a backup: its name, its slot or latest")
         .argParser(backupSelector)
@@ -338,12 +320,7 @@ function addRestore(program: Command, invoke: Invoke): void {
     )
     .addOption(new Option("--yes", "with --in-place: carry out the plan").conflicts("to"))
     .addOption(
-      new Option(
-        "--timeout <seconds>",
-        `with --in-place: how long to wait (default: ${START_WAIT_SECONDS})`,
-      )
-        .argParser(count)
-        .conflicts("to"),
+      timeoutOption(START_WAIT_SECONDS, "with --in-place: how long to wait").conflicts("to"),
     )
     .action(({ to, ...options }: RestoreFlags, restore: Command) => {
       if (to === undefined && options.inPlace !== true)
@@ -407,14 +384,9 @@ function addConfig(program: Command, invoke: Invoke): void {
     .command("explain")
     .summary("show every setting and where its value came from")
     .description(
-      "Shows the value of every setting and where it came from: the default, a line of the file, an environment variable or a flag.",
+      "Shows the value of every setting and where it came from: the default, a line of the file, an environment variable or a flag. If the configuration is invalid, it lists every problem and exits with 2.",
     )
     .action(action<object>(async (context) => (await commands.config()).explainCommand(context)));
-  config
-    .command("validate")
-    .summary("check the configuration")
-    .description("Checks the configuration and lists every problem.")
-    .action(action<object>(async (context) => (await commands.config()).validateCommand(context)));
 }
 
 function actionOf(
@@ -443,10 +415,4 @@ export function addCommonOptions(command: Command): Command {
         .default("text"),
     )
     .option("--verbose", "print debug messages and stack traces");
-}
-
-function timeoutOption(seconds: number): Option {
-  return new Option("--timeout <seconds>", "stop waiting after this time; it may still complete")
-    .argParser(waitSeconds)
-    .default(seconds);
 }

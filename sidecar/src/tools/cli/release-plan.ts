@@ -1,6 +1,6 @@
-import { Option, type Command } from "commander";
+import type { Command } from "commander";
 import type { LossAccepted, LossPlan } from "../../member/standby/accept-loss.ts";
-import { waitSeconds, wholeNumber } from "./option-parsers.ts";
+import { timeoutOption, wholeNumber } from "./option-parsers.ts";
 
 // The options and texts of `release`, which the kubectl plugin has too.
 
@@ -26,9 +26,7 @@ export function addRelease(program: Command, note: string): Command {
     .requiredOption("--accept-loss", "give up the writes that the log lacks")
     .option("--slot <slot>", "refuse unless the log ends at this slot", wholeNumber)
     .option("--yes", "carry out the plan")
-    .addOption(
-      new Option("--timeout <seconds>", "how long to wait").argParser(waitSeconds).default(120),
-    );
+    .addOption(timeoutOption(120));
 }
 
 export function lossText({ slot, time, waitsFor, tailOf }: LossPlan): string {

@@ -1,6 +1,7 @@
-import { InvalidArgumentError, Option, type Command } from "commander";
+import { Option, type Command } from "commander";
+import { formatAddress } from "../../runtime/config/address.ts";
 import type { FeedRequest } from "../ui/ui-types.ts";
-import { collect, duration, port } from "./option-parsers.ts";
+import { address, collect, port, sinceOption } from "./option-parsers.ts";
 
 /** Declares what `ui` has in common with that of the kubectl plugin. */
 export function addUi(program: Command): Command {
@@ -10,11 +11,7 @@ export function addUi(program: Command): Command {
     .description(
       "Serves one read-only page on 127.0.0.1 until Ctrl-C, and prints its address with a token. The page shows the members and a timeline of puts and deletes. A click on a deletion shows its keys and the command that undoes it.",
     )
-    .addOption(
-      new Option("--since <duration>", "how much of the log to read")
-        .argParser(duration)
-        .default(3_600_000, "1h"),
-    )
+    .addOption(sinceOption())
     .option("--port <port>", "the port on 127.0.0.1; default: a free one", port);
 }
 
@@ -22,7 +19,7 @@ export function addUi(program: Command): Command {
 export function addLocalUi(program: Command): Command {
   return addUi(program)
     .option(
-      "--member <url>",
+      "--member <address>",
       "also ask the member at this `http.remoteAddress`; can be repeated",
       urls,
     )
@@ -30,8 +27,7 @@ export function addLocalUi(program: Command): Command {
 }
 
 function urls(text: string, previous?: readonly string[]): string[] {
-  if (text.startsWith("http://") && URL.canParse(text)) return collect(text, previous);
-  throw new InvalidArgumentError("It must be a URL like http://10.0.0.2:8400.");
+  return collect(`http://${formatAddress(address(text))}`, previous);
 }
 
 /** Only the kubectl plugin passes it. */

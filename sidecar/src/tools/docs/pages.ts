@@ -142,7 +142,7 @@ function cliPage(): string {
   );
   return page(
     "Command line",
-    "Results go to standard output, everything else to standard error. An error says what happened and what to do, and has a code that [errors](errors.md) explains.\n\nIn a pod, run commands in the sidecar's container: `kubectl exec POD -c metamaster -- metamaster status`.",
+    "Results go to standard output, everything else to standard error. An error says what happened and what to do, and has a code that [errors](errors.md) explains.\n\nOptions of one kind take the same values everywhere, also in `kubectl metamaster`. A duration is written like `30s`, `5m`, `2h` or `7d`. A time is written like `2026-05-04T12:00:00Z`, or as a duration that counts back from now. An address is `host:port`.\n\nIn a pod, run commands in the sidecar's container: `kubectl exec POD -c metamaster -- metamaster status`.",
     [
       overview,
       `## Options of every command\n\n${optionsTable(addCommonOptions(new Command()).options)}`,

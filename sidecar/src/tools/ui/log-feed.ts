@@ -83,7 +83,7 @@ class Counter {
     this.changesDeps = deps.open({ report: () => void this.#entries++ });
     this.#window = new RestorableWindow(deps.open({ report: () => undefined }));
     this.#hasKeys = "throughSlot" in request;
-    const start = startOf(request, clock.wallMs());
+    const start = startOf(request);
     this.request = {
       start,
       ...("throughSlot" in request
@@ -184,8 +184,8 @@ function nothing() {
   return { counts: { puts: 0, deletes: 0, ranges: 0, gaps: 0 }, keys, gaps: new Set<string>() };
 }
 
-function startOf(request: FeedRequest, nowMs: number): ChangeStart {
-  if ("sinceMs" in request) return { kind: "time", wallMs: nowMs - request.sinceMs };
+function startOf(request: FeedRequest): ChangeStart {
+  if ("sinceWallMs" in request) return { kind: "time", wallMs: request.sinceWallMs };
   const { slot, cursor } = request.after;
   return slot < 0 ? { kind: "oldest" } : { kind: "cursor", cursor };
 }

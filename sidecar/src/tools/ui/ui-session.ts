@@ -71,13 +71,13 @@ export class UiSession {
   }
 
   /** Reads each entry once, until `signal` aborts. After an error it continues where it was. */
-  async follow(sinceMs: number, signal: AbortSignal): Promise<never> {
+  async follow(sinceWallMs: number, signal: AbortSignal): Promise<never> {
     const backoff = new Backoff({ minMs: 1000, maxMs: 60_000 });
     for (;;) {
       const after = this.#timeline.spans.at(-1)?.last;
       try {
         await this.#feed(
-          after === undefined ? { sinceMs } : { after },
+          after === undefined ? { sinceWallMs } : { after },
           (message) => {
             if (message.endSeenMs !== undefined) backoff.reset();
             this.#receive(message);

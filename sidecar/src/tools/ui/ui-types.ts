@@ -42,8 +42,8 @@ export interface TimelineEvent {
 }
 
 export type FeedRequest =
-  /** Follows the log from this long before now, with a span for each second. */
-  | { readonly sinceMs: number }
+  /** Follows the log from this time, with a span for each second. */
+  | { readonly sinceWallMs: number }
   /** Continues to follow the log. */
   | { readonly after: Point }
   /** Reads a part of the log again, with a span and keys for each point. */

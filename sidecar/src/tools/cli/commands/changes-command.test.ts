@@ -1,5 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "@jest/globals";
+import { openSystem } from "../../../runtime/app/system.ts";
 import { cursorOf } from "../../changes/change-cursor.ts";
+import { runCli } from "../cli.ts";
 import { StoredCluster } from "../testing/stored-cluster.ts";
 
 let cluster: StoredCluster;
@@ -72,6 +74,47 @@ describe("options", () => {
     expect(text).toContain(`warning: This part of the log has no ${what}.`);
   });
 
+  test.each([
+    ["--key none", "--key"],
+    ["--prefix none --summary 1m", "--prefix"],
+    ["--key \\x2a -o json", "--key"],
+    ["--database db --op merge", "--database and --op"],
+    ["--column-family users", "--column-family"],
+  ])("%s warns once that nothing matches", async (args, flags) => {
+    const { code, text } = await cluster.cli("changes", ...args.split(" "));
+    expect([code, text.match(/No change[^.]*/g)]).toEqual([
+      0,
+      [`No change in this part of the log matches ${flags}`],
+    ]);
+  });
+
+  test("--follow warns at the end of the log, although it doesn't end", async () => {
+    const interrupt = new AbortController();
+    const err = (text: string): void => {
+      if (text.includes("matches --key")) interrupt.abort();
+    };
+    await runCli(
+      ["changes", "--follow", "--key", "none"],
+      {
+        streams: { out: () => undefined, err, isTerminal: false },
+        environment: { METAMASTER_CONFIG: cluster.path("case/metamaster.yaml") },
+        system: openSystem(),
+        signal: interrupt.signal,
+      },
+      { onStop: () => undefined, onDefect: () => undefined, exit: () => undefined },
+    );
+    expect(interrupt.signal.aborted).toBe(true);
+  });
+
+  test.each(["--op put", "--op gap", "--column-family default", "--until 0s --since 0s"])(
+    "%s has no such warning",
+    async (args) =>
+      expect(await cluster.cli("changes", ...args.split(" "))).toEqual({
+        code: 0,
+        text: expect.not.stringContaining("No change"),
+      }),
+  );
+
   test.each(["--key", "--prefix"])("%s in hexadecimal gets a hint", async (option) => {
     const { text } = await cluster.cli("changes", option, "0x047E");
     expect(text).toContain(String.raw`use ${option} '\x04\x7e'`);
@@ -86,6 +129,7 @@ describe("options", () => {
     [["--since", "1h", "--until", "2h"], 2, "before the start"],
     [["--after", "9", "--until", "8"], 2, "before the start"],
     [["--key", "a\\b"], 2, "backslash"],
+    [["--key", "user-02*"], 2, "use --prefix"],
     [["--key", "a", "--key", "b"], 2, "only once"],
     [["--op", "resolved"], 2, "one of"],
     [["--summary", "0s"], 2, "--summary"],

@@ -2,6 +2,7 @@ import { once } from "node:events";
 import { changesDeps } from "../../changes/changes-deps.ts";
 import { openHistory, type History } from "../../../runtime/app/open-history.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
+import type { Logger } from "../../../base/logger.ts";
 import { formatAddress, type Address } from "../../../runtime/config/address.ts";
 import { ChangeEvents } from "../../changes/change-events.ts";
 import { AsciiWriter } from "../../changes/ascii-writer.ts";
@@ -13,7 +14,7 @@ import { readChanges, type ChangesRequest } from "../../changes/read-changes.ts"
 import type { CommandContext } from "../command-context.ts";
 import type { Console } from "../console.ts";
 import { exitCodes } from "../exit-codes.ts";
-import { wallMsOf, type Moment } from "../option-parsers.ts";
+import { pastWallMs, wallMsOf, type Moment } from "../option-parsers.ts";
 
 export interface ChangesOptions {
   readonly after?: Extract<ChangeStart, { readonly kind: "cursor" | "slot" }>;
@@ -47,11 +48,15 @@ export async function changesCommand(
     let last: Resolved | undefined;
     async function* batches(): Batches {
       const deps = changesDeps(history, { system, logger, progress });
-      for await (const batch of readChanges(deps, request, signal)) {
+      const matches = new MatchCheck(options, logger);
+      const observer = { caughtUp: () => matches.warnIfNone() };
+      for await (const batch of readChanges(deps, { ...request, observer }, signal)) {
+        matches.observe(batch);
         const end = batch.at(-1);
         if (end?.op === "resolved") last = end;
         yield batch;
       }
+      matches.warnIfNone();
     }
     const texts =
       options.summary === undefined
@@ -101,6 +106,35 @@ async function serve(
   return exitCodes.ok.code;
 }
 
+/** An empty result looks like proof that nothing has changed, but the filter may have a typo. */
+class MatchCheck {
+  readonly #logger: Logger;
+  readonly #flags: readonly string[];
+  readonly #wantsGaps: boolean;
+  #isDone: boolean;
+
+  constructor({ database, columnFamily, op, key, prefix }: ChangesOptions, logger: Logger) {
+    const filters = { database, "column-family": columnFamily, op, key, prefix };
+    this.#logger = logger;
+    this.#flags = Object.entries(filters).flatMap(([name, given]) => (given ? `--${name}` : []));
+    this.#wantsGaps = op?.includes("gap") === true;
+    this.#isDone = this.#flags.length === 0;
+  }
+
+  observe(batch: readonly Change[]): void {
+    this.#isDone ||= batch.some(({ op }) => (op === "gap" ? this.#wantsGaps : op !== "resolved"));
+  }
+
+  warnIfNone(): void {
+    if (this.#isDone) return;
+    this.#isDone = true;
+    this.#logger.warn(
+      {},
+      `No change in this part of the log matches ${this.#flags.join(" and ")}.`,
+    );
+  }
+}
+
 /** `ldb` writes keys like 0x047E. That is also a valid key as text, so it is no error. */
 function hexHints({ key, prefix }: ChangesOptions): string[] {
   return Object.entries({ key, prefix }).flatMap(([option, bytes = new Uint8Array()]) => {
@@ -147,19 +181,15 @@ async function* summaryTexts(
 /** Throws `UsageInvalid`. */
 function requestOf(options: ChangesOptions, nowMs: number): ChangesRequest {
   const { after, since, follow, key, prefix } = options;
-  const timeOf = (moment: Moment): { readonly kind: "time"; readonly wallMs: number } => ({
-    kind: "time",
-    wallMs: wallMsOf(moment, nowMs),
-  });
-  const start = after ?? (since === undefined ? { kind: "oldest" } : timeOf(since));
-  const until =
+  const start: ChangeStart =
+    after ??
+    (since === undefined
+      ? { kind: "oldest" }
+      : { kind: "time", wallMs: pastWallMs("--since", since, nowMs) });
+  const until: ChangesRequest["until"] =
     options.until === undefined || !("slot" in options.until)
-      ? options.until && timeOf(options.until)
-      : ({ kind: "slot", slot: options.until.slot } as const);
-  if (start.kind === "time" && start.wallMs > nowMs) {
-    const message = `--since is in the future: it is ${new Date(nowMs).toISOString()} now.`;
-    throw new MetaMasterError("UsageInvalid", message, { hint: "Check its time zone." });
-  }
+      ? options.until && { kind: "time", wallMs: wallMsOf(options.until, nowMs) }
+      : { kind: "slot", slot: options.until.slot };
   const isEmpty =
     until?.kind === "time"
       ? start.kind === "time" && until.wallMs < start.wallMs

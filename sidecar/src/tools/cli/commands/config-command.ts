@@ -11,10 +11,3 @@ export async function explainCommand(context: CommandContext): Promise<number> {
   for (const warning of loaded.warnings) context.console.note(`warning: ${warning}`);
   return exitCodes.ok.code;
 }
-
-export async function validateCommand(context: CommandContext): Promise<number> {
-  const { file, warnings } = await context.config();
-  context.console.result({ file, valid: true, warnings }, () => `${file} is valid`);
-  for (const warning of warnings) context.console.note(`warning: ${warning}`);
-  return exitCodes.ok.code;
-}

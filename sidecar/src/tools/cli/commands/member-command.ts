@@ -2,11 +2,7 @@ import { pause, Scope, untilAborted } from "../../../base/concurrency/scope.ts";
 import { messageOf } from "../../../base/errors.ts";
 import { loadConfig } from "../../../runtime/config/load-config.ts";
 import { approximateDuration } from "../../../runtime/config/units.ts";
-import {
-  memberEndpoint,
-  MemberClient,
-  START_WAIT_SECONDS_MAX,
-} from "../../../runtime/http/member-client.ts";
+import { memberEndpoint, MemberClient } from "../../../runtime/http/member-client.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { statusExitCode, statusText } from "../status-text.ts";
@@ -45,7 +41,6 @@ export async function checkpointCommand(
 
 export interface SwitchoverOptions {
   readonly to?: string;
-  readonly maxLag?: number;
   readonly timeout: number;
 }
 
@@ -53,12 +48,8 @@ export async function switchoverCommand(
   context: CommandContext,
   options: SwitchoverOptions,
 ): Promise<number> {
-  const { to, maxLag } = options;
-  const timeout = Math.min(options.timeout, START_WAIT_SECONDS_MAX);
-  const request = {
-    ...(to === undefined ? {} : { to }),
-    ...(maxLag === undefined ? {} : { maxLagBytes: maxLag }),
-  };
+  const { to, timeout } = options;
+  const request = to === undefined ? {} : { to };
   const member = await client(context);
   const path = `/v1/switchover?timeoutSeconds=${timeout}`;
   const waiting = new Scope(context.signal);

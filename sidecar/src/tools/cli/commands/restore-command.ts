@@ -1,13 +1,10 @@
 import { resolve } from "node:path";
 import { MetaMasterError } from "../../../base/errors.ts";
-import { databaseName, databasePath } from "../../../log/format/database-name.ts";
-import { databaseNames } from "../../../log/format/image-state.ts";
+import { databaseName } from "../../../log/format/database-name.ts";
 import { cursorOf } from "../../changes/change-cursor.ts";
 import { LocalFolders } from "../../../replica/disk/files/local-folders.ts";
-import { imageAt } from "../../../replica/restore/image-at.ts";
 import { restoreForMaster } from "../../../replica/restore/restore.ts";
 import type { RestoreTarget } from "../../../replica/restore/restore-target.ts";
-import { withUndos } from "../../../replica/undo/sequence-target.ts";
 import { StateStore } from "../../../replica/disk/local-state.ts";
 import { openRestoreSource } from "../../../runtime/app/open-backups.ts";
 import { replicaDeps } from "../../../runtime/app/open-history.ts";
@@ -19,7 +16,7 @@ import { approximateDuration, approximateSize } from "../../../runtime/config/un
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { newerWritesText } from "../newer-writes.ts";
-import { wallMsOf, type Moment } from "../option-parsers.ts";
+import { pastWallMs, type Moment } from "../option-parsers.ts";
 import { removeRestoreFiles } from "../../../replica/disk/files/own-folders.ts";
 
 /** File systems create these. */
@@ -31,7 +28,6 @@ const RESTORE_RUN = "restore";
 export interface RestoreOptions {
   readonly to: string;
   readonly slot?: number;
-  readonly sequence?: { readonly database: string; readonly sequence: bigint };
   readonly time?: Moment;
   readonly backup?: string;
 }
@@ -57,11 +53,10 @@ export async function restoreCommand(
   const { history, target } = await openRestoreSource(config, wanted, context, signal);
   try {
     const replica = replicaDeps(history, layout, { system, logger, progress });
-    await checkDatabase(target, replica, history.snapshots, signal);
     const run = { member: config.member, nonce: RESTORE_RUN, bootId: "restore" };
     const { image, fetchedBytes, reusedBytes, logBytes } = await restoreForMaster(
       { replica, snapshots: history.snapshots, store, run },
-      await withUndos({ replica, snapshots: history.snapshots }, target, signal),
+      target,
       signal,
     );
     const time =
@@ -131,48 +126,18 @@ function notInLog(paths: readonly string[]): MetaMasterError {
 }
 
 export function targetOf(
-  { slot, sequence, time, backup }: Omit<RestoreOptions, "to">,
+  { slot, time, backup }: Omit<RestoreOptions, "to">,
   nowMs: number,
 ): RestoreTarget {
-  const given = [slot, sequence, time, backup].filter((each) => each !== undefined);
+  const given = [slot, time, backup].filter((each) => each !== undefined);
   if (given.length > 1) {
-    throw new MetaMasterError(
-      "UsageInvalid",
-      "--slot, --sequence, --time and --backup can't be combined.",
-      {
-        hint: "Choose one of them, or none to restore the newest state.",
-      },
-    );
-  }
-  const wallMs = time && wallMsOf(time, nowMs);
-  if (wallMs !== undefined && wallMs > nowMs) {
-    const now = new Date(nowMs).toISOString();
-    throw new MetaMasterError("UsageInvalid", `--time is in the future: it is ${now} now.`, {
-      hint: "Check its time zone, or leave it out to restore the newest state.",
+    throw new MetaMasterError("UsageInvalid", "--slot, --time and --backup can't be combined.", {
+      hint: "Choose one of them, or none to restore the newest state.",
     });
   }
+  const wallMs = time && pastWallMs("--time", time, nowMs);
   if (slot !== undefined) return { kind: "slot", slot };
-  if (sequence !== undefined) return { kind: "sequence", ...sequence };
   return wallMs === undefined ? { kind: "end" } : { kind: "time", wallMs };
-}
-
-/** With an unknown database no entry would be beyond the target, and everything would be restored. */
-async function checkDatabase(
-  target: RestoreTarget,
-  replica: ReplicaDeps,
-  snapshots: SnapshotReader,
-  signal: AbortSignal,
-): Promise<void> {
-  if (target.kind !== "sequence") return;
-  const image = await imageAt({ replica, snapshots }, { kind: "end" }, signal, {
-    isEnough: (snapshot) => databaseNames(snapshot).includes(target.database),
-  });
-  const names = databaseNames(image);
-  if (names.includes(target.database)) return;
-  const message = `--sequence: unknown database ${databasePath(target.database) ?? target.database}.`;
-  throw new MetaMasterError("UsageInvalid", message, {
-    hint: `The log has ${names.map((name) => databasePath(name) || ".").join(", ") || "none"}. For a database that was removed, use --time or --slot.`,
-  });
 }
 
 /** The directory must be new, empty, or left by an interrupted restore. */

@@ -16,7 +16,6 @@ interface State {
   readonly log: { isLive: boolean; error?: string; slot?: number; writes: number };
 }
 
-const ALL_TIME_MS = 1e13;
 let cluster: StoredCluster;
 
 beforeAll(async () => void (cluster = await StoredCluster.create()));
@@ -50,7 +49,7 @@ async function follow(isEncrypted: boolean) {
   const source = { name: "", place: "", feed, members: never, backups: never, command: () => [] };
   const session = new UiSession(source, clock);
   const stop = new AbortController();
-  const ended = session.follow(ALL_TIME_MS, stop.signal).catch(() => history.store.once.close());
+  const ended = session.follow(0, stop.signal).catch(() => history.store.once.close());
   const until = async (holds: (state: State) => boolean): Promise<State> => {
     for (;;) {
       const state = session.state({ fromMs: undefined, toMs: undefined, barsMax: 100 }) as State;

@@ -9,6 +9,7 @@ import { UiSession, type UiSource } from "../../ui/ui-session.ts";
 import type { BackupsView, Feed, FeedRequest } from "../../ui/ui-types.ts";
 import type { CommandContext, CommonOptions } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
+import { pastWallMs, type Moment } from "../option-parsers.ts";
 import { membersView, type MemberAddress } from "../ui-members.ts";
 
 type Config = LoadedConfig["config"];
@@ -16,7 +17,7 @@ type Config = LoadedConfig["config"];
 const STATUS_SECONDS = 3;
 
 export interface UiOptions extends CommonOptions {
-  readonly since: number;
+  readonly since: Moment;
   readonly port?: number;
   readonly member?: readonly string[];
   /** For the kubectl plugin, which serves the page itself. */
@@ -25,6 +26,7 @@ export interface UiOptions extends CommonOptions {
 
 export async function uiCommand(context: CommandContext, options: UiOptions): Promise<number> {
   const { system, logger, signal, console } = context;
+  const sinceWallMs = pastWallMs("--since", options.since, system.clock.wallMs());
   const { config } = await context.config();
   const history = await openHistory(config, system, logger, signal);
   try {
@@ -49,7 +51,7 @@ export async function uiCommand(context: CommandContext, options: UiOptions): Pr
     const server = await serveUi({ session, page }, options.port ?? 0);
     console.result({ url: server.url }, () => `Open ${server.url}\nCtrl-C ends it.`);
     // It only ends with Ctrl-C.
-    await session.follow(options.since, signal).catch(() => server.close());
+    await session.follow(sinceWallMs, signal).catch(() => server.close());
     return exitCodes.ok.code;
   } finally {
     await history.store.once.close();

@@ -5,12 +5,8 @@ import { approximateDuration, formatDuration } from "../../../runtime/config/uni
 import { databasePath } from "../../../log/format/database-name.ts";
 import type { Position } from "../../../log/format/entry.ts";
 import { databaseNames, type ImageState } from "../../../log/format/image-state.ts";
-import {
-  MemberClient,
-  memberEndpoint,
-  START_WAIT_SECONDS,
-  START_WAIT_SECONDS_MAX,
-} from "../../../runtime/http/member-client.ts";
+import { MemberClient, memberEndpoint } from "../../../runtime/http/member-client.ts";
+import { START_WAIT_SECONDS_MAX } from "../../../runtime/http/wait-limits.ts";
 import { readUnlessDamaged } from "../../../log/log-positions.ts";
 import type { Undo } from "../../../log/format/undos.ts";
 import { imageAt } from "../../../replica/restore/image-at.ts";
@@ -26,7 +22,7 @@ import { targetOf, timeOf, type RestoreOptions } from "./restore-command.ts";
 export interface UndoOptions extends Omit<RestoreOptions, "to"> {
   readonly yes?: boolean;
   /** Seconds. */
-  readonly timeout?: number;
+  readonly timeout: number;
 }
 
 /** Each poll is a request to the bucket, so they are frequent only while the master is stopped. */
@@ -49,7 +45,7 @@ export async function undoCommand(context: CommandContext, options: UndoOptions)
   const target = targetOf(options, system.clock.wallMs());
   if (target.kind !== "slot" && target.kind !== "time") {
     throw new MetaMasterError("UsageInvalid", "--in-place needs --slot or --time.", {
-      hint: "`metamaster changes` shows the slot of each write. Sequence numbers repeat after an undo, so --sequence can't be used.",
+      hint: "`metamaster changes` shows the slot of each write.",
     });
   }
   const { config } = await context.config();
@@ -60,7 +56,7 @@ export async function undoCommand(context: CommandContext, options: UndoOptions)
     const { dataDirectory, exclude, databases } = config;
     const layout = { dataDirectory, exclude, databases };
     const replica = replicaDeps(history, layout, { system, logger, progress });
-    const untilMs = system.clock.monotonicMs() + (options.timeout ?? START_WAIT_SECONDS) * 1000;
+    const untilMs = system.clock.monotonicMs() + options.timeout * 1000;
     const undoing = { context, config, replica, snapshots: history.snapshots, untilMs };
     if (options.yes === true) return await undo(undoing, target);
     const { plan } = await makePlan(undoing, target);

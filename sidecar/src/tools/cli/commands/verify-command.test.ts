@@ -36,15 +36,6 @@ test("a restore of an earlier state succeeds without it, because it may be young
   });
 });
 
-test("a restore refuses the sequence number of an unknown database", async () => {
-  expect(
-    await cluster.cli("restore", "--to", cluster.path("case/x"), "--sequence", "bd=5"),
-  ).toEqual({
-    code: 2,
-    text: expect.stringContaining("The log has db."),
-  });
-});
-
 const restore = (name: string, ...more: string[]) =>
   cluster.cli("restore", "--to", cluster.path(`case/${name}`), ...more);
 
