@@ -11,7 +11,7 @@ export async function adoption(
   bucket: BucketConfig,
   sizes: LinkedSizes,
 ): Promise<Row[]> {
-  const settings = ["bootstrap: Adopt", "failover: { leaseDuration: 3s }"];
+  const settings = ["bootstrap: { type: Adopt }", "failover: { leaseDuration: 3s }"];
   const adopter = await LinkedMember.create("adopter", root, bucket, sizes, settings);
   const { member, link } = adopter;
   try {

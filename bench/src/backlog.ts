@@ -86,7 +86,7 @@ const situations: readonly Situation[] = [
     name: "adopted",
     description: "in a checkpoint",
     ratioMin: 0.7,
-    config: ["bootstrap: Adopt"],
+    config: ["bootstrap: { type: Adopt }"],
     ship: shipAdopted,
   },
 ];
@@ -156,7 +156,7 @@ export async function encryption(
   writeFileSync(join(encryptionKeysDirectory, "1"), randomBytes(32).toString("base64"));
   const measure = async (name: string, more: Partial<BucketConfig>): Promise<number> => {
     const member = await BenchMember.create(name, root, { ...(await newBucket()), ...more }, [
-      "bootstrap: Adopt",
+      "bootstrap: { type: Adopt }",
     ]);
     try {
       return await shipAdopted(member, bytes);

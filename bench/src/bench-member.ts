@@ -67,7 +67,7 @@ export class BenchMember {
       "http:",
       `  address: ${new URL(member.sidecarUrl).host}`,
       ...more,
-      ...(more.some((line) => line.startsWith("bootstrap")) ? [] : ["bootstrap: New"]),
+      ...(more.some((line) => line.startsWith("bootstrap")) ? [] : ["bootstrap: { type: New }"]),
       "",
     );
     writeFileSync(member.config, lines.join("\n"));

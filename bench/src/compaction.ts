@@ -95,7 +95,7 @@ export async function compaction(
   const folder = mkdtempSync(join(root, "compaction-"));
   const create = (name: string, bootstrap: string): Promise<LinkedMember> =>
     LinkedMember.create(name, folder, bucket, sizes, [
-      `bootstrap: ${bootstrap}`,
+      `bootstrap: { type: ${bootstrap} }`,
       `failover: { detection: ${sizes.detectionMs}ms }`,
       `peer: { address: "127.0.0.1:0", node: ${name} }`,
     ]);

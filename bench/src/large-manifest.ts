@@ -33,7 +33,7 @@ async function withPair(
   create: (database: string) => Promise<void>,
   measure: (pair: Pair) => Promise<Row[]>,
 ): Promise<Row[]> {
-  const primary = await BenchMember.create("primary", root, bucket, ["bootstrap: Adopt"]);
+  const primary = await BenchMember.create("primary", root, bucket, ["bootstrap: { type: Adopt }"]);
   const standby = await BenchMember.create("standby", root, bucket);
   try {
     await create(primary.database);

@@ -20,7 +20,10 @@ export async function promotion(
   walBytes: number,
 ): Promise<Row[]> {
   const more = ["failover:", "  leaseDuration: 3s"];
-  const first = await BenchMember.create("first", root, bucket, ["bootstrap: Adopt", ...more]);
+  const first = await BenchMember.create("first", root, bucket, [
+    "bootstrap: { type: Adopt }",
+    ...more,
+  ]);
   const second = await BenchMember.create("second", root, bucket, more);
   const store = await open(bucket);
   try {

@@ -86,7 +86,7 @@ async function backUpAndRecover(name: ServerName): Promise<void> {
   for (const lost of [join(cluster.root, "bucket"), alpha.data]) rmSync(lost, { recursive: true });
   const refused = await alpha.cli("backup", "create");
   expect(refused.code).not.toBe(0);
-  expect(refused.err).toContain("recover the cluster from a backup");
+  expect(refused.err).toContain("HistoryLost");
   expect(await json(alpha, "backup", "list")).toMatchObject({
     backups: [{ slot: named["slot"], names: ["before-upgrade"] }, { slot: newest?.["slot"] }],
   });
@@ -109,14 +109,16 @@ async function backUpAndRecover(name: ServerName): Promise<void> {
     });
   }
 
-  const from = JSON.stringify({ ...store, member: "beta", backup: "before-upgrade" });
-  const more = `bootstrapFrom: ${from}\n${backup}`;
-  // The copy of encrypted data must be encrypted too.
-  const keys = { METAMASTER_BUCKET_ENCRYPTION_KEYS_DIRECTORY: store.encryptionKeysDirectory };
-  const beta = await cluster.start("beta", "Primary", {
-    more,
-    environment: { ...environment, ...keys },
-  });
+  // It has `bootstrap.type: New`, as on the cluster's first day.
+  const beta = cluster.member("beta", { more: backup, environment });
+  beta.startKeyValueMaster();
+  await beta.untilProblem("Sync", "HistoryLost", /newest one, .* ago.*bootstrap --backup latest/s);
+  expect((await beta.cli("bootstrap", "--backup", "latest")).err).toContain("DirectoryInUse");
+  await beta.stop();
+  expect((await beta.cli("bootstrap", "--backup", "mistyped")).err).toContain("BackupMissing");
+  await json(beta, "bootstrap", "--backup", "before-upgrade");
+  beta.startKeyValueMaster();
+  await beta.untilRole("Primary");
   expect(await listKeys(await beta.masterUrl())).toEqual(["early"]);
   await json(beta, "checkpoint");
   expect((await beta.cli("backup", "create")).err).toMatch(/another cluster.*new, empty prefix/s);

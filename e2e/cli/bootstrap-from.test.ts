@@ -1,9 +1,11 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, jest, test } from "@jest/globals";
 import { listKeys, put } from "./key-value.ts";
-import { MemberProcess } from "./member-process.ts";
+import { METAMASTER, type MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
 
 jest.setTimeout(180_000);
@@ -19,7 +21,7 @@ function memberOfB(
   source = `file://${join(cluster.root, "a")}`,
   target = "",
 ): MemberProcess {
-  const more = `bootstrapFrom:\n  url: ${source}\n  member: beta\n  ${target}`;
+  const more = `bootstrap: { from: { url: "${source}", ${target} } }`;
   return cluster.member(name, { bucket: join(cluster.root, "b"), more });
 }
 
@@ -38,13 +40,18 @@ async function startClusterA(): Promise<{
 const keysOf = async (member: MemberProcess): Promise<readonly string[]> =>
   await listKeys(await member.masterUrl());
 
+async function bootstrapAndRun(member: MemberProcess): Promise<void> {
+  expect(await member.cli("bootstrap")).toMatchObject({ code: 0 });
+  member.startKeyValueMaster();
+  await member.untilRole("Primary");
+}
+
 test("a cluster starts with the state of another, and the two are independent from then on", async () => {
   const { alpha, rows } = await startClusterA();
   const [gamma, beta] = [memberOfB("gamma"), memberOfB("beta")];
   gamma.startKeyValueMaster();
-  await gamma.untilRole("Standby");
-  beta.startKeyValueMaster();
-  await beta.untilRole("Primary");
+  await gamma.untilProblem("Sync", "ClusterNotFounded", /metamaster bootstrap/);
+  await bootstrapAndRun(beta);
   expect(await keysOf(beta)).toEqual(rows);
   await put(await beta.masterUrl(), "b", "of B");
   await put(await alpha.masterUrl(), "a-later", "of A");
@@ -62,6 +69,7 @@ test("a cluster starts with the state of another, and the two are independent fr
   await gamma.end();
   await beta.untilRole("Primary");
   expect(await keysOf(beta)).toEqual([...rows, "b"]);
+  expect((await gamma.cli("bootstrap")).err).toContain("ClusterExists");
 });
 
 test("a bootstrap to a time that is killed several times still copies the rows up to it", async () => {
@@ -69,50 +77,51 @@ test("a bootstrap to a time that is killed several times still copies the rows u
   const time = new Date().toISOString();
   await sleep(2);
   await put(await alpha.masterUrl(), "later", "of A");
-  const beta = memberOfB("beta", undefined, `time: ${time}`);
+  const beta = memberOfB("beta", undefined, `time: "${time}"`);
   for (let kill = 1; kill <= KILLS; kill++) {
-    beta.startKeyValueMaster();
+    const command = spawn(process.execPath, [METAMASTER, "bootstrap", "--config", beta.config]);
+    const ended = once(command, "exit");
     await sleep(kill * 120);
-    await beta.end();
+    command.kill("SIGKILL");
+    await ended;
   }
-  beta.startKeyValueMaster();
-  await beta.untilRole("Primary");
+  await bootstrapAndRun(beta);
   expect(await keysOf(beta)).toEqual(rows);
   expect(existsSync(join(beta.data, ".metamaster/clone"))).toBe(false);
 });
 
-test("a member waits for a source that is still empty", async () => {
+test("a mistyped source founds nothing", async () => {
   mkdirSync(join(cluster.root, "a"));
-  const beta = memberOfB("beta");
-  beta.startKeyValueMaster();
-  await beta.untilStatusShows(/file:.* holds no cluster.*does not start an empty cluster/s);
-  expect(await beta.status()).toMatchObject({ role: "Syncing", masterRunning: false, epoch: 0 });
+  expect((await memberOfB("beta").cli("bootstrap")).err).toMatch(/file:.* holds no cluster/);
+  expect(readdirSync(join(cluster.root, "b"), { recursive: true })).not.toContain("cluster.json");
+});
+
+test("no member begins without the copy, and a failed bootstrap can be corrected", async () => {
   const { rows } = await startClusterA();
-  await beta.untilRole("Primary");
-  const found = await keysOf(beta);
-  // Beta copied what was durable at its next attempt.
-  expect(rows.slice(0, found.length)).toEqual(found);
+  const beta = memberOfB("beta");
+  const failed = await beta.cli("bootstrap", "--set", "bootstrap.from.slot=99999");
+  expect(failed).toMatchObject({ code: 1, err: expect.stringContaining("99999") });
+  const gamma = cluster.member("gamma", { bucket: join(cluster.root, "b") });
+  for (const member of [beta, gamma]) member.startKeyValueMaster();
+  for (const member of [beta, gamma]) await member.untilStatusShows(/for the first upload/);
+  await beta.stop();
+  await bootstrapAndRun(beta);
+  expect(await keysOf(beta)).toEqual(rows);
 });
 
 test("a member that lost the copied state copies it again only when an operator allows it", async () => {
   const { rows } = await startClusterA();
   const beta = memberOfB("beta");
-  beta.startKeyValueMaster();
-  await beta.untilRole("Primary");
-  await beta.end();
-  rmSync(join(cluster.root, "b"), { recursive: true });
-  mkdirSync(join(cluster.root, "b"));
+  expect(await beta.cli("bootstrap")).toMatchObject({ code: 0 });
   rmSync(beta.database, { recursive: true });
-  const own = join(beta.data, ".metamaster");
-  for (const name of readdirSync(own))
-    if (name !== "cloned.json") rmSync(join(own, name), { recursive: true });
   beta.startKeyValueMaster();
-  await beta.untilStatusShows(
+  await beta.untilStatusShows(/for the first upload/);
+  await beta.stop();
+  expect((await beta.cli("bootstrap")).err).toMatch(
     /held the restored state of file:.*databases are gone.*remove .*cloned\.json/s,
   );
-  expect(await beta.status()).toMatchObject({ role: "Syncing", masterRunning: false, epoch: 0 });
-  rmSync(join(own, "cloned.json"));
-  await beta.untilRole("Primary");
+  rmSync(join(beta.data, ".metamaster/cloned.json"));
+  await bootstrapAndRun(beta);
   expect(await keysOf(beta)).toEqual(rows);
 });
 
@@ -121,10 +130,8 @@ test("a bootstrap does not overwrite existing databases", async () => {
   const beta = memberOfB("beta");
   mkdirSync(beta.database, { recursive: true });
   writeFileSync(join(beta.database, "CURRENT"), "MANIFEST-000001\n");
-  beta.startKeyValueMaster();
-  await beta.untilRole("Halted");
-  await beta.untilLogs(
-    /data\/meta\/CURRENT already exists.*only copy.*use an empty data directory/,
+  expect((await beta.cli("bootstrap")).err).toMatch(
+    /data\/meta\/CURRENT already exists.*only copy.*use an empty data directory/s,
   );
 });
 
@@ -133,5 +140,5 @@ test.each([
   ["a prefix within its own", (own: string) => `${own}/inner`, "overlaps with bucket.url"],
 ])("a cluster can't start from %s", async (_what, sourceOf, error) => {
   const beta = memberOfB("beta", sourceOf(`file://${join(cluster.root, "b")}`));
-  expect((await beta.cli("config", "explain")).err).toContain(error);
+  expect((await beta.cli("bootstrap")).err).toContain(error);
 });

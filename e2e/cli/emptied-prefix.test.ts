@@ -49,11 +49,10 @@ test("a reader of changes ends when its cluster is recovered from a backup in th
   const cursor = /--after (\S+)/.exec((await alpha.cli("changes")).err)![1]!;
   for (const name of readdirSync(folder)) rmSync(join(folder, name), { recursive: true });
 
-  const from = JSON.stringify({ url: `file://${backups}`, member: "beta" });
-  const beta = await cluster.start("beta", "Primary", {
-    more: `bootstrapFrom: ${from}`,
-    lease: "15s",
-  });
+  const beta = cluster.member("beta", { more, lease: "15s" });
+  await outputOf(beta, "bootstrap", "--backup", "latest");
+  beta.startKeyValueMaster();
+  await beta.untilRole("Primary");
   await until("the reader fails", () => reader.err.includes("HistoryReplaced"));
   expect((await reader.exited)[0]).toBe(1);
   expect(await beta.cli("changes", "--after", cursor, "--follow")).toMatchObject({

@@ -36,7 +36,7 @@ test("a member waits on an empty prefix, and the history begins with the founder
   expect(await found(alpha)).toBe(await found(alpha));
   await expect(found(beta)).rejects.toMatchObject({ code: "ClusterExists" });
   await beta.untilRole("Standby");
-  // As in a resource, it has `bootstrap: New`.
+  // As in a resource, it has `bootstrap.type: New`.
   const gamma = cluster.member("gamma");
   gamma.startKeyValueMaster();
   await until("gamma waits, too", async () => {

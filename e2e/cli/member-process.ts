@@ -87,7 +87,7 @@ export class MemberProcess {
       "dataDirectory: data",
       "bucket:",
       ...(store === undefined ? [`  url: file://${bucket}`] : storeLines(store)),
-      ...(founds ? ["bootstrap: New"] : []),
+      ...(founds ? ["bootstrap: { type: New }"] : []),
       "failover:",
       ...Object.entries(failover).map(([key, value]) => `  ${key}: ${value}`),
       "http:",

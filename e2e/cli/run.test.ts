@@ -116,7 +116,7 @@ test("the command line covers the life of a cluster, from the first write to a r
   // Another cluster adopts the restored directory with all rows.
   const beta = cluster.member("beta", {
     bucket: join(cluster.root, "bucket2"),
-    more: "bootstrap: adopt\n",
+    more: "bootstrap: { type: adopt }\n",
   });
   execFileSync("cp", ["-r", target, beta.data]);
   beta.startKeyValueMaster();

@@ -118,7 +118,7 @@ function testStore(name: ServerName): void {
     expect(await cli(beta, "restore", "--to", target)).toMatchObject({ code: 0 });
     const gamma = cluster.member("gamma", {
       bucket: join(cluster.root, "another"),
-      more: "bootstrap: Adopt\n",
+      more: "bootstrap: { type: Adopt }\n",
     });
     cpSync(target, gamma.data, { recursive: true });
     gamma.startKeyValueMaster();

@@ -52,7 +52,7 @@ export class DemoMember {
         `dataDirectory: ${join(directory, "data")}`,
         "bucket:",
         `  url: file://${join(root, "bucket")}`,
-        "bootstrap: New",
+        "bootstrap: { type: New }",
         "peer:",
         "  address: 127.0.0.1:0",
         "health:",

@@ -168,7 +168,7 @@ export interface Profile {
   readonly foreignMember: boolean;
   /**
    * The first member has databases from before the cluster existed, and every member has
-   * `bootstrap: adopt`.
+   * `bootstrap.type: Adopt`.
    */
   readonly adoption: Adoption | undefined;
   /** Bytes of tables flip at rest, and members verify their tables. */

@@ -79,7 +79,7 @@ export class ScaleRun {
       }),
     );
     await step("The first upload", async () => {
-      cluster.start(first, "METAMASTER_BOOTSTRAP=Adopt");
+      cluster.start(first, "METAMASTER_BOOTSTRAP_TYPE=Adopt");
       await cluster.until("the first checkpoint is in the bucket", async () => {
         if (!first.member.isRunning) throw new Error("The first sidecar has exited.");
         return (await first.member.status())?.ship?.lastCheckpointSlot !== undefined;

@@ -30,13 +30,15 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
     bucket: storeSettings(bucket, "main"),
     databases: spec.databases,
     exclude: spec.exclude,
-    bootstrap: bootstrap.type,
-    bootstrapFrom: from && {
-      ...storeSettings(from, "source"),
-      slot: from.slot,
-      time: from.time,
-      backup: from.backup,
-      member: podName(cluster, 0),
+    bootstrap: {
+      type: bootstrap.type,
+      from: from && {
+        ...storeSettings(from, "source"),
+        slot: from.slot,
+        time: from.time,
+        backup: from.backup,
+        member: podName(cluster, 0),
+      },
     },
     gate: spec.gate,
     watchdogSocket: WATCHDOG_SOCKET,

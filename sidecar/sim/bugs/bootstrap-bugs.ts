@@ -33,12 +33,12 @@ export function bootstrapIgnoresSlot(): PlantedBug {
   };
 }
 
-/** If the source is unusable, the cluster starts empty. */
+/** If the source lacks the slot, the cluster starts empty. */
 export function bootstrapOrStartEmpty(): PlantedBug {
   return {
     scenario: "Bootstrap",
-    adjust: (profile) => cloning(profile, { outage: "Away", outageMs: 0, source: "Running" }),
-    config: (config) => ({ ...config, bootstrap: "New" }),
+    adjust: (profile) => cloning(profile, { outage: "None", slotShare: 1000, source: "Running" }),
+    replication: (replication) => ({ ...replication, isFounder: true }),
     copyState: (run) => async (deps, signal) => {
       try {
         await run(deps, signal);

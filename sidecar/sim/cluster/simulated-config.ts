@@ -68,12 +68,12 @@ function memberConfigOf(deps: Simulated): MemberConfig {
   const { name, nonce, profile } = deps;
   const { leaseMs, successor, ship } = profile;
   const defaults = defaultMemberConfig({ member: name, nonce }, leaseMs);
-  const adopts = profile.adoption !== undefined || deps.bootstrapFrom !== undefined;
+  const type = profile.adoption === undefined ? "New" : "Adopt";
   // Only a master that waits for barriers makes the primary track its adoption.
-  const durability = adopts ? "OnSync" : "Async";
+  const durability = type === "Adopt" || deps.bootstrapFrom !== undefined ? "OnSync" : "Async";
   const common: MemberConfig = {
     ...defaults,
-    bootstrap: adopts ? "Adopt" : "New",
+    bootstrap: deps.bootstrapFrom === undefined ? type : undefined,
     settings: { ...defaults.settings, election: profile.election, durability },
     successor:
       successor === undefined

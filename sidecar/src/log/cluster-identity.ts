@@ -15,12 +15,15 @@ const CLUSTER_FORMAT = 1;
 const CLUSTER_BYTES_MAX = 4096;
 const URL_PATTERN = /^[a-z0-9]+:\/\/[\x21-\x7e]{1,2000}$/;
 
+/** Where the first data of a new cluster comes from. */
+export type Origin = Pick<ClusterIdentity, "hasFounder" | "continues">;
+
 export interface ClusterDeps {
   readonly bucket: Bucket;
   readonly clock: Clock;
   readonly random: Random;
   /** Awaited before the first put. Throws if the caller may not found a cluster. */
-  readonly beforeCreation?: (signal: AbortSignal) => Promise<void>;
+  readonly beforeCreation?: (signal: AbortSignal) => Promise<Origin | void>;
   /** Marks a data directory as the founder. Comes before the put, so that a crash leaves one. */
   readonly saveFounder?: (uid: string) => Promise<void>;
 }
@@ -82,7 +85,7 @@ export async function readCluster(
       "BackupPrefixRefused",
       `${bucket.url} has the backups of the cluster ${found.name}, so it can't be \`bucket.url\`.`,
       {
-        hint: "To read the backups, set it as `backup.bucket.url`, and run `metamaster restore --backup latest`. To start a cluster from them, set it as `bootstrapFrom.url`, and use an empty prefix as `bucket.url`.",
+        hint: "To read the backups, set it as `backup.bucket.url`, and run `metamaster restore --backup latest`. To start a cluster from them, set it as `bootstrap.from.url`, and use an empty prefix as `bucket.url`.",
       },
     );
   }
@@ -123,7 +126,7 @@ export async function createCluster(
       { details: { expected } },
     );
   }
-  await beforeCreation?.(signal);
+  const origin = await beforeCreation?.(signal);
   // Another uid would stop a healthy primary.
   const known = await findHistory(bucket, signal);
   if (known !== undefined) {
@@ -138,6 +141,7 @@ export async function createCluster(
     createdAt: new Date(clock.wallMs()).toISOString(),
     ...(location === undefined ? {} : { url: canonicalUrl(location.url) }),
     ...(saveFounder === undefined ? {} : { hasFounder: true }),
+    ...origin,
   };
   await saveFounder?.(mine.uid);
   // Another member may have been faster, so the stored identity counts.

@@ -20,7 +20,7 @@ export interface ClusterIdentity {
   readonly name: string;
   readonly uid: string;
   readonly createdAt: string;
-  /** The history begins with one data directory, so `bootstrap: New` has no effect. */
+  /** The history begins with one data directory, so `bootstrap.type: New` has no effect. */
   readonly hasFounder?: boolean;
   /** The prefix has the backups of this cluster, and no log. */
   readonly hasBackups?: boolean;

@@ -60,6 +60,8 @@ export interface Replication {
   readonly recoveryWriter: RecoveryWriter;
   /** The cluster was founded for this data directory, so the history begins with its contents. */
   readonly isFounder?: boolean;
+  /** The history begins with the copy of `bootstrap.from` in this data directory, never empty. */
+  readonly isCopy?: boolean;
   /** Must pass before this member claims. */
   readonly conformance: BucketConformance;
   readonly standbyAnswers: StandbyAnswers;

@@ -75,7 +75,9 @@ test("each container mounts only the Secrets of the stores that it uses", () => 
 
 test("bootstrap.from reaches the members with its own store", () => {
   expect(parse(sidecarConfig(cluster))).toMatchObject({
-    bootstrapFrom: { backup: "latest", credentialsDirectory: "/etc/metamaster-source-credentials" },
+    bootstrap: {
+      from: { backup: "latest", credentialsDirectory: "/etc/metamaster-source-credentials" },
+    },
   });
 });
 

@@ -37,19 +37,25 @@ export const logErrorCodes = {
     meaning:
       "This member's data belongs to a cluster, or the bucket has a log, but `cluster.json` is missing.",
     remedy:
-      "Check `bucket.url`. If only `cluster.json` is lost, a running primary stores it again within about 30 s; otherwise restore it from the bucket's versions. If all contents are lost, move `.metamaster/state.json` away and start one member with `bootstrap: Adopt`.",
+      "Check `bucket.url`. If only `cluster.json` is lost, a running primary stores it again within about 30 s; otherwise restore it from the bucket's versions. If all contents are lost, move `.metamaster/state.json` away and start one member with `bootstrap.type: Adopt`: its disk is newer than any backup (docs/operations/recovery.md).",
   },
   ClusterNameDiffers: {
     kind: "invalid",
     meaning: "The prefix belongs to a cluster with another name.",
     remedy:
-      "Check `bucket.url`. To join that cluster, use its name as `cluster`, or as the name of the resource. To copy its data into a cluster with a new name, use another prefix and `bootstrapFrom`.",
+      "Check `bucket.url`. To join that cluster, use its name as `cluster`, or as the name of the resource. To copy its data into a cluster with a new name, use another prefix and `bootstrap.from`.",
   },
   ClusterNotFounded: {
     kind: "transient",
     meaning: "The prefix holds no cluster, and this member may not found one.",
     remedy:
-      "Check `bucket.url`, and that a shared folder is mounted. To found a new cluster, use `metamaster init`, or start one member once with `--set bootstrap=New`.",
+      "Check `bucket.url`, and that a shared folder is mounted. To found a new cluster, use `metamaster init`, or start one member once with `--set bootstrap.type=New`.",
+  },
+  HistoryLost: {
+    kind: "transient",
+    meaning: "The prefix holds no cluster, but there are backups. No empty cluster is founded.",
+    remedy:
+      "Check `bucket.url`, and that a shared folder is mounted. If the bucket is lost, stop one member and run `metamaster bootstrap --backup latest` there, or add `bootstrap: { from: { backup: latest } }` to the resource: see docs/operations/recovery.md. To start empty, use another prefix for the backups.",
   },
   Fenced: {
     kind: "fenced",

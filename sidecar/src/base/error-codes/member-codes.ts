@@ -35,7 +35,7 @@ export const memberErrorCodes = {
     meaning:
       "The primary has another `election.type`, so this standby can't tell whether it is alive.",
     remedy:
-      "Give all members the same type. To move from `Log` to `Lease`, stop the members with `Log`. In the other direction, use a new prefix with `bootstrapFrom`.",
+      "Give all members the same type. To move from `Log` to `Lease`, stop the members with `Log`. In the other direction, use a new prefix with `bootstrap.from`.",
   },
   FailureRepeated: {
     kind: "invalid",

@@ -13,7 +13,7 @@ export const replicaErrorCodes = {
   AdoptionRefused: {
     kind: "invalid",
     meaning: "The data directory has files, but the bucket has no log.",
-    remedy: `To start the cluster with these files, set \`bootstrap: Adopt\`, or \`exclude\` them if they are no data. ${startEmpty("To start without them")}`,
+    remedy: `To start the cluster with these files, set \`bootstrap.type: Adopt\`, or \`exclude\` them if they are no data. ${startEmpty("To start without them")}`,
   },
   ApplyPending: {
     kind: "transient",
@@ -29,13 +29,13 @@ export const replicaErrorCodes = {
   BootstrapEmptied: {
     kind: "transient",
     meaning:
-      "This cluster starts from another one (`bootstrapFrom`), but the restored databases are gone from this member's disk.",
+      "This cluster starts from another one (`bootstrap.from`), but the restored databases are gone from this member's disk.",
     remedy:
       "Put the databases back, or remove `.metamaster/cloned.json` to restore them again. No other member can start the cluster.",
   },
   BootstrapSourceUnusable: {
     kind: "transient",
-    meaning: "The cluster that this one starts from (`bootstrapFrom`) can't be restored.",
+    meaning: "The cluster that this one starts from (`bootstrap.from`) can't be restored.",
     remedy: "MetaMaster retries, and does not start an empty cluster instead.",
   },
   CheckpointUnsettled: {
@@ -164,7 +164,7 @@ export const replicaErrorCodes = {
   NotInHistory: {
     kind: "invalid",
     meaning: "The disk holds databases, but the bucket has nothing yet to compare them with.",
-    remedy: `MetaMaster retries, and compares them after the primary's first checkpoint. To start a cluster with these databases, use an empty prefix and set \`bootstrap: Adopt\` on every member. ${startEmpty("To join without them")}`,
+    remedy: `MetaMaster retries, and compares them after the primary's first checkpoint. To start a cluster with these databases, use an empty prefix and set \`bootstrap.type: Adopt\` on every member. ${startEmpty("To join without them")}`,
   },
   PathBlocked: {
     kind: "invalid",

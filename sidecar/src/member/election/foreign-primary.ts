@@ -144,7 +144,7 @@ export class ForeignPrimary {
       return copyError(this.#last, this.#location, this.#isMoveRequested ? seconds : undefined);
     if (this.#election === "Log") {
       const hint =
-        "To continue the cluster outside Kubernetes, stop it there. Then start it here on a new prefix, with `bootstrapFrom`.";
+        "To continue the cluster outside Kubernetes, stop it there. Then start it here on a new prefix, with `bootstrap.from`.";
       return electionDiffers(this.#last, hint);
     }
     if (hasReleased) return undefined;

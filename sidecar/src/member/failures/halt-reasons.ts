@@ -36,7 +36,7 @@ export const haltReasons = {
   },
   AdoptionRefused: {
     meaning: "The data directory has files, but the bucket has no history.",
-    remedy: `To start the cluster with these files, set \`bootstrap: Adopt\`, or \`exclude\` them if they are no data. ${startEmpty("To start without them")} Then restart this member.`,
+    remedy: `To start the cluster with these files, set \`bootstrap.type: Adopt\`, or \`exclude\` them if they are no data. ${startEmpty("To start without them")} Then restart this member.`,
   },
   ForeignDatabase: {
     meaning:

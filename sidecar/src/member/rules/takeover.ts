@@ -58,7 +58,7 @@ function whyNoMaster(facts: CandidateFacts): Error | undefined {
   // Shipping its own last writes needs no master, and they would go to quarantine if another member
   // claimed. An undo needs none either.
   if (isOwnEpoch(facts) || (facts.hasUndo && imageFiles > 0)) return undefined;
-  // Only with `bootstrap: New` may the history begin empty.
+  // Only with `bootstrap.type: New` may the history begin empty.
   const hasData = reconciled === "Adoptable" || reconciled === "Ahead" || imageFiles > 0;
   if (hasData || bootstrap === "New") return facts.masterError;
   return new MetaMasterError(

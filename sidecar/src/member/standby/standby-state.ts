@@ -84,9 +84,10 @@ export class Standby {
     const { reconciled, image, stale } = this.tracker;
     const nowMs = deps.clock.monotonicMs();
     const ofOthers = replication.reader.cluster.hasFounder === true ? undefined : config.bootstrap;
+    const adopts = replication.isCopy === true ? "Adopt" : ofOthers;
     return {
       reconciled,
-      bootstrap: replication.isFounder === true ? "New" : ofOthers,
+      bootstrap: replication.isFounder === true ? "New" : adopts,
       imageFiles: image.files.size,
       steppedDown: memory.steppedDown,
       hasUndo: undos.waiting !== undefined,

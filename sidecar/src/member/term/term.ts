@@ -235,7 +235,8 @@ export class Term implements Primary {
     this.#primaryTasks = this.adoption === undefined ? tasks : [...tasks, this.adoption];
     void this.track(this.#shipWithTasks(shipper));
     // A first upload can take hours, and the master serves in the meantime.
-    const adopts = config.bootstrap === "Adopt" || this.#context.replication.isFounder === true;
+    const { isFounder, isCopy } = this.#context.replication;
+    const adopts = config.bootstrap === "Adopt" || isFounder === true || isCopy === true;
     if (ahead && !(adopts && image.files.size === 0)) {
       deps.logger.info(
         { epoch: this.epoch },

@@ -28,7 +28,7 @@ describe("with an empty log", () => {
     expect(await world.member("a").reconcile()).toEqual({ state: "Empty" });
   });
 
-  test("a database is refused, or adopted with `bootstrap: Adopt`", async () => {
+  test("a database is refused, or adopted with `bootstrap.type: Adopt`", async () => {
     const member = world.member("a");
     const database = await member.create();
     await database.put(10);

@@ -6,8 +6,8 @@ export type Reconciled =
   /** The log and the disk are empty. The member waits to be elected. */
   | { readonly state: "Empty" }
   /**
-   * The log has no files, the disk has databases, and `bootstrap: Adopt` is set. The next claim
-   * ships them. `image` is empty, or has only claims of this member.
+   * The log has no files, the disk has databases, and `bootstrap.type: Adopt` is set. The next
+   * claim ships them. `image` is empty, or has only claims of this member.
    */
   | { readonly state: "Adoptable"; readonly image: ImageState }
   /** The disk holds exactly `image`. */

@@ -39,9 +39,7 @@ test("a log without files doesn't keep a member from copying the other cluster",
 
 test("a cluster with files isn't replaced by a copy", async () => {
   await world.primary();
-  const member = world.member("b");
-  await copy(member);
-  expect(member.logged.has("warn", "remove the setting")).toBe(true);
+  await expect(copy()).resolves.toBeUndefined();
 });
 
 test.each(["whole", "cloned"] as const)(

@@ -5,7 +5,7 @@ import type { ClusterLocation } from "../../log/cluster-location.ts";
 import { startEmpty } from "../../base/only-copy.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
-import type { LogReader, SnapshotReader } from "../../log/log-types.ts";
+import type { ClusterIdentity, LogReader, SnapshotReader } from "../../log/log-types.ts";
 import { DiskImage } from "../disk/disk-image.ts";
 import type { Layout } from "../disk/files/layout.ts";
 import { findData, listDataDirectory } from "../disk/local-files.ts";
@@ -17,10 +17,10 @@ import { StateStore } from "../disk/local-state.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { removeNamed, removeOwn } from "../disk/files/own-folders.ts";
 
-/** The setting `bootstrapFrom`. */
+/** The setting `bootstrap.from`. */
 export interface CloneSource {
-  /** The member that restores the other cluster's state. */
-  readonly member: string;
+  /** The member that restores the other cluster's state. Undefined: `metamaster bootstrap` does. */
+  readonly member: string | undefined;
   readonly url: string;
   /** At most one of these three. None: the newest state. */
   readonly slot?: number | undefined;
@@ -46,7 +46,7 @@ export interface CloneDeps {
   /** This member's own directory and cluster. */
   readonly replica: ReplicaDeps;
   readonly snapshots: SnapshotReader;
-  /** Undefined if `bootstrapFrom` is not set. */
+  /** Undefined if `bootstrap.from` is not set. */
   readonly source: CloneSource | undefined;
   openSource(source: CloneSource, layout: Layout, signal: AbortSignal): Promise<OpenSource>;
 }
@@ -59,6 +59,7 @@ interface Cloning extends CloneDeps {
 /** Errors of this machine, not of the source. */
 const LOCAL_CODES = ["DiskFull", "FileSystemFailure", "FileDenied"] as const;
 const ENTRIES_MAX = 10_000;
+const RECORD_BYTES_MAX = 65_536;
 
 /**
  * Restores another cluster's state into this member's empty directory, as the first state of a new
@@ -70,35 +71,32 @@ export async function clone(deps: CloneDeps, signal: AbortSignal): Promise<void>
   const { replica, source, logger } = deps;
   const { fs } = replica;
   const folders = new CloneFolders(replica.folders);
-  if (source !== undefined && source.member !== deps.member) {
-    const who = `the member ${source.member} (bootstrapFrom.member)`;
-    logger.info({}, `If this cluster has no data yet, it waits until ${who} has restored it.`);
-  }
   if ((await fs.stat(folders.cloned)) !== undefined) {
     // Already done. A power failure may have brought back leftovers.
     await removeClone(fs, folders);
     if (source !== undefined && (await isEmptied(deps, source, signal)))
       throw bootstrapEmptied(source, folders);
     await checkSameSource(deps, folders.cloned, signal);
-    warnIfSet(deps);
     return;
   }
   if ((await fs.stat(folders.whole)) === undefined) {
     const cloning = source && { ...deps, source, folders };
     if (cloning === undefined || !(await isWanted(cloning, signal))) {
-      // Remove what an earlier run may have restored.
-      await removeClone(fs, folders);
-      warnIfSet(deps);
+      // An interrupted restore can continue as long as the cluster has not begun without it.
+      const isLeft = (await fs.stat(folders.root)) !== undefined;
+      if (isLeft && (await hasContent(replica.reader, deps.snapshots, signal)))
+        await removeClone(fs, folders);
       return;
     }
-    await fetchSource(cloning, signal);
+    await usingSource(cloning.source, signal, () => restoreFrom(cloning, signal));
   } else await checkSameSource(deps, folders.whole, signal);
   const disk = new DiskImage(replica, new Map());
   await moveIn(replica, disk, folders);
   await adaptForMaster(replica, disk, (await listDataDirectory(replica, EMPTY_IMAGE)).databases);
   await disk.sync();
   await disk.staging.clear();
-  await fs.writeFileAtomic(folders.cloned, await fs.readFile(folders.whole, 65_536));
+  const record = { ...(await readRecord(fs, folders.whole)), into: replica.reader.cluster.uid };
+  await fs.writeFileAtomic(folders.cloned, Buffer.from(`${JSON.stringify(record)}\n`));
   await removeClone(fs, folders);
   logger.info({}, "restored the other cluster's state; this cluster starts with it");
 }
@@ -139,32 +137,44 @@ async function mayBegin(
   return state.found === "none" && !(await hasContent(replica.reader, snapshots, signal));
 }
 
-/** With an empty disk and an empty prefix, the setting would start a second cluster. */
-function warnIfSet({ member, source, logger }: CloneDeps): void {
-  if (source?.member !== member) return;
-  logger.warn(
-    { url: source.url },
-    "Not restoring `bootstrapFrom`, because this member or its cluster has data. Without Kubernetes, remove the setting once the cluster runs: with an empty disk and a wrong bucket it starts a second cluster.",
-  );
+/** Whether `clone` has restored this data directory as the first state of this cluster. */
+export async function hasCopyFor(
+  fs: FileSystem,
+  folders: LocalFolders,
+  { uid }: ClusterIdentity,
+): Promise<boolean> {
+  const { cloned } = new CloneFolders(folders);
+  return (await fs.stat(cloned)) !== undefined && (await readRecord(fs, cloned))["into"] === uid;
+}
+
+/** Empty if it is damaged: it only matters until the cluster has begun, and then none does. */
+async function readRecord(fs: FileSystem, path: string): Promise<Record<string, unknown>> {
+  const text = Buffer.from(await fs.readFile(path, RECORD_BYTES_MAX)).toString();
+  try {
+    const record: unknown = JSON.parse(text);
+    return typeof record === "object" ? { ...record } : {};
+  } catch {
+    return {};
+  }
 }
 
 function wantedOf({ url, slot, time, backup }: CloneSource): object {
   return { url, slot, time, backup };
 }
 
-/** Throws `AdoptionRefused` if `bootstrapFrom` has changed before the cluster has started. */
+/** Throws `AdoptionRefused` if `bootstrap.from` has changed before the cluster has started. */
 async function checkSameSource(
   { member, replica, snapshots, source }: CloneDeps,
   recordPath: string,
   signal: AbortSignal,
 ): Promise<void> {
   if (source?.member !== member) return;
-  const record = Buffer.from(await replica.fs.readFile(recordPath, 65_536)).toString();
+  const record = Buffer.from(await replica.fs.readFile(recordPath, RECORD_BYTES_MAX)).toString();
   if (record.includes(JSON.stringify(wantedOf(source)))) return;
   if (await hasContent(replica.reader, snapshots, signal)) return;
   throw new MetaMasterError(
     "AdoptionRefused",
-    `\`bootstrapFrom\` has changed since this directory was restored: ${record.trim()}`,
+    `\`bootstrap.from\` has changed since this directory was restored: ${record.trim()}`,
     {
       hint: `To start with the restored state, change the setting back. ${startEmpty("To restore the other one")}`,
       details: { path: recordPath },
@@ -188,13 +198,22 @@ async function isEmptied(
 async function isWanted(parts: Cloning, signal: AbortSignal): Promise<boolean> {
   const { source, replica } = parts;
   if (!(await mayBegin(parts, source, signal))) return false;
+  await checkNoData(replica, source);
+  return true;
+}
+
+/** Throws `AdoptionRefused` (invalid) if the data directory has files. */
+export async function checkNoData(
+  replica: Parameters<typeof findData>[0],
+  source: CloneSource,
+): Promise<void> {
   const taken = (await findData(replica))[0]?.local;
-  if (taken === undefined) return true;
+  if (taken === undefined) return;
   throw new MetaMasterError(
     "AdoptionRefused",
-    `This cluster starts from ${source.url} (bootstrapFrom), but ${taken} already exists. MetaMaster changed nothing.`,
+    `This cluster starts from ${source.url} (bootstrap.from), but ${taken} already exists. MetaMaster changed nothing.`,
     {
-      hint: `To start the cluster with the existing data, remove \`bootstrapFrom\` and set \`bootstrap: Adopt\`. ${startEmpty("To start from the other cluster")}`,
+      hint: `To start the cluster with the existing data, remove \`bootstrap.from\` and set \`bootstrap.type: Adopt\`. ${startEmpty("To start from the other cluster")}`,
       details: { path: taken },
     },
   );
@@ -204,7 +223,7 @@ async function isWanted(parts: Cloning, signal: AbortSignal): Promise<boolean> {
  * True if the log has any files. Entries of a term that failed before its first checkpoint have
  * none.
  */
-async function hasContent(
+export async function hasContent(
   reader: LogReader,
   snapshots: SnapshotReader,
   signal: AbortSignal,
@@ -222,15 +241,18 @@ async function hasContent(
  * Reports every error of the source as transient, because it can be fixed. MetaMaster must not
  * start an empty cluster instead.
  */
-async function fetchSource(cloning: Cloning, signal: AbortSignal): Promise<void> {
-  const { source } = cloning;
+export async function usingSource<T>(
+  source: CloneSource,
+  signal: AbortSignal,
+  work: () => Promise<T>,
+): Promise<T> {
   try {
-    await restoreFrom(cloning, signal);
+    return await work();
   } catch (error) {
     if (signal.aborted || hasCode(error, ...LOCAL_CODES)) throw error;
     throw new MetaMasterError(
       "BootstrapSourceUnusable",
-      `${source.url} (bootstrapFrom) can't be restored: ${messageWithHint(error)}`,
+      `${source.url} (bootstrap.from) can't be restored: ${messageWithHint(error)}`,
       { cause: error, details: { url: source.url } },
     );
   }
@@ -347,9 +369,9 @@ function bootstrapEmptied({ url }: CloneSource, { cloned }: CloneFolders): MetaM
 function sameCluster({ url }: CloneSource): MetaMasterError {
   return new MetaMasterError(
     "ForeignCluster",
-    `${url} is the bucket of this cluster itself (bootstrapFrom.url).`,
+    `${url} is the bucket of this cluster itself (bootstrap.from.url).`,
     {
-      hint: "Set bootstrapFrom.url to another cluster's prefix, or give this cluster an empty prefix in `bucket.url`.",
+      hint: "Set `bootstrap.from.url` to another cluster's prefix, or give this cluster an empty prefix in `bucket.url`.",
     },
   );
 }
@@ -358,6 +380,6 @@ function databasesMissing({ url, slot }: CloneSource): MetaMasterError {
   return new MetaMasterError(
     "HistoryMissing",
     `${url} contains no database${slot === undefined ? "" : ` at slot ${slot}`}.`,
-    { hint: "Check `bootstrapFrom`." },
+    { hint: "Check `bootstrap.from`." },
   );
 }

@@ -80,7 +80,7 @@ export function undoRefused(why: string, hint?: string): MetaMasterError {
 export function roleAwareRefusal(): MetaMasterError {
   return undoRefused(
     "With `gate: RoleAware` the masters of the standbys keep what they have read.",
-    "Start a new cluster from that slot with `bootstrapFrom`.",
+    "Start a new cluster from that slot with `bootstrap.from`.",
   );
 }
 

@@ -1,20 +1,27 @@
 import { probeBucket } from "../../bucket/probe.ts";
-import { openCluster } from "../../log/cluster-identity.ts";
+import { openCluster, type Origin } from "../../log/cluster-identity.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
-import { clone, type CloneDeps } from "../../replica/restore/clone.ts";
+import { ImageLayout } from "../../replica/disk/files/image-layout.ts";
+import { checkNoData, clone, hasCopyFor, usingSource } from "../../replica/restore/clone.ts";
+import type { CloneDeps, CloneSource } from "../../replica/restore/clone.ts";
+import type { LoadedConfig } from "../config/load-config.ts";
+import { sourceBucketOf } from "../config/source-bucket.ts";
 import { ConformanceCheck } from "./conformance-check.ts";
 import { checkMayFound, isFounder } from "./founding.ts";
-import { readCloneSource } from "./open-backups.ts";
+import { checkNoBackups, readCloneSource } from "./open-backups.ts";
 import { historyOf, replicaDeps, type History } from "./open-history.ts";
-import type { Store } from "./store.ts";
-import { wrapped, type ConnectedBucket, type Wiring } from "./wiring.ts";
+import { isRetryable, openStore, type Store, type StoreDeps } from "./store.ts";
+import { wrapped, type ConnectedBucket, type BucketWiring } from "./wiring.ts";
 
 /**
  * One attempt to open this member's cluster in the bucket. Founds the cluster if the prefix is
- * empty and `bootstrap` allows it, and copies the cluster of `bootstrapFrom`.
+ * empty and `bootstrap` allows it, and copies the cluster of `bootstrap.from`.
  */
-export async function connectBucket(wiring: Wiring, signal: AbortSignal): Promise<ConnectedBucket> {
+export async function connectBucket(
+  wiring: BucketWiring,
+  signal: AbortSignal,
+): Promise<ConnectedBucket> {
   const { config, system, logger } = wiring;
   const store = await wiring.openStore();
   const failed = new AbortController();
@@ -22,12 +29,14 @@ export async function connectBucket(wiring: Wiring, signal: AbortSignal): Promis
     const conformance = conformanceOf(wiring, store, failed.signal);
     const check = (inner: AbortSignal): Promise<void> => conformance.attempt(inner);
     // Nothing is written to a bucket that has not passed the check.
-    if (config.bootstrapFrom !== undefined) await check(signal);
+    if (config.bootstrapFrom?.member !== undefined) await check(signal);
     const folders = new LocalFolders(config.ship.layout.dataDirectory);
     const local = await new StateStore(system.fs, folders).read();
-    const beforeCreation = async (inner: AbortSignal): Promise<void> => {
+    const beforeCreation = async (inner: AbortSignal): Promise<Origin> => {
       await checkMayFound(wiring, store.retrying.url, inner);
       await check(inner);
+      const source = config.bootstrapFrom;
+      return source === undefined ? {} : await originOf(wiring, source, inner);
     };
     const uid = local.found === "state" ? local.state.cluster : undefined;
     const cluster = await openCluster(
@@ -37,7 +46,12 @@ export async function connectBucket(wiring: Wiring, signal: AbortSignal): Promis
     );
     const history = historyOf(store, cluster, system, logger, config.segmentSlots);
     await wrapped(wiring, "clone", clone)(cloneDepsOf(wiring, history), signal);
-    return { history, conformance, isFounder: await isFounder(system.fs, folders, cluster) };
+    return {
+      history,
+      conformance,
+      isFounder: await isFounder(system.fs, folders, cluster),
+      isCopy: await hasCopyFor(system.fs, folders, cluster),
+    };
   } catch (error) {
     failed.abort(error);
     await store.once.close();
@@ -45,12 +59,51 @@ export async function connectBucket(wiring: Wiring, signal: AbortSignal): Promis
   }
 }
 
+/** The stores of a configuration. `watcher` sees the requests to the cluster's own. */
+export function storesOf(
+  config: LoadedConfig["config"],
+  deps: Pick<BucketWiring, "system" | "logger" | "problems">,
+  watcher?: StoreDeps["watcher"],
+): Pick<BucketWiring, "openStore" | "checkNoBackups" | "isRetryable"> {
+  const { system, logger, problems } = deps;
+  return {
+    openStore: (url) => {
+      const bucket = url === undefined ? undefined : sourceBucketOf(config);
+      return bucket === undefined
+        ? openStore(config, system, logger, { problems, watcher })
+        : openStore({ ...config, bucket }, system, logger, { problems });
+    },
+    checkNoBackups: (signal) => checkNoBackups(config, deps, signal),
+    isRetryable: (error) => isRetryable(error, config.bucket),
+  };
+}
+
+/** Finds the source before anything is founded, so that a mistake in it can be corrected. */
+async function originOf(
+  wiring: BucketWiring,
+  source: CloneSource,
+  signal: AbortSignal,
+): Promise<Origin> {
+  const { layout } = wiring.config.ship;
+  await checkNoData({ ...wiring.system, layout: new ImageLayout(layout) }, source);
+  return await usingSource(source, signal, async () => {
+    const store = await wiring.openStore(source.url);
+    const { backups } = await readCloneSource(store, source, wiring, signal);
+    try {
+      const continues = await backups?.continuation(signal);
+      return { hasFounder: true, ...(continues && { continues }) };
+    } finally {
+      await store.once.close();
+    }
+  });
+}
+
 function conformanceOf(
-  wiring: Wiring,
+  wiring: BucketWiring,
   { once, onRetry }: Store,
   signal: AbortSignal,
 ): ConformanceCheck {
-  const { system, logger, isRetryable } = wiring;
+  const { system, logger } = wiring;
   const probe = wrapped(wiring, "probe", async (inner) => {
     const { url, steps } = await probeBucket(once, { ...system, onRetry }, inner);
     logger.info({ url, steps: steps.length }, `the bucket ${url} passed its conformance check`);
@@ -58,12 +111,12 @@ function conformanceOf(
   return new ConformanceCheck({
     ...system,
     problems: wiring.problems.until(signal),
-    isRetryable,
+    isRetryable: wiring.isRetryable,
     probe,
   });
 }
 
-function cloneDepsOf(wiring: Wiring, own: History): CloneDeps {
+function cloneDepsOf(wiring: BucketWiring, own: History): CloneDeps {
   const { config, logger } = wiring;
   const { fetch } = config;
   return {

@@ -7,6 +7,8 @@ import { layerConfigOf } from "./layer-config.ts";
 import type { Wiring } from "./wiring.ts";
 
 const BASE = `cluster: demo
+member: a
+election: { type: Lease }
 dataDirectory: data
 bucket: { url: "s3://bucket/demo" }
 `;
@@ -17,24 +19,45 @@ const leases = {
   "no answer from the API server": () => Promise.reject(new Error("unreachable")),
   "no permission yet": () => Promise.reject(new MetaMasterError("KubeAccessDenied", "denied")),
 };
-const settings = [
-  "",
-  "bootstrap: New",
-  "bootstrap: Adopt",
-  'bootstrapFrom: { url: "s3://bucket/other", member: a }',
-];
+const source = 'url: "s3://bucket/other"';
+/** Which backups let a member with each setting found a cluster. */
+const settings = {
+  "{}": [],
+  "{ type: New }": ["none"],
+  "{ type: Adopt }": ["none", "some", "unreadable"],
+  [`{ type: New, from: { ${source}, member: a } }`]: ["none", "some", "unreadable"],
+  [`{ type: New, from: { ${source}, member: b } }`]: [],
+  // It has stayed in the file after `metamaster bootstrap`.
+  [`{ from: { ${source} } }`]: [],
+  [`{ type: New, from: { ${source} } }`]: [],
+};
+const backups = {
+  none: () => Promise.resolve(),
+  some: () => Promise.reject(new MetaMasterError("HistoryLost", "lost")),
+  unreadable: () => Promise.reject(new MetaMasterError("BucketAccessDenied", "denied")),
+};
+const cells = Object.entries(settings).flatMap(([setting, foundsWith]) =>
+  Object.entries(leases).flatMap(([state, read]) =>
+    Object.entries(backups).map(([has, checkNoBackups]) => {
+      const founds = (foundsWith as string[]).includes(has) && state.startsWith("no Lease");
+      return { setting, state, read, has, checkNoBackups, founds };
+    }),
+  ),
+);
 
-test.each(
-  settings.flatMap((each) => Object.entries(leases).map((pair) => [each, ...pair] as const)),
-)("founding needs a request and no earlier cluster: `%s` and %s", async (setting, state, read) => {
-  const { config } = parseConfig(BASE + setting, { file: "f", assignments: [], environment: {} });
-  const lease = (read && { store: { read } as unknown as LeaseStore }) as Wiring["lease"];
-  const wiring = { config: layerConfigOf({ config }, "nonce"), lease };
-  const checked = checkMayFound(wiring, "url", new AbortController().signal);
-  // Any error that is not transient ends the member.
-  const result = await checked.then(
-    () => "founds",
-    (error: unknown) => (isKind(error, "transient") ? "waits" : "ends"),
-  );
-  expect(result).toBe(setting !== "" && state.startsWith("no Lease") ? "founds" : "waits");
-});
+test.each(cells)(
+  "founding needs a request and no earlier cluster: $setting, $state, backups: $has",
+  async ({ setting, read, checkNoBackups, founds }) => {
+    const file = { file: "f", assignments: [], environment: {} };
+    const { config } = parseConfig(`${BASE}bootstrap: ${setting}`, file);
+    const lease = (read && { store: { read } as unknown as LeaseStore }) as Wiring["lease"];
+    const wiring = { config: layerConfigOf({ config }, "nonce"), lease, checkNoBackups };
+    const checked = checkMayFound(wiring, "url", new AbortController().signal);
+    // Any error that is not transient ends the member.
+    const result = await checked.then(
+      () => "founds",
+      (error: unknown) => (isKind(error, "transient") ? "waits" : "ends"),
+    );
+    expect(result).toBe(founds ? "founds" : "waits");
+  },
+);

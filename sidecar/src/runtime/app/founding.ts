@@ -1,4 +1,4 @@
-import { messageWithHint, MetaMasterError } from "../../base/errors.ts";
+import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import { probeBucket } from "../../bucket/probe.ts";
@@ -8,6 +8,7 @@ import type { ClusterIdentity } from "../../log/log-types.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
 import { locationOf } from "./layer-config.ts";
+import { checkNoBackups } from "./open-backups.ts";
 import { openStore } from "./store.ts";
 import type { System } from "./system.ts";
 import type { Wiring } from "./wiring.ts";
@@ -37,8 +38,10 @@ export async function foundCluster(
     const found = await readCluster(bucket, signal);
     if (found?.name === config.cluster && (await isFounder(fs, folders, found))) return found;
     if (found !== undefined) throw clusterExists(bucket.url, found);
-    const beforeCreation = async (): Promise<void> =>
-      void (await probeBucket(once, { ...system, onRetry }, signal));
+    const beforeCreation = async (): Promise<void> => {
+      await checkNoBackups(config, { system, logger }, signal);
+      await probeBucket(once, { ...system, onRetry }, signal);
+    };
     const uid = local.found === "state" ? local.state.cluster : undefined;
     const saveFounder = (founded: string): Promise<void> =>
       fs.writeFileAtomic(folders.founder, Buffer.from(founded));
@@ -65,6 +68,7 @@ export async function checkFoundable(
   try {
     const found = await readCluster(bucket, signal);
     if (found !== undefined) throw clusterExists(bucket.url, found);
+    await checkNoBackups(config, { system, logger }, signal);
     await probeBucket(once, { ...system, onRetry }, signal);
   } finally {
     await once.close();
@@ -87,15 +91,34 @@ export async function isFounder(
  * because members create it only after they have joined one, and it is deleted with the resource.
  */
 export async function checkMayFound(
-  { config, lease }: Pick<Wiring, "config" | "lease">,
+  { config, lease, ...wiring }: Pick<Wiring, "config" | "lease" | "checkNoBackups">,
   url: string,
   signal: AbortSignal,
 ): Promise<void> {
-  if (config.member.bootstrap === undefined) {
-    throw new MetaMasterError(
-      "ClusterNotFounded",
-      `${url} holds no cluster, and this member only joins one.`,
-    );
+  const { member, bootstrap } = config.member;
+  const restorer = config.bootstrapFrom?.member;
+  if (restorer !== undefined && restorer !== member) {
+    throw new MetaMasterError("ClusterNotFounded", `${url} holds no cluster yet.`, {
+      hint: `${restorer} founds it from \`bootstrap.from\`: see its status.`,
+    });
+  }
+  if (restorer === undefined && bootstrap !== "Adopt") {
+    await wiring.checkNoBackups?.(signal).catch((error: unknown) => {
+      signal.throwIfAborted();
+      if (hasCode(error, "HistoryLost")) throw error;
+      throw new MetaMasterError(
+        "ClusterNotFounded",
+        `${url} holds no cluster, and its backups may show that there has been one: ${messageWithHint(error)}`,
+        { cause: error, hint: "Check `bucket.url` and `backup.bucket`." },
+      );
+    });
+    if (bootstrap === undefined) {
+      const hint =
+        config.bootstrapFrom &&
+        "To found it from `bootstrap.from`, stop one member and run `metamaster bootstrap` there.";
+      const message = `${url} holds no cluster, and this member only joins one.`;
+      throw new MetaMasterError("ClusterNotFounded", message, { hint });
+    }
   }
   // A pod can start before its permissions are in force.
   const found = await lease?.store.read(signal).catch((error: unknown) => {
@@ -116,7 +139,7 @@ export async function checkMayFound(
   );
 }
 
-function clusterExists(url: string, { name, createdAt }: ClusterIdentity): MetaMasterError {
+export function clusterExists(url: string, { name, createdAt }: ClusterIdentity): MetaMasterError {
   return new MetaMasterError(
     "ClusterExists",
     `${url} already holds the cluster ${name}, founded at ${createdAt}.`,

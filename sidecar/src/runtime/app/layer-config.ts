@@ -69,10 +69,11 @@ export function layerConfigOf(live: Live, nonce: string, pod?: () => PodPlacemen
 }
 
 function cloneSourceOf(config: Config): CloneSource | undefined {
-  const source = config.bootstrapFrom;
-  if (source === undefined) return undefined;
-  const bucket = sourceBucketOf(config.bucket, source);
-  return { ...source, location: locationOf({ ...config, bucket }) };
+  const { member, slot, time, backup } = config.bootstrap.from ?? {};
+  const bucket = sourceBucketOf(config);
+  if (bucket === undefined) return undefined;
+  const location = locationOf({ ...config, bucket });
+  return { member, url: bucket.url, slot, time, backup, location };
 }
 
 export function bucketConfigOf({ bucket }: Config): BucketConfig {
@@ -111,7 +112,8 @@ function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): Me
   const host = hostname();
   return {
     ...defaultMemberConfig({ member, nonce }, failover.leaseDuration),
-    bootstrap: bootstrapOf(config),
+    // A cluster with a source begins only with its copy.
+    bootstrap: config.bootstrap.from === undefined ? config.bootstrap.type : undefined,
     gate: config.gate,
     settings: {
       election: election.type,
@@ -187,14 +189,6 @@ function shipConfigOf(live: Live): ShipConfig {
       },
     },
   };
-}
-
-/**
- * A copy of another cluster is adopted like databases that were on the disk before, so that no
- * member without it can start the cluster.
- */
-function bootstrapOf({ bootstrap, bootstrapFrom }: Config): Config["bootstrap"] {
-  return bootstrapFrom === undefined ? bootstrap : "Adopt";
 }
 
 function collectorConfigOf(live: Live): CollectorConfig {

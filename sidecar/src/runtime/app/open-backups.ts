@@ -1,6 +1,7 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
+import { approximateDuration } from "../config/units.ts";
 import { readIdentity } from "../../log/cluster-identity.ts";
 import { checkLocation } from "../../log/cluster-location.ts";
 import { openBackups, type BackupPrefix } from "../../replica/restore/backup-prefix.ts";
@@ -43,6 +44,37 @@ export async function openBackupPrefix(
   return { store, prefix: { bucket: store.retrying, compression, location: locationOf(own) } };
 }
 
+/**
+ * For a `bucket` that holds no cluster. Throws `HistoryLost` (transient) if `backup.bucket` has a
+ * backup: then there has been a cluster, and an empty one must not take its place.
+ */
+export async function checkNoBackups(
+  config: Config,
+  deps: OpenDeps,
+  signal: AbortSignal,
+): Promise<void> {
+  if (config.backup === undefined) return;
+  const { store, prefix } = await openBackupPrefix(config, deps);
+  try {
+    const newest = await (await openBackups(prefix, signal))?.newest(signal);
+    if (newest === undefined) return;
+    const { time } = newest;
+    const backup = newest.names[0] ?? String(newest.slot);
+    const ageSeconds = (deps.system.clock.wallMs() - Date.parse(time ?? "")) / 1000;
+    const age =
+      time === undefined
+        ? "can't be read"
+        : `is from ${time}, ${approximateDuration(Math.max(0, ageSeconds))} ago`;
+    throw new MetaMasterError(
+      "HistoryLost",
+      `The cluster's history is lost: ${config.bucket.url} holds no cluster, but ${prefix.bucket.url} has backups. The newest one, ${backup}, ${age}.`,
+      { details: { backup, ...(time === undefined ? {} : { time }) } },
+    );
+  } finally {
+    await store.once.close();
+  }
+}
+
 /** The backup that `selector` names. Without one, the target in the cluster's log. */
 export async function openRestoreSource(
   config: Config,
@@ -66,13 +98,13 @@ export async function openRestoreSource(
   }
 }
 
-/** The cluster or the backups of `bootstrapFrom`. Closes the store if it fails. */
+/** The cluster or the backups of `bootstrap.from`. Closes the store if it fails. */
 export async function readCloneSource(
   store: Store,
   { slot, time, backup, location }: CloneSource,
   { system, logger }: OpenDeps,
   signal: AbortSignal,
-): Promise<RestoreSource> {
+): Promise<RestoreSource & { readonly backups?: BackupStore }> {
   const bucket = store.retrying;
   try {
     const cluster = await readIdentity(bucket, signal);
@@ -86,7 +118,7 @@ export async function readCloneSource(
       const snapshot = await (time === undefined
         ? backups.load(backup ?? String(slot ?? "latest"), signal)
         : backups.loadAt(time, signal));
-      return { history, target: { kind: "backup", snapshot } };
+      return { history, target: { kind: "backup", snapshot }, backups };
     }
     if (backup !== undefined) throw unusable(`${bucket.url} holds a cluster, not its backups.`);
     if (time !== undefined) return { history, target: { kind: "time", wallMs: time } };
@@ -98,5 +130,5 @@ export async function readCloneSource(
 }
 
 function unusable(message: string): MetaMasterError {
-  return new MetaMasterError("HistoryMissing", message, { hint: "Check `bootstrapFrom`." });
+  return new MetaMasterError("HistoryMissing", message, { hint: "Check `bootstrap.from`." });
 }

@@ -30,6 +30,7 @@ import type { Progress } from "../../replica/disk/progress.ts";
 import type { CachedBarrier } from "../../member/cached-barrier.ts";
 import { CurrentFile } from "../../replica/ship/source/current-file.ts";
 import { lockDirectory, watchLock } from "./lock-directory.ts";
+import { storesOf } from "./connect-bucket.ts";
 import { openKubernetes, type Kubernetes } from "./kubernetes.ts";
 import type { MasterMaker } from "./make-master.ts";
 import { makeHoldServer, makeProbes, makeServingCheck } from "./hold-server.ts";
@@ -39,10 +40,8 @@ import { MemberListeners } from "./member-listeners.ts";
 import { makePreStop } from "./pre-stop.ts";
 import { ProtectionLogger } from "./protection-logger.ts";
 import { RunningMember } from "./running-member.ts";
-import { sourceBucketOf } from "../config/source-bucket.ts";
 import { holdersOf, lockHolders } from "../proc/lock-holders.ts";
 import { layerConfigOf, syncSocketOf } from "./layer-config.ts";
-import { isRetryable, openStore } from "./store.ts";
 import { removeUndoFiles } from "../../replica/disk/files/own-folders.ts";
 import { watchQuarantines } from "./watch-quarantines.ts";
 import type { Wiring } from "./wiring.ts";
@@ -198,18 +197,7 @@ function environmentOf(
     metrics,
     peers,
     bootId: readProcFile("/proc/sys/kernel/random/boot_id").trim(),
-    openStore: (url) => {
-      const { bucket, bootstrapFrom } = config;
-      if (url === undefined || bootstrapFrom === undefined)
-        return openStore(config, system, logger, { problems, watcher: metrics });
-      return openStore(
-        { ...config, bucket: sourceBucketOf(bucket, bootstrapFrom) },
-        system,
-        logger,
-        { problems },
-      );
-    },
-    isRetryable: (error) => isRetryable(error, config.bucket),
+    ...storesOf(config, { system, logger, problems }, metrics),
     isLocked: (path) => holdersOf([path]).length > 0,
     lease: kubernetes && { ...kubernetes, store: kubernetes.leases },
   };

@@ -65,7 +65,7 @@ interface StoreConfig {
   readonly policy?: RetryPolicy | undefined;
 }
 
-interface StoreDeps {
+export interface StoreDeps {
   readonly system: System;
   readonly logger: Logger;
   readonly watcher?: StoreWatcher | undefined;

@@ -105,7 +105,7 @@ export class WiredReplica {
 
   #makeReplication(): Replication {
     const { config, bootId } = this.#wiring;
-    const { history, conformance, isFounder } = this.bucket;
+    const { history, conformance, isFounder, isCopy } = this.bucket;
     const { member, nonce, bootstrap } = config.member;
     const replica = this.#replica;
     const deps = {
@@ -122,12 +122,13 @@ export class WiredReplica {
         untilConformant: (signal) => untilConformant(conformance, signal),
         onPrimaryDisk: () => void conformance.within(0, new AbortController().signal),
       },
-      { bootstrap: isFounder ? "Adopt" : bootstrap, farSlots: config.farSlots },
+      { bootstrap: isFounder || isCopy ? "Adopt" : bootstrap, farSlots: config.farSlots },
     );
     return {
       reader: history.reader,
       ...this.#makeWriters(),
       isFounder,
+      isCopy,
       conformance,
       standbyAnswers: new BucketStandbyAnswers(history.store.retrying),
       reconcile: async (signal) => {

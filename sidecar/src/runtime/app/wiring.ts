@@ -32,8 +32,10 @@ export interface Wiring {
   readonly peers?: PeerNetwork | undefined;
   /** Changes with each start of the machine. */
   readonly bootId: string;
-  /** `url`: that of `bootstrapFrom`, to open its store instead of this cluster's. */
+  /** `url`: that of `bootstrap.from`, to open its store instead of this cluster's. */
   readonly openStore: (url?: string) => Promise<Store>;
+  /** Throws `HistoryLost` if `backup.bucket` has a backup, and the errors of that store. */
+  readonly checkNoBackups?: (signal: AbortSignal) => Promise<void>;
   /** Whether the store may work later without a restart of this process. */
   readonly isRetryable: (error: unknown) => boolean;
   /** Does a process hold RocksDB's lock on this file? */
@@ -46,11 +48,16 @@ export interface Wiring {
   readonly wrap?: { readonly [Name in keyof Parts]?: (part: Parts[Name]) => Parts[Name] };
 }
 
+/** What it takes to found or join a cluster. */
+export type BucketWiring = Omit<Wiring, "metrics" | "hooks" | "master" | "bootId" | "isLocked">;
+
 export interface ConnectedBucket {
   readonly history: History;
   readonly conformance: ConformanceCheck;
   /** `foundCluster` has founded the cluster for this data directory. */
   readonly isFounder: boolean;
+  /** This data directory has the copy of `bootstrap.from` with which the cluster begins. */
+  readonly isCopy: boolean;
 }
 
 interface Parts {
@@ -66,7 +73,7 @@ interface Parts {
 }
 
 export function wrapped<Name extends keyof Parts>(
-  { wrap }: Wiring,
+  { wrap }: Pick<Wiring, "wrap">,
   name: Name,
   part: Parts[Name],
 ): Parts[Name] {

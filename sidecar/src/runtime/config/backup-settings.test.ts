@@ -11,7 +11,7 @@ function parse(more: string, bucket = BUCKET) {
 }
 
 const backup = (bucket: string): string => `backup: { bucket: { ${bucket} } }`;
-const from = (more: string): string => `bootstrapFrom: { member: a, ${more} }`;
+const from = (more: string): string => `bootstrap: { from: { ${more} } }`;
 
 test.each([
   [backup("url: s3://main/meta/"), "overlaps with bucket.url"],
@@ -22,6 +22,12 @@ test.each([
   [from("url: s3://other/meta, slot: 1, backup: x"), "can't be combined"],
   [from("url: s3://other/meta, time: 2026-02-30T00:00:00Z"), "a time with its zone"],
   [from("url: s3://other/meta, backup: ../x"), "a backup's name"],
+  [from("backup: latest"), "is required without backup.bucket"],
+  [
+    `${from("region: b")}, ${backup("url: s3://backups/meta")}`,
+    "is required with settings of its store",
+  ],
+  [from("url: s3://other/meta, member: a"), "is only for pods"],
 ])("%s is refused", (more, message) => {
   expect(() => parse(more)).toThrow(message);
 });
@@ -40,10 +46,13 @@ test.each([
   ["url: s3://other/meta, slot: 1", "/main"],
   ["url: s3://other/meta, endpoint: https://other", undefined],
   ["url: gs://other/meta", undefined],
+  ["backup: latest", "/b"],
   ["url: s3://other/meta, credentialsDirectory: own", "/etc/own"],
 ])("the source { %s } has the credentials %s", (source, directory) => {
-  const { bucket, bootstrapFrom } = parse(from(source));
-  expect(sourceBucketOf(bucket, bootstrapFrom!).credentialsDirectory).toBe(directory);
+  const config = parse(
+    `${from(source)}, ${backup("url: s3://backups/meta, credentialsDirectory: /b")}`,
+  );
+  expect(sourceBucketOf(config)?.credentialsDirectory).toBe(directory);
 });
 
 test.each(["", "../x", "a/b", "a..b", "A", "-x", "x.", "x\n", "\u00e4", "a".repeat(64)])(

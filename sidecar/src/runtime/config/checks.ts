@@ -6,7 +6,7 @@ import { EVERYWHERE, isLoopback, type Address } from "./address.ts";
 import type { Config } from "./config-schema.ts";
 import type { PlainIssue } from "./config-issues.ts";
 import { realPath } from "./real-path.ts";
-import { sourceBucketOf } from "./source-bucket.ts";
+import { sourceBucketOf, storeSettingsOf } from "./source-bucket.ts";
 import { formatDuration } from "./units.ts";
 
 /** An answer to a ping may take a fifth of it, and a garbage collection can take 50 ms. */
@@ -105,7 +105,7 @@ function waitForIssues({ barrier, peer, failover, wal }: Config): PlainIssue[] {
 }
 
 function fileIssues(config: Config, file: string, real: typeof realPath): PlainIssue[] {
-  const { exclude, databases, bucket, bootstrapFrom, backup, http } = config;
+  const { exclude, databases, bucket, bootstrap, backup, http } = config;
   const invalid = exclude.flatMap((pattern, index) => {
     const fault = globFault(pattern);
     return fault === undefined
@@ -126,7 +126,7 @@ function fileIssues(config: Config, file: string, real: typeof realPath): PlainI
   const data = real(resolve(dirname(file), config.dataDirectory));
   const own = [
     file,
-    ...[bucket, bootstrapFrom, backup?.bucket].flatMap((store) => [
+    ...[bucket, bootstrap.from, backup?.bucket].flatMap((store) => [
       store?.credentialsDirectory,
       store?.encryptionKeysDirectory,
     ]),
@@ -194,7 +194,7 @@ function isKubernetesName(value: string): boolean {
 }
 
 function storeIssues(config: Config, base: string): PlainIssue[] {
-  const { bucket, bootstrapFrom, backup } = config;
+  const { bucket, bootstrap, backup } = config;
   // A restore empties the data directory.
   const data = resolve(base, config.dataDirectory);
   const issues = bucketIssues(["bucket"], bucket, data);
@@ -205,11 +205,11 @@ function storeIssues(config: Config, base: string): PlainIssue[] {
     if (own.length === 0 && overlap(placeOf(bucket), placeOf(other)))
       issues.push({ path: [...path, "url"], message: `overlaps with bucket.url; ${advice}` });
   };
-  if (bootstrapFrom !== undefined) {
-    const source = sourceBucketOf(bucket, bootstrapFrom);
-    check(["bootstrapFrom"], source, "use the prefix of another cluster");
+  const source = bootstrap.from?.url === undefined ? undefined : sourceBucketOf(config);
+  if (source !== undefined) {
+    check(["bootstrap", "from"], source, "use the prefix of another cluster");
     if (source.encryptionKeysDirectory && !bucket.encryptionKeysDirectory) {
-      const message = "is required, because bootstrapFrom is encrypted; it may have the same keys";
+      const message = "is required, because bootstrap.from is encrypted; it may have the same keys";
       issues.push({ path: ["bucket", "encryptionKeysDirectory"], message });
     }
   }
@@ -257,20 +257,30 @@ function urlIssues(path: string[], url: string, data: string): PlainIssue[] {
   return [{ path, message }];
 }
 
-function bootstrapIssues({ bootstrap, bootstrapFrom }: Config): PlainIssue[] {
-  if (bootstrapFrom === undefined) return [];
-  const given = (["slot", "time", "backup"] as const).filter(
-    (key) => bootstrapFrom[key] !== undefined,
+function bootstrapIssues({ bootstrap: { type, from }, backup, election }: Config): PlainIssue[] {
+  if (from === undefined) return [];
+  const issues: PlainIssue[] = [];
+  const refuse = (key: string, message: string): void =>
+    void issues.push({ path: ["bootstrap", "from", key], message });
+  const [first, ...others] = (["slot", "time", "backup"] as const).filter(
+    (key) => from[key] !== undefined,
   );
-  const issues = given.slice(1).map((key) => ({
-    path: ["bootstrapFrom", key],
-    message: `can't be combined with bootstrapFrom.${given[0]}; leave one of them out`,
-  }));
-  if (bootstrap === "Adopt")
-    issues.push({
-      path: ["bootstrapFrom", "url"],
-      message: "can't be combined with bootstrap: Adopt",
-    });
+  for (const key of others)
+    refuse(key, `can't be combined with bootstrap.from.${first}; leave one of them out`);
+  const hasStore = Object.values(storeSettingsOf(from)).some((value) => value !== undefined);
+  if (from.url === undefined && (hasStore || backup === undefined))
+    refuse(
+      "url",
+      `is required ${hasStore ? "with settings of its store" : "without backup.bucket"}`,
+    );
+  // Only a Lease shows that there has been a cluster, so the setting could found a second one.
+  if (from.member !== undefined && election.type !== "Lease")
+    refuse(
+      "member",
+      "is only for pods; leave it out, and run `metamaster bootstrap` on that machine",
+    );
+  if (type === "Adopt")
+    issues.push({ path: ["bootstrap", "type"], message: "can't be Adopt with bootstrap.from" });
   return issues;
 }
 

@@ -93,14 +93,14 @@ function storeSettings(of: string) {
   };
 }
 
-const bootstrapFrom = z
+const from = z
   .strictObject({
     url: advanced(
       bucketUrl(
-        "Starts a new cluster from the cluster or the backups at this URL. Without store settings of its own it uses those of `bucket`.",
-      ),
+        "Cluster or backups that `metamaster bootstrap` copies; default: `backup.bucket`. Without store settings of its own it uses those of `bucket`.",
+      ).optional(),
     ),
-    member: advanced(name("Member that restores the copy; required with `bootstrapFrom.url`.")),
+    member: operatorOnly(name("Pod that founds the cluster and restores the copy.").optional()),
     slot: advanced(integer("Slot of the log to copy; default: the newest.", { min: 0 }).optional()),
     time: advanced(
       parsed(
@@ -242,11 +242,15 @@ export const configSchema = z.strictObject({
       expected: 'a list of paths relative to `dataDirectory`, like ["journal", "state"]',
     }),
   ),
-  bootstrap: choice(
-    "Founds a cluster if the prefix is empty: `New` without data, `Adopt` with the data on the disk. Set it for one start of one member.",
-    ["New", "Adopt"],
-  ).optional(),
-  bootstrapFrom,
+  bootstrap: z
+    .strictObject({
+      type: choice(
+        "Founds a cluster if the prefix is empty: `New` without data, `Adopt` with the data on the disk. Set it for one start of one member.",
+        ["New", "Adopt"],
+      ).optional(),
+      from,
+    })
+    .prefault({}),
   backup,
   durability: choice(
     "What waits until the master's writes are durable: its fsync (`OnSync`), its replies (`OnReply`) or nothing (`Async`).",

@@ -51,7 +51,7 @@ test("the shortest configuration gets every default, and absolute paths", () => 
 });
 
 test("choices can be written in lower or upper case", () => {
-  expect(parse(`${good}bootstrap: adopt\n`).config.bootstrap).toBe("Adopt");
+  expect(parse(`${good}bootstrap: { type: adopt }\n`).config.bootstrap.type).toBe("Adopt");
 });
 
 describe("each mistake gets one clear line:", () => {

@@ -142,8 +142,8 @@ function withAbsolutePaths(
 ): Config & { readonly member: string } {
   const absolute = (path: string | undefined): string | undefined =>
     path === undefined ? undefined : resolve(base, path);
-  const { bucket, bootstrapFrom, backup, election, http } = config;
-  const store = <T extends Config["bucket"]>(settings: T): T => ({
+  const { bucket, bootstrap, backup, election, http } = config;
+  const store = <T extends Omit<Config["bucket"], "url">>(settings: T): T => ({
     ...settings,
     caFile: absolute(settings.caFile),
     credentialsDirectory: absolute(settings.credentialsDirectory),
@@ -158,7 +158,7 @@ function withAbsolutePaths(
     settingsFile: absolute(config.settingsFile),
     election: { ...election, serviceAccount: resolve(base, election.serviceAccount) },
     bucket: store(bucket),
-    bootstrapFrom: bootstrapFrom && store(bootstrapFrom),
+    bootstrap: { ...bootstrap, from: bootstrap.from && store(bootstrap.from) },
     backup: backup && { ...backup, bucket: store(backup.bucket) },
     http: { ...http, tlsDirectory: absolute(http.tlsDirectory) },
   };

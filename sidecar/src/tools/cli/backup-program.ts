@@ -1,6 +1,7 @@
 import type { Command } from "commander";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
 import type { BackupCreateOptions } from "./commands/backup-command.ts";
+import type { BootstrapOptions } from "./commands/bootstrap-command.ts";
 import { backupName, backupSelector, wholeNumber } from "./option-parsers.ts";
 
 type Invoke = (
@@ -53,5 +54,20 @@ export function addBackup(program: Command, invoke: Invoke): void {
     .argument("[backup]", "a name, a slot or latest", backupSelector)
     .action((selector: string | undefined, options: CommonOptions) =>
       invoke(options, async (context) => (await commands()).backupVerifyCommand(context, selector)),
+    );
+}
+
+export function addBootstrap(program: Command, invoke: Invoke): void {
+  program
+    .command("bootstrap")
+    .summary("found the cluster from a backup or from another cluster")
+    .description(
+      "Founds the cluster in an empty prefix, and restores its first state into the empty data directory: a backup, or without --backup the source in `bootstrap.from`. The first `metamaster run` on this machine uploads it. Backups then continue in the same prefix.\n\nIt never replaces a file or a cluster. After an interruption, run it again to continue. See docs/operations/recovery.md.",
+    )
+    .option("--backup <backup>", "restore a backup: its name, its slot or latest", backupSelector)
+    .action((options: CommonOptions & BootstrapOptions) =>
+      invoke(options, async (context) =>
+        (await import("./commands/bootstrap-command.ts")).bootstrapCommand(context, options),
+      ),
     );
 }

@@ -2,7 +2,7 @@ import { Command, Option } from "commander";
 import { productVersion } from "../../runtime/app/system.ts";
 import { START_WAIT_SECONDS } from "../../runtime/http/wait-limits.ts";
 import { addChanges, listenOption } from "./changes-options.ts";
-import { addBackup } from "./backup-program.ts";
+import { addBackup, addBootstrap } from "./backup-program.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
 import type { ChangesOptions } from "./commands/changes-command.ts";
 import type { InitOptions } from "./commands/init-command.ts";
@@ -79,6 +79,7 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
   );
   addRestore(program, invoke);
   addBackup(program, invoke);
+  addBootstrap(program, invoke);
   addDrill(program, invoke);
   addVerify(program, invoke);
   program.commandsGroup("When the cluster waits for you:");

@@ -56,7 +56,7 @@ type Row = [label: (typeof STATUS_LABELS)[number] | "", value: string];
 /** By `ineligibleReason`: what a standby without an error waits for before it can take over. */
 const WAITING: Readonly<Record<string, string>> = {
   AdoptionPending:
-    "for the first upload of the cluster's data. If `metamaster init` founded the cluster, `metamaster run` must run on that machine.",
+    "for the first upload of the cluster's data. If `metamaster init` or `metamaster bootstrap` founded the cluster, it must finish, and `metamaster run` must then run on that machine.",
   LogUnread: "for the log. This member has not completed a read of it for a while.",
   MasterLoading: "for the master to load its state. Until then this member can't take over.",
 };

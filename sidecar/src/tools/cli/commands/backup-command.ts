@@ -1,4 +1,8 @@
-import { backupSettings, openBackupPrefix } from "../../../runtime/app/open-backups.ts";
+import {
+  backupSettings,
+  checkNoBackups,
+  openBackupPrefix,
+} from "../../../runtime/app/open-backups.ts";
 import { openHistory, replicaDeps } from "../../../runtime/app/open-history.ts";
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
 import { approximateDuration, approximateSize } from "../../../runtime/config/units.ts";
@@ -29,7 +33,14 @@ export async function backupCreateCommand(
   return await withPrefix(context, async (prefix) => {
     const history = await openHistory(config, system, logger, signal).catch(
       async (error: unknown) => {
-        throw await withRecovery(prefix, error, signal);
+        if (!hasCode(error, "BucketNotFound", "HistoryMissing")) throw error;
+        // The usual advice is for a first start. With backups, the cluster has existed before.
+        await checkNoBackups(config, context, signal);
+        if (error.code === "BucketNotFound") throw error;
+        throw new MetaMasterError(
+          "ClusterNotFounded",
+          `${error.message} It has no backups either.`,
+        );
       },
     );
     const progress = context.progress();
@@ -58,20 +69,6 @@ export async function backupCreateCommand(
       progress.end();
       await history.store.once.close();
     }
-  });
-}
-
-/** The usual advice is for a first start. With backups, the cluster has existed before. */
-async function withRecovery(
-  prefix: BackupPrefix,
-  error: unknown,
-  signal: AbortSignal,
-): Promise<unknown> {
-  if (!hasCode(error, "BucketNotFound", "HistoryMissing")) return error;
-  if ((await openBackups(prefix, signal).catch(() => undefined)) === undefined) return error;
-  return new MetaMasterError(error.code, error.message, {
-    details: error.details,
-    hint: `Check \`bucket.url\`, and that a folder's file system is mounted. If the bucket is lost, recover the cluster from a backup in ${prefix.bucket.url}: see docs/operations/backups.md.`,
   });
 }
 

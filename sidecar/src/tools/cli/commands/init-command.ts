@@ -90,7 +90,7 @@ function givenSettings(
   const dataDirectory = isAbsolute(data) ? data : below.startsWith("..") ? below : `./${below}`;
   const base = { cluster: nameOf(bucket), dataDirectory, bucket: { url: bucket } };
   const given = applyOverrides(base, fromFlags(set).overrides);
-  if ("bootstrap" in given || "bootstrapFrom" in given) {
+  if ("bootstrap" in given) {
     throw new MetaMasterError("UsageInvalid", "`metamaster init` takes no `bootstrap` setting.", {
       hint: "Leave it out. The cluster begins with the contents of --data.",
     });

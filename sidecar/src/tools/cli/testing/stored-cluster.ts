@@ -169,7 +169,7 @@ export class StoredCluster {
       run: { member: directory, nonce: "ab".repeat(16), bootId: "boot-1" },
       untilConformant: async () => undefined,
     };
-    const disk = new LocalReplica(deps, { bootstrap: config.bootstrap, farSlots: Infinity });
+    const disk = new LocalReplica(deps, { bootstrap: config.bootstrap.type, farSlots: Infinity });
     return { history, logger, disk };
   }
 }
