@@ -216,7 +216,7 @@ test("a statically linked master is reported, with the advice to use OnReply", a
 
 test("a master with existing rows isn't blocked by the first upload, and is protected after it", async () => {
   if (program === undefined) return;
-  const member = cluster.member("alpha", { more: `${more}\nbootstrap: Adopt` });
+  const member = cluster.member("alpha", { more: `${more}\nbootstrap: { type: Adopt }` });
   mkdirSync(member.data);
   const rows = 2000;
   await promisify(execFile)(program, ["write", member.database, `--rows=${rows}`]);
