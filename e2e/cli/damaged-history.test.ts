@@ -3,6 +3,7 @@ import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { beforeEach, expect, jest, test } from "@jest/globals";
 import { variants } from "../tools/all-tests.ts";
+import { laterVersion } from "../../sidecar/src/tools/cli/testing/later-version.ts";
 import { BucketFolder, type DamageKind } from "./damaged-bucket.ts";
 import { differingFiles, put, untilSameFiles } from "./key-value.ts";
 import { MemberProcess } from "./member-process.ts";
@@ -221,17 +222,12 @@ test("a member halts at log entries and buckets that a later release has written
 
   const file = bucket.file("cluster.json");
   const known = readFileSync(file, "utf8");
-  const identity = JSON.parse(known) as Record<string, unknown>;
-  const { name, uid, createdAt } = identity;
-  const sha256 = createHash("sha256")
-    .update(`4\n${String(name)}\n${String(uid)}\n${String(createdAt)}\n`)
-    .digest("hex");
-  writeFileSync(file, JSON.stringify({ ...identity, formatVersion: 4, sha256 }));
+  writeFileSync(file, laterVersion.cluster());
   for (const args of [["restore", "--to", join(cluster.root, "restored")], ["verify"]]) {
     expect(await alpha.cli(...args)).toMatchObject({
       code: 1,
       err: expect.stringMatching(
-        /has format 4\. This release supports formats up to 1\.\n +what to do: Upgrade this member/,
+        /has version 2 of the cluster format, .* up to 1\.\n +what to do: Upgrade MetaMaster/,
       ),
     });
   }
@@ -241,9 +237,7 @@ test("a member halts at log entries and buckets that a later release has written
   await alpha.untilRole("Halted");
   expect(await alpha.cli("status")).toMatchObject({
     code: 3,
-    out: expect.stringMatching(
-      /^HALTED +FormatTooNew: [^]*has format 4\. This release supports formats up to 1/m,
-    ),
+    out: expect.stringMatching(/^HALTED +FormatTooNew: [^]*has version 2 of the cluster format/m),
   });
   await alpha.stop();
   writeFileSync(file, known);

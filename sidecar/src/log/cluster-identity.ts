@@ -1,18 +1,19 @@
-import { sha256Hex } from "../base/sha256.ts";
 import type { Clock } from "../base/clock.ts";
 import { MetaMasterError, hasCode, isKind } from "../base/errors.ts";
+import { checkVersion, FORMAT_VERSIONS } from "../base/format-versions.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
 import { keyIdOf } from "../bucket/encryption/object-cipher.ts";
 import { CLUSTER_KEY, LOG_PREFIX, logKey, SNAPSHOT_PREFIX, type WriterId } from "./format/entry.ts";
 import { Check, parseJson } from "./format/image-json.ts";
+import { isSealed, sealJson } from "./format/sealed-json.ts";
 import { canonicalUrl, checkLocation, type ClusterLocation } from "./cluster-location.ts";
 import type { ClusterIdentity, Continuation, LogReader } from "./log-types.ts";
 import { isOurs } from "./own-objects.ts";
 
-const CLUSTER_FORMAT = 1;
-const CLUSTER_BYTES_MAX = 4096;
+/** A larger object counts as damaged, so no later version can raise this. */
+const CLUSTER_BYTES_MAX = 65_536;
 const URL_PATTERN = /^[a-z0-9]+:\/\/[\x21-\x7e]{1,2000}$/;
 
 /** Where the first data of a new cluster comes from. */
@@ -135,7 +136,7 @@ export async function createCluster(
     throw identityLost(bucket, known);
   }
   const mine: ClusterIdentity = {
-    formatVersion: CLUSTER_FORMAT,
+    formatVersion: FORMAT_VERSIONS.cluster,
     name,
     uid: Buffer.from(random.bytes(16)).toString("hex"),
     createdAt: new Date(clock.wallMs()).toISOString(),
@@ -247,22 +248,19 @@ export async function clusterGone(bucket: Bucket, signal: AbortSignal): Promise<
   );
 }
 
-function digestOf(identity: ClusterIdentity): string {
-  const { formatVersion, name, uid, createdAt, url, hasFounder, hasBackups } = identity;
-  const flags =
-    (hasFounder === true ? "hasFounder\n" : "") + (hasBackups === true ? "hasBackups\n" : "");
-  const location = url === undefined ? "" : `url ${url}\n`;
-  const { backups, timeline, after = "" } = identity.continues ?? {};
-  const origin = backups === undefined ? "" : `continues ${backups} ${timeline} ${after}\n`;
-  return sha256Hex(`${formatVersion}\n${name}\n${uid}\n${createdAt}\n${location}${flags}${origin}`);
-}
-
 export function encodeCluster(identity: ClusterIdentity): Uint8Array {
   const { formatVersion, name, uid, createdAt, url, hasFounder, hasBackups, continues } = identity;
-  const sha256 = digestOf(identity);
-  return Buffer.from(
-    `${JSON.stringify({ metamaster: "cluster", formatVersion, name, uid, createdAt, url, hasFounder, hasBackups, continues, sha256 })}\n`,
-  );
+  return sealJson({
+    metamaster: "cluster",
+    formatVersion,
+    name,
+    uid,
+    createdAt,
+    url,
+    hasFounder,
+    hasBackups,
+    continues,
+  });
 }
 
 /** Refuses unknown formats. `url` names the bucket in errors. */
@@ -273,8 +271,11 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
   const check = new Check(fail);
   const raw = check.object(parseJson(bytes, "it", fail), "it");
   if (raw["metamaster"] !== "cluster") throw fail("it was not written by MetaMaster");
-  const identity = {
-    formatVersion: check.count(raw["formatVersion"], "formatVersion", 1),
+  if (!isSealed(bytes)) throw fail("its sha256 doesn't match");
+  const formatVersion = check.count(raw["formatVersion"], "formatVersion", 1);
+  checkVersion("cluster", formatVersion, `${CLUSTER_KEY} in ${url}`);
+  return {
+    formatVersion,
     name: check.text(raw["name"], "name", /^[A-Za-z0-9._-]{1,63}$/),
     uid: check.text(raw["uid"], "uid", /^[\x21-\x7e]{1,128}$/),
     createdAt: check.text(raw["createdAt"], "createdAt", /^[0-9TZ:.+-]{1,40}$/),
@@ -285,15 +286,6 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
       ? {}
       : { continues: continuationOf(raw["continues"], check) }),
   };
-  if (raw["sha256"] !== digestOf(identity)) throw fail("its sha256 doesn't match");
-  if (identity.formatVersion > CLUSTER_FORMAT) {
-    throw new MetaMasterError(
-      "FormatTooNew",
-      `${url} has format ${identity.formatVersion}. This release supports formats up to ${CLUSTER_FORMAT}.`,
-      { details: { formatVersion: identity.formatVersion } },
-    );
-  }
-  return identity;
 }
 
 function continuationOf(value: unknown, check: Check): Continuation {
@@ -307,7 +299,7 @@ function continuationOf(value: unknown, check: Check): Continuation {
 
 /** The setting for encryption must be that of the first start. */
 function checkEncryption(bytes: Uint8Array, url: string): void {
-  if (keyIdOf(bytes) !== undefined) {
+  if (keyIdOf(bytes, `${CLUSTER_KEY} in ${url}`) !== undefined) {
     throw new MetaMasterError(
       "BucketEncryptionKeyMissing",
       `The cluster in ${url} is encrypted, but \`bucket.encryptionKeysDirectory\` is not set.`,

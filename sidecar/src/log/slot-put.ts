@@ -148,8 +148,8 @@ export async function readSlot(
       const header = headerOf(bytes, key);
       if (header !== undefined || attempt === 2) return { bytes, header };
     } catch (error) {
-      // Larger than any entry, or encrypted with a key that this member never had: it isn't ours.
-      if (isKind(error, "corrupt") || hasCode(error, "BucketEncryptionKeyMissing"))
+      // Larger than any entry, or encrypted in a way that this member can't write: it isn't ours.
+      if (isKind(error, "corrupt") || hasCode(error, "BucketEncryptionKeyMissing", "FormatTooNew"))
         return { bytes: new Uint8Array(0), header: undefined };
       throw error;
     }

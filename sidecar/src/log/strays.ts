@@ -1,4 +1,4 @@
-import { isKind, MetaMasterError } from "../base/errors.ts";
+import { hasCode, isKind, MetaMasterError } from "../base/errors.ts";
 import type { ListedObject } from "../bucket/bucket.ts";
 
 /** The most strays that one process reports, and the most that it remembers. */
@@ -46,13 +46,17 @@ export class Strays {
     return this.#reported;
   }
 
-  /** `read` resolves with undefined if the object is gone. Throws transient errors. */
+  /**
+   * `read` resolves with undefined if the object is gone. Throws transient errors, and
+   * `FormatTooNew`: only a later release can tell whether such an object is a stray.
+   */
   async inspect(object: ListedObject, read: () => Promise<unknown>): Promise<Inspected> {
     try {
       return (
         this.#errors.get(versionOf(object)) ?? ((await read()) === undefined ? "gone" : "ours")
       );
     } catch (error) {
+      if (hasCode(error, "FormatTooNew")) throw error;
       if (isKind(error, "corrupt") || isKind(error, "invalid")) return error;
       throw error;
     }

@@ -46,8 +46,10 @@ export const formatErrorCodes = {
   },
   FormatTooNew: {
     kind: "invalid",
-    meaning: "The bucket holds a format that this version does not know.",
-    remedy: "Upgrade this member at least to the release that wrote it.",
+    meaning:
+      "A later release has written an object, a file or a message in a format that this one does not know.",
+    remedy:
+      "Upgrade MetaMaster here at least to the release that wrote it. It is not damaged, so don't delete it.",
   },
   HistoryInvalid: {
     kind: "corrupt",

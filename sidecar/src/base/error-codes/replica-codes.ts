@@ -184,11 +184,6 @@ export const replicaErrorCodes = {
       "The master has stopped and all its data is in the bucket, so this epoch accepts no more writes.",
     remedy: "Ask the current primary.",
   },
-  StateTooNew: {
-    kind: "invalid",
-    meaning: "A newer release wrote the state of this data directory.",
-    remedy: `Upgrade this member. ${startEmpty("To restore from the bucket instead")}`,
-  },
   StateUnreadable: {
     kind: "corrupt",
     meaning: "The state file of this data directory is damaged.",

@@ -125,11 +125,12 @@ export class EncryptedBucket implements Bucket {
     return header && sealed && { header, sealed };
   }
 
-  /** Undefined: the object is not encrypted. Throws `BucketEncryptionKeyMissing`. */
+  /** Undefined: the object is not encrypted. Throws `BucketEncryptionKeyMissing`, `FormatTooNew`. */
   async #cipherOf(key: string, header: Uint8Array): Promise<ObjectCipher | undefined> {
-    const id = keyIdOf(header);
+    const object = `${key} in ${this.url}`;
+    const id = keyIdOf(header, object);
     if (id === undefined) return undefined;
-    return ObjectCipher.of(header, await this.#deps.keys.find(id, `${key} in ${this.url}`), key);
+    return ObjectCipher.of(header, await this.#deps.keys.find(id, object), key);
   }
 
   #remember(key: string, cipher: ObjectCipher): void {

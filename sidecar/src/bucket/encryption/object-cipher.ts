@@ -10,19 +10,22 @@ import {
   type KeyObject,
 } from "node:crypto";
 import { MetaMasterError } from "../../base/errors.ts";
+import { checkVersion, FORMAT_VERSIONS } from "../../base/format-versions.ts";
 import { freeMemory } from "../../base/system/free-memory.ts";
 import type { ByteSource } from "../bucket.ts";
 import { readExactly } from "../byte-source.ts";
 
 // The format of an encrypted object: a header, then the content in chunks, each with its own tag.
 //
-//   "MMC1" | id of the key (8 bytes) | its checksum (4) | salt (20) | chunk 0 | chunk 1 | ...
+//   "MMC" | version | id of the key (8 bytes) | checksum (4) | salt (20) | chunk 0 | chunk 1 | ...
 //
 // Each object has a key of its own, derived from the salt and the object's name. So a copy under
 // another name can't be decrypted, and the number of the chunk is a safe nonce. The last chunk has
 // another nonce, so that a truncated object is not taken for a whole one.
 
-const MAGIC = Buffer.from("MMC1");
+/** The version is one byte, which counts from the digit 0. */
+const VERSION_ZERO = 0x30;
+const MAGIC = Buffer.from([...Buffer.from("MMC"), VERSION_ZERO + FORMAT_VERSIONS.encryption]);
 const KEY_ID_BYTES = 8;
 const CHECKSUM_BYTES = 4;
 const SALT_BYTES = 20;
@@ -53,19 +56,24 @@ export function openedSize(size: number): number {
 }
 
 /**
- * The id of the key in a header. Undefined: the object is not encrypted, or the id is damaged,
- * which must not look like a missing key.
+ * The id of the key in the header of `object`. Undefined: it is not encrypted, or the header is
+ * damaged, which must not look like a missing key or a later version. Throws `FormatTooNew`.
  */
-export function keyIdOf(header: Uint8Array): Uint8Array | undefined {
+export function keyIdOf(header: Uint8Array, object: string): Uint8Array | undefined {
   if (header.length < HEADER_BYTES) return undefined;
   const id = header.subarray(MAGIC.length, MAGIC.length + KEY_ID_BYTES);
-  return headerStart(id).equals(header.subarray(0, HEADER_BYTES - SALT_BYTES)) ? id : undefined;
+  const version = header[MAGIC.length - 1] ?? 0;
+  const magic = Buffer.from([...MAGIC.subarray(0, -1), version]);
+  if (!headerStart(id, magic).equals(header.subarray(0, HEADER_BYTES - SALT_BYTES)))
+    return undefined;
+  checkVersion("encryption", version - VERSION_ZERO, object);
+  return magic.equals(MAGIC) ? id : undefined;
 }
 
 /** The header without the salt. */
-function headerStart(id: Uint8Array): Buffer {
-  const checksum = createHash("sha256").update(id).digest().subarray(0, CHECKSUM_BYTES);
-  return Buffer.concat([MAGIC, id, checksum]);
+function headerStart(id: Uint8Array, magic = MAGIC): Buffer {
+  const checksum = createHash("sha256").update(magic).update(id).digest();
+  return Buffer.concat([magic, id, checksum.subarray(0, CHECKSUM_BYTES)]);
 }
 
 /** A part of the object, in bytes. */

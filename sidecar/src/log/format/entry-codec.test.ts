@@ -202,7 +202,7 @@ describe("an entry", () => {
     expect(error).toMatchObject({
       code: "FormatTooNew",
       kind: "invalid",
-      details: { key: "log/7", version: 2 },
+      details: { object: "log/7", version: 2 },
     });
     expect(error).toMatchObject({ hint: expect.stringContaining("Upgrade") });
   });

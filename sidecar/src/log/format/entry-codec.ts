@@ -1,6 +1,7 @@
 import { BufferPool, type PooledBuffer } from "../../base/buffer-pool.ts";
 import type { Compression } from "../../base/compression.ts";
 import { MetaMasterError, isKind } from "../../base/errors.ts";
+import { checkVersion, FORMAT_VERSIONS } from "../../base/format-versions.ts";
 import {
   DIGEST_BYTES,
   digestsOf,
@@ -19,7 +20,7 @@ import {
 } from "./entry.ts";
 import { decodeOperations, encodeOperations } from "./operation-codec.ts";
 
-const FORMAT_VERSION = 1;
+const FORMAT_VERSION = FORMAT_VERSIONS.entry;
 
 /** Above zstd's worst case, which is a little more than the input. */
 function compressedBytesMax(bodyBytes: number): number {
@@ -141,13 +142,7 @@ function openFrame(bytes: Buffer, key: string): Frame {
   // Check the digest first: a damaged version must not look like a newer release.
   const { digest, chain } = digestsOf(bytes.subarray(0, end));
   if (!digest.equals(bytes.subarray(end))) throw corrupt(key, "its sha256 doesn't match");
-  if (version > FORMAT_VERSION) {
-    throw new MetaMasterError(
-      "FormatTooNew",
-      `${key} has format ${version}, and this release knows formats up to ${FORMAT_VERSION}.`,
-      { details: { key, version } },
-    );
-  }
+  checkVersion("entry", version, key);
   if (version !== FORMAT_VERSION || bytes.readUInt16LE(6) !== 0)
     throw corrupt(key, `format ${version} is unknown`);
   const headerBytes = bytes.readUInt32LE(8);

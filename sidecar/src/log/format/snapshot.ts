@@ -1,10 +1,10 @@
 import { sha256Hex } from "../../base/sha256.ts";
 import type { Compression } from "../../base/compression.ts";
 import { MetaMasterError, isKind } from "../../base/errors.ts";
+import { checkVersion, FORMAT_VERSIONS } from "../../base/format-versions.ts";
 import { Check, encodeImage, imageFromJson, parseJson } from "./image-json.ts";
 import type { ImageState } from "./image-state.ts";
 
-const SNAPSHOT_VERSION = 1;
 /** The limit of the object and of its JSON: about a million tables. */
 export const SNAPSHOT_BYTES_MAX = 256 * 1024 * 1024;
 /** Smaller snapshots stay readable JSON, larger ones are compressed. */
@@ -46,7 +46,12 @@ export async function encodeSnapshot(
     json.length <= mostOf("bytes", packed) &&
     values <= mostOf("values", packed);
   const [encoding, body] = isPacked ? ["zstd", packed] : ["json", json];
-  const head = { metamaster: "snapshot", version: SNAPSHOT_VERSION, encoding, bytes: json.length };
+  const head = {
+    metamaster: "snapshot",
+    version: FORMAT_VERSIONS.snapshot,
+    encoding,
+    bytes: json.length,
+  };
   const all = Buffer.concat([Buffer.from(`${JSON.stringify(head)}\n`), body]);
   if (Math.max(json.length, all.length + TAIL_BYTES) > SNAPSHOT_BYTES_MAX || values > VALUES_MAX) {
     throw new MetaMasterError(
@@ -83,8 +88,7 @@ export async function decodeSnapshot(
     "its first line",
   );
   if (head["metamaster"] !== "snapshot") throw fail("it does not look like a snapshot");
-  const version = check.count(head["version"], "version", 1);
-  if (version > SNAPSHOT_VERSION) throw tooNew(key, version);
+  checkVersion("snapshot", check.count(head["version"], "version", 1), key);
   const length = check.count(head["bytes"], "bytes", 0, SNAPSHOT_BYTES_MAX);
   const encoding = check.text(head["encoding"], "encoding", /^(json|zstd)$/);
   const body = all.subarray(lineEnd + 1);
@@ -131,12 +135,4 @@ async function unpack(
     if (!isKind(error, "corrupt")) throw error;
     throw fail(error.message, error);
   }
-}
-
-function tooNew(key: string, version: number): MetaMasterError {
-  return new MetaMasterError(
-    "FormatTooNew",
-    `${key} has format ${version}, and this release knows formats up to ${SNAPSHOT_VERSION}.`,
-    { details: { key, version } },
-  );
 }

@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { FORMAT_VERSIONS } from "../../base/format-versions.ts";
 import type { Piece } from "./tail.ts";
 
 const name = z.string().min(1).max(253);
@@ -49,7 +50,8 @@ export function encodeMessage(message: PeerMessage): Uint8Array {
 }
 
 function fieldsOf(message: PeerMessage): readonly [number?, number?, Uint8Array?] {
-  if (message.type === "Hello") return [0, 0, Buffer.from(JSON.stringify(message.hello))];
+  if (message.type === "Hello")
+    return [FORMAT_VERSIONS.peer, 0, Buffer.from(JSON.stringify(message.hello))];
   if (message.type === "Grant")
     return [message.slot + 1, message.receivedBytes % 2 ** (8 * NUMBER_BYTES)];
   if (message.type === "Synced") return [message.number];
@@ -58,7 +60,16 @@ function fieldsOf(message: PeerMessage): readonly [number?, number?, Uint8Array?
   return [message.piece.number, message.logged, message.piece.bytes];
 }
 
-/** Undefined: no member has sent this. */
+/**
+ * The version of the messages on a connection: the first number of its `Hello`. 0 for other
+ * messages. A later primary answers in the version of the `Hello`, or closes the connection.
+ */
+export function versionOfHello(message: Uint8Array): number {
+  if (message.length < HEAD_BYTES || message[0] !== TYPES.indexOf("Hello")) return 0;
+  return Buffer.from(message.subarray(0, HEAD_BYTES)).readUIntLE(1, NUMBER_BYTES);
+}
+
+/** Undefined: no member of this version has sent this. */
 export function decodeMessage(message: Uint8Array): PeerMessage | undefined {
   if (message.length < HEAD_BYTES) return undefined;
   const bytes = Buffer.from(message.buffer, message.byteOffset, message.length);
@@ -67,7 +78,7 @@ export function decodeMessage(message: Uint8Array): PeerMessage | undefined {
   const second = bytes.readUIntLE(1 + NUMBER_BYTES, NUMBER_BYTES);
   const body = bytes.subarray(HEAD_BYTES);
   if (type === "Grant") return { type, slot: number - 1, receivedBytes: second };
-  if (type === "Hello") return helloIn(body);
+  if (type === "Hello") return number === FORMAT_VERSIONS.peer ? helloIn(body) : undefined;
   if (type === "Synced") return { type, number };
   if (type === "Ping") return { type, detectionMs: number };
   if (type !== "Piece") return type && { type };

@@ -3,10 +3,11 @@ import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { Mutex } from "../../base/concurrency/mutex.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
+import { FORMAT_VERSIONS, formatTooNew } from "../../base/format-versions.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { PeerConnection, PeerNetwork } from "../../base/peer-network.ts";
 import { ConnectedStandby } from "./connected-standby.ts";
-import { decodeMessage, type Hello } from "./peer-messages.ts";
+import { decodeMessage, versionOfHello, type Hello } from "./peer-messages.ts";
 
 const PINGS_PER_DETECTION = 15;
 const CHECK_MS_MAX = 5000;
@@ -41,6 +42,7 @@ export class StandbyPool {
    * before the answers that are waiting, and the standbys would get the blame.
    */
   #readUntilMs = -Infinity;
+  #hasReportedVersion = false;
 
   constructor(config: StandbyPoolConfig, deps: StandbyPoolDeps) {
     this.#config = config;
@@ -111,13 +113,25 @@ export class StandbyPool {
           const caller = new ConnectedStandby(message.hello, connection, clock);
           standby = caller;
           void this.#checks.runExclusive(() => this.#admit(caller, connection, signal));
-        } else connection.close();
+        } else {
+          this.#reportVersion(versionOfHello(bytes));
+          connection.close();
+        }
       },
       closed: (reason) => {
         standby?.close(reason);
         if (standby !== undefined && this.#standbys.has(standby)) onChange(standby);
       },
     });
+  }
+
+  /** Once, because the standby connects again and again. */
+  #reportVersion(version: number): void {
+    if (version <= FORMAT_VERSIONS.peer || this.#hasReportedVersion) return;
+    this.#hasReportedVersion = true;
+    const err = formatTooNew("peer", version, "A standby's connection");
+    const message = `${err.message} It can't be the successor until this member is upgraded`;
+    this.#deps.logger.warn({ err }, message);
   }
 
   /** Never rejects. */

@@ -1,5 +1,6 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import type { FileHandle } from "../../base/file-system.ts";
+import { checkVersion, FORMAT_VERSIONS } from "../../base/format-versions.ts";
 import { sha256Hex } from "../../base/sha256.ts";
 import { CHUNK_SECTORS, MirroredSectors, PAYLOAD_BYTES, type Sector } from "./tail-sectors.ts";
 import type { Piece, TailContent } from "./tail.ts";
@@ -11,8 +12,11 @@ const PAGE_PAYLOAD_BYTES = PAGE_SECTORS * PAYLOAD_BYTES;
 const SLOT_SECTORS = 2 * PAGE_SECTORS;
 const RING_AT = 2 * SLOT_SECTORS;
 const LENGTH_BYTES = 4;
-/** The key of a head's sector: "MMTAIL01". */
-const FORMAT = 0x31_30_4c_49_41_54_4d_4dn;
+/** The key of a head's sector is this text, with the version as two digits. */
+const HEAD_KEY = /^MMTAIL(\d\d)$/;
+const FORMAT = Buffer.from(
+  `MMTAIL${String(FORMAT_VERSIONS.tail).padStart(2, "0")}`,
+).readBigUInt64LE();
 
 /** The state after one write. Offsets count the bytes of the connection's stream. */
 export interface Head {
@@ -74,10 +78,12 @@ export class TailRing {
     }
   }
 
-  /** The heads that can be read, newest first. An undamaged file has two. */
+  /** The heads that can be read, newest first. An undamaged file has two. Throws `FormatTooNew`. */
   async heads(): Promise<Head[]> {
     const sectors = await this.sectors.read(0, SLOT_SECTORS + 1);
-    return [sectors[0] ?? [], sectors[SLOT_SECTORS] ?? []]
+    const slots = [sectors[0] ?? [], sectors[SLOT_SECTORS] ?? []];
+    for (const sector of slots.flat()) checkVersion("tail", versionOf(sector), this.#path);
+    return slots
       .flatMap(
         (copies) => copies.filter(({ key }) => key === FORMAT).toSorted(newestFirst)[0] ?? [],
       )
@@ -200,6 +206,13 @@ export class TailRing {
 /** The sectors in the full pages of a stream of `bytes`. */
 function fullSectors(bytes: number): number {
   return Math.floor(bytes / PAGE_PAYLOAD_BYTES) * PAGE_SECTORS;
+}
+
+/** 0 if the sector is no head. */
+function versionOf({ key }: Sector): number {
+  const bytes = Buffer.alloc(8);
+  bytes.writeBigUInt64LE(key);
+  return Number(HEAD_KEY.exec(bytes.toString("latin1"))?.[1] ?? 0);
 }
 
 function newestFirst(one: Sector, other: Sector): number {

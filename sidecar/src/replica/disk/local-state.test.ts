@@ -1,7 +1,8 @@
 import { describe, expect, test } from "@jest/globals";
 import { hasCode } from "../../base/errors.ts";
 import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
-import { decodeState, encodeState, type LocalState, checksumField } from "./local-state.ts";
+import { decodeState, encodeState, type LocalState } from "./local-state.ts";
+import { seal } from "../../log/format/sealed-json.ts";
 
 const digest = "ab".repeat(32);
 const state: LocalState = {
@@ -43,7 +44,7 @@ const codeOf = async (bytes: Uint8Array): Promise<string> => {
     return "none";
   } catch (error) {
     return (
-      (["StateUnreadable", "StateTooNew"] as const).find((code) => hasCode(error, code)) ??
+      (["StateUnreadable", "FormatTooNew"] as const).find((code) => hasCode(error, code)) ??
       String(error)
     );
   }
@@ -52,7 +53,7 @@ const codeOf = async (bytes: Uint8Array): Promise<string> => {
 function changed(change: Record<string, unknown>): Uint8Array {
   const raw = JSON.parse(Buffer.from(encoded).toString()) as object;
   const json = JSON.stringify({ ...raw, sha256: undefined, ...change }).slice(0, -1);
-  return Buffer.from(json + checksumField(Buffer.from(json)));
+  return seal(Buffer.from(json));
 }
 
 describe("the local state", () => {
@@ -111,7 +112,7 @@ describe("the local state", () => {
   );
 
   test("is refused if its format is newer", async () =>
-    expect(await codeOf(changed({ format: 2 }))).toBe("StateTooNew"));
+    expect(await codeOf(changed({ format: 2 }))).toBe("FormatTooNew"));
 
   test("is unreadable if any one bit is wrong", async () => {
     for (let offset = 0; offset < encoded.length; offset++)

@@ -1,16 +1,17 @@
 import { inSlices } from "../../base/concurrency/slices.ts";
-import { sha256Hex } from "../../base/sha256.ts";
 import { decodeUtf8 } from "../../base/utf8.ts";
 import { dirname } from "node:path";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
+import { checkVersion, FORMAT_VERSIONS } from "../../base/format-versions.ts";
 import type { ImagePath, Position } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import { Check, encodeImage, imageFromJson, joinInSlices } from "../../log/format/image-json.ts";
+import { isSealed, seal } from "../../log/format/sealed-json.ts";
 import { PRIVATE_FILE } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 
-const STATE_FORMAT = 1;
+const STATE_FORMAT = FORMAT_VERSIONS.state;
 /** About two million files. */
 const STATE_BYTES_MAX = 512 * 1024 * 1024;
 
@@ -89,7 +90,14 @@ export class StateStore {
     this.#folders = folders;
   }
 
-  /** Throws `StateTooNew` (invalid). Other problems are returned as `unreadable`. */
+  /** Throws `FormatTooNew` (invalid) as `read` does, and decodes nothing. */
+  async checkVersion(): Promise<void> {
+    const { state } = this.#folders;
+    const bytes = await this.#fs.readFile(state, STATE_BYTES_MAX);
+    if (isSealed(bytes)) checkVersion("state", versionOf(bytes), state);
+  }
+
+  /** Throws `FormatTooNew` (invalid). Other problems are returned as `unreadable`. */
   async read(): Promise<StateFound> {
     let bytes: Uint8Array;
     try {
@@ -177,33 +185,25 @@ export async function encodeState(state: LocalState): Promise<Uint8Array> {
     ...identitiesJson,
     Buffer.from("}"),
   ]);
-  return Buffer.concat([before, Buffer.from(checksumField(before))]);
+  return seal(before);
 }
 
 const ALL_SHIPPED = { shippedThroughMs: Number.MAX_SAFE_INTEGER };
-const CHECKSUM_FIELD_BYTES = checksumField(new Uint8Array(0)).length;
 
-/** The end of the file, with the sha256 of all bytes before it. */
-export function checksumField(before: Uint8Array): string {
-  return `,"sha256":"${sha256Hex(before)}"}\n`;
+/** The first field. 0 if it is missing. */
+function versionOf(bytes: Uint8Array): number {
+  return Number(
+    /^\{"format":(\d{1,9}),/.exec(Buffer.from(bytes.subarray(0, 32)).toString())?.[1] ?? 0,
+  );
 }
 
-/** Throws `StateUnreadable` (corrupt) and `StateTooNew` (invalid). */
+/** Throws `StateUnreadable` (corrupt) and `FormatTooNew` (invalid). */
 export async function decodeState(bytes: Uint8Array, path: string): Promise<LocalState> {
   const fail = (reason: string): MetaMasterError =>
     new MetaMasterError("StateUnreadable", `${path} is damaged: ${reason}.`, { details: { path } });
+  if (!isSealed(bytes)) throw fail("its sha256 doesn't match");
+  checkVersion("state", versionOf(bytes), path);
   const raw = parse(bytes, fail);
-  // Before the format: a damaged number must not look like a newer release.
-  const field = Buffer.from(bytes.subarray(-CHECKSUM_FIELD_BYTES)).toString("latin1");
-  if (field !== checksumField(bytes.subarray(0, -CHECKSUM_FIELD_BYTES)))
-    throw fail("its sha256 doesn't match");
-  if (typeof raw["format"] === "number" && raw["format"] > STATE_FORMAT) {
-    throw new MetaMasterError(
-      "StateTooNew",
-      `${path} has format ${raw["format"]}. This release supports format ${STATE_FORMAT}.`,
-      { details: { path } },
-    );
-  }
   if (raw["format"] !== STATE_FORMAT) throw fail("its format is unknown");
   const text = (name: string): string => {
     const value = raw[name];

@@ -57,9 +57,9 @@ test("a standby at the end of the log ignores a snapshot that the log has not re
   expect(await standby.reconcile()).toMatchObject({ how: "Followed", image: { position: end } });
 });
 
-test("a snapshot in a newer format is no reason to restore, and no error", async () => {
+test("a snapshot in a newer format is refused", async () => {
   const error = new MetaMasterError("FormatTooNew", "It is too new.");
   const snapshots = { list: async () => [100], read: () => Promise.reject(error) };
   const distance = { slot: 1, farSlots: 10 };
-  expect(await isFarBehind(world.reader(), snapshots, distance, deadline())).toBe(false);
+  await expect(isFarBehind(world.reader(), snapshots, distance, deadline())).rejects.toBe(error);
 });

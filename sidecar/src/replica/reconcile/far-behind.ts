@@ -1,4 +1,3 @@
-import { hasCode } from "../../base/errors.ts";
 import { oldestSlotNeeded } from "../../log/format/image.ts";
 import type { LogReader, SnapshotReader } from "../../log/log-types.ts";
 import { isUnusableObject } from "../../log/strays.ts";
@@ -26,7 +25,7 @@ export async function isFarBehind(
     return (await reader.read(newest, signal))?.position.chain === snapshot.position.chain;
   } catch (error) {
     // The log leads to the same files, and the primary replaces a damaged snapshot.
-    if (isUnusableObject(error) || hasCode(error, "FormatTooNew")) return false;
+    if (isUnusableObject(error)) return false;
     throw error;
   }
 }

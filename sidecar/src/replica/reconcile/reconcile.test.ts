@@ -1,4 +1,4 @@
-import { checksumField } from "../disk/local-state.ts";
+import { seal } from "../../log/format/sealed-json.ts";
 import {
   appendFile,
   cp,
@@ -223,7 +223,7 @@ describe("a follower's disk", () => {
     const path = `${standby.directory}/.metamaster/state.json`;
     const state = await readFile(path, "utf8");
     const json = state.slice(0, state.lastIndexOf(',"sha256"')).replace(from, to);
-    await writeFile(path, json + checksumField(Buffer.from(json)));
+    await writeFile(path, seal(Buffer.from(json)));
   }
 
   test("is refused if it belongs to another cluster", async () => {
@@ -233,7 +233,7 @@ describe("a follower's disk", () => {
 
   test("is refused if a newer release wrote its state", async () => {
     await changeState('"format":1', '"format":2');
-    expect(await codeOf(standby.reconcile())).toBe("StateTooNew");
+    expect(await codeOf(standby.reconcile())).toBe("FormatTooNew");
   });
 });
 

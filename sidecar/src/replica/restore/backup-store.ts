@@ -1,5 +1,5 @@
 import type { Compression } from "../../base/compression.ts";
-import { hasCode, MetaMasterError } from "../../base/errors.ts";
+import { MetaMasterError } from "../../base/errors.ts";
 import type { Bucket, ListedObject } from "../../bucket/bucket.ts";
 import { isBackupName } from "../../bucket/backup-name.ts";
 import { pagesOf } from "../../bucket/list-pages.ts";
@@ -82,13 +82,16 @@ export class BackupStore {
     return new Map(objects.filter(({ key }) => isOurs(key)).map((each) => [each.key, each]));
   }
 
-  /** Undefined if it is gone. Returns the error if only this snapshot can't be read. */
+  /**
+   * Undefined if it is gone. Returns the error if only this snapshot can't be read. Throws
+   * `FormatTooNew`, because callers replace and delete what they can't read.
+   */
   async read(key: string, signal: AbortSignal): Promise<Snapshot | MetaMasterError | undefined> {
     for (let attempt = 1; ; attempt++) {
       try {
         return await this.#read(key, signal);
       } catch (error) {
-        if (!isUnusableObject(error) && !hasCode(error, "FormatTooNew")) throw error;
+        if (!isUnusableObject(error)) throw error;
         if (attempt === 2) return error;
       }
     }

@@ -39,6 +39,7 @@ import { ListedMembers } from "./member-list.ts";
 import { MemberListeners } from "./member-listeners.ts";
 import { makePreStop } from "./pre-stop.ts";
 import { ProtectionLogger } from "./protection-logger.ts";
+import { checkLocalFormats } from "../../member/local-formats.ts";
 import { RunningMember } from "./running-member.ts";
 import { holdersOf, lockHolders } from "../proc/lock-holders.ts";
 import { layerConfigOf, syncSocketOf } from "./layer-config.ts";
@@ -87,6 +88,7 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
   });
   let peers: TlsNetwork | undefined;
   try {
+    await checkLocalFormats(folders, { ...system, logger });
     // An undo that was killed has left its downloads.
     await removeUndoFiles(system.fs, folders);
     if (config.peer.address !== undefined && config.failover.detection > 0)

@@ -193,7 +193,6 @@ async function commit(
   const key = snapshotKey(slot);
   if ((await bucket.putIfAbsent(key, bytes, { signal })) === "exists") {
     const found = await store.read(key, signal);
-    if (hasCode(found, "FormatTooNew")) throw found;
     if (isReadable(found) && found.position.chain !== chain)
       throw otherLog(store, found, "the bucket");
     const isKept =

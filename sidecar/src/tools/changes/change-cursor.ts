@@ -1,20 +1,25 @@
 import { MetaMasterError } from "../../base/errors.ts";
+import { checkVersion } from "../../base/format-versions.ts";
 import type { Position } from "../../log/format/entry.ts";
 
 const CHAIN_DIGITS = 8;
+const CURSOR = /^(0|[1-9]\d{0,14})-[0-9a-f]{8}$/;
+const LATER_CURSOR = /^v(\d{1,4})-[\x21-\x7e]{1,200}$/;
 
 /** A slot and the start of its chain digest, like `717-8af2c1d0`. */
 export function cursorOf({ slot, chain }: Position): string {
   return `${slot}-${chain.slice(0, CHAIN_DIGITS)}`;
 }
 
+/** Also one of a later version, which begins like `v2-`. */
 export function isCursor(text: string): boolean {
-  return /^(0|[1-9]\d{0,14})-[0-9a-f]{8}$/.test(text);
+  return CURSOR.test(text) || LATER_CURSOR.test(text);
 }
 
-/** Throws `CursorInvalid`. */
+/** Throws `CursorInvalid` and `FormatTooNew`. */
 export function slotOfCursor(cursor: string): number {
-  if (isCursor(cursor)) return Number.parseInt(cursor, 10);
+  if (CURSOR.test(cursor)) return Number.parseInt(cursor, 10);
+  checkVersion("cursor", Number(LATER_CURSOR.exec(cursor)?.[1] ?? 0), `The cursor ${cursor}`);
   throw new MetaMasterError(
     "CursorInvalid",
     `${JSON.stringify(cursor.slice(0, 40))} is not a cursor like 717-8af2c1d0.`,

@@ -19,12 +19,14 @@ import { oldestSlotNeeded } from "../../../log/format/image.ts";
 import type { Snapshot } from "../../../log/format/snapshot.ts";
 import { encodeCluster } from "../../../log/cluster-identity.ts";
 import { StateStore } from "../../../replica/disk/local-state.ts";
+import type { ReplicaDeps } from "../../../replica/disk/replica-deps.ts";
 import { LocalReplica } from "../../../replica/reconcile/local-replica.ts";
 import { deadline, RecordingLogger, World } from "../../../replica/testing/replica-world.ts";
 import { runCli } from "../cli.ts";
 
 export interface OpenedMember {
   readonly history: History;
+  readonly replica: ReplicaDeps;
   readonly disk: LocalReplica;
   readonly logger: RecordingLogger;
 }
@@ -97,7 +99,7 @@ export class StoredCluster {
     return `file://${this.path("case/bucket")}`;
   }
 
-  /** Undoes all changes, except on the disk `standby`: a copy would count as damaged. */
+  /** Undoes all changes, except on `standby` and `primary`: their copies would count as damaged. */
   reset(isEncrypted: boolean): void {
     this.#isEncrypted = isEncrypted;
     rmSync(this.path("case"), { recursive: true, force: true });
@@ -148,8 +150,10 @@ export class StoredCluster {
   }
 
   /** Wired as `metamaster run` does it. */
-  async open(directory: "new" | "standby" | "stale"): Promise<OpenedMember> {
-    const path = this.path(directory === "standby" ? directory : `case/${directory}`);
+  async open(directory: "new" | "standby" | "stale" | "primary"): Promise<OpenedMember> {
+    const path = this.path(
+      ["standby", "primary"].includes(directory) ? directory : `case/${directory}`,
+    );
     const { config } = await loadConfig({
       file: this.path("case/metamaster.yaml"),
       assignments: [`dataDirectory=${path}`],
@@ -170,6 +174,6 @@ export class StoredCluster {
       untilConformant: async () => undefined,
     };
     const disk = new LocalReplica(deps, { bootstrap: config.bootstrap.type, farSlots: Infinity });
-    return { history, logger, disk };
+    return { history, replica, logger, disk };
   }
 }

@@ -1,0 +1,36 @@
+import { MetaMasterError } from "./errors.ts";
+
+/**
+ * The newest version of each format that outlives a process or travels between members. A change of
+ * a format needs a new number here, and new samples (docs/decisions/0071).
+ */
+export const FORMAT_VERSIONS = {
+  cluster: 1,
+  entry: 1,
+  snapshot: 1,
+  encryption: 1,
+  state: 1,
+  tail: 1,
+  peer: 1,
+  cursor: 1,
+} as const;
+
+export type Format = keyof typeof FORMAT_VERSIONS;
+
+/** `what` names the object, such as its key or its path. */
+export function formatTooNew(format: Format, version: number, what: string): MetaMasterError {
+  const supported = FORMAT_VERSIONS[format];
+  return new MetaMasterError(
+    "FormatTooNew",
+    `${what} has version ${version} of the ${format} format, and this release supports versions up to ${supported}.`,
+    { details: { object: what, format, version, supported } },
+  );
+}
+
+/**
+ * Throws `FormatTooNew` (invalid). Call it after the checksum, because a flipped bit is damage, and
+ * before any other field, because a later version may have changed them all.
+ */
+export function checkVersion(format: Format, version: number, what: string): void {
+  if (version > FORMAT_VERSIONS[format]) throw formatTooNew(format, version, what);
+}

@@ -1,0 +1,19 @@
+import { hasCode } from "../base/errors.ts";
+import { FileTail, type FileTailDeps } from "./successor/file-tail.ts";
+import { ENTRY_BODY_BYTES_MAX } from "../log/format/entry.ts";
+import type { LocalFolders } from "../replica/disk/files/local-folders.ts";
+import { StateStore } from "../replica/disk/local-state.ts";
+
+/**
+ * Throws `FormatTooNew` (invalid) if a later release has used the data directory. It comes before
+ * the member's first change, so the versions of these two files protect all others there.
+ */
+export async function checkLocalFormats(folders: LocalFolders, deps: FileTailDeps): Promise<void> {
+  const tail = new FileTail(folders, ENTRY_BODY_BYTES_MAX, deps);
+  for (const check of [() => new StateStore(deps.fs, folders).checkVersion(), () => tail.id()]) {
+    // The member reports and repairs everything else once it runs.
+    await check().catch((error: unknown) => {
+      if (hasCode(error, "FormatTooNew")) throw error;
+    });
+  }
+}
