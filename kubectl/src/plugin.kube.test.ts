@@ -40,6 +40,11 @@ test("switchover waits until the operator has switched over", async () => {
     out: "",
     err: `error: There is no member ${name}-7.\n  what to do: Standbys: ${name}-0, ${name}-2.\n`,
   });
+  // The plugin can't reach these members, and doesn't guess a target.
+  expect(await plugin.run("switchover", name)).toMatchObject({
+    code: 1,
+    err: expect.stringContaining("Name one with --to"),
+  });
 });
 
 test("restart sets the annotation that the operator obeys", async () => {
