@@ -916,7 +916,7 @@ spec:
                           type: string
                           maxLength: 64
                         backup:
-                          description: "backup is the backup to copy if url holds backups: its name, its slot in quotes, or `latest`."
+                          description: "backup is the backup to copy if url holds backups: its name, its ID such as `1-1034`, or `latest`."
                           type: string
                           maxLength: 63
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -1097,7 +1097,7 @@ spec:
                       maxLength: 128
                       description: schedule is when a backup starts, as five cron fields in UTC, such as `0 * * * *`.
                     keep:
-                      description: keep determines which backups stay, by periods in UTC. Named backups and those of the last day always stay.
+                      description: keep determines which backups stay, by periods in UTC. Named backups stay too, and so do those of the last hour and one for each hour of the last day.
                       default:
                         daily: 7
                         weekly: 4

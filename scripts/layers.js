@@ -232,6 +232,7 @@ export const publicFiles = {
     "disk/unreadable-object",
     "follow/follower",
     "reconcile/reconciled",
+    "restore/backup-id",
     "restore/backup-prefix",
     "restore/backup-store",
     "restore/image-at",

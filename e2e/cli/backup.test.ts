@@ -158,7 +158,7 @@ if (ALL_TESTS) {
     for (const slot of slots) {
       const directories = ["slot", "backup"].map((from) => join(cluster.root, `${from}-${slot}`));
       await json(alpha, "restore", "--slot", slot, "--to", directories[0]!);
-      await json(alpha, "restore", "--backup", slot, "--to", directories[1]!);
+      await json(alpha, "restore", "--backup", `1-${slot}`, "--to", directories[1]!);
       expect(execFileSync("diff", ["-r", ...directories], { encoding: "utf8" })).toBe("");
     }
   });

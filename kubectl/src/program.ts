@@ -239,7 +239,7 @@ function addBackups(program: Command, invoke: Invoke): void {
     run(name, ["list"], options),
   );
   add("delete", "delete a backup")
-    .argument("<backup>", "a name or a slot", backupSelector)
+    .argument("<backup>", "a name or an ID", backupSelector)
     .action((name: string, selector: string, options: CommonOptions & BackupOptions) =>
       run(name, ["delete", selector], options),
     );

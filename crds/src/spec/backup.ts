@@ -61,7 +61,7 @@ export const backup = z
       }),
     schedule: schedule("a backup", "0 * * * *"),
     keep: section(
-      "keep determines which backups stay, by periods in UTC. Named backups and those of the last day always stay.",
+      "keep determines which backups stay, by periods in UTC. Named backups stay too, and so do those of the last hour and one for each hour of the last day.",
       {
         daily: kept("daily", "days", 7),
         weekly: kept("weekly", "weeks", 4),

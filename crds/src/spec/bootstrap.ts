@@ -34,7 +34,7 @@ export const bootstrap = section(
           .optional()
           .meta({
             description:
-              "backup is the backup to copy if url holds backups: its name, its slot in quotes, or `latest`.",
+              "backup is the backup to copy if url holds backups: its name, its ID such as `1-1034`, or `latest`.",
           }),
         ...storeFields,
       })

@@ -42,6 +42,7 @@ export interface RetryDeps {
   readonly policy?: RetryPolicy | undefined;
   /** Called after every failed attempt that is followed by another. */
   readonly onRetry: (retry: Retry) => void;
+  readonly isFinal?: CallLimits["isFinal"];
 }
 
 /**
@@ -50,13 +51,13 @@ export interface RetryDeps {
  * Its `exists` may then mean our own earlier attempt: the caller compares the bytes.
  */
 export function retrying(bucket: Bucket, deps: RetryDeps): Bucket {
-  const { policy = retryDefaults } = deps;
+  const { policy = retryDefaults, isFinal = () => false } = deps;
   return new WrappedBucket(bucket, (info, call, work) => {
     const attemptMs = transferMs(policy.attempt, info.bytes);
     const twoMs = 2 * (attemptMs - policy.attempt.callMs);
     const totalMs = call.deadlineMs ?? policy.totalMs + twoMs;
     const retryMs = call.deadlineMs ?? policy.totalMs + twoMs / policy.speedup;
-    const limits = { signal: call.signal, attemptMs, totalMs, retryMs };
+    const limits = { signal: call.signal, attemptMs, totalMs, retryMs, isFinal };
     return retryCall({ ...info, url: bucket.url }, limits, deps, (deadlineMs) =>
       work({ signal: call.signal, deadlineMs }),
     );

@@ -234,7 +234,10 @@ function withAnswer(
   message: string,
   context: ErrorContext,
 ): Classification {
-  if (status === 507 || code === "XMinioStorageFull" || code === "QuotaExceeded") {
+  if (
+    status === 507 ||
+    /^(XMinioStorageFull|(XMinioAdminBucket)?QuotaExceeded)$/.test(code ?? "")
+  ) {
     return ["BucketFull"];
   }
   if (expiredCodes.has(code)) {

@@ -10,13 +10,13 @@ export const backupErrorCodes = {
   },
   BackupInUse: {
     kind: "invalid",
-    meaning: "This backup can't be deleted by its slot.",
-    remedy: "Try again a day after the next backup, or let it expire.",
+    meaning: "The backup has a name, or is the last one that can be restored.",
+    remedy: "Delete the name first, or make another backup.",
   },
   BackupMissing: {
     kind: "invalid",
     meaning: "There is no such backup.",
-    remedy: "Check the URL of the backups. `metamaster backup list` shows their names and slots.",
+    remedy: "Check the URL of the backups. `metamaster backup list` shows their names and IDs.",
   },
   BackupNameTaken: {
     kind: "invalid",
@@ -25,13 +25,28 @@ export const backupErrorCodes = {
   },
   BackupPrefixRefused: {
     kind: "invalid",
-    meaning: "A prefix holds either one cluster or the backups of one log, and this one is in use.",
+    meaning:
+      "A prefix holds either one cluster or the backups of one cluster, and this one is in use.",
     remedy:
       "Set `backup.bucket.url` (`spec.backup.bucket.url`) to a new, empty prefix. Keep the old one for as long as you may need it.",
   },
+  BackupRunning: {
+    kind: "transient",
+    meaning: "An earlier run is still copying, so this one has made no backup.",
+    remedy:
+      "Nothing, after a large compaction or during the first backup. If it happens often, run backups closer to the two stores, or on a machine with a faster network.",
+  },
+  BackupTimelineRefused: {
+    kind: "invalid",
+    meaning:
+      "Another cluster continues these backups: the one before a recovery, or a recovered one.",
+    remedy:
+      "Stop the cluster that should not run. Give a copy that you keep its own `backup.bucket.url`.",
+  },
   BackupTooSlow: {
     kind: "transient",
-    meaning: "A backup was stopped after 12 hours, because other runs may delete its objects.",
-    remedy: "Run it closer to the two stores, or on a machine with a faster network.",
+    meaning: "A backup was stopped, because it has made no progress for 5 minutes.",
+    remedy:
+      "Check both stores, and this machine's clock. The next run keeps the tables that were copied.",
   },
 } as const satisfies Catalog;

@@ -26,6 +26,8 @@ export interface Snapshot extends ImageState {
   readonly wallTimeMs: number;
   /** Only for a named backup, so that an object under another name is noticed. */
   readonly name?: string;
+  /** Only for a backup in a later timeline: the uid of its prefix, and the timeline. */
+  readonly continues?: { readonly backups: string; readonly timeline: number } | undefined;
 }
 
 /**
@@ -37,7 +39,11 @@ export async function encodeSnapshot(
   compression: Compression,
 ): Promise<Uint8Array> {
   const { cluster, wallTimeMs, name } = snapshot;
-  const fields = `${JSON.stringify({ cluster, wallTimeMs, name }).slice(0, -1)},`;
+  const continues = snapshot.continues && {
+    backups: snapshot.continues.backups,
+    timeline: snapshot.continues.timeline,
+  };
+  const fields = `${JSON.stringify({ cluster, wallTimeMs, name, continues }).slice(0, -1)},`;
   const json = Buffer.concat([Buffer.from(fields), (await encodeImage(snapshot)).subarray(1)]);
   const values = countValues(json);
   const packed = json.length <= PLAIN_BYTES_MAX ? undefined : await compression.compress(json);
@@ -101,11 +107,19 @@ export async function decodeSnapshot(
     throw fail(`${body.length} bytes would expand to ${values} values`);
   const value = parseJson(json, "it", fail);
   const raw = check.object(value, "the snapshot");
+  const origin =
+    raw["continues"] === undefined ? undefined : check.object(raw["continues"], "continues");
   return {
     ...(await imageFromJson(value, fail)),
     cluster: check.text(raw["cluster"], "cluster", PRINTABLE),
     wallTimeMs: check.count(raw["wallTimeMs"], "wallTimeMs"),
     ...(raw["name"] !== undefined && { name: check.text(raw["name"], "name", PRINTABLE) }),
+    ...(origin !== undefined && {
+      continues: {
+        backups: check.text(origin["backups"], "continues.backups", PRINTABLE),
+        timeline: check.count(origin["timeline"], "continues.timeline", 2),
+      },
+    }),
   };
 }
 

@@ -5,6 +5,7 @@ import { CLUSTER_KEY, SNAPSHOT_PREFIX } from "../../log/format/entry.ts";
 import { encodeCluster, readIdentity } from "../../log/cluster-identity.ts";
 import { canonicalUrl, checkLocation, type ClusterLocation } from "../../log/cluster-location.ts";
 import type { ClusterIdentity } from "../../log/log-types.ts";
+import { timelineIn } from "./backup-id.ts";
 import { BackupStore, isReadable } from "./backup-store.ts";
 
 /** The keys by which a listing shows a cluster, at the prefix or below it. */
@@ -37,37 +38,47 @@ export async function openBackups(
 
 /** Opens the prefix for new backups of this cluster, and marks it if it is new. */
 export async function claimBackups(
-  prefix: BackupPrefix,
+  prefix: BackupPrefix & { readonly beforeCreation: () => Promise<void> },
   cluster: ClusterIdentity,
   signal: AbortSignal,
 ): Promise<BackupStore> {
   const { bucket, location } = prefix;
   let found = await identityOf(prefix, signal);
   if (found === undefined) {
-    const { formatVersion, name, uid, createdAt } = cluster;
+    const { formatVersion, name, createdAt, continues } = cluster;
     const url = location && canonicalUrl(location.originalUrl ?? location.url);
-    const mine = { formatVersion, name, uid, createdAt, url, hasBackups: true };
-    await checkUnused(new BackupStore({ ...prefix, cluster: mine }), signal);
+    // If only `cluster.json` is lost, the prefix may have the uid of an earlier cluster.
+    const stores = [cluster.uid, ...(continues === undefined ? [] : [continues.backups])].map(
+      (uid) => new BackupStore({ ...prefix, cluster: { formatVersion, name, uid, createdAt } }),
+    );
+    const mine = { ...(await checkUnused(bucket, stores, signal)), url, hasBackups: true };
+    await prefix.beforeCreation();
     await bucket.putIfAbsent(CLUSTER_KEY, encodeCluster(mine), { signal });
     // Another run may have been faster.
     found = await identityOf(prefix, signal);
   }
-  if (found?.uid === cluster.uid) return new BackupStore({ ...prefix, cluster: found });
+  if (found !== undefined && timelineIn(found, cluster.uid, cluster.continues) !== undefined)
+    return new BackupStore({ ...prefix, cluster: found });
   const other = found === undefined ? "" : `: ${found.name}, created at ${found.createdAt}`;
   throw prefixRefused(
     bucket,
-    `has the backups of another cluster${other}. A cluster that was started from a backup is a new cluster, whose slots begin again`,
+    `has the backups of another cluster${other}. Only a cluster that was recovered from these backups can continue them`,
   );
 }
 
-async function checkUnused(store: BackupStore, signal: AbortSignal): Promise<void> {
-  const { bucket } = store;
+/** Returns the first identity that fits the backups in the prefix. */
+async function checkUnused(
+  bucket: Bucket,
+  stores: readonly BackupStore[],
+  signal: AbortSignal,
+): Promise<ClusterIdentity> {
   const { objects } = await bucket.list("", { signal });
   const taken = objects.find(({ key }) => OF_A_CLUSTER.test(key));
   if (taken !== undefined) throw prefixRefused(bucket, `overlaps with a cluster: ${taken.key}`);
-  const last = (await store.listSlots(signal)).at(-1);
-  if (last !== undefined && !isReadable(await store.read(last.key, signal)))
-    throw prefixRefused(bucket, `has ${last.key}, which is no backup of this cluster`);
+  const last = (await stores[0]?.listSnapshots(signal))?.at(-1);
+  for (const store of stores)
+    if (last === undefined || isReadable(await store.read(last.key, signal))) return store.cluster;
+  throw prefixRefused(bucket, `has ${last?.key}, which is no backup of this cluster`);
 }
 
 async function identityOf(

@@ -3,32 +3,40 @@ import { MetaMasterError } from "../../base/errors.ts";
 import type { Bucket, ListedObject } from "../../bucket/bucket.ts";
 import { isBackupName } from "../../bucket/backup-name.ts";
 import { pagesOf } from "../../bucket/list-pages.ts";
-import {
-  SNAPSHOT_PREFIX,
-  snapshotKey,
-  TABLE_PREFIX,
-  type StoredPart,
-} from "../../log/format/entry.ts";
+import { SNAPSHOT_PREFIX, TABLE_PREFIX, type StoredPart } from "../../log/format/entry.ts";
 import { objectsOf, oldestSlotNeeded } from "../../log/format/image.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import { decodeSnapshot, SNAPSHOT_BYTES_MAX, type Snapshot } from "../../log/format/snapshot.ts";
 import type { ClusterIdentity, Continuation } from "../../log/log-types.ts";
-import { isOurs, slotIn } from "../../log/own-objects.ts";
+import { isOurs } from "../../log/own-objects.ts";
 import { isUnusableObject } from "../../log/strays.ts";
 import { asBackupError } from "../disk/unreadable-object.ts";
+import { backupId, backupKey, compareBackups, parseBackupId } from "./backup-id.ts";
+import { positionInKey, timelineIn, type BackupPosition } from "./backup-id.ts";
 
 export const NAME_PREFIX = "names/";
+export const TIMELINE_PREFIX = "timelines/";
+export const LAST_RUN_KEY = "last-run";
+const PARALLEL_READS = 4;
 
 /** A snapshot that needs no log. A named backup is a copy of its snapshot under `names/`. */
 export interface ListedBackup extends ListedObject {
   /** Only under `snapshots/`. */
-  readonly slot?: number;
+  readonly position?: BackupPosition;
   readonly name?: string;
 }
 
-/** The backups of one slot. */
+export interface ListedSnapshot extends ListedObject {
+  readonly position: BackupPosition;
+}
+
+/** Undefined if it is gone, and the error if it can't be read. */
+export type ReadBackup = Snapshot | MetaMasterError | undefined;
+
+/** The backups of one slot of one timeline. */
 export interface BackupSummary {
-  /** Undefined for a name that can't be read. */
+  /** Selects the backup. Undefined for a name that can't be read, and so is `slot`. */
+  readonly id: string | undefined;
   readonly slot: number | undefined;
   /** Of the slot, ISO 8601. */
   readonly time?: string;
@@ -38,15 +46,25 @@ export interface BackupSummary {
   readonly error?: string;
 }
 
+export interface LastRun {
+  /** Shows that the newest backup is lost. */
+  readonly newest: BackupPosition;
+  /** The reused objects that were due until this time have been read. */
+  readonly checkedMs: number;
+}
+
 export interface BackupStoreDeps {
   /** Must retry transient errors. */
   readonly bucket: Bucket;
   readonly compression: Compression;
-  /** The cluster whose backups these are. */
+  /** The identity of the prefix, which is that of the cluster of timeline 1. */
   readonly cluster: ClusterIdentity;
 }
 
-/** A prefix with the backups of one cluster (docs/reference/formats.md#backups). */
+/**
+ * A prefix with the backups of one cluster, and of those that were recovered from them
+ * (docs/reference/formats.md#backups).
+ */
 export class BackupStore {
   readonly bucket: Bucket;
   readonly compression: Compression;
@@ -58,35 +76,67 @@ export class BackupStore {
     this.cluster = cluster;
   }
 
-  /** The snapshots in the order of their slots, then the names. */
+  /** The snapshots, oldest first, then the names. */
   async list(signal: AbortSignal): Promise<ListedBackup[]> {
-    return [...(await this.listSlots(signal)), ...(await this.#listNames(signal))];
-  }
-
-  async listSlots(signal: AbortSignal): Promise<ListedBackup[]> {
-    return (await listAll(this.bucket, SNAPSHOT_PREFIX, signal)).flatMap((object) => {
-      const slot = slotIn(object.key);
-      return slot === undefined ? [] : [{ ...object, slot }];
-    });
-  }
-
-  async #listNames(signal: AbortSignal): Promise<ListedBackup[]> {
-    return (await listAll(this.bucket, NAME_PREFIX, signal))
+    const snapshots = await this.listSnapshots(signal);
+    const names = (await listAll(this.bucket, NAME_PREFIX, signal))
       .map((object) => ({ ...object, name: object.key.slice(NAME_PREFIX.length) }))
       .filter(({ name }) => isBackupName(name));
+    return [...snapshots, ...names];
+  }
+
+  /** Like `list`, with the newest backup even if it is lost. `read` then returns an error. */
+  async listExpected(signal: AbortSignal): Promise<ListedBackup[]> {
+    // In this order, because a run writes its snapshot first.
+    const position = (await this.lastRun(signal))?.newest;
+    const all = await this.list(signal);
+    if (position === undefined || all.some((each) => compareBackups(each.position, position) >= 0))
+      return all;
+    for await (const [, found] of this.readEach(all.filter(isNamed), signal))
+      if (isReadable(found) && compareBackups(this.positionOf(found), position) >= 0) return all;
+    const lost = { key: backupKey(position), size: 0, modifiedMs: Number.NaN, position };
+    return all.toSpliced(all.findLastIndex((each) => !isNamed(each)) + 1, 0, lost);
+  }
+
+  /** Oldest first. */
+  async listSnapshots(signal: AbortSignal): Promise<ListedSnapshot[]> {
+    return (await listAll(this.bucket, SNAPSHOT_PREFIX, signal))
+      .flatMap((object) => {
+        const position = positionInKey(object.key);
+        return position === undefined ? [] : [{ ...object, position }];
+      })
+      .toSorted((a, b) => compareBackups(a.position, b.position));
   }
 
   /** The objects that backups can refer to, by key. */
-  async listObjects(signal: AbortSignal): Promise<Map<string, ListedObject>> {
-    const objects = await listAll(this.bucket, TABLE_PREFIX, signal);
+  async listObjects(
+    signal: AbortSignal,
+    prefix = TABLE_PREFIX,
+  ): Promise<Map<string, ListedObject>> {
+    const objects = await listAll(this.bucket, prefix, signal);
     return new Map(objects.filter(({ key }) => isOurs(key)).map((each) => [each.key, each]));
   }
 
-  /**
-   * Undefined if it is gone. Returns the error if only this snapshot can't be read. Throws
-   * `FormatTooNew`, because callers replace and delete what they can't read.
-   */
-  async read(key: string, signal: AbortSignal): Promise<Snapshot | MetaMasterError | undefined> {
+  /** Undefined if it is missing or damaged. */
+  async lastRun(signal: AbortSignal): Promise<LastRun | undefined> {
+    const [id, time = ""] = (await this.readLine(LAST_RUN_KEY, signal))?.split(" ") ?? [];
+    const [newest, checkedMs] = [parseBackupId(id), Date.parse(time)];
+    return newest === undefined || Number.isNaN(checkedMs) ? undefined : { newest, checkedMs };
+  }
+
+  /** An object of one short line. Undefined if it is missing or can't be read. */
+  async readLine(key: string, signal: AbortSignal): Promise<string | undefined> {
+    try {
+      const bytes = await this.bucket.get(key, { maxBytes: 256, signal });
+      return bytes && Buffer.from(bytes).toString().trim();
+    } catch (error) {
+      if (isUnusableObject(error)) return undefined;
+      throw error;
+    }
+  }
+
+  /** Throws `FormatTooNew`, because callers replace and delete what they can't read. */
+  async read(key: string, signal: AbortSignal): Promise<ReadBackup> {
     for (let attempt = 1; ; attempt++) {
       try {
         return await this.#read(key, signal);
@@ -97,42 +147,62 @@ export class BackupStore {
     }
   }
 
-  async #read(key: string, signal: AbortSignal): Promise<Snapshot | undefined> {
-    const bytes = await this.bucket.get(key, { maxBytes: SNAPSHOT_BYTES_MAX, signal });
-    if (bytes === undefined) return undefined;
-    const snapshot = await decodeSnapshot(bytes, key, this.compression);
-    const { slot } = snapshot.position;
-    const isBackup =
-      snapshot.cluster === this.cluster.uid &&
-      (slotIn(key) ?? slot) === slot &&
-      oldestSlotNeeded(snapshot) > slot;
-    if (!isBackup) {
-      throw new MetaMasterError(
-        "SnapshotCorrupt",
-        `${key} is no backup of this cluster: it was copied from slot ${slot} of the cluster ${snapshot.cluster}.`,
+  /** Keeps the order, and only a few snapshots in memory. */
+  async *readEach<T extends ListedBackup>(
+    backups: readonly T[],
+    signal: AbortSignal,
+  ): AsyncGenerator<readonly [T, ReadBackup]> {
+    for (let at = 0; at < backups.length; at += PARALLEL_READS) {
+      const some = backups.slice(at, at + PARALLEL_READS);
+      yield* await Promise.all(
+        some.map(async (each) => [each, await this.read(each.key, signal)] as const),
       );
     }
-    const origin = snapshot.name === undefined ? snapshotKey(slot) : NAME_PREFIX + snapshot.name;
-    if (!key.startsWith(NAME_PREFIX) || key === origin) return snapshot;
+  }
+
+  async #read(key: string, signal: AbortSignal): Promise<Snapshot | undefined> {
+    const bytes = await this.bucket.get(key, { maxBytes: SNAPSHOT_BYTES_MAX, signal });
+    if (bytes === undefined) {
+      const newest = (await this.lastRun(signal))?.newest;
+      if (newest === undefined || backupKey(newest) !== key) return undefined;
+      throw new MetaMasterError(
+        "SnapshotCorrupt",
+        `The newest backup, ${backupId(newest)}, is lost: ${key} is missing.`,
+      );
+    }
+    const snapshot = await decodeSnapshot(bytes, key, this.compression);
+    const position = this.positionOf(snapshot);
+    if (position.timeline === 0 || oldestSlotNeeded(snapshot) <= position.slot) {
+      throw new MetaMasterError(
+        "SnapshotCorrupt",
+        `${key} is no backup of this cluster: it was copied from slot ${position.slot} of the cluster ${snapshot.cluster}.`,
+      );
+    }
+    const isName = key.startsWith(NAME_PREFIX) && snapshot.name !== undefined;
+    const origin = isName ? NAME_PREFIX + snapshot.name : backupKey(position);
+    if (key === origin) return snapshot;
     throw new MetaMasterError("SnapshotCorrupt", `${key} is a copy of another backup, ${origin}.`);
   }
 
-  /** `selector`: a name, a slot or `latest`. Throws `BackupMissing`. */
+  /** The timeline is 0 for a snapshot that belongs elsewhere. `read` returns no such one. */
+  positionOf({ cluster, continues, position: { slot } }: Snapshot): BackupPosition {
+    return { timeline: timelineIn(this.cluster, cluster, continues) ?? 0, slot };
+  }
+
+  /** `selector`: a name, an ID or `latest`. Throws `BackupMissing`. */
   async select(selector: string, signal: AbortSignal): Promise<ListedBackup> {
-    const all = await this.list(signal);
-    const slot = /^\d+$/.test(selector) ? Number(selector) : undefined;
+    const all = await this.listExpected(signal);
+    const wanted = parseBackupId(selector);
+    const isWanted = (position: BackupPosition | undefined): boolean =>
+      wanted !== undefined && position !== undefined && compareBackups(position, wanted) === 0;
     const found =
       selector === "latest"
         ? await this.#latestOf(all, signal)
-        : all.findLast(
-            (each) => each.name === selector || (slot !== undefined && each.slot === slot),
-          );
+        : all.find(({ name, position }) => name === selector || isWanted(position));
     if (found !== undefined) return found;
     // A name outlives the snapshot of its slot.
-    for (const each of slot === undefined ? [] : all.filter(({ name }) => name !== undefined)) {
-      const snapshot = await this.read(each.key, signal);
-      if (isReadable(snapshot) && snapshot.position.slot === slot) return each;
-    }
+    for await (const [each, snapshot] of this.readEach(wanted ? all.filter(isNamed) : [], signal))
+      if (isReadable(snapshot) && isWanted(this.positionOf(snapshot))) return each;
     throw backupMissing(this.bucket, selector === "latest" ? "" : ` ${selector}`);
   }
 
@@ -141,14 +211,13 @@ export class BackupStore {
    * read, unless a later backup was written.
    */
   async #latestOf(all: ListedBackup[], signal: AbortSignal): Promise<ListedBackup | undefined> {
-    let latest = all.findLast(({ slot }) => slot !== undefined);
-    let highest = latest?.slot ?? -1;
+    let latest = all.findLast((each) => !isNamed(each));
+    let highest = latest?.position;
     const unreadable: ListedBackup[] = [];
-    for (const each of all.filter(({ name }) => name !== undefined)) {
-      const snapshot = await this.read(each.key, signal);
+    for await (const [each, snapshot] of this.readEach(all.filter(isNamed), signal)) {
       if (snapshot instanceof MetaMasterError) unreadable.push(each);
-      else if (snapshot !== undefined && snapshot.position.slot > highest)
-        [latest, highest] = [each, snapshot.position.slot];
+      else if (snapshot !== undefined && compareBackups(this.positionOf(snapshot), highest) > 0)
+        [latest, highest] = [each, this.positionOf(snapshot)];
     }
     return unreadable.find(({ modifiedMs }) => modifiedMs >= (latest?.modifiedMs ?? 0)) ?? latest;
   }
@@ -169,69 +238,80 @@ export class BackupStore {
     const last = all.findLast((each) => each.time !== undefined && each.time <= time);
     // One that can't be read may be the right one.
     const next = all[last === undefined ? 0 : all.indexOf(last) + 1];
-    const unknown = next?.error === undefined ? all.find(({ slot }) => slot === undefined) : next;
+    const unknown = next?.error === undefined ? all.find(({ id }) => id === undefined) : next;
     if (unknown !== undefined) {
-      const which = unknown.names[0] ?? unknown.slot;
+      const which = unknown.names[0] ?? unknown.id;
       throw new MetaMasterError(
         "BackupDamaged",
         `The backup ${which} in ${this.bucket.url} may be the last one before ${time}, but it can't be read: ${unknown.error}`,
-        { hint: "Run `metamaster backup list`, and choose a backup by its name or slot." },
+        { hint: "Run `metamaster backup list`, and choose a backup by its name or ID." },
       );
     }
-    if (last === undefined) throw backupMissing(this.bucket, ` from ${time} or earlier`);
-    return await this.load(String(last.slot), signal);
+    if (last?.id === undefined) throw backupMissing(this.bucket, ` from ${time} or earlier`);
+    return await this.load(last.id, signal);
   }
 
   /** The value of `continues` for a cluster that is founded from these backups now. */
   async continuation(signal: AbortSignal): Promise<Continuation> {
-    const slot = (await this.listSlots(signal)).at(-1)?.slot;
-    return {
-      backups: this.cluster.uid,
-      timeline: 2,
-      after: slot === undefined ? slot : `1-${slot}`,
-    };
+    // In this order, because a run takes its timeline before it writes a snapshot.
+    const newest = (await this.listSnapshots(signal)).at(-1)?.position;
+    const taken = (await listAll(this.bucket, TIMELINE_PREFIX, signal))
+      .map(({ key }) => key.slice(TIMELINE_PREFIX.length))
+      .filter((name) => /^\d{1,9}$/.test(name));
+    const timeline = Math.max(newest?.timeline ?? 1, ...taken.map(Number)) + 1;
+    return { backups: this.cluster.uid, timeline, ...(newest && { after: backupId(newest) }) };
   }
 
   /** The backup that `latest` selects. It has `error` if it can't be read. */
   async newest(signal: AbortSignal): Promise<BackupSummary | undefined> {
-    const found = await this.#latestOf(await this.list(signal), signal);
+    const found = await this.#latestOf(await this.listExpected(signal), signal);
     const snapshot = found && (await this.read(found.key, signal));
-    if (found === undefined || snapshot === undefined) return undefined;
-    const names = found.name === undefined ? [] : [found.name];
-    if (isReadable(snapshot)) return summaryOf(snapshot, names);
-    return { slot: found.slot, names, error: snapshot.message };
+    return found && snapshot && this.summaryOf(found, snapshot);
   }
 
   /** Oldest first. */
   async summaries(signal: AbortSignal): Promise<BackupSummary[]> {
     const all: BackupSummary[] = [];
-    for (const { key, slot, name } of await this.list(signal)) {
-      const snapshot = await this.read(key, signal);
+    for await (const [each, snapshot] of this.readEach(await this.listExpected(signal), signal)) {
       if (snapshot === undefined) continue;
-      const names = name === undefined ? [] : [name];
-      if (!isReadable(snapshot)) {
-        all.push({ slot, names, error: snapshot.message });
-        continue;
-      }
-      const summary = summaryOf(snapshot, names);
-      const same = all.find((each) => each.slot === summary.slot && each.error === undefined);
-      if (same === undefined) all.push(summary);
-      else same.names.push(...names);
+      const summary = this.summaryOf(each, snapshot);
+      const same = all.find(({ id, error }) => id === summary.id && error === undefined);
+      if (same === undefined || summary.error !== undefined) all.push(summary);
+      else same.names.push(...summary.names);
     }
-    const last = Number.MAX_SAFE_INTEGER;
-    return all.toSorted((a, b) => (a.slot ?? last) - (b.slot ?? last));
+    const last = { timeline: Number.MAX_SAFE_INTEGER, slot: 0 };
+    return all.toSorted((a, b) =>
+      compareBackups(parseBackupId(a.id) ?? last, parseBackupId(b.id) ?? last),
+    );
+  }
+
+  summaryOf(
+    { name, position }: { readonly name?: string | undefined; readonly position?: BackupPosition },
+    snapshot: Snapshot | MetaMasterError,
+  ): BackupSummary {
+    const names = name === undefined ? [] : [name];
+    if (!isReadable(snapshot)) {
+      const id = position && backupId(position);
+      return { id, slot: position?.slot, names, error: snapshot.message };
+    }
+    const id = backupId(this.positionOf(snapshot));
+    const time = new Date(snapshot.wallTimeMs).toISOString();
+    return { id, slot: snapshot.position.slot, time, names, bytes: bytesIn(snapshot) };
   }
 }
 
-export function summaryOf(snapshot: Snapshot, names: string[]): BackupSummary {
-  let bytes = 0;
-  for (const file of snapshot.files.values())
-    if (file.kind !== "directory") bytes += file.kind === "small" ? file.bytes.length : file.size;
-  const time = new Date(snapshot.wallTimeMs).toISOString();
-  return { slot: snapshot.position.slot, time, names, bytes };
+function isNamed({ name }: ListedBackup): boolean {
+  return name !== undefined;
 }
 
-export function isReadable(found: Snapshot | MetaMasterError | undefined): found is Snapshot {
+export function bytesIn({ files }: Pick<ImageState, "files">): number {
+  let bytes = 0;
+  for (const file of files.values())
+    if (file.kind !== "directory") bytes += file.kind === "small" ? file.bytes.length : file.size;
+  return bytes;
+}
+
+export function isReadable(found: ReadBackup): found is Snapshot {
   return found !== undefined && !(found instanceof MetaMasterError);
 }
 
@@ -245,7 +325,7 @@ export function backupMissing({ url }: Bucket, which: string): MetaMasterError {
   return new MetaMasterError("BackupMissing", `${url} has no backup${which}.`);
 }
 
-async function listAll(
+export async function listAll(
   bucket: Bucket,
   prefix: string,
   signal: AbortSignal,

@@ -1,5 +1,6 @@
-import { MetaMasterError } from "../../base/errors.ts";
+import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
+import { retrying } from "../../bucket/retrying-bucket.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { approximateDuration } from "../config/units.ts";
 import { readIdentity } from "../../log/cluster-identity.ts";
@@ -33,6 +34,9 @@ export function backupSettings({ backup }: Config): NonNullable<Config["backup"]
   });
 }
 
+/** A run frees space itself, so it doesn't wait for it. */
+const isFinal = (error: unknown): boolean => hasCode(error, "BucketFull");
+
 /** Opens `backup.bucket`, and never `bucket`, which may be lost. The caller closes the store. */
 export async function openBackupPrefix(
   config: Config,
@@ -40,8 +44,9 @@ export async function openBackupPrefix(
 ): Promise<{ readonly store: Store; readonly prefix: BackupPrefix }> {
   const own = { ...config, bucket: backupSettings(config).bucket };
   const store = await openStore(own, system, logger);
-  const { compression } = system;
-  return { store, prefix: { bucket: store.retrying, compression, location: locationOf(own) } };
+  const { compression, clock, random } = system;
+  const bucket = retrying(store.hedged, { clock, random, onRetry: store.onRetry, isFinal });
+  return { store, prefix: { bucket, compression, location: locationOf(own) } };
 }
 
 /**
@@ -59,7 +64,7 @@ export async function checkNoBackups(
     const newest = await (await openBackups(prefix, signal))?.newest(signal);
     if (newest === undefined) return;
     const { time } = newest;
-    const backup = newest.names[0] ?? String(newest.slot);
+    const backup = newest.names[0] ?? newest.id;
     const ageSeconds = (deps.system.clock.wallMs() - Date.parse(time ?? "")) / 1000;
     const age =
       time === undefined
@@ -114,9 +119,13 @@ export async function readCloneSource(
       throw unusable(`${new Date(time).toISOString()} is in the future.`);
     const history = historyOf(store, cluster, system, logger);
     if (cluster.hasBackups === true) {
+      if (slot !== undefined)
+        throw unusable(
+          `${bucket.url} holds backups. Set \`backup\` to an ID or a name, not \`slot\`.`,
+        );
       const backups = new BackupStore({ bucket, compression: system.compression, cluster });
       const snapshot = await (time === undefined
-        ? backups.load(backup ?? String(slot ?? "latest"), signal)
+        ? backups.load(backup ?? "latest", signal)
         : backups.loadAt(time, signal));
       return { history, target: { kind: "backup", snapshot }, backups };
     }

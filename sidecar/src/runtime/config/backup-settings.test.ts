@@ -60,6 +60,6 @@ test.each(["", "../x", "a/b", "a..b", "A", "-x", "x.", "x\n", "\u00e4", "a".repe
   (text) => expect(isBackupSelector(text)).toBe(false),
 );
 
-test.each(["latest", "717"])("%s selects a backup, so it can't be a name", (text) => {
+test.each(["latest", "1-717"])("%s selects a backup, so it can't be a name", (text) => {
   expect([isBackupSelector(text), isBackupName(text)]).toEqual([true, false]);
 });

@@ -13,8 +13,19 @@ export interface PartStore {
   load(part: StoredPart): Promise<Uint8Array>;
 }
 
+/** The parts of a file in the newest backup. */
+export interface EarlierFile {
+  readonly parts: readonly StoredPart[];
+  /** Of all parts, if the file begins with them. Undefined: the caller passes all its bytes. */
+  readonly crc32c: number | undefined;
+}
+
 interface GrowingFile {
   readonly file: AppendFile;
+  /** The offsets at which the earlier parts end. */
+  readonly ends: readonly number[];
+  /** No append changes the bytes before this offset. */
+  readonly settled: number;
   /** `crc32c`: of the file up to the end of the part. */
   readonly stored: { readonly part: StoredPart; readonly crc32c: number }[];
   storedBytes: number;
@@ -22,8 +33,8 @@ interface GrowingFile {
 }
 
 /**
- * Stores the WALs and MANIFESTs of an image as objects. Parts end at fixed offsets, so the next
- * backup of a longer file has the same ones. The caller passes the bases first.
+ * Stores the WALs and MANIFESTs of an image as objects. Parts end at fixed offsets and where the
+ * earlier ones end, so that a part can be reused or repaired. The caller passes the bases first.
  */
 export class AppendParts implements AppendSink {
   readonly #partBytes: number;
@@ -32,20 +43,38 @@ export class AppendParts implements AppendSink {
   /** The buffers of the unfinished parts, oldest first. */
   readonly #open = new Map<GrowingFile, Uint8Array>();
 
-  constructor(image: ImageState, partBytes: number, store: PartStore) {
+  constructor(
+    image: ImageState,
+    partBytes: number,
+    store: PartStore,
+    earlier: ReadonlyMap<ImagePath, EarlierFile> = new Map(),
+  ) {
     this.#partBytes = partBytes;
     this.#store = store;
-    for (const [path, file] of image.files)
-      if (file.kind === "append")
-        this.#files.set(path, { file, stored: [], storedBytes: 0, size: 0 });
+    for (const [path, file] of image.files) {
+      if (file.kind !== "append") continue;
+      const { parts = [], crc32c } = earlier.get(path) ?? {};
+      let end = 0;
+      const ends = parts.map(({ size }) => (end += size));
+      // Only the last checksum is right, but no rewind goes back further.
+      const stored = crc32c === undefined ? [] : parts.map((part) => ({ part, crc32c }));
+      const size = crc32c === undefined ? 0 : end;
+      const settled = Math.max(size, file.base?.size ?? 0);
+      this.#files.set(path, { file, ends, settled, stored, storedBytes: size, size });
+    }
+  }
+
+  /** How many bytes of the file need not be passed. */
+  sizeOf(path: ImagePath): number {
+    return this.#files.get(path)?.size ?? 0;
   }
 
   async append(path: ImagePath, offset: number, bytes: Uint8Array): Promise<void> {
     const growing = this.#files.get(path);
     if (growing === undefined) return;
-    const { size, base } = growing.file;
+    const { size } = growing.file;
     // The log may repeat bytes of the base, and a discarded group may reach beyond the end.
-    const start = Math.max(offset, Math.min(growing.size, base?.size ?? 0));
+    const start = Math.max(offset, Math.min(growing.size, growing.settled));
     const end = Math.min(size, offset + bytes.length);
     if (start >= end) return;
     if (start > growing.size) throw incomplete(path);
@@ -89,9 +118,10 @@ export class AppendParts implements AppendSink {
     if (known !== undefined) return known;
     const [oldest] = this.#open.keys();
     if (oldest !== undefined && this.#open.size >= OPEN_PARTS_MAX) await this.#flush(oldest);
-    const { storedBytes, file } = growing;
+    const { storedBytes, file, ends } = growing;
+    const end = Math.min(file.size, ends.find((each) => each > storedBytes) ?? Infinity);
     const room = this.#partBytes - (storedBytes % this.#partBytes);
-    const buffer = new Uint8Array(Math.min(room, file.size - storedBytes));
+    const buffer = new Uint8Array(Math.min(room, end - storedBytes));
     this.#open.set(growing, buffer);
     return buffer;
   }

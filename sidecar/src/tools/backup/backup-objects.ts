@@ -1,15 +1,15 @@
+import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Random } from "../../base/random.ts";
-import type { Bucket, ListedObject } from "../../bucket/bucket.ts";
-import { bytesSource } from "../../bucket/byte-source.ts";
+import { sha256Hex } from "../../base/sha256.ts";
+import type { ListedObject } from "../../bucket/bucket.ts";
 import { TABLE_PREFIX, type Digest, type StoredPart } from "../../log/format/entry.ts";
-import { isUnusableObject } from "../../log/strays.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
+import { fetchDefaults } from "../../replica/disk/table-fetch.ts";
+import type { BackupPosition } from "../../replica/restore/backup-id.ts";
 import { partsIn, type BackupStore } from "../../replica/restore/backup-store.ts";
-import { contentFault, listedFault, type ObjectFault } from "../../replica/verify/object-fault.ts";
-import type { Snapshot } from "../../log/format/snapshot.ts";
+import { contentFault, listedFault } from "../../replica/verify/object-fault.ts";
 
-/** Has the time up to which the reused objects were read. */
-const CHECKED_KEY = "checked";
 /** Each reused object is read once in this time. */
 const CHECK_PERIOD_MS = 7 * 86_400_000;
 
@@ -19,129 +19,163 @@ export interface BackupObjectsDeps {
   readonly logger: Logger;
 }
 
-export interface BackupRun {
-  /** Since 1970. */
-  readonly startMs: number;
-  /** Read every object before it is reused. */
+export interface BackupObjectsConfig {
+  /** The newest backup, if there is one. `image`: undefined if it can't be read. */
+  readonly base:
+    | {
+        readonly position: BackupPosition;
+        readonly modifiedMs: number;
+        readonly image: ImageState | undefined;
+      }
+    | undefined;
+  /** The run reads the reused objects whose moment of the week is in this span. */
+  readonly due: { readonly afterMs: number; readonly untilMs: number };
+  /** Read every object that is reused. */
   readonly verify: boolean;
+  /** Use the tables that other runs have uploaded since `base`. */
+  readonly resumes: boolean;
 }
 
-interface LastCheck {
-  /** By the clock of that run. */
-  readonly startMs: number;
-  /** By the store's clock. */
-  readonly endMs: number;
-}
+type Content = Omit<StoredPart, "key">;
 
 /** Writes the content to this key of the backups. */
 type Upload = (key: string) => Promise<void>;
 
-/** The objects of one run: those of the newest backup that are intact, and new ones. */
+/** The keys of the objects that runs upload while this backup is the newest one begin with this. */
+export function uploadsAfter(
+  { timeline, slot }: BackupPosition = { timeline: 0, slot: 0 },
+): string {
+  return `${TABLE_PREFIX}${timeline}/backup/${slot}-`;
+}
+
+/** Ends the key of a table. With the uid, a key of encrypted backups doesn't show the digest. */
+export function tableId({ cluster }: BackupStore, { sha256 }: Content): string {
+  return sha256Hex(`${cluster.uid}\n${sha256}`);
+}
+
+/** The objects of one run: those of the newest backup, those of killed runs, and new ones. */
 export class BackupObjects {
   uploadedBytes = 0;
-  reusedBytes = 0;
   /** The keys of damaged objects that were stored again. */
   readonly repaired: string[] = [];
-  readonly #run: BackupRun;
+  readonly #config: BackupObjectsConfig;
   readonly #deps: BackupObjectsDeps;
   readonly #placed = new Map<Digest, Promise<StoredPart>>();
-  #reusable = new Map<Digest, StoredPart>();
-  #listed = new Map<string, ListedObject>();
-  #lastCheck: LastCheck | undefined;
+  /** The stored objects that the run may use. */
+  readonly #known: Map<Digest, StoredPart>;
+  readonly #uploaded = new Set<string>();
+  readonly #read = new Set<string>();
+  /** By key. Each text completes "the object ...". */
+  readonly #faults = new Map<string, string>();
+  #left: ReadonlyMap<string, ListedObject> = new Map();
 
-  constructor(run: BackupRun, deps: BackupObjectsDeps) {
-    this.#run = run;
+  private constructor(config: BackupObjectsConfig, deps: BackupObjectsDeps) {
+    this.#config = config;
     this.#deps = deps;
+    const parts = config.base?.image === undefined ? [] : partsIn(config.base.image);
+    this.#known = new Map(parts.map((part) => [part.sha256, part]));
   }
 
-  /** Only the newest backup is safe from the retention of another run. */
-  async reuse(newest: Snapshot, signal: AbortSignal): Promise<void> {
-    const { store } = this.#deps;
-    this.#reusable = new Map(partsIn(newest).map((part) => [part.sha256, part]));
-    this.#listed = await store.listObjects(signal);
-    this.#lastCheck = await readLastCheck(store.bucket, signal);
-  }
-
-  /** Returns the object with this content, and calls `upload` unless there is an intact one. */
-  place(
-    content: Omit<StoredPart, "key">,
-    upload: Upload,
+  static async open(
+    config: BackupObjectsConfig,
+    deps: BackupObjectsDeps,
     signal: AbortSignal,
-  ): Promise<StoredPart> {
-    const { size, sha256 } = content;
+  ): Promise<BackupObjects> {
+    const objects = new BackupObjects(config, deps);
+    if (config.resumes)
+      objects.#left = await deps.store.listObjects(signal, uploadsAfter(config.base?.position));
+    return objects;
+  }
+
+  /** Returns the object with this content, and calls `upload` unless there is one. */
+  placeTable(content: Content, upload: Upload): Promise<StoredPart> {
+    const id = this.#config.resumes ? tableId(this.#deps.store, content) : undefined;
+    return this.#once(content, upload, id);
+  }
+
+  /** For a part of a WAL or MANIFEST. No other run uses it until a backup refers to it. */
+  placePart(content: Content, upload: Upload): Promise<StoredPart> {
+    return this.#once(content, upload, undefined);
+  }
+
+  isDamaged({ key }: StoredPart): boolean {
+    return this.#faults.has(key);
+  }
+
+  /** The next copy stores the object again. */
+  setDamaged({ key, sha256 }: StoredPart, text: string): void {
+    this.#faults.set(key, text);
+    this.#placed.delete(sha256);
+  }
+
+  /**
+   * Compares the objects of a copy with a listing, and reads those that are due. Returns a fault,
+   * if there is any.
+   */
+  async check(copy: ImageState, signal: AbortSignal): Promise<string | undefined> {
+    const listed = await this.#deps.store.listObjects(signal);
+    let found: string | undefined;
+    await eachParallel(partsIn(copy), fetchDefaults.parallelFiles, signal, async (part, inner) => {
+      const object = listed.get(part.key);
+      let fault = listedFault(part, object);
+      if (object !== undefined && fault === undefined && this.#isDue(part, object)) {
+        this.#read.add(part.key);
+        fault = await contentFault(this.#deps.store.bucket, part, inner);
+      }
+      if (fault === undefined) return;
+      this.setDamaged(part, fault.text);
+      found = `the object ${part.key} ${fault.text}`;
+    });
+    return found;
+  }
+
+  reusedBytes(copy: ImageState): number {
+    const reused = partsIn(copy).filter(({ key }) => !this.#uploaded.has(key));
+    return reused.reduce((sum, { size }) => sum + size, 0);
+  }
+
+  #once({ size, sha256 }: Content, upload: Upload, id: string | undefined): Promise<StoredPart> {
     const known = this.#placed.get(sha256);
     if (known !== undefined) return known;
-    const placed = this.#place({ size, sha256 }, upload, signal);
+    const placed = this.#place({ size, sha256 }, upload, id);
     this.#placed.set(sha256, placed);
     placed.catch(() => this.#placed.delete(sha256));
     return placed;
   }
 
-  /** The next run reads the objects that are due after this one. */
-  async saveCheck(signal: AbortSignal): Promise<void> {
-    const text = Buffer.from(`${new Date(this.#run.startMs).toISOString()}\n`);
-    await this.#deps.store.bucket.put(CHECKED_KEY, bytesSource(text), { signal });
-  }
-
-  async #place(
-    content: Omit<StoredPart, "key">,
-    upload: Upload,
-    signal: AbortSignal,
-  ): Promise<StoredPart> {
+  async #place(content: Content, upload: Upload, id: string | undefined): Promise<StoredPart> {
     const { store, random, logger } = this.#deps;
-    const old = this.#reusable.get(content.sha256);
-    const fault = old && (await this.#faultOf(old, signal));
-    if (old !== undefined && fault === undefined) {
-      this.reusedBytes += content.size;
-      return old;
-    }
-    const id = Buffer.from(random.bytes(32)).toString("hex");
+    const old = this.#known.get(content.sha256);
     // Under its old key it also repairs the earlier backups.
-    const key = old?.key ?? `${TABLE_PREFIX}${this.#run.startMs}/backup/file-${id}`;
-    await upload(key);
-    this.uploadedBytes += content.size;
-    if (fault !== undefined) {
-      this.repaired.push(key);
-      logger.warn(
-        { key },
-        `The object ${key} in ${store.bucket.url} ${fault.text}. Stored it again.`,
-      );
+    const key =
+      old?.key ??
+      uploadsAfter(this.#config.base?.position) +
+        (id ?? Buffer.from(random.bytes(32)).toString("hex"));
+    const part = { ...content, key };
+    const fault = this.#faults.get(key);
+    if (fault !== undefined || (old === undefined && !this.#left.has(key))) {
+      await upload(key);
+      this.#uploaded.add(key);
+      this.uploadedBytes += content.size;
     }
-    return { ...content, key };
-  }
-
-  async #faultOf(part: StoredPart, signal: AbortSignal): Promise<ObjectFault | undefined> {
-    const listed = this.#listed.get(part.key);
-    const fault = listedFault(part, listed);
-    if (listed === undefined || fault !== undefined || !this.#isDue(part, listed)) return fault;
-    return await contentFault(this.#deps.store.bucket, part, signal);
+    this.#known.set(content.sha256, part);
+    if (this.#faults.delete(key)) {
+      this.repaired.push(key);
+      logger.warn({ key }, `The object ${key} in ${store.bucket.url} ${fault}. Stored it again.`);
+    }
+    return part;
   }
 
   /** Each object has its own moment in the week, so that every run reads its share. */
-  #isDue({ sha256 }: StoredPart, { modifiedMs }: ListedObject): boolean {
-    const { startMs, verify } = this.#run;
-    const last = this.#lastCheck;
-    if (verify || last === undefined || startMs < last.startMs || modifiedMs >= last.endMs)
-      return true;
+  #isDue({ key, sha256 }: StoredPart, { modifiedMs }: ListedObject): boolean {
+    const { base, due, verify } = this.#config;
+    if (this.#uploaded.has(key) || this.#read.has(key)) return false;
+    if (verify) return true;
+    // A first backup that is killed again and again must get ahead.
+    if (base === undefined) return false;
+    if (modifiedMs > base.modifiedMs) return true;
     const momentMs = Number.parseInt(sha256.slice(0, 12), 16) % CHECK_PERIOD_MS;
     const week = (ms: number): number => Math.floor((ms - momentMs) / CHECK_PERIOD_MS);
-    return week(startMs) !== week(last.startMs);
-  }
-}
-
-async function readLastCheck(bucket: Bucket, signal: AbortSignal): Promise<LastCheck | undefined> {
-  try {
-    const [listed] = (await bucket.list(CHECKED_KEY, { limit: 1, signal })).objects;
-    const bytes = await bucket.get(CHECKED_KEY, { maxBytes: 64, signal });
-    const startMs = Date.parse(
-      Buffer.from(bytes ?? [])
-        .toString()
-        .trim(),
-    );
-    if (listed === undefined || Number.isNaN(startMs)) return undefined;
-    return { startMs, endMs: listed.modifiedMs };
-  } catch (error) {
-    if (isUnusableObject(error)) return undefined;
-    throw error;
+    return week(due.untilMs) > week(due.afterMs);
   }
 }

@@ -1,4 +1,5 @@
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
+import { hasCode } from "../../base/errors.ts";
 import { sha256Hex } from "../../base/sha256.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { bytesSource } from "../../bucket/byte-source.ts";
@@ -8,8 +9,9 @@ import type { ImageFile, ImageState } from "../../log/format/image-state.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
 import { basesOf } from "../../replica/restore/log-replay.ts";
 import { replayFrom } from "../../replica/restore/restore.ts";
-import { AppendParts } from "./append-parts.ts";
+import { AppendParts, type PartStore } from "./append-parts.ts";
 import type { BackupObjects } from "./backup-objects.ts";
+import { earlierAppends } from "./earlier-appends.ts";
 import { freeingReader } from "./freeing-reader.ts";
 import { ObjectStreams } from "./object-streams.ts";
 
@@ -20,17 +22,26 @@ export interface CopyDeps {
   readonly objects: BackupObjects;
 }
 
+export interface CopyImages {
+  readonly image: ImageState;
+  /** The newest backup, if it can be read. */
+  readonly newest: ImageState | undefined;
+  /** Both are of the same cluster, so their slots can be compared. */
+  readonly isSameLog: boolean;
+}
+
 /**
  * Stores all that the image needs in the backups, and returns an image with the same files that
  * needs no log. `partBytes`: the size of a read, and of the parts of WALs and MANIFESTs.
  */
 export async function copyImage(
   deps: CopyDeps,
-  image: ImageState,
+  images: CopyImages,
   partBytes: number,
   signal: AbortSignal,
 ): Promise<ImageState> {
   const { replica, target, objects } = deps;
+  const { image, newest, isSameLog } = images;
   const streams = new ObjectStreams(replica.bucket, partBytes);
   const sources = [...image.files.values()].flatMap(trackedObjectsOf);
   let totalBytes = sources.reduce((sum, { size }) => sum + size, 0);
@@ -39,7 +50,15 @@ export async function copyImage(
   const onBytes = (bytes: number): void =>
     replica.progress.report("backup", (doneBytes += bytes), totalBytes);
   // The log comes first, because it is trimmed sooner than the tables.
-  const appends = await copyAppends({ ...deps, streams, onBytes }, image, partBytes, signal);
+  const copyLog = (mayHaveGrown: boolean): Promise<AppendParts> =>
+    copyAppends({ ...deps, streams, onBytes, partBytes }, images, mayHaveGrown, signal);
+  const isLater = isSameLog && (newest?.position.slot ?? Infinity) < image.position.slot;
+  const appends = await copyLog(isLater).catch((error: unknown) => {
+    // An undo may have replaced a file with another one of the same name.
+    if (!isLater || !hasCode(error, "ImageIncomplete")) throw error;
+    return copyLog(false);
+  });
+  doneBytes = totalBytes - sources.reduce((sum, { size }) => sum + size, 0);
   const copies = new Map<string, StoredPart>();
   await eachParallel(sources, replica.fetch.parallelFiles, signal, async (part, inner) => {
     let counted = 0;
@@ -53,7 +72,7 @@ export async function copyImage(
           read(offset, length, buffer).finally(() => count(offset + length));
         return target.put(key, { size: part.size, read: counting }, { signal: reading });
       });
-    copies.set(part.key, await objects.place(part, upload, inner));
+    copies.set(part.key, await objects.placeTable(part, upload));
     count(part.size);
   });
   const { slot } = image.position;
@@ -73,30 +92,48 @@ export async function copyImage(
   };
 }
 
+interface AppendDeps extends CopyDeps {
+  readonly streams: ObjectStreams;
+  readonly onBytes: (bytes: number) => void;
+  readonly partBytes: number;
+}
+
+/** Reads only the bytes that the newest backup lacks. Throws `ImageIncomplete` (corrupt). */
 async function copyAppends(
-  deps: CopyDeps & { readonly streams: ObjectStreams; readonly onBytes: (bytes: number) => void },
-  image: ImageState,
-  partBytes: number,
+  deps: AppendDeps,
+  images: CopyImages,
+  mayHaveGrown: boolean,
   signal: AbortSignal,
 ): Promise<AppendParts> {
-  const { replica, target, objects, streams, onBytes } = deps;
+  const { replica, target, objects, streams, onBytes, partBytes } = deps;
+  const { image, newest } = images;
   const stored = new ObjectStreams(target, partBytes);
-  const parts = new AppendParts(image, partBytes, {
+  const store: PartStore = {
     store: (bytes) => {
       onBytes(bytes.length);
       const upload = (key: string): Promise<void> =>
         target.put(key, bytesSource(bytes), { signal });
-      return objects.place({ size: bytes.length, sha256: sha256Hex(bytes) }, upload, signal);
+      return objects.placePart({ size: bytes.length, sha256: sha256Hex(bytes) }, upload);
     },
     load: (part) => stored.use(part, signal, (read) => read(0, part.size)),
-  });
-  const start = { image, errorIfTrimmed: undefined };
+  };
+  const earlier = await earlierAppends({ objects, store, partBytes }, images, mayHaveGrown);
+  const parts = new AppendParts(image, partBytes, store, earlier);
+  // For the replay, the bytes of the newest backup are a base.
+  const files = new Map(image.files);
+  for (const [path, file] of image.files) {
+    const size = parts.sizeOf(path);
+    if (file.kind !== "append" || size <= (file.base?.size ?? 0)) continue;
+    const firstSlot = Math.max(file.firstSlot, (newest?.position.slot ?? -1) + 1);
+    files.set(path, { ...file, firstSlot, base: { size, parts: [] } });
+  }
+  const start = { image: { ...image, files }, errorIfTrimmed: undefined };
   const buffer = new Uint8Array(partBytes);
   for (const { path, base } of basesOf(start)) {
     let offset = 0;
     for (const part of base.parts) {
       await streams.use(part, signal, async (read) => {
-        for (let done = 0; done < part.size; done += partBytes) {
+        for (let done = parts.sizeOf(path) - offset; done < part.size; done += partBytes) {
           const bytes = await read(done, Math.min(partBytes, part.size - done), buffer);
           await parts.append(path, offset + done, bytes);
         }
@@ -109,7 +146,9 @@ async function copyAppends(
     reader: freeingReader(replica.reader),
     progress: { report: () => undefined },
   };
-  await replayFrom(quiet, parts, start, { kind: "slot", slot: image.position.slot }, signal);
+  const { slot } = image.position;
+  await replayFrom(quiet, parts, start, { kind: "slot", slot }, signal);
+  for (const [path, { kind }] of files) if (kind === "append") parts.finished(path, slot + 1);
   return parts;
 }
 

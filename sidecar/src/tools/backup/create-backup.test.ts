@@ -9,6 +9,9 @@ import { CLUSTER_KEY, logKey, MIB, snapshotKey, type Operation } from "../../log
 import { encodeCluster, openCluster } from "../../log/cluster-identity.ts";
 import { FaultyBucket } from "../../log/testing/log-harness.ts";
 import { deadline, differences } from "../../replica/testing/replica-world.ts";
+import { hasCode } from "../../base/errors.ts";
+import { ManualClock } from "../../base/testing/test-clock.ts";
+import { backupKey } from "../../replica/restore/backup-id.ts";
 import { partsIn } from "../../replica/restore/backup-store.ts";
 import { BackupWorld, DAY_MS, HOUR_MS, type RunOptions } from "./testing/backup-world.ts";
 
@@ -16,6 +19,7 @@ let backups: BackupWorld;
 
 afterEach(() => backups.world.close());
 
+const keyOf = (slot = 0): string => backupKey({ timeline: 1, slot });
 const latest = async () => await (await backups.store()).load("latest", deadline());
 
 test.each([1, 1000])(
@@ -137,60 +141,70 @@ test("a run that is killed at any request leaves intact backups, and the next on
     target.fate = () => (target.calls.length > calls ? "failed" : "right");
     const created = await backups.create({ ...run, target }).catch(() => undefined);
     isDone = created !== undefined;
-    expect(created?.expired.length ?? 1).toBe(1);
+    expect(created?.expired.length ?? 1).toBeGreaterThan(0);
     // A request that only reads changes nothing.
     if (!/^(put|delete)/.test(target.calls[calls - 1] ?? "put")) continue;
     await backups.expectIntact();
+    backups.clock.advance(HOUR_MS);
     await backups.create({ partBytes: 4096 });
     expect((await backups.verify()).problems).toEqual([]);
+    expect(backups.keys("runs/")).toEqual([]);
   }
 });
 
-test("a run that waits at any request while another one runs leaves intact backups", async () => {
-  await openWithOldBackups();
-  const start = await backups.copyOfTarget();
-  const slot = backups.primary.writer!.position.slot;
-  await backups.write({ replace: true });
-  const others: RunOptions[] = [{}, { slot }];
-  for (const other of others) {
-    for (let calls = 1, isReached = true; isReached; calls++) {
-      backups.target = start;
-      backups.target = await backups.copyOfTarget();
-      const target = new FaultyBucket(backups.target);
-      isReached = false;
-      target.gate = () => {
-        if (isReached || target.calls.length !== calls) return undefined;
-        isReached = true;
-        backups.clock.advance(11 * HOUR_MS);
-        return backups.create(other).then(() => undefined);
-      };
-      await backups.create({ slot, name: "x", target, partBytes: 4096 });
-      expect((await backups.verify()).problems).toEqual([]);
-      expect(await backups.slots()).toContain(slot);
+test.each([
+  ["a moment", 1000],
+  ["so long that it seems dead", 11 * HOUR_MS],
+])(
+  "a run that waits at any request for %s, while another one runs, harms no backup",
+  async (_, ms) => {
+    await openWithOldBackups();
+    const start = await backups.copyOfTarget();
+    const slot = backups.primary.writer!.position.slot;
+    await backups.write({ replace: true });
+    const others: RunOptions[] = [{}, { slot }];
+    for (const other of others) {
+      for (let calls = 1, isReached = true; isReached; calls++) {
+        backups.target = start;
+        backups.target = await backups.copyOfTarget();
+        const target = new FaultyBucket(backups.target);
+        // A process that is stopped doesn't notice the time.
+        const clock = new ManualClock();
+        clock.advance(backups.clock.monotonicMs());
+        isReached = false;
+        target.gate = () => {
+          if (isReached || target.calls.length !== calls) return undefined;
+          isReached = true;
+          backups.clock.advance(ms);
+          return backups.create(other).then(() => undefined);
+        };
+        const run = { slot, name: "x", target, clock, partBytes: 4096 };
+        const error = await backups.create(run).then(
+          () => undefined,
+          (thrown: unknown) => thrown,
+        );
+        const isGivenUp = ms > HOUR_MS && hasCode(error, "BackupTooSlow");
+        expect(isGivenUp ? undefined : error).toBeUndefined();
+        expect(isGivenUp || (await backups.slots()).includes(slot)).toBe(true);
+        expect((await backups.verify()).problems).toEqual([]);
+      }
+      await backups.expectIntact();
     }
-    await backups.expectIntact();
-  }
-});
+  },
+);
 
-test("a name for an old slot stays intact while another run expires that slot", async () => {
+test("a name for an old slot stays intact while another run would expire that slot", async () => {
   await openWithOldBackups();
   const [slot] = await backups.slots();
   const target = new FaultyBucket(backups.target);
   target.gate = (call, key) =>
-    call === "put" && key === snapshotKey(slot!)
-      ? backups.create().then(({ expired }) => expect(expired).toEqual([slot]))
+    call === "putIfAbsent" && key === "names/x"
+      ? backups.create().then(({ expired }) => expect(expired).toEqual([]))
       : undefined;
   await backups.create({ slot, name: "x", target });
+  expect(backups.keys(keyOf(slot))).toEqual([]);
   expect((await (await backups.store()).load("x", deadline())).position.slot).toBe(slot);
   await backups.expectIntact();
-});
-
-test("a run ends after 12 hours without a backup", async () => {
-  backups = await BackupWorld.open();
-  const target = new FaultyBucket(backups.target);
-  target.gate = (call) => void (call === "put" && backups.clock.advance(12 * HOUR_MS));
-  await expect(backups.create({ target })).rejects.toMatchObject({ code: "BackupTooSlow" });
-  expect(await backups.slots()).toEqual([]);
 });
 
 test.each(["log/", "tables/"])(
@@ -208,7 +222,7 @@ test.each(["log/", "tables/"])(
       for (const [key] of old) if (key !== logKey(0)) await world.bucket.delete(key, {});
     };
     target.gate = (call, key) =>
-      call === "putIfAbsent" && key === CLUSTER_KEY ? trim() : undefined;
+      call === "list" && key.startsWith("tables/0/") ? trim() : undefined;
     expect((await backups.create({ target })).slot).toBeGreaterThan(before);
     await backups.expectIntact();
   },
@@ -307,12 +321,16 @@ test.each(damages)(
   "any object that is %s is reported, and then repaired",
   async (_how, damage, run, ms) => {
     backups = await BackupWorld.open();
-    const { slot } = await backups.create({ name: "x", partBytes: 4096 });
+    await backups.create({ partBytes: 4096 });
+    // The WAL gets a second part.
+    await backups.database.put(1);
+    await backups.primary.barrier();
+    const { id } = await backups.create({ name: "x", partBytes: 4096 });
     for (const { key } of partsIn(await latest())) {
       await damage(key);
-      expect(await backups.verify()).toMatchObject({
-        backups: [{ slot, names: ["x"], isIntact: false }],
-        problems: [{ key, slots: [slot] }],
+      expect(await backups.verify("x")).toMatchObject({
+        backups: [{ id, names: ["x"], isIntact: false }],
+        problems: [{ key, backups: [id] }],
       });
       await expect(backups.restore(await latest())).rejects.toMatchObject({
         code: "BackupDamaged",
@@ -344,17 +362,17 @@ test("daily runs read each reused object once a week", async () => {
 test("a damaged snapshot is never replaced by an older one, and keeps all objects", async () => {
   await openWithOldBackups();
   const [, slot] = await backups.slots();
-  backups.rot(snapshotKey(slot!));
+  backups.rot(keyOf(slot));
   const store = await backups.store();
   await expect(latest()).rejects.toMatchObject({ code: "BackupDamaged" });
   await expect(store.loadAt(Date.now(), deadline())).rejects.toMatchObject({
     code: "BackupDamaged",
   });
-  expect((await backups.verify()).problems).toMatchObject([{ key: snapshotKey(slot!) }]);
+  expect((await backups.verify()).problems).toMatchObject([{ key: keyOf(slot) }]);
   const objects = backups.keys("tables/");
   expect((await backups.create()).reusedBytes).toBe(0);
   expect(backups.keys("tables/")).toEqual(expect.arrayContaining(objects));
-  expect(backups.logger.has("warn", `metamaster backup delete ${slot}`)).toBe(true);
+  expect(backups.logger.has("warn", `metamaster backup delete 1-${slot}`)).toBe(true);
   await backups.create({ slot });
   await backups.expectIntact();
 });
@@ -363,7 +381,7 @@ test("a damaged name may be the latest backup, until there is a later one", asyn
   await openWithOldBackups();
   await backups.write();
   const { slot } = await backups.create({ name: "last" });
-  await backups.target.delete(snapshotKey(slot), { signal: deadline() });
+  await backups.target.delete(keyOf(slot), { signal: deadline() });
   backups.rot("names/last");
   await expect(latest()).rejects.toMatchObject({ code: "BackupDamaged" });
   backups.clock.advance(1000);
@@ -397,12 +415,12 @@ test("encrypted backups survive a new key, and a run replaces what needs a lost 
 test("a second backup of an old slot replaces a damaged one, and doesn't expire at once", async () => {
   backups = await BackupWorld.open();
   const { slot } = await backups.create();
-  const [object] = backups.keys("tables/");
+  const table = [...(await latest()).files.values()].find((file) => file.kind === "table");
   for (const _ of [1, 2]) {
     await backups.write({ replace: true });
     await backups.create();
   }
-  backups.rot(object!);
+  backups.rot(table!.key);
   backups.clock.advance(2 * DAY_MS);
   expect((await backups.create({ slot })).expired).not.toContain(slot);
   await backups.expectIntact();

@@ -14,7 +14,7 @@ export interface BackupsReport {
 
 interface VerifiedBackup {
   /** Undefined for a name that can't be read. */
-  readonly slot: number | undefined;
+  readonly id: string | undefined;
   readonly names: string[];
   isIntact: boolean;
 }
@@ -22,8 +22,8 @@ interface VerifiedBackup {
 interface BackupProblem {
   readonly key: string;
   readonly message: string;
-  /** The backups that need the object. */
-  readonly slots: number[];
+  /** The IDs of the backups that need the object. */
+  readonly backups: string[];
 }
 
 /** Reads every object of one backup or of all, each once. Throws `BackupMissing` if there is none. */
@@ -33,7 +33,9 @@ export async function verifyBackups(
   signal: AbortSignal,
 ): Promise<BackupsReport> {
   const listed =
-    selector === undefined ? await store.list(signal) : [await store.select(selector, signal)];
+    selector === undefined
+      ? await store.listExpected(signal)
+      : [await store.select(selector, signal)];
   const objects = await store.listObjects(signal);
   const faults = new Map<string, ObjectFault | undefined>();
   const report = new Report();
@@ -41,8 +43,10 @@ export async function verifyBackups(
   const onBytes = (more: number): void => progress.report("objects", (bytes += more), totalBytes);
   for (const backup of listed) {
     const snapshot = await store.read(backup.key, signal);
+    if (snapshot === undefined) continue;
+    const { id } = store.summaryOf(backup, snapshot);
     if (!isReadable(snapshot)) {
-      if (snapshot !== undefined) report.add(backup, backup.slot, [[backup.key, snapshot.message]]);
+      report.add(backup, id, [[backup.key, snapshot.message]]);
       continue;
     }
     const parts = partsIn(snapshot);
@@ -58,7 +62,7 @@ export async function verifyBackups(
     });
     // It may have expired in the meantime.
     if (found.length === 0 || (await store.bucket.head(backup.key, { signal })) !== undefined)
-      report.add(backup, snapshot.position.slot, found);
+      report.add(backup, id, found);
   }
   if (report.backups.length === 0) throw backupMissing(store.bucket, "");
   return { backups: report.backups, problems: [...report.problems.values()], bytes };
@@ -68,14 +72,14 @@ class Report {
   readonly backups: VerifiedBackup[] = [];
   readonly problems = new Map<string, BackupProblem>();
 
-  add({ name }: ListedBackup, slot: number | undefined, found: readonly [string, string][]): void {
-    let backup = this.backups.find((each) => slot !== undefined && each.slot === slot);
-    if (backup === undefined) this.backups.push((backup = { slot, names: [], isIntact: true }));
+  add({ name }: ListedBackup, id: string | undefined, found: readonly [string, string][]): void {
+    let backup = this.backups.find((each) => id !== undefined && each.id === id);
+    if (backup === undefined) this.backups.push((backup = { id, names: [], isIntact: true }));
     if (name !== undefined) backup.names.push(name);
     for (const [key, message] of found) {
       backup.isIntact = false;
-      const problem = this.problems.get(key) ?? { key, message, slots: [] };
-      if (slot !== undefined && !problem.slots.includes(slot)) problem.slots.push(slot);
+      const problem = this.problems.get(key) ?? { key, message, backups: [] };
+      if (id !== undefined && !problem.backups.includes(id)) problem.backups.push(id);
       this.problems.set(key, problem);
     }
   }

@@ -118,5 +118,7 @@ export function backupName(text: string): string {
 
 export function backupSelector(text: string): string {
   if (isBackupSelector(text)) return text;
-  throw new InvalidArgumentError("It must be a backup's name, its slot, or latest.");
+  throw new InvalidArgumentError(
+    "It must be a backup's name, its ID such as 1-1034, or latest. `backup list` shows them.",
+  );
 }

@@ -315,7 +315,7 @@ function addRestore(program: Command, invoke: Invoke): void {
     .option("--slot <slot>", "restore up to this slot of the log, inclusive", wholeNumber)
     .option("--time <time>", `restore up to ${TIME_TEXT}`, moment)
     .addOption(
-      new Option("--backup <backup>", "restore a backup: its name, its slot or latest")
+      new Option("--backup <backup>", "restore a backup: its name, its ID or latest")
         .argParser(backupSelector)
         .conflicts("inPlace"),
     )
@@ -362,7 +362,7 @@ function addDrill(program: Command, invoke: Invoke): void {
       "Restores the newest state or a backup into a scratch directory, starts COMMAND on it, and runs the health check and then your own check. On the primary's machine it also lists the files that the copy lacks. It changes nothing in the cluster.\n\nGive the same COMMAND as to `metamaster run`. It runs in Linux namespaces of its own: it finds the copy at the path of the data directory, has no network, and can't change a file of this machine.",
     )
     .argument("[command...]", "the master's command line, after --")
-    .option("--backup <backup>", "restore a backup: its name, its slot or latest", backupSelector)
+    .option("--backup <backup>", "restore a backup: its name, its ID or latest", backupSelector)
     .option(
       "--check <command>",
       "a shell command that tests the running master, and must exit with 0",

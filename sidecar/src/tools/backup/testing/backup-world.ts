@@ -1,6 +1,7 @@
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { expect } from "@jest/globals";
+import type { Clock } from "../../../base/clock.ts";
 import { ManualClock } from "../../../base/testing/test-clock.ts";
 import type { Bucket } from "../../../bucket/bucket.ts";
 import { MemoryBucket } from "../../../bucket/testing/memory-bucket.ts";
@@ -18,20 +19,23 @@ import type { Member } from "../../../replica/testing/replica-world.ts";
 import { openBackups, type BackupPrefix } from "../../../replica/restore/backup-prefix.ts";
 import { isReadable, type BackupStore } from "../../../replica/restore/backup-store.ts";
 import { createBackup, type BackupRequest, type CreatedBackup } from "../create-backup.ts";
+import { deleteBackup, type DeletedBackup } from "../delete-backup.ts";
 import { verifyBackups, type BackupsReport } from "../verify-backups.ts";
 
-export const HOUR_MS = 3_600_000;
+export const MINUTE_MS = 60_000;
+export const HOUR_MS = 60 * MINUTE_MS;
 export const DAY_MS = 24 * HOUR_MS;
 
 export interface RunOptions extends Partial<BackupRequest> {
   readonly source?: Bucket;
   readonly target?: Bucket;
   readonly signal?: AbortSignal;
+  readonly clock?: Clock;
 }
 
 /** A running primary and a second bucket. Retention keeps as little as it may. */
 export class BackupWorld {
-  readonly clock = new ManualClock();
+  clock = new ManualClock();
   readonly logger = new RecordingLogger();
   target = this.newBucket();
   world!: World;
@@ -40,14 +44,25 @@ export class BackupWorld {
   readonly #inLog = new Map<number, Files>();
   #restores = 0;
 
-  static async open(options: { readonly baseAfterSlots?: number } = {}): Promise<BackupWorld> {
+  static async open({
+    uid,
+    ...options
+  }: { readonly baseAfterSlots?: number; readonly uid?: string } = {}): Promise<BackupWorld> {
     const backups = new BackupWorld();
-    backups.world = await World.open();
+    backups.world = await World.open(uid);
     backups.primary = backups.world.member("a", options);
     await backups.primary.lead();
     backups.database = await backups.primary.create();
     await backups.write();
     return backups;
+  }
+
+  /** A cluster that is founded from these backups now. It has other data. */
+  async recover(uid: string): Promise<BackupWorld> {
+    const continues = await (await this.store()).continuation(deadline());
+    const recovered = await BackupWorld.open({ uid });
+    Object.assign(recovered.world.cluster, { continues });
+    return Object.assign(recovered, { clock: this.clock, target: this.target });
   }
 
   /** Each write to it takes a millisecond. */
@@ -79,8 +94,9 @@ export class BackupWorld {
   }
 
   create(options: RunOptions = {}): Promise<CreatedBackup> {
-    const { world, clock, logger } = this;
-    const { source = world.bucket, target, signal = deadline(), ...request } = options;
+    const { world, logger } = this;
+    const { source = world.bucket, target, signal = deadline(), ...others } = options;
+    const { clock = this.clock, ...request } = others;
     const { replica, snapshots } = world.member("backup", { bucket: source }).deps;
     return createBackup(
       {
@@ -102,6 +118,15 @@ export class BackupWorld {
     return (await (await this.store()).summaries(deadline())).map(({ slot }) => slot);
   }
 
+  async ids(): Promise<(string | undefined)[]> {
+    return (await (await this.store()).summaries(deadline())).map(({ id }) => id);
+  }
+
+  async delete(selector: string, bucket?: Bucket): Promise<DeletedBackup> {
+    const deps = { store: await this.store(bucket), clock: this.clock, logger: this.logger };
+    return await deleteBackup(deps, selector, deadline());
+  }
+
   async verify(selector?: string, bucket?: Bucket): Promise<BackupsReport> {
     const deps = { store: await this.store(bucket), progress: { report: () => undefined } };
     return await verifyBackups(deps, selector, deadline());
@@ -114,12 +139,13 @@ export class BackupWorld {
     return await member.disk();
   }
 
-  /** Every listed backup restores to the files that the log has at its slot. */
+  /** Every listed backup of this cluster restores to the files that the log has at its slot. */
   async expectIntact(bucket: Bucket = this.target): Promise<void> {
     const store = await openBackups(this.prefix(bucket), deadline());
     for (const { key } of (await store?.list(deadline())) ?? []) {
       const snapshot = await store!.read(key, deadline());
       if (!isReadable(snapshot)) throw snapshot ?? new Error(`${key} is gone`);
+      if (snapshot.cluster !== this.world.cluster.uid) continue;
       const inLog = await this.#filesAt(snapshot.position.slot);
       expect(differences(await this.restore(snapshot, bucket), inLog)).toEqual([]);
     }

@@ -5,9 +5,10 @@ import {
 } from "../../../runtime/app/open-backups.ts";
 import { openHistory, replicaDeps } from "../../../runtime/app/open-history.ts";
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
+import { isBackupName } from "../../../bucket/backup-name.ts";
 import { approximateDuration, approximateSize } from "../../../runtime/config/units.ts";
 import { openBackups, type BackupPrefix } from "../../../replica/restore/backup-prefix.ts";
-import { deleteBackup } from "../../backup/backup-retention.ts";
+import { deleteBackup } from "../../backup/delete-backup.ts";
 import { backupMissing, type BackupStore } from "../../../replica/restore/backup-store.ts";
 import { createBackup, type CreatedBackup } from "../../backup/create-backup.ts";
 import { verifyBackups, type BackupsReport } from "../../backup/verify-backups.ts";
@@ -26,6 +27,11 @@ export async function backupCreateCommand(
   context: CommandContext,
   { name, slot, verify }: BackupCreateOptions,
 ): Promise<number> {
+  if (slot !== undefined && name === undefined) {
+    throw new MetaMasterError("UsageInvalid", "--slot needs --name.", {
+      hint: "Without a name, the backup of an earlier slot could expire at once.",
+    });
+  }
   const { config } = await context.config();
   const { system, logger, signal } = context;
   const { dataDirectory, databases } = config;
@@ -73,11 +79,12 @@ export async function backupCreateCommand(
 }
 
 function createdText(url: string, created: CreatedBackup, seconds: number): string {
-  const { slot, time, names, uploadedBytes, reusedBytes, repaired, expired } = created;
+  const { id, time, names, uploadedBytes, reusedBytes, repaired, expired, freedBytes } = created;
   return [
-    `backed up slot ${slot} (${[time, ...names].join(", ")}) to ${url} in ${approximateDuration(seconds)}: uploaded ${approximateSize(uploadedBytes)}, reused ${approximateSize(reusedBytes)}`,
+    `stored the backup ${id} (${[time, ...names].join(", ")}) in ${url} after ${approximateDuration(seconds)}: uploaded ${approximateSize(uploadedBytes)}, reused ${approximateSize(reusedBytes)}`,
     ...repaired.map((key) => `  repaired ${key}`),
-    ...expired.map((each) => `  deleted the expired backup of slot ${each}`),
+    ...(expired.length === 0 ? [] : [`  deleted the expired backups ${expired.join(", ")}`]),
+    ...(freedBytes === 0 ? [] : [`  freed ${approximateSize(freedBytes)}`]),
   ].join("\n");
 }
 
@@ -86,8 +93,8 @@ export function backupListCommand(context: CommandContext): Promise<number> {
     const { url } = prefix.bucket;
     const store = await openBackups(prefix, context.signal);
     const backups = (await store?.summaries(context.signal)) ?? [];
-    const rows = backups.map(({ slot, time, bytes, names }) => [
-      String(slot ?? "?"),
+    const rows = backups.map(({ id, time, bytes, names }) => [
+      id ?? "?",
       time ?? "UNREADABLE",
       bytes === undefined ? "?" : approximateSize(bytes),
       names.join(", "),
@@ -95,7 +102,7 @@ export function backupListCommand(context: CommandContext): Promise<number> {
     context.console.result({ url, backups }, () =>
       rows.length === 0
         ? `${url} has no backup.`
-        : table([["SLOT", "TIME", "SIZE", "NAMES"], ...rows]),
+        : table([["ID", "TIME", "SIZE", "NAMES"], ...rows]),
     );
     for (const { error } of backups) if (error !== undefined) context.logger.warn({}, error);
     return exitCodes.ok.code;
@@ -107,17 +114,23 @@ export async function backupDeleteCommand(
   selector: string,
 ): Promise<number> {
   if (selector === "latest") {
-    throw new MetaMasterError("UsageInvalid", "`backup delete` takes a name or a slot.", {
+    throw new MetaMasterError("UsageInvalid", "`backup delete` takes a name or an ID.", {
       hint: "`metamaster backup list` shows them.",
     });
   }
   return await withBackups(context, async (store) => {
-    const slot = await deleteBackup({ ...context.system, store }, selector, context.signal);
-    const name = /^\d+$/.test(selector) ? undefined : selector;
-    context.console.result({ name, slot }, () =>
-      name === undefined
-        ? `deleted the backup of slot ${slot}`
-        : `deleted the name ${name}; the backup of slot ${slot ?? "?"} now expires like any other`,
+    const deps = { store, clock: context.system.clock, logger: context.logger };
+    const { id, freedBytes } = await deleteBackup(deps, selector, context.signal);
+    const name = isBackupName(selector) ? selector : undefined;
+    context.console.result({ name, id, freedBytes }, () =>
+      [
+        name === undefined
+          ? `deleted the backup ${id}`
+          : `deleted the name ${name}; only \`backup.keep\` now keeps the backup ${id ?? "?"}`,
+        freedBytes === undefined
+          ? "  a run is in progress, so a later one frees the space"
+          : `  freed ${approximateSize(freedBytes)}`,
+      ].join("\n"),
     );
     return exitCodes.ok.code;
   });
@@ -144,14 +157,14 @@ export function backupVerifyCommand(
 }
 
 function reportText(url: string, { backups, problems, bytes }: BackupsReport): string {
-  const rows = backups.map(({ slot, isIntact, names }) => [
-    String(slot ?? "?"),
+  const rows = backups.map(({ id, isIntact, names }) => [
+    id ?? "?",
     isIntact ? "intact" : "DAMAGED",
     names.join(", "),
   ]);
   return [
     `${url}: read and compared ${approximateSize(bytes)}`,
-    table([["SLOT", "STATE", "NAMES"], ...rows]),
+    table([["ID", "STATE", "NAMES"], ...rows]),
     ...problems.map(({ message }) => `PROBLEM ${message}`),
   ].join("\n");
 }

@@ -94,10 +94,8 @@ async function backupsOf(context: CommandContext, config: Config): Promise<Backu
   try {
     const all =
       (await (await openBackups(prefix, context.signal))?.summaries(context.signal)) ?? [];
-    const backups = all.flatMap(({ slot, time, names }) =>
-      time === undefined
-        ? []
-        : [{ timeMs: Date.parse(time), text: [`slot ${slot}`, ...names].join(", ") }],
+    const backups = all.flatMap(({ id, time, names }) =>
+      time === undefined ? [] : [{ timeMs: Date.parse(time), text: [id, ...names].join(", ") }],
     );
     const unreadable = all.length - backups.length;
     return { backups, note: unreadable === 0 ? "" : `${unreadable} can't be read.` };

@@ -1,0 +1,46 @@
+import { SNAPSHOT_PREFIX } from "../../log/format/entry.ts";
+import type { ClusterIdentity, Continuation } from "../../log/log-types.ts";
+
+/** Slots begin again in each timeline of a prefix (docs/decisions/0066). */
+export interface BackupPosition {
+  readonly timeline: number;
+  readonly slot: number;
+}
+
+/** How users name a backup that has no name, such as `1-1034`. */
+export function backupId({ timeline, slot }: BackupPosition): string {
+  return `${timeline}-${slot}`;
+}
+
+export function parseBackupId(text: string | undefined): BackupPosition | undefined {
+  const [, timeline, slot] = (/^(\d+)-(\d+)$/.exec(text ?? "") ?? []).map(Number);
+  const isValid = Number.isSafeInteger(timeline) && Number.isSafeInteger(slot);
+  return isValid ? { timeline: timeline!, slot: slot! } : undefined;
+}
+
+/** Older first. Undefined is older than any backup. */
+export function compareBackups(
+  left: BackupPosition | undefined,
+  right: BackupPosition | undefined,
+): number {
+  return (left?.timeline ?? 0) - (right?.timeline ?? 0) || (left?.slot ?? 0) - (right?.slot ?? 0);
+}
+
+export function backupKey({ timeline, slot }: BackupPosition): string {
+  return `${SNAPSHOT_PREFIX}${timeline}-${String(slot).padStart(20, "0")}.json`;
+}
+
+export function positionInKey(key: string): BackupPosition | undefined {
+  const position = parseBackupId(key.slice(SNAPSHOT_PREFIX.length, -".json".length));
+  return position !== undefined && backupKey(position) === key ? position : undefined;
+}
+
+/** The timeline of a cluster in a prefix of backups. Undefined if it has none there. */
+export function timelineIn(
+  prefix: Pick<ClusterIdentity, "uid">,
+  cluster: string,
+  continues: Continuation | undefined,
+): number | undefined {
+  if (cluster === prefix.uid) return 1;
+  return continues?.backups === prefix.uid ? continues.timeline : undefined;
+}
