@@ -98,7 +98,8 @@ async function expectHalt(
     code: 5,
     out: expect.stringContaining("PROBLEM"),
   });
-  expect((await beta.status())?.["role"]).toBe("Halted");
+  // A halted member checks the bucket again from time to time, and is Syncing while it does.
+  await beta.untilRole("Halted");
   expect((await alpha.status())?.["role"]).toBe("Primary");
 
   putBack();
