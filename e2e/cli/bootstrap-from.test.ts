@@ -101,6 +101,7 @@ test("no member begins without the copy, and a failed bootstrap can be corrected
   const beta = memberOfB("beta");
   const failed = await beta.cli("bootstrap", "--set", "bootstrap.from.slot=99999");
   expect(failed).toMatchObject({ code: 1, err: expect.stringContaining("99999") });
+  expect((await memberOfB("delta").cli("bootstrap")).err).toContain("founded by the member beta");
   const gamma = cluster.member("gamma", { bucket: join(cluster.root, "b") });
   for (const member of [beta, gamma]) member.startKeyValueMaster();
   for (const member of [beta, gamma]) await member.untilStatusShows(/for the first upload/);

@@ -14,10 +14,7 @@ function changed(
 /** Every member copies the source's state, not only the configured one. */
 export function bootstrapEveryMember(): PlantedBug {
   return {
-    ...changed((deps) => ({
-      ...deps,
-      source: deps.source && { ...deps.source, member: deps.member },
-    })),
+    ...changed((deps) => ({ ...deps, member: deps.source?.member ?? deps.member })),
     adjust: (profile) => ({
       ...cloning(profile, { delayMs: profile.leaseMs, outage: "None" }),
       members: 3,

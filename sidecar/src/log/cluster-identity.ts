@@ -14,10 +14,11 @@ import { isOurs } from "./own-objects.ts";
 
 /** A larger object counts as damaged, so no later version can raise this. */
 const CLUSTER_BYTES_MAX = 65_536;
+const NAME_PATTERN = /^[A-Za-z0-9._-]{1,63}$/;
 const URL_PATTERN = /^[a-z0-9]+:\/\/[\x21-\x7e]{1,2000}$/;
 
 /** Where the first data of a new cluster comes from. */
-export type Origin = Pick<ClusterIdentity, "hasFounder" | "continues">;
+export type Origin = Pick<ClusterIdentity, "hasFounder" | "restorer" | "continues">;
 
 export interface ClusterDeps {
   readonly bucket: Bucket;
@@ -258,6 +259,7 @@ export function encodeCluster(identity: ClusterIdentity): Uint8Array {
     createdAt,
     url,
     hasFounder,
+    restorer: identity.restorer,
     hasBackups,
     continues,
   });
@@ -276,11 +278,12 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
   checkVersion("cluster", formatVersion, `${CLUSTER_KEY} in ${url}`);
   return {
     formatVersion,
-    name: check.text(raw["name"], "name", /^[A-Za-z0-9._-]{1,63}$/),
+    name: check.text(raw["name"], "name", NAME_PATTERN),
     uid: check.text(raw["uid"], "uid", /^[\x21-\x7e]{1,128}$/),
     createdAt: check.text(raw["createdAt"], "createdAt", /^[0-9TZ:.+-]{1,40}$/),
     ...(raw["url"] === undefined ? {} : { url: check.text(raw["url"], "url", URL_PATTERN) }),
     ...(raw["hasFounder"] === true ? { hasFounder: true } : {}),
+    ...(raw["restorer"] === undefined ? {} : { restorer: check.text(raw["restorer"], "restorer", NAME_PATTERN) }),
     ...(raw["hasBackups"] === true ? { hasBackups: true } : {}),
     ...(raw["continues"] === undefined
       ? {}

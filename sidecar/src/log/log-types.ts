@@ -22,6 +22,8 @@ export interface ClusterIdentity {
   readonly createdAt: string;
   /** The history begins with one data directory, so `bootstrap.type: New` has no effect. */
   readonly hasFounder?: boolean;
+  /** The member that restores `bootstrap.from` as that directory. */
+  readonly restorer?: string | undefined;
   /** The prefix has the backups of this cluster, and no log. */
   readonly hasBackups?: boolean;
   /** The URL at which the cluster was created, if it is encrypted. */

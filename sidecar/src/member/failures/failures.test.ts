@@ -366,7 +366,7 @@ describe("a claim", () => {
     b.start({ bootstrap: "Adopt" });
     await world.pass(30_000);
     expect(b.role).toBe("Standby");
-    expect(b.problems).toMatch(/can't become primary: .*data of another member/);
+    expect(b.problems).toMatch(/can't become primary: .*data of its founder/);
     expect(world.log.entries).toHaveLength(0);
     a.disk.rows.push("mine");
     a.start({ bootstrap: "Adopt" });

@@ -63,7 +63,7 @@ function whyNoMaster(facts: CandidateFacts): Error | undefined {
   if (hasData || bootstrap === "New") return facts.masterError;
   return new MetaMasterError(
     "AdoptionPending",
-    "This cluster starts with the data of another member, which is not in the bucket yet.",
+    "This cluster starts with the data of its founder, which is not in the bucket yet.",
   );
 }
 

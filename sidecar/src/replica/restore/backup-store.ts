@@ -265,8 +265,10 @@ export class BackupStore {
   /** The backup that `latest` selects. It has `error` if it can't be read. */
   async newest(signal: AbortSignal): Promise<BackupSummary | undefined> {
     const found = await this.#latestOf(await this.listExpected(signal), signal);
-    const snapshot = found && (await this.read(found.key, signal));
-    return found && snapshot && this.summaryOf(found, snapshot);
+    if (found === undefined) return undefined;
+    // One that has expired in the meantime must not look like having no backups.
+    const snapshot = await this.read(found.key, signal);
+    return this.summaryOf(found, snapshot ?? backupMissing(this.bucket, ` ${found.key}`));
   }
 
   /** Oldest first. */

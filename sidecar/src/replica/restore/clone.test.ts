@@ -46,13 +46,22 @@ test.each(["whole", "cloned"] as const)(
   "a source that has changed after %s.json is refused, until the log has files",
   async (step) => {
     const member = world.member("b");
-    const { folders, layout } = member.deps.replica;
+    const { folders, layout, reader } = member.deps.replica;
     const paths = new CloneFolders(folders);
     mkdirSync(paths.root, { recursive: true });
     writeFileSync(`${layout.layout.dataDirectory}/restored`, "data");
-    writeFileSync(paths[step], JSON.stringify({ wanted: { url: "s3://other/cluster", slot: 7 } }));
+    const wanted = { url: "s3://other/cluster", slot: 7 };
+    writeFileSync(paths[step], JSON.stringify({ wanted, into: reader.cluster.uid }));
     expect(await codeOf(copy(member))).toBe("AdoptionRefused");
     await world.primary();
     await copy(member);
   },
 );
+
+test("the record of an earlier recovery doesn't keep a member from the next one", async () => {
+  const member = world.member("b");
+  const paths = new CloneFolders(member.deps.replica.folders);
+  mkdirSync(paths.root, { recursive: true });
+  writeFileSync(paths.cloned, JSON.stringify({ into: "an earlier cluster" }));
+  expect(await codeOf(copy(member))).toBe("BootstrapSourceUnusable");
+});

@@ -71,7 +71,7 @@ export async function clone(deps: CloneDeps, signal: AbortSignal): Promise<void>
   const { replica, source, logger } = deps;
   const { fs } = replica;
   const folders = new CloneFolders(replica.folders);
-  if ((await fs.stat(folders.cloned)) !== undefined) {
+  if (await hasCopyFor(fs, replica.folders, replica.reader.cluster)) {
     // Already done. A power failure may have brought back leftovers.
     await removeClone(fs, folders);
     if (source !== undefined && (await isEmptied(deps, source, signal)))
@@ -267,6 +267,7 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
     const { replica, snapshots, target } = opened;
     const { uid } = replica.reader.cluster;
     if (uid === reader.cluster.uid) throw sameCluster(source);
+    checkFoundedFor(cloning, replica.reader.cluster);
     logger.info(
       { url: source.url, slot: source.slot },
       `restoring ${source.url} as the first state of this cluster`,
@@ -300,6 +301,24 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
   } finally {
     await opened.close();
   }
+}
+
+/** `cluster.json` is written once. It names one restorer, and the backups that the cluster continues. */
+function checkFoundedFor({ member, replica }: Cloning, source: ClusterIdentity): void {
+  const { restorer, continues } = replica.reader.cluster;
+  const backups = source.hasBackups === true ? source.uid : undefined;
+  if (restorer === member && continues?.backups === backups) return;
+  const how =
+    restorer === undefined
+      ? "without a source"
+      : restorer === member
+        ? "for another source"
+        : `by the member ${restorer}`;
+  throw new MetaMasterError(
+    "ClusterExists",
+    `${replica.bucket.url} already holds a cluster that was founded ${how}. It has no data yet.`,
+    { hint: "If no member is about to upload its first data, empty the prefix and try again." },
+  );
 }
 
 /** Moves the files into place. The other cluster's `.metamaster` directory is removed. */

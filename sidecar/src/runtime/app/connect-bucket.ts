@@ -1,6 +1,7 @@
 import { probeBucket } from "../../bucket/probe.ts";
 import { openCluster, type Origin } from "../../log/cluster-identity.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
+import { findData } from "../../replica/disk/local-files.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
 import { ImageLayout } from "../../replica/disk/files/image-layout.ts";
 import { checkNoData, clone, hasCopyFor, usingSource } from "../../replica/restore/clone.ts";
@@ -33,7 +34,8 @@ export async function connectBucket(
     const folders = new LocalFolders(config.ship.layout.dataDirectory);
     const local = await new StateStore(system.fs, folders).read();
     const beforeCreation = async (inner: AbortSignal): Promise<Origin> => {
-      await checkMayFound(wiring, store.retrying.url, inner);
+      const hasData = async (): Promise<boolean> => (await findData(diskOf(wiring))).length > 0;
+      await checkMayFound({ ...wiring, hasData }, store.retrying.url, inner);
       await check(inner);
       const source = config.bootstrapFrom;
       return source === undefined ? {} : await originOf(wiring, source, inner);
@@ -84,18 +86,23 @@ async function originOf(
   source: CloneSource,
   signal: AbortSignal,
 ): Promise<Origin> {
-  const { layout } = wiring.config.ship;
-  await checkNoData({ ...wiring.system, layout: new ImageLayout(layout) }, source);
+  await checkNoData(diskOf(wiring), source);
+  if (source.location !== undefined && wiring.config.location === undefined)
+    wiring.logger.warn({}, `${source.url} is encrypted, but the new cluster's bucket is not.`);
   return await usingSource(source, signal, async () => {
     const store = await wiring.openStore(source.url);
     const { backups } = await readCloneSource(store, source, wiring, signal);
     try {
       const continues = await backups?.continuation(signal);
-      return { hasFounder: true, ...(continues && { continues }) };
+      return { hasFounder: true, restorer: source.member, ...(continues && { continues }) };
     } finally {
       await store.once.close();
     }
   });
+}
+
+function diskOf({ system, config }: BucketWiring): Parameters<typeof findData>[0] {
+  return { ...system, layout: new ImageLayout(config.ship.layout) };
 }
 
 function conformanceOf(

@@ -24,9 +24,11 @@ const source = 'url: "s3://bucket/other"';
 const settings = {
   "{}": [],
   "{ type: New }": ["none"],
+  "{ type: Adopt } # with an empty disk": [],
   "{ type: Adopt }": ["none", "some", "unreadable"],
   [`{ type: New, from: { ${source}, member: a } }`]: ["none", "some", "unreadable"],
   [`{ type: New, from: { ${source}, member: b } }`]: [],
+  [`{ type: Adopt, from: { ${source}, member: a } }`]: ["none", "some", "unreadable"],
   // It has stayed in the file after `metamaster bootstrap`.
   [`{ from: { ${source} } }`]: [],
   [`{ type: New, from: { ${source} } }`]: [],
@@ -51,7 +53,8 @@ test.each(cells)(
     const file = { file: "f", assignments: [], environment: {} };
     const { config } = parseConfig(`${BASE}bootstrap: ${setting}`, file);
     const lease = (read && { store: { read } as unknown as LeaseStore }) as Wiring["lease"];
-    const wiring = { config: layerConfigOf({ config }, "nonce"), lease, checkNoBackups };
+    const hasData = (): Promise<boolean> => Promise.resolve(setting === "{ type: Adopt }");
+    const wiring = { config: layerConfigOf({ config }, "nonce"), lease, checkNoBackups, hasData };
     const checked = checkMayFound(wiring, "url", new AbortController().signal);
     // Any error that is not transient ends the member.
     const result = await checked.then(

@@ -18,6 +18,11 @@ import type { Wiring } from "./wiring.ts";
 
 const UID_BYTES_MAX = 256;
 
+interface FoundingDeps extends Pick<Wiring, "config" | "lease" | "checkNoBackups"> {
+  /** Whether the data directory has files. */
+  readonly hasData: () => Promise<boolean>;
+}
+
 /**
  * Founds a cluster whose history will begin with the contents of this data directory, and of no
  * other. It can be repeated for the same directory. Throws `ClusterExists` (invalid) if the prefix
@@ -91,7 +96,7 @@ export async function isFounder(
  * because members create it only after they have joined one, and it is deleted with the resource.
  */
 export async function checkMayFound(
-  { config, lease, ...wiring }: Pick<Wiring, "config" | "lease" | "checkNoBackups">,
+  { config, lease, ...wiring }: FoundingDeps,
   url: string,
   signal: AbortSignal,
 ): Promise<void> {
@@ -102,7 +107,7 @@ export async function checkMayFound(
       hint: `${restorer} founds it from \`bootstrap.from\`: see its status.`,
     });
   }
-  if (restorer === undefined && bootstrap !== "Adopt") {
+  if (restorer === undefined && !(bootstrap === "Adopt" && (await wiring.hasData()))) {
     await wiring.checkNoBackups?.(signal).catch((error: unknown) => {
       signal.throwIfAborted();
       if (hasCode(error, "HistoryLost")) throw error;
@@ -112,6 +117,11 @@ export async function checkMayFound(
         { cause: error, hint: "Check `bucket.url` and `backup.bucket`." },
       );
     });
+    if (bootstrap === "Adopt") {
+      const message = `${url} holds no cluster, and this member has no data to adopt.`;
+      const hint = "Start the member that has the databases, or check `dataDirectory`.";
+      throw new MetaMasterError("ClusterNotFounded", message, { hint });
+    }
     if (bootstrap === undefined) {
       const hint =
         config.bootstrapFrom &&

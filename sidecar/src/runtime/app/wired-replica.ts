@@ -106,7 +106,10 @@ export class WiredReplica {
   #makeReplication(): Replication {
     const { config, bootId } = this.#wiring;
     const { history, conformance, isFounder, isCopy } = this.bucket;
-    const { member, nonce, bootstrap } = config.member;
+    const { member, nonce } = config.member;
+    // No setting lets the data of another directory begin a cluster that has a founder.
+    const isForeign = history.cluster.hasFounder === true && config.member.bootstrap === "Adopt";
+    const bootstrap = isForeign ? undefined : config.member.bootstrap;
     const replica = this.#replica;
     const deps = {
       replica,

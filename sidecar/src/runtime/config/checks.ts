@@ -257,7 +257,7 @@ function urlIssues(path: string[], url: string, data: string): PlainIssue[] {
   return [{ path, message }];
 }
 
-function bootstrapIssues({ bootstrap: { type, from }, backup, election }: Config): PlainIssue[] {
+function bootstrapIssues({ bootstrap: { from }, backup, election }: Config): PlainIssue[] {
   if (from === undefined) return [];
   const issues: PlainIssue[] = [];
   const refuse = (key: string, message: string): void =>
@@ -279,8 +279,6 @@ function bootstrapIssues({ bootstrap: { type, from }, backup, election }: Config
       "member",
       "is only for pods; leave it out, and run `metamaster bootstrap` on that machine",
     );
-  if (type === "Adopt")
-    issues.push({ path: ["bootstrap", "type"], message: "can't be Adopt with bootstrap.from" });
   return issues;
 }
 
