@@ -283,7 +283,9 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
     createdAt: check.text(raw["createdAt"], "createdAt", /^[0-9TZ:.+-]{1,40}$/),
     ...(raw["url"] === undefined ? {} : { url: check.text(raw["url"], "url", URL_PATTERN) }),
     ...(raw["hasFounder"] === true ? { hasFounder: true } : {}),
-    ...(raw["restorer"] === undefined ? {} : { restorer: check.text(raw["restorer"], "restorer", NAME_PATTERN) }),
+    ...(raw["restorer"] === undefined
+      ? {}
+      : { restorer: check.text(raw["restorer"], "restorer", NAME_PATTERN) }),
     ...(raw["hasBackups"] === true ? { hasBackups: true } : {}),
     ...(raw["continues"] === undefined
       ? {}

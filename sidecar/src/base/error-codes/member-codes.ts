@@ -4,8 +4,7 @@ import type { Catalog } from "./catalog.ts";
 export const memberErrorCodes = {
   AdoptionPending: {
     kind: "transient",
-    meaning:
-      "The cluster starts with the data of one member. That data is not in the bucket yet.",
+    meaning: "The cluster starts with the data of one member. That data is not in the bucket yet.",
     remedy:
       "Start the member that founded the cluster, for example with `metamaster run` on the machine where `metamaster init` or `metamaster bootstrap` ran. If `bootstrap` was interrupted, stop that member and run it again. If it is lost, found the cluster again in an empty prefix.",
   },

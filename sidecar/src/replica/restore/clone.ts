@@ -303,7 +303,10 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
   }
 }
 
-/** `cluster.json` is written once. It names one restorer, and the backups that the cluster continues. */
+/**
+ * `cluster.json` is written once. It names one restorer, and the backups that the cluster
+ * continues.
+ */
 function checkFoundedFor({ member, replica }: Cloning, source: ClusterIdentity): void {
   const { restorer, continues } = replica.reader.cluster;
   const backups = source.hasBackups === true ? source.uid : undefined;
