@@ -272,6 +272,7 @@ export const publicFiles = {
     "term/barrier",
   ],
   runtime: [
+    "app/connect-bucket",
     "app/founding",
     "app/layer-config",
     "app/lock-directory",

@@ -1,15 +1,24 @@
+import { Problems } from "../../base/problems.ts";
 import { probeBucket } from "../../bucket/probe.ts";
 import { openCluster, type Origin } from "../../log/cluster-identity.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { findData } from "../../replica/disk/local-files.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
 import { ImageLayout } from "../../replica/disk/files/image-layout.ts";
-import { checkNoData, clone, hasCopyFor, usingSource } from "../../replica/restore/clone.ts";
+import {
+  checkNoData,
+  clone,
+  hasContent,
+  hasCopyFor,
+  usingSource,
+} from "../../replica/restore/clone.ts";
 import type { CloneDeps, CloneSource } from "../../replica/restore/clone.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { sourceBucketOf } from "../config/source-bucket.ts";
 import { ConformanceCheck } from "./conformance-check.ts";
-import { checkMayFound, isFounder } from "./founding.ts";
+import { checkMayFound, clusterExists, isFounder } from "./founding.ts";
+import { layerConfigOf } from "./layer-config.ts";
+import { lockDirectory } from "./lock-directory.ts";
 import { checkNoBackups, readCloneSource } from "./open-backups.ts";
 import { historyOf, replicaDeps, type History } from "./open-history.ts";
 import { isRetryable, openStore, type Store, type StoreDeps } from "./store.ts";
@@ -58,6 +67,32 @@ export async function connectBucket(
     failed.abort(error);
     await store.once.close();
     throw error;
+  }
+}
+
+/**
+ * Does once, without a member, what the first pod of a resource with `bootstrap.from` does at its
+ * start. Throws `ClusterExists` (invalid) if the cluster doesn't begin with this directory's copy.
+ */
+export async function bootstrapCluster(
+  config: LoadedConfig["config"],
+  { system, logger, progress }: Pick<BucketWiring, "system" | "logger" | "progress">,
+  signal: AbortSignal,
+): Promise<void> {
+  const folders = new LocalFolders(config.dataDirectory);
+  const lock = await lockDirectory({ system, logger, folders, waitsForOthers: false }, signal);
+  const deps = { system, logger, progress, problems: new Problems({ ...system, logger }) };
+  const layers = layerConfigOf({ config }, "bootstrap");
+  const wiring = { ...deps, ...storesOf(config, deps), config: layers, lease: undefined };
+  let connected: ConnectedBucket | undefined;
+  try {
+    connected = await connectBucket(wiring, signal);
+    const { reader, snapshots, cluster } = connected.history;
+    if (!connected.isCopy || (await hasContent(reader, snapshots, signal)))
+      throw clusterExists(config.bucket.url, cluster);
+  } finally {
+    await connected?.history.store.once.close();
+    await lock.release();
   }
 }
 

@@ -1,11 +1,5 @@
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
-import { Problems } from "../../../base/problems.ts";
-import { LocalFolders } from "../../../replica/disk/files/local-folders.ts";
-import { hasContent } from "../../../replica/restore/clone.ts";
-import { connectBucket, storesOf } from "../../../runtime/app/connect-bucket.ts";
-import { clusterExists } from "../../../runtime/app/founding.ts";
-import { layerConfigOf } from "../../../runtime/app/layer-config.ts";
-import { lockDirectory } from "../../../runtime/app/lock-directory.ts";
+import { bootstrapCluster } from "../../../runtime/app/connect-bucket.ts";
 import { backupSettings } from "../../../runtime/app/open-backups.ts";
 import type { LoadedConfig } from "../../../runtime/config/load-config.ts";
 import type { CommandContext } from "../command-context.ts";
@@ -15,37 +9,19 @@ export interface BootstrapOptions {
   readonly backup?: string;
 }
 
-/** Does once what the first pod of a resource with `bootstrap.from` does at its start. */
 export async function bootstrapCommand(
   context: CommandContext,
   options: BootstrapOptions,
 ): Promise<number> {
   const config = withSource((await context.config()).config, options);
-  const { system, logger, signal } = context;
   const { cluster, dataDirectory } = config;
-  const folders = new LocalFolders(dataDirectory);
-  const lock = await lockDirectory({ system, logger, folders, waitsForOthers: false }, signal);
-  const deps = { system, logger, problems: new Problems({ ...system, logger }) };
+  const { url } = config.bucket;
   const progress = context.progress();
   try {
-    const layers = layerConfigOf({ config }, "bootstrap");
-    const wiring = {
-      ...deps,
-      ...storesOf(config, deps),
-      config: layers,
-      progress,
-      lease: undefined,
-    };
-    const { history, isCopy } = await connectBucket(wiring, signal);
-    const { url } = config.bucket;
-    try {
-      if (!isCopy || (await hasContent(history.reader, history.snapshots, signal)))
-        throw clusterExists(url, history.cluster);
-    } finally {
-      await history.store.once.close();
-    }
+    const { system, logger, signal } = context;
+    await bootstrapCluster(config, { system, logger, progress }, signal);
     progress.end();
-    const source = layers.bootstrapFrom?.url;
+    const source = config.bootstrap.from?.url ?? config.backup?.bucket.url;
     context.console.result({ cluster, url, source, dataDirectory }, () =>
       [
         `founded the cluster ${cluster} in ${url}, and restored ${source} to ${dataDirectory}`,
@@ -58,7 +34,6 @@ export async function bootstrapCommand(
     throw hasCode(error, "BootstrapSourceUnusable") ? error.cause : error;
   } finally {
     progress.end();
-    await lock.release();
   }
 }
 
