@@ -184,6 +184,8 @@ export const statusSchema = z.object({
   failovers: z.array(failover).readonly().optional(),
   /** Missing while the member syncs. */
   lastUndo: lastUndo.optional(),
+  /** Only while this member downloads the target of a restore in place. */
+  undoDownload: z.object({ doneBytes: z.number(), totalBytes: z.number() }).optional(),
   verification: verification.optional(),
   masterRunning: z.boolean().optional(),
   /** This primary stops its master, so clients are not served. */

@@ -1,12 +1,12 @@
 import { randomBytes } from "node:crypto";
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
 import { ALL_TESTS } from "../tools/all-tests.ts";
 import { freePort } from "../tools/free-port.ts";
 import { until } from "../tools/wait.ts";
 import { differingFiles, listKeys, put } from "./key-value.ts";
-import { KV_MASTER, type MemberProcess } from "./member-process.ts";
+import { KV_MASTER, type MemberOptions, type MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
 
 // The simulator's scenario Undo has the table of faults.
@@ -17,6 +17,10 @@ const cluster = new TestCluster();
 async function durableSlot(member: MemberProcess): Promise<string> {
   const answer = await fetch(`${member.url}/v1/barrier`, { method: "POST" });
   return String(((await answer.json()) as { slot: number }).slot);
+}
+
+function tables({ database }: MemberProcess): string[] {
+  return readdirSync(database).filter((name) => name.endsWith(".sst"));
 }
 
 function hasQuarantine({ data }: MemberProcess): boolean {
@@ -48,6 +52,7 @@ test("an encrypted cluster goes back once, and the printed command takes it back
     alpha.cli("restore", "--in-place", "--slot", "9999", "--yes"),
   ]);
   expect(plan.out).toMatch(/^This returns test to slot \d+, .*\nNothing was changed\./s);
+  expect(plan.out).toContain("Discards: 1 put and 0 deletes.");
   expect(onStandby).toMatchObject({ code: 6, err: expect.stringContaining("Run it on alpha") });
   expect(beyond.err).toContain("TargetNotReached");
   const body = JSON.stringify({ slot: Number(slot), epoch: 1 });
@@ -78,6 +83,74 @@ test("an encrypted cluster goes back once, and the printed command takes it back
   await beta.untilRole("Standby");
   expect((await beta.cli("status")).out).toMatch(/^last undo .*, from slot \d+ to slot \d+$/m);
   expect(await beta.cli("verify", "--deep")).toMatchObject({ code: 0 });
+  expect([alpha, beta].filter(hasQuarantine)).toEqual([]);
+});
+
+test("a cluster goes back to the backup of a lost cluster that had other keys", async () => {
+  const [keys, backups] = [join(cluster.root, "keys"), join(cluster.root, "backups")];
+  for (const folder of [keys, backups]) mkdirSync(folder);
+  writeFileSync(join(keys, "1"), randomBytes(32).toString("base64"));
+  const store = { url: `file://${backups}`, encryptionKeysDirectory: keys };
+  const more = `backup: ${JSON.stringify({ bucket: store })}`;
+  const lostBucket = join(cluster.root, "lost-bucket");
+  /** RocksDB writes a table when it starts again, so both clusters have one of the same number. */
+  const startWithTable = async (name: string, options: Partial<MemberOptions>) => {
+    const member = await cluster.start(name, "Primary", { lease: "6s", ...options });
+    await put(await member.masterUrl(), name, "1");
+    await member.stop();
+    member.startKeyValueMaster();
+    await put(await member.masterUrl(), `${name}-in-wal`, "1");
+    expect(await member.cli("checkpoint")).toMatchObject({ code: 0 });
+    return member;
+  };
+  const [lost, alpha] = await Promise.all([
+    startWithTable("lost", { more, bucket: lostBucket }),
+    startWithTable("alpha", {}),
+  ]);
+  const [made, beta] = await Promise.all([
+    lost.cli("backup", "create", "--name", "before-upgrade"),
+    cluster.start("beta", "Standby", { lease: "6s" }),
+  ]);
+  expect(made).toMatchObject({ code: 0 });
+  await lost.end();
+  rmSync(lostBucket, { recursive: true });
+  expect(tables(alpha)).toEqual(tables(lost));
+  expect(tables(alpha)).toHaveLength(1);
+
+  // As on Kubernetes, the members have no access to the backups.
+  const restore = ["restore", "--in-place", "--backup", "before-upgrade"];
+  const undo = [
+    ...restore,
+    ...Object.entries(store).map(([key, value]) => `--set=backup.bucket.${key}=${value}`),
+  ];
+  const [plan, onStandby] = await Promise.all([alpha.cli(...undo), beta.cli(...undo, "--yes")]);
+  expect(plan.out).toMatch(/to the backup before-upgrade, .*Discards: at least 2 puts and 0 del/s);
+  expect(onStandby).toMatchObject({ code: 6, err: expect.stringContaining("Run it on alpha") });
+  expect(existsSync(join(cluster.root, "bucket/tables/staged"))).toBe(false);
+  const done = await alpha.cli(...undo, "--yes");
+  expect(done).toMatchObject({ code: 0, out: expect.stringContaining("beta is primary") });
+  expect(await listKeys(await beta.masterUrl())).toEqual(["lost", "lost-in-wal"]);
+  const [again, status, verified] = await Promise.all([
+    beta.cli(...undo, "--yes"),
+    beta.cli("status"),
+    beta.cli("verify", "--deep"),
+    alpha.untilRole("Standby"),
+  ]);
+  expect(again).toMatchObject({ code: 1, err: expect.stringContaining("already restored") });
+  expect(status.out).toMatch(/^last undo .* to the backup before-upgrade$/m);
+  expect(verified).toMatchObject({ code: 0 });
+
+  const takeBack = /within 1d: metamaster (.*)/.exec(done.out)?.[1]?.split(" ") ?? [];
+  expect(await beta.cli(...takeBack)).toMatchObject({ code: 0 });
+  expect(await listKeys(await alpha.masterUrl())).toEqual(["alpha", "alpha-in-wal"]);
+
+  // The steps of the kubectl plugin: a Job copies the backup, and a member's pod restores it.
+  await beta.untilRole("Standby");
+  const key = (await beta.cli(...undo, "--stage", "--yes")).out.trim();
+  expect(await alpha.cli("restore", "--in-place", `--staged=${key}`, "--yes")).toMatchObject({
+    code: 0,
+  });
+  expect(await listKeys(await beta.masterUrl())).toEqual(["lost", "lost-in-wal"]);
   expect([alpha, beta].filter(hasQuarantine)).toEqual([]);
 });
 

@@ -197,7 +197,7 @@ function addRestore(program: Command, invoke: Invoke): void {
     .command("restore")
     .summary("take the cluster back to an earlier moment")
     .description(
-      "Undoes all writes after a slot or a time, in the running cluster. It shows its plan, and with --yes prints the command that takes it back.\n\nExit codes: 0 restored, 4 restored but no master serves, 1 failed.",
+      "Undoes all writes after a slot, a time or a backup, in the running cluster. It shows its plan, and with --yes prints the command that takes it back.\n\nExit codes: 0 restored, 4 restored but no master serves, 1 failed.",
     )
     .argument("<name>", "the cluster")
     .requiredOption("--in-place", "undo all later writes in the cluster")
@@ -205,11 +205,16 @@ function addRestore(program: Command, invoke: Invoke): void {
     .addOption(
       new Option("--time <time>", `go back to ${TIME_TEXT}`).argParser(moment).conflicts("slot"),
     )
+    .addOption(
+      new Option("--backup <backup>", "go back to a backup, as `backup list` shows it, or latest")
+        .argParser(backupSelector)
+        .conflicts(["slot", "time"]),
+    )
     .option("--yes", "carry out the plan")
     .addOption(waitOption(600))
     .action((name: string, options: CommonOptions & UndoOptions, restore: Command) => {
-      if (options.slot === undefined && options.time === undefined)
-        restore.error("error: give --slot or --time");
+      if ((options.slot ?? options.time ?? options.backup) === undefined)
+        restore.error("error: give --slot, --time or --backup");
       return invoke(options, (context) => undoCommand(context, name, options));
     });
 }

@@ -45,7 +45,9 @@ export async function runUndoScenario(context: ScenarioContext): Promise<void> {
   await run.end();
 }
 
-interface Asked extends UndoRequest {
+type SlotRequest = Extract<UndoRequest, { slot: number }>;
+
+interface Asked extends SlotRequest {
   readonly machine: Machine;
   readonly starts: number;
   /** An equal request had been answered with "done" before this one was sent. */
@@ -156,7 +158,7 @@ class UndoRun {
     throw new Violation("Progress", `no undo to slot ${slot}: ${messageOf(error)}`);
   }
 
-  #ask(machine: Machine, request: UndoRequest): Asked {
+  #ask(machine: Machine, request: SlotRequest): Asked {
     const isLate = this.#asked.some(
       ({ epoch, answer }) => epoch === request.epoch && answer?.result,
     );

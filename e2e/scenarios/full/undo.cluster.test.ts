@@ -1,8 +1,9 @@
 import { afterAll, expect } from "@jest/globals";
 import type { Cluster } from "../../cluster/cluster.ts";
 import { KubectlPlugin } from "../../cluster/kubectl-plugin.ts";
-import type { StoreServer } from "../../servers/server.ts";
+import { StoreServer } from "../../servers/server.ts";
 import { eventually } from "../../tools/wait.ts";
+import { backupSpec } from "../backups/backup-runs.ts";
 import { installOperator, MASTER_PORT, MetaCluster } from "../meta-cluster.ts";
 import { readRows } from "../read-rows.ts";
 import { statusesDuring } from "../statuses-during.ts";
@@ -95,6 +96,28 @@ scenario("a mistaken deletion is found and undone, and the undo is taken back", 
   expect(await statusesDuring(meta, () => run(...takeBack))).not.toContain("NoPrimary");
   expect([...(await readRows(meta))]).toEqual(KEYS.slice(0, 10));
   await expectNoQuarantine(3);
+  const events = await cluster.kubectl([
+    "get",
+    "events",
+    "--field-selector=reason=RestoredInPlace",
+  ]);
+  expect(events.match(/Restored in place from slot/g)).toHaveLength(2);
+});
+
+scenario("the cluster goes back to a backup in a store that its members can't read", async () => {
+  const second = await StoreServer.start("versitygw", cluster.hostAddress);
+  try {
+    await meta.apply({ backup: await backupSpec(meta, second, "true") });
+    await run("backup", "create", "meta", "--name", "before-upgrade");
+    await send("DELETE", KEYS.slice(0, 5));
+    const restore = ["restore", "meta", "--in-place", "--backup", "before-upgrade"];
+    expect(await run(...restore)).toContain("Discards: 0 puts and 5 deletes.");
+    expect(await run(...restore, "--yes")).toContain("Restored to the backup before-upgrade.");
+    expect([...(await readRows(meta))]).toEqual(KEYS.slice(0, 10));
+    await expectNoQuarantine(3);
+  } finally {
+    await second.stop();
+  }
 });
 
 scenario("a write that ends the master on every member is undone", async () => {

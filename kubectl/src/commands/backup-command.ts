@@ -11,6 +11,7 @@ import {
 import { newestPod, podSelectorOf } from "../../../operator/src/kube/job-pods.ts";
 import { runName, runOf } from "../../../operator/src/objects/stores/cron-jobs.ts";
 import { CHECK_CONTAINER } from "../../../operator/src/objects/stores/run-pods.ts";
+import { isStaged } from "../../../sidecar/src/log/staged.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { Failure } from "../failure.ts";
@@ -46,18 +47,75 @@ export async function backupCommand(
   const [container] = job.spec?.template.spec?.containers ?? [];
   if (container !== undefined)
     container.args = ["backup", ...args, `--output=${context.isJson ? "json" : "text"}`];
-  if (args[0] !== "create") {
-    // It is no run: neither the status nor the CronJob's history has it.
-    delete job.metadata.labels[RUN_LABEL];
-    for (const owner of job.metadata.ownerReferences) owner.controller = false;
-    Object.assign(job.spec ?? {}, { ttlSecondsAfterFinished: KEPT_SECONDS });
-  }
+  if (args[0] !== "create") makeNoRun(job);
   if (options.name !== undefined) job.metadata.annotations[BACKUP_NAME_ANNOTATION] = options.name;
   const { pod } = await runJob(context, { kind: "backup", job }, options.timeout);
-  const log = await logOf(api, pod, SIDECAR_CONTAINER);
-  // The log also has the progress, which was on stderr.
-  context.terminal.out(context.isJson ? (/^\{$[^]*^\}\n/m.exec(log)?.[0] ?? log) : log);
+  show(context, await logOf(api, pod, SIDECAR_CONTAINER));
   return exitCodes.ok;
+}
+
+/** Neither the status nor the CronJob's history has this Job. */
+function makeNoRun(job: ReturnType<typeof jobOf>): void {
+  delete job.metadata.labels[RUN_LABEL];
+  for (const owner of job.metadata.ownerReferences) owner.controller = false;
+  Object.assign(job.spec ?? {}, { ttlSecondsAfterFinished: KEPT_SECONDS });
+}
+
+/** The log also has the progress, which was on stderr. */
+function show({ terminal, isJson }: CommandContext, log: string): void {
+  terminal.out(isJson ? (/^\{$[^]*^\}\n/m.exec(log)?.[0] ?? log) : log);
+}
+
+/** Shows the plan of a restore in place to a backup. */
+export async function planInJob(
+  context: CommandContext,
+  cluster: string,
+  backup: string,
+  timeout: number,
+): Promise<number> {
+  const words = [`--backup=${backup}`, `--output=${context.isJson ? "json" : "text"}`];
+  show(context, await restoreInJob(context, cluster, words, timeout));
+  return exitCodes.ok;
+}
+
+/** Copies a backup into the cluster's bucket (docs/decisions/0067). Returns the key of the copy. */
+export async function stageInJob(
+  context: CommandContext,
+  cluster: string,
+  backup: string,
+  timeout: number,
+): Promise<string> {
+  const words = [`--backup=${backup}`, "--yes", "--output=text"];
+  const log = await restoreInJob(context, cluster, words, timeout);
+  const key = log.split("\n").findLast(isStaged);
+  if (key !== undefined) return key;
+  throw new Failure(
+    `The Job has copied the backup, but its log doesn't say where: ${log.trim()}`,
+    "Nothing was changed. Run the same command again.",
+  );
+}
+
+async function restoreInJob(
+  context: CommandContext,
+  cluster: string,
+  words: readonly string[],
+  timeout: number,
+): Promise<string> {
+  const api = await context.api();
+  // The Job's settings have no gate, and a member would refuse only after the copy.
+  if ((await findCluster(api, cluster)).spec.gate === "RoleAware")
+    throw new Failure(
+      "With `gate: RoleAware` a cluster can't be restored in place.",
+      "Start a new cluster from the backup.",
+    );
+  const job = jobOf(await cronJobOf(context, cluster, "backup"));
+  const [container] = job.spec?.template.spec?.containers ?? [];
+  if (container !== undefined) container.args = ["restore", "--in-place", "--stage", ...words];
+  makeNoRun(job);
+  // A copy may take longer than a backup, which continues an earlier one.
+  delete job.spec?.activeDeadlineSeconds;
+  const { pod } = await runJob(context, { kind: "backup", job, waitsForProgress: true }, timeout);
+  return await logOf(api, pod, SIDECAR_CONTAINER);
 }
 
 function flagsOf({ name, verify }: BackupOptions): string[] {
@@ -135,6 +193,8 @@ interface JobRequest {
   readonly kind: RunKind;
   readonly job: object;
   readonly startSeconds?: number | undefined;
+  /** The time limit stands still while the output changes. */
+  readonly waitsForProgress?: boolean;
 }
 
 /** Resolves only if the Job has succeeded. */
@@ -172,8 +232,10 @@ async function runJob(
           : podProblem(pod, clock.wallMs(), request.startSeconds);
       // The deadline of the Job ends a start that never does.
       const isStarting = problem === undefined && isProbed(pod);
-      limit.observe(isStarting ? clock.monotonicMs() : undefined);
       const progress = problem ?? (await progressOf(api, pod));
+      const advances =
+        request.waitsForProgress === true && problem === undefined && progress !== shown;
+      limit.observe(isStarting || advances ? clock.monotonicMs() : undefined);
       if (progress !== shown) context.note(progress);
       [shown, shownMs] = [progress, clock.monotonicMs()];
     }

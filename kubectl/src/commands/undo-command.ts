@@ -8,6 +8,8 @@ import {
   type UndoPlan,
 } from "../../../sidecar/src/tools/cli/undo-text.ts";
 import type { NextMaster } from "../../../sidecar/src/replica/undo/undo-watch.ts";
+import { targetText } from "../../../sidecar/src/log/format/undos.ts";
+import { planInJob, stageInJob } from "./backup-command.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes, healthCodes } from "../exit-codes.ts";
 import { Failure } from "../failure.ts";
@@ -19,6 +21,7 @@ import { TimeLimit } from "../time-limit.ts";
 export interface UndoOptions {
   readonly slot?: number;
   readonly time?: Moment;
+  readonly backup?: string;
   readonly yes?: boolean;
   readonly timeout: number;
 }
@@ -34,18 +37,21 @@ const UNKNOWN: ReadonlySet<string> = new Set(["UndoUnconfirmed", "Interrupted", 
 export async function undoCommand(
   context: CommandContext,
   name: string,
-  { slot, time, yes, timeout }: UndoOptions,
+  options: UndoOptions,
 ): Promise<number> {
+  const { slot, time, backup, yes, timeout } = options;
   const { clock } = context;
   const api = await context.api();
   const observer = new Observer(api, clock, name);
+  if (backup !== undefined && yes !== true) return await planInJob(context, name, backup, timeout);
+  const staged = backup && `--staged=${await stageInJob(context, name, backup, timeout)}`;
   const wanted = time && new Date(wallMsOf(time, clock.wallMs())).toISOString();
-  const target = wanted === undefined ? `--slot=${slot}` : `--time=${wanted}`;
+  const target = staged ?? (wanted === undefined ? `--slot=${slot}` : `--time=${wanted}`);
   const planned = await run<UndoPlan>(context, readerPod(await observer.observe()), [target]);
   const plan = planned.result;
   if (plan === undefined) throw failureOf(planned);
   if (yes !== true) {
-    context.result(plan, () => `${planText(plan)}\n${confirmText(plan, time)}`);
+    context.result(plan, () => `${planText(plan)}\n${confirmText(plan, options)}`);
     return exitCodes.ok;
   }
   if (!context.isJson) context.note(planText(plan));
@@ -55,7 +61,12 @@ export async function undoCommand(
     const leader = seen.members.find(({ role }) => role === "Primary" || role === "Promoting");
     const pod = (primaryOf(seen.members) ?? leader)?.name ?? readerPod(seen);
     const seconds = Math.max(1, Math.ceil(limit.remainingMs / 1000));
-    return await run(context, pod, [`--slot=${plan.slot}`, "--yes", `--timeout=${seconds}s`]);
+    const words = [staged ?? `--slot=${plan.slot}`, "--yes", `--timeout=${seconds}s`];
+    limit.observe(undefined);
+    const answer = await run<Undone>(context, pod, words);
+    // The command in the pod limits a download by its progress, and says when that has ended.
+    if (answer.error?.code !== "UndoUnconfirmed") limit.observe(clock.monotonicMs());
+    return answer;
   };
   const wait = async (): Promise<boolean> => {
     await clock.sleep(RETRY_MS);
@@ -81,7 +92,7 @@ export async function undoCommand(
   );
   context.result(
     { ...plan, primary: undefined, ...done, ...next },
-    () => `Restored to slot ${plan.slot}. ${masterText(next)}\n${takeBack}`,
+    () => `Restored to ${targetText(plan)}. ${masterText(next)}\n${takeBack}`,
   );
   return next === undefined || next.master === "Failed" ? healthCodes.Down : exitCodes.ok;
 }

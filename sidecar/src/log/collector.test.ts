@@ -1,8 +1,10 @@
 import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
+import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { logKey, snapshotKey } from "./format/entry.ts";
 import { objectKeysOf } from "./format/image.ts";
 import { EMPTY_IMAGE, type ImageFile } from "./format/image-state.ts";
+import { STAGED_KEPT_MS, STAGED_PREFIX } from "./staged.ts";
 import { SmallRandom, draft, never, testMember, won } from "./testing/log-harness.ts";
 
 import {
@@ -296,6 +298,25 @@ describe("a round", () => {
     const left = keys(store, "tables/");
     expect(left.some((key) => key.includes("orphan"))).toBe(false);
     expect(left.some((key) => key.includes("fresh"))).toBe(true);
+  });
+
+  test("deletes the copy of a backup a week after its newest object, in any epoch", async () => {
+    const { clock } = setUp();
+    const store = new MemoryBucket("memory://staged", () => clock.wallMs());
+    const primary = new Primary(store, clock, "a");
+    const stage = (name: string) => store.putIfAbsent(STAGED_PREFIX + name, Uint8Array.of(1), {});
+    await primary.claim();
+    await stage("abandoned/a");
+    await stage("slow/a");
+    clock.spend(STAGED_KEPT_MS + 1);
+    await stage("slow/b");
+    const next = await new Primary(store, clock, "b", 2).claim(primary.image.state());
+    await grow(next, 3);
+    const collector = next.collector();
+    await collector.round(never);
+    clock.spend(graceMs);
+    await collector.round(never);
+    expect(keys(store, STAGED_PREFIX)).toEqual(["slow/a", "slow/b"].map((k) => STAGED_PREFIX + k));
   });
 });
 

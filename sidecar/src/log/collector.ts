@@ -4,7 +4,7 @@ import { MetaMasterError, isKind, messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import { runTask, type Task } from "../base/concurrency/run-task.ts";
 import type { Problems } from "../base/problems.ts";
-import type { Bucket } from "../bucket/bucket.ts";
+import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
 import { LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX, snapshotKey } from "./format/entry.ts";
 import { objectKeysOf, oldestSlotNeeded, partsOf } from "./format/image.ts";
@@ -13,6 +13,7 @@ import type { LogWriter } from "./log-types.ts";
 import { slotOfLogKey } from "./log-reader.ts";
 import { segmentsThrough } from "./segments.ts";
 import type { Snapshots } from "./snapshots.ts";
+import { expiredStaged, isStaged } from "./staged.ts";
 import { StoreClock } from "./store-clock.ts";
 import { isUnusableObject } from "./strays.ts";
 import {
@@ -286,8 +287,8 @@ export class Collector {
   }
 
   /**
-   * Uploads of earlier epochs. Some were never referred to, because their epoch ended first.
-   * Returns [] if the last listing is recent.
+   * Uploads of earlier epochs. Some were never referred to, because their epoch ended first. Also
+   * the expired copies of backups. Returns [] if the last listing is recent.
    */
   async #listOldUploads(signal: AbortSignal): Promise<readonly string[]> {
     const nowMs = this.#deps.clock.monotonicMs();
@@ -295,12 +296,14 @@ export class Collector {
       return [];
     const { epoch } = this.#deps.image();
     const keys: string[] = [];
-    await this.#list(TABLE_PREFIX, signal, (page) => {
-      for (const key of page) if (!key.startsWith(`${TABLE_PREFIX}${epoch}/`)) keys.push(key);
-      return true;
-    });
+    const staged: ListedObject[] = [];
+    for await (const page of pagesOf(this.#deps.bucket, TABLE_PREFIX, signal))
+      for (const object of page)
+        if (isStaged(object.key)) staged.push(object);
+        else if (!object.key.startsWith(`${TABLE_PREFIX}${epoch}/`)) keys.push(object.key);
     this.#listedMs = nowMs;
-    return keys;
+    const { wallMs, storeMs } = this.#now();
+    return [...keys, ...expiredStaged(staged, Math.min(wallMs, storeMs))];
   }
 
   /**

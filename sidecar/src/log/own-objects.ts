@@ -25,7 +25,7 @@ const SNAPSHOT_NAME = /^snapshots\/([0-9]{20})\.json$/;
 const NAMES: Readonly<Record<string, RegExp>> = {
   [SNAPSHOT_PREFIX]: SNAPSHOT_NAME,
   [SEGMENT_PREFIX]: /^segments\/[0-9]{20}$/,
-  [TABLE_PREFIX]: /^tables\/[0-9]+\/[^/]+\/[^/]+-[0-9a-f]{64}$/,
+  [TABLE_PREFIX]: /^tables\/([0-9]+|staged)\/[^/]+\/[^/]+-[0-9a-f]{64}$/,
   [STANDBY_PREFIX]: /^standbys\/[0-9]{20}\/(?!cluster\.json$)[^/]+$/,
   [MEMBER_PREFIX]: /^members\/[^/]+\.status$/,
   [PROBE_PREFIX]: /^probe\/[0-9a-f]{24}\/.+$/,

@@ -2,6 +2,7 @@ import { TABLE_PREFIX, snapshotKey, type Operation } from "./format/entry.ts";
 import { objectKeysOf } from "./format/image.ts";
 import type { ImageState } from "./format/image-state.ts";
 import { TRIM_KEYS_MAX } from "./format/operation-codec.ts";
+import { isStaged } from "./staged.ts";
 
 export interface Retention {
   /** How many of the newest snapshots are kept, at least 1. */
@@ -37,7 +38,7 @@ export interface TrimInput {
   readonly pinned: ReadonlySet<string>;
   /** Uploaded objects of this epoch that no entry will ever refer to. */
   readonly abandoned?: readonly string[];
-  /** Keys below tables/, or nothing if they were not listed this time. */
+  /** Keys below tables/, staged ones only if expired. Empty if they were not listed this time. */
   readonly listed: readonly string[];
   readonly now: Now;
   readonly executedThrough: number;
@@ -129,7 +130,10 @@ export function planTrim(facts: TrimInput, retention: Retention): Trim | undefin
   ];
   const garbage = [...image.garbage].filter(([, slot]) => slot <= oldest.slot).map(([key]) => key);
   const orphans = facts.listed.filter(
-    (key) => epochOf(key) < image.epoch && !image.garbage.has(key) && !image.uploads.has(key),
+    (key) =>
+      (isStaged(key) || epochOf(key) < image.epoch) &&
+      !image.garbage.has(key) &&
+      !image.uploads.has(key),
   );
   orphans.push(...(facts.abandoned ?? []));
   const bases = expired.flatMap((each) => each.bases);

@@ -15,7 +15,8 @@ import type { PositionFound } from "../log/log-positions.ts";
 import type { Follower } from "../replica/follow/follower.ts";
 import type { Reconciled } from "../replica/reconcile/reconciled.ts";
 import type { Shipper, UntilDownloaded } from "../replica/ship/ship-types.ts";
-import type { PreparedUndo } from "../replica/undo/prepared-undo.ts";
+import type { PreparedUndo, UndoInput } from "../replica/undo/prepared-undo.ts";
+import type { UndoRequest } from "../replica/undo/undo-watch.ts";
 import type { Election } from "./election/election.ts";
 import type { FailoverRecord } from "./status/failover-record.ts";
 import type { Master } from "./master.ts";
@@ -89,10 +90,9 @@ export interface Replication {
   /** `DiskVerifier.masterFailed`. */
   readonly suspectDamage: (reason: string) => void;
   readonly makeShipper: (input: ShipperInput) => Shipping | Promise<Shipping>;
-  /** `current`: the newest image that this member has. */
   readonly prepareUndo: (
-    slot: number,
-    current: ImageState,
+    request: UndoRequest,
+    input: Omit<UndoInput, "target">,
     signal: AbortSignal,
   ) => Promise<PreparedUndo>;
 }

@@ -40,10 +40,8 @@ import { statusOf, type MemberStatus } from "./status/member-status.ts";
 import { StatusRecord } from "./status/status-record.ts";
 import { acceptLoss, planLoss, type LossAccepted, type LossPlan } from "./standby/accept-loss.ts";
 import type { Probation, Term } from "./term/term.ts";
-import type { PreparedUndo } from "../replica/undo/prepared-undo.ts";
-import { undoRefused } from "../replica/undo/undo-plan.ts";
 import type { UndoRequest } from "../replica/undo/undo-watch.ts";
-import { imageToUndo } from "./undo/undo-refusal.ts";
+import { requestUndo } from "./undo/request-undo.ts";
 import { UndoRequests, type UndoResult } from "./undo/undo-requests.ts";
 
 /**
@@ -59,7 +57,7 @@ export class Member {
   readonly #forceStop = new AbortController();
   readonly #memory: MemberMemory = { steppedDown: false };
   readonly #status = new StatusRecord();
-  readonly #undos = new UndoRequests();
+  readonly #undos: UndoRequests;
   readonly #disk: DiskCheck;
   readonly #terms: KnownTerms;
   readonly #failures: RepeatedFailures;
@@ -77,6 +75,7 @@ export class Member {
     this.#board = board;
     this.#disk = new DiskCheck(clock, config.diskCheckMs);
     this.#switchovers = new Switchovers(clock);
+    this.#undos = new UndoRequests(clock);
     this.#terms = new KnownTerms(config, {
       clock,
       switchovers: this.#switchovers,
@@ -166,7 +165,8 @@ export class Member {
       }
       next = this.#withoutLoop(next);
       if (electionStates.has(next.to)) continue;
-      if (this.#undos.isRunning) this.#undos.refuse(roleChanged(next.to));
+      if (next.to === "Fencing" || next.to === "Syncing") this.#undos.refuse(roleChanged(next.to));
+      else this.#undos.abort(roleChanged(next.to));
       await this.#memory.standby?.leave();
     }
     this.#switchovers.fail(new MetaMasterError("MemberStopped", "This member is stopping."));
@@ -241,29 +241,7 @@ export class Member {
    * `UndoUnconfirmed` and after an abort may it have taken effect although this rejects.
    */
   async undo(request: UndoRequest, signal: AbortSignal): Promise<UndoResult> {
-    const [undos, { replication }] = [this.#undos, this.#memory];
-    const running = undos.resultOf(request);
-    if (running !== undefined) return await untilAborted(running, signal);
-    const image = imageToUndo(this.#shared, request);
-    if (replication === undefined) throw notPrimary(this.#config.member, this.#board.state);
-    if (undos.isRunning || this.#switchovers.pending !== undefined)
-      throw undoRefused(
-        "A switchover or another restore is running.",
-        "Try again when it has ended.",
-      );
-    const prepare = async (inner: AbortSignal): Promise<PreparedUndo> => {
-      const prepared = await replication.prepareUndo(request.slot, image, inner);
-      try {
-        imageToUndo(this.#shared, request);
-      } catch (error) {
-        await prepared.discard();
-        throw error;
-      }
-      // A standby claims at once.
-      this.#deps.election.changed.notify();
-      return prepared;
-    };
-    return await undos.run(request, prepare, signal);
+    return await requestUndo({ ...this.#shared, switchovers: this.#switchovers }, request, signal);
   }
 
   /** What `acceptLoss` would give up. Throws `ReleaseRefused` unless this standby waits for tails. */
@@ -307,7 +285,10 @@ export class Member {
     this.#resumption.resume();
   }
 
-  get #shared(): Pick<MemberContext, "config" | "deps" | "board" | "terms" | "memory" | "status"> {
+  get #shared(): Pick<
+    MemberContext,
+    "config" | "deps" | "board" | "terms" | "memory" | "status" | "undos"
+  > {
     return {
       config: this.#config,
       deps: this.#deps,
@@ -315,6 +296,7 @@ export class Member {
       terms: this.#terms,
       memory: this.#memory,
       status: this.#status,
+      undos: this.#undos,
     };
   }
 
@@ -369,7 +351,6 @@ export class Member {
       failures: this.#failures,
       supervisor: this.#supervisor,
       switchovers: this.#switchovers,
-      undos: this.#undos,
       probation: () => this.#probation(),
       stop,
       forceStop: this.#forceStop.signal,

@@ -44,6 +44,11 @@ export class FailedTerms {
     return this.#members;
   }
 
+  /** Its master has failed, and none has run well since. */
+  includes(member: string): boolean {
+    return this.#members.some((each) => each.member === member);
+  }
+
   /** The last term has failed, and no member has claimed since. */
   get isBetweenTerms(): boolean {
     return this.#members.length > 0 && this.#claimedMs === Infinity;

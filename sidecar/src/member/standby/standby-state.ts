@@ -1,4 +1,4 @@
-import { hasCode } from "../../base/errors.ts";
+import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { EntryHeader, ReadEntry } from "../../log/format/entry.ts";
 import { readUnlessDamaged, type PositionFound } from "../../log/log-positions.ts";
 import type { DuplicateIdentityDetector } from "../failures/duplicate-identity.ts";
@@ -27,7 +27,7 @@ export interface StandbyDeps {
   readonly identity: DuplicateIdentityDetector;
   readonly terms: KnownTerms;
   readonly switchovers: Pick<Switchovers, "refused">;
-  readonly undos: Pick<UndoRequests, "waiting">;
+  readonly undos: Pick<UndoRequests, "waiting" | "download">;
   readonly memory: Pick<CandidateFacts, "steppedDown">;
   readonly disk: Pick<DiskCheck, "error" | "doubt">;
   readonly stop: AbortSignal;
@@ -96,10 +96,20 @@ export class Standby {
       diskError: disk.error,
       hasJoined: this.#hasJoined && !stale,
       electionError: deps.election.ineligibleReason ?? this.#electionError,
-      pause: terms.failed.pause(nowMs),
+      pause: terms.failed.pause(nowMs) ?? this.#pauseForUndo(),
       unreadMs: nowMs - this.#readMs,
       leaseMs: config.leaseMs,
     };
+  }
+
+  /** Another term would fail too, and its end may replace this pod, with the download. */
+  #pauseForUndo(): Error | undefined {
+    const { config, terms, undos } = this.#deps;
+    if (undos.download === undefined || !terms.failed.includes(config.member)) return undefined;
+    return new MetaMasterError(
+      "MasterKeepsFailing",
+      "The master has failed on this member, which now downloads the target of a restore in place.",
+    );
   }
 
   get canTakeOver(): boolean {

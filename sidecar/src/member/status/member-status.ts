@@ -3,6 +3,7 @@ import { codeOf } from "../../base/errors.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { Undo } from "../../log/format/undos.ts";
 import type { ShipStatus } from "../../replica/ship/ship-types.ts";
+import type { UndoDownload } from "../../replica/undo/prepared-undo.ts";
 import type { FailoverRecord } from "./failover-record.ts";
 import { haltAdvice, haltReasons, type Halt } from "../failures/halt-reasons.ts";
 import type { FailedRollout, KnownTerms } from "../known-terms.ts";
@@ -29,6 +30,7 @@ export interface MemberStatus {
   readonly halt: (Halt & Readonly<Record<"meaning" | "remedy" | "advice", string>>) | undefined;
   readonly failovers: readonly FailoverRecord[];
   readonly lastUndo?: Undo | undefined;
+  readonly undoDownload?: UndoDownload | undefined;
   readonly restarts: number;
   readonly fencedTotal: number;
   readonly masterRunning: boolean;
@@ -60,6 +62,7 @@ interface Shown {
   readonly board: RoleBoard;
   readonly terms: KnownTerms;
   readonly status: StatusRecord;
+  readonly undos: { readonly download: UndoDownload | undefined };
   readonly memory: {
     readonly standby?: Standby | undefined;
     readonly term?: Term | undefined;
@@ -87,6 +90,7 @@ export function statusOf(shown: Shown): MemberStatus {
     failovers: status.failovers,
     // An undo ends its term, so the image from before this term has the last one.
     lastUndo: image?.lastUndo,
+    undoDownload: shown.undos.download,
     restarts: status.restarts,
     fencedTotal: status.fencedTotal,
     masterRunning: deps.master.running,

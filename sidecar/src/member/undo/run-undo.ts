@@ -1,10 +1,11 @@
 import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
+import { targetText } from "../../log/format/undos.ts";
 import type { Draft } from "../../log/log-types.ts";
 import type { RoleBoard } from "../role-board.ts";
 import { announce, inShipTime, stopAndRelease, type HandoverDeps } from "../switchover/handover.ts";
 import { ANY_STANDBY } from "../switchover/switchover-answers.ts";
 import type { Term } from "../term/term.ts";
-import { checkEpoch } from "./undo-refusal.ts";
+import { checkEpoch } from "./request-undo.ts";
 import type { PendingUndo } from "./undo-requests.ts";
 
 const lap = (): void => {};
@@ -20,7 +21,7 @@ export async function runUndo(
   endSupervision: () => Promise<void>,
 ): Promise<"Refused" | "Released" | "Failed"> {
   const { deps } = context;
-  const { request, result } = pending;
+  const { request, prepared, result } = pending;
   let isStopping = false;
   const stop = async (): Promise<void> => {
     isStopping = true;
@@ -29,7 +30,10 @@ export async function runUndo(
   };
   try {
     check(term, pending);
-    deps.logger.warn({ ...request }, `Restoring the cluster in place to slot ${request.slot}`);
+    deps.logger.warn(
+      { ...request },
+      `Restoring the cluster in place to ${targetText(prepared.to)}`,
+    );
     // The supervision of a failing master would let the lease run out.
     if (context.board.state.role !== "Primary" || !deps.master.running) await stop();
     const to = await findTarget(context, term, isStopping);
@@ -40,7 +44,7 @@ export async function runUndo(
     result.reject(undoFailed("The master's last writes could not be made durable in time."));
     return isReleased ? "Released" : "Failed";
   } catch (error) {
-    const isRefusal = hasCode(error, "UndoRefused", "TargetTooOld");
+    const isRefusal = hasCode(error, "UndoRefused", "UndoRepeated", "TargetTooOld");
     result.reject(isRefusal ? error : undoFailed(messageOf(error), error));
     if (isStopping) throw error;
     deps.logger.warn({ err: error }, `Refused to restore in place: ${messageOf(error)}`);
@@ -92,7 +96,7 @@ async function commit(
     const replaced = image.position.slot;
     deps.logger.warn(
       { ...request, replaced },
-      `Restored the cluster in place to slot ${request.slot}. Slot ${replaced} takes that back`,
+      `Restored the cluster in place to ${targetText(prepared.to)}. Slot ${replaced} takes that back`,
     );
     result.resolve({ replaced, target });
   } catch (error) {

@@ -1,8 +1,12 @@
+import type { Clock, Timer } from "../../base/clock.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { Scope, untilAborted } from "../../base/concurrency/scope.ts";
-import { MetaMasterError } from "../../base/errors.ts";
-import type { PreparedUndo } from "../../replica/undo/prepared-undo.ts";
+import { hasCode, MetaMasterError } from "../../base/errors.ts";
+import type { PreparedUndo, UndoDownload } from "../../replica/undo/prepared-undo.ts";
 import type { UndoRequest } from "../../replica/undo/undo-watch.ts";
+
+/** A command asks again within seconds, and a person within minutes. */
+const KEPT_MS = 600_000;
 
 export interface UndoResult {
   /** The slot that takes the undo back. */
@@ -17,13 +21,39 @@ export interface PendingUndo {
   readonly result: PromiseWithResolvers<UndoResult>;
 }
 
-/** The current undo, from the request until its group is in the log. There is at most one. */
+export interface UndoSteps {
+  download(
+    onProgress: (download: UndoDownload) => void,
+    signal: AbortSignal,
+  ): Promise<PreparedUndo>;
+  /** Resolves when this member leads or may claim. */
+  untilAble(signal: AbortSignal): Promise<void>;
+  /** Throws unless a term of this member can take the request now. */
+  check(prepared: PreparedUndo): void;
+  onWaiting(): void;
+}
+
+/**
+ * The current undo, from the request until its group is in the log. There is at most one. A request
+ * is for one epoch, but its download is not: it continues through all roles, and the next request
+ * for that target finds it.
+ */
 export class UndoRequests {
+  /** Set while the target is downloaded. */
+  download: UndoDownload | undefined;
+  readonly #clock: Clock;
   readonly #changes = new Notify();
   /** Set from the request on. Ends an undo that no term has taken. */
   #scope: Scope | undefined;
   #waiting: PendingUndo | undefined;
   #running: { readonly request: UndoRequest; readonly work: Promise<UndoResult> } | undefined;
+  #kept: (Omit<PendingUndo, "result"> & { readonly timer: Timer }) | undefined;
+  /** All downloads use one folder. */
+  #discarded: Promise<void> | undefined;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
 
   get isRunning(): boolean {
     return this.#scope !== undefined;
@@ -34,21 +64,21 @@ export class UndoRequests {
     return this.#waiting?.request;
   }
 
+  hasDownloaded(request: UndoRequest): boolean {
+    return hasSameTarget(this.#kept?.request, request);
+  }
+
   /** The result of this request, if it is running. A refusal would hide that it may take effect. */
-  resultOf({ slot, epoch }: UndoRequest): Promise<UndoResult> | undefined {
+  resultOf(wanted: UndoRequest): Promise<UndoResult> | undefined {
     const { request, work } = this.#running ?? {};
-    return request?.slot === slot && request.epoch === epoch ? work : undefined;
+    return request?.epoch === wanted.epoch && hasSameTarget(request, wanted) ? work : undefined;
   }
 
   /** Aborting withdraws the request. Once a term has taken it, aborting ends only the wait. */
-  async run(
-    request: UndoRequest,
-    prepare: (signal: AbortSignal) => Promise<PreparedUndo>,
-    signal: AbortSignal,
-  ): Promise<UndoResult> {
+  async run(request: UndoRequest, steps: UndoSteps, signal: AbortSignal): Promise<UndoResult> {
     const scope = new Scope(signal);
     this.#scope = scope;
-    const work = this.#run(request, prepare, scope.signal).finally(() => {
+    const work = this.#run(request, steps, scope.signal).finally(() => {
       scope.close();
       this.#scope = undefined;
       this.#running = undefined;
@@ -68,8 +98,13 @@ export class UndoRequests {
     return pending;
   }
 
-  /** Has no effect on an undo that a term has taken. */
+  /** Ends a request that waits for a term, but no download. */
   refuse(error: Error): void {
+    this.take()?.result.reject(error);
+  }
+
+  /** Also ends a download. Has no effect on an undo that a term has taken. */
+  abort(error: Error): void {
     this.#scope?.abort(error);
   }
 
@@ -79,23 +114,60 @@ export class UndoRequests {
       this.refuse(new MetaMasterError("NotPrimary", `${member} has claimed epoch ${epoch}.`));
   }
 
-  async #run(
-    request: UndoRequest,
-    prepare: (signal: AbortSignal) => Promise<PreparedUndo>,
-    signal: AbortSignal,
-  ): Promise<UndoResult> {
-    const prepared = await prepare(signal);
+  async #run(request: UndoRequest, steps: UndoSteps, signal: AbortSignal): Promise<UndoResult> {
+    const prepared = await this.#prepare(request, steps, signal);
     const result = Promise.withResolvers<UndoResult>();
     const withdraw = (): void => this.take()?.result.reject(signal.reason);
     try {
+      await steps.untilAble(signal);
       signal.throwIfAborted();
+      steps.check(prepared);
       signal.addEventListener("abort", withdraw, { once: true });
       this.#waiting = { request, prepared, result };
       this.#changes.notify();
+      steps.onWaiting();
       return await result.promise;
+    } catch (error) {
+      if (hasCode(error, "NotPrimary", "UndoRefused")) {
+        const timer = this.#clock.after(KEPT_MS, () => this.#discardKept());
+        this.#kept = { request, prepared, timer };
+      }
+      throw error;
     } finally {
       signal.removeEventListener("abort", withdraw);
-      await prepared.discard();
+      if (this.#kept === undefined) await prepared.discard();
     }
   }
+
+  async #prepare(
+    request: UndoRequest,
+    steps: UndoSteps,
+    signal: AbortSignal,
+  ): Promise<PreparedUndo> {
+    const kept = this.hasDownloaded(request) ? this.#takeKept() : undefined;
+    if (kept !== undefined) return kept;
+    this.#discardKept();
+    this.download = { doneBytes: 0, totalBytes: 0 };
+    try {
+      await this.#discarded;
+      return await steps.download((download) => (this.download &&= download), signal);
+    } finally {
+      this.download = undefined;
+    }
+  }
+
+  #takeKept(): PreparedUndo | undefined {
+    const kept = this.#kept;
+    this.#kept = undefined;
+    kept?.timer.cancel();
+    return kept?.prepared;
+  }
+
+  #discardKept(): void {
+    this.#discarded = this.#takeKept()?.discard() ?? this.#discarded;
+  }
+}
+
+function hasSameTarget(one: UndoRequest | undefined, other: UndoRequest): boolean {
+  return one !== undefined && one.slot === other.slot && one.staged === other.staged;
 }

@@ -49,7 +49,11 @@ async function append(draft: Partial<Draft>): Promise<number> {
 
 async function prepare(target: number): Promise<PreparedUndo> {
   const deps = { ...member.deps, bodyBytesMax: 2200 };
-  return await prepareUndo(deps, { slot: target, current: await end() }, deadline());
+  return await prepareUndo(
+    deps,
+    { target: { kind: "slot", slot: target }, current: await end() },
+    deadline(),
+  );
 }
 
 async function commit(prepared: PreparedUndo): Promise<void> {

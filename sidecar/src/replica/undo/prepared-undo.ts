@@ -1,7 +1,7 @@
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError, messageOf } from "../../base/errors.ts";
 import type { EntrySizer } from "../../log/entry-sizer.ts";
-import type { StoredPart } from "../../log/format/entry.ts";
+import type { StoredPart, UndoneTo } from "../../log/format/entry.ts";
 import { trackedObjectsOf } from "../../log/format/image.ts";
 import type { ImageFile, ImageState } from "../../log/format/image-state.ts";
 import type { Draft } from "../../log/log-types.ts";
@@ -14,7 +14,8 @@ import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { TableFetcher } from "../disk/table-fetch.ts";
 import { markRestoring, restoreAppends, type RestoreDeps } from "../restore/restore.ts";
 import { appendUndoGroup, copyDiffers } from "./undo-group.ts";
-import { checkObjects, planUndo, usedKeys } from "./undo-plan.ts";
+import { checkStagedExist } from "./staged-backup.ts";
+import { checkTarget, planUndo, usedKeys, type UndoImage, type UndoTarget } from "./undo-plan.ts";
 import { DOWNLOAD_NAME, removeUndoFiles } from "../disk/files/own-folders.ts";
 
 export interface UndoDeps extends RestoreDeps {
@@ -22,9 +23,23 @@ export interface UndoDeps extends RestoreDeps {
   readonly sizer?: EntrySizer;
 }
 
+export interface UndoDownload {
+  readonly doneBytes: number;
+  readonly totalBytes: number;
+}
+
+export interface UndoInput {
+  /** A backup must be staged. */
+  readonly target: UndoTarget;
+  /** The newest image that this member has. */
+  readonly current: ImageState;
+  readonly onProgress?: ((download: UndoDownload) => void) | undefined;
+}
+
 /** An undo whose target was read completely and verified. Nothing has changed yet. */
 export interface PreparedUndo {
-  /** Throws `TargetTooOld` if a trim has named an object of the target. */
+  readonly to: UndoneTo;
+  /** Throws like `checkTarget`. */
   check(current: ImageState): void;
   /**
    * Gives up this disk's files and appends the group. All of them must be in `current`, and no trim
@@ -46,11 +61,12 @@ export interface PreparedUndo {
  */
 export async function prepareUndo(
   deps: UndoDeps,
-  { slot, current }: { readonly slot: number; readonly current: ImageState },
+  input: UndoInput,
   signal: AbortSignal,
 ): Promise<PreparedUndo> {
   const { replica } = deps;
-  const target = await planUndo(deps, { kind: "slot", slot }, current, signal);
+  const planned = await planUndo(deps, input.target, input.current, signal);
+  checkTarget(planned, input.current);
   const dataDirectory = replica.folders.undo;
   const copy = {
     ...replica,
@@ -62,20 +78,21 @@ export async function prepareUndo(
   try {
     await removeUndoFiles(replica.fs, replica.folders);
     await replica.fs.makeDirectory(dataDirectory, PRIVATE_DIRECTORY);
-    await download({ ...deps, replica: copy }, fetcher, { current, target }, signal);
+    await download({ ...deps, replica: copy }, fetcher, { ...input, ...planned }, signal);
   } catch (error) {
     await discard();
     throw error;
   }
   return {
-    check: (image) => checkObjects(target, image),
+    to: planned.to,
+    check: (image) => checkTarget(planned, image),
     commit: async (image, append, inner) => {
-      checkObjects(target, image);
+      checkTarget(planned, image);
+      await checkStagedExist(replica.bucket, planned, image, inner);
       // Otherwise this member would take its longer WALs for writes that the log lacks.
       await markRestoring(deps, image);
       const { bodyBytesMax, sizer } = deps;
-      const images = { current: image, target };
-      await appendUndoGroup({ copy, fetcher, bodyBytesMax, sizer, append }, images, inner);
+      await appendUndoGroup({ copy, fetcher, bodyBytesMax, sizer, append }, image, planned, inner);
       await keepTables(replica, copy.folders);
     },
     discard,
@@ -91,35 +108,33 @@ async function discardUndo({ fs, folders, logger }: ReplicaDeps): Promise<void> 
 async function download(
   deps: RestoreDeps,
   fetcher: TableFetcher,
-  { current, target }: { readonly current: ImageState; readonly target: ImageState },
+  { target, current, onProgress, image, to }: UndoInput & UndoImage,
   signal: AbortSignal,
 ): Promise<void> {
   const { replica } = deps;
-  const { slot } = target.position;
   const used = usedKeys(current);
   const unused = (kind: ImageFile["kind"]): StoredPart[] =>
-    [...target.files.values()]
+    [...image.files.values()]
       .flatMap((file) => (file.kind === kind ? trackedObjectsOf(file) : []))
       .filter(({ key }) => !used.has(key));
   const tables = unused("table");
-  const appends = appendFileSizes(target);
+  const appends = appendFileSizes(image);
   const tableBytes = sum(tables.map(({ size }) => size));
   await checkRoom(replica, tableBytes + sum([...appends.values()]));
-  await restoreAppends(deps, { kind: "slot", slot }, signal);
-  const intact = await findIntactAppends(replica, target, signal);
-  for (const path of appends.keys()) if (!intact.has(path)) throw copyDiffers(path, slot);
-  let done = 0;
-  await fetcher.fetchAll(tables, signal, (bytes) =>
-    replica.progress.report("tables", (done += bytes), tableBytes),
-  );
-  await eachParallel(
-    unused("chunked"),
-    replica.fetch.parallelFiles,
-    signal,
-    async (each, inner) => {
-      await fetcher.read(each, inner);
-    },
-  );
+  const chunks = unused("chunked");
+  const totalBytes = tableBytes + sum(chunks.map(({ size }) => size));
+  let doneBytes = 0;
+  const count = (bytes: number): void => {
+    replica.progress.report("tables", (doneBytes += bytes), totalBytes);
+    onProgress?.({ doneBytes, totalBytes });
+  };
+  await restoreAppends(deps, target, signal);
+  const intact = await findIntactAppends(replica, image, signal);
+  for (const path of appends.keys()) if (!intact.has(path)) throw copyDiffers(path, to);
+  await fetcher.fetchAll(tables, signal, count);
+  await eachParallel(chunks, replica.fetch.parallelFiles, signal, async (each, inner) => {
+    count((await fetcher.read(each, inner)).length);
+  });
 }
 
 /** The master must not find its disk full because of an undo. */

@@ -6,6 +6,7 @@ import {
   type ChunkChange,
   type ImagePath,
   type Operation,
+  type UndoneTo,
 } from "../../log/format/entry.ts";
 import { accessOf, differentFiles } from "../../log/format/image.ts";
 import {
@@ -15,12 +16,14 @@ import {
   type ImageFile,
   type ImageState,
 } from "../../log/format/image-state.ts";
+import { targetText } from "../../log/format/undos.ts";
 import type { EntrySizer } from "../../log/entry-sizer.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { ImageBuilder } from "../disk/image-builder.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import type { TableFetcher } from "../disk/table-fetch.ts";
 import { EntryBatcher } from "../ship/append/entry-batcher.ts";
+import type { UndoImage } from "./undo-plan.ts";
 
 /** The format counts the patches of a change in one byte. */
 const PATCHES_MAX = 255;
@@ -45,21 +48,18 @@ export interface UndoGroupDeps {
  */
 export async function appendUndoGroup(
   deps: UndoGroupDeps,
-  { current, target }: { readonly current: ImageState; readonly target: ImageState },
+  current: ImageState,
+  { image: target, to }: UndoImage,
   signal: AbortSignal,
 ): Promise<void> {
   const builder = new ImageBuilder(deps.copy, current);
-  const undo = {
-    type: "undo",
-    slot: target.position.slot,
-    replaced: current.position.slot,
-  } as const;
+  const undo = { type: "undo", ...to, replaced: current.position.slot } as const;
   let { slot } = current.position;
   const append = async (filled: Draft): Promise<void> => {
     const draft = filled.more ? filled : { ...filled, operations: [...filled.operations, undo] };
     tryEntry(builder, draft, ++slot);
     const [wrong] = draft.more ? [] : differentFiles(builder.image, target);
-    if (wrong !== undefined) throw copyDiffers(wrong, undo.slot);
+    if (wrong !== undefined) throw copyDiffers(wrong, to);
     await deps.append(draft);
   };
   const config = { kind: "checkpoint", isGroup: true, bodyBytesMax: deps.bodyBytesMax } as const;
@@ -165,10 +165,10 @@ async function asOnePatch(
   return { digest, patches: [{ offset: 0, bytes }] };
 }
 
-export function copyDiffers(path: ImagePath, slot: number): MetaMasterError {
+export function copyDiffers(path: ImagePath, to: UndoneTo): MetaMasterError {
   return new MetaMasterError(
     "UndoFailed",
-    `This member's copy of ${path} differs from the log at slot ${slot}.`,
+    `This member's copy of ${path} differs from that of ${targetText(to)}.`,
     { hint: "Check this member's disk and run `metamaster verify`. Then try again." },
   );
 }

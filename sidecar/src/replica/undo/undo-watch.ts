@@ -1,14 +1,17 @@
 import type { Clock } from "../../base/clock.ts";
-import type { Position, ReadEntry } from "../../log/format/entry.ts";
+import type { Position, ReadEntry, UndoneTo } from "../../log/format/entry.ts";
 import { EntryStream } from "../../log/entry-stream.ts";
 import type { LogReader } from "../../log/log-types.ts";
-import { undoIn, type Undo } from "../../log/format/undos.ts";
+import { isSameTarget, undoIn, type Undo } from "../../log/format/undos.ts";
 
 /** An undo takes effect in this epoch or never. So a repeated request can't undo twice. */
-export interface UndoRequest {
-  readonly slot: number;
-  readonly epoch: number;
-}
+export type UndoRequest = { readonly epoch: number } & (
+  | { readonly slot: number; readonly staged?: undefined }
+  /** The key of a backup's copy in the cluster's bucket. */
+  | { readonly staged: string; readonly slot?: undefined }
+);
+
+type Wanted = UndoneTo & { readonly epoch: number };
 
 /** What the log shows of the first master after an undo. */
 export interface NextMaster {
@@ -30,14 +33,14 @@ export class UndoWatch {
   /** The member that has claimed after the epoch of the request. */
   starting: string | undefined;
   next: NextMaster | undefined;
-  readonly #request: UndoRequest;
+  readonly #request: Wanted;
   readonly #stream: EntryStream;
   #target: string | undefined;
 
   /** `after`: a position from before the request was sent. */
   constructor(
     { reader, clock }: { readonly reader: LogReader; readonly clock: Clock },
-    request: UndoRequest,
+    request: Wanted,
     after: Position,
   ) {
     this.#request = request;
@@ -61,7 +64,7 @@ export class UndoWatch {
     const { kind, epoch } = header;
     if (epoch < this.#request.epoch) return;
     const undo = epoch === this.#request.epoch ? undoIn(entry) : undefined;
-    if (undo?.slot === this.#request.slot) this.undo = undo;
+    if (undo !== undefined && isSameTarget(undo, this.#request)) this.undo = undo;
     this.isOver ||= epoch > this.#request.epoch || kind === "release" || undo !== undefined;
     if (epoch > this.#request.epoch) this.starting = header.writer.member;
     if (epoch > this.#request.epoch) this.next ??= this.#masterIn(entry);

@@ -3,6 +3,7 @@ import { below } from "../disk/files/layout.ts";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { ListedObject } from "../../bucket/bucket.ts";
+import { isStaged } from "../../log/staged.ts";
 import { pagesOf } from "../../bucket/list-pages.ts";
 import {
   LOG_PREFIX,
@@ -235,7 +236,10 @@ class BucketCheck {
       else this.#reportFault(needed, fault);
     }
     const known = [this.#needed, this.#trimmed, this.#garbage];
-    const orphans = [...listed.keys()].filter((key) => !known.some((keys) => keys.has(key)));
+    // The copy of a backup stays for a week after a restore in place.
+    const orphans = [...listed.keys()].filter(
+      (key) => !isStaged(key) && !known.some((keys) => keys.has(key)),
+    );
     if (orphans.length > 0) {
       const message = `no entry refers to ${orphans.length} objects under ${TABLE_PREFIX} (unfinished uploads)`;
       this.#findings.push({

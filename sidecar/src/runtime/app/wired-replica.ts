@@ -22,6 +22,9 @@ import type { Follower } from "../../replica/follow/follower.ts";
 import { LocalReplica } from "../../replica/reconcile/local-replica.ts";
 import { PrimaryShipper } from "../../replica/ship/shipper.ts";
 import { prepareUndo } from "../../replica/undo/prepared-undo.ts";
+import { readStaged } from "../../replica/undo/staged-backup.ts";
+import type { UndoTarget } from "../../replica/undo/undo-plan.ts";
+import type { UndoRequest } from "../../replica/undo/undo-watch.ts";
 import { BucketRepair, type Verification } from "../../replica/verify/bucket-repair.ts";
 import { DiskVerifier } from "../../replica/verify/disk-verifier.ts";
 import { primaryDisk } from "../../replica/verify/primary-disk.ts";
@@ -146,8 +149,19 @@ export class WiredReplica {
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
       suspectDamage: (reason) => this.verifier.masterFailed(reason),
       makeShipper: (input) => this.#makeShipper(input, local),
-      prepareUndo: (slot, current, signal) => prepareUndo(deps, { slot, current }, signal),
+      prepareUndo: async (request, input, signal) =>
+        await prepareUndo(
+          deps,
+          { ...input, target: await this.#undoTarget(request, signal) },
+          signal,
+        ),
     };
+  }
+
+  async #undoTarget({ slot, staged }: UndoRequest, signal: AbortSignal): Promise<UndoTarget> {
+    if (staged === undefined) return { kind: "slot", slot };
+    const deps = { bucket: this.#replica.bucket, compression: this.#wiring.system.compression };
+    return { kind: "backup", snapshot: await readStaged(deps, staged, signal) };
   }
 
   #follow<T extends ReturnType<LocalReplica["makeFollower"]> | undefined>(follower: T): T {

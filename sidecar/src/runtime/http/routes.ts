@@ -3,7 +3,8 @@ import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import { probeTypes } from "../pod/master-probes.ts";
 import { readJson, refuseUnknown } from "./body.ts";
 import { localAddressOf } from "../../base/serving/guarded-connections.ts";
-import { START_WAIT_SECONDS, START_WAIT_SECONDS_MAX } from "./wait-limits.ts";
+import type { UndoRequest } from "../../replica/undo/undo-watch.ts";
+import { START_WAIT_SECONDS, START_WAIT_SECONDS_MAX, UNDO_SECONDS_MAX } from "./wait-limits.ts";
 import { requestInvalid } from "./problem.ts";
 import type { Need } from "./request-guard.ts";
 import type { ServedMember } from "./served-member.ts";
@@ -110,11 +111,16 @@ async function switchover({ member, request, query, within }: RouteCall): Promis
 }
 
 async function restore({ member, request, query, within }: RouteCall): Promise<Answer> {
-  const { slot, epoch } = await readJson(request, ["slot", "epoch"]);
-  if (!isWholeNumber(slot) || !isWholeNumber(epoch))
-    throw requestInvalid("`slot` and `epoch` must be the whole numbers of the plan");
-  const seconds = secondsOf(query, "timeoutSeconds", START_WAIT_SECONDS, START_WAIT_SECONDS_MAX);
-  return json(200, await within(seconds, (signal) => member.control.undo({ slot, epoch }, signal)));
+  const undo = undoRequestOf(await readJson(request, ["slot", "staged", "epoch"]));
+  const seconds = secondsOf(query, "timeoutSeconds", UNDO_SECONDS_MAX, UNDO_SECONDS_MAX);
+  return json(200, await within(seconds, (signal) => member.control.undo(undo, signal)));
+}
+
+function undoRequestOf({ slot, staged, epoch }: Readonly<Record<string, unknown>>): UndoRequest {
+  if (isWholeNumber(epoch) && isWholeNumber(slot) && staged === undefined) return { slot, epoch };
+  if (isWholeNumber(epoch) && typeof staged === "string" && slot === undefined)
+    return { staged, epoch };
+  throw requestInvalid("`epoch`, and either `slot` or `staged`, must be those of the plan");
 }
 
 /** Without a slot it only returns the plan. */

@@ -84,6 +84,7 @@ export function statusDocument(
     lastFailover: failovers.at(-1),
     failovers,
     lastUndo: lastUndo && undoDocument(lastUndo),
+    undoDownload: status.undoDownload,
     verification: verification && {
       completed:
         verification.completedWallMs === undefined ? undefined : iso(verification.completedWallMs),

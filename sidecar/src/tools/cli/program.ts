@@ -308,20 +308,26 @@ function addRestore(program: Command, invoke: Invoke): void {
     .command("restore")
     .summary("restore the databases, as of any point in time")
     .description(
-      "Restores the databases to a new directory: the newest state, or that at a slot or a time. After an interruption, run the same command again to continue.\n\nWith --in-place the running cluster goes back to a slot or a time instead. Run it on the primary's machine, or on any member's while the master fails everywhere. It shows its plan, and with --yes prints the command that takes it back.",
+      "Restores the databases to a new directory: the newest state, or that at a slot or a time. After an interruption, run the same command again to continue.\n\nWith --in-place the running cluster goes back to a slot, a time or a backup instead. Run it on the primary's machine, or on any member's while the master fails everywhere. It shows its plan, and with --yes prints the command that takes it back.",
     )
     .option("--to <directory>", "an empty or new directory")
     .addOption(new Option("--in-place", "undo all later writes in the cluster").conflicts("to"))
     .option("--slot <slot>", "restore up to this slot of the log, inclusive", wholeNumber)
     .option("--time <time>", `restore up to ${TIME_TEXT}`, moment)
     .addOption(
-      new Option("--backup <backup>", "restore a backup: its name, its ID or latest")
-        .argParser(backupSelector)
-        .conflicts("inPlace"),
+      new Option("--backup <backup>", "restore a backup: its name, its ID or latest").argParser(
+        backupSelector,
+      ),
     )
+    // For the kubectl plugin.
+    .addOption(new Option("--stage").hideHelp().conflicts(["to", "slot", "time"]))
+    .addOption(new Option("--staged <key>").hideHelp().conflicts(["to", "slot", "time", "backup"]))
     .addOption(new Option("--yes", "with --in-place: carry out the plan").conflicts("to"))
     .addOption(
-      timeoutOption(START_WAIT_SECONDS, "with --in-place: how long to wait").conflicts("to"),
+      timeoutOption(
+        START_WAIT_SECONDS,
+        "with --in-place: how long to wait without progress",
+      ).conflicts("to"),
     )
     .action(({ to, ...options }: RestoreFlags, restore: Command) => {
       if (to === undefined && options.inPlace !== true)

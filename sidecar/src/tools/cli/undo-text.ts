@@ -1,11 +1,13 @@
+import type { UndoneTo } from "../../log/format/entry.ts";
+import { targetText } from "../../log/format/undos.ts";
+import type { LaterWrites } from "../changes/write-counts.ts";
 import type { NextMaster } from "../../replica/undo/undo-watch.ts";
 import type { Moment } from "./option-parsers.ts";
 
 /** What `restore --in-place` would do. The kubectl plugin reads it as JSON, and uses these texts. */
-export interface UndoPlan {
+export interface UndoPlan extends UndoneTo {
   readonly cluster: string;
-  readonly slot: number;
-  /** Of that slot, ISO 8601. */
+  /** Of the target, ISO 8601. */
   readonly time?: string | undefined;
   readonly age?: string | undefined;
   readonly lastSlot: number;
@@ -13,30 +15,59 @@ export interface UndoPlan {
   readonly epoch: number;
   readonly primary?: string | undefined;
   readonly databases: readonly string[];
-  /** They did not exist at that slot. */
+  /** The target does not have them. */
   readonly removedDatabases: readonly string[];
   /** `retention.window`; undefined if it is 0. */
   readonly window?: string | undefined;
+  /** Not with --yes, where the count would delay the undo. */
+  readonly discarded?: LaterWrites;
 }
 
 export function planText(plan: UndoPlan): string {
-  const { cluster, slot, time, age, lastSlot, databases, removedDatabases } = plan;
-  const when = time === undefined ? "" : `, ${time} (${age} ago)`;
+  const { cluster, backup, time, age, lastSlot, databases, removedDatabases, discarded } = plan;
+  const isNamedByTime = backup !== undefined && backup.name === undefined;
+  const when = time === undefined ? "" : `${isNamedByTime ? "" : `, ${time}`} (${age} ago)`;
   return [
-    `This returns ${cluster} to slot ${slot}${when}, and undoes all later writes. The log is at slot ${lastSlot}.`,
+    `This returns ${cluster} to ${targetText(plan)}${when}, and undoes all later writes. The log is at slot ${lastSlot}.`,
+    ...(discarded === undefined ? [] : discardedLines(discarded)),
     `  Goes back: ${named(databases)}, and all extra files.`,
     ...(removedDatabases.length === 0
       ? []
-      : [`  Is removed: ${named(removedDatabases)}, created after that slot.`]),
+      : [`  Is removed: ${named(removedDatabases)}, created since then.`]),
     "  Doesn't go back: clients, caches and data nodes. They keep what they have seen since.",
     "  The master restarts, as in a switchover.",
   ].join("\n");
 }
 
-/** A duration would mean a later slot by the time that the user has read the plan. */
-export function confirmText({ slot }: UndoPlan, time: Moment | undefined): string {
+function discardedLines(writes: LaterWrites): string[] {
+  const { puts, deletes, ranges, gaps, isLate, hasUndo, stopped } = writes;
+  const isExact = gaps === 0 && !isLate && stopped === undefined;
+  const ofRanges = ranges === 0 ? "" : `, and ${counted(ranges, "range deletion")} of any size`;
+  const notes = [
+    isLate && "The log doesn't go back to the target, so earlier writes are not counted.",
+    stopped &&
+      `The count has stopped before the end of the log${stopped.error === undefined ? ", which is long." : `: ${stopped.error}`}`,
+    gaps > 0 && "Changes that were in no WAL are not counted.",
+    hasUndo && "An earlier undo has already discarded some of them.",
+  ];
+  return [
+    `  Discards: ${isExact ? "" : "at least "}${counted(puts, "put")} and ${counted(deletes, "delete")}${ofRanges}.`,
+    ...notes.flatMap((note) => (typeof note === "string" ? [`    ${note}`] : [])),
+  ];
+}
+
+function counted(count: number, noun: string): string {
+  return `${count.toLocaleString("en-US")} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+/** A duration or `latest` may mean another target by the time that the user has read the plan. */
+export function confirmText(
+  { slot }: UndoPlan,
+  { time, latestId }: { readonly time?: Moment; readonly latestId?: string | undefined },
+): string {
   const isDuration = time !== undefined && "agoMs" in time;
-  const how = isDuration ? `Replace --time with --slot ${slot} --yes` : "Add --yes";
+  let how = isDuration ? `Replace --time with --slot ${slot} --yes` : "Add --yes";
+  if (latestId !== undefined) how = `Replace latest with ${latestId} --yes`;
   return `Nothing was changed. ${how} to restore.`;
 }
 

@@ -5,6 +5,7 @@ import type { Change, Resolved } from "../changes/change.ts";
 import { escapeBytes, gapTexts } from "../changes/change-lines.ts";
 import type { ChangesDeps, ChangeStart } from "../changes/change-start.ts";
 import { readChanges, type ChangesRequest } from "../changes/read-changes.ts";
+import { countChange, noWrites } from "../changes/write-counts.ts";
 import type { Progress } from "../../replica/disk/progress.ts";
 import { RestorableWindow } from "./restorable-window.ts";
 import { appendSpan } from "./timeline.ts";
@@ -111,14 +112,9 @@ class Counter {
   count(change: Change): void {
     const { counts, keys, gaps } = this.#open;
     const { op } = change;
-    if (op === "put" || op === "merge") counts.puts++;
-    else if (op === "gap") {
-      // The timeline begins after a trim.
-      if (change.reason === "trimmed") return;
-      counts.gaps++;
-      gaps.add(`${change.database}: ${gapTexts[change.reason]}`);
-    } else if (op !== "logData" && op !== "resolved") {
-      counts[op === "delete" ? "deletes" : "ranges"]++;
+    if (!countChange(counts, change)) return;
+    if (op === "gap") gaps.add(`${change.database}: ${gapTexts[change.reason]}`);
+    else if (op === "delete" || op === "deleteRange" || op === "dropColumnFamily") {
       if (!this.#hasKeys || keys.length >= (this.#keysLeft > 0 ? KEYS_MAX : 1)) return;
       this.#keysLeft--;
       const { database, columnFamily } = change;
@@ -181,7 +177,7 @@ class Counter {
 
 function nothing() {
   const keys: DeletedKey[] = [];
-  return { counts: { puts: 0, deletes: 0, ranges: 0, gaps: 0 }, keys, gaps: new Set<string>() };
+  return { counts: noWrites(), keys, gaps: new Set<string>() };
 }
 
 function startOf(request: FeedRequest): ChangeStart {

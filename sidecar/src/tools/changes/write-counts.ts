@@ -1,0 +1,94 @@
+import { withDeadline } from "../../base/concurrency/deadline.ts";
+import type { Clock } from "../../base/clock.ts";
+import { hasCode, messageOf } from "../../base/errors.ts";
+import type { Position } from "../../log/format/entry.ts";
+import { undoIn } from "../../log/format/undos.ts";
+import type { Change } from "./change.ts";
+import { cursorOf } from "./change-cursor.ts";
+import type { ChangesDeps, ChangeStart } from "./change-start.ts";
+import { readChanges } from "./read-changes.ts";
+
+export interface WriteCounts {
+  /** With merges. */
+  puts: number;
+  deletes: number;
+  /** Range deletions and dropped column families. Each may delete any number of rows. */
+  ranges: number;
+  gaps: number;
+}
+
+export function noWrites(): WriteCounts {
+  return { puts: 0, deletes: 0, ranges: 0, gaps: 0 };
+}
+
+/** The page and the plan of an undo both count here. False: it is no write. */
+export function countChange(counts: WriteCounts, change: Change): boolean {
+  const { op } = change;
+  // A count begins after a trim.
+  if (op === "logData" || op === "resolved" || (op === "gap" && change.reason === "trimmed"))
+    return false;
+  counts[COUNTERS[op]]++;
+  return true;
+}
+
+const COUNTERS = {
+  put: "puts",
+  merge: "puts",
+  delete: "deletes",
+  deleteRange: "ranges",
+  dropColumnFamily: "ranges",
+  gap: "gaps",
+} as const;
+
+export interface LaterWrites extends WriteCounts {
+  /** The log doesn't have the target, so the count begins with its oldest write. */
+  isLate: boolean;
+  /** Some of the counted writes are undone already. */
+  hasUndo: boolean;
+  /** Set if the count has ended before the log. Without `error`, its time was over. */
+  stopped?: { readonly error?: string };
+}
+
+export interface CountDeps {
+  readonly clock: Clock;
+  /** Called for each pass over the log. */
+  readonly open: () => ChangesDeps;
+}
+
+/**
+ * Counts the writes after a position, which may be one of another log, for at most `msMax`. It
+ * rejects only if `signal` aborts, because no undo may depend on a count.
+ */
+export async function countLaterWrites(
+  { clock, open }: CountDeps,
+  range: { readonly after: Position; readonly throughSlot: number; readonly msMax: number },
+  signal: AbortSignal,
+): Promise<LaterWrites> {
+  const writes: LaterWrites = { ...noWrites(), isLate: false, hasUndo: false };
+  const until = { kind: "slot", slot: range.throughSlot } as const;
+  let hasStarted = false;
+  const count = async (start: ChangeStart, inner: AbortSignal): Promise<void> => {
+    const observer = {
+      started: () => void (hasStarted = true),
+      read: (entry: Parameters<typeof undoIn>[0]) =>
+        void (writes.hasUndo ||= hasStarted && undoIn(entry) !== undefined),
+      caughtUp: () => undefined,
+    };
+    for await (const batch of readChanges(open(), { start, until, observer }, inner))
+      for (const change of batch) countChange(writes, change);
+  };
+  const late = new Error("The time for the count is over.");
+  try {
+    await withDeadline({ clock, signal, ms: range.msMax, timeoutError: () => late }, (inner) =>
+      count({ kind: "cursor", cursor: cursorOf(range.after) }, inner).catch((error: unknown) => {
+        if (hasStarted || !hasCode(error, "CursorInvalid", "TargetTooOld")) throw error;
+        writes.isLate = true;
+        return count({ kind: "oldest" }, inner);
+      }),
+    );
+    return writes;
+  } catch (error) {
+    signal.throwIfAborted();
+    return { ...writes, stopped: error === late ? {} : { error: messageOf(error) } };
+  }
+}

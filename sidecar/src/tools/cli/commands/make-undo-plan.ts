@@ -1,0 +1,75 @@
+import { databasePath } from "../../../log/format/database-name.ts";
+import { databaseNames, type ImageState } from "../../../log/format/image-state.ts";
+import { readUnlessDamaged } from "../../../log/log-positions.ts";
+import { imageAt } from "../../../replica/restore/image-at.ts";
+import type { RestoreDeps } from "../../../replica/restore/restore.ts";
+import { planUndo, type UndoTarget } from "../../../replica/undo/undo-plan.ts";
+import type { History } from "../../../runtime/app/open-history.ts";
+import type { LoadedConfig } from "../../../runtime/config/load-config.ts";
+import { approximateDuration, formatDuration } from "../../../runtime/config/units.ts";
+import { changesDeps } from "../../changes/changes-deps.ts";
+import { countLaterWrites } from "../../changes/write-counts.ts";
+import type { CommandContext } from "../command-context.ts";
+import type { UndoPlan } from "../undo-text.ts";
+import { timeOf } from "./restore-command.ts";
+
+/** A person waits for the plan, perhaps during an outage. */
+const COUNT_MS_MAX = 10_000;
+
+export interface Planning extends Pick<RestoreDeps, "replica" | "snapshots"> {
+  readonly context: CommandContext;
+  readonly config: LoadedConfig["config"];
+  readonly history: History;
+}
+
+export interface Planned {
+  readonly plan: UndoPlan;
+  readonly current: ImageState;
+  readonly image: ImageState;
+}
+
+export async function makePlan(planning: Planning, target: UndoTarget): Promise<Planned> {
+  const { context, config, replica, snapshots } = planning;
+  const { signal } = context;
+  const current = await imageAt(planning, { kind: "end" }, signal);
+  const { image, to } = await planUndo(planning, target, current, signal);
+  const entry = await readUnlessDamaged(replica.reader, current.position.slot, signal);
+  const last = typeof entry === "object" ? entry.header : undefined;
+  const isReleased = last?.kind === "release";
+  const time =
+    to.backup === undefined
+      ? await timeOf(to.slot, replica, snapshots, signal)
+      : new Date(to.backup.wallTimeMs).toISOString();
+  const { window } = config.retention;
+  const plan = {
+    cluster: config.cluster,
+    ...to,
+    time,
+    age: time && approximateDuration(Math.max(0, replica.clock.wallMs() - Date.parse(time)) / 1000),
+    lastSlot: current.position.slot,
+    epoch: current.epoch + (isReleased ? 1 : 0),
+    primary: isReleased ? undefined : last?.writer.member,
+    databases: pathsOf(image),
+    removedDatabases: pathsOf(current).filter((path) => !pathsOf(image).includes(path)),
+    window: window === 0 ? undefined : formatDuration(window),
+  };
+  return { plan, current, image };
+}
+
+export async function withDiscarded(
+  { context, history }: Planning,
+  { plan, image }: Planned,
+): Promise<UndoPlan> {
+  const { system, logger, signal } = context;
+  const progress = { report: () => undefined };
+  const open = () => changesDeps(history, { system, logger, progress });
+  const range = { after: image.position, throughSlot: plan.lastSlot, msMax: COUNT_MS_MAX };
+  return {
+    ...plan,
+    discarded: await countLaterWrites({ clock: system.clock, open }, range, signal),
+  };
+}
+
+function pathsOf(image: ImageState): string[] {
+  return databaseNames(image).map((name) => databasePath(name) || ".");
+}
