@@ -96,7 +96,7 @@ export const appErrorCodes = {
     kind: "transient",
     meaning: "The local member does not answer over HTTP.",
     remedy:
-      "Start it with `metamaster run` and this configuration. If it is running, check that it has the same `dataDirectory` and `http.address`.",
+      "Start it with `metamaster run` and this configuration. If it is running, check that it has the same `dataDirectory` and `http.address`. If its data disk has failed, run this in the member's container, with a configuration on another disk.",
   },
   MemoryLow: {
     kind: "invalid",
