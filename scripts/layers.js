@@ -327,7 +327,7 @@ export const publicFiles = {
     "cli/changes-options",
     "cli/console",
     "cli/option-parsers",
-    "cli/release-plan",
+    "cli/loss-plan",
     "cli/requests-text",
     "cli/status-text",
     "cli/takeover-text",

@@ -57,13 +57,13 @@ test("a standby accepts the loss of both tails, and a tail that returns goes to 
   const beta = await start("beta", "Standby");
   await untilSuccessor(alpha, ({ member, hasTails }) => member === "beta" && hasTails === true);
   const gamma = await start("gamma", "Standby");
-  const release = (...args: string[]) => gamma.cli("release", "--accept-loss", ...args);
+  const acceptLoss = (...args: string[]) => gamma.cli("accept-loss", ...args);
   const url = await alpha.masterUrl();
   await put(url, "logged", "1");
   expect(await alpha.cli("checkpoint")).toMatchObject({ code: 0 });
-  expect(await release("--yes")).toMatchObject({
+  expect(await acceptLoss("--yes")).toMatchObject({
     code: 1,
-    err: expect.stringMatching(/alpha is alive[^]*ReleaseRefused/),
+    err: expect.stringMatching(/alpha is alive[^]*AcceptLossRefused/),
   });
 
   const row = await freezeWithRow([alpha, beta], url);
@@ -71,16 +71,16 @@ test("a standby accepts the loss of both tails, and a tail that returns goes to 
   await alpha.end();
   await untilSuccessor(gamma, ({ waitsFor }) => waitsFor !== undefined);
   const slot = entries() - 1;
-  const plan = await release();
+  const plan = await acceptLoss();
   expect(plan).toMatchObject({ code: 0, out: expect.stringContaining("waits for alpha or beta") });
-  expect(plan.out).toContain(`metamaster release --accept-loss --slot ${slot} --yes`);
+  expect(plan.out).toContain(`metamaster accept-loss --slot ${slot} --yes`);
   expect(entries()).toBe(slot + 1);
   await gamma.untilLogs("The primary is gone");
   const restored = await gamma.cli("restore", "--to", join(cluster.root, "restored"));
   for (const { err } of [restored, await gamma.cli("verify"), await gamma.cli("backup", "create")])
     expect(err).toContain("only in the tails of alpha and beta");
 
-  expect(await release("--slot", `${slot}`, "--yes")).toMatchObject({
+  expect(await acceptLoss("--slot", `${slot}`, "--yes")).toMatchObject({
     code: 0,
     out: expect.stringContaining(`Gave up the writes after slot ${slot}. gamma takes over.`),
   });
@@ -90,7 +90,7 @@ test("a standby accepts the loss of both tails, and a tail that returns goes to 
   expect((await gamma.cli("restore", "--to", beta.data)).err).toContain("has a member's tail");
   beta.startKeyValueMaster();
   await untilSuccessor(gamma, ({ member, hasTails }) => member === "beta" && hasTails === true);
-  expect(beta.output).toMatch(/error.*`release --accept-loss` may have given up/i);
+  expect(beta.output).toMatch(/error.*`accept-loss` may have given up/i);
   const quarantine = join(beta.data, ".metamaster/quarantine");
   const [kept = ""] = readdirSync(quarantine);
   expect(kept).toMatch(/-epoch1-tail$/);

@@ -11,7 +11,7 @@ import {
   wholeNumber,
   type Moment,
 } from "../../sidecar/src/tools/cli/option-parsers.ts";
-import { addRelease, type ReleaseOptions } from "../../sidecar/src/tools/cli/release-plan.ts";
+import { addAcceptLoss, type AcceptLossOptions } from "../../sidecar/src/tools/cli/loss-plan.ts";
 import { addUi } from "../../sidecar/src/tools/cli/ui-options.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
 import { backupCommand, drillCommand, type BackupOptions } from "./commands/backup-command.ts";
@@ -23,7 +23,7 @@ import {
 } from "./commands/change-commands.ts";
 import { logsCommand } from "./commands/logs-command.ts";
 import { podChangesCommand } from "./commands/pod-changes-command.ts";
-import { releaseCommand } from "./commands/pod-release-command.ts";
+import { acceptLossCommand } from "./commands/pod-accept-loss-command.ts";
 import { reportCommand } from "./commands/report-command.ts";
 import { rolloutActions, rolloutCommand, type RolloutAction } from "./commands/rollout-command.ts";
 import { statusCommand } from "./commands/status-command.ts";
@@ -59,10 +59,10 @@ export function buildProgram(invoke: Invoke, version: string): Command {
   addChanges(program, invoke);
   addRollout(program, invoke);
   addRestore(program, invoke);
-  addRelease(program, "Exit codes: 0 released, 4 released but no member takes over, 1 failed.")
+  addAcceptLoss(program, "Exit codes: 0 accepted, 4 accepted but no member takes over, 1 failed.")
     .argument("<name>", "the cluster")
-    .action((name: string, options: CommonOptions & ReleaseOptions) =>
-      invoke(options, (context) => releaseCommand(context, name, options)),
+    .action((name: string, options: CommonOptions & AcceptLossOptions) =>
+      invoke(options, (context) => acceptLossCommand(context, name, options)),
     );
   program.commandsGroup("Back up:");
   addBackups(program, invoke);

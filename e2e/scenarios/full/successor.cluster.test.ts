@@ -137,7 +137,7 @@ scenario("the third member takes over once the loss is accepted", async () => {
     found,
     () => Promise.resolve(),
     async () => {
-      expect(await plugin("release", "meta", "--accept-loss", "--yes")).toContain("Gave up");
+      expect(await plugin("accept-loss", "meta", "--yes")).toContain("Gave up");
       expect(await meta.untilOtherPrimary(found.primary)).toBe(found.other);
     },
   );

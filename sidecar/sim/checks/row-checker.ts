@@ -20,7 +20,7 @@ interface AcknowledgedRow {
   readonly atMs?: number;
 }
 
-/** What `release --accept-loss` may lose: 10 s, and the time that an answer takes. */
+/** What `accept-loss` may lose: 10 s, and the time that an answer takes. */
 const LOSS_MS_MAX = 10_300;
 
 /**

@@ -244,7 +244,10 @@ export class Member {
     return await requestUndo({ ...this.#shared, switchovers: this.#switchovers }, request, signal);
   }
 
-  /** What `acceptLoss` would give up. Throws `ReleaseRefused` unless this standby waits for tails. */
+  /**
+   * What `acceptLoss` would give up. Throws `AcceptLossRefused` unless this standby waits for
+   * tails.
+   */
   planLoss(): LossPlan {
     return planLoss(this.#shared);
   }

@@ -69,7 +69,7 @@ export function waitingForTails(state: ClusterState): ConditionValue<"Ready"> | 
     const member = members.find((each) => each.name === name);
     return member === undefined ? `${name} has no pod` : describeMember(member);
   });
-  const remedy = `To continue without these writes, run: kubectl metamaster release ${cluster.metadata.name} --accept-loss`;
+  const remedy = `To continue without these writes, run: kubectl metamaster accept-loss ${cluster.metadata.name}`;
   // A long error must not cut off the remedy.
   const message = sentences([who, ...states.map((each) => each.slice(0, 300)), remedy]);
   return { status: "False", reason: "WaitingForTails", message };

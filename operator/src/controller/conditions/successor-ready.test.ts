@@ -154,7 +154,7 @@ test("the condition Ready and an event name the members, and what to do", () => 
   const members = [lost(0), standby(2, waiting)];
   const changes = { spec: { ...fast.spec, replicas: 1 } };
   const text =
-    /waits for meta-0 or meta-1,.* its node is gone.* Raise spec.replicas to start meta-1.* release meta --accept-loss$/;
+    /waits for meta-0 or meta-1,.* its node is gone.* Raise spec.replicas to start meta-1.* accept-loss meta$/;
   expect(message("Ready", members, changes)).toMatch(text);
   expect(described(members, { ...changes, replicas: 0 })["Ready"]).toMatch(
     /^False WaitingForTails/,

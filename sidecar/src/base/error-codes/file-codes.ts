@@ -10,7 +10,8 @@ export const fileErrorCodes = {
   },
   DiskFull: {
     kind: "transient",
-    meaning: "The disk is full, or the quota is used up. Less than 64 MiB free (2 % of a small disk) counts as full while the master writes nothing.",
+    meaning:
+      "The disk is full, or the quota is used up. Less than 64 MiB free (2 % of a small disk) counts as full while the master writes nothing.",
     remedy:
       "Free some space, or enlarge the volume. A running member then continues by itself; run an interrupted command again.",
   },

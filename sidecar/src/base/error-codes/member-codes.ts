@@ -2,6 +2,16 @@ import type { Catalog } from "./catalog.ts";
 
 /** Alphabetical. */
 export const memberErrorCodes = {
+  AcceptLossRefused: {
+    kind: "conflict",
+    meaning: "`accept-loss` has changed nothing, because this member doesn't wait for tails.",
+    remedy: "Run it on a standby whose status names the members that it waits for.",
+  },
+  AcceptLossUnconfirmed: {
+    kind: "transient",
+    meaning: "`accept-loss` has ended before the log showed its outcome.",
+    remedy: "Check the status. If the cluster still waits, run the command again.",
+  },
   AdoptionPending: {
     kind: "transient",
     meaning: "The cluster starts with the data of one member. That data is not in the bucket yet.",
@@ -168,17 +178,6 @@ export const memberErrorCodes = {
     remedy:
       "Another member takes over if there is one. Check this member's disk and its connection to the bucket.",
   },
-  ReleaseRefused: {
-    kind: "conflict",
-    meaning:
-      "`release --accept-loss` has changed nothing, because this member doesn't wait for tails.",
-    remedy: "Run it on a standby whose status names the members that it waits for.",
-  },
-  ReleaseUnconfirmed: {
-    kind: "transient",
-    meaning: "`release --accept-loss` has ended before the log showed its outcome.",
-    remedy: "Check the status. If the cluster still waits, run the command again.",
-  },
   ResumeReasonMismatch: {
     kind: "invalid",
     meaning: "The member is halted for a different reason.",
@@ -206,7 +205,7 @@ export const memberErrorCodes = {
     kind: "corrupt",
     meaning: "This member's tail may lack writes that were acknowledged with `waitFor: Standby`.",
     remedy:
-      "Start the other member that has a tail. If its volume is lost too, run `metamaster release --accept-loss`.",
+      "Start the other member that has a tail. If its volume is lost too, run `metamaster accept-loss`.",
   },
   TailRefused: {
     kind: "transient",

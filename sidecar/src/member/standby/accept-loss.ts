@@ -12,7 +12,7 @@ import type { Standby } from "./standby-state.ts";
 /** Only reads this member's memory. */
 const CHECK_EVERY_MS = 20;
 
-/** What `release --accept-loss` would do. */
+/** What `accept-loss` would do. */
 export interface LossPlan {
   /** The log's last entry, and its epoch. */
   readonly slot: number;
@@ -75,7 +75,7 @@ export async function acceptLoss(
   const next = await memory.replication?.reader.read(at, signal).catch(() => undefined);
   if (next === undefined) {
     const message = `Can't read slot ${at} of the log. This member is ${context.board.state.role} now.`;
-    throw new MetaMasterError("ReleaseUnconfirmed", message);
+    throw new MetaMasterError("AcceptLossUnconfirmed", message);
   }
   const { acceptedLoss, by, writer } = next.header;
   if (acceptedLoss !== undefined) return { at };
@@ -143,5 +143,5 @@ function whyNotWaiting({ board, config, deps, memory: { standby } }: Context): s
 
 function refused(reason: string, hint?: string): MetaMasterError {
   const options = hint === undefined ? {} : { hint };
-  return new MetaMasterError("ReleaseRefused", `${reason} Nothing was given up.`, options);
+  return new MetaMasterError("AcceptLossRefused", `${reason} Nothing was given up.`, options);
 }

@@ -27,7 +27,7 @@ import type { Piece } from "./tail.ts";
 const LATE_FACTOR = 2;
 const LATE_MS_MIN = 20;
 const LATE_MS_MAX = 400;
-/** Bounds what `release --accept-loss` can lose. */
+/** Bounds what `accept-loss` can lose. */
 const OUTSIDE_LOG_MS_MAX = 10_000;
 
 export interface PieceQueueConfig {

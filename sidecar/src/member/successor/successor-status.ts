@@ -16,9 +16,9 @@ export const SUCCESSOR_PROBLEMS = {
   PrimaryUnreachable:
     "This standby can't connect to the primary, so it can't be the successor. Check the primary's `peer.address` and the firewall.",
   WaitingForTails:
-    "The primary is gone, and its last acknowledged writes may be only on two volumes. Start or repair one of their members. If both volumes are lost, run `metamaster release --accept-loss`.",
+    "The primary is gone, and its last acknowledged writes may be only on two volumes. Start or repair one of their members. If both volumes are lost, run `metamaster accept-loss`.",
   TailDamaged:
-    "This member's tail may lack acknowledged writes, so it doesn't take over. Start the other member with a tail, or run `metamaster release --accept-loss`.",
+    "This member's tail may lack acknowledged writes, so it doesn't take over. Start the other member with a tail, or run `metamaster accept-loss`.",
 } as const;
 
 export interface SuccessorProblem {

@@ -75,7 +75,7 @@ export async function moveToQuarantine(
   await fs.writeFileAtomic(`${directory}/report.json`, Buffer.from(text));
   logger.error(
     { directory, epoch, pieces: count, sequences },
-    `This member's tail has writes of epoch ${epoch} that \`release --accept-loss\` may have given up. They may have been acknowledged, and are now in ${directory}. See its report.json`,
+    `This member's tail has writes of epoch ${epoch} that \`accept-loss\` may have given up. They may have been acknowledged, and are now in ${directory}. See its report.json`,
   );
   await fs.rename(paths.tail, `${directory}/tail`);
   await fs.syncDirectory(directory);

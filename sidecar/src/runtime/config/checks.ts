@@ -11,7 +11,7 @@ import { formatDuration } from "./units.ts";
 
 /** An answer to a ping may take a fifth of it, and a garbage collection can take 50 ms. */
 const DETECTION_MS_MIN = 300;
-/** What `release --accept-loss` can lose. `PieceQueue` shortens a value of `settingsFile` to it. */
+/** What `accept-loss` can lose. `PieceQueue` shortens a value of `settingsFile` to it. */
 const TAILS_DELAY_MS_MAX = 10_000;
 
 /**

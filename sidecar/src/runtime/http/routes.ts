@@ -58,7 +58,7 @@ export const routes: Readonly<Record<string, Route>> = {
   "/v1/members": { method: "GET", needs: "SameMachine", parameters: [], handle: members },
   "/v1/pre-stop": { method: "GET", isProbe: true, parameters: [], handle: preStop },
   "/v1/probe": { method: "GET", isProbe: true, parameters: ["type"], handle: probe },
-  "/v1/release": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: release },
+  "/v1/accept-loss": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: acceptLoss },
   "/v1/restore": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: restore },
   "/v1/resume": { method: "POST", needs: "Token", parameters: [], handle: resume },
   "/v1/role": { method: "GET", parameters: ["version", "waitSeconds", "loading"], handle: role },
@@ -124,7 +124,7 @@ function undoRequestOf({ slot, staged, epoch }: Readonly<Record<string, unknown>
 }
 
 /** Without a slot it only returns the plan. */
-async function release({ member, request, query, within }: RouteCall): Promise<Answer> {
+async function acceptLoss({ member, request, query, within }: RouteCall): Promise<Answer> {
   const { acceptLossAfter: slot } = await readJson(request, ["acceptLossAfter"]);
   if (slot === undefined) return json(200, member.control.planLoss());
   if (!isWholeNumber(slot)) throw requestInvalid("`acceptLossAfter` must be the slot of the plan");

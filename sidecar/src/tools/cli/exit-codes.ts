@@ -40,7 +40,7 @@ export const exitCodes = {
   notWorking: {
     code: 12,
     meaning:
-      "`status`: the member shows an error, starts its master, waits for tails, or is neither a serving primary nor a standby with data. `restore --in-place`: restored, but no master serves. `release`: released, but no member takes over.",
+      "`status`: the member shows an error, starts its master, waits for tails, or is neither a serving primary nor a standby with data. `restore --in-place`: restored, but no master serves. `accept-loss`: accepted, but no member takes over.",
   },
   noStandby: {
     code: 13,

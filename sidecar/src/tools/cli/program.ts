@@ -24,7 +24,7 @@ import {
   timeoutOption,
   wholeNumber,
 } from "./option-parsers.ts";
-import { addRelease, type ReleaseOptions } from "./release-plan.ts";
+import { addAcceptLoss, type AcceptLossOptions } from "./loss-plan.ts";
 import { addLocalUi } from "./ui-options.ts";
 
 /** Runs a command's work; the generator of the reference passes a function that does nothing. */
@@ -42,7 +42,7 @@ const commands = {
   member: () => import("./commands/member-command.ts"),
   probe: () => import("./commands/probe-command.ts"),
   drill: () => import("./commands/drill-command.ts"),
-  release: () => import("./commands/release-command.ts"),
+  acceptLoss: () => import("./commands/accept-loss-command.ts"),
   restore: () => import("./commands/restore-command.ts"),
   run: () => import("./commands/run-command.ts"),
   snapshot: () => import("./commands/snapshot-command.ts"),
@@ -84,9 +84,9 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
   addVerify(program, invoke);
   program.commandsGroup("When the cluster waits for you:");
   addResume(program, invoke);
-  addRelease(program, "Run it on a standby.").action(
-    action<ReleaseOptions>(async (context, options) =>
-      (await commands.release()).releaseCommand(context, options),
+  addAcceptLoss(program, "Run it on a standby.").action(
+    action<AcceptLossOptions>(async (context, options) =>
+      (await commands.acceptLoss()).acceptLossCommand(context, options),
     ),
   );
   program.commandsGroup("Other commands:").helpCommand("help [command]", "show help for a command");

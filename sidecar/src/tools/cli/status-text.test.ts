@@ -66,7 +66,7 @@ test.each([
   [{ successor: { member: "b", problem: problem("SameNode") } }, /b\nwarning +SameNode: /],
   [
     { successor: { member: "b", waitsFor: ["a", "b"], problem: problem("WaitingForTails") } },
-    /^WAITING +for a or b\n.*--accept-loss/m,
+    /^WAITING +for a or b\n.*metamaster accept-loss/m,
   ],
   [{ successor: { waitsFor: [] } }, /^WAITING +for a member with a tail$/m],
 ])("%j is shown as %s", (status, expected) => {

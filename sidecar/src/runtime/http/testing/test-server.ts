@@ -65,7 +65,7 @@ class StubMember implements ServedMember {
   }
 
   planLoss(): never {
-    throw new MetaMasterError("ReleaseRefused", "This member is the primary.");
+    throw new MetaMasterError("AcceptLossRefused", "This member is the primary.");
   }
 
   acceptLoss(slot: number): Promise<{ at: number }> {

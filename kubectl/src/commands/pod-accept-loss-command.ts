@@ -1,6 +1,6 @@
 import type { Member } from "../../../operator/src/members/member.ts";
-import { dryRunText, lossText, releasedText } from "../../../sidecar/src/tools/cli/release-plan.ts";
-import type { Released, ReleaseOptions } from "../../../sidecar/src/tools/cli/release-plan.ts";
+import { dryRunText, lossText, acceptedText } from "../../../sidecar/src/tools/cli/loss-plan.ts";
+import type { Accepted, AcceptLossOptions } from "../../../sidecar/src/tools/cli/loss-plan.ts";
 import type { LossPlan } from "../../../sidecar/src/member/standby/accept-loss.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes, healthCodes } from "../exit-codes.ts";
@@ -9,13 +9,13 @@ import { readerPod } from "../member-exec.ts";
 import { Observer } from "../observe.ts";
 import { answerFromPod, failureOf } from "../pod-answer.ts";
 
-const COMMAND = ["release", "--accept-loss"];
+const COMMAND = ["accept-loss"];
 
-/** Runs `metamaster release --accept-loss` in the pod of a standby that waits. */
-export async function releaseCommand(
+/** Runs `metamaster accept-loss` in the pod of a standby that waits. */
+export async function acceptLossCommand(
   context: CommandContext,
   name: string,
-  { slot, yes, timeout }: ReleaseOptions,
+  { slot, yes, timeout }: AcceptLossOptions,
 ): Promise<number> {
   const api = await context.api();
   const seen = await new Observer(api, context.clock, name).observe();
@@ -26,22 +26,22 @@ export async function releaseCommand(
   if (plan === undefined) throw failureOf(planned);
   checkStillGone(seen.members, plan);
   if (yes !== true) {
-    const command = `kubectl metamaster release ${name} ${api.flags} --accept-loss`;
+    const command = `kubectl metamaster accept-loss ${name} ${api.flags}`;
     context.result(plan, () => dryRunText(command, plan));
     return exitCodes.ok;
   }
   if (!context.isJson) context.note(lossText(plan));
   const options = [`--slot=${slot ?? plan.slot}`, "--yes", `--timeout=${timeout}s`];
-  const answer = await answerFromPod<Released>(context, pod, [...COMMAND, ...options]);
+  const answer = await answerFromPod<Accepted>(context, pod, [...COMMAND, ...options]);
   const { result, error, lastLine } = answer;
   if (result === undefined && error !== undefined) throw failureOf(answer);
   if (result === undefined) {
     throw new Failure(
-      `It is not known whether the loss was accepted (ReleaseUnconfirmed). The last answer was: ${lastLine}`,
+      `It is not known whether the loss was accepted (AcceptLossUnconfirmed). The last answer was: ${lastLine}`,
       "Check the status. If the cluster still waits, run the command again.",
     );
   }
-  context.result(result, () => releasedText(result));
+  context.result(result, () => acceptedText(result));
   return result.primary === undefined ? healthCodes.Down : exitCodes.ok;
 }
 
@@ -65,6 +65,6 @@ export function checkStillGone(members: readonly Member[], plan: Pick<LossPlan, 
   if (back === undefined) return;
   throw new Failure(
     `${back.name} is back as ${back.role}, and may have the writes. Nothing was given up.`,
-    "It takes over within a lease if its tail is intact. If it can't, check its status, or run `metamaster release --accept-loss` in the pod of a standby.",
+    "It takes over within a lease if its tail is intact. If it can't, check its status, or run `metamaster accept-loss` in the pod of a standby.",
   );
 }

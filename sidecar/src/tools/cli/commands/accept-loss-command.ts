@@ -3,36 +3,36 @@ import { MemberClient, memberEndpoint } from "../../../runtime/http/member-clien
 import type { LossPlan } from "../../../member/standby/accept-loss.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
-import { dryRunText, lossText, releasedText, type ReleaseOptions } from "../release-plan.ts";
+import { dryRunText, lossText, acceptedText, type AcceptLossOptions } from "../loss-plan.ts";
 
 /** The member answers first. */
 const GRACE_SECONDS = 10;
 const POLL_MS = 100;
 
-export async function releaseCommand(
+export async function acceptLossCommand(
   context: CommandContext,
-  { slot, yes, timeout }: ReleaseOptions,
+  { slot, yes, timeout }: AcceptLossOptions,
 ): Promise<number> {
   const { console, system } = context;
   const { config } = await context.config();
   const client = new MemberClient(await memberEndpoint(config));
-  const plan = planOf(await client.post("/v1/release", {}, GRACE_SECONDS));
+  const plan = planOf(await client.post("/v1/accept-loss", {}, GRACE_SECONDS));
   if (yes !== true) {
-    console.result(plan, () => dryRunText("metamaster release --accept-loss", plan));
+    console.result(plan, () => dryRunText("metamaster accept-loss", plan));
     return exitCodes.ok.code;
   }
   if (console.format === "text") console.note(lossText(plan));
   const untilMs = system.clock.monotonicMs() + timeout * 1000;
   const request = { acceptLossAfter: slot ?? plan.slot };
   const { at } = await client
-    .post(`/v1/release?timeoutSeconds=${timeout}`, request, timeout + GRACE_SECONDS)
+    .post(`/v1/accept-loss?timeoutSeconds=${timeout}`, request, timeout + GRACE_SECONDS)
     .catch((error: unknown) => {
       if (!hasCode(error, "DeadlineExceeded", "MemberUnreachable", "MemberStopped")) throw error;
       const message = `It is not known whether the loss was accepted: ${messageOf(error)}`;
-      throw new MetaMasterError("ReleaseUnconfirmed", message, { cause: error });
+      throw new MetaMasterError("AcceptLossUnconfirmed", message, { cause: error });
     });
   const done = { ...plan, at: Number(at), primary: await next(context, client, plan, untilMs) };
-  console.result(done, () => releasedText(done));
+  console.result(done, () => acceptedText(done));
   return done.primary === undefined ? exitCodes.notWorking.code : exitCodes.ok.code;
 }
 

@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import type { Member } from "../../../operator/src/members/member.ts";
-import { checkStillGone, waitingPod } from "./pod-release-command.ts";
+import { checkStillGone, waitingPod } from "./pod-accept-loss-command.ts";
 
 const waiting = { successor: { waitsFor: ["m-0", "m-1"] } };
 const member = (name: string, role: string, report?: object, slot = 5): Member =>

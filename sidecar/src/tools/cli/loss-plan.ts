@@ -2,28 +2,27 @@ import type { Command } from "commander";
 import type { LossAccepted, LossPlan } from "../../member/standby/accept-loss.ts";
 import { timeoutOption, wholeNumber } from "./option-parsers.ts";
 
-// The options and texts of `release`, which the kubectl plugin has too.
+// The options and texts of `accept-loss`, which the kubectl plugin has too.
 
-export interface ReleaseOptions {
+export interface AcceptLossOptions {
   readonly slot?: number;
   readonly yes?: boolean;
   /** Seconds. */
   readonly timeout: number;
 }
 
-export interface Released extends LossPlan, LossAccepted {
+export interface Accepted extends LossPlan, LossAccepted {
   /** The member that has claimed the next epoch. */
   readonly primary?: string | undefined;
 }
 
-export function addRelease(program: Command, note: string): Command {
+export function addAcceptLoss(program: Command, note: string): Command {
   return program
-    .command("release")
+    .command("accept-loss")
     .summary("continue without a primary and a successor that are lost")
     .description(
       `With \`barrier.waitFor: Standby\`, a cluster waits while its primary and its successor are both gone. This lets another member take over without their last acknowledged writes. It shows what may be lost, and changes nothing without --yes.\n\n${note}`,
     )
-    .requiredOption("--accept-loss", "give up the writes that the log lacks")
     .option("--slot <slot>", "refuse unless the log ends at this slot", wholeNumber)
     .option("--yes", "carry out the plan")
     .addOption(timeoutOption(120));
@@ -48,12 +47,12 @@ export function lossText({ slot, time, waitsFor, tailOf }: LossPlan): string {
   ].join("\n");
 }
 
-/** `command`: up to and including `--accept-loss`. */
+/** `command`: without the options of the plan. */
 export function dryRunText(command: string, plan: LossPlan): string {
   return `${lossText(plan)}\nNothing was changed. To accept the loss: ${command} --slot ${plan.slot} --yes`;
 }
 
-export function releasedText({ slot, primary }: Released): string {
+export function acceptedText({ slot, primary }: Accepted): string {
   const next =
     primary === undefined
       ? "No member has taken over yet. Check the status."
