@@ -15,6 +15,7 @@ import { TlsProxy } from "../../e2e/servers/tls-proxy.ts";
 import { adoption } from "./adoption.ts";
 import { backlog, encryption } from "./backlog.ts";
 import { backup } from "./backup.ts";
+import { backupMinutes } from "./backup-minutes.ts";
 import { barrier, shards, slowPuts, synced } from "./barrier.ts";
 import { changedRows, distantChanges } from "./change-stream.ts";
 import { checkpoint } from "./checkpoint.ts";
@@ -44,6 +45,7 @@ const { values } = parseArgs({
     events: { type: "string" },
     summary: { type: "string" },
     "history-entries": { type: "string", default: "20000" },
+    "backup-gb": { type: "string", default: "10" },
     "restore-gib": { type: "string", default: "5" },
   },
 });
@@ -210,6 +212,16 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
   backup: () =>
     withMinio((createBucket) =>
       backup(root, createBucket, (values.quick ? 16 : 2048) << 10, rounds),
+    ),
+  backupMinutes: () =>
+    withMinio((createBucket) =>
+      backupMinutes(
+        root,
+        createBucket,
+        values.quick
+          ? { bytes: 4e6, runs: 1, intervalMs: 0 }
+          : { bytes: Number(values["backup-gb"]) * 1e9, runs: 10, intervalMs: 60_000 },
+      ),
     ),
   changes: async () => [
     ...(await changedRows(root, values.quick ? 10_000 : 2_000_000, rounds)),

@@ -121,7 +121,11 @@ async function backUpAndRecover(name: ServerName): Promise<void> {
   await beta.untilRole("Primary");
   expect(await listKeys(await beta.masterUrl())).toEqual(["early"]);
   await json(beta, "checkpoint");
-  expect((await beta.cli("backup", "create")).err).toMatch(/another cluster.*new, empty prefix/s);
+  const continued = await json(beta, "backup", "create");
+  expect(continued["id"]).toMatch(/^2-/);
+  expect(await json(beta, "backup", "verify", "latest")).toMatchObject({
+    backups: [{ id: continued["id"] }],
+  });
   await json(beta, "backup", "delete", "before-upgrade");
   await json(beta, "backup", "verify");
 

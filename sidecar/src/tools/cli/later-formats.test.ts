@@ -1,4 +1,12 @@
-import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "@jest/globals";
 import { codeOf, messageOf } from "../../base/errors.ts";
@@ -296,7 +304,7 @@ describe("a backup store", () => {
     ["backup", "create"],
     ["backup", "list"],
     ["backup", "verify"],
-    ["backup", "delete", "SLOT"],
+    ["backup", "delete", "1-SLOT"],
     ["restore", "--backup", "latest", "--to", "DIRECTORY"],
   ];
 
@@ -316,6 +324,8 @@ describe("a backup store", () => {
   test("with a later named backup keeps it", async () => {
     const key = await writeLaterBackup("snapshot", /names\//);
     expectRefused(await command("backup", "delete", "before"), "snapshot", key);
+    // Only a run that expires backups reads the names.
+    rmSync(cluster.path("case/backups/expired"));
     expectRefused(await command("backup", "create"), "snapshot", key);
     expect(readFileSync(cluster.path(`case/backups/${key}`))).toEqual(laterVersion.snapshot());
   });
