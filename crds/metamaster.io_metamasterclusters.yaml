@@ -874,35 +874,35 @@ spec:
                     - AfterSwitchover
                     - Immediate
                 bootstrap:
-                  description: bootstrap determines the data that a new cluster starts with. Immutable.
+                  description: bootstrap determines the data that the cluster starts with if its bucket and its volumes are empty.
                   default:
                     type: New
-                  x-kubernetes-validations:
-                    - rule: "!has(self.from) || self.type == 'New'"
-                      message: "from requires type: New, because Adopt uses the databases on the volume"
-                    - rule: self == oldSelf
-                      message: is immutable, because the cluster's log has started; to start with other data, create a new MetaMasterCluster
                   type: object
                   properties:
                     type:
                       default: New
-                      description: type is the kind of start. With `New` the databases are empty, or a copy if from is set. With `Adopt` the cluster takes over the databases on the first member's volume. Defaults to "New".
+                      description: type is the kind of start without from. With `New` the databases are empty. With `Adopt` the cluster takes over the databases on the first member's volume. Immutable. Defaults to "New".
+                      x-kubernetes-validations:
+                        - rule: self == oldSelf
+                          message: is immutable; to start in another way, set from, or create a new MetaMasterCluster
                       type: string
                       enum:
                         - New
                         - Adopt
                     from:
-                      description: from starts the cluster with a copy of another cluster's data, or of a backup. The first member restores it, the others replicate from the first.
+                      description: from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores it, the others replicate from the first. It has no effect on a cluster that has data.
                       x-kubernetes-validations:
+                        - rule: has(self.url) || !(has(self.region) || has(self.endpoint) || has(self.forcePathStyle) || has(self.credentials) || has(self.encryption) || has(self.originalUrl) || has(self.ca))
+                          message: the settings of a store need url; without both, those of backup.bucket apply
                         - rule: "[has(self.slot), has(self.time), has(self.backup)].filter(given, given).size() <= 1"
                           message: slot, time and backup can't be combined; choose one of them
                       type: object
                       properties:
                         url:
+                          description: url is the bucket and prefix of the other cluster, or of its backups. It is never written to. If unset, the source is backup.bucket with its settings, and the members get its Secrets. If it has the scheme of bucket.url and none of the store's settings is set here, those of bucket apply.
                           type: string
                           maxLength: 512
                           pattern: ^(s3|gs|az):\/\/[!-~]+$
-                          description: url is the bucket and prefix of the other cluster, or of its backups. It is never written to. If it has the scheme of bucket.url and none of the store's settings is set here, those of bucket apply.
                         slot:
                           description: slot is the log position to copy. If unset, the newest state is copied.
                           type: integer
@@ -913,7 +913,7 @@ spec:
                           type: string
                           maxLength: 64
                         backup:
-                          description: "backup is the backup to copy if url holds backups: its name, its ID such as `1-1034`, or `latest`."
+                          description: "backup is the backup to restore: its name, its ID such as `1-1034`, or `latest`."
                           type: string
                           maxLength: 63
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -994,8 +994,6 @@ spec:
                               maxLength: 253
                           required:
                             - secretRef
-                      required:
-                        - url
                 backup:
                   description: backup regularly copies the cluster's data to a second store. Removing it deletes no backup.
                   type: object
@@ -1087,7 +1085,7 @@ spec:
                             - secretRef
                       required:
                         - url
-                      description: bucket is the object store that holds the backups. It inherits nothing from spec.bucket, and members don't get its Secrets.
+                      description: bucket is the object store that holds the backups. It inherits nothing from spec.bucket, and members get its Secrets only while bootstrap.from is set without url.
                     schedule:
                       type: string
                       minLength: 1
@@ -1374,6 +1372,8 @@ spec:
                   message: "barrier.waitFor: Standby needs a successor; set failover.detection to more than 0s, or waitFor to Bucket"
                 - rule: self.barrier.waitFor != 'Standby' || duration(self.wal.maxDelay) <= duration('10s')
                   message: "barrier.waitFor: Standby keeps writes outside the bucket for at most 10s; lower wal.maxDelay"
+                - rule: "!has(self.bootstrap.from) || has(self.bootstrap.from.url) || has(self.backup)"
+                  message: bootstrap.from without url restores from backup.bucket; set backup, or the url
                 - rule: "!self.template.spec.containers.exists(c, c.name in ['metamaster', 'metamaster-watchdog'])"
                   message: template.spec.containers must not be named metamaster or metamaster-watchdog, which the operator adds; choose another name
             status:
@@ -1392,7 +1392,7 @@ spec:
                       type:
                         type: string
                         maxLength: 316
-                        description: type is one of Ready, PrimaryElected, Replicating, BucketReachable, AcknowledgedWritesDurable, Progressing, Degraded, Spread, SuccessorReady.
+                        description: type is one of Ready, PrimaryElected, Replicating, BucketReachable, AcknowledgedWritesDurable, Progressing, Degraded, Spread, SuccessorReady, BackupsHealthy.
                       status:
                         type: string
                         enum:
@@ -1763,6 +1763,24 @@ spec:
                     - epoch
                     - interruptions
                   description: rollout is set while the pod template of the spec is not proven.
+                founding:
+                  type: object
+                  properties:
+                    state:
+                      type: string
+                      enum:
+                        - Pending
+                        - CheckFailed
+                        - HistoryLost
+                        - Allowed
+                      description: state is Allowed once the members may found a cluster. With CheckFailed it is unknown whether there are backups. With HistoryLost the cluster waits for you.
+                    message:
+                      description: message says what the members wait for, and what to do.
+                      type: string
+                      maxLength: 1024
+                  required:
+                    - state
+                  description: "founding is set while the bucket has no data of the cluster: at its first start, and after the loss of its history."
                 backup:
                   type: object
                   properties:
@@ -1791,12 +1809,17 @@ spec:
                     since:
                       type: string
                       maxLength: 64
-                      description: since is when the operator first saw this store and schedule.
+                      description: since is when this store and schedule came into force. It is unset while the CronJob is suspended, because there is nothing to back up or to restore yet.
+                      format: date-time
+                    countsFrom:
+                      type: string
+                      maxLength: 64
+                      description: countsFrom is when the last suspension ended. Earlier Jobs don't count.
                       format: date-time
                     dueBy:
                       type: string
                       maxLength: 64
-                      description: "dueBy is when the next run must have succeeded: its scheduled time, plus the duration of the last success, plus one hour."
+                      description: "dueBy is when the next run must have succeeded: its scheduled time, plus the duration of the last success, plus the time to the run after it, from 3 minutes to one hour."
                       format: date-time
                     active:
                       description: active is the oldest Job that has not ended.
@@ -1864,7 +1887,6 @@ spec:
                     - state
                     - store
                     - schedule
-                    - since
                   description: backup describes the runs of spec.backup.
                 drill:
                   type: object
@@ -1894,12 +1916,17 @@ spec:
                     since:
                       type: string
                       maxLength: 64
-                      description: since is when the operator first saw this store and schedule.
+                      description: since is when this store and schedule came into force. It is unset while the CronJob is suspended, because there is nothing to back up or to restore yet.
+                      format: date-time
+                    countsFrom:
+                      type: string
+                      maxLength: 64
+                      description: countsFrom is when the last suspension ended. Earlier Jobs don't count.
                       format: date-time
                     dueBy:
                       type: string
                       maxLength: 64
-                      description: "dueBy is when the next run must have succeeded: its scheduled time, plus the duration of the last success, plus one hour."
+                      description: "dueBy is when the next run must have succeeded: its scheduled time, plus the duration of the last success, plus the time to the run after it, from 3 minutes to one hour."
                       format: date-time
                     active:
                       description: active is the oldest Job that has not ended.
@@ -1967,7 +1994,6 @@ spec:
                     - state
                     - store
                     - schedule
-                    - since
                   description: drill describes the runs of spec.backup.drill.
                 switchover:
                   description: switchover is the result of the latest switchover of the spec.

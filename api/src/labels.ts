@@ -6,7 +6,7 @@ export const MANAGED_BY_LABEL = "app.kubernetes.io/managed-by";
 /** The name of the MetaMasterCluster that an object belongs to. */
 export const CLUSTER_LABEL = `${GROUP}/cluster`;
 /**
- * On a Job whose result counts for the status: `backup` or `drill`. Its pod has the label
+ * On a Job whose result counts for the status: `backup`, `drill` or `check`. Its pod has the label
  * `metamaster.io/backup` or `metamaster.io/drill` with the cluster's name, and no other of ours.
  */
 export const RUN_LABEL = `${GROUP}/run`;
@@ -56,6 +56,19 @@ export const RESTARTED_ANNOTATION = `${GROUP}/restarted-at`;
 export const HELD_BY_ANNOTATION = `${GROUP}/held-by`;
 /** On the Lease: a person sets it to move the cluster into the Lease's namespace. */
 export const MOVE_TO_ANNOTATION = `${GROUP}/move-to`;
+/**
+ * On the Lease: whether a member may found a cluster in an empty prefix. It is `No`, `Yes` for a
+ * member without `bootstrap.from`, or the URL that the member must have there. The operator sets
+ * it, and each write of a member removes it.
+ */
+export const MAY_FOUND_ANNOTATION = `${GROUP}/may-found`;
+export const MAY_NOT_FOUND = "No";
+
+/** The value of `MAY_FOUND_ANNOTATION` that allows a member with this source to found a cluster. */
+export function foundingPermit(source: { readonly url: string } | undefined): string {
+  return source?.url ?? "Yes";
+}
+
 /** On a claim: the newest quarantine that its member has reported. The operator keeps the claim. */
 export const QUARANTINE_ANNOTATION = `${GROUP}/quarantine`;
 /** On a node. Its pods get it from Kubernetes 1.35, or else from the operator. */

@@ -1,9 +1,9 @@
 import { expect, test } from "@jest/globals";
 import { phaseMeanings, reasonRows } from "./conditions.ts";
 
-test("a person on call must know at most 35 reasons and 20 values of STATUS", () => {
-  expect(reasonRows.length).toBeLessThanOrEqual(35);
-  expect(Object.keys(phaseMeanings).length).toBeLessThanOrEqual(20);
+test("a person on call must know at most 37 reasons and 22 values of STATUS", () => {
+  expect(reasonRows.length).toBeLessThanOrEqual(37);
+  expect(Object.keys(phaseMeanings).length).toBeLessThanOrEqual(22);
 });
 
 test("the reason of a failure belongs to one condition", () => {

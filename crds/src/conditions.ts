@@ -13,6 +13,7 @@ export const conditionMeanings = {
   Degraded: "The spec is not applied, or a member or its node has a problem.",
   Spread: "No two members share a node, and one is in the preferred zone.",
   SuccessorReady: "The primary has a successor on another node, and `barrier.waitFor` is in force.",
+  BackupsHealthy: "The last backup has succeeded in time, and no drill fails. Only with `backup`.",
 } as const;
 export type ConditionType = keyof typeof conditionMeanings;
 export const conditionTypes = keysOf(conditionMeanings);
@@ -26,6 +27,7 @@ export const phaseMeanings = {
   RecentFailover: "Clients can write again after a failover.",
   WaitingForUser: "Clients can write, but a change waits for you.",
   SpecNotApplied: "The cluster doesn't follow its spec.",
+  BackupsFailing: "The backups or their drills fail, or are overdue.",
   StandbyNotReady: "Clients can write, but a failover would be slow or impossible.",
   MemberFailing: "A member or its node has a problem.",
   MemberHalted: "A member waits for your decision.",
@@ -35,6 +37,7 @@ export const phaseMeanings = {
   NotServing: "There is a primary, but clients don't reach its master.",
   NoPrimary: "Clients can't write, because there is no primary.",
   WaitingForTails: "Clients can't write until one of two members is back.",
+  HistoryLost: "Clients can't write, because the bucket no longer holds the cluster.",
   LedElsewhere: "The members follow a primary in another namespace or Kubernetes cluster.",
   Unknown: "The operator can't tell whether clients can write.",
   ScaledToZero: "The members stop or have stopped, as the spec asks.",
@@ -80,6 +83,14 @@ const reasons = {
     meaning: "The bucket can't be reached, or it rejects the credentials.",
     action: runbook("MetaMasterBucketFailing"),
   },
+  HistoryLost: {
+    of: ["Ready"],
+    phase: "HistoryLost",
+    meaning:
+      "The prefix holds no cluster, but the backups, the Lease or a volume show an earlier one.",
+    action:
+      "Check `bucket`. If it is right, [recover](../operations/recovery.md) as the message says.",
+  },
   LedElsewhere: {
     of: ["Ready"],
     phase: "LedElsewhere",
@@ -99,7 +110,14 @@ const reasons = {
     action: runbook("MetaMasterNoPrimary"),
   },
   NotObserved: {
-    of: ["Ready", "BucketReachable", "AcknowledgedWritesDurable", "Spread", "SuccessorReady"],
+    of: [
+      "Ready",
+      "BucketReachable",
+      "AcknowledgedWritesDurable",
+      "Spread",
+      "SuccessorReady",
+      "BackupsHealthy",
+    ],
     phase: "Unknown",
     meaning:
       "The condition is `Unknown` for lack of evidence. Only that of `Ready` changes STATUS.",
@@ -234,6 +252,13 @@ const reasons = {
     phase: "Updating",
     meaning: "A member has not reported yet that it uses the settings of the spec.",
     action: "Wait.",
+  },
+  BackupsFailing: {
+    of: ["BackupsHealthy"],
+    phase: "BackupsFailing",
+    meaning:
+      "A backup or a drill has failed, can't start or is overdue, or its settings are invalid.",
+    action: runbook("MetaMasterBackupFailed"),
   },
   RecentFailover: {
     of: ["Degraded"],

@@ -31,6 +31,7 @@ export { HOST_NETWORK_MESSAGE, PORT_MESSAGE } from "./spec/pod-template.ts";
 export {
   findCondition,
   type Condition,
+  type FoundingStatus,
   type MemberStatus,
   type RolloutStatus,
   type Status,

@@ -16,9 +16,14 @@ export const runStatus = z.object({
   message: text("message says what is wrong, and what to do.", 2048).optional(),
   store: text("store is where the backups are. Runs with another one don't count.", 1100),
   schedule: text("schedule is the schedule that dueBy follows from.", 128),
-  since: time("since is when the operator first saw this store and schedule."),
+  since: time(
+    "since is when this store and schedule came into force. It is unset while the CronJob is suspended, because there is nothing to back up or to restore yet.",
+  ).optional(),
+  countsFrom: time(
+    "countsFrom is when the last suspension ended. Earlier Jobs don't count.",
+  ).optional(),
   dueBy: time(
-    "dueBy is when the next run must have succeeded: its scheduled time, plus the duration of the last success, plus one hour.",
+    "dueBy is when the next run must have succeeded: its scheduled time, plus the duration of the last success, plus the time to the run after it, from 3 minutes to one hour.",
   ).optional(),
   active: z
     .object({

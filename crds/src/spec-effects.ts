@@ -48,7 +48,7 @@ const effects: Effects<Spec> = {
   primaryService: "AtOnce",
   primaryPlacement: "AtOnce",
   primaryEviction: "AtOnce",
-  bootstrap: "Never",
+  bootstrap: { type: "Never", from: "NewPods" },
   backup: "AtOnce",
   deletionPolicy: "AtOnce",
   gate: "NewPods",

@@ -101,6 +101,10 @@ export const spec = z
           "barrier.waitFor: Standby keeps writes outside the bucket for at most 10s; lower wal.maxDelay",
       },
       {
+        rule: "!has(self.bootstrap.from) || has(self.bootstrap.from.url) || has(self.backup)",
+        message: "bootstrap.from without url restores from backup.bucket; set backup, or the url",
+      },
+      {
         rule: `!self.template.spec.containers.exists(c, c.name in ['${SIDECAR_CONTAINER}', '${WATCHDOG_CONTAINER}'])`,
         message: `template.spec.containers must not be named ${SIDECAR_CONTAINER} or ${WATCHDOG_CONTAINER}, which the operator adds; choose another name`,
       },

@@ -189,6 +189,21 @@ const rollout = z
   })
   .meta({ description: "rollout is set while the pod template of the spec is not proven." });
 
+const founding = z
+  .object({
+    state: z.enum(["Pending", "CheckFailed", "HistoryLost", "Allowed"]).meta({
+      description:
+        "state is Allowed once the members may found a cluster. With CheckFailed it is unknown whether there are backups. With HistoryLost the cluster waits for you.",
+    }),
+    message: z.string().max(1024).optional().meta({
+      description: "message says what the members wait for, and what to do.",
+    }),
+  })
+  .meta({
+    description:
+      "founding is set while the bucket has no data of the cluster: at its first start, and after the loss of its history.",
+  });
+
 export const status = z
   .object({
     conditions: z
@@ -253,6 +268,7 @@ export const status = z
     replacement: replacement.optional(),
     masterStart: masterStart.optional(),
     rollout: rollout.optional(),
+    founding: founding.optional(),
     backup: runStatus.meta({ description: "backup describes the runs of spec.backup." }).optional(),
     drill: runStatus
       .meta({ description: "drill describes the runs of spec.backup.drill." })
@@ -280,6 +296,7 @@ export const status = z
 export type Status = z.output<typeof status>;
 export type Condition = z.output<typeof condition>;
 export type MemberStatus = z.output<typeof member>;
+export type FoundingStatus = z.output<typeof founding>;
 export type RolloutStatus = z.output<typeof rollout>;
 
 /**

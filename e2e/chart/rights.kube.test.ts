@@ -156,6 +156,7 @@ describe("an operator for all namespaces", () => {
       ["delete", "leases.coordination.k8s.io"],
       ["list", "nodes"],
       ["create", "pods"],
+      ["create", "jobs"],
       ["get", "persistentvolumes"],
       ["get", "storageclasses.storage.k8s.io"],
     ] as const)
@@ -178,7 +179,7 @@ describe("an operator for all namespaces", () => {
       ["list", "secrets"],
       ["create", "secrets"],
       ["patch", "nodes"],
-      ["create", "jobs"],
+      ["patch", "jobs"],
       ["delete", "metamasterclusters.metamaster.io"],
       ["create", "clusterroles.rbac.authorization.k8s.io"],
       ["escalate", "roles.rbac.authorization.k8s.io"],

@@ -244,9 +244,14 @@ describe("the API server refuses", () => {
       /exactly one of exec, http and tcp/,
     ],
     [
-      "a source for an adopted cluster",
-      { "spec.bootstrap": { type: "Adopt", from: { url: "s3://a/b" } } },
-      /from requires type: New/,
+      "a recovery without backups",
+      { "spec.bootstrap": { from: { backup: "latest" } } },
+      /bootstrap\.from without url restores from backup\.bucket/,
+    ],
+    [
+      "a source with a store's settings, but no URL",
+      { "spec.bootstrap": { from: { region: "eu-west-1" } } },
+      /the settings of a store need url/,
     ],
     [
       "a volume without a size",
@@ -269,11 +274,22 @@ describe("the API server refuses an update to", () => {
     [
       "the bootstrap type",
       { "spec.bootstrap": { type: "Adopt" } },
-      /spec\.bootstrap: .*is immutable/,
+      /spec\.bootstrap\.type: .*is immutable/,
     ],
   ])("%s", async (_what, changes, message) => {
     await apply(variant("fixed"));
     await expect(apply(variant("fixed", changes))).rejects.toThrow(message);
+  });
+
+  test.each(["New", "Adopt"])("but accepts any change of bootstrap.from with %s", async (type) => {
+    const backup = { bucket: { url: "s3://backups/a" }, schedule: "@daily" };
+    for (const from of [undefined, { backup: "lastest" }, { url: "s3://a/b" }, {}, undefined])
+      await apply(
+        variant(`from-${type.toLowerCase()}`, {
+          "spec.backup": backup,
+          "spec.bootstrap": { type, from },
+        }),
+      );
   });
 
   test("but accepts another size and class of volume", async () => {

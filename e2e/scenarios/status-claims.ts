@@ -8,7 +8,7 @@ const METRIC_MS = 2000;
 /** Each run takes a second of CPU time. */
 const PLUGIN_MS = 8000;
 
-const OUTAGE = /^(NoPrimary|WaitingForTails|NotServing|LedElsewhere)$/;
+const OUTAGE = /^(NoPrimary|WaitingForTails|NotServing|LedElsewhere|HistoryLost)$/;
 /** Words of the column STATUS that don't say whether clients can write. */
 const OPEN =
   /^(|Starting|SwitchingOver|Deleting|BucketFailing|WritesNotDurable|Unknown|ScaledToZero)$/;

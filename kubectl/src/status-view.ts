@@ -243,7 +243,8 @@ function summaryOf(observation: Observation, health: Health): string {
     const { reason, message = "" } = findCondition(status, "Ready") ?? {};
     if (reason === "LedElsewhere")
       return "The members here follow a primary outside of this MetaMasterCluster.";
-    if (reason !== "NoPrimary" || isPrimaryLost(members)) return message;
+    const isUnfounded = message === status.founding?.message;
+    if (reason !== "NoPrimary" || isPrimaryLost(members) || isUnfounded) return message;
     const next = members.find(isPromoting);
     return `There is no primary.${next === undefined ? "" : ` ${next.name} tries to take over.`}`;
   }

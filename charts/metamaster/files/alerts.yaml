@@ -311,7 +311,7 @@ groups:
         for: 5m
         severity: warning
         summary: "A backup of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} is overdue."
-        description: "No backup has succeeded within an hour of its scheduled time."
+        description: "No backup has succeeded in time. status.backup says why."
       - alert: MetaMasterDrillFailed
         expr: |-
           max by (namespace, metamaster_cluster) (metamaster_cluster_run_failing{run="drill"}) == 1

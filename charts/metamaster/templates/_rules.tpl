@@ -9,13 +9,13 @@
 - apiGroups: ["apps"]
   resources: ["statefulsets"]
   verbs: ["get", "list", "watch", "create", "patch", "delete"]
-# Backups and drills. Kubernetes and the users create the Jobs; the status has their results.
+# Backups and drills. The operator starts the first backup and the check for earlier ones, and deletes Jobs that can't start.
 - apiGroups: ["batch"]
   resources: ["cronjobs"]
   verbs: ["get", "list", "watch", "create", "patch", "delete"]
 - apiGroups: ["batch"]
   resources: ["jobs"]
-  verbs: ["list", "watch"]
+  verbs: ["list", "watch", "create", "delete"]
 # The garbage collector deletes these objects with their owner.
 - apiGroups: [""]
   resources: ["services", "serviceaccounts"]
@@ -50,10 +50,10 @@
 - apiGroups: [""]
   resources: ["pods", "persistentvolumeclaims"]
   verbs: ["create"]
-# The operator deletes a cluster's Lease, and reads the Lease of a node whose member doesn't answer. The other verbs are here because it grants them to the members, and RBAC only allows granting what one has.
+# The operator creates, annotates and deletes a cluster's Lease, and reads the Lease of a node whose member doesn't answer. The other verbs are here because it grants them to the members, and RBAC only allows granting what one has.
 - apiGroups: ["coordination.k8s.io"]
   resources: ["leases"]
-  verbs: ["create", "get", "update", "delete"]
+  verbs: ["create", "get", "update", "patch", "delete"]
 - apiGroups: [""]
   resources: ["events"]
   verbs: ["create"]

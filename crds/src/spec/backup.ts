@@ -57,7 +57,7 @@ export const backup = z
       })
       .meta({
         description:
-          "bucket is the object store that holds the backups. It inherits nothing from spec.bucket, and members don't get its Secrets.",
+          "bucket is the object store that holds the backups. It inherits nothing from spec.bucket, and members get its Secrets only while bootstrap.from is set without url.",
       }),
     schedule: schedule("a backup", "0 * * * *"),
     keep: section(

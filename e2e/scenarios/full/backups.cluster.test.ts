@@ -3,7 +3,7 @@ import { readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { Cluster } from "../../cluster/cluster.ts";
 import { KubectlPlugin } from "../../cluster/kubectl-plugin.ts";
-import { StoreServer } from "../../servers/server.ts";
+import { secretKey, StoreServer } from "../../servers/server.ts";
 import { eventually } from "../../tools/wait.ts";
 import {
   BACKUP_SECRET,
@@ -13,7 +13,7 @@ import {
   type BackupSpec,
 } from "../backups/backup-runs.ts";
 import { expectAlerts } from "../backups/firing-alerts.ts";
-import { installOperator, MASTER_PORT, MetaCluster } from "../meta-cluster.ts";
+import { applySecret, installOperator, MASTER_PORT, MetaCluster } from "../meta-cluster.ts";
 import { readRows } from "../read-rows.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
@@ -70,8 +70,8 @@ function folderOf({ folder }: StoreServer, url: string): string {
 scenario("a scheduled backup and a drill succeed", async () => {
   await meta.apply({ backup: { ...backup, schedule: "* * * * *" } });
   await untilRun(meta, "backup", "Succeeded");
-  await expectAlerts(cluster, 30, []);
-  await expectAlerts(cluster, 90, ["MetaMasterBackupMissed"]);
+  await expectAlerts(cluster, 5, []);
+  await expectAlerts(cluster, 15, ["MetaMasterBackupMissed"]);
   await applyDrill({});
   expect(await run("drill", "meta")).toContain('"value":"row-199"');
   await untilRun(meta, "drill", "Succeeded");
@@ -147,24 +147,72 @@ scenario("a backup can't write to another cluster's prefix, and no member restar
   expect(JSON.stringify(pods)).not.toContain(BACKUP_SECRET);
 });
 
-scenario("the cluster comes back from its backup without its bucket and volumes", async () => {
-  await rm(folderOf(store, meta.bucket.url.split("/").slice(0, 3).join("/")), { recursive: true });
-  const listed = await run("backup", "list", "meta", "-o", "json");
-  expect(JSON.parse(listed)).toHaveProperty("backups.0.slot");
-  await meta.delete();
-  expect(await cluster.api.list("pvc", "metamaster.io/cluster=meta")).toEqual([]);
-  const from = { ...backup.bucket, backup: "latest" };
-  meta = await MetaCluster.create(cluster, store, "meta", {
-    replicas: 2,
-    spec: { bootstrap: { from } },
+/** Empties the prefix, and deletes the volumes as the status advises. */
+async function loseHistory(): Promise<void> {
+  await rm(folderOf(store, meta.bucket.url), { recursive: true, force: true, maxRetries: 5 });
+  await untilAdvice(/may have the newest data: keep them.*pod\/meta-0 pod\/meta-1$/);
+  await followAdvice();
+}
+
+async function untilAdvice(advice: RegExp): Promise<void> {
+  await meta.untilCondition("Ready", "False HistoryLost", advice);
+  expect(await meta.get()).toHaveProperty("status.phase", "HistoryLost");
+}
+
+/** Runs the command with which the message of Ready ends. */
+async function followAdvice(): Promise<void> {
+  const command = (await meta.message("Ready")).split(": kubectl ").at(-1) ?? "";
+  await cluster.kubectl(command.replaceAll("'", "").split(" "));
+}
+
+async function recover(): Promise<void> {
+  await untilAdvice(/newest backup in \S+ is \S+, from .* old\).*kubectl patch mmc meta/);
+  expect(await plugin.run("status", "meta")).toMatchObject({
+    code: 4,
+    out: expect.stringContaining("The history is lost"),
   });
-  await meta.apply();
-  await meta.untilStable(2);
+  const startMs = Date.now();
+  await followAdvice();
+  await meta.untilCondition("Ready", "True AsExpected");
   expect(await readRows(meta)).toEqual(new Set(rows));
+  process.stdout.write(`From the field to the first read: ${Date.now() - startMs} ms\n`);
+  await meta.untilStable(2);
+  // The operator starts this backup, into the same prefix.
+  await meta.untilCondition("BackupsHealthy", "True AsExpected");
+}
+
+scenario("the resource says that its history is lost, and one field restores it", async () => {
+  await loseHistory();
+  await recover();
   // The members need the Secret only for their first start.
   await cluster.kubectl(["delete", "secret", BACKUP_SECRET]);
   await cluster.kubectl(["delete", "pod", "meta-0"]);
   await meta.untilStable(2);
   expect(await readRows(meta)).toEqual(new Set(rows));
+});
+
+scenario("a resource that is created again is not founded empty", async () => {
+  await meta.delete();
+  expect(await cluster.api.list("pvc", "metamaster.io/cluster=meta")).toEqual([]);
+  await rm(folderOf(store, meta.bucket.url), { recursive: true });
+  await applyDrill({});
+  expect(await meta.untilCondition("BackupsHealthy", "False BackupsFailing")).toContain(
+    BACKUP_SECRET,
+  );
+  await applySecret(cluster, secretKey, BACKUP_SECRET);
+  await recover();
+  await cluster.kubectl([
+    "patch",
+    "mmc",
+    "meta",
+    "--type=merge",
+    "-p",
+    '{"spec":{"bootstrap":{"from":null}}}',
+  ]);
+  await run("rollout", "status", "meta");
+  await meta.untilStable(2);
+  expect(await readRows(meta)).toEqual(new Set(rows));
+  const pods = await cluster.api.list("pod", "metamaster.io/cluster=meta");
+  expect(JSON.stringify(pods)).not.toContain(BACKUP_SECRET);
   await run("status", "meta");
 });

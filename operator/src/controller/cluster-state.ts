@@ -40,7 +40,7 @@ export interface ClusterState {
   /** Why the Service doesn't have the ports of the spec. */
   readonly portProblem?: string | undefined;
   /** Undefined: the status keeps what it has. */
-  readonly runs?: Pick<Status, RunKind>;
+  readonly runs?: Pick<Status, RunKind | "founding">;
   /** What the deletion of the cluster waits for. */
   readonly deletion?: string;
   readonly nowMs: number;

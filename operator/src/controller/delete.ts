@@ -6,6 +6,7 @@ import type { ApiLookup } from "../kube/api-lookup.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
+import { wasUsed } from "../objects/founding-lease.ts";
 import { namespaceOf, selectorLabels } from "../objects/metadata.ts";
 import { clusterRoleBindingName } from "../objects/rbac.ts";
 import { quarantineOf } from "./changes/volume-guard.ts";
@@ -83,7 +84,7 @@ async function mayNameTails(
   if (waitsFor !== undefined) return true;
   if (tails === undefined && spec.barrier.waitFor === "Bucket") return false;
   const lease = await lookup.lease(metadata.name, namespaceOf(cluster));
-  return lease === undefined ? hasHadPrimary(status) : (lease.spec?.holderIdentity ?? "") !== "";
+  return wasUsed(lease) ? (lease?.spec?.holderIdentity ?? "") !== "" : hasHadPrimary(status);
 }
 
 function isDeleting({ metadata }: V1StatefulSet | V1PersistentVolumeClaim): boolean {

@@ -38,6 +38,7 @@ import {
 import type { ClusterState } from "./cluster-state.ts";
 import { continueDeletion } from "./delete.ts";
 import { currentPorts, EssentialObjects } from "./essential-objects.ts";
+import { FoundingGate } from "./founding/founding-gate.ts";
 import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
 import { PrimaryPlacement } from "./placement/primary-placement.ts";
 import { ReplacementCheck, type HoldBack } from "./placement/replacement-check.ts";
@@ -94,6 +95,7 @@ interface Memory {
   readonly applyBackoff: RetryBackoff;
   readonly essentials: EssentialObjects;
   readonly backups: Backups;
+  readonly founding: FoundingGate;
   stall: StallStep;
   statusUpdatedMs: number;
   /** When something else than the progress of the log changed. */
@@ -183,6 +185,7 @@ export class Reconciler {
       applyBackoff: new RetryBackoff(clock),
       essentials: new EssentialObjects(this.#deps),
       backups: new Backups(this.#config.image, this.#deps),
+      founding: new FoundingGate(this.#config.image, this.#deps),
       stall: {},
       statusUpdatedMs: -Infinity,
       statusChangedMs: -Infinity,
@@ -225,6 +228,7 @@ export class Reconciler {
     const canary = goal && offeredCanary(context, change, goal, next);
     let changed: boolean;
     try {
+      await memory.founding.holdBack(context);
       changed = await this.#apply(context, next, change, canary);
     } catch (error) {
       if (!(error instanceof RejectedError)) throw error;
@@ -440,7 +444,8 @@ export class Reconciler {
   ): Promise<void> {
     const { writer, recorder, clock } = this.#deps;
     const { cluster } = state;
-    const runs = await memory.backups.reconcile(cluster);
+    const founding = await memory.founding.reconcile(state);
+    const runs = { ...(await memory.backups.reconcile(state, founding)), founding };
     const known = { ...state, ...this.#route(cluster), replacement: memory.stall.replacement };
     const status = statusOf({ ...known, runs, nowMs: clock.wallMs() });
     const change = changeOf(cluster.status, status);

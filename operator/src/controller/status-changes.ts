@@ -88,7 +88,8 @@ function bucketChanged(before: Status | undefined, after: Status): readonly Reco
 
 function beganToWait(before: Status | undefined, after: Status): readonly RecordedEvent[] {
   const [was, is] = [before, after].map((each) => findCondition(each, "Ready"));
-  return is?.reason === "WaitingForTails" && was?.reason !== is.reason ? [warning(is)] : [];
+  const waits = is?.reason === "WaitingForTails" || is?.reason === "HistoryLost";
+  return waits && was?.reason !== is.reason ? [warning(is)] : [];
 }
 
 /** Every new primary is without a successor for a moment, so that is no event. */

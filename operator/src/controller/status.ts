@@ -12,6 +12,7 @@ import { selectorLabels } from "../objects/metadata.ts";
 import { rolloutStatusOf } from "./canary/rollout-problem.ts";
 import type { ClusterState } from "./cluster-state.ts";
 import { acknowledgedWritesDurable } from "./conditions/acknowledged-writes-durable.ts";
+import { backupsHealthy } from "./conditions/backups-healthy.ts";
 import { bucketReachable } from "./conditions/bucket-reachable.ts";
 import { fieldsOf, type ConditionValue } from "./conditions/condition.ts";
 import { degraded } from "./conditions/degraded.ts";
@@ -41,15 +42,19 @@ const conditions: {
   Degraded: degraded,
   Spread: spread,
   SuccessorReady: successorReady,
+  BackupsHealthy: backupsHealthy,
 };
 
 /** The complete status. What no member reports at the moment is kept from the previous status. */
-export function statusOf(state: ClusterState): Status {
+export function statusOf(observed: ClusterState): Status {
+  const state = withoutLostHistory(observed);
   const { cluster, members, nowMs } = state;
   const { metadata, spec, status: before } = cluster;
   const primary = primaryOf(members);
   const ship = primary?.report?.ship;
-  const current = conditionTypes.map((type) => conditionOf(type, state));
+  const current = conditionTypes
+    .filter((type) => type !== "BackupsHealthy" || spec.backup !== undefined)
+    .map((type) => conditionOf(type, state));
   const result = {
     primary: servingPrimary(members),
     error: state.switchoverError?.slice(0, MESSAGE_CHARS_MAX),
@@ -80,10 +85,26 @@ export function statusOf(state: ClusterState): Status {
     ...given("replacement", state.replacement ?? keptReplacement(state, current)),
     ...given("masterStart", masterStartOf(state)),
     ...given("rollout", rolloutStatusOf(state)),
+    ...given("founding", (state.runs ?? before)?.founding),
     ...given("backup", (state.runs ?? before)?.backup),
     ...given("drill", (state.runs ?? before)?.drill),
     ...given("switchover", completedSwitchover(spec.switchover, before?.switchover, result, nowMs)),
   };
+}
+
+/** The epochs and slots of a new history start again, and the old tails are gone. */
+function withoutLostHistory(state: ClusterState): ClusterState {
+  const { cluster, runs } = state;
+  if (runs?.founding?.state !== "Allowed" || cluster.status === undefined) return state;
+  const {
+    lastFailover: _failover,
+    lastSnapshot: _snapshot,
+    lastRebalance: _rebalance,
+    replacement: _replacement,
+    successor: _successor,
+    ...status
+  } = cluster.status;
+  return { ...state, cluster: { ...cluster, status } };
 }
 
 /** If the primary doesn't answer, the Service shows whether its master serves. */

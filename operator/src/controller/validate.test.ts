@@ -12,6 +12,11 @@ const first = { name: "first", ports: [{ containerPort: 8400, protocol: "TCP" }]
 
 test.each<[string, object, RegExp | undefined]>([
   ["a valid spec", {}, undefined],
+  [
+    "an encrypted source of a plain cluster",
+    { bootstrap: { from: { url: "s3://b/c", encryption: { secretRef: { name: "k" } } } } },
+    /^spec\.bootstrap\.from is encrypted/,
+  ],
   ["a copy of itself", copyOf("s3://bucket/meta/other/old"), /^spec\.bootstrap\.from\.url /],
   [
     "the node's network",

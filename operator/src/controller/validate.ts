@@ -9,7 +9,7 @@ import {
 import { holdError } from "../objects/held-master.ts";
 import { bypassError } from "../objects/reply-proxy.ts";
 import { sizeError } from "../objects/rendering.ts";
-import { hasStoreSettings, overlap } from "../objects/stores/store-access.ts";
+import { overlap, sourceStore } from "../objects/stores/store-access.ts";
 import { isTcp, userPodSpec } from "../objects/user-pod.ts";
 
 /**
@@ -35,11 +35,19 @@ function tlsError({ spec }: MetaMasterCluster, hasCertificate: boolean): string 
 }
 
 function sourceError({ spec }: MetaMasterCluster): string | undefined {
-  const { from } = spec.bootstrap;
-  if (from === undefined) return undefined;
-  if (!overlap(hasStoreSettings(from) ? from : { ...spec.bucket, url: from.url }, spec.bucket))
-    return undefined;
-  return `spec.bootstrap.from.url (${from.url}) and spec.bucket.url overlap, but a cluster can't be a copy of itself. Delete this resource and create it again with another cluster's prefix in bootstrap.from.url.`;
+  const source = sourceStore(spec);
+  if (source === undefined) return undefined;
+  const isOwn = spec.bootstrap.from?.url === undefined;
+  const field = isOwn ? "spec.backup.bucket" : "spec.bootstrap.from";
+  if (overlap(source, spec.bucket))
+    return `${field}.url (${source.url}) and spec.bucket.url overlap, but a cluster can't be a copy of itself. Correct it, or remove spec.bootstrap.from.`;
+  const [isEncrypted, isSourceEncrypted] = [spec.bucket, source].map(
+    (each) => each.encryption !== undefined,
+  );
+  if (isOwn && isEncrypted && !isSourceEncrypted)
+    return "The cluster is encrypted, so its backups must be. Set spec.backup.bucket.encryption.";
+  if (isOwn || isEncrypted || !isSourceEncrypted) return undefined;
+  return "spec.bootstrap.from is encrypted, so a cluster that starts from it must be. Create this resource again with spec.bucket.encryption, or remove spec.bootstrap.from.";
 }
 
 function templateError({ spec }: MetaMasterCluster): string | undefined {

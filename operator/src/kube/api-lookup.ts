@@ -31,7 +31,7 @@ export class ApiLookup {
     manifest: T,
   ): Promise<{ readonly admitted?: T; readonly refusal?: string }> {
     try {
-      return { admitted: await this.#api.dryRunCreate(manifest) };
+      return { admitted: await this.#api.post(manifest, true) };
     } catch (error) {
       const refusal = apiMessage(error);
       if (refusal === undefined) throw error;

@@ -42,13 +42,13 @@ export class ObjectApi extends KubernetesObjectApi {
     return await this.requestPromise<T>(context, UNCHANGED);
   }
 
-  /** Passes the object through admission without saving it. */
-  async dryRunCreate<T extends Manifest>(manifest: T): Promise<T> {
+  /** Sends the manifest unchanged. `dryRun`: passes it through admission without saving it. */
+  async post<T extends Manifest>(manifest: T, dryRun: boolean): Promise<T> {
     const { apiVersion, kind, metadata } = manifest;
     const path = await this.specUriPath({ apiVersion, kind, metadata: { ...metadata } }, "create");
     const context = this.#request(path, HttpMethod.POST);
     context.setHeaderParam("Content-Type", "application/json");
-    context.setQueryParam("dryRun", "All");
+    if (dryRun) context.setQueryParam("dryRun", "All");
     context.setBody(JSON.stringify(manifest));
     return await this.requestPromise<T>(context, UNCHANGED);
   }

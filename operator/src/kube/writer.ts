@@ -108,6 +108,14 @@ export class Writer {
     }
   }
 
+  /** Does nothing if an object has the name. Throws `RejectedError` if it is refused. */
+  async create(manifest: Manifest): Promise<void> {
+    this.#beforeWrite();
+    await this.#objects.post(manifest, false).catch((error: unknown) => {
+      if (statusCodeOf(error) !== 409) throw rejectedOr(error, manifest);
+    });
+  }
+
   /** Sends a JSON merge patch. */
   async patch(
     object: KubeObject,

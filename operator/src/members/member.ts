@@ -148,3 +148,9 @@ export function isCutOff(primary: Member, members: readonly Member[]): boolean {
   );
   return isSilent(primary) && reports.length > 0 && hasFailed;
 }
+
+/** The primary reports that the bucket has a state that can be restored. */
+export function hasSnapshot(members: readonly Member[]): boolean {
+  const { ship, oldestSnapshotWallMs } = primaryOf(members)?.report ?? {};
+  return (ship?.lastCheckpointSlot ?? oldestSnapshotWallMs) !== undefined;
+}

@@ -54,11 +54,6 @@ export function fieldRef(fieldPath: string): V1EnvVarSource {
   return { fieldRef: { fieldPath } };
 }
 
-/** The stores that a member uses. */
-export function memberStores({ bucket, bootstrap }: Spec): Stores {
-  return { main: bucket, source: bootstrap.from };
-}
-
 /** All mounts but the data volume's. */
 export function sidecarMounts(stores: Stores): V1VolumeMount[] {
   return [

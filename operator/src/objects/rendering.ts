@@ -9,6 +9,7 @@ import {
 } from "../../../crds/src/index.ts";
 import { canonical, digestOf, isRecord } from "../base/digest.ts";
 import { identityLabels } from "./metadata.ts";
+import { memberStores } from "./stores/store-access.ts";
 
 /** On the StatefulSet: the last `Rendering` that has served. */
 const RENDERED_ANNOTATION = `${GROUP}/rendered`;
@@ -52,11 +53,14 @@ const defaults = resource.shape.spec.parse({
  * version of the operator can add fields.
  */
 export function inputsOf({ spec, metadata }: MetaMasterCluster): string {
+  const { backup } = memberStores(spec);
   return digestOf([
     canonical(withoutDefaults(podFields(spec, []), defaults)),
     restartedAt(metadata),
     // Of serviceAccount.annotations, only this reaches the pods.
     ...Object.keys(identityLabels(spec)),
+    // Of spec.backup, only the store does, and only as the source of bootstrap.from.
+    ...(backup === undefined ? [] : [canonical(backup)]),
   ]);
 }
 

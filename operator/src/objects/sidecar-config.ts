@@ -9,7 +9,7 @@ import { podName } from "./metadata.ts";
 import { probeSettings } from "./held-master.ts";
 import { proxiedPorts } from "./reply-proxy.ts";
 import { TLS_DIRECTORY } from "./sidecar-tls.ts";
-import { storeSettings } from "./stores/store-access.ts";
+import { memberStores, storeSettings } from "./stores/store-access.ts";
 import { syncDirectory } from "./sync-library.ts";
 
 export const CONFIG_FILE = "metamaster.yaml";
@@ -23,6 +23,7 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
   const { metadata, spec } = cluster;
   const { bucket, bootstrap } = spec;
   const { from } = bootstrap;
+  const { source, backup } = memberStores(spec);
   // `stringify` leaves out what is undefined.
   return stringify({
     cluster: metadata.name,
@@ -31,15 +32,16 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
     databases: spec.databases,
     exclude: spec.exclude,
     bootstrap: {
-      type: bootstrap.type,
+      type: from === undefined ? bootstrap.type : "New",
       from: from && {
-        ...storeSettings(from, "source"),
+        ...(source && storeSettings(source, "source")),
         slot: from.slot,
         time: from.time,
         backup: from.backup,
         member: podName(cluster, 0),
       },
     },
+    backup: backup && { bucket: storeSettings(backup, "backup") },
     gate: spec.gate,
     watchdogSocket: WATCHDOG_SOCKET,
     syncDirectory: syncDirectory(spec),

@@ -39,13 +39,13 @@ import {
   sidecarVolumes,
   fieldRef,
   memberEnv,
-  memberStores,
   metamasterContainer,
 } from "./metamaster-container.ts";
 import { proxiedPorts, proxyLabels, stopHook } from "./reply-proxy.ts";
 import { sidecarSecurity } from "./security-context.ts";
 import { sidecarConfig } from "./sidecar-config.ts";
 import { schemeAnnotation, sidecarGet, tlsMounts, tlsVolumes } from "./sidecar-tls.ts";
+import { memberStores } from "./stores/store-access.ts";
 import { syncMounts, syncVolumes, withSyncLibrary } from "./sync-library.ts";
 import { tokenMount, tokenVolume } from "./token-volume.ts";
 import { userPodSpec } from "./user-pod.ts";

@@ -64,6 +64,22 @@ export const ledElsewhere = problemFrom(
   "This member can't become primary: This is a copy. The cluster belongs to the namespace a, where meta-0 of epoch 4 is the last primary. For a trial, use a new prefix.",
 );
 
+export const notFounded = problemFrom(
+  "Sync",
+  "ClusterNotFounded",
+  "Can't connect to the bucket, retrying: s3://bucket/meta holds no cluster.",
+);
+
+/** A member whose volume has data, after its prefix was emptied. */
+export const clusterDeleted: Partial<MemberReport> = {
+  halt: {
+    reason: "ClusterDeleted",
+    code: "ClusterDeleted",
+    details: { hasLog: false },
+    remedy: "Do.",
+  },
+};
+
 export function having(...problems: readonly Problem[]): Partial<MemberReport> {
   return { problems };
 }

@@ -1,9 +1,8 @@
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/globals";
 import type { V1Job } from "@kubernetes/client-node";
 import type { RunStatus } from "../../../../crds/src/index.ts";
+import { failJob, finishJob, jobsOf } from "../../testing/fake-jobs.ts";
 import { OperatorFixture } from "../../testing/operator-fixture.ts";
-
-// No controller of Jobs runs here, so the tests write the Jobs' results.
 
 let fixture: OperatorFixture;
 
@@ -28,17 +27,7 @@ async function untilState(state: string): Promise<RunStatus | undefined> {
 
 async function endJob(job: string, time: string, reason?: string): Promise<void> {
   await fixture.server.kubectl(["create", "job", job, `--from=cronjob/${fixture.name}-backup`]);
-  await finishJob(job, time, reason);
-}
-
-async function finishJob(job: string, time: string, reason?: string): Promise<void> {
-  const types =
-    reason === undefined ? ["SuccessCriteriaMet", "Complete"] : ["FailureTarget", "Failed"];
-  await fixture.patchStatus("job", job, {
-    startTime: time,
-    ...(reason === undefined ? { completionTime: time } : {}),
-    conditions: types.map((type) => ({ type, status: "True", lastTransitionTime: time, reason })),
-  });
+  await finishJob(fixture, job, time, reason);
 }
 
 test("the status keeps the results of deleted Jobs, but not those of another store", async () => {
@@ -71,6 +60,16 @@ test("the status keeps the results of deleted Jobs, but not those of another sto
 test("a drill fails if its master has crashed, although its Job is complete", async () => {
   await fixture.apply({ replicas: 0, backup });
   await untilState("Pending");
+  expect(await fixture.get("cronjob", `${fixture.name}-drill`)).toHaveProperty(
+    "spec.suspend",
+    true,
+  );
+  await endJob("before-drills", "2099-01-01T00:00:00Z");
+  await untilState("Succeeded");
+  expect(await fixture.get("cronjob", `${fixture.name}-drill`)).toHaveProperty(
+    "spec.suspend",
+    false,
+  );
   for (const [index, state] of ["Succeeded", "Failed", "Succeeded"].entries()) {
     const name = `drill-${index}`;
     const from = `--from=cronjob/${fixture.name}-drill`;
@@ -87,7 +86,7 @@ test("a drill fails if its master has crashed, although its Job is complete", as
     await fixture.patchStatus("pod", name, {
       initContainerStatuses: [{ ...master, ...(state === "Failed" ? crash : { restartCount: 0 }) }],
     });
-    await finishJob(name, `2100-01-0${index + 1}T00:00:00Z`);
+    await finishJob(fixture, name, `2100-01-0${index + 1}T00:00:00Z`);
     await fixture.until(
       `the drill is ${state}`,
       async () => (await fixture.cluster()).status?.drill?.state === state,
@@ -106,6 +105,19 @@ test("a stuck Job that is deleted counts as failed", async () => {
   await fixture.patchStatus("mmc", fixture.name, { backup: { ...before, active } });
   await fixture.restartOperator();
   expect((await untilState("Failed"))?.lastFailure).toMatchObject({ job: "stuck" });
+});
+
+test("the first backup starts with the first snapshot, and its failure names the Secret", async () => {
+  const bucket = { ...backup.bucket, credentials: { secretRef: { name: "absent" } } };
+  await fixture.apply({ replicas: 2, backup: { ...backup, bucket } });
+  await fixture.untilCondition("BackupsHealthy", /^Unknown NotObserved/);
+  expect(await jobsOf(fixture, "backup")).toEqual([]);
+  await fixture.startMembers(2);
+  await failJob(fixture, "backup", "BucketAccessDenied");
+  await fixture.untilCondition("BackupsHealthy", /^False BackupsFailing .*Secret absent exists/);
+  expect((await fixture.cluster()).status?.phase).toBe("BackupsFailing");
+  expect(await fixture.condition("Ready")).toMatch(/^True/);
+  expect(await jobsOf(fixture, "backup")).toHaveLength(1);
 });
 
 test("a mistake in spec.backup is named, and the members are reconciled", async () => {

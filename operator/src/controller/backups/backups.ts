@@ -15,21 +15,25 @@ import {
 import type { Clock } from "../../../../sidecar/src/base/clock.ts";
 import { messageOf } from "../../../../sidecar/src/base/errors.ts";
 import type { Logger } from "../../../../sidecar/src/base/logger.ts";
+import { digestOf } from "../../base/digest.ts";
 import { keyOf, nameOf, type Manifest } from "../../base/object.ts";
 import { apiMessage, RejectedError } from "../../kube/api-errors.ts";
 import type { ApiLookup } from "../../kube/api-lookup.ts";
 import { createdAt } from "../../kube/job-pods.ts";
 import type { ObjectStore } from "../../kube/object-store.ts";
 import type { Writer } from "../../kube/writer.ts";
+import { hasSnapshot } from "../../members/member.ts";
 import { namespaceOf, selectorLabels } from "../../objects/metadata.ts";
 import {
   runName,
   runObjects,
   runOf,
   runTemplate,
+  singleJob,
   type Run,
 } from "../../objects/stores/cron-jobs.ts";
 import { locationOf } from "../../objects/stores/store-access.ts";
+import type { ClusterState } from "../cluster-state.ts";
 import { RetryBackoff } from "../retry-backoff.ts";
 import { crashOf, endOf, failureOf, podProblem, type JobEnd } from "./job-result.ts";
 import { nextStartMs, settingsError } from "./run-settings.ts";
@@ -37,6 +41,8 @@ import { stateOf, type RunFacts } from "./run-state.ts";
 
 /** How much longer than the last success a run may take before it counts as missed. */
 const LATE_MS_MAX = 3_600_000;
+/** With a frequent schedule it is one period, but a pod may need this long to start. */
+const LATE_MS_MIN = 180_000;
 /** A Job whose pod is not ready is examined this often, and not before it has this age. */
 const EXAMINE_EVERY_MS = 15_000;
 const PROBLEM_CHARS_MAX = 1000;
@@ -45,7 +51,7 @@ type Results = Pick<RunStatus, "lastSuccess" | "lastFailure">;
 
 export interface BackupsDeps {
   readonly store: Pick<ObjectStore, "get" | "current" | "listOf">;
-  readonly writer: Pick<Writer, "apply" | "delete">;
+  readonly writer: Pick<Writer, "apply" | "create" | "delete">;
   readonly lookup: Pick<ApiLookup, "podOfJob" | "dryRunCreate">;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs">;
   readonly logger: Logger;
@@ -66,14 +72,25 @@ export class Backups {
   }
 
   /** Never throws: no problem of the backups may stop the reconciliation of the members. */
-  async reconcile(cluster: MetaMasterCluster): Promise<Pick<Status, RunKind>> {
+  async reconcile(
+    { cluster, members }: Pick<ClusterState, "cluster" | "members">,
+    founding: Status["founding"],
+  ): Promise<Pick<Status, RunKind>> {
     const statuses: Pick<Status, RunKind> = {};
     if (cluster.metadata.deletionTimestamp !== undefined) return cluster.status ?? statuses;
     for (const kind of runKinds) {
-      const run = runOf(cluster, kind);
-      const error = await this.#apply(cluster, kind, run);
+      // Until this cluster has made a backup, a drill would fail, or test those of another one.
+      const isSuspended =
+        founding !== undefined || (kind === "drill" && statuses.backup?.lastSuccess === undefined);
+      const asked = runOf(cluster, kind);
+      const run = asked && { ...asked, isSuspended };
+      const rejection = await this.#apply(cluster, kind, run);
       if (run === undefined) continue;
-      const facts = await this.#factsOf(cluster, run);
+      const facts = await this.#factsOf(cluster, run, statuses.backup?.lastSuccess?.time);
+      const isStarted = rejection === undefined && kind === "backup" && !isSuspended;
+      const error = isStarted
+        ? await this.#steer(cluster, run, facts, hasSnapshot(members))
+        : rejection;
       statuses[kind] = {
         ...facts,
         ...(error === undefined
@@ -119,30 +136,75 @@ export class Backups {
     }
   }
 
+  /**
+   * Starts the first backup, so that a mistake shows at once, and deletes a Job that keeps the next
+   * one from starting. Both wait until the status has their reason. Returns why that has failed.
+   */
+  async #steer(
+    cluster: MetaMasterCluster,
+    run: Run,
+    { store, since, active, lastSuccess, lastFailure }: RunFacts,
+    hasData: boolean,
+  ): Promise<string | undefined> {
+    const { writer, clock } = this.#deps;
+    const before = cluster.status?.backup;
+    if (before?.store !== store || before.since !== since) return undefined;
+    const isFirst = hasData && (active ?? lastSuccess ?? lastFailure) === undefined;
+    const isStuck = active?.problem !== undefined && before.active?.problem !== undefined;
+    const stuck = isStuck
+      ? this.#deps.store.get("Job", active.job, namespaceOf(cluster))
+      : undefined;
+    const nextMs = stuck && nextStartMs(run.settings.schedule, Date.parse(createdAt(stuck)));
+    const id = digestOf([cluster.metadata.uid, store, since]).slice(0, 5);
+    try {
+      if (isFirst)
+        await writer.create(
+          singleJob(cluster, run, this.#image, `${runName(cluster, "backup")}-${id}`),
+        );
+      else if (stuck !== undefined && clock.wallMs() >= (nextMs ?? Infinity))
+        await writer.delete(stuck);
+      return undefined;
+    } catch (error) {
+      if (error instanceof RejectedError) return error.message.slice(0, PROBLEM_CHARS_MAX);
+      this.#deps.logger.warn({ err: error, key: keyOf(cluster) }, "Can't write a Job, retrying");
+      return undefined;
+    }
+  }
+
   /** Jobs are deleted after a while, so the status keeps their results. */
-  async #factsOf(cluster: MetaMasterCluster, run: Run): Promise<RunFacts> {
+  async #factsOf(
+    cluster: MetaMasterCluster,
+    run: Run,
+    backedUpAt: string | undefined,
+  ): Promise<RunFacts> {
     const { kind, backup, settings } = run;
     const { schedule } = settings;
     const store = locationOf(backup.bucket);
+    if (run.isSuspended === true) return { store, schedule };
+    const now = timeAt(this.#deps.clock.wallMs());
     const before = cluster.status?.[kind]?.store === store ? cluster.status[kind] : undefined;
+    const wasSuspended = before !== undefined && before.since === undefined;
+    const countsFrom = wasSuspended ? earlier(now, backedUpAt) : before?.countsFrom;
+    const fromMs = Date.parse(countsFrom ?? cluster.metadata.creationTimestamp ?? "");
     const jobs = this.#deps.store
       .listOf("Job", cluster)
-      .filter((job) => isRunOf(job, cluster, kind, store))
+      .filter((job) => isRunOf(job, kind, store, fromMs))
       .toSorted((a, b) => Date.parse(createdAt(a)) - Date.parse(createdAt(b)));
     const results = await this.#withCompleted(cluster, kind, jobs, before);
     const { lastSuccess } = results;
     // A new schedule doesn't make up for a missed run.
     const isKept =
       before !== undefined && (before.schedule === schedule || before.state === "Missed");
-    const since = isKept ? before.since : timeAt(this.#deps.clock.wallMs());
+    const since = (isKept ? before.since : undefined) ?? now;
     return {
       store,
       schedule,
       since,
+      countsFrom,
       dueBy: dueBy(schedule, since, lastSuccess),
       active: await this.#active(cluster, run, jobs, before?.active),
       lastSuccess,
-      lastFailure: await this.#lastFailure(kind, jobs, { active: before?.active, ...results }),
+      lastFailure: await this.#lastFailure(run, jobs, { active: before?.active, ...results }),
     };
   }
 
@@ -172,7 +234,7 @@ export class Backups {
   }
 
   async #lastFailure(
-    kind: RunKind,
+    { kind, backup }: Run,
     jobs: readonly V1Job[],
     before: Pick<RunStatus, "active" | "lastFailure">,
   ): Promise<RunStatus["lastFailure"]> {
@@ -190,7 +252,11 @@ export class Backups {
     }
     const problem = before.active?.job === nameOf(job) ? before.active.problem : undefined;
     const pod = await this.#deps.lookup.podOfJob(job).catch((error) => this.#warn(job, error));
-    return { job: nameOf(job), time: end.time, ...failureOf(kind, end, pod, problem) };
+    return {
+      job: nameOf(job),
+      time: end.time,
+      ...failureOf(kind, end, pod, problem, backup.bucket),
+    };
   }
 
   async #active(
@@ -246,10 +312,14 @@ export class Backups {
   }
 }
 
-/** Not the Jobs of an earlier resource with the same name, which may still exist. */
-function isRunOf(job: V1Job, cluster: MetaMasterCluster, kind: RunKind, store: string): boolean {
+function earlier(time: string, other = time): string {
+  return Date.parse(other) < Date.parse(time) ? other : time;
+}
+
+/** Not the Jobs of an earlier history, or of an earlier resource with the same name. */
+function isRunOf(job: V1Job, kind: RunKind, store: string, fromMs: number): boolean {
   const { labels, annotations } = job.metadata ?? {};
-  const isOlder = Date.parse(createdAt(job)) < Date.parse(cluster.metadata.creationTimestamp ?? "");
+  const isOlder = Date.parse(createdAt(job)) < fromMs;
   return labels?.[RUN_LABEL] === kind && annotations?.[STORE_ANNOTATION] === store && !isOlder;
 }
 
@@ -270,7 +340,7 @@ function newEnd(
     .toSorted((a, b) => Date.parse(b.end.time) - Date.parse(a.end.time))[0];
 }
 
-function dueBy(
+export function dueBy(
   schedule: string,
   since: string,
   lastSuccess: RunStatus["lastSuccess"],
@@ -279,7 +349,11 @@ function dueBy(
     time === undefined ? 0 : Date.parse(time),
   );
   const nextMs = nextStartMs(schedule, Math.max(Date.parse(since), endMs));
-  return nextMs === undefined ? undefined : timeAt(nextMs + endMs - startMs + LATE_MS_MAX);
+  if (nextMs === undefined) return undefined;
+  // The first backup copies all data.
+  const periodMs = lastSuccess && (nextStartMs(schedule, nextMs) ?? Infinity) - nextMs;
+  const lateMs = Math.min(Math.max(periodMs ?? Infinity, LATE_MS_MIN), LATE_MS_MAX);
+  return timeAt(nextMs + endMs - startMs + lateMs);
 }
 
 /** Kubernetes uses whole seconds. */

@@ -1,7 +1,9 @@
 import type { V1ContainerStatus, V1Job, V1Pod } from "@kubernetes/client-node";
+import * as z from "zod";
 import { SIDECAR_CONTAINER, type RunKind, type RunStatus } from "../../../../crds/src/index.ts";
 import { nameOf } from "../../base/object.ts";
 import { createdAt } from "../../kube/job-pods.ts";
+import type { Store } from "../../objects/stores/store-access.ts";
 import { CHECK_CONTAINER } from "../../objects/stores/run-pods.ts";
 
 // What a Job and its pod say about a run. The kubectl plugin uses it, too.
@@ -40,6 +42,7 @@ export function failureOf(
   end: JobEnd,
   pod: V1Pod | undefined,
   problem: string | undefined,
+  store?: Store,
 ): Cause {
   if (end.reason === "DeadlineExceeded") {
     const limit = kind === "drill" ? "spec.backup.drill.timeout" : "12 hours";
@@ -56,7 +59,8 @@ export function failureOf(
     [SIDECAR_CONTAINER]: kind === "drill" ? "RestoreFailed" : "BackupFailed",
     [CHECK_CONTAINER]: "CheckFailed",
   };
-  return failure(reasons[failed.name] ?? "PodFailed", exitText(failed));
+  const advice = store && secretAdvice(pod, store);
+  return failure(reasons[failed.name] ?? "PodFailed", `${exitText(failed)} ${advice ?? ""}`.trim());
 }
 
 /**
@@ -104,9 +108,51 @@ function problemOf(pod: V1Pod, nowMs: number, startSeconds: number): string | un
 
 function exitText({ name, state, lastState }: V1ContainerStatus): string {
   const { exitCode, reason, message = "" } = state?.terminated ?? lastState?.terminated ?? {};
-  const error = name === SIDECAR_CONTAINER ? message.split(/^error: /m).at(-1) : undefined;
+  const reported = errorIn(message);
+  const own = reported
+    ? `${reported.message} ${reported.hint} (${reported.code})`
+    : message.split(/^error: /m).at(-1);
+  const error = name === SIDECAR_CONTAINER ? own : undefined;
   const log = error === undefined || error === message ? undefined : error.slice(0, LOG_CHARS_MAX);
   const text = (log ?? message.slice(-LOG_CHARS_MAX)).trim().replaceAll(/\s*\n\s*/g, "; ");
   const how = reason === "OOMKilled" ? "ran out of memory" : `ended with exit code ${exitCode}`;
   return `Container ${name} ${how}${text === "" ? "." : `: ${text}`}`;
+}
+
+const errorOutput = z.object({
+  error: z.object({
+    code: z.string(),
+    message: z.string(),
+    hint: z.string(),
+    details: z.record(z.string(), z.unknown()).optional(),
+  }),
+});
+
+type CommandError = z.output<typeof errorOutput>["error"];
+
+/** The error with which a backup's command has ended. The kubelet keeps the end of its log. */
+export function commandError(pod: V1Pod | undefined): CommandError | undefined {
+  const status = pod?.status?.containerStatuses?.find(({ name }) => name === SIDECAR_CONTAINER);
+  return errorIn(status?.state?.terminated?.message ?? "");
+}
+
+function errorIn(log: string): CommandError | undefined {
+  try {
+    return errorOutput.parse(JSON.parse(/^\{$[^]*^\}$/m.exec(log)?.[0] ?? "")).error;
+  } catch {
+    return undefined;
+  }
+}
+
+/** The command knows only the files of a Secret, and the operator may not read Secrets. */
+function secretAdvice(pod: V1Pod | undefined, store: Store): string | undefined {
+  const fields: Readonly<Record<string, Store["credentials"]>> = {
+    BucketAccessDenied: store.credentials,
+    BucketCredentialsExpired: store.credentials,
+    BucketEncryptionKeyMissing: store.encryption,
+    BucketEncryptionKeyInvalid: store.encryption,
+    BucketTlsInvalid: store.ca,
+  };
+  const secret = fields[commandError(pod)?.code ?? ""]?.secretRef.name;
+  return secret && `Check that the Secret ${secret} exists and is valid.`;
 }

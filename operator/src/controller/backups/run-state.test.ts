@@ -1,11 +1,12 @@
 import { describe, expect, test } from "@jest/globals";
 import type { V1Pod } from "@kubernetes/client-node";
-import type { RunKind } from "../../../../crds/src/index.ts";
+import type { RunKind, RunStatus } from "../../../../crds/src/index.ts";
 import { runOf } from "../../objects/stores/cron-jobs.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
+import { dueBy } from "./backups.ts";
 import { failureOf, podProblem } from "./job-result.ts";
 import { nextStartMs, settingsError } from "./run-settings.ts";
-import { stateOf } from "./run-state.ts";
+import { runEvents, stateOf } from "./run-state.ts";
 
 /** A Monday. */
 const at = (time: string): string => `2026-05-04T${time}:00Z`;
@@ -140,4 +141,35 @@ test("a failure names the container that caused it, and not the master that was 
     reason: "RestoreFailed",
     message: "Container metamaster ended with exit code 5: damaged; what to do: this",
   });
+});
+
+test.each([
+  ["* * * * *", success("12:00").lastSuccess, "12:04"],
+  ["*/10 * * * *", success("12:00").lastSuccess, "12:20"],
+  ["0 18 * * *", success("12:00").lastSuccess, "19:00"],
+  ["* * * * *", { ...success("12:00").lastSuccess, startTime: at("11:40") }, "12:24"],
+  ["* * * * *", undefined, "12:01"],
+])("with the schedule %s and the success %j, the next one is due by %s", (schedule, last, time) => {
+  expect(dueBy(schedule, at("11:00"), last)).toBe(at(time));
+});
+
+test("a problem that each Job has is one event", () => {
+  const base = { store: "s", schedule: "* * * * *", message: "m" };
+  const failed = (job: string, reason: string): RunStatus => ({
+    ...base,
+    state: "Failed",
+    lastFailure: { job, reason, time: "", message: "" },
+  });
+  const blocked: RunStatus = { ...base, state: "Blocked" };
+  const runs = [
+    blocked,
+    failed("a", "PodFailed"),
+    blocked,
+    failed("b", "BackupFailed"),
+    failed("c", "BackupFailed"),
+  ];
+  const events = runs.flatMap((backup, index) =>
+    runEvents({ backup: runs[index - 1] }, { backup }),
+  );
+  expect(events.map(({ reason }) => reason)).toEqual(["BackupBlocked", "BackupFailed"]);
 });

@@ -33,12 +33,18 @@ export function runReason(kind: RunKind, state: string): string {
   return `${kind === "backup" ? "Backup" : "Drill"}${state}`;
 }
 
-/** One warning for each new problem. */
+/** One warning for each new problem, and none for each further Job that has it. */
 export function runEvents(before: Status | undefined, after: Status): readonly RecordedEvent[] {
   return runKinds.flatMap((kind) => {
     const [was, is] = [before?.[kind], after[kind]];
-    const isSame = was?.state === is?.state && was?.lastFailure?.job === is?.lastFailure?.job;
+    const isSame = problemOf(was) === problemOf(is);
     if (is?.message === undefined || isSame) return [];
     return { type: "Warning", reason: runReason(kind, is.state), message: is.message };
   });
+}
+
+/** A stuck Job fails when it is deleted, and the next one is stuck again. */
+function problemOf(run: RunStatus | undefined): string | undefined {
+  if (run?.state === "Blocked") return "PodFailed";
+  return run?.state === "Failed" ? run.lastFailure?.reason : run?.state;
 }

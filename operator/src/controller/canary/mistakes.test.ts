@@ -37,7 +37,7 @@ const withoutPods: Readonly<Record<string, string>> = {
   primaryEviction: "It matters only in a drain.",
   deletionPolicy: "It matters only after a deletion.",
   serviceAccount: "Running pods keep their identity. No canary proves annotations.",
-  backup: "Only its Jobs use it, and they only read the main bucket.",
+  backup: "Its Jobs only read the main bucket. As the source of bootstrap.from it needs new pods.",
   inheritedMetadata: "The operator's own labels take precedence.",
 };
 
@@ -72,6 +72,7 @@ describe("each field", () => {
     gate: "HoldStart",
     health: { tcp: "127.0.0.1:1" },
     stop: { grace: "1s", shipTimeout: "1s" },
+    from: { url: "s3://bucket/other" },
     credentials: secret,
     encryption: secret,
     ca: secret,

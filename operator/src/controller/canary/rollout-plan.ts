@@ -1,5 +1,6 @@
 import type { MetaMasterCluster, RolloutStatus } from "../../../../crds/src/index.ts";
 import { digestOf } from "../../base/digest.ts";
+import { awaitsFounding, hasJoined } from "../../members/empty-prefix.ts";
 import { primaryOf, type Member } from "../../members/member.ts";
 import type { Rendering } from "../../objects/rendering.ts";
 import { hasHadPrimary } from "../failover.ts";
@@ -44,8 +45,14 @@ export function planRollout(facts: RolloutFacts): RolloutPlan {
   const change = changeOf(cluster, candidate);
   const before = cluster.status?.rollout?.change === change ? cluster.status.rollout : undefined;
   const { revision } = candidate;
-  if (revision === stored.revision || (before === undefined && isBeyondProtection(facts, stored)))
-    return settled(facts, accepted);
+  // No canary could serve, and none has anything to lose.
+  const isUnfounded =
+    members.some(awaitsFounding) &&
+    members.every(
+      (each) => awaitsFounding(each) || (each.podFailure !== undefined && !hasJoined(each)),
+    );
+  const skipsCanary = isUnfounded || (before === undefined && isBeyondProtection(facts, stored));
+  if (revision === stored.revision || skipsCanary) return settled(facts, accepted);
   // The user replaces the pods. The template is still no good one before it has served.
   if (cluster.spec.update.policy === "OnDelete") {
     const hasServed = members.some((each) => each.revision === revision && each.serving);

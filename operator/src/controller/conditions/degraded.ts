@@ -1,15 +1,17 @@
 import { NEW_VOLUME_ANNOTATION } from "../../../../api/src/labels.ts";
 import { ownWarnings } from "../../../../api/src/problems.ts";
 import type { ConditionType, Status } from "../../../../crds/src/index.ts";
-import type { Member } from "../../members/member.ts";
+import { isPrefixEmpty } from "../../members/empty-prefix.ts";
+import { reportedError, type Member } from "../../members/member.ts";
 import { rolloutProblem } from "../canary/rollout-problem.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { causeText, isUnplanned, latestFailover } from "../failover.ts";
 import { lastOutOfMemory } from "../../members/pod-failure.ts";
+import { isHeldBack } from "../founding/founding-verdict.ts";
 import { bucketReachable } from "./bucket-reachable.ts";
 import { consequence, type ConditionValue } from "./condition.ts";
 import { describeMember, isUnreachable, reportsError, sentences } from "./member-text.ts";
-import { isLedElsewhere, missingOrdinals } from "./no-primary.ts";
+import { foundingOutage, isLedElsewhere, missingOrdinals } from "./no-primary.ts";
 import { ready } from "./ready.ts";
 
 type Value = ConditionValue<"Degraded">;
@@ -94,6 +96,17 @@ function otherOwners(state: ClusterState): Map<number, ConditionType> {
   if (ready(state).reason === "LedElsewhere")
     for (const member of members)
       if (isLedElsewhere(member) && member.podFailure === undefined)
+        owners.set(member.ordinal, "Ready");
+  // After a permit, the members need a moment to read it.
+  if (
+    foundingOutage(state) !== undefined ||
+    (isPrefixEmpty(members) && isHeldBack(state.cluster.spec))
+  )
+    for (const member of members)
+      if (
+        reportedError(member.report)?.code === "ClusterNotFounded" &&
+        member.podFailure === undefined
+      )
         owners.set(member.ordinal, "Ready");
   for (const ordinal of bucketReachable(state).explains ?? [])
     owners.set(ordinal, "BucketReachable");

@@ -1,3 +1,4 @@
+import { isPrefixEmpty } from "../../members/empty-prefix.ts";
 import { startsAsPrimary, unreachablePrimary, type Member } from "../../members/member.ts";
 import { tailsOf } from "../../members/tails.ts";
 import type { ClusterState } from "../cluster-state.ts";
@@ -13,6 +14,17 @@ export function lacksPrimary(
   return silent === undefined
     ? consequence(status, "There is no primary", "Ready")
     : consequence("Unknown", `${silent.name} was primary, but doesn't answer`, "Ready");
+}
+
+/** Why the members may not found a cluster in their empty prefix; undefined: they don't wait. */
+export function foundingOutage({
+  cluster,
+  members,
+  runs,
+}: ClusterState): ConditionValue<"Ready"> | undefined {
+  const { state, message } = (runs ?? cluster.status)?.founding ?? {};
+  if (message === undefined || !isPrefixEmpty(members)) return undefined;
+  return { status: "False", reason: state === "HistoryLost" ? state : "NoPrimary", message };
 }
 
 /** Explains one member only: what keeps all from becoming primary is often the same long error. */

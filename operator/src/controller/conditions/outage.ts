@@ -27,7 +27,7 @@ import {
   firstUploadText,
   sentences,
 } from "./member-text.ts";
-import { explainNoPrimary, isLedElsewhere, waitingForTails } from "./no-primary.ts";
+import { explainNoPrimary, foundingOutage, isLedElsewhere, waitingForTails } from "./no-primary.ts";
 import { isSwitchingOver } from "./switching-over.ts";
 
 type Outage = ConditionValue<"Ready">;
@@ -51,7 +51,7 @@ const TAILS_SECONDS = 10;
  * The status is False if a step is known to fail, and otherwise Unknown.
  */
 export function outageOf(state: ClusterState): Outage | undefined {
-  const waiting = waitingForTails(state);
+  const waiting = foundingOutage(state) ?? waitingForTails(state);
   if (waiting !== undefined) return waiting;
   const primary = primaryOf(state.members);
   const outage =

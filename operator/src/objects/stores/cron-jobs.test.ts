@@ -2,7 +2,10 @@ import { expect, test } from "@jest/globals";
 import type { V1PodTemplateSpec } from "@kubernetes/client-node";
 import { parse } from "yaml";
 import type { RunKind } from "../../../../crds/src/index.ts";
+import { parseConfig } from "../../../../sidecar/src/runtime/config/load-config.ts";
+import { sourceBucketOf } from "../../../../sidecar/src/runtime/config/source-bucket.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
+import { inputsOf } from "../rendering.ts";
 import { sidecarConfig } from "../sidecar-config.ts";
 import { podTemplate } from "../stateful-set.ts";
 import { runOf, runTemplate } from "./cron-jobs.ts";
@@ -78,6 +81,30 @@ test("bootstrap.from reaches the members with its own store", () => {
     bootstrap: {
       from: { backup: "latest", credentialsDirectory: "/etc/metamaster-source-credentials" },
     },
+  });
+});
+
+test("members get the store of the backups only while bootstrap.from has no URL", () => {
+  const clusterWith = (bucket: object, from?: object) =>
+    testCluster({
+      bucket: store("main"),
+      backup: { bucket, schedule: "@daily" },
+      bootstrap: { from },
+    });
+  const secrets = (from?: object): unknown =>
+    secretsOf(
+      podTemplate(clusterWith(store("backups"), from), { image: "i", restartedAt: undefined }),
+    );
+  expect(secrets({ backup: "latest" })).toEqual({ metamaster: ["main", "backups"] });
+  expect(secrets()).toEqual({ metamaster: ["main"] });
+  const needsPods = (from?: object): boolean =>
+    inputsOf(clusterWith(store("one"), from)) !== inputsOf(clusterWith(store("two"), from));
+  expect([needsPods({}), needsPods(store("source")), needsPods()]).toEqual([true, false, false]);
+  const config = sidecarConfig(clusterWith(store("backups"), { backup: "latest" }));
+  const file = { file: "f", assignments: ["member=meta-0"], environment: {} };
+  expect(sourceBucketOf(parseConfig(config, file).config)).toMatchObject({
+    url: "s3://backups/meta",
+    credentialsDirectory: "/etc/metamaster-backup-credentials",
   });
 });
 

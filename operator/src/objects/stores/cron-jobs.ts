@@ -1,4 +1,10 @@
-import type { V1CronJob, V1PodTemplateSpec, V1ServiceAccount } from "@kubernetes/client-node";
+import type {
+  V1CronJob,
+  V1Job,
+  V1JobSpec,
+  V1PodTemplateSpec,
+  V1ServiceAccount,
+} from "@kubernetes/client-node";
 import { stringify } from "yaml";
 import { GROUP } from "../../../../api/src/group.ts";
 import { CONFIG_ANNOTATION, RUN_LABEL, STORE_ANNOTATION } from "../../../../api/src/labels.ts";
@@ -14,6 +20,7 @@ import { locationOf, storeSettings } from "./store-access.ts";
 const BACKUP_SECONDS_MAX = 12 * 3600;
 /** A drill's volume exists for as long as its pod. */
 const DRILL_KEPT_SECONDS = 24 * 3600;
+const SINGLE_KEPT_SECONDS = 3600;
 
 type BackupSpec = NonNullable<Spec["backup"]>;
 
@@ -24,6 +31,8 @@ export interface Run {
   /** `spec.backup` or `spec.backup.drill`. */
   readonly settings: BackupSpec | NonNullable<BackupSpec["drill"]>;
   readonly field: string;
+  /** There is nothing to back up or to restore yet. */
+  readonly isSuspended?: boolean;
 }
 
 export function runOf({ spec: { backup } }: MetaMasterCluster, kind: RunKind): Run | undefined {
@@ -51,14 +60,7 @@ export function runObjects(cluster: MetaMasterCluster, run: Run, image: string):
 }
 
 function cronJob(cluster: MetaMasterCluster, run: Run, image: string): Manifest<V1CronJob> {
-  const { kind, backup, settings } = run;
-  const limits =
-    "timeout" in settings
-      ? {
-          activeDeadlineSeconds: Math.ceil(secondsOf(settings.timeout)),
-          ttlSecondsAfterFinished: DRILL_KEPT_SECONDS,
-        }
-      : { activeDeadlineSeconds: BACKUP_SECONDS_MAX };
+  const { kind, settings } = run;
   const history = kind === "drill" ? 1 : 3;
   return {
     apiVersion: "batch/v1",
@@ -67,28 +69,57 @@ function cronJob(cluster: MetaMasterCluster, run: Run, image: string): Manifest<
     spec: {
       schedule: settings.schedule,
       timeZone: "UTC",
+      // `false` would overwrite the value of a user.
+      ...(run.isSuspended === true ? { suspend: true } : {}),
       concurrencyPolicy: "Forbid",
       successfulJobsHistoryLimit: history,
       failedJobsHistoryLimit: history,
-      jobTemplate: inheriting(cluster, {
-        metadata: {
-          labels: { ...labelsOf(cluster), [RUN_LABEL]: kind },
-          annotations: { [STORE_ANNOTATION]: locationOf(backup.bucket) },
-        },
-        spec: {
-          ...limits,
-          // A second attempt could hide a failure. A drained or preempted pod is none.
-          backoffLimit: 0,
-          podFailurePolicy: {
-            rules: [
-              { action: "Ignore", onPodConditions: [{ type: "DisruptionTarget", status: "True" }] },
-            ],
-          },
-          template: runTemplate(cluster, run, image),
-        },
-      }),
+      jobTemplate: jobTemplate(cluster, run, image),
     },
   };
+}
+
+/** A run outside of the schedule. */
+export function singleJob(
+  cluster: MetaMasterCluster,
+  run: Run,
+  image: string,
+  name: string,
+): Manifest<V1Job> & { readonly spec: V1JobSpec } {
+  const { metadata, spec } = jobTemplate(cluster, run, image);
+  return {
+    apiVersion: "batch/v1",
+    kind: "Job",
+    metadata: { ...ownedMetadata(cluster, name), ...metadata },
+    spec: { ...spec, ttlSecondsAfterFinished: SINGLE_KEPT_SECONDS },
+  };
+}
+
+function jobTemplate(cluster: MetaMasterCluster, run: Run, image: string) {
+  const { kind, backup, settings } = run;
+  const limits =
+    "timeout" in settings
+      ? {
+          activeDeadlineSeconds: Math.ceil(secondsOf(settings.timeout)),
+          ttlSecondsAfterFinished: DRILL_KEPT_SECONDS,
+        }
+      : { activeDeadlineSeconds: BACKUP_SECONDS_MAX };
+  const spec: V1JobSpec = {
+    ...limits,
+    // A second attempt could hide a failure. A drained or preempted pod is none.
+    backoffLimit: 0,
+    podFailurePolicy: {
+      rules: [
+        { action: "Ignore", onPodConditions: [{ type: "DisruptionTarget", status: "True" }] },
+      ],
+    },
+    template: runTemplate(cluster, run, image),
+  };
+  const metadata = {
+    labels: { ...labelsOf(cluster), [RUN_LABEL]: kind },
+    annotations: { [STORE_ANNOTATION]: locationOf(backup.bucket) },
+  };
+  return inheriting(cluster, { metadata, spec });
 }
 
 /** No label of a member, of `template` or of `inheritedMetadata`: a Service may select those. */

@@ -26,7 +26,8 @@ const PRIVATE_VOLUMES = ["emptyDir", "ephemeral"] as const;
 
 export function backupPod(spec: Spec, image: string): V1PodSpec {
   const stores = { main: spec.bucket, backup: spec.backup?.bucket };
-  const container = commandContainer(spec, image, stores, ["backup", "create"]);
+  // The operator reads the code of an error from the end of the log.
+  const container = commandContainer(spec, image, stores, ["backup", "create", "--output=json"]);
   return {
     ...placement(spec),
     containers: [{ ...container, securityContext: withoutRoot(sidecarSecurity(spec)) }],

@@ -26,8 +26,35 @@ export function storeSettings(store: Store, use: Use): Readonly<Record<string, u
   };
 }
 
+/** The stores that a member uses. `bootstrap.from` without a URL means that of the backups. */
+export function memberStores({ bucket, bootstrap: { from }, backup }: Spec): Stores {
+  if (from === undefined) return { main: bucket };
+  const { url } = from;
+  return {
+    main: bucket,
+    ...(url === undefined ? { backup: backup?.bucket } : { source: { ...from, url } }),
+  };
+}
+
+/** Whether `bootstrap.from` names the store of `spec.backup`. */
+export function startsFromOwnBackups(spec: Spec): boolean {
+  const source = sourceStore(spec);
+  const own = spec.backup?.bucket;
+  return (
+    source !== undefined && own !== undefined && contains(source, own) && contains(own, source)
+  );
+}
+
+/** The store that the members read for `bootstrap.from`. */
+export function sourceStore(spec: Spec): Store | undefined {
+  const { source, backup } = memberStores(spec);
+  if (source === undefined || hasStoreSettings(source)) return source ?? backup;
+  const [scheme, mainScheme] = [source, spec.bucket].map(({ url }) => url.split(":")[0]);
+  return scheme === mainScheme ? { ...spec.bucket, url: source.url } : source;
+}
+
 /** Without any, `bootstrap.from` uses those of `spec.bucket`. */
-export function hasStoreSettings(store: Store): boolean {
+function hasStoreSettings(store: Store): boolean {
   const { url: _url, ...settings } = storeSettings(store, "source");
   return Object.values(settings).some((value) => value !== undefined);
 }
@@ -57,8 +84,12 @@ export function storeMounts(stores: Stores): V1VolumeMount[] {
 
 /** In the same store, the prefixes are equal or one contains the other. */
 export function overlap(a: Store, b: Store): boolean {
-  const [one = "", other = ""] = [a, b].map(({ url }) => `${url.replace(/\/+$/, "")}/`);
-  return a.endpoint === b.endpoint && (one.startsWith(other) || other.startsWith(one));
+  return contains(a, b) || contains(b, a);
+}
+
+function contains(a: Store, b: Store): boolean {
+  const [outer = "", inner = ""] = [a, b].map(({ url }) => `${url.replace(/\/+$/, "")}/`);
+  return a.endpoint === b.endpoint && inner.startsWith(outer);
 }
 
 /** Tells apart the places that hold different objects. */

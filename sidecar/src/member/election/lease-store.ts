@@ -20,6 +20,8 @@ export interface LeaseRecord {
   readonly heldBy: readonly LastRenewal[];
   /** The annotation `MOVE_TO_ANNOTATION`: the UID of a namespace. */
   readonly moveTo?: string | undefined;
+  /** The annotation `MAY_FOUND_ANNOTATION`. It is never written. */
+  readonly mayFound?: string | undefined;
 }
 
 export interface LeaseLocation {

@@ -15,7 +15,11 @@ bucket: { url: "s3://bucket/demo" }
 const leases = {
   "no Lease election": undefined,
   "no Lease yet": () => Promise.resolve(undefined),
-  "a Lease": () => Promise.resolve({}),
+  "a Lease": () => Promise.resolve({ record: {} }),
+  "a Lease that forbids it": () => Promise.resolve({ record: { mayFound: "No" } }),
+  "a permit without a source": () => Promise.resolve({ record: { mayFound: "Yes" } }),
+  "a permit for its source": () => Promise.resolve({ record: { mayFound: "s3://bucket/other" } }),
+  "a permit for another source": () => Promise.resolve({ record: { mayFound: "s3://bucket/x" } }),
   "no answer from the API server": () => Promise.reject(new Error("unreachable")),
   "no permission yet": () => Promise.reject(new MetaMasterError("KubeAccessDenied", "denied")),
 };
@@ -41,7 +45,9 @@ const backups = {
 const cells = Object.entries(settings).flatMap(([setting, foundsWith]) =>
   Object.entries(leases).flatMap(([state, read]) =>
     Object.entries(backups).map(([has, checkNoBackups]) => {
-      const founds = (foundsWith as string[]).includes(has) && state.startsWith("no Lease");
+      const permit = `a permit ${setting.includes(source) ? "for its" : "without a"} source`;
+      const isAllowed = state.startsWith("no Lease") || state === permit;
+      const founds = (foundsWith as string[]).includes(has) && isAllowed;
       return { setting, state, read, has, checkNoBackups, founds };
     }),
   ),

@@ -1,3 +1,4 @@
+import { foundingPermit } from "../../../../api/src/labels.ts";
 import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -92,8 +93,8 @@ export async function isFounder(
 
 /**
  * Throws `ClusterNotFounded` (transient) unless a member may found a cluster in the empty prefix
- * `url`. A resource keeps its `bootstrap` forever. Its Lease shows that it has had a cluster,
- * because members create it only after they have joined one, and it is deleted with the resource.
+ * `url`. A resource keeps its `bootstrap` forever. If it has a Lease, it has had a cluster or may
+ * have backups, so only the operator's permit on that Lease allows it.
  */
 export async function checkMayFound(
   { config, lease, ...wiring }: FoundingDeps,
@@ -139,12 +140,12 @@ export async function checkMayFound(
       { cause: error, hint: "The member tries again." },
     );
   });
-  if (found === undefined) return;
+  if (found === undefined || found.record.mayFound === foundingPermit(config.bootstrapFrom)) return;
   throw new MetaMasterError(
     "ClusterNotFounded",
-    `${url} holds no cluster, but the Lease ${config.cluster} shows that this resource has had one.`,
+    `${url} holds no cluster, and the Lease ${config.cluster} doesn't allow founding one: this resource has had a cluster, or may have backups.`,
     {
-      hint: "Check the bucket's endpoint and credentials, or restore its objects. To start again without the data, delete the resource and create it again.",
+      hint: `The operator decides that. See: kubectl metamaster status ${config.cluster}`,
     },
   );
 }

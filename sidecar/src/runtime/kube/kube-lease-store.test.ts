@@ -74,3 +74,10 @@ describe("KubeLeaseStore", () => {
     );
   });
 });
+
+test("a member's write uses up the permit to found a cluster", () => {
+  const annotations = { "metamaster.io/may-found": "Yes" };
+  const { object, record } = decodeLease({ metadata: { resourceVersion: "1", annotations } });
+  expect(record.mayFound).toBe("Yes");
+  expect(decodeLease(encodeLease(object, record)).record.mayFound).toBeUndefined();
+});

@@ -1,4 +1,8 @@
-import { HELD_BY_ANNOTATION, MOVE_TO_ANNOTATION } from "../../../../api/src/labels.ts";
+import {
+  HELD_BY_ANNOTATION,
+  MAY_FOUND_ANNOTATION,
+  MOVE_TO_ANNOTATION,
+} from "../../../../api/src/labels.ts";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { KubeClient, KubeObject } from "./kube-client.ts";
 import { field, isObject } from "./json.ts";
@@ -90,7 +94,12 @@ export function encodeLease(object: KubeObject, record: LeaseRecord): KubeObject
 
 function withAnnotations(metadata: KubeObject, { heldBy, moveTo }: LeaseRecord): KubeObject {
   const { annotations: before, ...rest } = metadata;
-  const { [MOVE_TO_ANNOTATION]: _, ...others } = isObject(before) ? before : {};
+  // A member that writes the Lease has a cluster, so the permit to found one is used up.
+  const {
+    [MOVE_TO_ANNOTATION]: _,
+    [MAY_FOUND_ANNOTATION]: _permit,
+    ...others
+  } = isObject(before) ? before : {};
   const holders = heldBy.map(({ nonce, wallMs }) => `${nonce}@${wallMs}`).join(",");
   const annotations = {
     ...others,
@@ -109,6 +118,7 @@ export function decodeLease(object: KubeObject): StoredLease {
   if (!isObject(spec)) throw invalidLease("has no spec");
   const seconds = count(spec["leaseDurationSeconds"], "leaseDurationSeconds");
   const moveTo = field(object, "metadata", "annotations", MOVE_TO_ANNOTATION);
+  const mayFound = field(object, "metadata", "annotations", MAY_FOUND_ANNOTATION);
   return {
     resourceVersion,
     object,
@@ -120,6 +130,7 @@ export function decodeLease(object: KubeObject): StoredLease {
       transitions: count(spec["leaseTransitions"], "leaseTransitions"),
       heldBy: renewals(field(object, "metadata", "annotations", HELD_BY_ANNOTATION)),
       ...(typeof moveTo === "string" ? { moveTo } : {}),
+      ...(typeof mayFound === "string" ? { mayFound } : {}),
     },
   };
 }

@@ -1,0 +1,141 @@
+import type { V1Lease } from "@kubernetes/client-node";
+import { foundingPermit, MAY_FOUND_ANNOTATION, MAY_NOT_FOUND } from "../../../../api/src/labels.ts";
+import type { FoundingStatus, MetaMasterCluster } from "../../../../crds/src/index.ts";
+import { messageOf } from "../../../../sidecar/src/base/errors.ts";
+import { apiMessage, statusCodeOf } from "../../kube/api-errors.ts";
+import type { ApiLookup } from "../../kube/api-lookup.ts";
+import type { ObjectStore } from "../../kube/object-store.ts";
+import type { Writer } from "../../kube/writer.ts";
+import { awaitsFounding, hasJoined, isPrefixEmpty } from "../../members/empty-prefix.ts";
+import { hasSnapshot, type Member } from "../../members/member.ts";
+import { isBound } from "../../objects/claim-template.ts";
+import { foundingLease, permitOf, wasUsed } from "../../objects/founding-lease.ts";
+import { namespaceOf, podName } from "../../objects/metadata.ts";
+import { inputsOf, offeredRevision, storedRendering } from "../../objects/rendering.ts";
+import { runOf } from "../../objects/stores/cron-jobs.ts";
+import { sourceStore, startsFromOwnBackups } from "../../objects/stores/store-access.ts";
+import { hasHadPrimary } from "../failover.ts";
+import { podNameOf } from "../volumes.ts";
+import { BackupCheck, type BackupCheckDeps, type CheckResult } from "./backup-check.ts";
+import { foundingVerdict, isHeldBack, type FoundingFacts } from "./founding-verdict.ts";
+
+export type FoundingGateDeps = BackupCheckDeps & {
+  readonly store: Pick<ObjectStore, "listOf">;
+  readonly writer: Pick<Writer, "patch">;
+  readonly lookup: Pick<ApiLookup, "lease">;
+};
+
+interface Observed {
+  readonly cluster: MetaMasterCluster;
+  readonly members: readonly Member[];
+}
+
+/** Tells the members through their Lease whether they may found a cluster. */
+export class FoundingGate {
+  readonly #deps: FoundingGateDeps;
+  readonly #check: BackupCheck;
+
+  /** `image`: the sidecar's if the spec names none. */
+  constructor(image: string, deps: FoundingGateDeps) {
+    this.#deps = deps;
+    this.#check = new BackupCheck(image, deps);
+  }
+
+  /**
+   * Must come before the spec is applied, because members without a Lease found a cluster. A permit
+   * holds only for the spec that it was given for.
+   */
+  async holdBack({ cluster, members }: Observed): Promise<void> {
+    if (!waitsForPermit({ cluster, members })) return;
+    const lease = await this.#lease(cluster);
+    if (lease === undefined) await this.#deps.writer.create(foundingLease(cluster));
+    else if (cluster.status?.observedGeneration !== cluster.metadata.generation)
+      await this.#permit(lease, MAY_NOT_FOUND);
+  }
+
+  /** Undefined: the bucket has data of the cluster. Never throws. */
+  async reconcile(observed: Observed): Promise<FoundingStatus | undefined> {
+    const { cluster, members } = observed;
+    const before = cluster.status?.founding;
+    if (cluster.metadata.deletionTimestamp !== undefined) return before;
+    try {
+      if (isPrefixEmpty(members)) return await this.#decide(observed);
+      if (members.some(hasJoined)) await this.#check.end(cluster);
+    } catch (error) {
+      // An object has changed since it was read.
+      if (statusCodeOf(error) === 409) return before;
+      const message = `The operator can't decide whether the members may found a cluster, retrying: ${apiMessage(error) ?? messageOf(error)}`;
+      if (isPrefixEmpty(members)) return { state: "CheckFailed", message: message.slice(0, 1024) };
+    }
+    if (hasSnapshot(members)) return undefined;
+    if (before?.state === "Allowed") return before;
+    const isNew = waitsForPermit(observed) && !hasHadPrimary(cluster.status);
+    return before !== undefined || isNew ? { state: "Pending" } : undefined;
+  }
+
+  async #decide(observed: Observed): Promise<FoundingStatus> {
+    const { cluster } = observed;
+    const lease = await this.#lease(cluster);
+    const hasHadCluster = wasUsed(lease) || hasHadPrimary(cluster.status);
+    const verdict = foundingVerdict({
+      cluster,
+      hasHadCluster,
+      check: startsFromOwnBackups(cluster.spec) ? undefined : await this.#checkBackups(cluster),
+      ...this.#volumes(observed),
+      isUpToDate: this.#isUpToDate(observed),
+      nowMs: this.#deps.clock.wallMs(),
+    });
+    const isAllowed = verdict.state === "Allowed";
+    const permit = isAllowed ? foundingPermit(sourceStore(cluster.spec)) : MAY_NOT_FOUND;
+    if (lease !== undefined) await this.#permit(lease, permit);
+    return verdict;
+  }
+
+  async #checkBackups(cluster: MetaMasterCluster): Promise<CheckResult | undefined> {
+    const run = runOf(cluster, "backup");
+    const { state, message = "" } = (run && cluster.status?.backup) ?? {};
+    if (state === "Invalid") return { type: "Error", message };
+    // The Job needs the ServiceAccount, which is applied with the CronJob.
+    return run && state && (await this.#check.resultOf(cluster, run));
+  }
+
+  #volumes({ cluster, members }: Observed): Pick<FoundingFacts, "withData" | "silent"> {
+    const withData = members
+      .filter(({ report }) => (report?.halt ?? report?.clusterUid) !== undefined)
+      .map(({ name }) => name);
+    const empty = members.filter(awaitsFounding).map(({ name }) => name);
+    const desired = Array.from({ length: cluster.spec.replicas }, (_, at) => podName(cluster, at));
+    const expected = new Set([...desired, ...members.map(({ name }) => name)]);
+    // A pod that can't be scheduled has no volume yet, and must not stop a recovery.
+    const claims = this.#deps.store.listOf("PersistentVolumeClaim", cluster).filter(isBound);
+    const silent = claims
+      .map(podNameOf)
+      .filter((name) => expected.has(name) && ![...empty, ...withData].includes(name));
+    return { withData, silent: silent.toSorted() };
+  }
+
+  /** A pod with an earlier template could restore another backup, or lack the source. */
+  #isUpToDate({ cluster, members }: Observed): boolean {
+    const set = this.#deps.store.get("StatefulSet", cluster.metadata.name, namespaceOf(cluster));
+    const stored = storedRendering(set);
+    if (set === undefined || stored?.inputs !== inputsOf(cluster)) return false;
+    const revisions = [offeredRevision(set), ...members.map(({ revision }) => revision)];
+    return revisions.every((revision) => revision === stored.revision);
+  }
+
+  async #lease(cluster: MetaMasterCluster): Promise<V1Lease | undefined> {
+    return await this.#deps.lookup.lease(cluster.metadata.name, namespaceOf(cluster));
+  }
+
+  /** Fails (409) if a member has written the Lease since it was read. */
+  async #permit(lease: V1Lease, permit: string): Promise<void> {
+    if ((permitOf(lease) ?? MAY_NOT_FOUND) === permit) return;
+    const { resourceVersion } = lease.metadata ?? {};
+    const annotations = { [MAY_FOUND_ANNOTATION]: permit };
+    await this.#deps.writer.patch(lease, { metadata: { resourceVersion, annotations } });
+  }
+}
+
+function waitsForPermit({ cluster: { spec }, members }: Observed): boolean {
+  return isHeldBack(spec) && spec.replicas > 0 && !members.some(hasJoined);
+}

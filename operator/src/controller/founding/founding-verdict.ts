@@ -1,0 +1,134 @@
+import { CLUSTER_LABEL } from "../../../../api/src/labels.ts";
+import {
+  DATA_VOLUME,
+  type FoundingStatus,
+  type MetaMasterCluster,
+  type Spec,
+} from "../../../../crds/src/index.ts";
+import { namespaceOf } from "../../objects/metadata.ts";
+import { startsFromOwnBackups } from "../../objects/stores/store-access.ts";
+import { sentences } from "../conditions/member-text.ts";
+import type { CheckResult } from "./backup-check.ts";
+
+// Whether the members may found a cluster in their empty prefix (docs/decisions/0065).
+
+/** Long URLs and errors must not cut off the command at the end. */
+const URL_CHARS_MAX = 120;
+const ERROR_CHARS_MAX = 700;
+
+export interface FoundingFacts {
+  readonly cluster: MetaMasterCluster;
+  /** Members of this resource have joined a cluster before. */
+  readonly hasHadCluster: boolean;
+  /** Undefined: there is no result yet, or no check is needed. */
+  readonly check: CheckResult | undefined;
+  /** The members that report data of a cluster on their volumes. */
+  readonly withData: readonly string[];
+  /** The members that have a volume, and don't say what is on it. */
+  readonly silent: readonly string[];
+  /** All pods have the template of the spec, and new ones get it. */
+  readonly isUpToDate: boolean;
+  readonly nowMs: number;
+}
+
+/** `Adopt` never starts empty: only a member with data founds a cluster. */
+export function isHeldBack({ backup, bootstrap }: Spec): boolean {
+  return backup !== undefined && (bootstrap.type === "New" || bootstrap.from !== undefined);
+}
+
+export function foundingVerdict(facts: FoundingFacts): FoundingStatus {
+  const { cluster, hasHadCluster, check, withData, silent, isUpToDate } = facts;
+  const { spec } = cluster;
+  const empty = `${spec.bucket.url.slice(0, URL_CHARS_MAX)} holds no cluster`;
+  if (check?.type === "Intact") return { state: "Pending" };
+  const isRestore = startsFromOwnBackups(spec);
+  if (withData.length > 0 || (!isRestore && (hasHadCluster || check?.type === "Backups"))) {
+    const first = [`The history is lost: ${empty}`, "First check spec.bucket.url and its endpoint"];
+    return status("HistoryLost", [...first, ...backupsText(facts), ...remedy(facts)]);
+  }
+  if (isHeldBack(spec) && !isRestore && check?.type !== "None") {
+    const rule = `${empty}. The members found one only if spec.backup.bucket has no backups`;
+    return check?.type === "Error"
+      ? status("CheckFailed", [
+          rule,
+          "The check for them fails, and is repeated",
+          check.message.slice(0, ERROR_CHARS_MAX),
+        ])
+      : status("Pending", [rule, "A Job checks that"]);
+  }
+  if (isRestore && silent.length > 0)
+    return status("Pending", [
+      `${empty}. The backup is restored once all members report an empty volume`,
+      `Waiting for ${silent.join(", ")}`,
+      `If a volume is lost, run: ${discard(cluster, silent)}`,
+    ]);
+  if (!isUpToDate) {
+    const pods = `kubectl delete pod -n ${namespaceOf(cluster)} -l ${CLUSTER_LABEL}=${cluster.metadata.name}`;
+    const isManual = spec.update.paused || spec.update.policy === "OnDelete";
+    const advice = isManual
+      ? [`Because of spec.update, the operator replaces none. Run: ${pods}`]
+      : [];
+    return status("Pending", [
+      `${empty}. It is founded once all pods have the current spec`,
+      ...advice,
+    ]);
+  }
+  return { state: "Allowed" };
+}
+
+function status(state: FoundingStatus["state"], texts: readonly string[]): FoundingStatus {
+  return { state, message: sentences(texts).replace(/'\.$/, "'").slice(0, 1024) };
+}
+
+function backupsText({ cluster: { spec }, check, nowMs }: FoundingFacts): string[] {
+  if (spec.backup === undefined) return ["The resource has no spec.backup"];
+  const url = spec.backup.bucket.url.slice(0, URL_CHARS_MAX);
+  if (check === undefined)
+    return startsFromOwnBackups(spec) ? [] : [`A Job looks for backups in ${url}`];
+  if (check.type === "Error")
+    return [`The backups can't be read: ${check.message.slice(0, ERROR_CHARS_MAX / 2)}`];
+  if (check.type !== "Backups") return [`${url} has no backups`];
+  const { newest = "unreadable", timeMs } = check;
+  const time = Number.isNaN(timeMs)
+    ? ""
+    : `, from ${new Date(timeMs).toISOString().slice(0, 19)}Z (${ageText(nowMs - timeMs)} old)`;
+  return [`The newest backup in ${url} is ${newest}${time}`];
+}
+
+/** In coarse steps, because each change of the status is a write. */
+function ageText(ms: number): string {
+  const minutes = Math.floor(ms / 60_000);
+  if (minutes < 1) return "less than 1 min";
+  if (minutes < 120) return `${minutes} min`;
+  return minutes < 48 * 60 ? `${Math.floor(minutes / 60)} h` : `${Math.floor(minutes / 1440)} days`;
+}
+
+function remedy({ cluster, hasHadCluster, check, withData }: FoundingFacts): string[] {
+  const { metadata, spec } = cluster;
+  if (withData.length > 0)
+    return [
+      `The volumes of ${withData.join(", ")} may have the newest data: keep them, and see docs/operations/recovery.md`,
+      `Only if they are lost too, run: ${discard(cluster, withData)}`,
+    ];
+  if (spec.backup === undefined || check?.type === "None")
+    return [
+      "Restore the bucket's objects from their versions. To start again without them, delete the resource and create it again",
+    ];
+  if (check?.type !== "Backups") return [];
+  const patch = JSON.stringify([
+    { op: "add", path: "/spec/bootstrap/from", value: { backup: "latest" } },
+  ]);
+  return [
+    `To start without it, ${hasHadCluster ? "create the resource again with" : "set"} another spec.backup.bucket.url`,
+    `To restore it, run: kubectl patch mmc ${metadata.name} -n ${namespaceOf(cluster)} --type=json -p '${patch}'`,
+  ];
+}
+
+/** The claims go first, so that the new pods get new ones. */
+function discard(cluster: MetaMasterCluster, members: readonly string[]): string {
+  const objects = [
+    ...members.map((name) => `pvc/${DATA_VOLUME}-${name}`),
+    ...members.map((name) => `pod/${name}`),
+  ];
+  return `kubectl delete -n ${namespaceOf(cluster)} ${objects.join(" ")}`;
+}

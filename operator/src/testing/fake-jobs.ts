@@ -1,0 +1,56 @@
+import type { V1Job } from "@kubernetes/client-node";
+import type { OperatorFixture } from "./operator-fixture.ts";
+
+// No controller of Jobs runs with the fixture, so the tests write the Jobs' results.
+
+/** With a reason, the Job has failed. */
+export async function finishJob(
+  fixture: OperatorFixture,
+  job: string,
+  time: string,
+  reason?: string,
+): Promise<void> {
+  const types =
+    reason === undefined ? ["SuccessCriteriaMet", "Complete"] : ["FailureTarget", "Failed"];
+  await fixture.patchStatus("job", job, {
+    startTime: time,
+    ...(reason === undefined ? { completionTime: time } : {}),
+    conditions: types.map((type) => ({ type, status: "True", lastTransitionTime: time, reason })),
+  });
+}
+
+/** The Jobs of the fixture's cluster with this value of `metamaster.io/run`. */
+export async function jobsOf({ server, name }: OperatorFixture, run: string): Promise<V1Job[]> {
+  const selector = `metamaster.io/cluster=${name},metamaster.io/run=${run}`;
+  const text = await server.kubectl(["get", "jobs", "-l", selector, "-o", "json"]);
+  return (JSON.parse(text) as { items: V1Job[] }).items;
+}
+
+/** Waits for a Job without a result, and lets its command end with this error. */
+export async function failJob(
+  fixture: OperatorFixture,
+  run: string,
+  code: string,
+  details: object = {},
+): Promise<void> {
+  let job: V1Job | undefined;
+  await fixture.until(`a ${run} runs`, async () => {
+    job = (await jobsOf(fixture, run)).find(({ status }) => status?.conditions === undefined);
+    return job !== undefined;
+  });
+  const { metadata, spec } = job?.spec?.template ?? {};
+  const name = `job-${job?.metadata?.uid}`;
+  await fixture.create({ apiVersion: "v1", kind: "Pod", metadata: { ...metadata, name }, spec });
+  const error = { code, kind: "invalid", message: "It failed.", hint: "Do.", details };
+  const message = `a line of the log\n${JSON.stringify({ error }, undefined, 2)}\n`;
+  const container = { name: "metamaster", image: "", imageID: "", ready: false, restartCount: 0 };
+  await fixture.patchStatus("pod", name, {
+    containerStatuses: [{ ...container, state: { terminated: { exitCode: 1, message } } }],
+  });
+  await finishJob(
+    fixture,
+    job?.metadata?.name ?? "",
+    new Date().toISOString(),
+    "BackoffLimitExceeded",
+  );
+}
