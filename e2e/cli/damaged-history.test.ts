@@ -1,4 +1,4 @@
-import { createHash } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
 import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { beforeEach, expect, jest, test } from "@jest/globals";
@@ -178,7 +178,11 @@ test("a damaged snapshot is reported, and the next older one is used", async () 
 });
 
 test("a restore names a damaged MANIFEST and takes its bytes from the log", async () => {
-  const { alpha } = await primaryAndOldStandby();
+  const { alpha, url } = await primaryAndOldStandby();
+  // A MANIFEST is stored by itself only once 16 MiB of log have followed its start.
+  for (let row = 0; row < 40; row += 1)
+    await put(url, `large${row}`, randomBytes(512 * 1024).toString("base64"));
+  expect(await alpha.cli("checkpoint")).toMatchObject({ code: 0 });
   const [key = ""] = bucket.keys("tables", /MANIFEST-\d+-/);
   const slots = bucket.keys("snapshots").map((name) => slotOf(name.replace(".json", "")));
   const shown = await Promise.all(
