@@ -18,6 +18,8 @@ jest.setTimeout(600_000);
 /** `make screenshot` sets this folder. The test then writes for minutes, to fill the chart. */
 const SCREENSHOTS = process.env["METAMASTER_SCREENSHOTS"];
 const ROWS = SCREENSHOTS === undefined ? 300 : 1000;
+/** It has no place for a line break. */
+const LONG_NAME = "metadata_".repeat(7).slice(0, -1);
 /** What the master gets, and what the page must show. */
 const HOSTILE_KEYS = [
   ["<img/src=//127.0.0.1:1/onerror=alert(1)>"],
@@ -124,6 +126,42 @@ async function clickSpike(page: Page): Promise<void> {
   });
 }
 
+/** What a reader can't read: text that sticks out, is squeezed, or covers other text. */
+const LAYOUT_FAULTS = `{
+  const faults = [];
+  const { clientWidth, scrollWidth } = document.documentElement;
+  if (scrollWidth > clientWidth) faults.push("the page scrolls sideways");
+  const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+  while (texts.nextNode()) {
+    const { parentElement, data } = texts.currentNode;
+    const range = new Range();
+    range.selectNode(texts.currentNode);
+    const lines = range.getClientRects().length;
+    if (lines === 0 || data.trim() === "") continue;
+    const { left, right } = range.getBoundingClientRect();
+    const frame = (parentElement.closest(".list, .card") ?? document.body).getBoundingClientRect();
+    if (left < frame.left - 1 || right > frame.right + 1) faults.push("sticks out: " + data);
+    if (lines > 2 + data.length / 16) faults.push("has " + lines + " lines: " + data);
+  }
+  const labels = [...document.querySelectorAll(".mark b")].map((each) => each.getBoundingClientRect());
+  if (labels.some((a) => labels.some((b) => a !== b && a.left <= b.left && b.left < a.right)))
+    faults.push("two labels of the chart overlap");
+  if (document.querySelector(".u-over").clientWidth < clientWidth / 2) faults.push("the chart is narrow");
+  faults;
+}`;
+
+/** A phone, and the narrowest window with two columns. */
+async function expectReadable(page: Page): Promise<void> {
+  for (const width of [390, 860, 1200]) {
+    await page.setViewportSize({ width, height: 900 });
+    let faults: string[] = [];
+    // The chart follows the window a moment later.
+    const isReadable = async (): Promise<boolean> =>
+      (faults = await page.evaluate<string[]>(LAYOUT_FAULTS)).length === 0;
+    await until(`the page fits ${width} px`, isReadable, { details: () => faults.join("\n") });
+  }
+}
+
 function startUi(member: MemberProcess, others: readonly MemberProcess[]): UiProcess {
   const addresses = others.flatMap(({ url }) => ["--member", new URL(url).host]);
   const child = spawn(process.execPath, [METAMASTER, "ui", "--since", "1h", ...addresses], {
@@ -138,7 +176,7 @@ function startUi(member: MemberProcess, others: readonly MemberProcess[]): UiPro
   async () => {
     const backups = join(cluster.root, "backups");
     mkdirSync(backups);
-    const environment = { METAMASTER_CLUSTER: "meta" };
+    const environment = { METAMASTER_CLUSTER: SCREENSHOTS === undefined ? LONG_NAME : "meta" };
     const options = {
       more: `backup:\n  bucket:\n    url: file://${backups}`,
       lease: "4s",
@@ -193,6 +231,7 @@ function startUi(member: MemberProcess, others: readonly MemberProcess[]): UiPro
     expect(await page.innerText("#title")).toBe(`${all.length} deletes`);
     await untilShown(page, "#events", /Deletion[^]*About \d+ deletes\. Show/);
     expect(await page.innerText("#effect")).toContain("It also undoes 3 other writes");
+    expect(await page.innerText("#effect")).toContain(`returns the cluster ${LONG_NAME} to slot`);
     const shown = await page.locator("#keys code").allTextContents();
     const expected = HOSTILE_KEYS.map(([key, text = key]) => text);
     expect(shown).toEqual(expect.arrayContaining(expected));
@@ -200,6 +239,7 @@ function startUi(member: MemberProcess, others: readonly MemberProcess[]): UiPro
     const [, list = ""] = await untilShown(page, "#more", /All keys: metamaster (.*)/);
     const listed = await second.cli(...list.split(" "));
     expect(listed.out.match(/ delete /g)).toHaveLength(all.length);
+    await expectReadable(page);
 
     expect(await second.cli(...command.split(" "), "--yes")).toMatchObject({ code: 0 });
     expect(await listKeys(await second.masterUrl())).toEqual(keysBefore);
@@ -209,6 +249,7 @@ function startUi(member: MemberProcess, others: readonly MemberProcess[]): UiPro
     await ui.end();
     await untilShown(page, "#connection", /Connection lost/);
     await untilShown(page, "#members", /meta-1\s+Unknown\s+Lag unknown/);
+    await expectReadable(page);
   },
 );
 
@@ -217,7 +258,7 @@ async function takePictures(page: Page, ui: UiProcess): Promise<void> {
   await screenshot(page, "light");
   await page.emulateMedia({ colorScheme: "dark" });
   await screenshot(page, "dark");
-  await page.setViewportSize({ width: 600, height: 900 });
+  await page.setViewportSize({ width: 390, height: 900 });
   await ui.end();
   await untilShown(page, "#connection", /Connection lost/);
   await screenshot(page, "narrow-and-lost");
