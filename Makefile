@@ -8,7 +8,7 @@ PROVIDER ?= local
 NPM_INSTALL = npm install --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
-.PHONY: help demo dev cluster test unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak scale models lint words size format docs install.yaml native \
+.PHONY: help demo dev cluster test test-store unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak scale models lint words size format docs install.yaml native \
   recording screenshot site site-dev install build test-tools images release kube-programs clean
 
 # A comment `##` at a target becomes its line here, `##@` a heading.
@@ -29,6 +29,9 @@ cluster: build ## the quick start on a Kubernetes cluster of its own, until Ctrl
 ##@ Test
 test: build ## every test that needs no Kubernetes; installs what it needs
 	@node scripts/test.js $(SUITES)
+
+test-store: build ## the contract tests and a failover in your own store (BUCKET=s3://bucket/prefix, ENDPOINT=, REGION=)
+	@node e2e/store/main.ts
 
 unit: install ## the tests next to the code (ARGS="path -t 'name of a test'")
 	@$(JEST) --selectProjects=unit --testTimeout=120000 $(ARGS)

@@ -7,7 +7,7 @@
  * - `cluster`: `x.cluster.test.ts`. Needs a whole Kubernetes cluster.
  * - `timing`: `timing.cluster.test.ts`. Needs a whole cluster and an otherwise idle machine.
  */
-const common = {
+export const common = {
   testEnvironment: "<rootDir>/scripts/jest-environment.js",
   extensionsToTreatAsEsm: [".ts"],
   transform: {

@@ -13,6 +13,7 @@ import { join } from "node:path";
 import { firstError, type Problem, type ProblemSource } from "../../api/src/problems.ts";
 import { statusSchema } from "../../api/src/status.ts";
 import type { ErrorCode } from "../../sidecar/src/base/errors.ts";
+import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { until, type WaitOptions } from "../tools/wait.ts";
 
 export const METAMASTER = new URL("../../sidecar/bin/metamaster.js", import.meta.url).pathname;
@@ -40,9 +41,7 @@ export interface MemberOptions {
   /** Folder of a `file://` bucket. */
   readonly bucket?: string;
   /** A store to use instead of a folder. */
-  readonly store?:
-    | { readonly url: string; readonly endpoint: string; readonly caFile?: string }
-    | undefined;
+  readonly store?: Pick<BucketConfig, "url" | "endpoint" | "region" | "caFile"> | undefined;
   /** Added to the environment of the test; undefined removes a variable. */
   readonly environment?: NodeJS.ProcessEnv;
   readonly lease?: string;
@@ -335,10 +334,12 @@ async function servesEpoch(url: string, epoch: number): Promise<boolean> {
 function storeLines({
   url,
   endpoint,
+  region,
   caFile,
 }: NonNullable<MemberOptions["store"]>): readonly string[] {
-  const ca = caFile === undefined ? [] : [`  caFile: ${caFile}`];
-  return [`  url: ${url}`, `  endpoint: ${endpoint}`, ...ca];
+  return Object.entries({ url, endpoint, region, caFile }).flatMap(([key, value]) =>
+    value === undefined ? [] : [`  ${key}: ${value}`],
+  );
 }
 
 function runCommand(

@@ -16,6 +16,8 @@ export interface ContractOptions {
   readonly largeBytes: number;
   /** Enough objects for several pages of a listing. */
   readonly manyObjects: number;
+  /** For the tests that move many bytes. Default: a minute. */
+  readonly timeoutMs?: number;
 }
 
 const call = {};
@@ -47,14 +49,15 @@ export function bucketContract(
   make: () => Promise<ContractSubject>,
   options: ContractOptions,
 ): void {
+  const { timeoutMs = 60_000 } = options;
   describe(`the bucket contract of ${name}`, () => {
     let subject: ContractSubject;
     let bucket: Bucket;
     beforeAll(async () => {
       subject = await make();
       ({ bucket } = subject);
-    }, 60_000);
-    afterAll(() => subject?.dispose(), 60_000);
+    }, timeoutMs);
+    afterAll(() => subject?.dispose(), timeoutMs);
 
     const body = async (key: string, from = bucket): Promise<Buffer> =>
       Buffer.from((await from.get(key, { maxBytes: 1 << 20 })) ?? text("(absent)"));
@@ -149,24 +152,28 @@ export function bucketContract(
       ).toBe("ObjectTooLarge");
     });
 
-    test("rejected bodies don't keep their connections", async () => {
-      await bucket.put("unread/a", bytesSource(randomBytes(3_000_000)), call);
-      const codes = await Promise.all(
-        Array.from({ length: 60 }, () => codeOf(bucket.get("unread/a", { maxBytes: 1000 }))),
-      );
-      expect(new Set(codes)).toEqual(new Set(["ObjectTooLarge"]));
-      const aborts = Array.from({ length: 60 }, async () => {
-        const abort = new AbortController();
-        const got = codeOf(bucket.get("unread/a", { maxBytes: 1 << 22, signal: abort.signal }));
-        await new Promise((resolve) => setImmediate(resolve));
-        abort.abort(Object.assign(new Error("enough"), { code: "Enough" }));
-        return got;
-      });
-      for (const code of await Promise.all(aborts)) expect(["Enough", "none"]).toContain(code);
-      expect(await bucket.get("unread/a", { maxBytes: 1 << 22, deadlineMs: 20_000 })).toHaveLength(
-        3_000_000,
-      );
-    }, 60_000);
+    test(
+      "rejected bodies don't keep their connections",
+      async () => {
+        await bucket.put("unread/a", bytesSource(randomBytes(3_000_000)), call);
+        const codes = await Promise.all(
+          Array.from({ length: 60 }, () => codeOf(bucket.get("unread/a", { maxBytes: 1000 }))),
+        );
+        expect(new Set(codes)).toEqual(new Set(["ObjectTooLarge"]));
+        const aborts = Array.from({ length: 60 }, async () => {
+          const abort = new AbortController();
+          const got = codeOf(bucket.get("unread/a", { maxBytes: 1 << 22, signal: abort.signal }));
+          await new Promise((resolve) => setImmediate(resolve));
+          abort.abort(Object.assign(new Error("enough"), { code: "Enough" }));
+          return got;
+        });
+        for (const code of await Promise.all(aborts)) expect(["Enough", "none"]).toContain(code);
+        expect(
+          await bucket.get("unread/a", { maxBytes: 1 << 22, deadlineMs: 20_000 }),
+        ).toHaveLength(3_000_000);
+      },
+      timeoutMs,
+    );
 
     test("lists keys by prefix, in byte order, after startAfter, in pages", async () => {
       const keys = [
@@ -223,44 +230,54 @@ export function bucketContract(
       });
     });
 
-    test("the pages of a long listing are complete", async () => {
-      const keys = Array.from(
-        { length: options.manyObjects },
-        (_, i) => `many/${String(i * 7).padStart(20, "0")}`,
-      );
-      for (let i = 0; i < keys.length; i += 25) {
-        await Promise.all(
-          keys.slice(i, i + 25).map((key) => bucket.putIfAbsent(key, text("x"), call)),
+    test(
+      "the pages of a long listing are complete",
+      async () => {
+        const keys = Array.from(
+          { length: options.manyObjects },
+          (_, i) => `many/${String(i * 7).padStart(20, "0")}`,
         );
-      }
-      const first = await bucket.list("many/", call);
-      expect([first.objects.length, first.more]).toEqual([
-        Math.min(1000, keys.length),
-        keys.length > 1000,
-      ]);
-      expect(await allKeys(bucket, "many/", {})).toEqual(keys);
-      expect(await allKeys(bucket, "many/", { limit: 333, startAfter: keys[499] })).toEqual(
-        keys.slice(500),
-      );
-    }, 120_000);
+        for (let i = 0; i < keys.length; i += 25) {
+          await Promise.all(
+            keys.slice(i, i + 25).map((key) => bucket.putIfAbsent(key, text("x"), call)),
+          );
+        }
+        const first = await bucket.list("many/", call);
+        expect([first.objects.length, first.more]).toEqual([
+          Math.min(1000, keys.length),
+          keys.length > 1000,
+        ]);
+        expect(await allKeys(bucket, "many/", {})).toEqual(keys);
+        expect(await allKeys(bucket, "many/", { limit: 333, startAfter: keys[499] })).toEqual(
+          keys.slice(500),
+        );
+      },
+      2 * timeoutMs,
+    );
 
-    test("stores a large object, and reads ranges of it", async () => {
-      const bytes = randomBytes(options.largeBytes);
-      await bucket.put("tables/1/db/000012.sst-ab", bytesSource(bytes), call);
-      expect(await bucket.head("tables/1/db/000012.sst-ab", call)).toBe(bytes.length);
-      const whole = await subject.other.get("tables/1/db/000012.sst-ab", {
-        maxBytes: bytes.length,
-      });
-      expect(Buffer.from(whole ?? []).equals(bytes)).toBe(true);
-      const range = { offset: (bytes.length >>> 1) - 77, length: 1_000_000 };
-      const middle = await bucket.get("tables/1/db/000012.sst-ab", {
-        maxBytes: range.length,
-        range,
-      });
-      expect(
-        Buffer.from(middle ?? []).equals(bytes.subarray(range.offset, range.offset + range.length)),
-      ).toBe(true);
-    }, 60_000);
+    test(
+      "stores a large object, and reads ranges of it",
+      async () => {
+        const bytes = randomBytes(options.largeBytes);
+        await bucket.put("tables/1/db/000012.sst-ab", bytesSource(bytes), call);
+        expect(await bucket.head("tables/1/db/000012.sst-ab", call)).toBe(bytes.length);
+        const whole = await subject.other.get("tables/1/db/000012.sst-ab", {
+          maxBytes: bytes.length,
+        });
+        expect(Buffer.from(whole ?? []).equals(bytes)).toBe(true);
+        const range = { offset: (bytes.length >>> 1) - 77, length: 1_000_000 };
+        const middle = await bucket.get("tables/1/db/000012.sst-ab", {
+          maxBytes: range.length,
+          range,
+        });
+        expect(
+          Buffer.from(middle ?? []).equals(
+            bytes.subarray(range.offset, range.offset + range.length),
+          ),
+        ).toBe(true);
+      },
+      timeoutMs,
+    );
 
     test("a put whose source shrinks or fails creates no object", async () => {
       const shrunk: ByteSource = {
@@ -364,14 +381,18 @@ export function bucketContract(
       expect(hasCode(error, "BucketKeyInvalid") && error.message).toContain('"a b"');
     });
 
-    test("a closed bucket rejects calls", async () => {
-      const mine = await make();
-      const closing = mine.bucket;
-      await closing.close();
-      await closing.close();
-      expect(await codeOf(closing.get("a", { maxBytes: 1 }))).toBe("BucketClosed");
-      expect(await codeOf(closing.putIfAbsent("a", text("x"), call))).toBe("BucketClosed");
-      await mine.dispose();
-    }, 60_000);
+    test(
+      "a closed bucket rejects calls",
+      async () => {
+        const mine = await make();
+        const closing = mine.bucket;
+        await closing.close();
+        await closing.close();
+        expect(await codeOf(closing.get("a", { maxBytes: 1 }))).toBe("BucketClosed");
+        expect(await codeOf(closing.putIfAbsent("a", text("x"), call))).toBe("BucketClosed");
+        await mine.dispose();
+      },
+      timeoutMs,
+    );
   });
 }
