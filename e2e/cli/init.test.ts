@@ -6,6 +6,7 @@ import { dirname, join } from "node:path";
 import { expect, test } from "@jest/globals";
 import { parse } from "yaml";
 import { resource } from "../../crds/src/resource.ts";
+import { configSchema } from "../../sidecar/src/runtime/config/config-schema.ts";
 import { fencesOf, project } from "../docs/documents.ts";
 import { buildTestMaster } from "../rocksdb/build-program.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
@@ -30,6 +31,7 @@ class Shell {
   constructor(directory: string, line: string) {
     const env = {
       ...process.env,
+      TMPDIR: cluster.root,
       METAMASTER_MEMBER: directory.split("/").at(-1),
       METAMASTER_HTTP_ADDRESS: "127.0.0.1:0",
       METAMASTER_FAILOVER_LEASE_DURATION: "2s",
@@ -98,10 +100,13 @@ test("the two commands of the README keep every acknowledged row when a machine 
   const file = join(a, "metamaster.yaml");
   const text = readFileSync(file, "utf8");
   expect(parse(text)).toMatchObject({
+    cluster: "my-master",
     durability: "OnReply",
     exclude: ["master.pid"],
     health: { http: `http://127.0.0.1:${port}/healthz` },
   });
+  const { detection, leaseDuration } = configSchema.parse(parse(text)).failover;
+  expect(text).toContain(`after ${detection / 1000}s instead of ${leaseDuration / 1000}s`);
   const proxy = Number(/CLIENTS MUST CONNECT TO 127.0.0.1:(\d+)/.exec(init.out)?.[1]);
 
   const [again, elsewhere] = [new Shell(a, initLine), new Shell(b, initLine)];
@@ -143,6 +148,32 @@ test("a master that syncs gets OnSync, and a resource founds nothing", async () 
   expect(readdirSync(join(a, "data"))).toEqual(["meta"]);
 });
 
+test("on a terminal, a master's log hides neither the prompt nor the verdict", async () => {
+  const port = await freePort();
+  const chatter = "while :; do echo chatter; echo chatter >&2; sleep 0.02; done &";
+  const files = "for n in $(seq 40); do echo >data/file$n; done";
+  const a = machine("a", `${chatter}\n${files}\n${keyValueMaster(port)}`);
+  const line = documented()[0]
+    .replace("metamaster", `${process.execPath} ${METAMASTER}`)
+    .replace(" -- ", " --set cluster=orders --set durability=Async -- ");
+  const init = new Shell(a, `script --quiet --return --command '${line}' /dev/null`);
+  const screen = (): string[] => init.out.trimEnd().split("\r\n");
+  await init.until(ENOUGH, async () => {
+    await tryPut(`http://127.0.0.1:${port}`, "key", "value");
+    return init.out.includes(ENOUGH) && init.out.endsWith("\n");
+  });
+  expect(screen().at(-1)).toMatch(/then press Enter\.$/);
+  const [, log = ""] = /Its output is in (\S+)/.exec(init.out) ?? [];
+  expect(readFileSync(log, "utf8")).toContain("chatter\nchatter");
+  init.child.stdin.write("\n");
+  expect([await init.code, init.out]).toEqual([0, expect.not.stringContaining("chatter")]);
+  expect(screen().length).toBeLessThanOrEqual(24);
+  expect(screen().slice(-6).join("\n")).toMatch(
+    /founded the cluster orders in .*\nNOT PROTECTED [^]*\n {2}metamaster run -- \.\/my-master$/,
+  );
+  expect(existsSync(dirname(log))).toBe(false);
+});
+
 /** Writes a file of two bytes soon after its first request, without a sync. */
 const MARKING_SERVER = `
 require("node:http").createServer((request, response) => response.end())
@@ -169,6 +200,7 @@ test("after one write without a sync, init chooses OnSync and the status calls i
   expect(init.out).toMatch(/marker: /);
   expect(init.out).toMatch(/^durability +OnSync/m);
   expect(init.out).not.toContain("NOT PROTECTED");
+  expect(init.out).toMatch(/^Writes will be protected, if/m);
 
   await new Shell(a, runLine).until("writes are protected", async () => {
     const status = new Shell(a, "metamaster status");
@@ -181,6 +213,7 @@ test.each([
   ["gets no write", keyValueMaster(0), "NothingObserved"],
   ["has its database elsewhere", keyValueMaster(0).replace("data/meta", "db"), "no RocksDB"],
   ["exits", "echo no licence >&2; exit 3", "exited with code 3: no licence"],
+  ["explains its exit on stdout", "seq 1000; exit 3", "ends with:\n  991\n"],
 ])("with a master that %s, init writes no file and founds no cluster", async (_, master, why) => {
   const a = machine("a", master);
   const init = new Shell(a, documented()[0]);

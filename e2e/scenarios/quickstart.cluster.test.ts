@@ -143,7 +143,7 @@ scenario("kubectl metamaster shows, controls and reports the cluster", async () 
       "--time",
       new Date().toISOString(),
     );
-    expect(plan.out).toMatch(/^This returns meta to slot \d+.*Nothing was changed/s);
+    expect(plan.out).toMatch(/^This returns the cluster meta to slot \d+.*Nothing was changed/s);
     expect((await plugin.run("accept-loss", "meta")).err).toContain("AcceptLossRefused");
     expect((await plugin.run("logs")).out).toMatch(/^[\d:.]+ meta-4\/metamaster Syncing/m);
     await plugin.run("report", "--file=report.txt");

@@ -52,7 +52,11 @@ export class TestPrefix {
   /** The check that each member makes at its start. It names the guarantee that a store breaks. */
   async probe(signal: AbortSignal): Promise<void> {
     const bucket = await open(this.part("probe"));
-    await probeBucket(bucket, bucketDeps, signal).finally(() => bucket.close());
+    try {
+      await probeBucket(bucket, bucketDeps, signal);
+    } finally {
+      await bucket.close();
+    }
   }
 
   async remove(): Promise<void> {

@@ -153,7 +153,7 @@ async function cronJobOf(context: CommandContext, name: string, kind: RunKind): 
     const { metadata, status } = cluster;
     if (runOf(cluster, kind) === undefined)
       throw new Failure(
-        `${name} has no ${kind}s.`,
+        `The cluster ${name} has no ${kind}s.`,
         `Set spec.backup${kind === "drill" ? ".drill" : ""}, as docs/operations/backups.md shows.`,
       );
     if (status?.observedGeneration === metadata.generation) {

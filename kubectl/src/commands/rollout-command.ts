@@ -117,7 +117,10 @@ async function undo({ context, api, cluster }: Request): Promise<number> {
   const proven = storedRendering(await api.get<V1StatefulSet>(path));
   const target = proven?.inputs === inputsOf(cluster) ? proven.previous : proven?.source;
   if (target === undefined)
-    throw new Failure(`${name} has no earlier pod template.`, "Change the spec yourself.");
+    throw new Failure(
+      `The cluster ${name} has no earlier pod template.`,
+      "Change the spec yourself.",
+    );
   await api.patch(clusterPath(api.namespace, name), {
     metadata: {
       annotations: { [RESTARTED_ANNOTATION]: target.restartedAt ?? null },

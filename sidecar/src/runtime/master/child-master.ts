@@ -43,7 +43,7 @@ export interface ChildMasterConfig {
   readonly dataDirectory: string;
   /** The databases' directories. While a process holds a `LOCK` there the master has not ended. */
   readonly lockDirectories: () => readonly string[];
-  /** Takes the master's standard output. Default: ours. */
+  /** Takes the master's standard output and standard error. Default: ours. */
   readonly output?: Output;
 }
 

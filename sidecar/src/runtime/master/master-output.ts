@@ -34,7 +34,7 @@ export class MasterOutput {
   }
 
   /** Call it after `spawn`, also if that has failed. */
-  read(child: ChildProcess, output = standardOutput): void {
+  read(child: ChildProcess, output?: Output): void {
     const [out, error] = this.#pipes?.map(({ reader, writer }) => {
       closeSync(writer);
       return new Socket({ fd: reader, writable: false });
@@ -44,7 +44,10 @@ export class MasterOutput {
       const end = bytes.subarray(-8 * CHARS_MAX).toString("utf8");
       this.#text = (this.#text + end).slice(-2 * CHARS_MAX);
     });
-    this.#ended = Promise.all([passOn(out, output), passOn(error, standardError)]);
+    this.#ended = Promise.all([
+      passOn(out, output ?? standardOutput),
+      passOn(error, output ?? standardError),
+    ]);
   }
 
   /** The last lines in one, once the master has ended; undefined if there are none. */

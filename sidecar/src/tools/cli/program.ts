@@ -117,7 +117,7 @@ function addInit(program: Command, invoke: Invoke, signals: RunSignals): void {
     .command("init")
     .summary("watch the master, write a configuration and found the cluster")
     .description(
-      "Checks the bucket, and runs COMMAND once while you send it typical writes. After Enter or Ctrl-C it stops the master, prints what it has seen, writes the configuration file and founds the cluster. The first `metamaster run` on this machine uploads the data.\n\nIt never replaces a file or a cluster. Values of --set go into the file. With `-o yaml` it prints a MetaMasterCluster instead, and doesn't use the bucket.",
+      "Checks the bucket, and runs COMMAND once while you send it typical writes. After Enter or Ctrl-C it stops the master, prints what it has seen, writes the configuration file and founds the cluster. The first `metamaster run` on this machine uploads the data.\n\nIt never replaces a file or a cluster. The master's output goes to a temporary file. Values of --set go into the configuration. The cluster is named after the master's program or the data directory, unless you give `--set cluster=NAME`. With `-o yaml` it prints a MetaMasterCluster instead, and doesn't use the bucket.",
     )
     .argument("[command...]", "the master's command line, after --")
     .requiredOption("--data <directory>", "the directory with all of the master's state")

@@ -4,15 +4,18 @@ import { DEFAULT_CONFIG_FILE } from "../../runtime/config/load-config.ts";
 import type { Port } from "../trial/listeners.ts";
 import { callsBarrier, isOfThisMachine, risksOf } from "../trial/recommendation.ts";
 import type { Durability, ProxiedPort, Recommendation } from "../trial/recommendation.ts";
+import type { Proposal } from "../trial/proposal.ts";
 import type { Observation } from "../trial/watch.ts";
 
 const LINES_MAX = 20;
+/** For a list that only informs. It gets one line. */
+const ITEMS_MAX = 4;
 
 /** What no observation can show. */
 const ASSUMPTIONS: Readonly<Record<Durability, string>> = {
-  Async: "The master answers only after its barrier has returned.",
-  OnSync: "The master answers only after its sync has returned.",
-  OnReply: "The master answers only after it has written to a file.",
+  Async: "the master answers only after its barrier has returned",
+  OnSync: "the master answers only after its sync has returned",
+  OnReply: "the master answers only after it has written to a file",
 };
 
 /** The words after `--`. `usage`: what comes before them. */
@@ -38,6 +41,11 @@ export function labelled(
     .join("\n");
 }
 
+function oneLine(items: readonly string[]): string[] {
+  const more = items.length > ITEMS_MAX ? ` and ${items.length - ITEMS_MAX} more` : "";
+  return items.length === 0 ? [] : [items.slice(0, ITEMS_MAX).join(", ") + more];
+}
+
 /** What `metamaster init` has seen, and what follows from it. */
 export function observationText(seen: Observation, recommendation?: Recommendation): string {
   const portText = (port: Port): string =>
@@ -54,40 +62,46 @@ export function observationText(seen: Observation, recommendation?: Recommendati
     recommendation && recommendation.durability !== "OnSync" && !callsBarrier(seen);
   const verdict = recommendation && `${recommendation.durability}. ${recommendation.reason}`;
   return labelled([
-    ["databases", seen.databases.length === 0 ? ["none"] : seen.databases],
-    ["other files", seen.otherFiles],
-    ["excluded", seen.exclusions.map(({ glob, reason }) => `${glob}: ${reason}, not state`)],
+    ["databases", seen.databases.length === 0 ? ["none"] : oneLine(seen.databases)],
+    ["other files", oneLine(seen.otherFiles)],
+    ["excluded", oneLine(seen.exclusions.map(({ glob, reason }) => `${glob} (${reason})`))],
     ["skipped", seen.skipped.map((path) => `${path}: a link or an unusual name, not replicated`)],
     ["outside", seen.writtenOutside.map((path) => `${path}: written, but not replicated`)],
-    ["changed", seen.files.length === 0 ? ["no file"] : changed],
-    ["with OnSync", wantedSyncs ? risksOf("OnSync", seen) : []],
+    ["changed", seen.files.length === 0 ? ["no file"] : oneLine(changed)],
+    ["with OnSync", wantedSyncs ? risksOf("OnSync", seen).slice(0, 1) : []],
     ["barriers", seen.barriers === 0 ? [] : [`${seen.barriers} calls`]],
     ["ports", [...seen.ports.map(portText), ...seen.unixClients]],
     ["health", seen.health ? Object.values(seen.health) : ["found no check; set `health`"]],
     ["durability", verdict === undefined ? [] : [verdict]],
-    ["NOT PROTECTED", recommendation?.risks ?? []],
-    ["assumes", recommendation?.risks.length === 0 ? [ASSUMPTIONS[recommendation.durability]] : []],
   ]);
+}
+
+/** Whether an acknowledged write will survive the loss of a machine. */
+export function verdictText({ recommendation, observation }: Proposal): string {
+  const { durability, risks } = recommendation;
+  if (risks.length > 0) return labelled([["NOT PROTECTED", risks]]);
+  const outside = observation.writtenOutside.length > 0 ? ', and needs no file "outside"' : "";
+  return `Writes will be protected, if ${ASSUMPTIONS[durability]}${outside}.`;
 }
 
 export interface NextSteps {
   readonly file: string;
   readonly command: readonly string[];
-  readonly bucket: string;
   readonly proxies: readonly ProxiedPort[];
 }
 
-export function nextStepsText({ file, command, bucket, proxies }: NextSteps): string {
+export function nextStepsText({ file, command, proxies }: NextSteps): string {
   const config = file === DEFAULT_CONFIG_FILE ? [] : ["--config", file];
   const words = ["metamaster", "run", ...config, "--", ...command].map((word) =>
     /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`,
   );
   return [
-    `Wrote ${file} and founded the cluster in ${bucket}. Start it on this machine, which uploads the data. No barrier returns before that has ended. Then copy the file to the other machines, and run the same there:`,
-    `\n  ${words.join(" ")}`,
     ...proxies.map(
       ({ listen, master }) =>
-        `\nCLIENTS MUST CONNECT TO ${listen}. Writes sent to ${master} are not protected.`,
+        `CLIENTS MUST CONNECT TO ${listen}. Writes sent to ${master} are not protected.`,
     ),
+    "Nothing is replicated yet. Run this here first. No barrier returns until the data is uploaded.",
+    `Then copy ${file} to the other machines, and run the same there:`,
+    `\n  ${words.join(" ")}`,
   ].join("\n");
 }

@@ -28,7 +28,7 @@ export function planText(plan: UndoPlan): string {
   const isNamedByTime = backup !== undefined && backup.name === undefined;
   const when = time === undefined ? "" : `${isNamedByTime ? "" : `, ${time}`} (${age} ago)`;
   return [
-    `This returns ${cluster} to ${targetText(plan)}${when}, and undoes all later writes. The log is at slot ${lastSlot}.`,
+    `This returns the cluster ${cluster} to ${targetText(plan)}${when}, and undoes all later writes. The log is at slot ${lastSlot}.`,
     ...(discarded === undefined ? [] : discardedLines(discarded)),
     `  Goes back: ${named(databases)}, and all extra files.`,
     ...(removedDatabases.length === 0

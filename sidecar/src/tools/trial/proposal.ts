@@ -1,6 +1,8 @@
 import { Document, isMap, isScalar, isSeq } from "yaml";
 import { GROUP, VERSION } from "../../../../api/src/group.ts";
 import { isLoopback } from "../../runtime/config/address.ts";
+import { configSchema } from "../../runtime/config/config-schema.ts";
+import { formatDuration } from "../../runtime/config/units.ts";
 import { isPlainObject } from "../../runtime/config/document.ts";
 import { isOfThisMachine, type ProxiedPort, type Recommendation } from "./recommendation.ts";
 import type { Observation } from "./watch.ts";
@@ -12,8 +14,6 @@ type Settings = Readonly<Record<string, unknown>>;
 const COMMENT_COLUMNS = 94;
 /** Settings that have the same name and form in a resource. */
 const IN_SPEC = ["durability", "exclude", "health"];
-const PEER_HINT =
-  "For a failover in about 5 s instead of 15 s, give each member the address at which the others reach it:";
 const PEER_EXAMPLE = " peer:\n   address: 10.0.0.5:8399";
 
 export interface Proposal {
@@ -59,7 +59,13 @@ export function configText(proposal: Proposal): string {
     "Written by `metamaster init`. Copy it to each machine, and run `metamaster run -- COMMAND`.",
     "`metamaster config explain` shows all other settings.",
   ]);
-  if (!("peer" in proposal.given)) document.comment = `${comment([PEER_HINT])}\n${PEER_EXAMPLE}`;
+  const { detection, leaseDuration } = configSchema.shape.failover.parse(
+    proposal.given["failover"],
+  );
+  if (!("peer" in proposal.given) && detection > 0 && detection < leaseDuration) {
+    const hint = `To notice a lost primary after ${formatDuration(detection)} instead of ${formatDuration(leaseDuration)}, give each member the address at which the others reach it:`;
+    document.comment = `${comment([hint])}\n${PEER_EXAMPLE}`;
+  }
   annotate(document.contents, commentsOf(proposal), proposal);
   return document.toString({ lineWidth: 0 });
 }

@@ -3,7 +3,7 @@ import type { Server } from "node:http";
 import { join } from "node:path";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/logger.ts";
-import { standardError } from "../../base/output.ts";
+import { standardError, type Output } from "../../base/output.ts";
 import { http } from "../../base/system/node-http.ts";
 import { ChildMaster } from "../../runtime/master/child-master.ts";
 import { healthProbe } from "../../runtime/master/health-probes.ts";
@@ -20,18 +20,22 @@ export interface TrialConfig {
   readonly cluster: string;
   readonly dataDirectory: string;
   readonly health: HealthCheck;
+  /** Takes all of the master's output. Default: standard error. */
+  readonly output?: Output;
 }
 
 /**
  * A master that runs as under `metamaster run`, but is not replicated. Its barriers succeed at
- * once. All its output goes to standard error.
+ * once.
  */
 export class TrialMaster {
   readonly master: ChildMaster;
   barriers = 0;
   readonly #server: Server;
+  readonly #output: Output;
 
   constructor({ command: [command, ...args], health, ...config }: TrialConfig, deps: TrialDeps) {
+    this.#output = config.output ?? standardError;
     this.#server = http.createServer((request, response) => {
       const isBarrier = request.method === "POST" && request.url?.split("?")[0] === "/v1/barrier";
       if (isBarrier) this.barriers++;
@@ -43,7 +47,7 @@ export class TrialMaster {
     const find = findLockDirectories(config.dataDirectory, []);
     const lockDirectories = (): string[] => find().map((path) => join(config.dataDirectory, path));
     this.master = new ChildMaster(
-      { ...config, command, args, cwd, url, lockDirectories, output: standardError },
+      { ...config, command, args, cwd, url, lockDirectories, output: this.#output },
       { ...deps, probe: healthProbe(health, { env: process.env, cwd }) },
     );
   }
@@ -63,7 +67,7 @@ export class TrialMaster {
   async stop(graceMs: number, forceStop: AbortSignal): Promise<void> {
     await this.master.stop({ graceMs, killWithinMs: KILL_MS, forceStop });
     this.#server.close().closeAllConnections();
-    await standardError.flush();
+    await this.#output.flush();
   }
 }
 

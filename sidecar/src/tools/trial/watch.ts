@@ -32,11 +32,16 @@ const TICKS_AFTER_END = 3;
 const HEALTH_PATHS = ["/healthz", "/health"];
 const HEALTH_MS = 1000;
 
-export interface WatchConfig extends Pick<TrialConfig, "command" | "member" | "cluster"> {
+export interface WatchConfig extends Pick<
+  TrialConfig,
+  "command" | "member" | "cluster" | "output"
+> {
   readonly dataDirectory: string;
   /** The user's. */
   readonly exclude: readonly string[];
   readonly stopGraceMs: number;
+  /** The user ends the watch, not a timer. */
+  readonly endsWithEnter: boolean;
 }
 
 export interface WatchDeps extends TrialDeps {
@@ -182,7 +187,9 @@ class Watch {
     await this.#largeFiles.unlisted(this.#activity.writes.files.map(({ path }) => path));
     for (const port of ports) this.#note(`The master listens on ${localAddress(port)}.`);
     if (this.hasTraffic && this.#activity.writes.syncs.reason !== "NoSyncYet")
-      this.#note("Writes are arriving. Continue until you have sent each kind of write.");
+      this.#note(
+        `Writes are arriving. Send each kind of write${this.#config.endsWithEnter ? ", then press Enter" : ""}.`,
+      );
   }
 
   async result(): Promise<Observation> {

@@ -3,7 +3,7 @@ import { dirname, isAbsolute, join, relative, resolve } from "node:path";
 import { checkFoundable, foundCluster } from "../../../runtime/app/founding.ts";
 import { lockDirectory } from "../../../runtime/app/lock-directory.ts";
 import { Scope } from "../../../base/concurrency/scope.ts";
-import { messageOf, MetaMasterError } from "../../../base/errors.ts";
+import { hasCode, messageOf, MetaMasterError } from "../../../base/errors.ts";
 import { fileError } from "../../../base/system/node-file-errors.ts";
 import {
   ConfigInvalid,
@@ -15,14 +15,17 @@ import { checkSyncLibrary, SYNC_LIBRARY } from "../../../runtime/durability/prel
 import { lockHolders } from "../../../runtime/proc/lock-holders.ts";
 import { LocalFolders } from "../../../replica/disk/files/local-folders.ts";
 import { ephemeralPorts } from "../../../runtime/proc/sockets.ts";
+import { clusterName } from "../../trial/cluster-name.ts";
 import { takenPorts } from "../../trial/listeners.ts";
+import { MasterLog } from "../../trial/master-log.ts";
 import { configText, resourceText, type Proposal } from "../../trial/proposal.ts";
 import { proxiesFor, recommend } from "../../trial/recommendation.ts";
 import { databasesIn, survey } from "../../trial/survey.ts";
-import { watchMaster, type EndOfWatch, type Observation } from "../../trial/watch.ts";
+import { watchMaster, type EndOfWatch } from "../../trial/watch.ts";
+import type { Observation, WatchConfig } from "../../trial/watch.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
-import { masterCommand, nextStepsText, observationText } from "../trial-text.ts";
+import { masterCommand, nextStepsText, observationText, verdictText } from "../trial-text.ts";
 import type { RunSignals } from "./run-command.ts";
 import { removeOwn } from "../../../replica/disk/files/own-folders.ts";
 
@@ -47,7 +50,7 @@ export async function initCommand(
 ): Promise<number> {
   const command = masterCommand(words, "metamaster init --data ./data --bucket URL");
   const { system, logger, signal } = context;
-  const { given, config } = givenSettings(context, options);
+  const { given, config } = givenSettings(context, options, command);
   checkSyncLibrary(SYNC_LIBRARY, "metamaster init");
   if (options.printsResource && config.bucket.url.startsWith("file:")) {
     throw new MetaMasterError("UsageInvalid", "A MetaMasterCluster can't use a file:// bucket.", {
@@ -60,22 +63,34 @@ export async function initCommand(
     context.console.note(`${config.bucket.url} is safe to use, and holds no cluster yet.`);
   }
   const end = endOfWatch(context, options, signals);
-  const observation = await watchUnused(context, config, command, end);
-  const proposal = propose(context, config, given, observation);
+  const proposal = await withMasterLog(context, async ({ path, output }) => {
+    const endsWithEnter = options.duration === undefined;
+    context.console.note(`Starting the master, without replication. Its output is in ${path}`);
+    context.console.note(
+      `Send it typical writes for a few seconds${endsWithEnter ? ", then press Enter" : ""}.`,
+    );
+    const observation = await watchUnused(context, config, { command, output, endsWithEnter }, end);
+    return propose(context, config, given, observation);
+  });
+  const { observation, recommendation, proxies } = proposal;
   if (options.printsResource) {
     const container = { command, workingDir: process.cwd(), dataDirectory: config.dataDirectory };
-    context.console.note(observationText(observation, proposal.recommendation));
+    context.console.note(observationText(observation, recommendation));
     context.console.result(undefined, () => resourceText(proposal, container).trimEnd());
+    context.console.note(`\n${verdictText(proposal)}`);
+    context.console.note("Set the image in this resource, and give it to `kubectl apply`.");
     return exitCodes.ok.code;
   }
   const { file } = context.configSource;
   await writeAndFound(context, configText(proposal), end.signal);
-  const { recommendation, proxies } = proposal;
-  context.console.result({ file, observation, recommendation, proxies }, () =>
+  const { cluster, bucket } = config;
+  context.console.result({ file, cluster, observation, recommendation, proxies }, () =>
     [
-      observationText(observation, recommendation),
-      nextStepsText({ file, command, bucket: config.bucket.url, proxies }),
-    ].join("\n\n"),
+      `\n${observationText(observation, recommendation)}\n`,
+      `Wrote ${file}, and founded the cluster ${cluster} in ${bucket.url}.`,
+      verdictText(proposal),
+      nextStepsText({ file, command, proxies }),
+    ].join("\n"),
   );
   return exitCodes.ok.code;
 }
@@ -84,11 +99,13 @@ export async function initCommand(
 function givenSettings(
   { configSource }: CommandContext,
   { data, bucket, set = [] }: InitOptions,
+  command: Command,
 ): { readonly given: Proposal["given"]; readonly config: Config } {
   // In the file a path starts from the file's directory.
   const below = relative(dirname(resolve(configSource.file)), resolve(data));
   const dataDirectory = isAbsolute(data) ? data : below.startsWith("..") ? below : `./${below}`;
-  const base = { cluster: nameOf(bucket), dataDirectory, bucket: { url: bucket } };
+  const cluster = clusterName(command, resolve(data));
+  const base = { cluster, dataDirectory, bucket: { url: bucket } };
   const given = applyOverrides(base, fromFlags(set).overrides);
   if ("bootstrap" in given) {
     throw new MetaMasterError("UsageInvalid", "`metamaster init` takes no `bootstrap` setting.", {
@@ -114,13 +131,6 @@ function citingOptions({ problems }: ConfigInvalid, file: string): ConfigInvalid
     source: problem.source ?? options[problem.path] ?? "--set",
   }));
   return new ConfigInvalid(file, cited);
-}
-
-/** The last part of the URL, as a name that Kubernetes accepts, too. */
-function nameOf(url: string): string {
-  const last = url.split("/").findLast((part) => part !== "") ?? "";
-  const name = last.toLowerCase().replaceAll(/[^a-z0-9]+/g, "-");
-  return /[a-z](.{0,30}[a-z0-9])?/.exec(name)?.[0] ?? "meta";
 }
 
 function checkNewFile(file: string): void {
@@ -154,17 +164,32 @@ function endOfWatch(
   });
   if (duration === undefined) console.onEnter(() => done.abort("Enter"));
   else done.abortAfter(system.clock, duration, () => "--duration");
-  console.note(
-    `Starting the master. Send it typical writes for a few seconds${duration === undefined ? ", then press Enter" : ""}. Nothing is replicated until \`metamaster run\`.`,
-  );
   return { done: done.signal, signal: scope.signal };
+}
+
+/** The file stays only if it may explain a failure. */
+async function withMasterLog<T>(
+  { console }: CommandContext,
+  work: (log: MasterLog) => Promise<T>,
+): Promise<T> {
+  const log = new MasterLog();
+  let lines: string[] = [];
+  try {
+    return await work(log);
+  } catch (error) {
+    if (!hasCode(error, "Interrupted")) lines = log.lastLines();
+    throw error;
+  } finally {
+    if (lines.length === 0) log.remove();
+    else console.note([`The master's output in ${log.path} ends with:`, ...lines].join("\n  "));
+  }
 }
 
 /** Watches the master on a data directory that no member and no other master uses. */
 async function watchUnused(
   context: CommandContext,
   { dataDirectory, member, cluster, exclude, stop }: Config,
-  command: Command,
+  master: Pick<WatchConfig, "command" | "output" | "endsWithEnter">,
   end: EndOfWatch,
 ): Promise<Observation> {
   const { system, logger, console } = context;
@@ -175,7 +200,7 @@ async function watchUnused(
   const lock = await lockDirectory(deps, end.signal);
   try {
     return await watchMaster(
-      { command, member, cluster, dataDirectory, exclude, stopGraceMs: stop.grace },
+      { ...master, member, cluster, dataDirectory, exclude, stopGraceMs: stop.grace },
       { ...system, logger, note: (text) => console.note(text) },
       end,
     );
