@@ -3,6 +3,8 @@ import { cp, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { chart, Helm, root } from "../e2e/chart/helm.ts";
 import { installYaml } from "../e2e/chart/install-yaml.ts";
+import { buildProgram } from "../kubectl/src/program.ts";
+import { pluginCompletion } from "./completions.ts";
 import { sha256Of, VERSION, writeArchive } from "./files.ts";
 import { noticesOf, writeLicenses } from "./licenses.ts";
 
@@ -42,7 +44,14 @@ export async function releasePlugin(out: string, work: string, homepage: string)
   const { inputs } = JSON.parse(parts) as { inputs: object };
   await writeLicenses(folder, noticesOf(root, Object.keys(inputs)));
   const name = `kubectl-metamaster-${VERSION}.tar.gz`;
-  const files = ["kubectl-metamaster", "LICENSE", "THIRD-PARTY-LICENSES"];
+  const completion = pluginCompletion(buildProgram(() => Promise.resolve(), VERSION));
+  await writeFile(join(folder, "kubectl_complete-metamaster"), completion, { mode: 0o755 });
+  const files = [
+    "kubectl-metamaster",
+    "kubectl_complete-metamaster",
+    "LICENSE",
+    "THIRD-PARTY-LICENSES",
+  ];
   await writeArchive(join(out, name), folder, files);
   if (homepage === "") return;
   const values: Readonly<Record<string, string>> = {

@@ -40,7 +40,7 @@ const work = await mkdtemp(join(tmpdir(), "metamaster-release-"));
 try {
   await releaseChart(out, work, values.image);
   await releasePlugin(out, work, values.homepage);
-  await releasePrograms(out, work);
+  await releasePrograms(out, work, values.homepage);
 } finally {
   await rm(work, { recursive: true, force: true, maxRetries: 5 });
 }

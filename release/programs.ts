@@ -4,6 +4,7 @@ import { cp, mkdir, rename, rm, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { root } from "../e2e/chart/helm.ts";
 import { aptInstall, onPath } from "../e2e/tools/apt.ts";
+import { addCompletions, addDocumentation } from "./documentation.ts";
 import { downloadPackage, manifestOf, run, VERSION, writeArchive } from "./files.ts";
 import { glibcNotice, noticesOf, writeLicenses, type Notice } from "./licenses.ts";
 
@@ -33,9 +34,11 @@ interface AppTree {
 }
 
 /** `work` is an empty folder for temporary files. */
-export async function releasePrograms(out: string, work: string): Promise<void> {
+export async function releasePrograms(out: string, work: string, homepage: string): Promise<void> {
   for (const architecture of ARCHITECTURES) await requireCompiler(architecture);
   const trees = await Promise.all(ARCHITECTURES.map((each) => layOut(each, work)));
+  for (const folder of [npmFolder(work), ...ARCHITECTURES.map((each) => tarballFolder(each, work))])
+    await addCommonFiles(folder, homepage);
   await writeNpmPackage(trees, out, work);
   await Promise.all(trees.map((tree) => writeTarball(tree, out, work)));
 }
@@ -92,15 +95,21 @@ async function replaceNativeModules({ cpu }: Architecture, folder: string): Prom
   }
 }
 
-async function addSources(folder: string): Promise<void> {
+const npmFolder = (work: string): string => join(work, "package");
+const tarballFolder = ({ name }: Architecture, work: string): string =>
+  join(work, `metamaster-${VERSION}-linux-${name}`);
+
+async function addCommonFiles(folder: string, homepage: string): Promise<void> {
+  await addDocumentation(folder, homepage);
+  await addCompletions(folder);
   await cp(join(root, "sidecar/native"), join(folder, "src"), { recursive: true });
 }
 
 /** It contains Node.js, so that a restore after a disaster needs nothing else. */
 async function writeTarball(tree: AppTree, out: string, work: string): Promise<void> {
   const { name, cpu, node: integrity } = tree.architecture;
-  const top = `metamaster-${VERSION}-linux-${name}`;
-  const folder = join(work, top);
+  const folder = tarballFolder(tree.architecture, work);
+  const top = basename(folder);
   const node = join(work, `node-${name}`);
   const nodeVersion = manifestOf(root).devDependencies?.["node"];
   await downloadPackage(`node-linux-${cpu}@${nodeVersion}`, integrity, node);
@@ -109,7 +118,6 @@ async function writeTarball(tree: AppTree, out: string, work: string): Promise<v
   await rename(tree.folder, join(folder, "lib/app"));
   await cp(join(root, "release/launcher.sh"), join(folder, "bin/metamaster"));
   await cp(join(root, "release/metamaster.service"), join(folder, "metamaster.service"));
-  await addSources(folder);
   const text = readFileSync(join(node, "LICENSE"), "utf8");
   await writeLicenses(folder, [{ title: `Node.js ${nodeVersion}`, text }, ...tree.notices]);
   await writeArchive(join(out, `${top}.tar.gz`), work, [top]);
@@ -128,7 +136,7 @@ async function writeNpmPackage(
   out: string,
   work: string,
 ): Promise<void> {
-  const folder = join(work, "package");
+  const folder = npmFolder(work);
   for (const tree of trees)
     await cp(tree.folder, join(folder, tree.architecture.cpu), { recursive: true, filter: isOurs });
   const { NOT_BUNDLED } = (await import(join(root, "scripts/bundle.js"))) as {
@@ -151,7 +159,6 @@ async function writeNpmPackage(
   await writeFile(join(folder, "metamaster.js"), `#!/usr/bin/env node\n${launcher}\n`, {
     mode: 0o755,
   });
-  await addSources(folder);
   const notices = trees.flatMap((tree) => tree.notices);
   await writeLicenses(folder, notices);
   await writeArchive(join(out, `metamaster-npm-${VERSION}.tgz`), work, ["package"]);

@@ -51,7 +51,9 @@ test("an encrypted cluster goes back once, and the printed command takes it back
     beta.cli(...undo, "--yes"),
     alpha.cli("restore", "--in-place", "--slot", "9999", "--yes"),
   ]);
-  expect(plan.out).toMatch(/^This returns the cluster test to slot \d+, .*\nNothing was changed\./s);
+  expect(plan.out).toMatch(
+    /^This returns the cluster test to slot \d+, .*\nNothing was changed\./s,
+  );
   expect(plan.out).toContain("Discards: 1 put and 0 deletes.");
   expect(onStandby).toMatchObject({ code: 6, err: expect.stringContaining("Run it on alpha") });
   expect(beyond.err).toContain("TargetNotReached");

@@ -3,6 +3,8 @@ import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import {
   copyFileSync,
+  existsSync,
+  globSync,
   mkdirSync,
   mkdtempSync,
   readdirSync,
@@ -105,6 +107,38 @@ test.each([
   expect(bundled).toContain("commander");
   const licenses = read("THIRD-PARTY-LICENSES");
   expect([...bundled, ...others].filter((name) => !licenses.includes(`== ${name} `))).toEqual([]);
+});
+
+describe.each([...ARCHITECTURES, "npm/lib/node_modules/metamaster"])("%s", (name) => {
+  const folder = join(place, name);
+  const filesOf = (pattern: string): string[] => globSync(pattern, { cwd: folder });
+  const read = (path: string): string => readFileSync(join(folder, path), "utf8");
+  const isMissing = (path: string): boolean => !existsSync(join(folder, path));
+
+  test("has each page that an error, the help or the unit names", () => {
+    const texts = filesOf("{*.service,{lib/app,x64,arm64}/dist/sidecar/app/*.js}").map(read);
+    texts.push(readFileSync(join(place, "plugin/kubectl-metamaster"), "utf8"));
+    const named = texts.flatMap((text) => text.match(/(?<![\w/-])docs\/[\w/-]+\.md/g) ?? []);
+    expect(named).toContain("docs/reference/errors.md");
+    expect(named.filter(isMissing)).toEqual([]);
+  });
+
+  test("has documentation without dead links, and completions", () => {
+    const targets = filesOf("{*.md,{docs,examples}/**/*.md}").flatMap((page) => {
+      const prose = read(page).replaceAll(/```[^]*?```|`[^`]*`/g, "");
+      const links = prose.match(/(?<=\]\()(?![a-z]+:)[^)#\s]+/g) ?? [];
+      return links.map((link) => join(dirname(page), link));
+    });
+    const some = ["CHANGELOG.md", "LICENSE", "docs/images/ui.png", "examples/quickstart.yaml"];
+    expect(targets).toEqual(expect.arrayContaining(some));
+    expect(targets.filter(isMissing)).toEqual([]);
+    expect(read("README.md")).toContain(`(${HOMEPAGE}/blob/v${VERSION}/CONTRIBUTING.md)`);
+    expect(filesOf("docs/{plan.md,.vitepress,package.json,node_modules}")).toEqual([]);
+    const installed = read("docs/guides/install.md").match(
+      /(?<=\/opt\/metamaster\/)completions\/\S+/g,
+    );
+    expect(installed?.toSorted()).toEqual(filesOf("completions/*").toSorted());
+  });
 });
 
 describe.each([
@@ -276,5 +310,10 @@ describe("on a new Kubernetes cluster", () => {
       (error: unknown) => (error as { stdout: string }).stdout,
     );
     expect(printed).toMatch(/^meta in default: /);
+    // The completion of each shell runs this command.
+    const complete = (...words: string[]): Promise<string> =>
+      run("kubectl", ["__complete", "metamaster", ...words], env);
+    expect(await complete("")).toMatch(/^switchover$/m);
+    expect(await complete("status", "-o", "")).toMatch(/^text\njson\n:4\n/);
   });
 });

@@ -15,12 +15,14 @@ import { buildServers } from "../servers/build-servers.ts";
 /** The Debian package of each program. */
 const PACKAGES = {
   chromium: "chromium",
+  fish: "fish",
   ip: "iproute2",
   nft: "nftables",
   openssl: "openssl",
   "musl-gcc": "musl-tools",
   setcap: "libcap2-bin",
   "systemd-analyze": "systemd",
+  zsh: "zsh",
 };
 
 /** One after the other, because they share apt-get. Returns the problems. */
