@@ -100,6 +100,7 @@ function withoutLostHistory(state: ClusterState): ClusterState {
     lastFailover: _failover,
     lastSnapshot: _snapshot,
     lastRebalance: _rebalance,
+    lastUndo: _undo,
     replacement: _replacement,
     successor: _successor,
     ...status

@@ -49,7 +49,7 @@ export const formatErrorCodes = {
     meaning:
       "A later release has written an object, a file or a message in a format that this one does not know.",
     remedy:
-      "Upgrade MetaMaster here at least to the release that wrote it. It is not damaged, so don't delete it.",
+      "Upgrade MetaMaster here at least to the release that wrote it. It is not damaged, so don't delete it, unless another cluster has left it in this prefix.",
   },
   HistoryInvalid: {
     kind: "corrupt",

@@ -1,4 +1,5 @@
 import { MetaMasterError } from "../../base/errors.ts";
+import { sha256Hex } from "../../base/sha256.ts";
 import { writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { WrappedBucket } from "../../bucket/wrapped-bucket.ts";
@@ -90,6 +91,17 @@ test.each([
   await database.put(5);
   await primary.barrier();
   await expectRestorable(35n);
+});
+
+test("a later release's snapshot doesn't keep the primary from repairing a loss", async () => {
+  const start = '{"metamaster":"snapshot","version":2}\n';
+  const key = snapshotKey(primary.writer!.position.slot + 999);
+  world.bucket.poke(key, Buffer.from(`${start}\n${sha256Hex(start)}\n`));
+  await lose(keys(LOG_PREFIX).slice(-2, -1));
+  const repair = watch();
+  await eventually(() => repair.lastLoss?.isRepaired === true);
+  await lose([key]);
+  await expectRestorable(30n);
 });
 
 test("a stray snapshot doesn't keep the primary from repairing a loss", async () => {

@@ -264,7 +264,11 @@ export class BucketRepair {
     signal: AbortSignal,
   ): Promise<void> {
     const { clock, logger } = this.#replica;
-    const isNew = !(await this.#isCovered(lost, shipper, signal));
+    const isNew = !(await this.#isCovered(lost, shipper, signal).catch((error: unknown) => {
+      // A later snapshot proves nothing, and must not keep the loss from being repaired.
+      if (!hasCode(error, "FormatTooNew")) throw error;
+      return false;
+    }));
     const slots = lost.filter(isLogKey).map((key) => slotOfLogKey(key, this.#replica.bucket.url));
     if (isNew) {
       const error = this.#errorFor(lost);

@@ -13,7 +13,7 @@ import { listAll } from "../../replica/restore/backup-store.ts";
 // decide only which run waits (docs/decisions/0045).
 
 const RUN_PREFIX = "runs/";
-const RUN_KEY = /^runs\/(plain|special)-[0-9a-f]{32}(?=(\.alive)?$)/;
+const RUN_KEY = /^runs\/([a-z]+)-[0-9a-f]{32}(?=(\.alive)?$)/;
 const HEARTBEAT_MS = 10_000;
 /** A run that has shown no progress for this time delays no other one. */
 const ACTIVE_MS = 3 * HEARTBEAT_MS;
