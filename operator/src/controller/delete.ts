@@ -63,7 +63,7 @@ export async function continueDeletion(
       return "Waiting for the volumes to be deleted.";
     }
   }
-  // The members create their Lease, and none of them knows whether it is the last one.
+  // The Lease has no owner, and no member knows whether it is the last one.
   await writer.deleteLabeled({
     apiVersion: "coordination.k8s.io/v1",
     kind: "Lease",

@@ -1,18 +1,14 @@
 import type { V1Lease } from "@kubernetes/client-node";
-import {
-  HELD_BY_ANNOTATION,
-  MAY_FOUND_ANNOTATION,
-  MAY_NOT_FOUND,
-} from "../../../api/src/labels.ts";
+import { HELD_BY_ANNOTATION, MAY_FOUND_ANNOTATION } from "../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Manifest } from "../base/object.ts";
 import { namespaceOf, selectorLabels } from "./metadata.ts";
 
 /**
- * A Lease without a holder, which keeps the members from founding a cluster. For the election it is
- * the same as none.
+ * A Lease without a holder, which tells the members whether they may found a cluster. For the
+ * election it is the same as none.
  */
-export function foundingLease(cluster: MetaMasterCluster): Manifest<V1Lease> {
+export function foundingLease(cluster: MetaMasterCluster, permit: string): Manifest<V1Lease> {
   return {
     apiVersion: "coordination.k8s.io/v1",
     kind: "Lease",
@@ -20,7 +16,7 @@ export function foundingLease(cluster: MetaMasterCluster): Manifest<V1Lease> {
       name: cluster.metadata.name,
       namespace: namespaceOf(cluster),
       labels: selectorLabels(cluster),
-      annotations: { [MAY_FOUND_ANNOTATION]: MAY_NOT_FOUND },
+      annotations: { [MAY_FOUND_ANNOTATION]: permit },
     },
   };
 }

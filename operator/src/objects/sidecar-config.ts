@@ -32,6 +32,7 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
     databases: spec.databases,
     exclude: spec.exclude,
     bootstrap: {
+      needsPermit: true,
       type: from === undefined ? bootstrap.type : "New",
       from: from && {
         ...(source && storeSettings(source, "source")),

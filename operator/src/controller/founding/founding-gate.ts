@@ -10,7 +10,7 @@ import { awaitsFounding, hasJoined, isPrefixEmpty } from "../../members/empty-pr
 import { hasSnapshot, type Member } from "../../members/member.ts";
 import { isBound } from "../../objects/claim-template.ts";
 import { foundingLease, permitOf, wasUsed } from "../../objects/founding-lease.ts";
-import { namespaceOf, podName } from "../../objects/metadata.ts";
+import { namespaceOf } from "../../objects/metadata.ts";
 import { inputsOf, offeredRevision, storedRendering } from "../../objects/rendering.ts";
 import { runOf } from "../../objects/stores/cron-jobs.ts";
 import { sourceStore, startsFromOwnBackups } from "../../objects/stores/store-access.ts";
@@ -42,15 +42,20 @@ export class FoundingGate {
   }
 
   /**
-   * Must come before the spec is applied, because members without a Lease found a cluster. A permit
-   * holds only for the spec that it was given for.
+   * Must come before the spec is applied. A permit holds only for the spec that it was given for. A
+   * new resource without backups gets it at once.
    */
   async holdBack({ cluster, members }: Observed): Promise<void> {
-    if (!waitsForPermit({ cluster, members })) return;
+    const { spec, status, metadata } = cluster;
+    const waits = waitsForPermit({ cluster, members });
+    const set = this.#deps.store.get("StatefulSet", metadata.name, namespaceOf(cluster));
+    const isNew = set === undefined && !isHeldBack(spec) && !hasHadPrimary(status);
+    if (!waits && !isNew) return;
     const lease = await this.#lease(cluster);
-    if (lease === undefined) await this.#deps.writer.create(foundingLease(cluster));
-    else if (cluster.status?.observedGeneration !== cluster.metadata.generation)
-      await this.#permit(lease, MAY_NOT_FOUND);
+    const permit = waits ? MAY_NOT_FOUND : foundingPermit(sourceStore(spec));
+    if (lease === undefined) await this.#deps.writer.create(foundingLease(cluster, permit));
+    else if (waits && status?.observedGeneration !== metadata.generation)
+      await this.#permit(lease, permit);
   }
 
   /** Undefined: the bucket has data of the cluster. Never throws. */
@@ -88,6 +93,7 @@ export class FoundingGate {
     const isAllowed = verdict.state === "Allowed";
     const permit = isAllowed ? foundingPermit(sourceStore(cluster.spec)) : MAY_NOT_FOUND;
     if (lease !== undefined) await this.#permit(lease, permit);
+    else if (isAllowed) await this.#deps.writer.create(foundingLease(cluster, permit));
     return verdict;
   }
 
@@ -104,13 +110,10 @@ export class FoundingGate {
       .filter(({ report }) => (report?.halt ?? report?.clusterUid) !== undefined)
       .map(({ name }) => name);
     const empty = members.filter(awaitsFounding).map(({ name }) => name);
-    const desired = Array.from({ length: cluster.spec.replicas }, (_, at) => podName(cluster, at));
-    const expected = new Set([...desired, ...members.map(({ name }) => name)]);
-    // A pod that can't be scheduled has no volume yet, and must not stop a recovery.
+    // A pod that can't be scheduled has no volume yet, and must not stop a recovery. A volume beyond
+    // `replicas` may be that of the last primary.
     const claims = this.#deps.store.listOf("PersistentVolumeClaim", cluster).filter(isBound);
-    const silent = claims
-      .map(podNameOf)
-      .filter((name) => expected.has(name) && ![...empty, ...withData].includes(name));
+    const silent = claims.map(podNameOf).filter((name) => ![...empty, ...withData].includes(name));
     return { withData, silent: silent.toSorted() };
   }
 

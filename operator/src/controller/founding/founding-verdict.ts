@@ -60,7 +60,8 @@ export function foundingVerdict(facts: FoundingFacts): FoundingStatus {
     return status("Pending", [
       `${empty}. The backup is restored once all members report an empty volume`,
       `Waiting for ${silent.join(", ")}`,
-      `If a volume is lost, run: ${discard(cluster, silent)}`,
+      "A volume without a pod answers once spec.replicas includes it",
+      `If a volume is lost or not needed, run: ${discard(cluster, silent)}`,
     ]);
   if (!isUpToDate) {
     const pods = `kubectl delete pod -n ${namespaceOf(cluster)} -l ${CLUSTER_LABEL}=${cluster.metadata.name}`;

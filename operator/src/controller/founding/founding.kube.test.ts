@@ -157,5 +157,5 @@ test.each([
 ])("a resource %s is not held back", async (_what, changes) => {
   await fixture.apply(changes);
   await fixture.untilCondition("Ready", /^False/);
-  expect(await fixture.isGone("lease")).toBe(true);
+  expect(await permit()).toBe("Yes");
 });

@@ -44,9 +44,11 @@ export async function connectBucket(
     const local = await new StateStore(system.fs, folders).read();
     const beforeCreation = async (inner: AbortSignal): Promise<Origin> => {
       const hasData = async (): Promise<boolean> => (await findData(diskOf(wiring))).length > 0;
+      const source = config.bootstrapFrom;
+      // On each pod, so that the operator doesn't take a disk with data for an empty one.
+      if (source?.member !== undefined) await checkNoData(diskOf(wiring), source);
       await checkMayFound({ ...wiring, hasData }, store.retrying.url, inner);
       await check(inner);
-      const source = config.bootstrapFrom;
       return source === undefined ? {} : await originOf(wiring, source, inner);
     };
     const uid = local.found === "state" ? local.state.cluster : undefined;
@@ -121,7 +123,6 @@ async function originOf(
   source: CloneSource,
   signal: AbortSignal,
 ): Promise<Origin> {
-  await checkNoData(diskOf(wiring), source);
   if (source.location !== undefined && wiring.config.location === undefined)
     wiring.logger.warn({}, `${source.url} is encrypted, but the new cluster's bucket is not.`);
   return await usingSource(source, signal, async () => {

@@ -70,3 +70,14 @@ test.each(cells)(
     expect(result).toBe(founds ? "founds" : "waits");
   },
 );
+
+test("a pod of the operator founds no cluster without a Lease", async () => {
+  const file = { file: "f", assignments: [], environment: {} };
+  const { config } = parseConfig(`${BASE}bootstrap: { type: New, needsPermit: true }`, file);
+  const store = { read: leases["no Lease yet"] } as unknown as LeaseStore;
+  const lease = { store } as Wiring["lease"];
+  const deps = { config: layerConfigOf({ config }, "nonce"), lease, hasData: async () => false };
+  await expect(checkMayFound(deps, "url", new AbortController().signal)).rejects.toMatchObject({
+    code: "ClusterNotFounded",
+  });
+});

@@ -140,7 +140,9 @@ export async function checkMayFound(
       { cause: error, hint: "The member tries again." },
     );
   });
-  if (found === undefined || found.record.mayFound === foundingPermit(config.bootstrapFrom)) return;
+  if (found?.record.mayFound === foundingPermit(config.bootstrapFrom)) return;
+  // A Lease may also be missing because it was deleted, or was not restored with the pods.
+  if (found === undefined && config.needsPermit !== true) return;
   throw new MetaMasterError(
     "ClusterNotFounded",
     `${url} holds no cluster, and the Lease ${config.cluster} doesn't allow founding one: this resource has had a cluster, or may have backups.`,

@@ -35,6 +35,8 @@ export interface LayerConfig {
   /** Only for an encrypted cluster. */
   readonly location: ClusterLocation | undefined;
   readonly bootstrapFrom: CloneSource | undefined;
+  /** The setting `bootstrap.needsPermit`. */
+  readonly needsPermit?: boolean | undefined;
   readonly ship: ShipConfig;
   readonly put: PutConfig;
   readonly fetch: FetchConfig;
@@ -58,6 +60,7 @@ export function layerConfigOf(live: Live, nonce: string, pod?: () => PodPlacemen
     member: memberConfigOf(live, nonce, pod),
     location: locationOf(config),
     bootstrapFrom: cloneSourceOf(config),
+    needsPermit: config.bootstrap.needsPermit,
     ship: shipConfigOf(live),
     put: putDefaults,
     fetch: fetchDefaults,

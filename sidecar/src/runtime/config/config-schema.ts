@@ -249,6 +249,9 @@ export const configSchema = z.strictObject({
         ["New", "Adopt"],
       ).optional(),
       from,
+      needsPermit: operatorOnly(
+        boolean("Founds a cluster only if the Lease allows it, and not without one.").optional(),
+      ),
     })
     .prefault({}),
   backup,
