@@ -12,6 +12,9 @@ import { contentFault, listedFault } from "../../replica/verify/object-fault.ts"
 
 /** Each reused object is read once in this time. */
 const CHECK_PERIOD_MS = 7 * 86_400_000;
+/** A run reads a daily run's share, or these bytes if they are more. Later runs read the rest. */
+const CHECK_SPAN_MS = 25 * 3_600_000;
+const CHECK_BYTES = 10e9;
 
 export interface BackupObjectsDeps {
   readonly store: BackupStore;
@@ -51,6 +54,19 @@ export function uploadsAfter(
 /** Ends the key of a table. With the uid, a key of encrypted backups doesn't show the digest. */
 export function tableId({ cluster }: BackupStore, { sha256 }: Content): string {
   return sha256Hex(`${cluster.uid}\n${sha256}`);
+}
+
+/** The span that a run checks in a backup of `bytes`. A time in the future counts as now. */
+export function dueSince(
+  checkedMs: number | undefined,
+  nowMs: number,
+  bytes: number,
+): BackupObjectsConfig["due"] {
+  const lagMs = checkedMs !== undefined && checkedMs < nowMs ? nowMs - checkedMs : 0;
+  // Further whole weeks would read the same objects again.
+  const afterMs = nowMs - Math.min(lagMs, CHECK_PERIOD_MS + (lagMs % CHECK_PERIOD_MS));
+  const spanMs = Math.max(CHECK_SPAN_MS, (CHECK_PERIOD_MS * CHECK_BYTES) / bytes);
+  return { afterMs, untilMs: Math.trunc(Math.min(nowMs, afterMs + spanMs)) };
 }
 
 /** The objects of one run: those of the newest backup, those of killed runs, and new ones. */

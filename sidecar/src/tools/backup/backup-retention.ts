@@ -3,18 +3,28 @@ import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { ListedObject } from "../../bucket/bucket.ts";
 import type { Snapshot } from "../../log/format/snapshot.ts";
-import { backupId, compareBackups, type BackupPosition } from "../../replica/restore/backup-id.ts";
+import {
+  backupId,
+  backupKey,
+  compareBackups,
+  type BackupPosition,
+} from "../../replica/restore/backup-id.ts";
 import { bytesIn, isReadable, partsIn } from "../../replica/restore/backup-store.ts";
-import type { BackupStore, ListedBackup } from "../../replica/restore/backup-store.ts";
+import type {
+  BackupStore,
+  ListedBackup,
+  ListedSnapshot,
+} from "../../replica/restore/backup-store.ts";
 import { listedFault } from "../../replica/verify/object-fault.ts";
 import { uploadsAfter } from "./backup-objects.ts";
-import { endStalledRuns } from "./backup-runs.ts";
+import { endStalledRuns, type RunsCheck } from "./backup-runs.ts";
 
 export const HOUR_MS = 3_600_000;
-const DAY_MS = 24 * HOUR_MS;
+export const DAY_MS = 24 * HOUR_MS;
 /** A restore or a drill of `latest` only reads, so its backup must stay for as long as it takes. */
 const RESTORE_BYTES_PER_MS = 20_000;
 const PARALLEL_DELETES = 8;
+const DELETES_PER_CHECK = 100;
 
 /** How many periods keep their last backup. Periods without a backup don't count. */
 export interface KeepConfig {
@@ -29,7 +39,7 @@ export interface RetentionDeps {
   readonly logger: Logger;
 }
 
-export interface Expiry {
+export interface Expiry extends RunsCheck {
   /** Undefined: no backup expires. */
   readonly keep: KeepConfig | undefined;
   /** Also expire the backups that stay only because they are recent. */
@@ -48,6 +58,18 @@ export interface Freed {
   readonly freedBytes: number;
 }
 
+export interface Swept extends Freed {
+  /** The name or ID of a backup that can't be read. No object is deleted then. */
+  readonly unreadable: string | undefined;
+}
+
+/** What was there before a moment at which no other run had a marker. */
+export interface Survey {
+  readonly objects: ReadonlyMap<string, ListedObject>;
+  readonly newest: ListedSnapshot | undefined;
+  readonly isWanted: (key: string) => boolean;
+}
+
 /** In UTC. Weeks begin on Monday, and 1970 began on a Thursday. */
 const PERIODS: readonly (readonly [keyof KeepConfig, (wallMs: number) => number | string])[] = [
   ["daily", (wallMs) => Math.floor(wallMs / DAY_MS)],
@@ -63,51 +85,91 @@ export async function freeSpace(
   deps: RetentionDeps,
   expiry: Expiry,
   signal: AbortSignal,
-): Promise<Freed | undefined> {
-  const { store, clock, logger } = deps;
-  const { bucket } = store;
+): Promise<Swept | undefined> {
+  const found = await survey(deps, expiry, signal);
+  return found && (await sweep(deps, expiry, found, signal));
+}
+
+/** The first half of `freeSpace`. Runs may begin after it. */
+export async function survey(
+  { store, clock, logger }: RetentionDeps,
+  expiry: Expiry,
+  signal: AbortSignal,
+): Promise<Survey | undefined> {
   const objects = await store.listObjects(signal);
   const isWanted = (await expiry.findWanted?.(signal)) ?? (() => true);
   // A run that begins after the next two steps builds on this backup, or on a later one. A run that
-  // has ended before them is in the listing that follows.
-  const newest = (await store.listSnapshots(signal)).at(-1)?.position;
-  if (!(await endStalledRuns({ bucket, clock, logger }, signal))) return undefined;
+  // has ended before them is in the listing of `sweep`.
+  const newest = (await store.listSnapshots(signal)).at(-1);
+  const isQuiet = await endStalledRuns({ bucket: store.bucket, clock, logger }, expiry, signal);
+  return isQuiet ? { objects, newest, isWanted } : undefined;
+}
+
+/** The second half of `freeSpace`. */
+export async function sweep(
+  { store, clock, logger }: RetentionDeps,
+  expiry: Expiry,
+  { objects, newest, isWanted }: Survey,
+  signal: AbortSignal,
+): Promise<Swept> {
+  const { bucket } = store;
   const backups = await store.list(signal);
   const isKept = retentionOf(backups, expiry, clock);
   const needed = new Set<string>();
-  const expired: string[] = [];
-  let [isNeededKnown, hasComplete] = [true, false];
+  const expired: BackupPosition[] = [];
+  let unreadable: string | undefined;
+  let hasComplete = false;
   for await (const [backup, snapshot] of store.readEach(backups.toReversed(), signal)) {
     const { key, name, position } = backup;
     if (!isReadable(snapshot)) {
       if (snapshot === undefined) continue;
-      isNeededKnown = false;
+      unreadable = position === undefined ? name : backupId(position);
       logger.warn(
         { key },
-        `${snapshot.message} No object is deleted in ${bucket.url} until you repair this backup, or run \`metamaster backup delete ${position === undefined ? name : backupId(position)}\`.`,
+        `${snapshot.message} No object is deleted in ${bucket.url} until you repair this backup, or run \`metamaster backup delete ${unreadable}\`.`,
       );
       continue;
     }
     const stays =
       position === undefined ||
       isKept(backup, position, snapshot) ||
-      compareBackups(position, newest) >= 0 ||
+      compareBackups(position, newest?.position) >= 0 ||
       !hasComplete;
     if (position !== undefined) hasComplete ||= isComplete(snapshot, objects);
     if (stays) for (const part of partsIn(snapshot)) needed.add(part.key);
-    else {
-      await bucket.delete(key, { signal });
-      expired.unshift(backupId(position));
-    }
+    else expired.push(position);
   }
-  const resumable = uploadsAfter(newest);
+  // Recent backups are given up only for the space of their objects.
+  if (unreadable !== undefined && expiry.dropsRecent === true)
+    return { expired: [], freedBytes: 0, unreadable };
+  for (const position of expired) await bucket.delete(backupKey(position), { signal });
+  const resumable = uploadsAfter(newest?.position);
   const unused = [...objects.values()].filter(
-    ({ key }) => isNeededKnown && !needed.has(key) && !(key.startsWith(resumable) && isWanted(key)),
+    ({ key }) => !needed.has(key) && !(key.startsWith(resumable) && isWanted(key)),
   );
-  await eachParallel(unused, PARALLEL_DELETES, signal, ({ key }, inner) =>
-    bucket.delete(key, { signal: inner }),
-  );
-  return { expired, freedBytes: unused.reduce((sum, { size }) => sum + size, 0) };
+  const freedBytes = unreadable === undefined ? await deleteAll(store, unused, newest, signal) : 0;
+  return { expired: expired.map(backupId).toReversed(), freedBytes, unreadable };
+}
+
+/** Stops if a user deletes `newest`, because runs then use the keys of earlier uploads again. */
+async function deleteAll(
+  store: BackupStore,
+  unused: readonly ListedObject[],
+  newest: ListedSnapshot | undefined,
+  signal: AbortSignal,
+): Promise<number> {
+  const isNewest = ({ key, modifiedMs }: ListedObject): boolean =>
+    key === newest?.key && Object.is(modifiedMs, newest.modifiedMs);
+  let bytes = 0;
+  for (let at = 0; at < unused.length; at += DELETES_PER_CHECK) {
+    if (newest !== undefined && !(await store.listSnapshots(signal)).some(isNewest)) break;
+    const some = unused.slice(at, at + DELETES_PER_CHECK);
+    await eachParallel(some, PARALLEL_DELETES, signal, async ({ key, size }, inner) => {
+      await store.bucket.delete(key, { signal: inner });
+      bytes += size;
+    });
+  }
+  return bytes;
 }
 
 export function isComplete(snapshot: Snapshot, listed: ReadonlyMap<string, ListedObject>): boolean {

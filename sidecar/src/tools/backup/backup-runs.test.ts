@@ -7,6 +7,7 @@ import { WrappedBucket } from "../../bucket/wrapped-bucket.ts";
 import { partsOf } from "../../log/format/image.ts";
 import { FaultyBucket } from "../../log/testing/log-harness.ts";
 import { deadline, differences } from "../../replica/testing/replica-world.ts";
+import { dueSince } from "./backup-objects.ts";
 import { withRun, type Run } from "./backup-runs.ts";
 import { BackupWorld, DAY_MS, HOUR_MS, MINUTE_MS } from "./testing/backup-world.ts";
 
@@ -165,12 +166,103 @@ test("a killed run blocks no machine whose clock is behind", async () => {
   const killed = await startRun(new ManualClock());
   const clock = new ManualClock();
   const created = backups.create({ clock });
-  while (clock.monotonicMs() < MINUTE_MS) {
+  while (clock.monotonicMs() < MINUTE_MS / 2) {
     await nextTurn();
     if (clock.sleeping > 0) clock.advance(2000);
   }
   expect((await created).id).toMatch(/^1-/);
   killed.end();
+});
+
+/** It moves only with its own `advance`. */
+function clockAhead(ms: number): ManualClock {
+  const clock = new ManualClock();
+  clock.advance(backups.clock.monotonicMs() + ms);
+  return clock;
+}
+
+test("a machine whose clock is ahead waits for a live run, and doesn't end it", async () => {
+  backups = await BackupWorld.open();
+  await backups.create();
+  const { run, end } = await startRun();
+  const clock = clockAhead(2 * HOUR_MS);
+  await backups.create({ clock, name: "x" });
+  await run.checkMarker(deadline());
+  let outcome: unknown;
+  const settle = (result: unknown): void => void (outcome = result);
+  void backups.create({ clock }).then(settle, settle);
+  const isWaiting = (): boolean => outcome === undefined;
+  while (isWaiting()) {
+    await nextTurn();
+    if (clock.sleeping === 0) continue;
+    await pass(2, run.onProgress);
+    clock.advance(2000);
+  }
+  expect(outcome).toMatchObject({ code: "BackupRunning" });
+  end();
+});
+
+test("backups expire although the next run begins as soon as one ends", async () => {
+  const ids = await openWithBackups(2 * DAY_MS);
+  const target = new WrappedBucket(backups.target, async ({ operation, key }, call, work) => {
+    const result = await work(call);
+    if (operation === "delete" && key.startsWith("runs/"))
+      backups.target.poke(`runs/plain-${"0".repeat(32)}`, Buffer.from("\n"));
+    return result;
+  });
+  expect((await backups.create({ target })).expired).toContain(ids[0]);
+  await backups.expectIntact();
+});
+
+test("a run warns if other runs have prevented expiry for more than a day", async () => {
+  backups = await BackupWorld.open();
+  await backups.create();
+  for (const isOverdue of [false, true]) {
+    backups.clock.advance(DAY_MS);
+    backups.target.poke(`runs/special-${"0".repeat(32)}`, Buffer.from("\n"));
+    await backups.create();
+    expect(backups.logger.has("warn", "has expired since")).toBe(isOverdue);
+  }
+});
+
+test("an expiry deletes no table that a run has resumed after the newest backup was deleted", async () => {
+  backups = await BackupWorld.open();
+  await backups.create();
+  await backups.write({ replace: true });
+  const { id } = await backups.create();
+  backups.clock.advance(HOUR_MS);
+  const target = new FaultyBucket(backups.target);
+  let resumed: Promise<unknown> | undefined;
+  target.gate = async (call, key) => {
+    // The expiry has found no other run, and hasn't read the backups yet.
+    if (call === "list" && key === "names/") await backups.delete(id);
+    // It has read them, and has chosen the tables of the deleted one.
+    else if (target.calls.includes("list names/") && call !== "get")
+      await (resumed ??= backups.create({ verify: true }));
+  };
+  await backups.create({ target });
+  await expectLatestIntact();
+});
+
+test("a run reads no more objects because an earlier one had a clock that was ahead", async () => {
+  backups = await BackupWorld.open();
+  await backups.create({ clock: clockAhead(2 * HOUR_MS) });
+  const target = new FaultyBucket(backups.target);
+  await backups.create({ target });
+  const tables = [...(await latest()).files.values()].filter((file) => file.kind === "table");
+  expect(tables.filter(({ key }) => target.calls.includes(`get ${key}`))).toEqual([]);
+});
+
+test("after a long pause, several runs share the check of a large backup", async () => {
+  backups = await BackupWorld.open();
+  const nowMs = backups.clock.wallMs();
+  const hours: number[] = [];
+  for (let checkedMs = nowMs - 700 * DAY_MS; checkedMs < nowMs;) {
+    const { afterMs, untilMs } = dueSince(checkedMs, nowMs, 1e12);
+    hours.push((untilMs - afterMs) / HOUR_MS);
+    checkedMs = untilMs;
+  }
+  expect(hours).toEqual([25, 25, 25, 25, 25, 25, 18]);
 });
 
 test("a lost newest backup is reported, and the next run replaces it", async () => {
@@ -231,6 +323,24 @@ test("a store that stays full keeps the newest backup, the names and what `keep`
   await expect(run).rejects.toMatchObject({ code: "BucketFull" });
   expect(await backups.ids()).toEqual([ids[0], ids[3]]);
   await backups.expectIntact();
+});
+
+test("a full store keeps its recent backups while one can't be read, and the error names it", async () => {
+  const ids = await openWithBackups(MINUTE_MS);
+  backups.rot(backups.keys("snapshots/")[0]!);
+  await expect(backups.create({ target: withQuota(0) })).rejects.toMatchObject({
+    code: "BucketFull",
+    hint: expect.stringContaining(`metamaster backup delete ${ids[0]}`),
+  });
+  expect(await backups.ids()).toEqual(ids);
+});
+
+test("a killed run doesn't keep a store full, although no write shows the store's time", async () => {
+  await openWithBackups(MINUTE_MS);
+  backups.target.poke(`runs/plain-${"0".repeat(32)}`, Buffer.from("\n"));
+  backups.clock.advance(6 * MINUTE_MS);
+  await backups.create({ target: withQuota(storedBytes()) });
+  expect(backups.keys("runs/")).toEqual([]);
 });
 
 test("a run in a full store deletes the uploads of failed runs that no backup will need", async () => {

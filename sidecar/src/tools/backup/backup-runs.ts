@@ -10,7 +10,8 @@ import { listAll } from "../../replica/restore/backup-store.ts";
 
 // Each run has a marker in the prefix, and no object is deleted while a marker exists. The marker
 // of a run that makes no progress is deleted first, and that run then stores no backup. So times
-// decide only which run waits (docs/decisions/0045).
+// decide only which run waits (docs/decisions/0045). They are the store's, because a machine's clock
+// may be wrong.
 
 const RUN_PREFIX = "runs/";
 const RUN_KEY = /^runs\/([a-z]+)-[0-9a-f]{32}(?=(\.alive)?$)/;
@@ -36,6 +37,8 @@ export interface RunsDeps {
 }
 
 export interface Run {
+  /** The key of its marker. */
+  readonly key: string;
   /** Call it whenever a request has succeeded. */
   readonly onProgress: () => void;
   /** Throws `BackupTooSlow` if the marker is gone, because objects may be deleted then. */
@@ -50,8 +53,8 @@ export async function withRun<T>(
   work: (run: Run, signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
   const { bucket, clock, logger, random } = deps;
-  if (kind === "plain") await waitForTurn(deps, signal);
   const key = `${RUN_PREFIX}${kind}-${Buffer.from(random.bytes(16)).toString("hex")}`;
+  if (kind === "plain") await waitForTurn(deps, key, signal);
   // Never written again, so that a deletion is final.
   await bucket.putIfAbsent(key, MARKER, { signal });
   let [steps, shown, watched] = [0, 0, 0];
@@ -65,6 +68,7 @@ export async function withRun<T>(
     }
   })();
   const run: Run = {
+    key,
     onProgress: () => void steps++,
     checkMarker: async (inner) => {
       if ((await bucket.head(key, { signal: inner })) === undefined) throw givenUp(bucket, key);
@@ -86,40 +90,64 @@ export async function withRun<T>(
   }
 }
 
+export interface RunsCheck {
+  /** The marker of the caller, whose backup is complete. */
+  readonly own?: string;
+  /** A full store accepts no write that would show its time, so this machine's time counts. */
+  readonly isFull?: boolean;
+}
+
 /** Deletes the markers of stalled and killed runs. True if no other run has a marker. */
 export async function endStalledRuns(
   { bucket, clock }: RunsDeps,
+  { own, isFull = false }: RunsCheck,
   signal: AbortSignal,
 ): Promise<boolean> {
+  const runs = await listRuns(bucket, signal);
+  const nowMs = isFull ? clock.wallMs() : lastAliveMs(runs);
   let isQuiet = true;
-  for (const [key, { keys, aliveMs }] of await listRuns(bucket, signal)) {
-    if (clock.wallMs() - aliveMs > STALLED_MS)
+  for (const [key, { keys, aliveMs }] of runs) {
+    if (key === own) continue;
+    if (nowMs - aliveMs > STALLED_MS)
       for (const each of keys) await bucket.delete(each, { signal });
     else if (keys.includes(key)) isQuiet = false;
   }
   return isQuiet;
 }
 
-async function waitForTurn({ bucket, clock }: RunsDeps, signal: AbortSignal): Promise<void> {
-  const endMs = clock.monotonicMs() + WAIT_MS_MAX;
-  for (let first: Map<string, ListedRun> | undefined; ; await clock.sleep(POLL_MS, signal)) {
-    const runs = await listRuns(bucket, signal);
-    const before = (first ??= runs);
-    const active = [...runs].filter(
+async function waitForTurn(
+  { bucket, clock }: RunsDeps,
+  own: string,
+  signal: AbortSignal,
+): Promise<void> {
+  let runs = await listRuns(bucket, signal);
+  const hasPlainRun = (afterMs: number): boolean =>
+    [...runs].some(
       ([key, { keys, aliveMs }]) =>
-        key.startsWith(`${RUN_PREFIX}plain`) &&
-        keys.includes(key) &&
-        clock.wallMs() - aliveMs < ACTIVE_MS,
+        key.startsWith(`${RUN_PREFIX}plain`) && keys.includes(key) && aliveMs > afterMs,
     );
-    if (active.length === 0) return;
-    if (clock.monotonicMs() < endMs) continue;
-    // If this machine's clock is behind, a killed run seems active.
-    if (active.every(([key, { aliveMs }]) => before.get(key)?.aliveMs === aliveMs)) return;
-    throw new MetaMasterError(
-      "BackupRunning",
-      `Another run is still copying to ${bucket.url} after a minute, so this one made no backup.`,
-    );
+  if (!hasPlainRun(-Infinity)) return;
+  // This shows the store's time. Without a marker it blocks no other run.
+  await bucket.put(`${own}.alive`, bytesSource(MARKER), { signal });
+  runs = await listRuns(bucket, signal);
+  const [storeMs, startMs] = [lastAliveMs(runs), clock.monotonicMs()];
+  await bucket.delete(`${own}.alive`, { signal });
+  for (let waitedMs = 0; hasPlainRun(storeMs + waitedMs - ACTIVE_MS);) {
+    if (waitedMs >= WAIT_MS_MAX) {
+      throw new MetaMasterError(
+        "BackupRunning",
+        `Another run is still copying to ${bucket.url} after a minute, so this one made no backup.`,
+      );
+    }
+    await clock.sleep(POLL_MS, signal);
+    waitedMs = clock.monotonicMs() - startMs;
+    runs = await listRuns(bucket, signal);
   }
+}
+
+/** The store's clock has reached at least this time. */
+function lastAliveMs(runs: ReadonlyMap<string, ListedRun>): number {
+  return Math.max(...[...runs.values()].map(({ aliveMs }) => aliveMs));
 }
 
 interface ListedRun {

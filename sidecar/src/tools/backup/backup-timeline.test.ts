@@ -109,7 +109,9 @@ test("a recovered cluster is refused if the earlier one has made a backup since"
   const recovered = await recover();
   await old.write();
   const { id } = await old.create();
-  await expect(recovered.create()).rejects.toMatchObject(REFUSED);
+  const hint = expect.stringMatching(/^To keep .* new prefix .* recover again, which discards/);
+  await expect(recovered.create()).rejects.toMatchObject({ ...REFUSED, hint });
+  await recovered.create({ target: old.newBucket() });
   await old.delete(id);
   // This one has no newer writes.
   await old.create({ slot, name: "again" });

@@ -31,7 +31,7 @@ export class BackupTimeline {
     if (compareBackups(newest, parseBackupId(after)) <= 0) return;
     throw this.#refused(
       `has got the backup ${id} since this cluster was recovered from it. The earlier cluster may still run, and has writes that this one lacks`,
-      `If this cluster is only a copy, give it another \`backup.bucket.url\`. Otherwise stop the earlier cluster, and recover again. To give up its writes instead, delete the backups${after === undefined ? "" : ` after ${after}`} with \`metamaster backup delete\`.`,
+      `To keep the backups of both, give this cluster a new prefix in \`backup.bucket.url\`. Or stop the earlier cluster and choose one: delete the backups${after === undefined ? "" : ` after ${after}`} with \`metamaster backup delete\`, which gives up their writes, or recover again, which discards all writes of this cluster.`,
     );
   }
 

@@ -6,7 +6,8 @@ import { trackedObjectsOf } from "../../log/format/image.ts";
 import { claimBackups, type BackupPrefix } from "../../replica/restore/backup-prefix.ts";
 import { BackupStore, NAME_PREFIX } from "../../replica/restore/backup-store.ts";
 import { tableId } from "./backup-objects.ts";
-import { freeSpace, HOUR_MS, type Freed, type KeepConfig } from "./backup-retention.ts";
+import { DAY_MS, freeSpace, HOUR_MS, survey, sweep } from "./backup-retention.ts";
+import type { Freed, KeepConfig, Survey } from "./backup-retention.ts";
 import { withRun, type Run } from "./backup-runs.ts";
 import { imageToCopy, type BackupSource } from "./backup-source.ts";
 import { findStart, nameTaken, storeBackup } from "./store-backup.ts";
@@ -43,28 +44,29 @@ export async function createBackup(
   if (name !== undefined && (await bucket.head(NAME_PREFIX + name, { signal })) !== undefined)
     throw nameTaken(store, name);
   const kind = name === undefined && slot === undefined && !verify ? "plain" : "special";
-  const all: (Freed | undefined)[] = [];
+  const all: Freed[] = [];
   // Recent backups are given up only if the expired ones don't make enough room.
   const steps = [false, true];
-  let stored: StoredBackup | undefined;
-  while (stored === undefined) {
+  let done: { stored: StoredBackup; found: Survey | undefined } | undefined;
+  while (done === undefined) {
     try {
-      stored = await withRun({ bucket, clock, logger, random }, kind, signal, (run, inner) =>
-        storeBackup(watched(deps, run), request, run, inner),
-      );
+      done = await withRun({ bucket, clock, logger, random }, kind, signal, async (run, inner) => {
+        const inRun = watched(deps, run);
+        const stored = await storeBackup(inRun, request, run, inner);
+        // A run that waits for this one creates its marker as soon as this one's is gone.
+        const found = await surveyHourly(inRun, run, inner).catch(notExpired(stored));
+        return { stored, found };
+      });
     } catch (error) {
       if (!hasCode(error, "BucketFull")) throw error;
       all.push(await makeRoom(deps, { keep, steps, error }, signal));
     }
   }
-  const { id } = stored;
-  all.push(
-    await expireHourly(deps, keep, signal).catch((error: unknown) => {
-      throw notExpired(error, id);
-    }),
-  );
-  const expired = all.flatMap((each) => each?.expired ?? []);
-  const freedBytes = all.reduce((sum, each) => sum + (each?.freedBytes ?? 0), 0);
+  const { stored, found } = done;
+  if (found !== undefined)
+    all.push(await expire(deps, keep, found, signal).catch(notExpired(stored)));
+  const expired = all.flatMap((each) => each.expired);
+  const freedBytes = all.reduce((sum, each) => sum + each.freedBytes, 0);
   return { ...stored, expired, freedBytes };
 }
 
@@ -83,15 +85,19 @@ async function makeRoom(
     const ids = new Set(tables.map((table) => tableId(store, table)));
     return (key) => ids.has(key.slice(key.lastIndexOf("-") + 1));
   };
-  let hint =
+  let obstacle = "";
+  const hint =
     "Give the store more space, lower `backup.keep`, or delete backups with `metamaster backup delete`.";
   for (let dropsRecent; (dropsRecent = steps.shift()) !== undefined;) {
-    const expiry = { keep, dropsRecent, findWanted };
+    const expiry = { keep, dropsRecent, findWanted, isFull: true };
     const freed = await freeSpace({ store, clock, logger }, expiry, signal);
     if (freed === undefined) {
-      hint = `No space can be freed while another run is in progress, or for 5 minutes after one was killed. ${hint}`;
+      obstacle =
+        "No space can be freed while another run is in progress, or for 5 minutes after one was killed. ";
       break;
     }
+    if (freed.unreadable !== undefined)
+      obstacle = `No space can be freed while the backup ${freed.unreadable} can't be read. Repair it, or run \`metamaster backup delete ${freed.unreadable}\`. `;
     if (freed.expired.length === 0 && freed.freedBytes === 0) continue;
     const which = dropsRecent
       ? "recent backups that `backup.keep` doesn't keep"
@@ -102,20 +108,41 @@ async function makeRoom(
   }
   throw new MetaMasterError(error.code, `No backup was made. ${error.message}`, {
     cause: error,
-    hint,
+    hint: obstacle + hint,
   });
 }
 
-/** It reads every backup, so only the first run of each hour does it. */
-async function expireHourly(
+function hourOf(wallMs: number): string {
+  return new Date(Math.floor(wallMs / HOUR_MS) * HOUR_MS).toISOString();
+}
+
+/** An expiry reads every backup, so only the first run of each hour does it. */
+async function surveyHourly(
+  { store, replica: { clock, logger } }: StoreDeps,
+  run: Run,
+  signal: AbortSignal,
+): Promise<Survey | undefined> {
+  const hour = hourOf(clock.wallMs());
+  const last = await store.readLine(EXPIRED_KEY, signal);
+  if (last === hour) return undefined;
+  const found = await survey({ store, clock, logger }, { keep: undefined, own: run.key }, signal);
+  if (found === undefined && Date.parse(hour) - Date.parse(last ?? "") > DAY_MS) {
+    logger.warn(
+      {},
+      `No backup in ${store.bucket.url} has expired since ${last}, because other runs were in progress. Check that runs with options don't overlap all the time.`,
+    );
+  }
+  return found;
+}
+
+async function expire(
   { store, replica: { clock, logger } }: StoreDeps,
   keep: KeepConfig,
+  found: Survey,
   signal: AbortSignal,
-): Promise<Freed | undefined> {
-  const hour = new Date(Math.floor(clock.wallMs() / HOUR_MS) * HOUR_MS).toISOString();
-  if ((await store.readLine(EXPIRED_KEY, signal)) === hour) return undefined;
-  const freed = await freeSpace({ store, clock, logger }, { keep }, signal);
-  if (freed === undefined) return undefined;
+): Promise<Freed> {
+  const hour = hourOf(clock.wallMs());
+  const freed = await sweep({ store, clock, logger }, { keep }, found, signal);
   try {
     await store.bucket.put(EXPIRED_KEY, bytesSource(Buffer.from(`${hour}\n`)), { signal });
   } catch (error) {
@@ -149,8 +176,10 @@ function watched(deps: StoreDeps, { onProgress }: Run): StoreDeps {
   };
 }
 
-function notExpired(error: unknown, id: string): unknown {
-  if (!(error instanceof MetaMasterError)) return error;
-  const message = `The backup ${id} is complete, but the expired ones were not deleted. ${error.message}`;
-  return new MetaMasterError(error.code, message, { cause: error, hint: error.hint });
+function notExpired({ id }: StoredBackup): (error: unknown) => never {
+  return (error) => {
+    if (!(error instanceof MetaMasterError)) throw error;
+    const message = `The backup ${id} is complete, but the expired ones were not deleted. ${error.message}`;
+    throw new MetaMasterError(error.code, message, { cause: error, hint: error.hint });
+  };
 }

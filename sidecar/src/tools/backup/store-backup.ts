@@ -9,11 +9,11 @@ import { backupId, backupKey, compareBackups } from "../../replica/restore/backu
 import type { BackupPosition } from "../../replica/restore/backup-id.ts";
 import { removeBackup } from "./delete-backup.ts";
 import { isReadable, LAST_RUN_KEY, NAME_PREFIX } from "../../replica/restore/backup-store.ts";
-import { partsIn, type BackupStore } from "../../replica/restore/backup-store.ts";
+import { bytesIn, partsIn, type BackupStore } from "../../replica/restore/backup-store.ts";
 import type { BackupSummary, ListedSnapshot } from "../../replica/restore/backup-store.ts";
 import { contentFault } from "../../replica/verify/object-fault.ts";
-import { BackupObjects } from "./backup-objects.ts";
-import { HOUR_MS, isComplete } from "./backup-retention.ts";
+import { BackupObjects, dueSince } from "./backup-objects.ts";
+import { isComplete } from "./backup-retention.ts";
 import type { Run } from "./backup-runs.ts";
 import { checkInLog, imageToCopy, otherLog, timeOf, type BackupSource } from "./backup-source.ts";
 import { BackupTimeline } from "./backup-timeline.ts";
@@ -92,7 +92,8 @@ export async function storeBackup(
     const lost = `The backup ${backupId(lastRun.newest)} in ${store.bucket.url} is lost.`;
     logger.warn({}, `${lost} Check that no lifecycle rule or other program changes the prefix.`);
   }
-  const due = dueSince(lastRun?.checkedMs ?? base?.modifiedMs, clock.wallMs());
+  const baseBytes = base?.image === undefined ? 0 : bytesIn(base.image);
+  const due = dueSince(lastRun?.checkedMs ?? base?.modifiedMs, clock.wallMs(), baseBytes);
   const config = { base, due, verify, resumes: slot === undefined };
   const objects = await BackupObjects.open(config, { store, random, logger }, signal);
   const snapshot = await copy({ ...deps, objects }, request, start, signal);
@@ -123,13 +124,6 @@ export async function storeBackup(
     reusedBytes: objects.reusedBytes(snapshot),
     repaired: objects.repaired,
   };
-}
-
-/** The clocks of two machines may differ a little. After a larger step back all objects are due. */
-function dueSince(checkedMs: number | undefined, nowMs: number) {
-  const isKnown = checkedMs !== undefined && checkedMs < nowMs + HOUR_MS;
-  const afterMs = isKnown ? checkedMs : -Infinity;
-  return { afterMs, untilMs: Math.max(afterMs, Math.trunc(nowMs), 0) };
 }
 
 async function copy(
