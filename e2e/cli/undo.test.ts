@@ -2,6 +2,9 @@ import { randomBytes } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
+import { FaultProxy } from "../servers/fault-proxy.ts";
+import { StoreServer } from "../servers/server.ts";
+import { newBucket } from "../servers/stores.ts";
 import { ALL_TESTS } from "../tools/all-tests.ts";
 import { freePort } from "../tools/free-port.ts";
 import { until } from "../tools/wait.ts";
@@ -155,6 +158,49 @@ test("a cluster goes back to the backup of a lost cluster that had other keys", 
   expect(await listKeys(await beta.masterUrl())).toEqual(["lost", "lost-in-wal"]);
   expect([alpha, beta].filter(hasQuarantine)).toEqual([]);
 });
+
+if (ALL_TESTS)
+  test("a backup whose slot is trimmed comes back, in a download that outlasts --timeout", async () => {
+    const server = await StoreServer.start("versitygw");
+    cluster.endsWithTest({ end: () => server.stop() });
+    const proxy = await FaultProxy.start(server.port);
+    cluster.endsWithTest({ end: () => proxy.stop() });
+    const store = { url: (await newBucket(server)).url, endpoint: proxy.endpoint };
+    mkdirSync(join(cluster.root, "backups"));
+    const more = [
+      `backup: { bucket: { url: "file://${cluster.root}/backups" } }`,
+      "retention: { window: 0s, snapshots: 1, gracePeriod: 1s }",
+    ].join("\n");
+    const alpha = await cluster.start("alpha", "Primary", { store, more, lease: "30s" });
+    const paths = Array.from({ length: 32 }, (_, index) => join(alpha.data, `extra-${index}`));
+    const good = randomBytes(300_000);
+    for (const path of paths) writeFileSync(path, path === paths[0] ? good : randomBytes(300_000));
+    await put(await alpha.masterUrl(), "kept", "1");
+    await alpha.cli("checkpoint");
+    const slot = await durableSlot(alpha);
+    expect(await alpha.cli("backup", "create")).toMatchObject({ code: 0 });
+    for (const path of paths) rmSync(path);
+    await put(await alpha.masterUrl(), "mistake", "1");
+    await alpha.stop();
+    alpha.startKeyValueMaster();
+    await put(await alpha.masterUrl(), "later", "1");
+    await until("the slot has left the retention", async () => {
+      await alpha.cli("checkpoint");
+      return (await alpha.cli("restore", "--in-place", "--slot", slot)).err.includes(
+        "TargetTooOld",
+      );
+    });
+
+    await proxy.set({ kind: "slow", bytesPerSecond: 100_000 });
+    const done = alpha.cli("restore", "--in-place", "--backup=latest", "--yes", "--timeout=15s");
+    await alpha.untilLogs(/Restoring the cluster in place/, { timeoutMs: 150_000 });
+    await proxy.set({ kind: "none" });
+    expect(await done).toMatchObject({ code: 0, err: expect.stringMatching(/target: .* of 9/) });
+    expect(await listKeys(await alpha.masterUrl())).toEqual(["kept"]);
+    expect(readFileSync(paths[0]!).equals(good)).toBe(true);
+    expect(await alpha.cli("backup", "create")).toMatchObject({ code: 0 });
+    expect(await alpha.cli("backup", "verify")).toMatchObject({ code: 0 });
+  });
 
 if (ALL_TESTS)
   test("a single member goes back although its master fails at every start", async () => {
