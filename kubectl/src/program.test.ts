@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { withOptionsLast } from "./program.ts";
+import { buildProgram, withOptionsLast } from "./program.ts";
 
 test.each([
   ["-n default status meta", "status -n default meta"],
@@ -12,4 +12,14 @@ test.each([
   ["", ""],
 ])("kubectl's options may stand before the command: %s", (text, expected) => {
   expect(withOptionsLast(text.split(" ")).join(" ")).toBe(expected);
+});
+
+test("`latest` shows the plan of a restore, but is refused with --yes", async () => {
+  const program = buildProgram(async () => undefined, "0");
+  for (const command of program.commands) command.configureOutput({ writeErr: () => undefined });
+  const words = ["restore", "meta", "--in-place", "--backup", "latest"];
+  await program.parseAsync(words, { from: "user" });
+  await expect(program.parseAsync([...words, "--yes"], { from: "user" })).rejects.toThrow(
+    "--yes needs the name or ID",
+  );
 });

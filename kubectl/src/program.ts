@@ -4,6 +4,7 @@ import { addChanges as addChangeStream } from "../../sidecar/src/tools/cli/chang
 import {
   backupName,
   backupSelector,
+  LATEST_WITH_YES,
   moment,
   sinceOption,
   TIME_TEXT,
@@ -215,6 +216,7 @@ function addRestore(program: Command, invoke: Invoke): void {
     .action((name: string, options: CommonOptions & UndoOptions, restore: Command) => {
       if ((options.slot ?? options.time ?? options.backup) === undefined)
         restore.error("error: give --slot, --time or --backup");
+      if (options.backup === "latest" && options.yes === true) restore.error(LATEST_WITH_YES);
       return invoke(options, (context) => undoCommand(context, name, options));
     });
 }

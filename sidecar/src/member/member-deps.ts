@@ -95,6 +95,8 @@ export interface Replication {
     input: Omit<UndoInput, "target">,
     signal: AbortSignal,
   ) => Promise<PreparedUndo>;
+  /** Removes what an interrupted `prepareUndo` has left. Never rejects. */
+  readonly discardUndo: () => Promise<void>;
 }
 
 export interface ShipperInput {

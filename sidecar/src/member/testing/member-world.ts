@@ -144,6 +144,7 @@ export class Machine {
         this.disk.ownEpoch = epoch;
         return { ...image, position, epoch };
       },
+      discardUndo: async () => undefined,
       prepareUndo: () => Promise.reject(new Error("This model has no undo.")),
       checkBeforeRestart: async () => undefined,
       suspectDamage: (reason) => void this.disk.suspicions.push(reason),

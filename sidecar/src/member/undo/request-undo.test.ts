@@ -34,7 +34,8 @@ async function start(...names: string[]): Promise<Machine[]> {
         discard: async () => void events.push("discard"),
       };
     };
-    machine.start({ failover }, { prepareUndo });
+    const discardUndo = async (): Promise<void> => void events.push("discard part");
+    machine.start({ failover }, { prepareUndo, discardUndo });
     await world.until(() => machine.role === (name === names[0] ? "Primary" : "Standby"));
   }
   return [...world.machines.values()];
@@ -46,10 +47,10 @@ function failEverywhere(): void {
 }
 
 /** With the epoch that the command would plan. */
-function ask({ member }: Machine): Promise<unknown> {
+function ask({ member }: Machine, slot = 1, signal = never): Promise<unknown> {
   const { epoch, kind } = world.log.entries.at(-1)!.header;
-  const request = { slot: 1, epoch: epoch + (kind === "release" ? 1 : 0) };
-  return world.settle(member.undo(request, never), 2 * DOWNLOAD_MS);
+  const request = { slot, epoch: epoch + (kind === "release" ? 1 : 0) };
+  return world.settle(member.undo(request, signal), 2 * DOWNLOAD_MS);
 }
 
 async function askUntilDone(machine: Machine): Promise<void> {
@@ -96,4 +97,23 @@ test("a download that no request asks for again is removed", async () => {
   await expect(ask(a!)).rejects.toMatchObject({ code: "UndoRefused" });
   expect(events).toEqual(["download"]);
   await world.until(() => events.includes("discard"), 700_000);
+});
+
+test("a request with another target finds the files of the kept download", async () => {
+  const [a] = await start("a", "b");
+  failEverywhere();
+  await expect(ask(a!)).rejects.toMatchObject({ code: "UndoRefused" });
+  await world.pass(1000);
+  await ask(a!, 2).catch(() => undefined);
+  expect(events.slice(0, 2)).toEqual(["download", "download"]);
+});
+
+test("an interrupted download is removed only after ten minutes", async () => {
+  const [a] = await start("a");
+  const command = new AbortController();
+  a!.clock.after(1000, () => command.abort(new Error("Ctrl-C")));
+  await expect(ask(a!, 1, command.signal)).rejects.toThrow("Ctrl-C");
+  await world.pass(590_000);
+  expect(events).toEqual(["download"]);
+  await world.until(() => events.includes("discard part"), 20_000);
 });

@@ -36,6 +36,7 @@ export async function requestUndo(
       const current = imageToDownloadFor(facts, request);
       return replication.prepareUndo(request, { current, onProgress }, inner);
     },
+    discard: replication.discardUndo,
     untilAble: async (inner) => {
       while (chanceOf(facts) === undefined) await facts.deps.clock.sleep(POLL_MS, inner);
     },

@@ -26,6 +26,8 @@ export interface UndoSteps {
     onProgress: (download: UndoDownload) => void,
     signal: AbortSignal,
   ): Promise<PreparedUndo>;
+  /** Removes what a failed download has left. Never rejects. */
+  readonly discard: () => Promise<void>;
   /** Resolves when this member leads or may claim. */
   untilAble(signal: AbortSignal): Promise<void>;
   /** Throws unless a term of this member can take the request now. */
@@ -47,7 +49,9 @@ export class UndoRequests {
   #scope: Scope | undefined;
   #waiting: PendingUndo | undefined;
   #running: { readonly request: UndoRequest; readonly work: Promise<UndoResult> } | undefined;
-  #kept: (Omit<PendingUndo, "result"> & { readonly timer: Timer }) | undefined;
+  #kept: Omit<PendingUndo, "result"> | undefined;
+  /** Removes the files of the last download, complete or not. */
+  #expiry: Timer | undefined;
   /** All downloads use one folder. */
   #discarded: Promise<void> | undefined;
 
@@ -128,9 +132,9 @@ export class UndoRequests {
       steps.onWaiting();
       return await result.promise;
     } catch (error) {
-      if (hasCode(error, "NotPrimary", "UndoRefused")) {
-        const timer = this.#clock.after(KEPT_MS, () => this.#discardKept());
-        this.#kept = { request, prepared, timer };
+      if (error === signal.reason || hasCode(error, "NotPrimary", "UndoRefused", "TargetTooOld")) {
+        this.#kept = { request, prepared };
+        this.#discardLater(() => prepared.discard());
       }
       throw error;
     } finally {
@@ -144,27 +148,28 @@ export class UndoRequests {
     steps: UndoSteps,
     signal: AbortSignal,
   ): Promise<PreparedUndo> {
-    const kept = this.hasDownloaded(request) ? this.#takeKept() : undefined;
+    const kept = this.hasDownloaded(request) ? this.#kept?.prepared : undefined;
+    this.#kept = undefined;
+    this.#expiry?.cancel();
     if (kept !== undefined) return kept;
-    this.#discardKept();
+    // Another request may need the same tables. The download removes the others.
     this.download = { doneBytes: 0, totalBytes: 0 };
     try {
       await this.#discarded;
       return await steps.download((download) => (this.download &&= download), signal);
+    } catch (error) {
+      this.#discardLater(steps.discard);
+      throw error;
     } finally {
       this.download = undefined;
     }
   }
 
-  #takeKept(): PreparedUndo | undefined {
-    const kept = this.#kept;
-    this.#kept = undefined;
-    kept?.timer.cancel();
-    return kept?.prepared;
-  }
-
-  #discardKept(): void {
-    this.#discarded = this.#takeKept()?.discard() ?? this.#discarded;
+  #discardLater(discard: () => Promise<void>): void {
+    this.#expiry = this.#clock.after(KEPT_MS, () => {
+      this.#kept = undefined;
+      this.#discarded = discard();
+    });
   }
 }
 

@@ -1,4 +1,4 @@
-import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { overriding } from "../../../sim/bugs/patching.ts";
 import { NO_BLOCKS } from "../../log/format/chunks.ts";
@@ -153,4 +153,28 @@ test("a chunk with more patches than one operation can hold goes back too", asyn
   const standby = world.member("b");
   await standby.follow();
   expect([...((await standby.disk()).get(file.file) ?? [])]).toEqual([...content]);
+});
+
+test("the tables of an interrupted download need no bucket and no room again, and others go", async () => {
+  const command = new AbortController();
+  const onProgress = ({ doneBytes }: { doneBytes: number }): void => {
+    if (doneBytes === 0) return;
+    command.abort(new Error("Ctrl-C"));
+    throw command.signal.reason;
+  };
+  const input = { target: { kind: "slot", slot }, current: await end(), onProgress } as const;
+  const deps = { ...member.deps, bodyBytesMax: 2200 };
+  const needed = async (): Promise<number> => {
+    const fs = overriding(member.fs, { space: async () => ({ freeBytes: 0, sizeBytes: 9 }) });
+    const full = { ...deps, replica: { ...deps.replica, fs } };
+    return await prepareUndo(full, input, deadline()).catch((error) => error.details.needed);
+  };
+  const neededFirst = await needed();
+  await expect(prepareUndo(deps, input, command.signal)).rejects.toThrow("Ctrl-C");
+  const incoming = `${member.replica.folders.undo}/.metamaster/incoming`;
+  writeFileSync(`${incoming}/${"0".repeat(64)}`, "of another target");
+  await world.bucket.delete(oldTable, {});
+  await prepare(slot);
+  expect(readdirSync(incoming)).toHaveLength(1);
+  expect(await needed()).toBeLessThan(neededFirst);
 });

@@ -1,5 +1,5 @@
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
-import { MetaMasterError, messageOf } from "../../base/errors.ts";
+import { hasCode, isKind, MetaMasterError, messageOf } from "../../base/errors.ts";
 import type { EntrySizer } from "../../log/entry-sizer.ts";
 import type { StoredPart, UndoneTo } from "../../log/format/entry.ts";
 import { trackedObjectsOf } from "../../log/format/image.ts";
@@ -57,7 +57,8 @@ export interface PreparedUndo {
 /**
  * Downloads all of the target that the cluster no longer uses, while the master still runs. A
  * damaged object must show now: after the undo no member could start, and none could take it back.
- * Throws like `planUndo` and `restore`.
+ * Throws like `planUndo` and `restore`. An interruption leaves the tables for the next call, or for
+ * `discardUndo`.
  */
 export async function prepareUndo(
   deps: UndoDeps,
@@ -76,11 +77,13 @@ export async function prepareUndo(
   const fetcher = new TableFetcher(copy, copy.fetch);
   const discard = (): Promise<void> => discardUndo(replica);
   try {
-    await removeUndoFiles(replica.fs, replica.folders);
+    const tables = unusedObjects(planned.image, input.current, "table");
+    await removeUndoFiles(replica.fs, replica.folders, new Set(tables.map(({ sha256 }) => sha256)));
     await replica.fs.makeDirectory(dataDirectory, PRIVATE_DIRECTORY);
     await download({ ...deps, replica: copy }, fetcher, { ...input, ...planned }, signal);
   } catch (error) {
-    await discard();
+    const isInterrupted = signal.aborted || isKind(error, "transient");
+    if (!isInterrupted || hasCode(error, "DiskFull")) await discard();
     throw error;
   }
   return {
@@ -99,7 +102,7 @@ export async function prepareUndo(
   };
 }
 
-async function discardUndo({ fs, folders, logger }: ReplicaDeps): Promise<void> {
+export async function discardUndo({ fs, folders, logger }: ReplicaDeps): Promise<void> {
   await removeUndoFiles(fs, folders).catch((error: unknown) => {
     logger.warn({ err: error }, `Can't remove ${folders.undo}: ${messageOf(error)}`);
   });
@@ -112,16 +115,11 @@ async function download(
   signal: AbortSignal,
 ): Promise<void> {
   const { replica } = deps;
-  const used = usedKeys(current);
-  const unused = (kind: ImageFile["kind"]): StoredPart[] =>
-    [...image.files.values()]
-      .flatMap((file) => (file.kind === kind ? trackedObjectsOf(file) : []))
-      .filter(({ key }) => !used.has(key));
-  const tables = unused("table");
+  const tables = unusedObjects(image, current, "table");
   const appends = appendFileSizes(image);
   const tableBytes = sum(tables.map(({ size }) => size));
-  await checkRoom(replica, tableBytes + sum([...appends.values()]));
-  const chunks = unused("chunked");
+  await checkRoom(replica, tableBytes + sum([...appends.values()]) - (await keptBytes(replica)));
+  const chunks = unusedObjects(image, current, "chunked");
   const totalBytes = tableBytes + sum(chunks.map(({ size }) => size));
   let doneBytes = 0;
   const count = (bytes: number): void => {
@@ -135,6 +133,25 @@ async function download(
   await eachParallel(chunks, replica.fetch.parallelFiles, signal, async (each, inner) => {
     count((await fetcher.read(each, inner)).length);
   });
+}
+
+function unusedObjects(
+  target: ImageState,
+  current: ImageState,
+  kind: ImageFile["kind"],
+): StoredPart[] {
+  const used = usedKeys(current);
+  return [...target.files.values()]
+    .flatMap((file) => (file.kind === kind ? trackedObjectsOf(file) : []))
+    .filter(({ key }) => !used.has(key));
+}
+
+async function keptBytes({ fs, folders: { incoming } }: ReplicaDeps): Promise<number> {
+  if ((await fs.stat(incoming)) === undefined) return 0;
+  let bytes = 0;
+  for (const { name } of await fs.list(incoming))
+    if (DOWNLOAD_NAME.test(name)) bytes += (await fs.stat(`${incoming}/${name}`))?.size ?? 0;
+  return bytes;
 }
 
 /** The master must not find its disk full because of an undo. */

@@ -111,12 +111,16 @@ export function unknownKeys(target: ImageState, current: ImageState): string[] {
 export function objectGone({ slot, backup }: UndoneTo, key: string): MetaMasterError {
   const why = `${key} is deleted or marked for deletion.`;
   const details = { slot, key };
+  // The copy shares the tables that the cluster used, and only the retention keeps those.
+  const first = isStaged(key)
+    ? "Run"
+    : "Raise `retention.window` above the time that this has taken, and run";
   return backup === undefined
     ? new MetaMasterError("TargetTooOld", `Slot ${slot} has left the retention: ${why}`, {
         details,
       })
     : new MetaMasterError("TargetTooOld", `The copy of the backup is no longer complete: ${why}`, {
-        hint: "Run the same command again. It copies only what is missing.",
+        hint: `${first} the same command again. It copies only what is missing.`,
         details,
       });
 }

@@ -21,7 +21,7 @@ import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
 import type { Follower } from "../../replica/follow/follower.ts";
 import { LocalReplica } from "../../replica/reconcile/local-replica.ts";
 import { PrimaryShipper } from "../../replica/ship/shipper.ts";
-import { prepareUndo } from "../../replica/undo/prepared-undo.ts";
+import { discardUndo, prepareUndo } from "../../replica/undo/prepared-undo.ts";
 import { readStaged } from "../../replica/undo/staged-backup.ts";
 import type { UndoTarget } from "../../replica/undo/undo-plan.ts";
 import type { UndoRequest } from "../../replica/undo/undo-watch.ts";
@@ -149,6 +149,7 @@ export class WiredReplica {
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
       suspectDamage: (reason) => this.verifier.masterFailed(reason),
       makeShipper: (input) => this.#makeShipper(input, local),
+      discardUndo: () => discardUndo(replica),
       prepareUndo: async (request, input, signal) =>
         await prepareUndo(
           deps,

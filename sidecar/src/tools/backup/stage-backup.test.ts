@@ -1,9 +1,12 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { MetaMasterError } from "../../base/errors.ts";
+import type { Bucket } from "../../bucket/bucket.ts";
+import { WrappedBucket, type CallInfo } from "../../bucket/wrapped-bucket.ts";
 import { MIB, type Operation } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import type { Snapshot } from "../../log/format/snapshot.ts";
 import type { Draft } from "../../log/log-types.ts";
-import { isStaged } from "../../log/staged.ts";
+import { isStaged, STAGED_PREFIX } from "../../log/staged.ts";
 import { partsIn } from "../../replica/restore/backup-store.ts";
 import { imageAt } from "../../replica/restore/image-at.ts";
 import { deadline, differences } from "../../replica/testing/replica-world.ts";
@@ -11,7 +14,7 @@ import { prepareUndo, type PreparedUndo } from "../../replica/undo/prepared-undo
 import { readStaged } from "../../replica/undo/staged-backup.ts";
 import { usedKeys } from "../../replica/undo/undo-plan.ts";
 import { stageBackup } from "./stage-backup.ts";
-import { BackupWorld } from "./testing/backup-world.ts";
+import { BackupWorld, DAY_MS } from "./testing/backup-world.ts";
 
 /** Its backup has the file numbers and the slots of `running`, with other content. */
 let earlier: BackupWorld;
@@ -34,10 +37,10 @@ function end(): Promise<ImageState> {
   return imageAt(running.primary.deps, { kind: "end" }, deadline());
 }
 
-async function stage(from = earlier): Promise<Snapshot> {
+async function stage(from = earlier, backups: Bucket = from.target): Promise<Snapshot> {
   const { world, primary } = running;
   const { compression, random, bucket } = world;
-  const deps = { replica: primary.replica, backups: from.target, compression, random };
+  const deps = { replica: primary.replica, backups, compression, random };
   const key = await stageBackup(deps, { backup, current: await end() }, deadline());
   return await readStaged({ bucket, compression }, key, deadline());
 }
@@ -131,3 +134,63 @@ test.each(["pending", "executed"])(
     expect(keysOf(await stage())).not.toContain(key);
   },
 );
+
+/** The earlier backups, with `before` in front of each request. */
+function backupsWith(before: (info: CallInfo) => unknown): Bucket {
+  return new WrappedBucket(earlier.target, async (info, call, work) => {
+    await before(info);
+    return await work(call);
+  });
+}
+
+test("a backup doesn't expire during its copy, and backups continue", async () => {
+  // The marker stays fresh, as it does in a copy that advances.
+  const backUpLater = async (): Promise<void> => {
+    await earlier.write({ replace: true });
+    earlier.clock.advance(2 * DAY_MS);
+    for (const key of earlier.keys("runs/")) earlier.target.poke(`${key}.alive`, Buffer.from("\n"));
+    await earlier.create();
+  };
+  let later: Promise<void> | undefined;
+  const isRead = ({ key }: CallInfo): boolean => keysOf(backup).includes(key);
+  await stage(
+    earlier,
+    backupsWith((info) => isRead(info) && (later ??= backUpLater().then(backUpLater))),
+  );
+  expect(await earlier.slots()).toHaveLength(3);
+  await backUpLater();
+  expect(await earlier.slots()).not.toContain(backup.position.slot);
+});
+
+test.each(["BucketFull", "BucketAccessDenied"] as const)(
+  "a backup is copied from a store that answers writes with %s",
+  async (code) => {
+    const refuse = ({ key }: CallInfo): void => {
+      if (key.startsWith("runs/")) throw new MetaMasterError(code, "No.");
+    };
+    await prepare(await stage(earlier, backupsWith(refuse)));
+  },
+);
+
+async function countStaged(): Promise<number> {
+  return (await running.world.bucket.list(STAGED_PREFIX, {})).objects.length;
+}
+
+test("a run renews the folder of its copy before it reads anything", async () => {
+  let first: Promise<number> | undefined;
+  await stage(
+    earlier,
+    backupsWith(({ key }) => keysOf(backup).includes(key) && (first ??= countStaged())),
+  );
+  expect(await first).toBe(1);
+});
+
+test("the loss of a table that the copy shares with the cluster names the retention", async () => {
+  await running.create();
+  backup = await (await running.store()).load("latest", deadline());
+  const prepared = await prepare(await stage(running));
+  const trimmed = { ...(await end()), files: new Map() };
+  expect(() => prepared.check(trimmed)).toThrow(
+    expect.objectContaining({ hint: expect.stringContaining("Raise `retention.window`") }),
+  );
+});

@@ -1,10 +1,12 @@
 import type { Compression } from "../../base/compression.ts";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
+import { messageOf } from "../../base/errors.ts";
 import type { Random } from "../../base/random.ts";
 import { sha256Hex } from "../../base/sha256.ts";
 import type { Bucket, ListedObject } from "../../bucket/bucket.ts";
 import { bytesSource } from "../../bucket/byte-source.ts";
 import { pagesOf } from "../../bucket/list-pages.ts";
+import { WrappedBucket } from "../../bucket/wrapped-bucket.ts";
 import { MIB, TABLE_PREFIX, type Digest, type StoredPart } from "../../log/format/entry.ts";
 import { trackedObjectsOf } from "../../log/format/image.ts";
 import type { ImageFile, ImageState } from "../../log/format/image-state.ts";
@@ -14,6 +16,7 @@ import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
 import { asBackupError } from "../../replica/disk/unreadable-object.ts";
 import { partsIn } from "../../replica/restore/backup-store.ts";
 import { contentFault, listedFault } from "../../replica/verify/object-fault.ts";
+import { withRun, type Run } from "./backup-runs.ts";
 import { ObjectStreams } from "./object-streams.ts";
 
 const BLOCK_BYTES = 4 * MIB;
@@ -21,10 +24,15 @@ const ID_BYTES = 32;
 
 export interface StageDeps {
   /** Its bucket is the cluster's. No file is written. */
-  readonly replica: Pick<ReplicaDeps, "bucket" | "fetch" | "progress">;
+  readonly replica: Pick<ReplicaDeps, "bucket" | "fetch" | "progress" | "clock" | "logger">;
   readonly backups: Bucket;
   readonly compression: Compression;
   readonly random: Random;
+}
+
+interface StageInput {
+  readonly backup: Snapshot;
+  readonly current: ImageState;
 }
 
 /**
@@ -34,7 +42,49 @@ export interface StageDeps {
  */
 export async function stageBackup(
   deps: StageDeps,
-  { backup, current }: { readonly backup: Snapshot; readonly current: ImageState },
+  input: StageInput,
+  signal: AbortSignal,
+): Promise<string> {
+  const { replica, backups, random } = deps;
+  const { clock, logger } = replica;
+  let hasMarker = false;
+  try {
+    // No backup expires while a run has a marker, and other runs don't wait for a special one.
+    return await withRun(
+      { bucket: backups, clock, logger, random },
+      "special",
+      signal,
+      (run, inner) => {
+        hasMarker = true;
+        return stage(watched(deps, run), input, inner);
+      },
+    );
+  } catch (error) {
+    if (hasMarker || signal.aborted) throw error;
+    // A store that is full or read-only must not prevent a restore.
+    logger.warn(
+      { err: error },
+      `${messageOf(error)} A backup without a name may expire during the copy.`,
+    );
+    return await stage(deps, input, signal);
+  }
+}
+
+/** Only a run that makes progress keeps its marker. */
+function watched(deps: StageDeps, { onProgress }: Run): StageDeps {
+  const watch = (bucket: Bucket): Bucket =>
+    new WrappedBucket(bucket, async (_info, call, work) => {
+      const result = await work(call);
+      onProgress();
+      return result;
+    });
+  const replica = { ...deps.replica, bucket: watch(deps.replica.bucket) };
+  return { ...deps, replica, backups: watch(deps.backups) };
+}
+
+async function stage(
+  deps: StageDeps,
+  { backup, current }: StageInput,
   signal: AbortSignal,
 ): Promise<string> {
   const { bucket, fetch, progress } = deps.replica;
@@ -42,6 +92,8 @@ export async function stageBackup(
   // A trim may have named a key that an earlier run wrote, so no run writes it again.
   const newKey = (name: string): string =>
     `${name}${Buffer.from(deps.random.bytes(ID_BYTES)).toString("hex")}`;
+  // Otherwise the folder could expire while this run reads what an earlier one has copied.
+  await bucket.put(newKey(`${folder}begun-`), bytesSource(Buffer.from("\n")), { signal });
   const listed = await listUsable(bucket, current, signal);
   const used = intactByDigest(current, listed);
   const earlier = Map.groupBy(

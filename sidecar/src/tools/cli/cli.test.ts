@@ -68,6 +68,7 @@ describe("usage", () => {
     [["log", "show"], "(see: metamaster log show --help)"],
     [["frobnicate"], "(see: metamaster --help)"],
     [["restore"], "give --to <directory> or --in-place"],
+    [["restore", "--in-place", "--backup", "latest", "--yes"], "--yes needs the name or ID"],
     [["restore", "--to", "x", "--time", "yesterday"], "It must be a duration like 2h, or a time"],
     [["restore", "--to", "x", "--time", "2026-05-04T12:00"], "It must be a time with its zone"],
     [["restore", "--to", "x", "--time", "2026-02-30T00:00Z"], "There is no day 2026-02-30."],

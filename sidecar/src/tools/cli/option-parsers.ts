@@ -122,3 +122,7 @@ export function backupSelector(text: string): string {
     "It must be a backup's name, its ID such as 1-1034, or latest. `backup list` shows them.",
   );
 }
+
+/** A repeated command would select a newer backup, and so undo a second time. */
+export const LATEST_WITH_YES =
+  "error: --yes needs the name or ID of a backup, because `latest` changes. Run the command without --yes to see the ID.";

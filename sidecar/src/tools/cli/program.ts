@@ -19,6 +19,7 @@ import {
   collect,
   count,
   duration,
+  LATEST_WITH_YES,
   moment,
   TIME_TEXT,
   timeoutOption,
@@ -332,6 +333,7 @@ function addRestore(program: Command, invoke: Invoke): void {
     .action(({ to, ...options }: RestoreFlags, restore: Command) => {
       if (to === undefined && options.inPlace !== true)
         restore.error("error: give --to <directory> or --in-place");
+      if (options.backup === "latest" && options.yes === true) restore.error(LATEST_WITH_YES);
       return invoke(options, async (context) =>
         to === undefined
           ? (await commands.undo()).undoCommand(context, options)

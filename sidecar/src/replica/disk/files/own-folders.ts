@@ -57,17 +57,27 @@ export function removeLinks(fs: FileSystem, { links }: LocalFolders): Promise<vo
 }
 
 /** Removes what a restore has put into `.metamaster/`, and that folder if nothing else is there. */
-export async function removeRestoreFiles(fs: FileSystem, folders: LocalFolders): Promise<void> {
+export async function removeRestoreFiles(
+  fs: FileSystem,
+  folders: LocalFolders,
+  kept?: ReadonlySet<string>,
+): Promise<void> {
   await removeNamed(fs, folders.staging, STAGED_NAME);
-  await removeNamed(fs, folders.incoming, DOWNLOAD_NAME);
+  await removeNamed(fs, folders.incoming, {
+    test: (name) => DOWNLOAD_NAME.test(name) && kept?.has(basename(name, ".part")) !== true,
+  });
   await removeNamed(fs, folders.root, /^(state\.json|own-files)(\..+\.tmp)?$/);
   await removeOwn(fs, folders.root, () => false);
 }
 
-/** An undo downloads WALs, MANIFESTs and tables. */
-export async function removeUndoFiles(fs: FileSystem, { undo }: LocalFolders): Promise<void> {
+/** An undo downloads WALs, MANIFESTs and tables. The tables with a digest in `kept` stay. */
+export async function removeUndoFiles(
+  fs: FileSystem,
+  { undo }: LocalFolders,
+  kept?: ReadonlySet<string>,
+): Promise<void> {
   if ((await fs.stat(undo))?.kind !== "directory") return;
-  await removeRestoreFiles(fs, new LocalFolders(undo));
+  await removeRestoreFiles(fs, new LocalFolders(undo), kept);
   await removeOwn(fs, undo, (path) => {
     const type = parseFileName(basename(path))?.type;
     return type === "wal" || type === "manifest";
