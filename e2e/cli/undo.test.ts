@@ -191,8 +191,10 @@ if (ALL_TESTS)
       );
     });
 
+    const plan = await alpha.cli("restore", "--in-place", "--backup=latest");
+    const id = /Replace latest with (\S+) --yes/.exec(plan.out)?.[1];
     await proxy.set({ kind: "slow", bytesPerSecond: 100_000 });
-    const done = alpha.cli("restore", "--in-place", "--backup=latest", "--yes", "--timeout=15s");
+    const done = alpha.cli("restore", "--in-place", `--backup=${id}`, "--yes", "--timeout=15s");
     await alpha.untilLogs(/Restoring the cluster in place/, { timeoutMs: 150_000 });
     await proxy.set({ kind: "none" });
     expect(await done).toMatchObject({ code: 0, err: expect.stringMatching(/target: .* of 9/) });
