@@ -257,6 +257,12 @@ test("lost objects are a problem, with what can't be restored", () => {
   expect([is, problems]).toEqual(["Degraded", [{ reason: "LOST", message }]]);
 });
 
+test("a loss that was repaired long ago is no problem", () => {
+  const lastLoss = { noticed: "2020-05-04T11:00:00Z", objects: 2, isRepaired: true };
+  const members = [primary({ verification: { lastLoss } }), standby(1), standby(2)];
+  expect(statusView(observe(members)).problems).toEqual([]);
+});
+
 test("the requests of all members are added up, with the primary's advice", () => {
   const requests = { puts: 5e6, gets: 10e6 };
   const members = [primary({ requests: { ...requests, cause: "Wal" } }), standby(1, { requests })];

@@ -29,7 +29,11 @@ import {
 } from "../../operator/src/members/member.ts";
 import { podFailure } from "../../operator/src/members/pod-failure.ts";
 import { sumRequests, type ClusterRequests } from "../../sidecar/src/tools/cli/requests-text.ts";
-import { quarantinesText, verificationRows } from "../../sidecar/src/tools/cli/status-text.ts";
+import {
+  isLossOver,
+  quarantinesText,
+  verificationRows,
+} from "../../sidecar/src/tools/cli/status-text.ts";
 import type { Observation } from "./observe.ts";
 import { runViews, type RunView } from "./run-view.ts";
 
@@ -281,7 +285,7 @@ function problemsOf(observation: Observation): Problem[] {
     ...memberProblems(observation).filter(
       ({ cause }) => !conditions.some(({ message }) => message.includes(cause)),
     ),
-    ...observation.members.flatMap(damage),
+    ...observation.members.flatMap((member) => damage(member, observation.nowMs)),
     ...warnings(observation.members),
     ...runViews(observation).flatMap(({ kind, state, message }) =>
       message === undefined ? [] : { reason: runReason(kind, state), message },
@@ -318,9 +322,11 @@ function warnings(members: readonly Member[]): Problem[] {
 }
 
 /** Damaged tables and lost objects, with the words of `metamaster status`. */
-function damage({ name, report }: Member): Problem[] {
-  return verificationRows(report?.["verification"])
-    .filter(([label]) => label === "DAMAGED" || label === "LOST")
+function damage({ name, report }: Member, nowMs: number): Problem[] {
+  const verification = report?.["verification"];
+  const isOver = isLossOver(verification, nowMs);
+  return verificationRows(verification)
+    .filter(([label]) => label === "DAMAGED" || (label === "LOST" && !isOver))
     .map(([label, text]) => ({ reason: label, message: `${name}: ${label}: ${text}` }));
 }
 

@@ -80,11 +80,11 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
   );
   addRestore(program, invoke);
   addBackup(program, invoke);
-  addBootstrap(program, invoke);
   addDrill(program, invoke);
   addVerify(program, invoke);
   program.commandsGroup("When the cluster waits for you:");
   addResume(program, invoke);
+  addBootstrap(program, invoke);
   addAcceptLoss(program, "Run it on a standby.").action(
     action<AcceptLossOptions>(async (context, options) =>
       (await commands.acceptLoss()).acceptLossCommand(context, options),

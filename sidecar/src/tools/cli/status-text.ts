@@ -365,3 +365,10 @@ function word(value: unknown): string {
   if (typeof value === "string") return value;
   return typeof value === "number" || typeof value === "boolean" ? String(value) : "-";
 }
+
+/** The primary remembers a repaired loss until it restarts, but it is a problem only for a day. */
+export function isLossOver(verification: unknown, nowMs: number): boolean {
+  const loss = isPlainObject(verification) ? verification["lastLoss"] : undefined;
+  if (!isPlainObject(loss) || loss["isRepaired"] !== true) return false;
+  return nowMs - Date.parse(String(loss["noticed"])) > 86_400_000;
+}

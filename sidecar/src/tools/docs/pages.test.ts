@@ -31,6 +31,8 @@ test("the reference has every setting except those that only the operator sets",
   const listed = new Set((await settingsByTable()).flat().map((path) => path.split("[]")[0]));
   const missing = settingsBelow().filter(({ path }) => !listed.has(path));
   expect(missing.map(({ path }) => path).toSorted()).toEqual([
+    "bootstrap.from.member",
+    "bootstrap.needsPermit",
     "election.podUid",
     "election.serviceAccount",
     "probes",
