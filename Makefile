@@ -8,7 +8,7 @@ PROVIDER ?= local
 NPM_INSTALL = npm install --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
-.PHONY: help demo dev cluster test test-store unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak scale models lint words size format docs install.yaml native \
+.PHONY: help demo dev cluster test test-store unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak scale models lint words size format samples docs install.yaml native \
   recording screenshot site site-dev install build test-tools images release kube-programs clean
 
 # A comment `##` at a target becomes its line here, `##@` a heading.
@@ -102,6 +102,9 @@ docs: build ## generate docs/reference and the CustomResourceDefinition from the
 	@node dist/crds/src/main.js
 	@node dist/operator/src/docs.js
 	@node e2e/chart/write-plain-alerts.ts
+
+samples: build ## write the samples of this version's formats, once for a release (e2e/samples/README.md)
+	@sh scripts/isolated.sh node e2e/samples/main.ts $(ARGS)
 
 install.yaml: build ## generate install.yaml from the chart (Go)
 	@node dist/e2e/chart/main.js

@@ -39,9 +39,14 @@ export function fencesOf(path: string): readonly Fence[] {
   return fences;
 }
 
-/** Every MetaMasterCluster in the examples and the documentation, with its file and line. */
+/**
+ * Every MetaMasterCluster in the examples, the samples and the documentation, with its file and
+ * line.
+ */
 export function documentedClusters(): readonly (readonly [string, unknown])[] {
-  const manifests = filesOf("examples/**/*.yaml").map((path) => [path, textOf(path)] as const);
+  const manifests = filesOf("{examples/**/*,e2e/samples/*/resources}.yaml").map(
+    (path) => [path, textOf(path)] as const,
+  );
   const fenced = filesOf("**/*.md")
     .flatMap(fencesOf)
     .filter(({ language }) => language === "yaml");

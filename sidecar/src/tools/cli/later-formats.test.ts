@@ -333,6 +333,15 @@ describe("a backup store", () => {
   test("with later backups still restores an earlier one by its name", async () => {
     await writeLaterBackup("snapshot", /snapshots\//);
     expect(await (await runs("restore", "--backup", "before", "--to", "DIRECTORY")())()).toBe("ok");
+    // The way back in docs/operations/upgrade.md.
+    mkdirSync(cluster.path("case/another"));
+    const settings = [
+      `bucket.url=file://${cluster.path("case/another")}`,
+      `bootstrap.from.url=file://${cluster.path("case/backups")}`,
+      "bootstrap.from.backup=before",
+    ];
+    const founded = await cluster.cli("bootstrap", ...settings.map((each) => `--set=${each}`));
+    expect(founded).toEqual({ code: 0, text: expect.any(String) });
   });
 });
 

@@ -1,0 +1,165 @@
+import { createSecretKey } from "node:crypto";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { customResourceDefinition } from "../../crds/src/index.ts";
+import type { Format } from "../../sidecar/src/base/format-versions.ts";
+import { sha256Hex } from "../../sidecar/src/base/sha256.ts";
+import { bytesSource } from "../../sidecar/src/bucket/byte-source.ts";
+import { ObjectCipher, sealedSize } from "../../sidecar/src/bucket/encryption/object-cipher.ts";
+import {
+  ENTRY_BODY_BYTES_MAX,
+  type EntryHeader,
+  type EntryKind,
+  type Operation,
+  type PrimarySettings,
+  type Successor,
+} from "../../sidecar/src/log/format/entry.ts";
+import type { Snapshot } from "../../sidecar/src/log/format/snapshot.ts";
+import type { ClusterIdentity } from "../../sidecar/src/log/log-types.ts";
+import {
+  encodeMessage,
+  type Hello,
+  type PeerMessage,
+} from "../../sidecar/src/member/successor/peer-messages.ts";
+import { encodePiece } from "../../sidecar/src/member/successor/piece.ts";
+import { TailRing } from "../../sidecar/src/member/successor/tail-ring.ts";
+import type { LocalState } from "../../sidecar/src/replica/disk/local-state.ts";
+import { openSystem } from "../../sidecar/src/runtime/app/system.ts";
+import { schemaRoot, type SchemaNode } from "../../sidecar/src/runtime/config/schema-walk.ts";
+import { cursorOf } from "../../sidecar/src/tools/changes/change-cursor.ts";
+import type { Sample } from "./sample-set.ts";
+
+// What the bytes of the samples can't show: fields that no sample has, and formats that can't be
+// encoded again from a file. If the compiler refuses a list here, a format has changed.
+
+/** The words of `text`, which must be exactly the members of `T`. */
+type Words<S> = S extends `${infer Word} ${infer Rest}` ? Word | Words<Rest> : S;
+const all =
+  <T>() =>
+  <const S extends string>(
+    text: S & ([T] extends [Words<S>] ? ([Words<S>] extends [T] ? S : never) : never),
+  ): string[] =>
+    text.split(" ");
+
+const kinds = all<EntryKind>()(
+  "claim wal checkpoint heartbeat successor handover release healthy running upload trim",
+);
+const operations = all<Operation["type"]>()(
+  "append write table directory remove handover trim failure patch undo upload discard",
+);
+
+/** As `namesIn` has them. */
+export const KINDS_AND_OPERATIONS = [
+  ...kinds.map((kind) => `entry ${kind}`),
+  ...operations.map((type) => `operation ${type}`),
+];
+
+const fields = {
+  cluster: all<keyof ClusterIdentity>()(
+    "formatVersion name uid createdAt url hasFounder restorer hasBackups continues",
+  ),
+  entry: [
+    ...kinds,
+    ...operations,
+    ...all<keyof EntryHeader>()(
+      "version cluster slot epoch kind previous writer by wallTimeMs more sequences settings successor acceptedLoss",
+    ),
+    ...all<keyof PrimarySettings>()(
+      "election leaseMs durability peer namespace leaseRenewedWallMs",
+    ),
+    ...all<keyof Successor>()("member connection detectionMs tails"),
+  ],
+  snapshot: all<keyof Snapshot>()(
+    "cluster wallTimeMs name continues position epoch files sequences garbage uploads claims trimmedThrough trims lastUndo",
+  ),
+  state: all<keyof LocalState>()(
+    "cluster member runs role epoch claim bootId image identities shippedThroughMs inode device",
+  ),
+};
+
+const id = "0123456789abcdef".repeat(2);
+const piece = encodePiece({
+  operations: [{ type: "append", file: "db/1.log", offset: 7, bytes: Buffer.alloc(5000, "wal") }],
+  sequences: [{ database: "db", first: "1", last: "2" }],
+});
+const hello: Required<Hello> = {
+  cluster: "c",
+  epoch: 1,
+  member: "m",
+  nonce: id,
+  node: "n",
+  zone: "z",
+  tail: id,
+};
+const messages: { [Type in PeerMessage["type"]]: Extract<PeerMessage, { type: Type }> } = {
+  Hello: { type: "Hello", hello },
+  Grant: { type: "Grant", slot: 2, receivedBytes: 3 },
+  Synced: { type: "Synced", number: 4 },
+  Leave: { type: "Leave" },
+  Ping: { type: "Ping", detectionMs: 5 },
+  Piece: { type: "Piece", piece: { number: 7, bytes: piece }, logged: 6 },
+};
+
+async function tailWithPiece(): Promise<Uint8Array> {
+  const folder = mkdtempSync(join(tmpdir(), "metamaster-tail-"));
+  const path = join(folder, "tail");
+  const handle = await openSystem().fs.open(path, "createExclusive", 0o600);
+  try {
+    const ring = new TailRing(handle, path, ENTRY_BODY_BYTES_MAX);
+    await ring.format(id);
+    const end = { head: (await ring.heads())[0]!, rest: new Uint8Array() };
+    await ring.append(end, { connection: id, epoch: 1, logged: 0 }, [{ number: 1, bytes: piece }]);
+    return readFileSync(path);
+  } finally {
+    await handle.close();
+    rmSync(folder, { recursive: true });
+  }
+}
+
+function objectOfTwoChunks(): Promise<Uint8Array> {
+  const key = { id: Buffer.alloc(8, 1), secret: createSecretKey(Buffer.from(id)) };
+  // Without the random salt.
+  const header = Buffer.from(ObjectCipher.create(key, "name").header).fill(2, 16);
+  const content = Buffer.alloc(300_000, "content");
+  const whole = { offset: 0, length: sealedSize(content.length) };
+  return ObjectCipher.of(header, key, "name").seal(whole, bytesSource(content));
+}
+
+/** Each text must stay the same for as long as its format's version does. */
+export async function formatShapes(): Promise<Partial<Record<Format, string>>> {
+  return {
+    ...Object.fromEntries(
+      Object.entries(fields).map(([name, list]) => [name, list.toSorted().join(" ")]),
+    ),
+    encryption: sha256Hex(await objectOfTwoChunks()),
+    tail: sha256Hex(await tailWithPiece()),
+    peer: sha256Hex(Buffer.concat(Object.values(messages).map(encodeMessage))),
+    cursor: cursorOf({ slot: 717, chain: id.repeat(2) }),
+  };
+}
+
+const settingsOf = ({ path, children, element }: SchemaNode): string[] =>
+  children.length > 0 ? children.flatMap(settingsOf) : element ? settingsOf(element) : [path];
+
+interface JsonSchema {
+  readonly properties?: Readonly<Record<string, JsonSchema>>;
+  readonly items?: JsonSchema;
+}
+
+function fieldsOf({ properties, items }: JsonSchema, path: string): string[] {
+  if (items !== undefined) return fieldsOf(items, `${path}[]`);
+  const children = Object.entries(properties ?? {});
+  return children.length === 0
+    ? [path]
+    : children.flatMap(([name, each]) => fieldsOf(each, `${path}.${name}`));
+}
+
+/** Every setting, and every field of the resource. A later release may only add some. */
+export function settingNames(): Sample["names"] {
+  const { spec } = customResourceDefinition() as {
+    spec: { versions: { schema: { openAPIV3Schema: JsonSchema } }[] };
+  };
+  const schema = spec.versions[0]?.schema.openAPIV3Schema.properties?.["spec"] ?? {};
+  return { settings: settingsOf(schemaRoot), spec: fieldsOf(schema, "spec") };
+}
