@@ -22,7 +22,7 @@ export function formatTooNew(format: Format, version: number, what: string): Met
   const supported = FORMAT_VERSIONS[format];
   return new MetaMasterError(
     "FormatTooNew",
-    `${what} has version ${version} of the ${format} format, and this release supports versions up to ${supported}.`,
+    `${what} has version ${version} of the ${format} format, and this MetaMaster supports versions up to ${supported}.`,
     { details: { object: what, format, version, supported } },
   );
 }

@@ -133,7 +133,7 @@ function fieldsOf(value: unknown): Fields {
 function haltOf(value: unknown, path: string): Halt {
   const { reason, message, code, hint, details, atWallMs } = fieldsOf(value);
   if (typeof reason !== "string" || !isHaltReason(reason))
-    return unreadable(path, "its reason is unknown to this release");
+    return unreadable(path, "its reason is unknown to this version");
   const facts = Object.entries(fieldsOf(details)).filter(
     (fact): fact is [string, string | number | boolean] =>
       ["string", "number", "boolean"].includes(typeof fact[1]),

@@ -47,9 +47,9 @@ export const formatErrorCodes = {
   FormatTooNew: {
     kind: "invalid",
     meaning:
-      "A later release has written an object, a file or a message in a format that this one does not know.",
+      "A later version of MetaMaster has written an object, a file or a message in a format that this one does not know.",
     remedy:
-      "Upgrade MetaMaster here at least to the release that wrote it. It is not damaged, so don't delete it, unless another cluster has left it in this prefix.",
+      "Upgrade MetaMaster here at least to the version that wrote it. It is not damaged, so don't delete it, unless another cluster has left it in this prefix.",
   },
   HistoryInvalid: {
     kind: "corrupt",

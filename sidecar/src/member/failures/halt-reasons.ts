@@ -25,7 +25,7 @@ export const haltReasons = {
       "If a snapshot was copied into the bucket from a copy of this cluster, remove it: `metamaster verify` names a snapshot that is ahead of the log. If entries were lost, a running primary repairs this within `checkpoint.interval`, and this member then continues. Without one, restore the missing object from the bucket's versions or from a backup, or restore the cluster into a new prefix, which loses the writes after the gap. Then resume.",
   },
   FormatTooNew: {
-    meaning: "A later release has written a format that this one does not know.",
+    meaning: "A later version of MetaMaster has written a format that this one does not know.",
     remedy: "Upgrade this member.",
   },
   CorruptHistory: {

@@ -45,7 +45,7 @@ beforeAll(async () => void (cluster = await StoredCluster.create()));
 afterAll(() => cluster.world.close());
 
 const refusal = (format: Format): string =>
-  `has version ${later(format)} of the ${format} format, and this release supports versions up to ${FORMAT_VERSIONS[format]}.`;
+  `has version ${later(format)} of the ${format} format, and this MetaMaster supports versions up to ${FORMAT_VERSIONS[format]}.`;
 
 function filesIn(...folders: string[]): Record<string, string> {
   const files = folders
