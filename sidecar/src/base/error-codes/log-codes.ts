@@ -51,12 +51,6 @@ export const logErrorCodes = {
     remedy:
       "Check `bucket.url`, and that a shared folder is mounted. To found a new cluster, use `metamaster init`, or start one member once with `--set bootstrap.type=New`.",
   },
-  HistoryLost: {
-    kind: "transient",
-    meaning: "The prefix holds no cluster, but there are backups. No empty cluster is founded.",
-    remedy:
-      "Check `bucket.url`, and that a shared folder is mounted. If the bucket is lost, stop one member and run `metamaster bootstrap --backup latest` there, or add `bootstrap: { from: { backup: latest } }` to the resource: see docs/operations/recovery.md. To start empty, use another prefix for the backups.",
-  },
   Fenced: {
     kind: "fenced",
     meaning: "Another member has taken over, so this one can no longer write in its epoch.",
@@ -67,6 +61,12 @@ export const logErrorCodes = {
     kind: "invalid",
     meaning: "The prefix in the bucket belongs to another cluster.",
     remedy: `Check \`bucket.url\`: every cluster needs a prefix of its own. ${startEmpty("To join the cluster in the bucket")}`,
+  },
+  HistoryLost: {
+    kind: "transient",
+    meaning: "The prefix holds no cluster, but there are backups. No empty cluster is founded.",
+    remedy:
+      "Check `bucket.url`, and that a shared folder is mounted. If the bucket is lost, stop one member and run `metamaster bootstrap --backup latest` there, or add `bootstrap: { from: { backup: latest } }` to the resource: see docs/operations/recovery.md. To start empty, use another prefix for the backups.",
   },
   LogGap: {
     kind: "corrupt",
