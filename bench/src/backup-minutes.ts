@@ -82,8 +82,6 @@ export async function backupMinutes(
     await member.role("Primary");
     await member.checkpoint();
     await create(source, target);
-    // It copies what was written during the first one.
-    await create(source, target);
     const earlier = await addEarlierBackups(bucket);
     const samples = [await create()];
     for (let run = 1, startMs = Date.now(); run <= runs; run++) {
@@ -139,11 +137,19 @@ async function addEarlierBackups(bucket: Bucket): Promise<number> {
   return slots.length;
 }
 
+const row = (what: string, measured: string): Row => ({
+  what,
+  against: "-",
+  measured,
+  bound: "-",
+  holds: undefined,
+  figures: {},
+});
 const mb = (bytes: number): string => `${(bytes / 1e6).toFixed(1)} MB`;
 const text = ({ puts, gets, upBytes, downBytes }: Counts): string =>
   `${Math.round(puts)} puts and listings, ${Math.round(gets)} gets, ${mb(upBytes)} up, ${mb(downBytes)} down`;
 
-/** The first sample is only the backup before the second one. */
+/** The first sample has copied what was written during the first backup, so it doesn't count. */
 function rowsOf(all: readonly Sample[], hourly: Sample, earlier: number): Row[] {
   const samples = all.slice(1);
   const over = (of: (values: number[]) => number, store: "main" | "backups"): Counts => {
@@ -160,14 +166,6 @@ function rowsOf(all: readonly Sample[], hourly: Sample, earlier: number): Row[] 
   const losses = samples.map(
     ({ endMs }, at) => (endMs - Date.parse(all[at]!.created.time!)) / 1000,
   );
-  const row = (what: string, measured: string): Row => ({
-    what,
-    against: "-",
-    measured,
-    bound: "-",
-    holds: undefined,
-    figures: {},
-  });
   const size = `${((hourly.created.bytes ?? 0) / 1e9).toFixed(1)} GB`;
   return [
     row(

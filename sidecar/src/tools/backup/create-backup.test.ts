@@ -97,6 +97,8 @@ test("a backup has no byte of a discarded group, and follows files that are recr
     [[[{ type: "remove", file }, append(0, 1800)], true]],
     // As a restore in place does it.
     [[[{ type: "remove", file }, append(0, 600)], false]],
+    // It only seems to have grown.
+    [[[{ type: "remove", file }, append(0, 1400)], false]],
   ];
   let { position, epoch } = primary.writer!;
   for (const term of terms) {
