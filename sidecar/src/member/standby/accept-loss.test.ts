@@ -30,12 +30,16 @@ function writeNamed(kind: EntryKind): void {
   world.log.put(header.slot, { header, operations: [] });
 }
 
-function start(name: string, override: Partial<MemberDeps & Replication> = {}): Machine {
+function start(
+  name: string,
+  override: Partial<MemberDeps & Replication> = {},
+  waitFor: "Standby" | "Bucket" = "Standby",
+): Machine {
   const machine = world.machine(name);
   const { successor } = defaultMemberConfig(PRIMARY, world.leaseMs);
   const detectionMs = override.peers === undefined ? 0 : NAMED.detectionMs;
   return machine.start(
-    { successor: { ...successor, detectionMs, waitFor: "Standby" } },
+    { successor: { ...successor, detectionMs, waitFor } },
     {
       recoveryWriter: async ({ writer, epoch }, position) =>
         new MemoryWriter(world.log, writer, machine.clock, { epoch, position, sentMs: 0 }),
@@ -191,6 +195,16 @@ test("after a damaged last entry, the claim records a loss of unknown size", asy
   expect(await world.settle(c.member.acceptLoss(1, signal))).toEqual({ at: 2 });
   await world.until(() => c.role === "Primary");
   expect(found).toEqual([["c", {}]]);
+});
+
+test("a member with `waitFor: Bucket` waits too if the entry before a damaged one names tails", async () => {
+  writeNamed("successor");
+  await waiting(start("c"));
+  const c = world.machine("c");
+  c.crash();
+  await waiting(start("c", withDamaged(2, "c"), "Bucket"));
+  expect(await world.settle(c.member.acceptLoss(2, signal))).toEqual({ at: 3 });
+  await world.until(() => c.role === "Primary");
 });
 
 test("a damaged claim counts as a loss of unknown size", async () => {

@@ -51,6 +51,8 @@ export class Standby {
   /** The newest one of a running epoch that was read before `join` has ended. */
   #handover: ReadEntry | undefined;
   #lastHeader: EntryHeader | undefined;
+  /** The last entry is damaged, and the one before it names tails. */
+  #followsTails = false;
   #readMs = -Infinity;
   #hasJoined = false;
   /** A standby that leaves the election joins it again at once. Until then its objection stands. */
@@ -76,7 +78,8 @@ export class Standby {
   get needsRelease(): boolean {
     if (this.last !== undefined) return tailOwners(this.last).length > 0;
     const { waitFor } = this.#deps.config.successor;
-    return this.tracker.end.slot >= 0 && waitFor === "Standby" && !this.isLossAccepted;
+    const mayNameTails = waitFor === "Standby" || this.#followsTails;
+    return this.tracker.end.slot >= 0 && mayNameTails && !this.isLossAccepted;
   }
 
   get facts(): CandidateFacts {
@@ -132,6 +135,9 @@ export class Standby {
     const { slot } = tracker.end;
     last ??= await this.#readIntact(slot);
     const claim = last ? undefined : await this.#readIntact(tracker.image.claims.at(-1) ?? -1);
+    // The primary may have another `barrier.waitFor` than this member, as during a rollout.
+    const before = last ? undefined : await this.#readIntact(slot - 1);
+    this.#followsTails = before !== undefined && tailOwners(before.header).length > 0;
     if (last !== undefined) this.#note(last);
     if (last !== undefined) compareSettings(config, deps.logger, last);
     const atMs = deps.clock.monotonicMs();
