@@ -32,7 +32,7 @@ const kinds: Readonly<Record<string, Kind>> = {
     refuses: ["8400", "127.0.0.1", "127.0.0.1:65536", "http://127.0.0.1:8400", ""],
   },
   key: { accepts: ["user-02", String.raw`user\x2a`], refuses: ["user-02*", "*", String.raw`a\b`] },
-  backup: { accepts: ["before-upgrade", "latest", "717"], refuses: ["Upper", "a/b", ""] },
+  backup: { accepts: ["before-upgrade", "latest", "1-717"], refuses: ["717", "Upper", "a/b", ""] },
 };
 
 /** These are text, or a choice that only one option offers. */

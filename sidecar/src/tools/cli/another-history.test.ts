@@ -164,7 +164,8 @@ const commands: Readonly<Record<string, () => string[]>> = {
 };
 
 /** The slot that a command reports as the last one. */
-const endIn = (output: string): number => Number(/(?:slot |"lastSlot": ?)(\d+)/.exec(output)?.[1]);
+const endIn = (output: string): number =>
+  Number(/(?:slot |backup 1-|"lastSlot": ?)(\d+)/.exec(output)?.[1]);
 
 describe.each(Object.entries(histories))("after a change to %s", (name, history) => {
   describe.each(Object.entries(followers))("%s", (_reader, start) => {

@@ -322,7 +322,7 @@ function addRestore(program: Command, invoke: Invoke): void {
     )
     // For the kubectl plugin.
     .addOption(new Option("--stage").hideHelp().conflicts(["to", "slot", "time"]))
-    .addOption(new Option("--staged <key>").hideHelp().conflicts(["to", "slot", "time", "backup"]))
+    .addOption(new Option("--staged <name>").hideHelp().conflicts(["to", "slot", "time", "backup"]))
     .addOption(new Option("--yes", "with --in-place: carry out the plan").conflicts("to"))
     .addOption(
       timeoutOption(
