@@ -69,7 +69,10 @@ function folderOf({ folder }: StoreServer, url: string): string {
 
 scenario("a scheduled backup and a drill succeed", async () => {
   await meta.apply({ backup: { ...backup, schedule: "* * * * *" } });
-  await untilRun(meta, "backup", "Succeeded");
+  // The operator starts the first one. A CronJob names its Jobs after the minute.
+  await eventually("a scheduled backup has succeeded", async () =>
+    /-\d{8}$/.test((await untilRun(meta, "backup", "Succeeded")).lastSuccess?.job ?? ""),
+  );
   await expectAlerts(cluster, 5, []);
   await expectAlerts(cluster, 15, ["MetaMasterBackupMissed"]);
   await applyDrill({});
@@ -179,6 +182,7 @@ async function recover(): Promise<void> {
   await meta.untilStable(2);
   // The operator starts this backup, into the same prefix.
   await meta.untilCondition("BackupsHealthy", "True AsExpected");
+  expect(await meta.get()).toHaveProperty("status.phase", "Healthy");
 }
 
 scenario("the resource says that its history is lost, and one field restores it", async () => {

@@ -92,7 +92,9 @@ export class FoundingGate {
     });
     const isAllowed = verdict.state === "Allowed";
     const permit = isAllowed ? foundingPermit(sourceStore(cluster.spec)) : MAY_NOT_FOUND;
-    if (lease !== undefined) await this.#permit(lease, permit);
+    // Its holder has led the lost cluster. To wait for it would cost a lease, and look like a failover.
+    const isFreed = isAllowed && cluster.status?.founding?.state !== "Allowed";
+    if (lease !== undefined) await this.#permit(lease, permit, isFreed);
     else if (isAllowed) await this.#deps.writer.create(foundingLease(cluster, permit));
     return verdict;
   }
@@ -131,11 +133,14 @@ export class FoundingGate {
   }
 
   /** Fails (409) if a member has written the Lease since it was read. */
-  async #permit(lease: V1Lease, permit: string): Promise<void> {
+  async #permit(lease: V1Lease, permit: string, isFreed = false): Promise<void> {
     if ((permitOf(lease) ?? MAY_NOT_FOUND) === permit) return;
     const { resourceVersion } = lease.metadata ?? {};
     const annotations = { [MAY_FOUND_ANNOTATION]: permit };
-    await this.#deps.writer.patch(lease, { metadata: { resourceVersion, annotations } });
+    await this.#deps.writer.patch(lease, {
+      metadata: { resourceVersion, annotations },
+      ...(isFreed ? { spec: { holderIdentity: "" } } : {}),
+    });
   }
 }
 

@@ -148,6 +148,7 @@ test("an existing resource is restored only when no volume can have newer data",
   expect(await permit()).toBeUndefined();
   reportEmpty(1);
   await untilPermit(backup.bucket.url);
+  expect(await fixture.get("lease")).toHaveProperty("spec.holderIdentity", "");
   expect((await fixture.events()).filter((each) => each.startsWith("HistoryLost"))).toHaveLength(1);
 });
 
