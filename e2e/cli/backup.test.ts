@@ -116,7 +116,10 @@ async function backUpAndRecover(name: ServerName): Promise<void> {
   expect((await beta.cli("bootstrap", "--backup", "latest")).err).toContain("DirectoryInUse");
   await beta.stop();
   expect((await beta.cli("bootstrap", "--backup", "mistyped")).err).toContain("BackupMissing");
-  await json(beta, "bootstrap", "--backup", "before-upgrade");
+  expect(await json(beta, "bootstrap", "--backup", "before-upgrade")).toMatchObject({
+    slot: named["slot"],
+    time: named["time"],
+  });
   beta.startKeyValueMaster();
   await beta.untilRole("Primary");
   expect(await listKeys(await beta.masterUrl())).toEqual(["early"]);

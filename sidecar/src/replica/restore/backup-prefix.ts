@@ -57,12 +57,16 @@ export async function claimBackups(
     // Another run may have been faster.
     found = await identityOf(prefix, signal);
   }
-  if (found !== undefined && timelineIn(found, cluster.uid, cluster.continues) !== undefined)
+  // A copy with another name is a trial, which must not take the prefix from the original.
+  if (
+    found?.name === cluster.name &&
+    timelineIn(found, cluster.uid, cluster.continues) !== undefined
+  )
     return new BackupStore({ ...prefix, cluster: found });
   const other = found === undefined ? "" : `: ${found.name}, created at ${found.createdAt}`;
   throw prefixRefused(
     bucket,
-    `has the backups of another cluster${other}. Only a cluster that was recovered from these backups can continue them`,
+    `has the backups of another cluster${other}. Only a cluster of that name that was recovered from these backups can continue them`,
   );
 }
 
@@ -89,7 +93,11 @@ async function identityOf(
     const found = await readIdentity(bucket, signal);
     if (found === undefined) return undefined;
     if (found.hasBackups !== true)
-      throw prefixRefused(bucket, `is the prefix of the cluster ${found.name}, not one of backups`);
+      throw prefixRefused(
+        bucket,
+        `is the prefix of the cluster ${found.name}, not one of backups`,
+        "Check `backup.bucket.url`.",
+      );
     checkLocation(found, location);
     return found;
   } catch (error) {
@@ -113,6 +121,6 @@ function withBackupSettings(error: unknown, { url }: Bucket): unknown {
   return change(hint, error, hasKeys ? error.message : `The backups in ${url} are encrypted.`);
 }
 
-export function prefixRefused({ url }: Bucket, why: string): MetaMasterError {
-  return new MetaMasterError("BackupPrefixRefused", `${url} ${why}.`, { details: { url } });
+export function prefixRefused({ url }: Bucket, why: string, hint?: string): MetaMasterError {
+  return new MetaMasterError("BackupPrefixRefused", `${url} ${why}.`, { hint, details: { url } });
 }

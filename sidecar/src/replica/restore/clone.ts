@@ -147,6 +147,16 @@ export async function hasCopyFor(
   return (await fs.stat(cloned)) !== undefined && (await readRecord(fs, cloned))["into"] === uid;
 }
 
+/** The slot of the source that `clone` has restored, and for a backup its time in ISO 8601. */
+export async function copiedState(
+  fs: FileSystem,
+  folders: LocalFolders,
+): Promise<{ readonly slot: number; readonly time: string | undefined }> {
+  const { slot, wallTimeMs } = await readRecord(fs, new CloneFolders(folders).cloned);
+  const time = typeof wallTimeMs === "number" ? new Date(wallTimeMs).toISOString() : undefined;
+  return { slot: Number(slot), time };
+}
+
 /** Empty if it is damaged: it only matters until the cluster has begun, and then none does. */
 async function readRecord(fs: FileSystem, path: string): Promise<Record<string, unknown>> {
   const text = Buffer.from(await fs.readFile(path, RECORD_BYTES_MAX)).toString();
@@ -174,9 +184,9 @@ async function checkSameSource(
   if (await hasContent(replica.reader, snapshots, signal)) return;
   throw new MetaMasterError(
     "AdoptionRefused",
-    `\`bootstrap.from\` has changed since this directory was restored: ${record.trim()}`,
+    `This directory already has another state than the one that is now asked for: ${record.trim()}`,
     {
-      hint: `To start with the restored state, change the setting back. ${startEmpty("To restore the other one")}`,
+      hint: `To start with the restored state, ask for it again. ${startEmpty("To restore the other one")}`,
       details: { path: recordPath },
     },
   );
@@ -296,7 +306,8 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
     await disk.sync();
     const { slot } = image.position;
     logger.info({ slot, bytes: fetchedBytes + logBytes }, `restored ${source.url} at slot ${slot}`);
-    const record = { url: source.url, cluster: uid, slot, wanted: wantedOf(source) };
+    const wallTimeMs = target.kind === "backup" ? target.snapshot.wallTimeMs : undefined;
+    const record = { url: source.url, cluster: uid, slot, wallTimeMs, wanted: wantedOf(source) };
     await fs.writeFileAtomic(folders.whole, Buffer.from(`${JSON.stringify(record)}\n`));
   } finally {
     await opened.close();

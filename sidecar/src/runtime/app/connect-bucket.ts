@@ -8,6 +8,7 @@ import { ImageLayout } from "../../replica/disk/files/image-layout.ts";
 import {
   checkNoData,
   clone,
+  copiedState,
   hasContent,
   hasCopyFor,
   usingSource,
@@ -80,7 +81,7 @@ export async function bootstrapCluster(
   config: LoadedConfig["config"],
   { system, logger, progress }: Pick<BucketWiring, "system" | "logger" | "progress">,
   signal: AbortSignal,
-): Promise<void> {
+): ReturnType<typeof copiedState> {
   const folders = new LocalFolders(config.dataDirectory);
   const lock = await lockDirectory({ system, logger, folders, waitsForOthers: false }, signal);
   const deps = { system, logger, progress, problems: new Problems({ ...system, logger }) };
@@ -92,6 +93,7 @@ export async function bootstrapCluster(
     const { reader, snapshots, cluster } = connected.history;
     if (!connected.isCopy || (await hasContent(reader, snapshots, signal)))
       throw clusterExists(config.bucket.url, cluster);
+    return await copiedState(system.fs, folders);
   } finally {
     await connected?.history.store.once.close();
     await lock.release();

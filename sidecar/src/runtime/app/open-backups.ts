@@ -139,5 +139,7 @@ export async function readCloneSource(
 }
 
 function unusable(message: string): MetaMasterError {
-  return new MetaMasterError("HistoryMissing", message, { hint: "Check `bootstrap.from`." });
+  return new MetaMasterError("HistoryMissing", message, {
+    hint: "Check `bootstrap.from.url`, or without it `backup.bucket.url`.",
+  });
 }

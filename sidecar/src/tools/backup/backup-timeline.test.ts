@@ -52,6 +52,14 @@ test("a recovered cluster continues the backups, and reuses their objects", asyn
   for (const each of all) await each.expectIntact();
 });
 
+test("a copy with another name doesn't continue the backups", async () => {
+  await old.create();
+  const copy = await recover();
+  Object.assign(copy.world.cluster, { name: "staging" });
+  await expect(copy.create()).rejects.toMatchObject({ code: "BackupPrefixRefused" });
+  expect(await newestId()).toMatch(/^1-/);
+});
+
 test("the last backup of an earlier timeline stays until it is deleted", async () => {
   await old.create();
   await old.write({ replace: true });

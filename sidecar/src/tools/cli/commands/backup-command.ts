@@ -128,7 +128,7 @@ export async function backupDeleteCommand(
           ? `deleted the backup ${id}`
           : `deleted the name ${name}; only \`backup.keep\` now keeps the backup ${id ?? "?"}`,
         freedBytes === undefined
-          ? "  a run is in progress, so a later one frees the space"
+          ? "  a run is in progress, or was killed in the last 5 minutes, so a later one frees the space"
           : `  freed ${approximateSize(freedBytes)}`,
       ].join("\n"),
     );

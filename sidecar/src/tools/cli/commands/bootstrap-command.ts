@@ -19,12 +19,13 @@ export async function bootstrapCommand(
   const progress = context.progress();
   try {
     const { system, logger, signal } = context;
-    await bootstrapCluster(config, { system, logger, progress }, signal);
+    const { slot, time } = await bootstrapCluster(config, { system, logger, progress }, signal);
     progress.end();
     const source = config.bootstrap.from?.url ?? config.backup?.bucket.url;
-    context.console.result({ cluster, url, source, dataDirectory }, () =>
+    context.console.result({ cluster, url, source, slot, time, dataDirectory }, () =>
       [
-        `founded the cluster ${cluster} in ${url}, and restored ${source} to ${dataDirectory}`,
+        `founded the cluster ${cluster} in ${url}`,
+        `restored ${time === undefined ? "" : `the backup of ${time}, `}slot ${slot} of ${source}, to ${dataDirectory}`,
         "Next: start `metamaster run` on this machine, and on the others with empty data directories.",
       ].join("\n"),
     );

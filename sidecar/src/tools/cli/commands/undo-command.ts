@@ -7,7 +7,7 @@ import { UNDO_SECONDS_MAX } from "../../../runtime/http/wait-limits.ts";
 import { statusSchema } from "../../../../../api/src/status.ts";
 import { targetText, type Undo } from "../../../log/format/undos.ts";
 import { backupId } from "../../../replica/restore/backup-id.ts";
-import { openBackups } from "../../../replica/restore/backup-prefix.ts";
+import { openBackups, prefixRefused } from "../../../replica/restore/backup-prefix.ts";
 import { backupMissing } from "../../../replica/restore/backup-store.ts";
 import type { UndoDownload } from "../../../replica/undo/prepared-undo.ts";
 import { readStaged } from "../../../replica/undo/staged-backup.ts";
@@ -95,6 +95,11 @@ async function toBackup(undoing: Undoing, selector: string): Promise<number> {
   try {
     const backups = await openBackups(prefix, signal);
     if (backups === undefined) throw backupMissing(prefix.bucket, "");
+    const [owner, own] = [backups.cluster.name, replica.reader.cluster.name];
+    if (owner !== own) {
+      const why = `has the backups of the cluster ${owner}, but this is the cluster ${own}`;
+      throw prefixRefused(prefix.bucket, why, "Check `backup.bucket.url`.");
+    }
     const backup = await backups.load(selector, signal);
     const latestId = selector === "latest" ? backupId(backups.positionOf(backup)) : undefined;
     return await planOrUndo(
