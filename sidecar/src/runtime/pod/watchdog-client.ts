@@ -17,7 +17,6 @@ const acknowledgeMsMax = 10_000;
  * busy machine alone does not make a member ineligible.
  */
 const unansweredMsMax = 3000;
-const handshakeMsMax = 1000;
 
 interface PendingDeadline {
   /** Monotonic ms. */
@@ -98,7 +97,7 @@ export class WatchdogClient {
    */
   async handshake(): Promise<void> {
     this.connect();
-    const untilMs = this.#clock.monotonicMs() + handshakeMsMax;
+    const untilMs = this.#clock.monotonicMs() + unansweredMsMax;
     for (;;) {
       const since = this.#changes.count;
       const leftMs = untilMs - this.#clock.monotonicMs();
