@@ -92,7 +92,7 @@ export class FoundingGate {
     });
     const isAllowed = verdict.state === "Allowed";
     const permit = isAllowed ? foundingPermit(sourceStore(cluster.spec)) : MAY_NOT_FOUND;
-    // Its holder has led the lost cluster. To wait for it would cost a lease, and look like a failover.
+    // The holder has led the lost cluster. A wait for it would look like a failover.
     const isFreed = isAllowed && cluster.status?.founding?.state !== "Allowed";
     if (lease !== undefined) await this.#permit(lease, permit, isFreed);
     else if (isAllowed) await this.#deps.writer.create(foundingLease(cluster, permit));
