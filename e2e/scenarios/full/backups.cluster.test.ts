@@ -154,6 +154,8 @@ scenario("a backup can't write to another cluster's prefix, and no member restar
 async function loseHistory(): Promise<void> {
   await rm(folderOf(store, meta.bucket.url), { recursive: true, force: true, maxRetries: 5 });
   await untilAdvice(/may have the newest data: keep them.*pod\/meta-0 pod\/meta-1$/);
+  // The primary may have written one more entry before it halted.
+  await rm(folderOf(store, meta.bucket.url), { recursive: true, force: true });
   await followAdvice();
 }
 

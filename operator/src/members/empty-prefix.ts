@@ -15,6 +15,11 @@ function hasLostCluster({ report }: Member): boolean {
   return code === "ClusterDeleted" && details["hasLog"] !== true;
 }
 
+/** The member has no data, and can't found a cluster, because the prefix has parts of a log. */
+export function findsLeftovers(member: Member): boolean {
+  return member.report?.halt?.code === "ClusterMissing" && !hasLostCluster(member);
+}
+
 /** The member works with a cluster, or did so when it last answered. */
 export function hasJoined({ role, maybePrimary, maybeStandby }: Member): boolean {
   return ["Primary", "Promoting", "Standby"].includes(role) || maybePrimary || maybeStandby;

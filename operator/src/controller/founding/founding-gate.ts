@@ -6,7 +6,12 @@ import { apiMessage, statusCodeOf } from "../../kube/api-errors.ts";
 import type { ApiLookup } from "../../kube/api-lookup.ts";
 import type { ObjectStore } from "../../kube/object-store.ts";
 import type { Writer } from "../../kube/writer.ts";
-import { awaitsFounding, hasJoined, isPrefixEmpty } from "../../members/empty-prefix.ts";
+import {
+  awaitsFounding,
+  findsLeftovers,
+  hasJoined,
+  isPrefixEmpty,
+} from "../../members/empty-prefix.ts";
 import { hasSnapshot, type Member } from "../../members/member.ts";
 import { isBound } from "../../objects/claim-template.ts";
 import { foundingLease, permitOf, wasUsed } from "../../objects/founding-lease.ts";
@@ -87,6 +92,7 @@ export class FoundingGate {
       hasHadCluster,
       check: startsFromOwnBackups(cluster.spec) ? undefined : await this.#checkBackups(cluster),
       ...this.#volumes(observed),
+      hasLeftovers: observed.members.some(findsLeftovers),
       isUpToDate: this.#isUpToDate(observed),
       nowMs: this.#deps.clock.wallMs(),
     });
@@ -109,6 +115,7 @@ export class FoundingGate {
 
   #volumes({ cluster, members }: Observed): Pick<FoundingFacts, "withData" | "silent"> {
     const withData = members
+      .filter((member) => !findsLeftovers(member))
       .filter(({ report }) => (report?.halt ?? report?.clusterUid) !== undefined)
       .map(({ name }) => name);
     const empty = members.filter(awaitsFounding).map(({ name }) => name);

@@ -39,6 +39,7 @@ function verdict(spec: object, changes: Partial<FoundingFacts>): FoundingStatus 
     check: undefined,
     withData: [],
     silent: [],
+    hasLeftovers: false,
     isUpToDate: true,
     nowMs: 7_200_000,
     ...changes,
@@ -94,6 +95,17 @@ test("while a volume has data, the advice is to keep it", () => {
   const { message } = verdict(specs.backups, { check: found, withData: ["meta-1"] });
   expect(message).toContain("The volumes of meta-1 may have the newest data: keep them");
   expect(message).not.toContain("kubectl patch");
+});
+
+test("entries that a primary wrote after the loss are named, and no volume is blamed", () => {
+  const result = verdict(specs["its backups as the source"], {
+    hasLeftovers: true,
+    silent: ["meta-0"],
+  });
+  expect(result).toEqual({
+    state: "HistoryLost",
+    message: expect.stringMatching(/objects of a log(?!.*volume)/),
+  });
 });
 
 const waiting = member(0, "Syncing", having(notFounded));

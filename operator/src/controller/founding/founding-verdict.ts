@@ -26,6 +26,8 @@ export interface FoundingFacts {
   readonly withData: readonly string[];
   /** The members that have a volume, and don't say what is on it. */
   readonly silent: readonly string[];
+  /** The prefix has entries or snapshots, but no `cluster.json`. */
+  readonly hasLeftovers: boolean;
   /** All pods have the template of the spec, and new ones get it. */
   readonly isUpToDate: boolean;
   readonly nowMs: number;
@@ -41,6 +43,12 @@ export function foundingVerdict(facts: FoundingFacts): FoundingStatus {
   const { spec } = cluster;
   const empty = `${spec.bucket.url.slice(0, URL_CHARS_MAX)} holds no cluster`;
   if (check?.type === "Intact") return { state: "Pending" };
+  if (facts.hasLeftovers && withData.length === 0)
+    return status("HistoryLost", [
+      `The history is lost: ${empty}, but still has objects of a log, so none can be founded there`,
+      "If only cluster.json is lost, restore it from the bucket's versions",
+      "If the last primary wrote them after the loss, move them out of the prefix. The members then continue by themselves",
+    ]);
   const isRestore = startsFromOwnBackups(spec);
   if (withData.length > 0 || (!isRestore && (hasHadCluster || check?.type === "Backups"))) {
     const first = [`The history is lost: ${empty}`, "First check spec.bucket.url and its endpoint"];
