@@ -64,7 +64,7 @@ export function addBootstrap(program: Command, invoke: Invoke): void {
     .command("bootstrap")
     .summary("found the cluster from a backup or from another cluster")
     .description(
-      "Founds the cluster in an empty prefix, and restores its first state into the empty data directory: a backup, or without --backup the source in `bootstrap.from`. The first `metamaster run` on this machine uploads it. Backups then continue in the same prefix.\n\nIt never replaces a file or a cluster. After an interruption, run it again to continue. See docs/operations/recovery.md.",
+      "Founds the cluster in an empty prefix, and restores its first state into `dataDirectory`: a backup, or without --backup the source in `bootstrap.from`. The first `metamaster run` on this machine uploads it. Backups then continue in the same prefix.\n\nIt never replaces a file or a cluster. After an interruption, run it again to continue. See docs/operations/recovery.md.",
     )
     .option("--backup <backup>", "restore a backup: its name, its ID or latest", backupSelector)
     .action((options: CommonOptions & BootstrapOptions) =>

@@ -26,7 +26,7 @@ export async function bootstrapCommand(
       [
         `founded the cluster ${cluster} in ${url}`,
         `restored ${time === undefined ? "" : `the backup of ${time}, `}slot ${slot} of ${source}, to ${dataDirectory}`,
-        "Next: start `metamaster run` on this machine, and on the others with empty data directories.",
+        "Next: start `metamaster run` on this machine. Members without data then join by themselves.",
       ].join("\n"),
     );
     return exitCodes.ok.code;
