@@ -16,7 +16,7 @@ import { identityLabels, labelsOf, ownedMetadata } from "../metadata.ts";
 import { backupPod, drillPod } from "./run-pods.ts";
 import { locationOf, storeSettings } from "./store-access.ts";
 
-/** `metamaster backup create` gives up after this time, too. */
+/** A pod on a lost node would block the schedule. The next Job keeps what this one has copied. */
 const BACKUP_SECONDS_MAX = 12 * 3600;
 /** A drill's volume exists for as long as its pod. */
 const DRILL_KEPT_SECONDS = 24 * 3600;

@@ -110,7 +110,7 @@ const from = z
       ).optional(),
     ),
     backup: advanced(
-      text("Backup to copy.", "a backup's name, or latest", isBackupSelector).optional(),
+      text("Backup to copy.", "a backup's name, its ID or latest", isBackupSelector).optional(),
     ),
     ...storeSettings("the source"),
   })
