@@ -133,13 +133,8 @@ function resultOf(job: V1Job, end: JobEnd, pod: V1Pod | undefined, { backup }: R
   if (code === "ClusterNotFounded") return { type: "None" };
   if (code === "HistoryLost") {
     const { backup: id, time } = details;
-    const newest =
-      typeof id === "string" || typeof id === "number" ? String(id).slice(0, 64) : undefined;
-    return {
-      type: "Backups",
-      newest,
-      timeMs: new Date(typeof time === "string" || typeof time === "number" ? time : NaN).getTime(),
-    };
+    const newest = typeof id === "string" ? id.slice(0, 64) : undefined;
+    return { type: "Backups", newest, timeMs: typeof time === "string" ? Date.parse(time) : NaN };
   }
   const message =
     end.reason === "DeadlineExceeded"

@@ -6,6 +6,7 @@ import type { Logger } from "../../base/logger.ts";
 import type { Random } from "../../base/random.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { bytesSource } from "../../bucket/byte-source.ts";
+import { WrappedBucket } from "../../bucket/wrapped-bucket.ts";
 import { listAll } from "../../replica/restore/backup-store.ts";
 
 // Each run has a marker in the prefix, and no object is deleted while a marker exists. The marker
@@ -88,6 +89,15 @@ export async function withRun<T>(
       logger.warn({ err: error }, `${messageOf(error)} A later run deletes ${key}.`);
     }
   }
+}
+
+/** Each answer of the bucket counts as progress of the run. */
+export function watchedBucket(bucket: Bucket, { onProgress }: Run): Bucket {
+  return new WrappedBucket(bucket, async (_info, call, work) => {
+    const result = await work(call);
+    onProgress();
+    return result;
+  });
 }
 
 export interface RunsCheck {

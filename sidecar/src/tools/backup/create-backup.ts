@@ -1,14 +1,13 @@
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { Random } from "../../base/random.ts";
 import { bytesSource } from "../../bucket/byte-source.ts";
-import { WrappedBucket } from "../../bucket/wrapped-bucket.ts";
 import { trackedObjectsOf } from "../../log/format/image.ts";
 import { claimBackups, type BackupPrefix } from "../../replica/restore/backup-prefix.ts";
 import { BackupStore, NAME_PREFIX } from "../../replica/restore/backup-store.ts";
 import { tableId } from "./backup-objects.ts";
 import { DAY_MS, freeSpace, HOUR_MS, survey, sweep } from "./backup-retention.ts";
 import type { Freed, KeepConfig, Survey } from "./backup-retention.ts";
-import { withRun, type Run } from "./backup-runs.ts";
+import { watchedBucket, withRun, type Run } from "./backup-runs.ts";
 import { imageToCopy, type BackupSource } from "./backup-source.ts";
 import { findStart, nameTaken, storeBackup } from "./store-backup.ts";
 import type { StoredBackup, StoreDeps, StoreRequest } from "./store-backup.ts";
@@ -152,14 +151,14 @@ async function expire(
 }
 
 /** Reports each entry, each copied block and each answer of the backups' store to the run. */
-function watched(deps: StoreDeps, { onProgress }: Run): StoreDeps {
+function watched(deps: StoreDeps, run: Run): StoreDeps {
   const { replica, store } = deps;
   const { reader, progress } = replica;
   const seen = <T>(result: T): T => {
-    onProgress();
+    run.onProgress();
     return result;
   };
-  const bucket = new WrappedBucket(store.bucket, (_info, call, work) => work(call).then(seen));
+  const bucket = watchedBucket(store.bucket, run);
   return {
     ...deps,
     store: new BackupStore({ bucket, compression: store.compression, cluster: store.cluster }),

@@ -5,8 +5,6 @@ import type { Random } from "../../base/random.ts";
 import { sha256Hex } from "../../base/sha256.ts";
 import type { Bucket, ListedObject } from "../../bucket/bucket.ts";
 import { bytesSource } from "../../bucket/byte-source.ts";
-import { pagesOf } from "../../bucket/list-pages.ts";
-import { WrappedBucket } from "../../bucket/wrapped-bucket.ts";
 import { MIB, TABLE_PREFIX, type Digest, type StoredPart } from "../../log/format/entry.ts";
 import { trackedObjectsOf } from "../../log/format/image.ts";
 import type { ImageFile, ImageState } from "../../log/format/image-state.ts";
@@ -14,9 +12,9 @@ import { encodeSnapshot, type Snapshot } from "../../log/format/snapshot.ts";
 import { STAGED_PREFIX } from "../../log/staged.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
 import { asBackupError } from "../../replica/disk/unreadable-object.ts";
-import { partsIn } from "../../replica/restore/backup-store.ts";
+import { listAll, partsIn } from "../../replica/restore/backup-store.ts";
 import { contentFault, listedFault } from "../../replica/verify/object-fault.ts";
-import { withRun, type Run } from "./backup-runs.ts";
+import { watchedBucket, withRun, type Run } from "./backup-runs.ts";
 import { ObjectStreams } from "./object-streams.ts";
 
 const BLOCK_BYTES = 4 * MIB;
@@ -71,15 +69,9 @@ export async function stageBackup(
 }
 
 /** Only a run that makes progress keeps its marker. */
-function watched(deps: StageDeps, { onProgress }: Run): StageDeps {
-  const watch = (bucket: Bucket): Bucket =>
-    new WrappedBucket(bucket, async (_info, call, work) => {
-      const result = await work(call);
-      onProgress();
-      return result;
-    });
-  const replica = { ...deps.replica, bucket: watch(deps.replica.bucket) };
-  return { ...deps, replica, backups: watch(deps.backups) };
+function watched(deps: StageDeps, run: Run): StageDeps {
+  const replica = { ...deps.replica, bucket: watchedBucket(deps.replica.bucket, run) };
+  return { ...deps, replica, backups: watchedBucket(deps.backups, run) };
 }
 
 async function stage(
@@ -135,9 +127,8 @@ async function listUsable(
   { trims }: ImageState,
   signal: AbortSignal,
 ): Promise<Map<string, ListedObject>> {
-  const listed = new Map<string, ListedObject>();
-  for await (const page of pagesOf(bucket, TABLE_PREFIX, signal))
-    for (const object of page) listed.set(object.key, object);
+  const objects = await listAll(bucket, TABLE_PREFIX, signal);
+  const listed = new Map(objects.map((object) => [object.key, object]));
   for (const { keys } of trims) for (const key of keys) listed.delete(key);
   return listed;
 }
