@@ -1,12 +1,12 @@
 /**
- * `make size`: prints how large the sidecar is, and fails above the figures in sizes.json. With
- * `--write` it stores the present figures there.
+ * `make size`: prints how large the product is, and fails above the figures in sizes.json.
+ * `--write` lowers each figure to the present size, and raises none.
  */
 import { globSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { errorCodes } from "../sidecar/src/base/error-codes.ts";
 import { schemaRoot } from "../sidecar/src/runtime/config/schema-walk.ts";
-import { publicFiles } from "./layers.js";
+import { codeLinesOf } from "./code-lines.js";
 
 const LIMITS = "scripts/sizes.json";
 const PROTOCOL = "docs/protocol.md";
@@ -17,9 +17,10 @@ const ROUND_LINES = 100;
 const linesOf = (files) =>
   files.reduce((sum, file) => sum + readFileSync(file, "utf8").split("\n").length - 1, 0);
 
-/** @param {string} folder */
-const productFiles = (folder) =>
-  globSync(`${folder}/**/*.ts`).filter((file) => !/\.test\.ts$|\/testing\//.test(file));
+const productFiles = globSync(
+  ["{sidecar,operator,kubectl,crds,api}/**/*.{ts,js,c,sh,html}", "sidecar/bin/*"],
+  { exclude: ["**/node_modules", "**/*.test.ts", "**/testing", "sidecar/sim"] },
+);
 
 /** @param {typeof schemaRoot} node @returns {number} */
 const settingsOf = ({ children, element }) =>
@@ -32,12 +33,7 @@ const settingsOf = ({ children, element }) =>
 const protocol = readFileSync(PROTOCOL, "utf8");
 const linked = [...protocol.matchAll(/\]\(([^)]+\.ts)\)/g)].map(([, path]) => join("docs", path));
 const lines = {
-  ...Object.fromEntries(
-    Object.keys(publicFiles).map((name) => [
-      `lines of ${name}/`,
-      linesOf(productFiles(`sidecar/src/${name}`)),
-    ]),
-  ),
+  "lines of product code": productFiles.reduce((sum, file) => sum + codeLinesOf(file), 0),
   "lines of the core": linesOf([PROTOCOL, ...new Set(linked)]),
   "words of the protocol": protocol.split(/\s+/).filter((word) => /\w/.test(word)).length,
 };
@@ -46,22 +42,19 @@ const counts = {
   "error codes": Object.keys(errorCodes).length,
 };
 
-if (process.argv.includes("--write")) {
-  const rounded = Object.entries(lines).map(([name, size]) => [
-    name,
-    Math.ceil(size / ROUND_LINES) * ROUND_LINES,
-  ]);
-  writeFileSync(
-    LIMITS,
-    `${JSON.stringify({ ...Object.fromEntries(rounded), ...counts }, null, 2)}\n`,
-  );
-}
 const limits = JSON.parse(readFileSync(LIMITS, "utf8"));
+if (process.argv.includes("--write")) {
+  for (const [name, size] of Object.entries({ ...lines, ...counts })) {
+    const rounded = name in lines ? Math.ceil(size / ROUND_LINES) * ROUND_LINES : size;
+    limits[name] = Math.min(limits[name], rounded);
+  }
+  writeFileSync(LIMITS, `${JSON.stringify(limits, null, 2)}\n`);
+}
 for (const [name, size] of Object.entries({ ...lines, ...counts })) {
   process.stdout.write(`${name.padEnd(22)} ${String(size).padStart(6)} of ${limits[name]}\n`);
   if (size <= limits[name]) continue;
   process.stderr.write(
-    `There are more ${name} than ${LIMITS} allows. Remove some, or run \`make size ARGS=--write\` and say why in the commit.\n`,
+    `There are more ${name} than ${LIMITS} allows. Remove some. Raise the figure only by what an issue grants.\n`,
   );
   process.exitCode = 1;
 }
