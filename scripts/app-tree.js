@@ -85,11 +85,13 @@ for (const workspace of workspaces) {
     // The Kubernetes library has 27 MB of sources, which would stay in memory.
     bundle({ entryPoints: [join(built, "main.js")], outfile: join(code, "main.js") });
     visit(folder, parts);
+    visit(join(project, "api"), parts);
     continue;
   }
   if (workspace === "sidecar") {
     copy(SIDECAR, join(app, "dist/sidecar/app"), (path) => !path.endsWith(".json"));
     visit(folder, parts);
+    visit(join(project, "api"), parts);
     for (const name of NOT_BUNDLED) add(name, folder, packages);
   } else {
     copy(built, code, isCode);

@@ -325,12 +325,12 @@ export const publicFiles = {
   tools: [
     "cli/attached",
     "cli/changes-options",
-    "cli/console",
     "cli/option-parsers",
     "cli/loss-plan",
     "cli/requests-text",
     "cli/status-text",
     "cli/takeover-text",
+    "cli/text-table",
     "cli/ui-options",
     "cli/undo-text",
     "ui/page",

@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { parseDuration } from "../../api/src/duration.ts";
 
 /** A CEL rule that the API server checks on every write. `message` says what to do. */
 export interface Rule {
@@ -10,12 +11,7 @@ export function rules(...list: readonly Rule[]): Record<string, unknown> {
   return { "x-kubernetes-validations": list };
 }
 
-const UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000 };
-
-function milliseconds(text: string): number {
-  const [, count = "0", unit = "ms"] = /^([0-9]+)(ms|s|m|h)$/.exec(text) ?? [];
-  return Number(count) * (UNITS_MS[unit] ?? 1);
-}
+const milliseconds = (text: string): number => parseDuration(text) ?? 0;
 
 /** A whole number and one unit, as in the sidecar's configuration. */
 export function duration(description: string, least: string, most: string): z.ZodString {

@@ -81,6 +81,7 @@ podTest("a member loads only the modules that it needs", async () => {
     expect(needed.filter(isLoaded)).toEqual(needed);
     const unneeded = [
       "node_modules/pino-pretty/",
+      "node_modules/table/",
       "/google",
       "/cli/commands/log-command.ts",
       "/zod/v4/locales/de.",

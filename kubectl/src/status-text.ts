@@ -1,7 +1,7 @@
 import { NO_HEALTH_CHECK } from "../../operator/src/controller/conditions/ready.ts";
 import { startTexts } from "../../operator/src/controller/master-start.ts";
 import { approximateDuration } from "../../sidecar/src/runtime/config/units.ts";
-import { table } from "../../sidecar/src/tools/cli/console.ts";
+import { table } from "../../sidecar/src/tools/cli/text-table.ts";
 import { requestsRows } from "../../sidecar/src/tools/cli/requests-text.ts";
 import { TAKEOVER_PHASES } from "../../sidecar/src/tools/cli/takeover-text.ts";
 import { wrap, wrapMessage, type Colour, type Paint } from "./paint.ts";

@@ -1,15 +1,19 @@
+import { braceExpand, Minimatch } from "minimatch";
 import { MetaMasterError } from "./errors.ts";
 
 /** Names in the data directory that belong to MetaMaster or to the file system. */
 const RESERVED: ReadonlySet<string> = new Set([".metamaster", "lost+found", ".snapshot"]);
 
-const ANY_SEGMENTS = Symbol("**");
-type Segment = RegExp | typeof ANY_SEGMENTS;
+/** Without these options, `!logs` would exclude everything but `logs`. */
+const OPTIONS = { dot: true, nonegate: true, nocomment: true, noext: true };
+const ALTERNATIVES_MAX = 100;
+const LENGTH_MAX = 4096;
 
 /**
  * Returns a test for paths relative to the data directory: is this one, or a directory above it,
- * not replicated? In a glob `*` matches any characters within a segment, `?` one character, and
- * `**` any number of whole segments. No other character is special. Throws `ExcludeInvalid`.
+ * not replicated? In a glob `*` matches any characters within a segment, `?` one character, `**`
+ * any number of whole segments, and `{a,b}` either text. No other character is special. Throws
+ * `ExcludeInvalid`.
  */
 export function excludedBy(patterns: readonly string[]): (path: string) => boolean {
   const globs = patterns.map((pattern) => {
@@ -18,62 +22,38 @@ export function excludedBy(patterns: readonly string[]): (path: string) => boole
       const message = `The pattern ${JSON.stringify(pattern)} in \`exclude\` is invalid: ${fault}.`;
       throw new MetaMasterError("ExcludeInvalid", message, { details: { pattern } });
     }
-    return partsOf(pattern).map((part) => (part === "**" ? ANY_SEGMENTS : segmentExpression(part)));
+    return new Minimatch(`${escaped(pattern)}/**`, OPTIONS);
   });
   return (path) => {
     if (path === "") return false;
-    const names = path.split("/");
-    return RESERVED.has(names[0] ?? "") || globs.some((glob) => matches(glob, names));
+    // With the slash, `logs/**` also matches `logs` itself.
+    return (
+      RESERVED.has(path.split("/", 1)[0] ?? "") || globs.some((glob) => glob.match(`${path}/`))
+    );
   };
 }
 
 /** Undefined if the pattern is valid. */
 export function globFault(pattern: string): string | undefined {
-  const parts = partsOf(pattern);
+  if (pattern.includes("\0")) return "it contains a zero byte";
+  if (pattern.length > LENGTH_MAX) return `it has more than ${LENGTH_MAX} characters`;
+  // The slash keeps an empty alternative in the list.
+  const all = braceExpand(`/${escaped(pattern)}`, { braceExpandMax: ALTERNATIVES_MAX + 1 });
+  if (/\{[^{},]*\}/.test(pattern) || all.some((each) => /[{}]/.test(each)))
+    return "braces must enclose a list like {pid,sock}; write '?' for a brace in a name";
+  if (all.length > ALTERNATIVES_MAX) return `it has more than ${ALTERNATIVES_MAX} alternatives`;
+  return all.map((each) => segmentsFault(each.split("/").slice(1))).find(Boolean);
+}
+
+function segmentsFault(parts: readonly string[]): string | undefined {
   if (parts.some((part) => part === "" || part === "." || part === ".."))
     return "it is relative to the data directory, and no segment may be empty, '.' or '..'";
   if (parts.some((part) => part.includes("**") && part !== "**"))
     return "'**' must be a whole segment";
-  if (parts.every((part) => part === "*" || part === "**")) return "it matches everything";
-  return pattern.includes("\0") ? "it contains a zero byte" : undefined;
+  return parts.every((part) => part === "*" || part === "**") ? "it matches everything" : undefined;
 }
 
-function partsOf(pattern: string): string[] {
-  return pattern.replace(/\/$/, "").split("/");
-}
-
-function segmentExpression(part: string): RegExp {
-  const source = part
-    .replace(/[\\^$.|+()[\]{}]/g, "\\$&")
-    .replaceAll("*", ".*")
-    .replaceAll("?", ".");
-  return new RegExp(`^${source}$`, "su");
-}
-
-/**
- * Runs the pattern as a state machine whose states are positions in it. Takes linear time, without
- * backtracking.
- */
-function matches(segments: readonly Segment[], path: readonly string[]): boolean {
-  let states = closure(segments, new Set([0]));
-  for (const name of path) {
-    if (states.has(segments.length)) return true;
-    const next = new Set<number>();
-    for (const state of states) {
-      const segment = segments[state];
-      if (segment === undefined) continue;
-      if (segment === ANY_SEGMENTS) next.add(state);
-      else if (segment.test(name)) next.add(state + 1);
-    }
-    states = closure(segments, next);
-  }
-  return states.has(segments.length);
-}
-
-/** `**` also matches no segment. */
-function closure(segments: readonly Segment[], states: Set<number>): Set<number> {
-  for (const state of states) {
-    if (segments[state] === ANY_SEGMENTS) states.add(state + 1);
-  }
-  return states;
+/** Makes brackets and backslashes plain characters, and drops a final slash. */
+function escaped(pattern: string): string {
+  return pattern.replace(/\/$/, "").replaceAll(/[[\]\\]/g, String.raw`[\$&]`);
 }

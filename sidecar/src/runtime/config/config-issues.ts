@@ -1,8 +1,9 @@
 import type * as z from "zod";
+import { parseDuration } from "../../../../api/src/duration.ts";
 import { redact } from "../../bucket/store-errors.ts";
 import { nodeAt, pathText, settingsBelow, type SchemaNode } from "./schema-walk.ts";
 import { nearest } from "./suggest.ts";
-import { parseDuration, parseSize } from "./units.ts";
+import { parseSize } from "./units.ts";
 
 /** One mistake in the configuration. */
 export interface Problem {

@@ -1,5 +1,6 @@
 import * as z from "zod";
-import { formatDuration, formatSize, parseDuration, parseSize } from "./units.ts";
+import { parseDuration } from "../../../../api/src/duration.ts";
+import { formatDuration, formatSize, parseSize } from "./units.ts";
 
 /**
  * Every setting has a `description` for the reference, one short sentence, and `expected`, which

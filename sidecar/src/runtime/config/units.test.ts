@@ -1,10 +1,10 @@
 import { expect, test } from "@jest/globals";
+import { parseDuration } from "../../../../api/src/duration.ts";
 import {
   approximateDuration,
   approximateSize,
   formatDuration,
   formatSize,
-  parseDuration,
   parseSize,
 } from "./units.ts";
 

@@ -1,17 +1,14 @@
 const durationUnits = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const;
 const sizeUnits = { B: 1, KiB: 1024, MiB: 1024 ** 2, GiB: 1024 ** 3, TiB: 1024 ** 4 } as const;
 
-/** Milliseconds from `500ms`, `15s`, `1.5m`, `2h` or `7d`; undefined if the text is no duration. */
-export function parseDuration(text: string): number | undefined {
-  return parse(text, /^(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h|d)$/, durationUnits);
-}
-
 /**
  * Bytes from `64KiB`, `8MiB` or `1.5GiB`; undefined if the text is no size. Decimal units (MB) are
  * rejected, because they are easily confused with binary ones.
  */
 export function parseSize(text: string): number | undefined {
-  return parse(text, /^(\d{1,9}(?:\.\d{1,3})?)(B|KiB|MiB|GiB|TiB)$/, sizeUnits);
+  const [, number, unit] = /^(\d{1,9}(?:\.\d{1,3})?)(\w+)$/.exec(text) ?? [];
+  const [, factor] = Object.entries(sizeUnits).find(([name]) => name === unit) ?? [];
+  return factor === undefined ? undefined : Math.round(Number(number) * factor);
 }
 
 /** Milliseconds since 1970 from `2026-05-04T12:00:00Z`; undefined if there is no such time. */
@@ -21,16 +18,6 @@ export function parseTime(text: string): number | undefined {
   const [wallMs, day] = [Date.parse(text), text.slice(0, 10)];
   // JavaScript reads 30 February as a day in March.
   return Number.isNaN(wallMs) || !new Date(day).toISOString().startsWith(day) ? undefined : wallMs;
-}
-
-function parse(
-  text: string,
-  pattern: RegExp,
-  units: Readonly<Record<string, number>>,
-): number | undefined {
-  const [, number = "", unit = ""] = pattern.exec(text) ?? [];
-  const factor = units[unit];
-  return factor === undefined ? undefined : Math.round(Number(number) * factor);
 }
 
 export function formatDuration(ms: number): string {

@@ -92,18 +92,3 @@ export function errorText(error: unknown, verbose: boolean): string {
 function scrubLines(text: string): string {
   return text.split("\n").map(redact).join("\n");
 }
-
-/** Aligned columns; the first row is the header. */
-export function table(rows: readonly (readonly string[])[]): string {
-  const widths = (rows[0] ?? []).map((_, column) =>
-    Math.max(...rows.map((row) => row[column]?.length ?? 0)),
-  );
-  return rows
-    .map((row) =>
-      row
-        .map((cell, column) => cell.padEnd(widths[column] ?? 0))
-        .join("  ")
-        .trimEnd(),
-    )
-    .join("\n");
-}

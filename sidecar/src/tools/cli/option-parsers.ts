@@ -1,8 +1,9 @@
 import { InvalidArgumentError, Option } from "commander";
+import { parseDuration } from "../../../../api/src/duration.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import { isBackupName, isBackupSelector } from "../../bucket/backup-name.ts";
 import { parseAddress, type Address } from "../../runtime/config/address.ts";
-import { formatDuration, parseDuration, parseTime } from "../../runtime/config/units.ts";
+import { formatDuration, parseTime } from "../../runtime/config/units.ts";
 import { START_WAIT_SECONDS_MAX } from "../../runtime/http/wait-limits.ts";
 
 /**

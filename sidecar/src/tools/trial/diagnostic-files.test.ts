@@ -18,6 +18,7 @@ test.each([
   ["ddl_recovery.log", "", undefined],
   ["events", LOG, undefined],
   ["*.log", LOG, undefined],
+  ["{master,journal}.log", LOG, undefined],
 ])("%s with %j is excluded as %s", (path, start, glob) =>
   expect(exclusionOf(path, start, "host")?.glob).toBe(glob),
 );

@@ -60,7 +60,7 @@ function mayBeDiagnostic(path: string): boolean {
  * called `journal.log`, and excluding it would lose data.
  */
 export function exclusionOf(path: string, start: string, host: string): Exclusion | undefined {
-  if (!mayBeDiagnostic(path) || /[*?]/.test(path)) return undefined;
+  if (!mayBeDiagnostic(path) || /[*?{}]/.test(path)) return undefined;
   const glob = join(dirname(path), globOf(basename(path), host));
   if (path.endsWith(".pid"))
     return /^\d{1,7}\s*$/.test(start) ? { glob, reason: "a process ID" } : undefined;

@@ -13,7 +13,7 @@ import { backupMissing, type BackupStore } from "../../../replica/restore/backup
 import { createBackup, type CreatedBackup } from "../../backup/create-backup.ts";
 import { verifyBackups, type BackupsReport } from "../../backup/verify-backups.ts";
 import type { CommandContext } from "../command-context.ts";
-import { table } from "../console.ts";
+import { table } from "../text-table.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { newerWritesText } from "../newer-writes.ts";
 

@@ -6,7 +6,7 @@ import { slotOfLogKey } from "../../../log/log-reader.ts";
 import { isUnusableObject } from "../../../log/strays.ts";
 import { openHistory, type History } from "../../../runtime/app/open-history.ts";
 import { approximateSize } from "../../../runtime/config/units.ts";
-import { table } from "../console.ts";
+import { table } from "../text-table.ts";
 import { targetText } from "../../../log/format/undos.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";

@@ -4,7 +4,7 @@ import type { Snapshot } from "../../../log/format/snapshot.ts";
 import { isUnusableObject } from "../../../log/strays.ts";
 import { openHistory } from "../../../runtime/app/open-history.ts";
 import { approximateSize } from "../../../runtime/config/units.ts";
-import { table } from "../console.ts";
+import { table } from "../text-table.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 
